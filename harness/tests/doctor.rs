@@ -229,16 +229,14 @@ fn names_what_covers_proc() {
 }
 
 fn an_ordinary_user_is_told_how_to_open_the_devices() {
-    if !nix::unistd::geteuid().is_root() {
-        return skip("becoming another user needs root");
+    let (own, mut command) = (nix::unistd::geteuid(), Command::new("setpriv"));
+    if own.is_root() {
+        command.args(["--reuid", "65534", "--regid", "65534", "--clear-groups"]);
     }
-    let ids = ["--reuid", "65534", "--regid", "65534", "--clear-groups"];
-    let Some(report) =
-        run_for_report(Command::new("setpriv").args(ids).arg(test_binary_path()).arg("__report"))
-    else {
+    let Some(report) = run_for_report(command.arg(test_binary_path()).arg("__report")) else {
         return;
     };
-    assert_eq!(report.host.euid, 65534);
+    assert_eq!(report.host.euid, if own.is_root() { 65534 } else { own.as_raw() });
     for (feature, device) in [(Feature::Tun, "/dev/net/tun"), (Feature::Fuse, "/dev/fuse")] {
         let finding = report.finding(feature).unwrap();
         let refused = finding.detail == format!("cannot open {device}: Permission denied (EACCES)");

@@ -371,3 +371,22 @@ fn a_violation_of_any_rule_has_a_witness_text() {
         assert_eq!(saved_witness(&report).unwrap(), format!("{rule}: it broke\n\n  a fact\n"));
     }
 }
+
+/// The tutorial's first run was recorded with `--rate 60`.
+#[test]
+fn the_default_output_of_a_recorded_violation_has_its_damage_within_fifteen_lines() {
+    for (name, damage) in [
+        ("tutorial", "365 of 1 390 reads were stale"),
+        ("causes/kill-loses-writes", " lost"),
+        ("causes/partition-stale-reads", " were stale"),
+    ] {
+        let file = std::fs::File::open(format!("tests/data/{name}.jsonl.gz")).unwrap();
+        let text = std::io::read_to_string(flate2::read::GzDecoder::new(file)).unwrap();
+        let history = History::read(text.as_bytes()).unwrap();
+        let report =
+            Report::from_history(&history, NodeTraceAvailability::AtHand(&NodeTraces::default()));
+        let dir = RunDirectory::from_path("results/20300101T000000Z-example-seed1");
+        let text = report.terminal_summary(&WitnessLocation::in_run_dir(&dir), &dir, "report: x\n");
+        assert!(text.lines().count() <= 15 && text.contains(damage), "{text}");
+    }
+}

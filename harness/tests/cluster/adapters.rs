@@ -10,6 +10,7 @@ use crate::common::{
 /// A Python store in which n1 holds the data and the other nodes proxy or redirect to n1.
 const STORE: &str = r#"
 import http.client, http.server, json, random, socket, sys, threading
+random.seed(1)
 how, me, first, data, lock = sys.argv[1], sys.argv[2], sys.argv[3].split(",")[0], {}, threading.Lock()
 class Node(http.server.BaseHTTPRequestHandler):
     protocol_version, disable_nagle_algorithm = "HTTP/1.1", True
@@ -66,7 +67,7 @@ fn run_cluster_file(squall: &Squall, text: &str, extra_args: &[&str]) -> Capture
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn an_error_with_status_200_is_no_violation_and_the_doctor_flags_it() {
     let Some(squall) = setup_or_skip() else { return };
     let output = run_cluster_file(&squall, &cluster_file(&store_command("errors"), ""), &[]);
@@ -91,7 +92,7 @@ fn followers_that_redirect_their_clients_are_replicas() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn a_node_may_serve_no_clients_if_the_file_says_when_it_is_up() {
     let Some(squall) = setup_or_skip() else { return };
     let votes = "[ $NODE != n3 ] || exec sleep 1000\n";
@@ -104,7 +105,7 @@ fn a_node_may_serve_no_clients_if_the_file_says_when_it_is_up() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn a_port_may_open_after_setup() {
     let Some(squall) = setup_or_skip() else { return };
     let setup = "setup = '''for i in $(seq $N); do python3 -c \"import socket, sys; \
@@ -118,7 +119,7 @@ fn a_port_may_open_after_setup() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn a_slow_leader_command_is_reported() {
     let Some(squall) = setup_or_skip() else { return };
     let leader = "leader = 'sleep 30; test $NODE = n1'";
@@ -154,7 +155,7 @@ for line in sys.stdin:
 "#;
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn a_client_may_support_only_transactions() {
     let Some(squall) = setup_or_skip() else { return };
     for (name, text) in [LINES_MODULE, ("lists.py", LISTS_STORE), ("client.py", LISTS_CLIENT)] {
@@ -167,7 +168,7 @@ fn a_client_may_support_only_transactions() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn a_client_program_may_meet_nodes_that_serve_nobody() {
     let Some(squall) = setup_or_skip() else { return };
     let refusal = "    if '\"node\":\"n1\"' not in line:\n        \
@@ -183,7 +184,7 @@ fn a_client_program_may_meet_nodes_that_serve_nobody() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn a_wrapper_is_reported_with_the_program_that_it_starts() {
     use std::os::unix::fs::PermissionsExt;
     let Some(squall) = setup_or_skip() else { return };
@@ -225,7 +226,7 @@ for line in sys.stdin:
 "#;
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn a_maelstrom_node_passes_the_self_test_and_feels_clock_faults() {
     let Some(squall) = setup_or_skip() else { return };
     assert_eq!(exit_code(&squall.run(&["init", "maelstrom"])), 0);
@@ -244,7 +245,7 @@ fn a_maelstrom_node_passes_the_self_test_and_feels_clock_faults() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn maelstrom_broadcast_nodes_receive_their_topology() {
     let Some(squall) = setup_or_skip() else { return };
     fs::write(squall.dir().join("gossip.py"), GOSSIP_NODE).expect("a node");

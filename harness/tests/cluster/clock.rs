@@ -40,7 +40,7 @@ fn host_clock_offset_ns() -> i64 {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn clock_faults_affect_neither_clock_free_stores_nor_the_host() {
     let Some(squall) = sandbox_or_skip() else { return };
     let host_ns = host_clock_offset_ns();
@@ -128,6 +128,7 @@ fn clock_jump(node: &str, offset_ms: i64) -> Value {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn a_node_that_is_killed_comes_back_with_its_clock_as_wrong_as_it_was() {
     let Some(squall) = sandbox_or_skip() else { return };
     let path = write_plan(&squall, "quorum", "14s", |start_ms| {
@@ -209,7 +210,7 @@ fn a_static_go_database_behind_a_script_reports_its_shifted_clock() {
 }
 
 #[test]
-#[ignore = "needs etcd and Perl"]
+#[ignore = "nightly: needs etcd and Perl"]
 fn a_node_that_bypasses_the_vdso_is_reported_and_makes_the_run_vacuous() {
     let Some(squall) = sandbox_or_skip() else { return };
     if !Path::new("/usr/bin/perl").exists() {
@@ -234,7 +235,7 @@ fn a_node_that_bypasses_the_vdso_is_reported_and_makes_the_run_vacuous() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn a_killed_controller_leaves_nothing_of_its_clocks_behind() {
     let Some(squall) = exclusive_sandbox_or_skip() else { return };
     let before = crate::common::host_resources();

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::common::{Squall, exit_code, sandbox_or_skip};
+use crate::common::{Squall, disks_or_skip, exit_code, sandbox_or_skip};
 
 fn read_json(squall: &Squall, file: &str) -> Value {
     let text = std::fs::read_to_string(squall.dir().join(file)).expect("the file is there");
@@ -10,22 +10,25 @@ fn read_json(squall: &Squall, file: &str) -> Value {
 }
 
 #[test]
-fn a_planted_bug_where_theory_allows_no_violation_is_marked() {
+fn a_comparison_recommends_the_setting_that_loses_no_writes() {
     let Some(squall) = sandbox_or_skip() else { return };
-    let args = ["compare", "quorum --bug Q07", "quorum", "--profiles", "none", "--time", "2s"];
+    let args = [
+        "compare",
+        "quorum --versions coordinator-local",
+        "quorum",
+        "--profiles",
+        "none",
+        "--time",
+        "1s",
+    ];
     let output =
         squall.run(&[&args[..], &["--repetitions", "1", "--seed", "3", "--out", "c"]].concat());
     assert_eq!(exit_code(&output), 0, "{}", output.text());
     assert!(output.stdout.starts_with("Use quorum: "), "{}", output.text());
-    assert!(
-        output.stdout.contains("≠ quorum --bug Q07 with faults none: theory"),
-        "{}",
-        output.text()
-    );
     assert_eq!(output.stdout.contains("debug build"), cfg!(debug_assertions), "{}", output.text());
     let compared = read_json(&squall, "c/compare.json");
     let (wrong, good) = (&compared["cells"][0], &compared["cells"][1]);
-    assert_eq!(wrong["beside"][0]["parts"], true);
+    assert_eq!(wrong["runs"][0]["violated"], true);
     assert_eq!((&good["runs"][0]["k"], &good["runs"][0]["stale_reads"]), (&"1".into(), &0.into()));
     let rows = std::fs::read_to_string(squall.dir().join("c/compare.csv")).expect("a table");
     assert_eq!(rows.lines().count(), 3);
@@ -33,6 +36,18 @@ fn a_planted_bug_where_theory_allows_no_violation_is_marked() {
 }
 
 #[test]
+#[ignore = "nightly: runs a real cluster"]
+fn a_planted_bug_where_theory_allows_no_violation_is_marked() {
+    let Some(squall) = disks_or_skip() else { return };
+    // The store never syncs its log.
+    let options = ["--profiles=all-down", "--time=6s", "--repetitions=1", "--out=c"];
+    let output = squall.run(&[&["compare", "quorum --bug Q21", "quorum"], &options[..]].concat());
+    assert!(output.stdout.contains("≠ quorum --bug Q21 with "), "{}", output.text());
+    assert_eq!(read_json(&squall, "c/compare.json")["cells"][0]["beside"][0]["parts"], true);
+}
+
+#[test]
+#[ignore = "slow: runs a real cluster"]
 fn an_upgrade_that_drops_fields_does_not_pass_the_gate() {
     let Some(squall) = sandbox_or_skip() else { return };
     let old = squall.copy_program("old-build");
@@ -102,7 +117,7 @@ fn a_demo_shows_its_control_as_fully_as_its_find() {
         demo = { about = "Stale reads", source = "here", takes = "10 s" }
         [[check]]
         name = "Broken"
-        run = "quorum --bug Q07 --workload register --faults none --time 2s"
+        run = "quorum --versions coordinator-local --workload register --faults none --time 2s"
         expect = "invalid"
         [[check]]
         name = "Sound"

@@ -66,7 +66,7 @@ fn processes_see_the_same_under_docker_and_under_squall() {
 }
 
 #[test]
-#[ignore = "needs root, dockerd, Compose and etcd"]
+#[ignore = "nightly: needs root, dockerd, Compose and etcd"]
 fn etcd_passes_its_test_commands_unless_it_does_not_sync() {
     let Some(project) = ComposeFixture::start_or_skip("etcd", &ETCD) else { return };
     let squall = &project.squall;
@@ -97,7 +97,7 @@ fn redis_with_sentinel_loses_writes_in_a_failover() {
     let squall = &project.squall;
     assert_exits(squall, 0, &["init", "compose.yaml"]);
     edit_cluster_file(squall, "omit = ", "takes_over = '4s'\nomit = ");
-    let lossy = assert_exits(squall, 1, &["run", "--seed=1", "--runs=3"]);
+    let lossy = assert_exits(squall, 1, &["run", "--seed=1"]);
     assert!(lossy.contains("lost"), "{lossy}");
     assert_exits(squall, 0, &["run", "--seed=1", "--set=wait=2"]);
 }
@@ -122,6 +122,6 @@ fn patroni_behind_a_proxy_loses_writes_only_without_synchronous_mode() {
     let args = ["run", "--seed=1", "--faults=leader-hunt@patroni"];
     assert_exits(squall, 0, &args);
     edit_cluster_file(squall, "SYNCHRONOUS = \"true\"", "SYNCHRONOUS = \"false\"");
-    let lossy = assert_exits(squall, 1, &[&args[..], &["--runs=3"]].concat());
+    let lossy = assert_exits(squall, 1, &args);
     assert!(lossy.contains("lost"), "{lossy}");
 }

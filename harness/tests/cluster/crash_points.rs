@@ -61,7 +61,7 @@ fn run_crash_points(write_mode: &str, disclaims: &str) -> Option<CapturedOutput>
 
 /// The file is empty between `open` and `write`, which a crash at a sync cannot reveal.
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn a_kill_before_a_write_finds_a_file_that_is_rewritten_in_place() {
     let Some(run) = run_crash_points("in-place", r#""power""#) else { return };
     assert_eq!(exit_code(&run), 1, "{}", run.text());
@@ -72,7 +72,7 @@ fn a_kill_before_a_write_finds_a_file_that_is_rewritten_in_place() {
 #[ignore = "slow: runs a real cluster"]
 fn a_store_that_renames_survives_every_crash_point() {
     let Some(run) = run_crash_points("safely", "") else { return };
-    assert!(matches!(exit_code(&run), 0 | 3), "{}", run.text());
+    assert_eq!(exit_code(&run), 0, "{}", run.text());
     assert!(run.stdout.contains("rename to data"), "{}", run.text());
 }
 
@@ -96,6 +96,7 @@ fn run_replicated(bug: &str, time: &str) -> Option<CapturedOutput> {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn a_power_failure_of_all_nodes_finds_writes_that_are_acknowledged_before_their_sync() {
     let Some(run) = run_replicated("late-sync", "8s") else { return };
     assert_eq!(exit_code(&run), 1, "{}", run.text());
@@ -103,7 +104,7 @@ fn a_power_failure_of_all_nodes_finds_writes_that_are_acknowledged_before_their_
 }
 
 #[test]
-#[ignore = "slow: runs three real clusters"]
+#[ignore = "nightly: runs three real clusters"]
 fn only_a_replicated_store_that_syncs_its_snapshot_first_survives() {
     for (bug, expected) in [("early-rename", 1), ("early-delete", 1), ("safe", 0)] {
         let Some(run) = run_replicated(bug, "25s") else { return };

@@ -91,7 +91,7 @@ fn a_custom_fault_is_awaited_repeated_and_not_blamed_for_a_kill() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn a_broken_command_fails_the_self_test_and_makes_a_default_run_vacuous() {
     let Some(squall) = sandbox_or_skip() else { return };
     // Before `wipe` was built in, a cluster file could use the name.
@@ -107,7 +107,7 @@ fn a_broken_command_fails_the_self_test_and_makes_a_default_run_vacuous() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn a_delay_of_a_role_whose_links_are_cut_is_skipped() {
     let Some(squall) = sandbox_or_skip() else { return };
     write_store(&squall, "[role.db]\ncount = 2\nclients = true\n[role.other]\ncount = 1");
@@ -144,7 +144,7 @@ fn a_wipe_erases_the_disk_and_keeps_other_faults_away() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn a_new_client_process_gets_the_operation_timeout_and_slow_operations_get_a_hint() {
     let Some(squall) = sandbox_or_skip() else { return };
     write_store(&squall, "");

@@ -182,7 +182,7 @@ fn a_log_with_bit_rot_is_rejected_and_never_served() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn a_log_with_misdirected_writes_is_rejected() {
     let Some(squall) = disks_or_skip() else { return };
     let target = serde_json::json!({"node": "n2"});
@@ -196,7 +196,7 @@ fn a_log_with_misdirected_writes_is_rejected() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn nothing_is_left_of_disks_when_the_controller_is_killed() {
     let Some(squall) = disks_or_skip() else { return };
     let mut run = squall.spawn(&[

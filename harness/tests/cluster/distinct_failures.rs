@@ -5,7 +5,7 @@ use std::fs;
 
 use serde_json::Value;
 
-use crate::common::{Squall, disks_or_skip, exit_code, require_python, sandbox_or_skip};
+use crate::common::{Squall, disks_or_skip, exit_code, is_long, require_python, sandbox_or_skip};
 
 /// Each bug, the faults that expose it, and what its failure is said to need.
 const BUGS: [(&str, &str, &str); 5] = [
@@ -47,7 +47,9 @@ fn names<'a>(failures: impl IntoIterator<Item = &'a Value>) -> Vec<&'a str> {
 fn each_bug_is_new_in_its_first_campaign_while_the_earlier_ones_are_open() {
     let Some(squall) = disks_or_skip() else { return };
     let mut open = Vec::new();
-    for (night, (bug, faults, symptom)) in BUGS.into_iter().enumerate() {
+    for (night, (bug, faults, symptom)) in
+        BUGS.into_iter().take(if is_long() { 5 } else { 2 }).enumerate()
+    {
         open.push(bug);
         let options = format!("--seed {night} --runs 4 --jobs 2 --out nights/{night}");
         let failures = fuzz(&squall, &open, &options, &format!("--faults {faults} --time 8s"));
@@ -60,8 +62,9 @@ fn each_bug_is_new_in_its_first_campaign_while_the_earlier_ones_are_open() {
 #[ignore = "nightly: runs five campaigns of 20 runs"]
 fn one_bug_makes_at_most_three_failures_in_twenty_runs() {
     let Some(squall) = disks_or_skip() else { return };
-    for (bug, ..) in BUGS {
-        let failures = fuzz(&squall, &[bug], &format!("--seed 7 --runs 20 --out {bug}"), "");
+    let (bugs, runs) = if is_long() { (&BUGS[..], 20) } else { (&BUGS[4..], 4) };
+    for (bug, ..) in bugs {
+        let failures = fuzz(&squall, &[bug], &format!("--seed 7 --runs {runs} --out {bug}"), "");
         assert!(failures.len() <= 3, "{bug}: {:#?}", names(&failures));
     }
 }
@@ -117,10 +120,17 @@ fn an_accepted_failure_passes_until_another_appears() {
 fn the_fault_that_triggers_a_planted_bug_is_named() {
     let Some(squall) = disks_or_skip() else { return };
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/cause_runs.py");
+    let runs: u64 = if is_long() { 100 } else { 20 };
     let mut measure = std::process::Command::new("python3");
-    measure.args([script, env!("CARGO_BIN_EXE_squall")]).arg(squall.dir()).args(["0", "100"]);
+    measure
+        .args([script, env!("CARGO_BIN_EXE_squall")])
+        .arg(squall.dir())
+        .args(["0", &runs.to_string()]);
     let counts: Value = serde_json::from_slice(&measure.output().unwrap().stdout).unwrap();
     let count = |name: &str| counts[name].as_u64().unwrap_or(0);
     // The bounds leave room for chance.
-    assert!(count("guilty") >= 70 && count("innocent") <= 8, "{counts}");
+    assert!(
+        count("guilty") >= runs * 70 / 100 && count("innocent") <= (runs * 8).div_ceil(100),
+        "{counts}"
+    );
 }

@@ -70,7 +70,7 @@ fn a_failed_assertion_is_invalid_and_a_false_sometimes_is_not() {
 }
 
 #[test]
-#[ignore = "takes 25 s"]
+#[ignore = "nightly: takes 25 s"]
 fn each_way_in_which_a_command_ends_has_its_verdict() {
     let Some(squall) = sandbox_or_skip() else { return };
     expect_cases(
@@ -104,7 +104,7 @@ fn each_way_in_which_a_command_ends_has_its_verdict() {
 }
 
 #[test]
-#[ignore = "needs /dev/fuse"]
+#[ignore = "nightly: needs /dev/fuse"]
 fn truncation_floods_and_power_failures_lose_no_failure() {
     let Some(squall) = disks_or_skip() else { return };
     let twice = "say always a false > $ANTITHESIS_SDK_LOCAL_OUTPUT; say always a true > $ANTITHESIS_SDK_LOCAL_OUTPUT";
@@ -126,7 +126,7 @@ fn truncation_floods_and_power_failures_lose_no_failure() {
 }
 
 #[test]
-#[ignore = "takes 10 s"]
+#[ignore = "nightly: takes 10 s"]
 fn episodes_do_not_wait_for_writes_that_squall_cannot_see() {
     let Some(squall) = sandbox_or_skip() else { return };
     write_file(&squall, &[("run", "tell always a true")], "");
@@ -134,7 +134,7 @@ fn episodes_do_not_wait_for_writes_that_squall_cannot_see() {
 }
 
 #[test]
-#[ignore = "takes 10 s"]
+#[ignore = "nightly: takes 10 s"]
 fn a_driver_that_reports_only_once_is_started_again_after_the_heal() {
     let Some(squall) = sandbox_or_skip() else { return };
     let args = ["run", "db.toml", "--time=3s", "--faults=pause"];
@@ -251,7 +251,7 @@ fn with_examples() -> Option<Squall> {
 }
 
 #[test]
-#[ignore = "needs etcd"]
+#[ignore = "nightly: needs etcd"]
 fn the_example_that_checks_each_result_finds_stale_reads_in_etcd() {
     let Some(squall) = with_examples().filter(|_| check_installed("etcd", "etcd-server")) else {
         return;
@@ -262,7 +262,7 @@ fn the_example_that_checks_each_result_finds_stale_reads_in_etcd() {
 }
 
 #[test]
-#[ignore = "needs Redis"]
+#[ignore = "nightly: needs Redis"]
 fn the_examples_with_a_model_and_with_an_audit_find_what_a_crash_of_redis_loses() {
     let Some(squall) = with_examples() else { return };
     if !check_installed("redis-server", "redis-server") {
@@ -279,7 +279,7 @@ fn the_examples_with_a_model_and_with_an_audit_find_what_a_crash_of_redis_loses(
 }
 
 #[test]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "nightly: needs PostgreSQL"]
 fn the_template_finds_its_lost_update_unless_transactions_are_serializable() {
     let Some(squall) = sandbox_or_skip().filter(|_| check_installed("psql", "postgresql")) else {
         return;
@@ -293,7 +293,7 @@ fn the_template_finds_its_lost_update_unless_transactions_are_serializable() {
 }
 
 #[test]
-#[ignore = "needs Redis"]
+#[ignore = "nightly: needs Redis"]
 fn check_alone_reads_the_history_of_the_run_and_a_live_run_warns_about_drivers() {
     let (Some(squall), Some(server)) = (sandbox_or_skip(), TestServer::start(ServerKind::Redis))
     else {
@@ -311,7 +311,7 @@ fn check_alone_reads_the_history_of_the_run_and_a_live_run_warns_about_drivers()
 }
 
 #[test]
-#[ignore = "takes 50 s"]
+#[ignore = "nightly: takes 50 s"]
 fn every_job_tells_two_assertions_apart() {
     let Some(squall) = sandbox_or_skip() else { return };
     let script = format!(

@@ -10,6 +10,7 @@ use crate::quirky_store::read_verdict;
 const MINIKV: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/zoo/minikv/squall.toml");
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn overlapping_faults_are_recorded_and_replay_as_episodes_or_at_fixed_times() {
     let Some(squall) = sandbox_or_skip() else { return };
     let options = "--seed 1 --time 5s --rate 200 --overlap partition+pause";
@@ -40,7 +41,7 @@ fn overlapping_faults_are_recorded_and_replay_as_episodes_or_at_fixed_times() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster several times"]
+#[ignore = "nightly: runs a real cluster several times"]
 fn default_runs_find_a_stale_read_just_after_an_election() {
     let Some(squall) = sandbox_or_skip() else { return };
     let options = "zoo minikv --bugs M10 --runs-per-bug 8 --until-found --controls 0 --expect 1";

@@ -83,7 +83,7 @@ fn a_removed_member_exits_and_rejoins_as_a_new_member() {
 }
 
 #[test]
-#[ignore = "needs etcd"]
+#[ignore = "nightly: needs etcd"]
 fn a_node_is_started_if_its_join_command_fails_but_takes_effect() {
     let Some(squall) = sandbox_or_skip() else { return };
     if !check_installed("etcd", "etcd-server") {

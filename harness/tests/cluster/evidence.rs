@@ -29,7 +29,7 @@ fn a_store_that_stays_read_only_after_a_restart_is_vacuous() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn the_recovery_waits_for_a_write_and_a_gate_sees_the_outage_of_writes() {
     let Some(squall) = sandbox_or_skip() else { return };
     write_cluster_file(&squall, &format!("{STORE_COMMAND} read-only=8"), "");
@@ -43,7 +43,7 @@ fn the_recovery_waits_for_a_write_and_a_gate_sees_the_outage_of_writes() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn a_leader_that_is_never_replaced_is_vacuous_only_if_the_file_says_that_it_is() {
     let Some(squall) = sandbox_or_skip() else { return };
     let options = "--time 5s --faults kill --seed 1";
@@ -68,7 +68,7 @@ fn a_leader_that_is_never_replaced_is_vacuous_only_if_the_file_says_that_it_is()
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn doctor_does_not_pass_a_failover_that_it_did_not_observe() {
     let Some(squall) = sandbox_or_skip() else { return };
     write_cluster_file(&squall, &primary_only_command(), "leader = '[ $ID = 1 ]'");
@@ -84,7 +84,7 @@ fn doctor_does_not_pass_a_failover_that_it_did_not_observe() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn final_reads_find_the_node_that_serves_each_key() {
     let Some(squall) = sandbox_or_skip() else { return };
     write_cluster_file(&squall, &format!("{STORE_COMMAND} shards"), "");
@@ -93,7 +93,7 @@ fn final_reads_find_the_node_that_serves_each_key() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn clients_are_not_sent_to_nodes_whose_port_never_opened() {
     let Some(squall) = sandbox_or_skip() else { return };
     write_cluster_file(
@@ -108,7 +108,7 @@ fn clients_are_not_sent_to_nodes_whose_port_never_opened() {
 /// Waiting for the node would take hours with these timeouts, so the test's time limit is the
 /// assertion.
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn a_run_does_not_wait_for_a_node_that_has_exited() {
     let Some(squall) = sandbox_or_skip() else { return };
     let fields = "returns = '10m'\nready = 'true'";

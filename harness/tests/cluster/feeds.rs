@@ -84,6 +84,7 @@ fn run_feed_workload(bug: &str) -> Option<CapturedOutput> {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn feeds_that_lose_nothing_are_valid() {
     let Some(run) = run_feed_workload("none") else { return };
     assert_eq!(exit_code(&run), 0, "{}", run.text());
@@ -91,7 +92,7 @@ fn feeds_that_lose_nothing_are_valid() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn every_feed_bug_is_found() {
     for (bug, expected) in [
         // The first lost event may be a write or a delete.

@@ -4,7 +4,7 @@ use crate::common::{Squall, exit_code, sandbox_or_skip};
 use serde_json::Value;
 
 /// Options for short, fault-free runs: only the handling of the results is under test.
-const FAULT_FREE_ARGS: [&str; 5] = ["--", "--time", "3s", "--faults", "none"];
+const FAULT_FREE_ARGS: [&str; 5] = ["--", "--time", "1s", "--faults", "none"];
 
 fn run_fuzz(squall: &Squall, args: &[&str]) -> crate::common::CapturedOutput {
     squall.run(&[&["fuzz", "quorum", "--seed", "7"], args, &FAULT_FREE_ARGS].concat())
@@ -41,7 +41,7 @@ fn merged_shards_are_equivalent_to_a_whole_campaign() {
 fn a_campaign_ends_with_a_shrunk_plan_for_its_failure() {
     let Some(squall) = sandbox_or_skip() else { return };
     let args = "fuzz quorum --seed 7 --runs 30 --jobs 2 --out night -- \
-                 --r 1 --w 1 --no-write-back --time 1s --faults kill --rate 300";
+                 --versions coordinator-local --time 1s --faults kill --rate 300";
     let campaign = squall.run(&args.split(' ').collect::<Vec<_>>());
     assert_eq!(exit_code(&campaign), 1, "{}", campaign.text());
     let groups = read_summary(&squall, "night")["groups"].clone();
@@ -66,12 +66,12 @@ fn a_campaign_ends_with_a_shrunk_plan_for_its_failure() {
 #[ignore = "slow: runs a real cluster"]
 fn a_violation_is_reproduced_from_its_history_alone() {
     let Some(squall) = sandbox_or_skip() else { return };
-    let wrong = ["run", "quorum", "--r", "1", "--w", "1", "--no-write-back", "--seed", "7"];
+    let wrong = ["run", "quorum", "--r", "1", "--versions", "coordinator-local", "--seed", "7"];
     let run = squall.run(&[&wrong[..], &["--time", "6s"]].concat());
     assert_eq!(exit_code(&run), 1, "{}", run.text());
     let history = squall.dir().join("results/latest/history.jsonl");
     std::fs::copy(history, squall.dir().join("alone.jsonl")).expect("a copy");
-    let again = squall.run(&["replay", "alone.jsonl", "--runs", "5", "--until-fail"]);
+    let again = squall.run(&["replay", "alone.jsonl", "--runs", "1", "--until-fail"]);
     assert_eq!(exit_code(&again), 1, "{}", again.text());
     assert!(again.stdout.contains("reproduced the violation in run "), "{}", again.text());
     let plan = squall.run(&["replay", "alone.jsonl", "--print-plan"]);
@@ -80,7 +80,7 @@ fn a_violation_is_reproduced_from_its_history_alone() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn another_build_is_tested_and_named() {
     let Some(squall) = sandbox_or_skip() else { return };
     let other = squall.copy_program("other-build");

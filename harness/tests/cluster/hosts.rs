@@ -11,8 +11,8 @@ use nix::unistd::Pid;
 use serde_json::{Value, json};
 
 use crate::common::{
-    Squall, check_installed, exclusive_sandbox_or_skip, exit_code, interrupt, is_long, skip,
-    wait_for_output,
+    Squall, check_installed, exclusive_sandbox_or_skip, exit_code, interrupt, is_long,
+    root_or_rerun, wait_for_output,
 };
 
 /// Prints what a fault must not leave changed.
@@ -35,10 +35,7 @@ impl SshHosts {
     /// Starts the hosts, and writes the template with their addresses.
     fn start() -> Option<SshHosts> {
         let squall = exclusive_sandbox_or_skip()?;
-        if !nix::unistd::geteuid().is_root() {
-            skip("sshd needs root");
-            return None;
-        }
+        root_or_rerun("sshd")?;
         let needed = [("sshd", "openssh-server"), ("sudo", "sudo"), ("etcd", "etcd-server")];
         needed.iter().all(|(program, package)| check_installed(program, package)).then_some(())?;
         let mut holder = Command::new("unshare")
@@ -106,7 +103,7 @@ impl SshHosts {
 
     /// Writes `plan.json`, with these faults from 1 s on.
     fn write_plan(&self, for_ms: u64, faults: &[Value]) {
-        let plan = wait_for_output(self.spawn("plan ssh.toml --faults=none"));
+        let plan = wait_for_output(self.spawn("plan ssh.toml --faults=none --seed=1"));
         let mut plan: Value = serde_json::from_str(&plan.stdout).expect("a plan is JSON");
         let entry =
             |(id, fault)| json!({"id": id, "at_ms": 1_000, "for_ms": for_ms, "fault": fault});
@@ -126,7 +123,7 @@ fn isolate(target: Value) -> Value {
 }
 
 #[test]
-#[ignore = "needs sshd and etcd"]
+#[ignore = "nightly: needs sshd and etcd"]
 fn etcd_on_three_hosts_is_valid_unless_its_reads_are_serializable() {
     let Some(hosts) = SshHosts::start() else { return };
     let before = hosts.states();
@@ -200,7 +197,7 @@ fn the_hosts_heal_themselves_however_squall_ends() {
 }
 
 #[test]
-#[ignore = "needs sshd and etcd"]
+#[ignore = "nightly: needs sshd and etcd"]
 fn a_host_that_cannot_carry_out_a_fault_is_named_and_a_short_fault_is_no_evidence() {
     let Some(hosts) = SshHosts::start() else { return };
     hosts.write_plan(2_000, &[json!({"pause": {"target": "leader"}})]);
@@ -234,7 +231,7 @@ fn a_host_that_cannot_carry_out_a_fault_is_named_and_a_short_fault_is_no_evidenc
 }
 
 #[test]
-#[ignore = "needs sshd and etcd"]
+#[ignore = "nightly: needs sshd and etcd"]
 fn fuzz_and_gate_need_live_and_stop_at_an_unhealthy_cluster() {
     let Some(hosts) = SshHosts::start() else { return };
     let gate = "squall_gate = 1\n[[check]]\nname = 'c'\nruns = 1\nrun = 'ssh.toml --time 8s --faults pause'";

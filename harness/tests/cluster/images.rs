@@ -93,7 +93,7 @@ fn an_image_that_gives_its_data_to_another_user_survives_power_failures() {
 }
 
 #[test]
-#[ignore = "needs QEMU, a kernel image and a C compiler"]
+#[ignore = "nightly: needs QEMU, a kernel image and a C compiler"]
 fn a_run_of_an_image_replays_byte_for_byte() {
     let Some(squall) = setup_with(exact_or_skip) else { return };
     let args = ["--exact", "--nodes=1", "--time=2s", "--faults=none", "--seed=3"];
@@ -106,7 +106,7 @@ fn a_run_of_an_image_replays_byte_for_byte() {
 }
 
 #[test]
-#[ignore = "needs a C compiler with a static libc"]
+#[ignore = "nightly: needs a C compiler with a static libc"]
 fn the_loss_of_an_images_unsynced_data_is_detected() {
     let Some(squall) = setup_or_skip() else { return };
     write_cluster_file(&squall, "run = \"exec /store /data 'forget'\"");
@@ -115,7 +115,7 @@ fn the_loss_of_an_images_unsynced_data_is_detected() {
 }
 
 #[test]
-#[ignore = "needs a C compiler with a static libc"]
+#[ignore = "nightly: needs a C compiler with a static libc"]
 fn data_outside_the_faulty_disk_is_reported_and_makes_the_run_vacuous() {
     let Some(squall) = setup_or_skip() else { return };
     write_cluster_file(&squall, "run = \"/store /kept forget\"");
@@ -128,7 +128,7 @@ fn data_outside_the_faulty_disk_is_reported_and_makes_the_run_vacuous() {
 }
 
 #[test]
-#[ignore = "needs a C compiler with a static libc"]
+#[ignore = "nightly: needs a C compiler with a static libc"]
 fn an_image_can_be_passed_as_the_program() {
     let Some(squall) = setup_or_skip() else { return };
     let image = squall.dir().join("store.tar");
@@ -188,8 +188,8 @@ fn write_demanding_image(squall: &Squall) {
     assert_eq!(exit_code(&written), 0, "{}", written.text());
 }
 
-const SHORT_RUN: [&str; 6] =
-    ["run", "store.toml", "--nodes=1", "--time=2s", "--rate=100", "--faults=none"];
+const SHORT_RUN: [&str; 7] =
+    ["run", "store.toml", "--nodes=1", "--time=2s", "--rate=100", "--faults=none", "--seed=1"];
 
 /// Asserts that the log of `n1` in the latest run has each of `lines`.
 fn assert_logged(squall: &Squall, lines: &[&str]) {
@@ -231,7 +231,7 @@ fn inaccessible_run_files(squall: &Squall) -> Vec<PathBuf> {
 }
 
 #[test]
-#[ignore = "needs a C compiler with a static libc"]
+#[ignore = "nightly: needs a C compiler with a static libc"]
 fn a_node_finds_what_it_would_find_under_docker() {
     let Some(squall) = setup_or_skip() else { return };
     write_demanding_image(&squall);
@@ -256,7 +256,7 @@ fn a_node_finds_what_it_would_find_under_docker() {
 }
 
 #[test]
-#[ignore = "needs a C compiler with a static libc"]
+#[ignore = "nightly: needs a C compiler with a static libc"]
 fn the_files_of_an_interrupted_or_killed_run_are_accessible() {
     let Some(squall) = setup_or_skip() else { return };
     write_demanding_image(&squall);
@@ -287,8 +287,9 @@ fn the_files_of_an_interrupted_or_killed_run_are_accessible() {
 #[ignore = "needs root, `newuidmap` and a C compiler with a static libc"]
 fn an_ordinary_user_runs_an_image_with_large_ids() {
     let Some(squall) = setup_or_skip() else { return };
-    // For an ordinary user, the other tests already cover this.
-    if !nix::unistd::geteuid().is_root() || !check_installed("newuidmap", "uidmap") {
+    if crate::common::root_or_rerun("becoming another user").is_none()
+        || !check_installed("newuidmap", "uidmap")
+    {
         return;
     }
     write_demanding_image(&squall);
@@ -312,7 +313,7 @@ fn an_ordinary_user_runs_an_image_with_large_ids() {
 }
 
 #[test]
-#[ignore = "needs a C compiler with a static libc"]
+#[ignore = "nightly: needs a C compiler with a static libc"]
 fn each_role_runs_its_own_image_or_a_program_of_the_host() {
     let Some(squall) = setup_or_skip() else { return };
     let program = fs::read(squall.dir().join("store")).expect("it is built");

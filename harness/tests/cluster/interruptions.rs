@@ -70,7 +70,7 @@ fn a_campaign_that_ci_stops_is_not_valid() {
 }
 
 #[test]
-#[ignore = "slow: runs real clusters"]
+#[ignore = "nightly: runs real clusters"]
 fn a_campaign_does_not_reuse_the_runs_of_another_program() {
     let Some(squall) = sandbox_or_skip() else { return };
     let program = squall.copy_program("new");
@@ -107,13 +107,13 @@ fn a_gate_resumes_unless_its_program_has_changed() {
     );
     let resumed = squall.run(&args);
     assert!(resumed.stderr.contains("resuming after") && !resumed.stderr.contains("run 1 of 3"));
-    assert!([0, 2].contains(&exit_code(&resumed)), "{}", resumed.text());
+    assert_eq!(exit_code(&resumed), 0, "{}", resumed.text());
     assert!(!read(&squall, "g/gate.txt").contains("nterrupted"));
     assert!(!squall.dir().join("g/unfinished.jsonl").exists());
 }
 
 #[test]
-#[ignore = "slow: runs real clusters"]
+#[ignore = "nightly: runs real clusters"]
 fn a_resumed_comparison_finds_the_setting_that_skips_fsync() {
     let Some(squall) = disks_or_skip() else { return };
     require_python();

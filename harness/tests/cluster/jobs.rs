@@ -58,15 +58,14 @@ fn write_files(squall: &Squall, cluster_file: &str) -> String {
     format!("{DIR}/my store.toml")
 }
 
-fn assert_exits(squall: &Squall, codes: &[i32], args: &[&str]) -> String {
+fn assert_exits(squall: &Squall, code: i32, args: &[&str]) -> String {
     let output = squall.run(args);
-    assert!(codes.contains(&exit_code(&output)), "{args:?}: {}", output.text());
+    assert_eq!(exit_code(&output), code, "{args:?}: {}", output.text());
     output.text()
 }
 
 fn run_job(squall: &Squall, job: &str, file: &str) -> String {
-    // A loaded machine may leave a short run undecided, but never `INVALID`.
-    let passes = |args: &[&str]| assert_exits(squall, &[0, 2], args);
+    let passes = |args: &[&str]| assert_exits(squall, 0, args);
     let out = format!("{DIR}/results");
     let line = format!("\"{file}\" --rate 200");
     match job {
@@ -110,7 +109,7 @@ fn run_job(squall: &Squall, job: &str, file: &str) -> String {
                 "--to",
                 &out,
             ]);
-            assert_exits(squall, &[0], &["pack", "latest", "--out", &out, "--to", "a b.tar.gz"]);
+            assert_exits(squall, 0, &["pack", "latest", "--out", &out, "--to", "a b.tar.gz"]);
             passes(&["replay", "a b.tar.gz", "--out", "else where"])
         }
     }
@@ -148,7 +147,7 @@ fn commit(dir: &Path, subject: &str) {
 }
 
 #[test]
-#[ignore = "slow: runs real clusters"]
+#[ignore = "nightly: runs real clusters"]
 fn a_script_in_the_repository_is_shrunk_and_bisected() {
     let Some(squall) = sandbox_or_skip() else { return };
     let (file, dir) = (write_files(&squall, &format!("{EQUAL}{HTTP}")), squall.dir().join(DIR));
@@ -158,15 +157,15 @@ fn a_script_in_the_repository_is_shrunk_and_bisected() {
     commit(&dir, "forget");
     assert_exits(
         &squall,
-        &[1],
+        1,
         &["run", &file, "--seed=1", "--time=1s", "--rate=200", "--faults=none"],
     );
     let run = squall.latest().display().to_string();
-    let shrunk = assert_exits(&squall, &[0, 1], &["shrink", &run, "--runs=3", "--symptom=any"]);
+    let shrunk = assert_exits(&squall, 1, &["shrink", &run, "--runs=3", "--symptom=any"]);
     assert!(shrunk.contains("minimized plan"), "{shrunk}");
     let found = assert_exits(
         &squall,
-        &[0],
+        0,
         &["bisect", &run, "--repository", DIR, "--good=HEAD~2", "--symptom=any"],
     );
     assert!(

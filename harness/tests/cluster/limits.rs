@@ -6,7 +6,9 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-use crate::common::{Squall, exit_code, host_resources, sandbox_or_skip, skip, wait_for_output};
+use crate::common::{
+    Squall, exit_code, host_resources, root_or_rerun, sandbox_or_skip, skip, wait_for_output,
+};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
@@ -28,6 +30,7 @@ fn cgroups_or_skip() -> Option<Squall> {
     if exit_code(&run) != 254 {
         return Some(squall);
     }
+    root_or_rerun("creating cgroups on this machine")?;
     skip(&format!("this machine takes no control groups of ours: {}", run.stderr));
     None
 }
@@ -80,6 +83,7 @@ fn periodic_faults_repeat() {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn limits_take_effect_and_heal_and_leave_no_cgroup() {
     let Some(squall) = cgroups_or_skip() else { return };
     let run =
@@ -180,9 +184,7 @@ fn cgroups_are_removed_by_the_keeper_the_next_run_or_the_doctor() {
 #[ignore = "slow: runs a real cluster"]
 fn an_unsupported_fault_is_omitted_from_a_profile_but_an_error_if_named() {
     let Some(squall) = sandbox_or_skip() else { return };
-    if !nix::unistd::geteuid().is_root() {
-        return skip("only root can cover /sys/fs/cgroup to try it");
-    }
+    let Some(()) = root_or_rerun("covering /sys/fs/cgroup") else { return };
     let run_without_cgroups = |arguments: &str| {
         let arguments = format!("run quorum --time 3s --seed 1 {arguments}");
         run_in_mount_namespace(&squall, "mount -t tmpfs none /sys/fs/cgroup", &arguments)
@@ -248,12 +250,10 @@ fn run_in_mount_namespace(
 
 /// A run that passed without any fault would wrongly suggest that the store survived faults.
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn a_run_that_would_lose_every_fault_is_a_usage_error_and_never_a_pass() {
     let Some(squall) = sandbox_or_skip() else { return };
-    if !nix::unistd::geteuid().is_root() {
-        return skip("only root can cover /sys/fs/cgroup and /dev/fuse to try it");
-    }
+    let Some(()) = root_or_rerun("covering /sys/fs/cgroup and /dev/fuse") else { return };
     // A device file on a `nodev` file system is visible but cannot be opened.
     let no_disks = "mkdir covered && mount -t tmpfs -o nodev none covered && mknod covered/fuse c 10 229 && mount --bind covered/fuse /dev/fuse";
     let run = "run quorum --time 3s --seed 1";
@@ -284,6 +284,5 @@ fn a_run_that_would_lose_every_fault_is_a_usage_error_and_never_a_pass() {
     );
     let (code, stdout, stderr) =
         run_in_mount_namespace(&squall, no_disks, &format!("{run} --faults none"));
-    // On a loaded machine, too few operations may complete, which makes the run vacuous.
-    assert!(matches!(code, Some(0 | 3)) && stdout.contains("no faults"), "{stdout}{stderr}");
+    assert!(code == Some(0) && stdout.contains("no faults"), "{stdout}{stderr}");
 }

@@ -122,7 +122,7 @@ fn run_loss_during_partition(squall: &Squall, healed_before_ms: u64) -> Captured
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn a_fault_that_was_always_masked_makes_the_run_vacuous() {
     let Some(squall) = switch_or_skip() else { return };
     let run = run_loss_during_partition(&squall, 0);
@@ -136,7 +136,7 @@ fn a_fault_that_was_always_masked_makes_the_run_vacuous() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn the_last_fault_of_its_kind_waits_for_another_one_that_hides_it() {
     let Some(squall) = switch_or_skip() else { return };
     let run = run_loss_during_partition(&squall, 1_500);
@@ -193,7 +193,7 @@ fn link_faults_on_the_kernel_network_work_and_name_their_back_end() {
 }
 
 #[test]
-#[ignore = "needs iptables"]
+#[ignore = "nightly: needs iptables"]
 fn resets_and_client_cuts_work_on_the_kernel_network() {
     let Some(squall) = sandbox_or_skip() else { return };
     let faults = "reset,mtu,client-cut";
@@ -254,7 +254,7 @@ fn all_includes_supported_link_faults_but_not_undetectable_corruption() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn without_tun_all_faults_fall_back_to_the_kernel_network() {
     let Some(squall) = sandbox_or_skip() else { return };
     let script = format!(

@@ -159,6 +159,7 @@ const LONG_FAULT_ARGS: [&str; 4] =
     ["--time=30s", "--fault-every=20s", "--fault-for=18s", "--faults=outage"];
 
 #[test]
+#[ignore = "nightly: runs a real cluster"]
 fn a_fault_without_a_check_is_valid_but_not_verified() {
     let (cluster, squall) = (MockHttpCluster::start(false), Squall::new());
     cluster.write_cluster_file(&squall, "[fault.idle]\nstart = 'true $HOST'");
@@ -187,7 +188,7 @@ fn a_correct_cluster_is_valid_under_its_own_faults_and_keeps_its_other_keys() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn a_stale_node_of_a_live_cluster_is_found_and_replayed_only_with_the_flag() {
     let (cluster, squall) = setup(true);
     let run = wait_for_output(spawn_live_run(&squall, &["--time", "4s", "--faults", "none"]));
@@ -209,7 +210,7 @@ fn a_stale_node_of_a_live_cluster_is_found_and_replayed_only_with_the_flag() {
     }
     assert_eq!(values(), before);
     let state = squall.dir().join("state").display().to_string();
-    let args = ["replay", "run.tar.gz", "--until-fail", "--runs", "5", "--live"];
+    let args = ["replay", "run.tar.gz", "--until-fail", "--runs", "1", "--live"];
     let again = wait_for_output(squall.spawn_with_env(&args, &[("XDG_STATE_HOME", &state)]));
     assert!(again.stdout.contains("reproduced the violation"), "{}", again.text());
     assert_ne!(values(), before);
@@ -292,7 +293,7 @@ fn sandbox_faults_and_unreachable_nodes_are_reported_before_the_run() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn a_fault_command_does_not_outlive_the_worker() {
     let (cluster, squall) = setup(false);
     // `end` unblocks `start` and then waits, so a surviving `start` would take the node down.
@@ -309,7 +310,7 @@ fn a_fault_command_does_not_outlive_the_worker() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn a_failing_fault_command_is_reported_with_its_output() {
     let (cluster, squall) = setup(false);
     cluster.write_cluster_file(&squall, "[fault.outage]\nstart = 'echo key refused >&2; false'\n");

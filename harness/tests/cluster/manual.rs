@@ -86,7 +86,7 @@ fn the_etcd_client_does_not_take_an_error_for_an_empty_key() {
 }
 
 #[test]
-#[ignore = "needs etcd"]
+#[ignore = "nightly: needs etcd"]
 fn the_etcd_client_causes_no_false_positive_on_a_healthy_etcd() {
     let Some(squall) = sandbox_or_skip().filter(|_| check_installed("etcd", "etcd-server")) else {
         return;

@@ -55,7 +55,7 @@ fn the_default_raft_run_is_proved_exported_and_checked_with_a_model() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn each_node_has_a_client_that_only_reads_and_one_that_only_writes() {
     let Some(squall) = sandbox_or_skip() else { return };
     let output = squall.run(&["run", "raft", "--faults=transfer", "--time=4s", "--seed=7"]);
@@ -78,7 +78,7 @@ fn each_node_has_a_client_that_only_reads_and_one_that_only_writes() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn final_reads_leave_a_node_that_calls_itself_the_leader_and_refuses() {
     let Some(squall) = sandbox_or_skip() else { return };
     require_python();
@@ -114,7 +114,7 @@ for line in sys.stdin:
 "#;
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn the_smoke_test_allows_a_double_increment_only_after_a_retry() {
     let Some(squall) = sandbox_or_skip() else { return };
     require_python();

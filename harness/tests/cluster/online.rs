@@ -29,7 +29,7 @@ const LOST_UPDATE_RUN: [&str; 8] = [
 const NODES: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn stops_at_the_first_violation_and_leaves_what_a_person_needs() {
     let Some(squall) = exclusive_sandbox_or_skip() else { return };
     let host = crate::common::host_resources();
@@ -91,7 +91,7 @@ const SNAPSHOT_BUG_RUN: [&str; 11] = [
 ];
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn a_trace_violation_stops_the_run_and_the_final_check_confirms_it() {
     let Some(squall) = sandbox_or_skip() else { return };
     // The clients only write, so no client history can reveal the bug before the traces do.
@@ -165,7 +165,7 @@ fn a_valid_raft_run_stays_valid_with_online_checking() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn a_valid_run_completes_and_stays_valid_with_online_checking() {
     let Some(squall) = sandbox_or_skip() else { return };
     let run = squall.run(&["run", "--stop-on-violation", "--seed", "7", "--time", "8s"]);
@@ -177,7 +177,7 @@ fn a_valid_run_completes_and_stays_valid_with_online_checking() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn the_plan_is_the_same_with_and_without_online_checking() {
     let Some(squall) = sandbox_or_skip() else { return };
     squall.run(&LOST_UPDATE_RUN);
@@ -235,7 +235,7 @@ fn holds_the_nodes_for_a_person_at_a_terminal_who_can_enter_each_of_them() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn the_hold_ends_by_itself() {
     let Some(squall) = sandbox_or_skip() else { return };
     let (mut child, screen) =

@@ -87,6 +87,7 @@ fn a_default_run_finds_a_broken_compare_and_set() {
 }
 
 #[test]
+#[ignore = "nightly: runs a real cluster"]
 fn a_declared_operation_that_the_client_lacks_ends_the_run() {
     let Some(squall) = setup_or_skip() else { return };
     let fields = "client = 'python3 client.py exit'\noperations = ['delete']";
@@ -96,7 +97,7 @@ fn a_declared_operation_that_the_client_lacks_ends_the_run() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn the_self_test_proposes_only_operations_that_work() {
     let Some(squall) = setup_or_skip() else { return };
     for how in ["all", "exit", "read", "write"] {

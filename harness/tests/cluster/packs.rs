@@ -66,7 +66,7 @@ fn a_pack_replays_without_the_directory_of_its_cluster_file() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn a_replay_says_which_files_it_lacks_and_how_to_supply_them() {
     let Some((squall, run)) = record_run() else { return };
     let start = squall.dir().join("db/bin/start");

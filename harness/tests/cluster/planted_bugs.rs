@@ -43,7 +43,7 @@ fn assert_zoo_finds(squall: &Squall, bugs: &str) {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn finds_planted_bugs_and_reports_no_control() {
     let Some(squall) = sandbox_or_skip() else { return };
     let few = if open_fuse().is_ok() { FEW_BUGS } else { FEW_BUGS_WITHOUT_DISKS };
@@ -78,13 +78,13 @@ fn a_bug_of_another_store_or_of_none_is_a_usage_error() {
 
 /// Returns whether a run with the `secede` fault has a non-linearizable history. The final reads of
 /// a split cluster can time out for minutes, so the run is killed if the violation shows earlier.
-fn clients_see_a_violation(squall: &Squall, bug: &str, seed: u32) -> bool {
+fn clients_see_a_violation(squall: &Squall, bug: &str) -> bool {
     let args = format!(
-        "run raft --bug {bug} --seed {seed} --time 8s --faults secede --fault-every 2s \
-         --fault-for 600ms --out {bug}-{seed}"
+        "run raft --bug {bug} --seed 1 --time 30s --faults secede --fault-every 2s \
+         --fault-for 600ms --out {bug}"
     );
     let mut run = squall.spawn(&args.split(' ').collect::<Vec<_>>());
-    let run_dir = squall.dir().join(format!("{bug}-{seed}/latest"));
+    let run_dir = squall.dir().join(format!("{bug}/latest"));
     let history = || fs::read_to_string(run_dir.join("history.jsonl")).unwrap_or_default();
     squall.wait_for("the final reads", || {
         let history = history();
@@ -106,11 +106,11 @@ fn clients_see_a_violation(squall: &Squall, bug: &str, seed: u32) -> bool {
 
 /// R31 counts new members too early, and R32 keeps a membership change that was rolled back.
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn clients_see_a_split_brain_after_the_secede_fault() {
     let Some(squall) = sandbox_or_skip() else { return };
     for bug in ["R31", "R32"] {
-        assert!((1..=4).any(|seed| clients_see_a_violation(&squall, bug, seed)), "{bug}");
+        assert!(clients_see_a_violation(&squall, bug), "{bug}");
     }
 }
 

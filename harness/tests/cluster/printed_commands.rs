@@ -82,7 +82,7 @@ fn commands_after_checks_simulations_and_errors_work_as_printed() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn commands_after_a_valid_or_failed_run_work_as_printed() {
     let Some(mut shell) = shell_with_store() else { return };
     let options = "--nodes 1 --rate 300 --clients 4 --bind any --out 'my runs'";
@@ -100,14 +100,14 @@ fn commands_after_a_valid_or_failed_run_work_as_printed() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn commands_for_reproducing_a_violation_work_as_printed() {
     let Some(mut shell) = shell_with_store() else { return };
     shell.run(&format!("squall run {STORE} {BROKEN} --out 'my runs'"), &[1]);
     shell.run("cp -rL 'my runs/latest' 'a run' && squall report 'a run'", &[0]);
     shell.run("squall pack 'a run'", &[0]);
     shell.run("squall replay 'a run' --runs 1 --out 'my replays'", &[1]);
-    shell.run("squall shrink 'a run' --budget 4s --to 'my shrinks'", &[0, 1, 2]);
+    shell.run("squall shrink 'a run' --runs 2 --to 'my shrinks'", &[1]);
     shell.assert_suggestions_work(&[
         "^squall replay 'my runs/.*' --runs 10$",
         r"replay .*\.tar\.gz",
@@ -115,7 +115,7 @@ fn commands_for_reproducing_a_violation_work_as_printed() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn commands_after_a_run_on_a_running_cluster_work_as_printed() {
     let Some(mut shell) = shell_with_store() else { return };
     for (is_stale, name, code) in [(true, "stale", 1), (false, "sound", 0)] {
@@ -128,7 +128,7 @@ fn commands_after_a_run_on_a_running_cluster_work_as_printed() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn commands_of_fuzzing_campaigns_work_as_printed() {
     let Some(mut shell) = shell_with_store() else { return };
     let fuzz = format!("squall fuzz {STORE} --seed 7 --runs 1 --shard 0/1 --budget 40s");
@@ -139,7 +139,7 @@ fn commands_of_fuzzing_campaigns_work_as_printed() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn commands_of_gates_and_comparisons_work_as_printed() {
     let Some(mut shell) = shell_with_store() else { return };
     shell.write("kv.toml", CLUSTER_FILE.replace("$FILES", "$FILES/my store"));
@@ -147,7 +147,7 @@ fn commands_of_gates_and_comparisons_work_as_printed() {
     shell.write("my store/my gate.toml", format!("squall_gate = 1\n[[check]]\n{check}\n"));
     shell.run("squall gate 'my store/my gate.toml' --dry-run", &[0]);
     shell.run("squall gate 'my store/my gate.toml' --seed 3 --out 'my gate'", &[1]);
-    let settings = "'quorum --r 1 --w 1 --no-write-back' --profiles partitions --time 3s";
+    let settings = "'quorum --versions coordinator-local' --profiles partitions --time 3s";
     shell.run(&format!("squall compare {settings} --repetitions 1 --out 'my table'"), &[0, 1]);
     shell.assert_suggestions_work(&["^squall (check|replay) 'my gate/"]);
 }

@@ -226,7 +226,7 @@ fn an_s3_store_is_tested_by_its_url() {
 }
 
 #[test]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "nightly: needs PostgreSQL"]
 fn a_violation_keeps_its_tables_and_a_replay_gets_the_password_only_for_a_named_server() {
     let Some(server) = TestServer::start(ServerKind::Postgres) else { return };
     let squall = Squall::new();
@@ -279,7 +279,7 @@ fn run_template(squall: &Squall, name: &str, options: &str) -> CapturedOutput {
 }
 
 #[test]
-#[ignore = "needs Redis"]
+#[ignore = "nightly: needs Redis"]
 fn a_node_that_squall_starts_never_gets_the_password_in_the_environment() {
     let Some(squall) = sandbox_or_skip() else { return };
     if !check_installed("redis-server", "redis-server") {
@@ -290,11 +290,11 @@ fn a_node_that_squall_starts_never_gets_the_password_in_the_environment() {
     fs::write(squall.dir().join("db.toml"), file).unwrap();
     let run =
         wait_for_output(squall.spawn_with_env(&["run", "db.toml"], &[("REDISCLI_AUTH", PASSWORD)]));
-    assert!(exit_code(&run) != 0 && run.text().contains("NOAUTH"), "{}", run.text());
+    assert!(exit_code(&run) == 255 && run.text().contains("NOAUTH"), "{}", run.text());
 }
 
 #[test]
-#[ignore = "needs Redis"]
+#[ignore = "nightly: needs Redis"]
 fn all_workloads_follow_the_redirects_of_a_redis_cluster() {
     let Some(squall) = sandbox_or_skip() else { return };
     if check_installed("redis-server", "redis-server") {

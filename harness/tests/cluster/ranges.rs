@@ -4,7 +4,7 @@ use std::fs;
 
 use crate::common::{CapturedOutput, Squall, exit_code, require_python};
 
-/// With `torn`, a range includes only the last of the writes that overlap it, so each key alone is
+/// With `torn`, a range waits for two writes and includes only the last, so each key alone is
 /// linearizable. With `stale`, a listing reuses its last answer.
 const CLIENT: &str = r#"
 import fcntl, json, os, sys, time
@@ -35,11 +35,18 @@ def execute(request):
         keys = [key for key in os.listdir("data") if request["from"] <= key <= request["to"]]
         return {"ok": {key: read(key) for key in keys}}
     found = {key: read(key) for key in request["keys"]}
-    fcntl.flock(lock, fcntl.LOCK_UN)
-    time.sleep(0.05)
-    new = [key for key in found if read(key) != found[key]]
+    # One range waits at a time, so that the other clients can write.
+    if list(found.values()).count(None) < 2 or "trial" in request["from"] or os.path.exists("waits"):
+        return {"ok": found}
+    os.mkdir("waits")
+    new, deadline = [], time.monotonic() + 1
+    while len(new) < 2 and time.monotonic() < deadline:
+        fcntl.flock(lock, fcntl.LOCK_UN)
+        time.sleep(0.002)
+        new = [key for key in found if read(key) != found[key]]
+    os.rmdir("waits")
     if new:
-        last = max(new, key=read)
+        last = max(new, key=lambda key: os.stat("data/" + key).st_mtime_ns)
         found[last] = read(last)
     return {"ok": found}
 
@@ -85,18 +92,16 @@ fn a_listing_is_one_read_of_each_key_and_a_stale_one_is_found() {
 }
 
 #[test]
-#[ignore = "slow: waits for the smoke test to give up"]
+#[ignore = "nightly: waits for the smoke test to give up"]
 fn a_listing_that_is_not_an_object_is_not_taken_for_an_empty_one() {
     let (_, run) = run("list", "array", "register");
-    assert!(exit_code(&run) != 1 && run.text().contains("must be an object"), "{}", run.text());
+    assert!(exit_code(&run) == 255 && run.text().contains("must be an object"), "{}", run.text());
 }
 
 #[test]
 fn a_range_is_one_transaction_and_a_torn_one_is_found() {
     let valid = run("range", "none", "long-fork").1;
     assert_eq!(exit_code(&valid), 0, "{}", valid.text());
-    // A run has only a few dozen writes, so on a busy machine no range may overlap two of them.
-    let mut runs = (0..3).map(|_| run("range", "torn", "long-fork").1);
-    let torn = runs.find(|it| exit_code(it) != 0).expect("a run finds the flaw");
+    let torn = run("range", "torn", "long-fork").1;
     assert_eq!(exit_code(&torn), 1, "{}", torn.text());
 }

@@ -24,7 +24,7 @@ fn run_plan(squall: &Squall, plan: &str) -> Vec<Value> {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn majority_faults_probe_each_node_and_replay_on_the_same_nodes() {
     let Some(squall) = sandbox_or_skip() else { return };
     let schedule = [

@@ -6,8 +6,8 @@ use std::path::Path;
 
 use crate::common::{Squall, exit_code, sandbox_or_skip};
 
-/// Quorum options that lose writes in nearly every run.
-const UNSOUND_OPTIONS: &str = "--r 1 --w 1 --no-write-back --time 4s";
+/// Quorum options that lose a write whenever a coordinator with a lower counter follows another.
+const UNSOUND_OPTIONS: &str = "--versions coordinator-local --time 4s";
 
 /// Appends the contents of all human-readable files below `dir` to `found`.
 fn collect_texts(dir: &Path, found: &mut Vec<String>) {
@@ -42,7 +42,7 @@ fn assert_paths_exist(squall: &Squall, paths: &BTreeSet<String>, stdout: &str) {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn every_path_that_a_campaign_reports_exists() {
     let Some(squall) = sandbox_or_skip() else { return };
     let args = format!("fuzz quorum --seed 7 --runs 2 --out night -- {UNSOUND_OPTIONS}");
@@ -56,7 +56,7 @@ fn every_path_that_a_campaign_reports_exists() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn every_path_that_a_gate_or_a_comparison_reports_exists() {
     let Some(squall) = sandbox_or_skip() else { return };
     let gate = format!(

@@ -1,6 +1,7 @@
 //! End-to-end tests of reproducing a violation: packing and replaying it, shrinking it, and
 //! bisecting to the revision that introduced it.
 
+use std::cell::RefCell;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -9,11 +10,12 @@ use std::process::Command;
 use serde_json::Value;
 use squall::plan::RunPlan;
 
-use crate::common::{Squall, exit_code, sandbox_or_skip};
+use crate::common::{Squall, exit_code, sandbox_or_skip, wait_for_output};
+use crate::quirky_store::{STORE_COMMAND, run_store, write_cluster_file};
 
 /// Executes a run that `extra_args` make reliably invalid, and returns its directory's name.
 fn record_invalid_run(squall: &Squall, extra_args: &[&str]) -> String {
-    let base_args = ["run", "quorum", "--time", "2s", "--faults", "none", "--seed", "7"];
+    let base_args = ["run", "quorum", "--time", "1s", "--faults", "none", "--seed", "7"];
     let run = squall.run(&[&base_args[..], extra_args].concat());
     assert_eq!(exit_code(&run), 1, "{}", run.text());
     squall.latest().file_name().expect("a folder").to_string_lossy().into_owned()
@@ -27,7 +29,8 @@ fn a_packed_run_is_replayed_in_another_directory() {
     let run = record_invalid_run(&squall, &UNSOUND_ARGS);
     let packed = squall.run(&["pack", &run, "--to", "run.tar.gz"]);
     assert_eq!(exit_code(&packed), 0, "{}", packed.text());
-    let again = squall.run(&["replay", "run.tar.gz", "--out", "elsewhere", "--until-fail"]);
+    let again =
+        squall.run(&["replay", "run.tar.gz", "--out", "elsewhere", "--until-fail", "--runs=1"]);
     assert_eq!(exit_code(&again), 1, "{}", again.text());
     assert!(again.stderr.contains(&format!("unpacked to elsewhere/{run}")), "{}", again.text());
     let fixed = squall.run(&["replay", &run, "--fixed"]);
@@ -46,6 +49,20 @@ fn a_violation_is_shrunk_and_its_plan_can_be_run() {
     let state = fs::read_to_string(squall.dir().join("small/shrink.json")).expect("a state");
     let state: Value = serde_json::from_str(&state).expect("it is JSON");
     assert!(state["before"]["hits"].as_u64() >= Some(1), "{state}");
+}
+
+/// A run waits longer for this store to start than the test waits for `shrink`.
+#[test]
+fn shrinking_ends_at_its_deadline_although_the_store_hangs() {
+    let Some(squall) = sandbox_or_skip() else { return };
+    write_cluster_file(&squall, STORE_COMMAND, "returns = '10m'");
+    run_store(&squall, "--nodes 2 --faults none --time 1s", 1);
+    fs::write(squall.dir().join("store.py"), "import time\ntime.sleep(9999)").unwrap();
+    let shrink = RefCell::new(squall.spawn(&["shrink", "latest", "--budget=2s"]));
+    squall.wait_for("the deadline", || shrink.borrow_mut().try_wait().unwrap().is_some());
+    let output = wait_for_output(shrink.into_inner());
+    assert_eq!(exit_code(&output), 2, "{}", output.text());
+    squall.wait_for("the end of all processes", || squall.processes().is_empty());
 }
 
 /// Creates a Git repository whose second commit switches the store to coordinator-local versions.
@@ -70,6 +87,7 @@ fn create_repository(dir: &Path) {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn bisect_finds_the_revision_that_introduced_a_violation() {
     let Some(squall) = sandbox_or_skip() else { return };
     let store = squall.dir().join("store");

@@ -54,7 +54,7 @@ fn a_fault_hits_one_program_and_clients_use_only_their_role() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn a_crash_names_its_program() {
     let crashes = "until grep -q ^/k log; do sleep 0.1; done; echo out of cheese; exit 7";
     let file = CLUSTER_FILE.replace("exec tail -f /dev/null", crashes);
@@ -66,7 +66,7 @@ fn a_crash_names_its_program() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn a_fault_on_a_program_is_replayed_from_a_history_and_from_a_pack() {
     let Some(squall) = setup_or_skip(&CLUSTER_FILE.replace("durable", "forgetful")) else { return };
     run(&squall, "run db/db.toml --seed 1 --time 4s --faults kill@server --nodes gateway=1", 1);

@@ -27,6 +27,7 @@ fn a_strict_quorum_is_valid_under_every_fault_and_when_rechecked() {
         assert!(history.contains(&format!(r#""f":"{kind}""#)), "{kind} was injected");
     }
     assert!(run.stdout.trim_end().ends_with("/report.html#why"), "{}", run.stdout);
+    assert!(fs::read_to_string(dir.join("doctor.json")).unwrap().contains("\"findings\""));
     let page = || fs::read_to_string(dir.join("report.html")).expect("each run has a page");
     let first = page();
     let checked = squall.run(&["check", "latest"]);
@@ -66,9 +67,15 @@ fn a_strict_quorum_is_valid_under_every_fault_and_when_rechecked() {
 }
 
 #[test]
-fn quorums_of_one_are_invalid_with_a_small_witness() {
+fn lost_updates_are_invalid_with_a_small_witness() {
     let Some(squall) = sandbox_or_skip() else { return };
-    let run = squall.run(&["run", "quorum", "--r", "1", "--w", "1", "--seed", "7", "--time", "8s"]);
+    let run = squall.run(&[
+        "run",
+        "--versions=coordinator-local",
+        "--faults=none",
+        "--seed=7",
+        "--time=1s",
+    ]);
     assert_eq!(exit_code(&run), 1, "{}", run.text());
     assert!(run.stdout.contains("INVALID"), "{}", run.stdout);
     let dir = squall.latest();
@@ -86,19 +93,9 @@ fn quorums_of_one_are_invalid_with_a_small_witness() {
 
 #[test]
 #[ignore = "nightly: runs a real cluster"]
-fn coordinator_local_versions_lose_updates() {
+fn quorums_of_one_serve_stale_reads_during_a_partition() {
     let Some(squall) = sandbox_or_skip() else { return };
-    let run = squall.run(&[
-        "run",
-        "--versions",
-        "coordinator-local",
-        "--faults",
-        "none",
-        "--seed",
-        "3",
-        "--time",
-        "4s",
-    ]);
+    let run = squall.run(&["run", "--r=1", "--w=1", "--faults=partition", "--seed=7", "--time=8s"]);
     assert_eq!(exit_code(&run), 1, "{}", run.text());
 }
 
@@ -148,7 +145,7 @@ fn ctrl_c_stops_the_run_cleanly_and_the_partial_history_is_checked() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn a_plan_can_be_printed_changed_and_run() {
     let Some(squall) = sandbox_or_skip() else { return };
     let plan = squall.run(&["plan", "--seed", "9", "--time", "4s", "--faults", "pause"]);
@@ -163,7 +160,8 @@ fn a_plan_can_be_printed_changed_and_run() {
 }
 
 #[test]
-fn many_runs_stop_at_the_first_violation() {
+#[ignore = "nightly: runs a real cluster"]
+fn no_further_run_follows_a_violation() {
     let Some(squall) = sandbox_or_skip() else { return };
     let broken = [
         "run",
@@ -188,7 +186,7 @@ fn many_runs_stop_at_the_first_violation() {
 }
 
 #[test]
-#[ignore = "needs etcd"]
+#[ignore = "nightly: needs etcd"]
 fn etcd_is_valid_with_linearizable_reads_and_invalid_with_serializable_ones() {
     let Some(squall) = sandbox_or_skip() else { return };
     if !check_installed("etcd", "etcd-server") {
@@ -212,16 +210,6 @@ fn etcd_is_valid_with_linearizable_reads_and_invalid_with_serializable_ones() {
 }
 
 #[test]
-fn a_run_saves_the_doctor_report() {
-    let Some(squall) = sandbox_or_skip() else { return };
-    let run = squall.run(&["run", "--faults", "none", "--seed", "6", "--time", "2s"]);
-    assert_eq!(exit_code(&run), 0, "{}", run.text());
-    let report = fs::read_to_string(squall.latest().join("doctor.json"))
-        .expect("every run stores the report");
-    assert!(report.contains("\"findings\""), "{report}");
-}
-
-#[test]
 fn ctrl_c_twice_ends_all_runs() {
     let Some(squall) = sandbox_or_skip() else { return };
     let child = squall.spawn(&["run", "--seed", "2", "--time", "30s", "--runs", "3"]);
@@ -238,11 +226,10 @@ fn ctrl_c_twice_ends_all_runs() {
 #[test]
 fn the_default_output_has_at_most_twenty_lines_and_report_txt_has_the_rest() {
     let Some(squall) = sandbox_or_skip().map(Squall::with_default_output) else { return };
-    let args = ["run", "--r", "1", "--w", "1", "--nodes", "3", "--seed", "7", "--time", "3s"];
+    let args = ["run", "--faults=none", "--nodes=3", "--seed=7", "--time=1s"];
     let run = wait_for_output(squall.spawn_with_env(&args, &[("COLUMNS", "80")]));
     assert!(run.stdout.lines().count() + run.stderr.lines().count() <= 20, "{}", run.text());
-    let has_damage = [" were stale", " were outdated"].iter().any(|it| run.stdout.contains(it));
-    assert!(has_damage && !run.stdout.contains("p99"), "{}", run.text());
+    assert!(exit_code(&run) == 0 && !run.stdout.contains("p99"), "{}", run.text());
     assert!(run.stdout.ends_with("/report.html#why\n"), "{}", run.text());
     assert!(fs::read_to_string(squall.latest().join("report.txt")).unwrap().contains("p99"));
 }

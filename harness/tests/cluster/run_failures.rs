@@ -38,7 +38,7 @@ fn write_short_timeout_plan(squall: &Squall) -> String {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn a_node_that_never_becomes_ready_is_the_harness_error_and_shows_its_log() {
     let Some(squall) = sandbox_or_skip() else { return };
     let plan = write_short_timeout_plan(&squall);
@@ -54,7 +54,7 @@ fn a_node_that_never_becomes_ready_is_the_harness_error_and_shows_its_log() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn a_node_that_ends_at_the_start_shows_why() {
     let Some(squall) = sandbox_or_skip() else { return };
     let plan = write_short_timeout_plan(&squall);
@@ -63,7 +63,7 @@ fn a_node_that_ends_at_the_start_shows_why() {
         "echo cannot bind my soul >&2; exit 7",
         &["run", "--plan", &plan],
     );
-    assert!([1, 255].contains(&exit_code(&output)), "{}", output.text());
+    assert_eq!(exit_code(&output), 255, "{}", output.text());
     assert!(
         output.stdout.contains("cannot bind my soul") && output.stdout.contains("exit status 7"),
         "{}",
@@ -72,6 +72,7 @@ fn a_node_that_ends_at_the_start_shows_why() {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn a_node_that_dies_by_itself_is_a_crash_with_its_log() {
     let Some(squall) = sandbox_or_skip() else { return };
     let child = squall.spawn(&["run", "--faults", "none", "--seed", "4", "--time", "5s"]);

@@ -98,7 +98,7 @@ exec sleep 600
 
 /// The wrapper script reads a file next to it and starts a program in another directory.
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn a_program_under_tmp_is_visible_in_the_sandbox_with_the_files_it_needs() {
     let Some(squall) = sandbox_or_skip() else { return };
     let store = squall.dir().join("store");
@@ -115,12 +115,11 @@ fn a_program_under_tmp_is_visible_in_the_sandbox_with_the_files_it_needs() {
     let no_faults = ["--faults", "none", "--time", "2s", "--seed", "1"];
     let run =
         squall.run(&[&["run", "raft", "--program", "store/bin/store"], &no_faults[..]].concat());
-    // A run this short need not prove anything about the store.
-    assert!(matches!(exit_code(&run), 0 | 3), "{}", run.text());
+    assert_eq!(exit_code(&run), 0, "{}", run.text());
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn a_binary_replaced_during_a_run_changes_nothing() {
     let Some(squall) = sandbox_or_skip() else { return };
     let copy = squall.copy_program("squall-copy");

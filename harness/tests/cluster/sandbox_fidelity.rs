@@ -12,6 +12,7 @@ const KILL_OPTIONS: &str = "--nodes 1 --time 4s --faults kill --seed 5";
 const POWER_OPTIONS: &str = "--nodes 1 --time 4s --faults power --seed 5";
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn a_kill_keeps_tmp_and_shm_and_the_restarted_node_has_new_process_ids() {
     let Some(squall) = sandbox_or_skip() else { return };
     write_cluster_file(&squall, &format!("{STORE_COMMAND} folder=/tmp/store pid-file"), "");
@@ -20,7 +21,7 @@ fn a_kill_keeps_tmp_and_shm_and_the_restarted_node_has_new_process_ids() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn a_power_failure_empties_tmp_and_shm_and_a_violation_names_their_files() {
     let Some(squall) = disks_or_skip() else { return };
     write_cluster_file(&squall, &format!("{STORE_COMMAND} folder=/tmp/store pid-file"), "");
@@ -30,7 +31,7 @@ fn a_power_failure_empties_tmp_and_shm_and_a_violation_names_their_files() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn the_disk_hides_its_probe_and_has_extended_attributes_and_unnamed_files() {
     let Some(squall) = disks_or_skip() else { return };
     write_cluster_file(&squall, &format!("{STORE_COMMAND} strict xattr tmpfile"), "");
@@ -38,7 +39,7 @@ fn the_disk_hides_its_probe_and_has_extended_attributes_and_unnamed_files() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn a_lost_file_is_named_and_a_flush_after_setup_keeps_it() {
     let Some(squall) = disks_or_skip() else { return };
     write_cluster_file(&squall, &format!("{STORE_COMMAND} unsynced-identity"), "");
@@ -50,7 +51,7 @@ fn a_lost_file_is_named_and_a_flush_after_setup_keeps_it() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn a_synchronous_write_tears_and_fails_like_a_write_and_a_sync() {
     let Some(squall) = disks_or_skip() else { return };
     for how in ["open", "call"] {
@@ -83,7 +84,7 @@ fn clock_jump_schedule(offset_ms: i64, with_disk: bool) -> impl FnOnce(&mut serd
 const CLOCK_OPTIONS: &str = "--nodes 1 --time 5s --faults clock --seed 1 --reads 90";
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn a_wait_for_a_deadline_on_a_shifted_clock_lasts_as_requested() {
     let Some(squall) = disks_or_skip() else { return };
     write_cluster_file(&squall, &format!("{STORE_COMMAND} waits=semaphore,condition,sleep"), "");
@@ -99,7 +100,7 @@ fn a_wait_for_a_deadline_on_a_shifted_clock_lasts_as_requested() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn a_deadline_that_cannot_be_moved_is_reported() {
     let Some(squall) = sandbox_or_skip() else { return };
     write_cluster_file(&squall, &format!("{STORE_COMMAND} waits=timer"), "");

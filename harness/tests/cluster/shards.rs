@@ -45,7 +45,7 @@ fn the_history_names_the_node_to_which_a_client_program_was_redirected() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn http_redirects_are_followed_if_the_file_has_leads() {
     let Some(squall) = sandbox_or_skip() else { return };
     let http = "[http]\nread = 'GET /$KEY'\nwrite = \"PUT /$KEY\\n\\n$VALUE\"";

@@ -19,11 +19,9 @@ fn no_row_of_a_run_reaches_a_publication_unless_that_is_allowed() {
              'proto_version', '1', 'publication_names', 'everything') where get_byte(data, 0) = 73",
         )
     };
-    for options in [&[][..], &["--workload", "sql"]] {
+    for options in [&[][..], &["--workload", "sql", "--sql", "fresh_keys=on"]] {
         let run = run_url(&squall, &url, options);
-        // With some seeds, `sql` finds an anomaly of PostgreSQL's own `ON CONFLICT DO NOTHING`.
-        let has_verdict = exit_code(&run) == 0 || (exit_code(&run) == 1 && !options.is_empty());
-        assert!(has_verdict && run.stdout.contains("unlogged tables"), "{}", run.text());
+        assert!(exit_code(&run) == 0 && run.stdout.contains("unlogged tables"), "{}", run.text());
     }
     let logged = format!("{url}?replica_reads=on");
     assert_refused(&squall, &logged, ("publication `everything`", "--allow replication"));
@@ -36,7 +34,7 @@ fn no_row_of_a_run_reaches_a_publication_unless_that_is_allowed() {
 }
 
 #[test]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "nightly: needs PostgreSQL"]
 fn unlogged_tables_that_the_server_empties_are_no_violation() {
     let Some(server) = TestServer::start(ServerKind::Postgres) else { return };
     let (squall, url) = (Squall::new(), server.url());
@@ -50,7 +48,7 @@ fn unlogged_tables_that_the_server_empties_are_no_violation() {
 }
 
 #[test]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "nightly: needs PostgreSQL"]
 fn a_cancelled_wait_for_a_standby_is_unknown_although_the_role_hides_warnings() {
     let Some(server) = TestServer::start(ServerKind::Postgres) else { return };
     let (squall, url) = (Squall::new(), server.url());
@@ -97,7 +95,7 @@ fn a_full_cache_is_refused_and_its_evictions_are_no_violation() {
 }
 
 #[test]
-#[ignore = "needs Redis, PostgreSQL and MariaDB"]
+#[ignore = "nightly: needs Redis, PostgreSQL and MariaDB"]
 fn a_run_that_would_take_the_last_connections_is_refused_without_taking_them() {
     for (kind, limit, refusals) in [
         (ServerKind::Redis, "config set maxclients 46", ("info stats", "rejected_connections:0")),
@@ -122,7 +120,7 @@ fn a_run_that_would_take_the_last_connections_is_refused_without_taking_them() {
 }
 
 #[test]
-#[ignore = "needs MariaDB"]
+#[ignore = "nightly: needs MariaDB"]
 fn mariadb_settings_neither_change_outcomes_nor_let_a_replica_diverge() {
     let Some(server) = TestServer::start(ServerKind::Mariadb) else { return };
     let (squall, url) = (Squall::new(), server.url());

@@ -30,7 +30,7 @@ fn saw_committed_voters(squall: &Squall, node: &str, voters: &[&str]) -> bool {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn a_raft_cluster_adds_new_nodes_and_removes_them_again() {
     let Some(squall) = sandbox_or_skip() else { return };
     let schedule = [
@@ -106,6 +106,7 @@ fn assert_spare_trace_is_checked(squall: &Squall) {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn a_raft_member_is_replaced_by_an_empty_node_and_comes_back() {
     let Some(squall) = sandbox_or_skip() else { return };
     let replace = json!({"replace": {"target": {"node": "n2"}}});
@@ -171,7 +172,7 @@ fn a_plan_has_as_many_spare_nodes_as_its_schedule_can_use() {
 /// Two voters remain, and the spare is down when it is due to leave. Its removal cannot be
 /// committed without its own vote.
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn a_spare_node_that_still_votes_is_started_again_after_a_kill() {
     let Some(squall) = sandbox_or_skip() else { return };
     let shrink = json!({"shrink": {"order": ["n1", "n2", "n3"], "to": 1}});
@@ -186,7 +187,7 @@ fn a_spare_node_that_still_votes_is_started_again_after_a_kill() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn a_seceding_leader_removes_no_member_and_leads_again() {
     let Some(squall) = sandbox_or_skip() else { return };
     let secede = json!({"id": 0, "at_ms": 2_000, "for_ms": 1_500, "fault": {"secede": {}}});

@@ -15,6 +15,7 @@ use crate::common::{
 /// `index`, final reads by value miss a row. With `swaps`, an update returns no rows.
 const CLIENT: &str = r#"
 import fcntl, json, random, sqlite3, sys
+random.seed(1)
 flaw, lock = sys.argv[1], open("lock", "a")
 db = sqlite3.connect("db", isolation_level=None)
 
@@ -112,6 +113,7 @@ fn lost_commits_give_a_counterexample_a_script_and_a_proof() {
 }
 
 #[test]
+#[ignore = "nightly: runs a real cluster"]
 fn an_index_that_lacks_rows_is_named() {
     let squall = Squall::new();
     let run = run_program(&squall, "index");
@@ -120,9 +122,10 @@ fn an_index_that_lacks_rows_is_named() {
 }
 
 #[test]
+#[ignore = "nightly: runs a real cluster"]
 fn a_program_that_misreports_a_statement_fails_before_the_load() {
     let run = run_program(&Squall::new(), "swaps");
-    assert!(exit_code(&run) > 1 && run.text().contains("smoke test"), "{}", run.text());
+    assert!(exit_code(&run) == 255 && run.text().contains("smoke test"), "{}", run.text());
 }
 
 /// Compares the isolation levels of a server, and returns the isolation of the strongest models.
@@ -140,7 +143,7 @@ fn strongest_models(server: &TestServer, options: &str) -> Vec<String> {
 }
 
 #[test]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "nightly: needs PostgreSQL"]
 fn each_level_of_postgres_gives_its_model() {
     let Some(server) = TestServer::start(ServerKind::Postgres) else { return };
     let models = strongest_models(&server, "--sql shape=standard --sql fresh_keys=on");
@@ -148,7 +151,7 @@ fn each_level_of_postgres_gives_its_model() {
 }
 
 #[test]
-#[ignore = "needs MariaDB"]
+#[ignore = "nightly: needs MariaDB"]
 fn each_level_of_mariadb_gives_its_model() {
     let Some(server) = TestServer::start(ServerKind::Mariadb) else { return };
     assert_eq!(
@@ -158,7 +161,7 @@ fn each_level_of_mariadb_gives_its_model() {
 }
 
 #[test]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "nightly: needs PostgreSQL"]
 fn postgres_with_fresh_keys_is_valid_under_kills_and_vacuums() {
     let Some(squall) = sandbox_or_skip() else { return };
     if !check_installed("psql", "postgresql") {

@@ -20,6 +20,7 @@ fn faults_at_stage(history: &str, stage: &str) -> Vec<(String, Value)> {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn a_run_in_racks_loses_racks_and_spines_and_is_valid() {
     let Some(squall) = sandbox_or_skip() else { return };
     let output = squall.run(&[
@@ -72,7 +73,7 @@ fn a_run_in_racks_loses_racks_and_spines_and_is_valid() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn replicas_are_in_distinct_racks_and_nodes_report_their_rack() {
     let Some(squall) = sandbox_or_skip() else { return };
     let n_reports = squall.run(&[
@@ -202,7 +203,7 @@ fn invalid_topology_options_are_refused_with_an_explanation() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn a_healed_slow_region_keeps_the_configured_latency_between_zones() {
     if let Err(error) = squall_nemeses::switch::check_access() {
         return crate::common::skip(&error.to_string());

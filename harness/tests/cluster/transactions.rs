@@ -132,7 +132,7 @@ fn find_anomalies(committed: &[CommittedTxn]) -> BTreeSet<&'static str> {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn transactions_of_the_raft_store_are_serial_under_faults() {
     for workload in ["list-append", "rw-register", "write-skew"] {
         let Some(squall) = sandbox_or_skip() else { return };
@@ -161,7 +161,7 @@ fn transactions_of_the_raft_store_are_serial_under_faults() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn the_bank_and_long_fork_workloads_are_checked_without_a_flag() {
     for (workload, expected) in [
         ("bank", "the bank kept a constant total"),
@@ -171,13 +171,13 @@ fn the_bank_and_long_fork_workloads_are_checked_without_a_flag() {
         let arguments =
             ["run", "raft", "--seed", "7", "--time", "6s", "--faults", "partition", "--workload"];
         let run = squall.run(&[&arguments[..], &[workload]].concat());
-        assert_ne!(exit_code(&run), 1, "{}", run.text());
+        assert_eq!(exit_code(&run), 0, "{}", run.text());
         assert!(run.stdout.contains(expected), "{}", run.text());
     }
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn each_planted_bug_of_transactions_shows_its_anomaly() {
     for (bug, workload, anomaly) in [
         ("R40", "rw-register", "lost update"),
@@ -199,6 +199,7 @@ fn each_planted_bug_of_transactions_shows_its_anomaly() {
 }
 
 #[test]
+#[ignore = "nightly: runs a real cluster"]
 fn a_planted_fractured_read_of_raft_changes_the_total_of_the_bank() {
     let Some(squall) = sandbox_or_skip() else { return };
     let bank = ["run", "raft", "--seed", "7", "--time", "6s", "--faults", "none", "--bug", "R42"];
@@ -250,6 +251,7 @@ fn postgres_runs_at_the_isolation_level_that_the_cluster_file_declares() {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn a_node_of_the_maelstrom_exercises_runs_as_it_is() {
     require_python();
     let Some(squall) = sandbox_or_skip() else { return };
@@ -257,7 +259,7 @@ fn a_node_of_the_maelstrom_exercises_runs_as_it_is() {
     assert_eq!(exit_code(&written), 0, "{}", written.text());
     let arguments = ["run", "maelstrom.toml", "--workload", "list-append", "--seed", "7"];
     let run = squall.run(&[&arguments[..], &["--time", "6s", "--faults", "partition"]].concat());
-    assert_ne!(exit_code(&run), 1, "{}", run.text());
+    assert_eq!(exit_code(&run), 0, "{}", run.text());
     assert!(run.stdout.contains("strictly serializable (strong-ser) holds"), "{}", run.text());
 }
 

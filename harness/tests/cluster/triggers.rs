@@ -23,6 +23,7 @@ fn incarnation_trace(squall: &Squall, node: &str, incarnation: u64) -> Vec<Value
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn a_leader_is_killed_between_its_append_and_its_fsync() {
     let Some(squall) = sandbox_or_skip() else { return };
     let at_the_append = json!({
@@ -45,7 +46,7 @@ fn a_leader_is_killed_between_its_append_and_its_fsync() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn a_leader_that_must_step_down_at_an_append_is_not_held_there() {
     let Some(squall) = sandbox_or_skip() else { return };
     let at_an_append = |id: u64, at_ms: u64, fault: Value| {
@@ -252,7 +253,7 @@ fn a_packet_cannot_be_waited_for_on_the_kernels_network() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn a_new_leader_is_killed_before_other_nodes_learn_of_its_election() {
     let Some(squall) = sandbox_or_skip() else { return };
     let schedule = [
@@ -294,7 +295,7 @@ fn the_newest_and_candidate_targets_follow_the_state_of_the_cluster() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn a_cluster_shrinks_and_grows_back() {
     let Some(squall) = sandbox_or_skip() else { return };
     let order = ["n2", "n1", "n3"];
@@ -321,7 +322,7 @@ fn a_cluster_shrinks_and_grows_back() {
 }
 
 #[test]
-#[ignore = "needs etcd"]
+#[ignore = "nightly: needs etcd"]
 fn a_new_leader_of_an_external_system_is_detected_by_polling() {
     let Some(squall) = sandbox_or_skip() else { return };
     if !check_installed("etcd", "etcd-server") {
@@ -373,7 +374,7 @@ fn an_operation_count_triggers_a_fault_and_an_unmet_trigger_skips_it() {
 /// Uses one node, which never stands for election again. With three, a stall of the machine could
 /// start an election.
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn a_fault_that_waits_for_a_role_neither_delays_nor_shortens_another() {
     let Some(squall) = sandbox_or_skip() else { return };
     let schedule = [

@@ -31,7 +31,7 @@ fn parse_steps() -> Vec<TutorialStep> {
 /// `directory` if the command changes it.
 fn run_in_shell(command: &str, directory: &mut PathBuf, squall: &Squall) -> CapturedOutput {
     let programs = Path::new(env!("CARGO_BIN_EXE_squall")).parent().expect("a directory");
-    let path = format!("{}:{}", programs.display(), std::env::var("PATH").unwrap_or_default());
+    let path = format!("{}:{}", programs.display(), crate::common::search_path());
     let last_directory = squall.dir().join("pwd");
     let output = Command::new("sh")
         .args(["-c", &format!("exec 2>&1; {command}; code=$?; pwd > \"$0\"; exit $code")])
@@ -63,7 +63,7 @@ fn the_tutorial_finds_the_bug_and_its_fix_makes_the_store_valid() {
     let mut directory = squall.dir().to_owned();
     let mut codes = Vec::new();
     for TutorialStep { command, output } in parse_steps() {
-        let actual = run_in_shell(command, &mut directory, &squall);
+        let actual = run_in_shell(&crate::common::with_seed(command), &mut directory, &squall);
         let is_invalid = output.iter().any(|line| line.starts_with("INVALID"));
         assert_eq!(exit_code(&actual), i32::from(is_invalid), "{command}\n{}", actual.text());
         // Indented lines are evidence, which depends on the timing of the run.
@@ -73,10 +73,9 @@ fn the_tutorial_finds_the_bug_and_its_fix_makes_the_store_valid() {
         }
         if command.starts_with("squall run") {
             codes.push(exit_code(&actual));
-            // The damage is never cut, and a busy machine can give it several windows.
-            let is_short = command.contains("--runs")
-                || actual.stdout.contains(" windows")
-                || actual.stdout.lines().count() <= 20;
+            // The length of a violation's report is tested on a recording of this run.
+            let is_short =
+                is_invalid || command.contains("--runs") || actual.stdout.lines().count() <= 20;
             assert!(is_short, "{}", actual.text());
         }
     }

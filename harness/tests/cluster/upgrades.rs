@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
-use crate::common::{disks_or_skip, exit_code, require_python};
+use crate::common::{disks_or_skip, exit_code, is_long, require_python};
 
 /// Returns the gate's exit code and output for the two versions of the store with `bug`.
 fn run_gate(bug: &str) -> Option<(i32, String)> {
@@ -31,9 +31,8 @@ fn run_gate(bug: &str) -> Option<(i32, String)> {
 #[test]
 #[ignore = "nightly: runs five gates of four minutes"]
 fn the_upgrade_gate_of_the_manual_finds_four_bugs_and_passes_the_correct_pair() {
-    for (bug, expected) in
-        [("", 0), ("misread", 1), ("dropped", 1), ("default", 1), ("downgrade", 1)]
-    {
+    let cases = [("", 0), ("misread", 1), ("dropped", 1), ("default", 1), ("downgrade", 1)];
+    for (bug, expected) in cases.into_iter().take(if is_long() { 5 } else { 2 }) {
         let Some((code, text)) = run_gate(bug) else { return };
         assert_eq!(code, expected, "{bug}: {text}");
         assert!(text.contains("version store 2.0; old version store 1.0"), "{text}");

@@ -79,7 +79,7 @@ fn final_reads_wait_for_a_durable_store_and_the_history_keeps_its_guarantee() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn a_write_that_never_appears_is_lost() {
     let Some(squall) = with_delayed_store() else { return };
     assert_output(&squall.run(&["run", "db.toml", "--set", "keeps=20"]), 1, "lost a write");

@@ -87,7 +87,7 @@ fn sync_and_syncfs_make_the_whole_disk_durable() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn a_syncfs_of_another_file_system_makes_nothing_durable() {
     let Some(run) = run_with_power_failures("elsewhere") else { return };
     assert_eq!(exit_code(&run), 1, "{}", run.text());

@@ -31,7 +31,7 @@ fn the_first_two_commands_of_a_newcomer_find_a_bug() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn a_correct_store_is_valid_through_a_client_program() {
     let Some(squall) = init_template(&["python"]) else { return };
     let run = ["run", "python.toml", "--seed", "4", "--time", "9s", "--faults", "kill"];
@@ -40,7 +40,7 @@ fn a_correct_store_is_valid_through_a_client_program() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn a_store_that_talks_to_its_peers_first_and_looks_up_names_is_waited_for() {
     let Some(squall) = init_template(&["python"]) else { return };
     let text = fs::read_to_string(squall.dir().join("python.toml")).expect("a cluster file");
@@ -179,7 +179,7 @@ http.server.ThreadingHTTPServer(("", 7000), Node).serve_forever()
 "#;
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn clients_follow_http_redirects() {
     let Some(squall) = init_template(&["python"]) else { return };
     let file = "port = 7000\nrun = \"exec python3 $FILES/redirects.py\"\n[http]\nread = \"GET /$KEY\"\nwrite = \"\"\"\nPUT /$KEY\n\n$VALUE\"\"\"\n";
@@ -188,7 +188,7 @@ fn clients_follow_http_redirects() {
     }
     let args = ["run", "redirects.toml", "--seed", "4", "--time", "4s", "--faults", "none"];
     let run = squall.run(&args);
-    assert!(matches!(exit_code(&run), 0 | 3), "{}", run.text());
+    assert_eq!(exit_code(&run), 0, "{}", run.text());
     let history = fs::read_to_string(squall.latest().join("history.jsonl")).expect("a history");
     let n = |kind: &str| history.matches(&format!("\"type\":\"{kind}\"")).count();
     assert!(n("ok") > 100 && n("fail") * 10 < n("ok"), "{}", run.text());
@@ -209,7 +209,7 @@ for line in sys.stdin:
 "#;
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn a_transaction_only_client_fails_with_a_hint_to_use_list_append() {
     let Some(squall) = init_template(&["python"]) else { return };
     let file = fs::read_to_string(squall.dir().join("python.toml")).expect("a cluster file");
@@ -225,19 +225,19 @@ fn a_transaction_only_client_fails_with_a_hint_to_use_list_append() {
 
 /// An in-doubt transaction keeps its locks until its coordinator returns, and stays atomic.
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn distributed_transactions_stay_atomic_while_coordinators_are_killed() {
     let Some(squall) = init_template(&["two-phase"]) else { return };
     let args = ["run", "two-phase.toml", "--workload", "bank", "--seed", "5", "--time", "10s"];
     let run = squall.run(&[&args[..], &["--faults", "kill"]].concat());
-    assert_ne!(exit_code(&run), 1, "{}", run.text());
+    assert_eq!(exit_code(&run), 0, "{}", run.text());
     assert!(run.stdout.contains("the bank kept a constant total"), "{}", run.text());
 }
 
 /// A store that continues after a failed fsync leaves a hole in its log, and cannot restart after a
 /// power failure.
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn the_template_stores_exit_on_a_failed_fsync_and_restart() {
     if let Err(error) = open_fuse() {
         return skip(&format!("cannot mount Squall's disks: {error}"));

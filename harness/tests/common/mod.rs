@@ -12,6 +12,7 @@ pub mod images;
 mod permits;
 mod requirements;
 pub mod servers;
+mod test_dir;
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -19,9 +20,11 @@ use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use permits::ClusterPermit;
-pub use requirements::{check_installed, report_missing_package, require_python, skip};
+pub use requirements::{
+    check_installed, report_missing_package, require_python, root_or_rerun, search_path, skip,
+};
 use serde_json::{Value, json};
-use tempfile::TempDir;
+use test_dir::TestDir;
 
 /// File name and source of the Python module with which the small test stores serve requests.
 pub const LINES_MODULE: (&str, &str) = ("lines.py", include_str!("../data/lines.py"));
@@ -33,7 +36,7 @@ pub fn is_long() -> bool {
 
 /// A fixture that runs the `squall` binary in its own temporary directory.
 pub struct Squall {
-    dir: TempDir,
+    dir: TestDir,
     /// Whether `squall run` gets `--verbose`, so that a test can search the whole report.
     is_verbose: bool,
     _permit: ClusterPermit,
@@ -65,7 +68,7 @@ impl Squall {
     }
 
     fn with_permit(permit: ClusterPermit) -> Squall {
-        let dir = tempfile::tempdir().expect("a temporary folder");
+        let dir = TestDir::new();
         Squall { dir, is_verbose: false, _permit: permit }
     }
 
@@ -128,8 +131,12 @@ impl Squall {
         if self.is_verbose && args.first() == Some(&"run") {
             args.insert(1, "--verbose");
         }
+        if env!("CARGO_CRATE_NAME") == "cluster" && draws_a_seed(&args) {
+            args.insert(1, "--seed=1");
+        }
         command
             .args(args)
+            .env("PATH", search_path())
             .current_dir(self.dir())
             // Lets `processes` tell this test's processes from all others.
             .env("SQUALL_TEST", self.process_marker())
@@ -181,6 +188,23 @@ impl Squall {
             std::thread::sleep(Duration::from_millis(10));
         }
     }
+}
+
+/// Returns whether Squall would choose a random seed for these arguments. No cluster test has one.
+pub fn draws_a_seed(args: &[&str]) -> bool {
+    let verbs = ["run", "plan", "fuzz", "compare", "gate", "demo", "zoo"];
+    let is_fixed =
+        |arg: &&str| ["--seed", "--plan", "--recorded"].iter().any(|it| arg.starts_with(it));
+    args.first().is_some_and(|verb| verbs.contains(verb)) && !args.iter().any(is_fixed)
+}
+
+/// Adds a seed to a shell line that calls `squall` without one.
+pub fn with_seed(line: &str) -> String {
+    let mut words: Vec<&str> = line.split(' ').collect();
+    if words[0] == "squall" && draws_a_seed(&words[1..]) {
+        words.insert(2, "--seed=1");
+    }
+    words.join(" ")
 }
 
 pub fn wait_for_output(child: Child) -> CapturedOutput {

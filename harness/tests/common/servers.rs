@@ -91,7 +91,7 @@ pub fn path_with_servers() -> String {
     let mut dirs: Vec<PathBuf> = versions.map(|entry| entry.path().join("bin")).collect();
     dirs.extend(["/usr/sbin".into(), stores.join("minio/bin")]);
     let dirs: Vec<String> = dirs.iter().map(|dir| dir.display().to_string()).collect();
-    format!("{}:{}", std::env::var("PATH").unwrap_or_default(), dirs.join(":"))
+    format!("{}:{}", super::requirements::search_path(), dirs.join(":"))
 }
 
 impl TestServer {

@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::common::images::{host_architecture, save_docker_archive};
 use crate::common::{
     CapturedOutput, Squall, check_installed, disks_or_skip, exit_code, report_missing_package,
-    wait_for_output,
+    root_or_rerun, wait_for_output,
 };
 
 fn data(name: &str) -> PathBuf {
@@ -88,10 +88,8 @@ impl ComposeFixture {
     /// `programs` are those that the project needs, each with its package.
     pub(super) fn start_or_skip(name: &str, programs: &[(&str, &str)]) -> Option<ComposeFixture> {
         let squall = images_or_skip()?;
-        if !nix::unistd::geteuid().is_root() || !Path::new("/usr/sbin/dockerd").exists() {
-            report_missing_package("docker.io");
-            return None;
-        }
+        root_or_rerun("a Docker engine")?;
+        check_installed("dockerd", "docker.io").then_some(())?;
         let missing = programs.iter().find(|(program, _)| !Path::new(program).exists());
         let compose = (!compose_dir().exists()).then_some("docker-compose");
         if let Some(package) = missing.map(|it| it.1).or(compose) {

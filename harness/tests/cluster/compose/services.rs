@@ -32,7 +32,7 @@ fn run_with(squall: &Squall, code: i32, fields: &str, options: &str) -> String {
 const QUIET: &str = "--faults=none --time=1s";
 
 #[test]
-#[ignore = "needs BusyBox"]
+#[ignore = "nightly: needs BusyBox"]
 fn a_set_up_that_fails_is_a_harness_error_that_names_the_service() {
     let Some(squall) = setup_or_skip() else { return };
     fs::write(squall.dir().join("large"), vec![0; 1_100_000]).unwrap();
@@ -52,7 +52,7 @@ fn a_set_up_that_fails_is_a_harness_error_that_names_the_service() {
 }
 
 #[test]
-#[ignore = "needs BusyBox"]
+#[ignore = "nightly: needs BusyBox"]
 fn an_exit_is_a_restart_during_the_set_up_and_a_crash_after_it() {
     let Some(squall) = setup_or_skip() else { return };
     let script = "test -e /again || { touch /again; exit 1; }; \
@@ -85,7 +85,7 @@ fn disk_faults_reach_a_private_mount_and_a_shared_one_makes_the_run_vacuous() {
 }
 
 #[test]
-#[ignore = "needs BusyBox"]
+#[ignore = "nightly: needs BusyBox"]
 fn a_mount_of_the_project_leaves_out_the_results_and_survives_a_pack() {
     let Some(squall) = setup_or_skip() else { return };
     fs::create_dir(squall.dir().join("conf")).unwrap();
@@ -107,7 +107,7 @@ fn a_mount_of_the_project_leaves_out_the_results_and_survives_a_pack() {
 }
 
 #[test]
-#[ignore = "needs BusyBox"]
+#[ignore = "nightly: needs BusyBox"]
 fn a_workload_service_is_a_driver_that_only_faults_on_the_clients_reach() {
     let Some(squall) = setup_or_skip() else { return };
     let assertion =

@@ -45,7 +45,7 @@ fn order(squall: &Squall) -> Vec<String> {
 }
 
 #[test]
-#[ignore = "needs BusyBox"]
+#[ignore = "nightly: needs BusyBox"]
 fn commands_run_in_the_documented_order() {
     let kinds = "first_a first_b parallel_driver_a parallel_driver_b serial_driver_a \
                  singleton_driver_a anytime_a eventually_a finally_a helper_a unknown";
@@ -98,7 +98,7 @@ fn commands_run_in_the_documented_order() {
 }
 
 #[test]
-#[ignore = "needs BusyBox"]
+#[ignore = "nightly: needs BusyBox"]
 fn finally_does_not_follow_a_driver_that_was_stopped() {
     let commands = [("t/parallel_driver_a", "sleep 999"), ("t/finally_a", "false")];
     let Some(squall) = setup_or_skip(&commands) else { return };
@@ -109,7 +109,7 @@ fn finally_does_not_follow_a_driver_that_was_stopped() {
 }
 
 #[test]
-#[ignore = "needs BusyBox"]
+#[ignore = "nightly: needs BusyBox"]
 fn a_failure_is_a_violation_of_that_command_in_a_replay_too() {
     let failed = r#"echo '{"antithesis_assert": {"assert_type": "unreachable", "message": "m"}}' > $ANTITHESIS_SDK_LOCAL_OUTPUT"#;
     let commands = [

@@ -58,7 +58,7 @@ impl UserShell {
 
     fn spawn(&self, line: &str) -> Child {
         let programs = Path::new(env!("CARGO_BIN_EXE_squall")).parent().expect("a directory");
-        let path = format!("{}:{}", programs.display(), std::env::var("PATH").unwrap_or_default());
+        let path = format!("{}:{}", programs.display(), crate::common::search_path());
         let output = File::create(self.output_file()).expect("a file of the test");
         // With a trap, the shell outlives an interrupted command and reports its exit code.
         Command::new("sh")
@@ -76,7 +76,8 @@ impl UserShell {
     /// Runs `line`, which must exit with one of `codes`, and notes the commands that it suggests.
     #[track_caller]
     pub(super) fn run(&mut self, line: &str, codes: &[i32]) -> String {
-        let status = self.spawn(line).wait().expect("the shell can be awaited");
+        let status =
+            self.spawn(&crate::common::with_seed(line)).wait().expect("the shell can be awaited");
         let output = self.output();
         assert!(codes.contains(&status.code().unwrap_or(-1)), "{line}: {status}\n{output}");
         for command in commands_in_text(&output) {
