@@ -16,11 +16,7 @@ jobs:
         uses: actions/upload-artifact@v7
         with:
           name: results
-          path: |
-            results
-            /tmp/.tmp*/results
-          # Folders of tests begin with a dot, and would be left out.
-          include-hidden-files: true
+          path: results
           if-no-files-found: ignore
   bare:
     runs-on: ubuntu-24.04
