@@ -20,14 +20,14 @@
 //! alone from its input file.
 
 pub(crate) mod build;
-pub(crate) mod cache_dir;
+mod cache_dir;
 pub(crate) mod campaign;
 mod checking;
 #[doc(hidden)]
 pub mod cli;
 #[doc(hidden)]
 pub mod client;
-mod codec;
+pub(crate) mod codec;
 pub(crate) mod command_line;
 mod compat;
 pub(crate) mod deadline;

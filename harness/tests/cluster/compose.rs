@@ -119,7 +119,16 @@ fn patroni_behind_a_proxy_loses_writes_only_without_synchronous_mode() {
     let squall = &project.squall;
     assert_exits(squall, 0, &["init", "compose.yaml"]);
     edit_cluster_file(squall, "omit = ", "takes_over = '8s'\nreturns = '3s'\nomit = ");
-    let args = ["run", "--seed=1", "--faults=leader-hunt@patroni"];
+    // The proxy still reaches the primary, so it acknowledges writes that no replica gets.
+    let plan = fixtures::run(squall, &["plan", "--faults=none", "--time=35s"]).stdout;
+    let mut plan: serde_json::Value = serde_json::from_str(&plan).unwrap();
+    plan["schedule"] = json!([{
+        "id": 0, "at_ms": plan["timing"]["warm_up_ms"], "for_ms": 15_000,
+        "fault": {"partition": {"shape": {"isolate-one": {"target": "leader"}}}},
+        "role": "patroni", "cut_from": ["etcd", "patroni"],
+    }]);
+    fs::write(squall.dir().join("plan.json"), plan.to_string()).unwrap();
+    let args = ["run", "squall.toml", "--plan=plan.json"];
     assert_exits(squall, 0, &args);
     edit_cluster_file(squall, "SYNCHRONOUS = \"true\"", "SYNCHRONOUS = \"false\"");
     let lossy = assert_exits(squall, 1, &args);

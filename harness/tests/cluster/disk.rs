@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use crate::common::{Squall, disks_or_skip, exit_code};
+use crate::common::{CapturedOutput, LIGHT_LOAD, Squall, disks_or_skip, exit_code};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
@@ -19,6 +19,14 @@ fn disk_probe_messages(squall: &Squall, kind: &str, stage: &str) -> Vec<String> 
     let messages =
         stages.iter().filter_map(|event| event["value"]["probe"]["disk"]["said"].as_str());
     messages.map(str::to_owned).collect()
+}
+
+/// Runs Raft with faults that are seconds apart, so that the probe of one never sees the next.
+fn run_one_fault_at_a_time(squall: &Squall, faults: &str, seed: &str) -> CapturedOutput {
+    let apart = ["--time=24s", "--fault-every=3s", "--fault-for=1s"];
+    squall.run(
+        &[&["run", "raft", "--faults", faults, "--seed", seed], &apart[..], &LIGHT_LOAD].concat(),
+    )
 }
 
 #[test]
@@ -50,16 +58,7 @@ fn what_was_acknowledged_survives_power_failures_and_torn_writes() {
 #[ignore = "nightly: runs a real cluster"]
 fn a_node_may_exit_on_a_disk_error_and_is_restarted() {
     let Some(squall) = disks_or_skip() else { return };
-    let run = squall.run(&[
-        "run",
-        "raft",
-        "--time",
-        "12s",
-        "--faults",
-        "fsync,eio,enospc,slow-disk",
-        "--seed",
-        "3",
-    ]);
+    let run = run_one_fault_at_a_time(&squall, "fsync,eio,enospc,slow-disk", "3");
     assert_eq!(exit_code(&run), 0, "{}", run.text());
     assert!(
         disk_probe_messages(&squall, "fsync", "probed")
@@ -112,7 +111,7 @@ fn a_disk_that_lies_about_fsync_is_found_out() {
 fn full_read_only_and_throttled_disks_are_confirmed_and_survived() {
     let Some(squall) = disks_or_skip() else { return };
     let faults = "disk-full,read-only,disk-rate";
-    let run = squall.run(&["run", "raft", "--time", "12s", "--faults", faults, "--seed", "6"]);
+    let run = run_one_fault_at_a_time(&squall, faults, "6");
     assert_eq!(exit_code(&run), 0, "{}", run.text());
     let assert_writes_fail = |kind: &str, errno: i32| {
         let reason = std::io::Error::from_raw_os_error(errno).to_string();

@@ -140,7 +140,7 @@ fn a_driver_that_reports_only_once_is_started_again_after_the_heal() {
     let args = ["run", "db.toml", "--time=3s", "--faults=pause"];
     write_file(
         &squall,
-        &[("run", "tell always a true; echo $SEED >> $SHARED/seeds; sleep 99")],
+        &[("run", "echo $SEED >> $SHARED/seeds; tell always a true; sleep 99")],
         "",
     );
     expect(&squall, &args, 0, "1 assertion held");

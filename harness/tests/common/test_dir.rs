@@ -23,7 +23,7 @@ impl Drop for TestDir {
         if std::thread::panicking() {
             // GitHub uploads no file with a quote or a colon in its name, so this is an archive.
             let name = std::thread::current().name().unwrap_or("test").replace("::", "-");
-            let archive = Path::new(&kept).join(format!("{name}.tar.gz"));
+            let archive = Path::new(&kept).join(format!("{name}-{}.tar.gz", std::process::id()));
             let mut tar = Command::new("tar");
             tar.args(["--exclude=./engine/data", "--exclude=./cache", "--exclude=.exact", "-Sczf"]);
             // The test's own failure matters more than one of `tar`.
