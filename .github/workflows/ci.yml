@@ -12,7 +12,7 @@ jobs:
       # .ci/docs installs mdBook and lychee with it, instead of compiling them.
       - uses: mamba-org/setup-micromamba@v3
       - run: bash .ci/run
-      - if: failure()
+      - if: failure() || cancelled()
         uses: actions/upload-artifact@v7
         with:
           name: results

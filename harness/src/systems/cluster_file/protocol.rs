@@ -256,7 +256,8 @@ impl ClusterFile {
         if self.describes_existing_cluster() && !session.iter().all(|it| changes_only_session(it)) {
             return Err(wrong(
                 SESSION,
-                "only `SET` statements for the session on a running server, without functions",
+                "only `SET` statements for the session on a running server, without parentheses \
+                 or a `;` inside quotes",
             ));
         }
         Ok(ClientSettingValues {

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use super::ClusterFile;
 use super::format::{CommandVariables, referenced_files};
+use crate::codec::to_json;
 use crate::systems::is_executable;
 
 /// Files from this size on are taken for programs or data, not scripts.
@@ -13,14 +14,15 @@ const SCRIPT_BYTES_MAX: u64 = 1 << 20;
 
 /// The programs and images that talk only to the peers in their configuration.
 const STOCK_SERVERS: &str = "dragonfly keydb-server kvrocks mariadb mariadbd mariadbd-safe minio \
-    mysql mysqld mysqld_safe pg_ctl postgres redis redis-server seaweedfs valkey valkey-server weed";
+    mysql mysqld mysqld_safe pg_ctl postgres redis redis-server redis-stack-server seaweedfs \
+    valkey valkey-server weed";
 
 /// The words that may precede a command's program.
 const PREFIXES: &str =
     "bash do docker-entrypoint.sh else env exec nice nohup sh stdbuf taskset then";
 
 /// Text, in lower case, that builds an address or makes a stock server replicate.
-const PEER_HINTS: &str = "${ip% ${ip/ -join //n{ cluster-enabled gcomm: group_seeds group-seeds \
+const PEER_HINTS: &str = "${ip% ${ip/ -join //n{ //n% gcomm: group_seeds group-seeds \
     master_host peers pg_basebackup primary_conninfo replicaof slaveof source_host";
 
 fn is_stock_server(path: &str) -> bool {
@@ -51,8 +53,9 @@ fn names_other_nodes(text: &str) -> bool {
         || CommandVariables::with_one_empty_variable("N").expand(text) != text
 }
 
-/// Returns whether one of the commands of a shell script is a stock server.
-fn runs_stock_server(script: &str) -> bool {
+/// Returns whether one of the commands of a shell script is a stock server. A program that the
+/// shell computes, as in `exec $BIN`, is one if the script or the `settings` name one.
+fn runs_stock_server(script: &str, settings: &str) -> bool {
     let is_prefix = |word: &str| {
         word.contains('=')
             || word.starts_with(|it: char| it == '-' || it.is_ascii_digit())
@@ -60,11 +63,25 @@ fn runs_stock_server(script: &str) -> bool {
     };
     let script = script.replace("\\\n", " ").replace(":-", "/").replace(['"', '\'', '}'], "");
     let commands = script.split(['\n', ';', '&', '|', ')']);
-    commands.filter_map(|it| it.split_whitespace().find(|it| !is_prefix(it))).any(is_stock_server)
+    let mut words = script.split([' ', '\n', '=', ';', ')']).chain(settings.split('"'));
+    let is_named = words.any(is_stock_server);
+    let mut programs = commands.filter_map(|it| it.split_whitespace().find(|it| !is_prefix(it)));
+    programs.any(|it| is_stock_server(it) || (is_named && it.starts_with('$') && !it.contains('/')))
+}
+
+/// Returns the files that a path with variables or wildcards may mean, such as `$FILES/$NODE.conf`.
+/// A computed directory, as in `$(dirname $0)/x`, is taken for `dir`.
+fn possible_files(word: &str, dir: &Path) -> Option<Vec<PathBuf>> {
+    let path = dir.join(if word.starts_with('$') { word.split_once('/')?.1 } else { word });
+    if !word.rsplit_once('/')?.1.contains(['$', '*']) {
+        return path.is_file().then(|| vec![path]);
+    }
+    let (extension, all) = (path.extension()?, path.parent()?.read_dir().ok()?.flatten());
+    Some(all.map(|it| it.path()).filter(|it| it.extension() == Some(extension)).collect())
 }
 
 impl ClusterFile {
-    /// Returns the text of the `fields` and of all files that they lead to, without comment lines.
+    /// Returns the text of the `fields` and of all files that they lead to, without comments.
     /// Also returns the files that are not text.
     fn read_commands(&self, dir: &Path, fields: fn(&str) -> bool) -> (String, Vec<PathBuf>) {
         let (mut file, mut all, mut is_text) = (self.clone(), String::new(), BTreeMap::new());
@@ -72,12 +89,15 @@ impl ClusterFile {
         let mut pending: Vec<String> = templates.map(|it| it.1.clone()).collect();
         let program = self.program.as_deref().unwrap_or("$PROGRAM");
         while let Some(text) = pending.pop() {
-            let lines = text.split_inclusive('\n').filter(|it| !it.trim_start().starts_with('#'));
-            let text = String::from_iter(lines).replace("${PROGRAM}", program);
+            let lines = text.lines().filter(|it| !it.trim_start().starts_with('#'));
+            let lines = Vec::from_iter(lines.filter_map(|it| it.split(" # ").next()));
+            let text = lines.join("\n").replace("${PROGRAM}", program);
             let text = text.replace("$PROGRAM", program) + "\n";
-            // A node's own file is named as in `$NODE.conf`.
-            let of_node = text.replace(['{', '}'], "").replace("$NODE", "n2").replace("$ID", "2");
-            let named = referenced_files(&of_node.replace('=', " "), dir, |_| None);
+            let mut named = referenced_files(&text, dir, |_| None);
+            let included = text.lines().filter_map(|it| it.strip_prefix("!includedir"));
+            let words = included.fold(text.replace(['"', '\''], ""), |all, it| all + it + "/*.cnf");
+            let words = words.split([' ', '\n', '=', ';']);
+            named.extend(words.filter_map(|it| possible_files(it, dir)).flatten());
             for path in named.into_iter().filter(|it| is_users_file(it)) {
                 is_text.entry(path).or_insert_with_key(|path| {
                     let is_small =
@@ -93,7 +113,7 @@ impl ClusterFile {
 
     /// Returns whether the file has no roles, and nothing that it names in `dir` mentions a peer.
     pub(super) fn has_unrelated_nodes(&self, dir: &Path) -> bool {
-        let settings = crate::codec::to_json(&self.extensions().settings);
+        let settings = to_json(&self.extensions().settings);
         !self.has_roles() && !names_other_nodes(&(self.read_commands(dir, |_| true).0 + &settings))
     }
 
@@ -113,7 +133,8 @@ impl ClusterFile {
         binaries.extend(self.read_commands(dir, |field| ["init", "setup"].contains(&field)).1);
         let image = self.image.as_deref().filter(|_| start.is_empty());
         let image = image.and_then(|it| it.rsplit('/').next()?.split([':', '@', '.']).next());
-        (runs_stock_server(&start) || image.is_some_and(is_stock_server))
+        (runs_stock_server(&start, &to_json(&self.extensions().settings))
+            || image.is_some_and(is_stock_server))
             && !binaries
                 .iter()
                 .any(|it| is_executable(it) && !is_stock_server(&it.to_string_lossy()))
@@ -136,6 +157,7 @@ mod tests {
                 "alone.sh",
                 "#!/bin/sh\n# --replicaof 10.0.0.1\nexec redis-server \\\n --dir . alone.sh",
             ),
+            ("galera.cnf", "wsrep_cluster_address=gcomm://"),
             ("launcher", "\x7fELF\0"),
             ("redis-server", "\x7fELF\0"),
         ] {
@@ -153,6 +175,12 @@ mod tests {
             ("run = '${PROGRAM:-redis-server}'", 1),
             ("run = 'sh $FILES/alone.sh'", 1),
             ("image = 'docker.io/library/redis:7'", 1),
+            ("run = 'redis-server --cluster-enabled no # unlike 10.0.0.2'", 1),
+            ("run = 'BIN=/usr/bin/redis-server; exec \"$BIN\"'", 1),
+            ("run = '$(command -v redis-server)'", 1),
+            ("run = '$server'\nsettings.server = ['redis-server', 'valkey-server']", 1),
+            ("run = 'redis-server \"$(dirname \"$0\")/n2.conf\"'", 3),
+            ("run = 'mysqld'\nconfig.x = '!includedir $FILES'", 3),
             ("image = 'mystore.tar'", 3),
             ("run = 'mystore --listen $IP'", 3),
             ("run = 'launch redis-server'", 3),
