@@ -56,7 +56,7 @@ impl JobIdentity {
             }
             if let Some(topology) = planner.plan(1).ok().and_then(|plan| plan.topology) {
                 *hashes.entry("the topology".into()).or_default() +=
-                    &sha256_hex(&format!("{topology:?}"));
+                    &sha256_hex(format!("{topology:?}"));
             }
             files.extend(run.plan.clone());
             files

@@ -134,7 +134,7 @@ impl FaultLedger {
     fn open_in(dir: &Path, nodes: &[String]) -> Result<FaultLedger> {
         let mut nodes = nodes.to_vec();
         nodes.sort_unstable();
-        let name = &sha256_hex(&nodes.join(" "))[..16];
+        let name = &sha256_hex(nodes.join(" "))[..16];
         let path = dir.join(format!("{name}.json"));
         let unhealed = versioned_json::read(&path, FORMAT_FIELD);
         let unhealed = unhealed.with_context(|| format!("cannot read {}", path.display()))?;
