@@ -425,15 +425,22 @@ fn each_setting_gives_exactly_the_predicted_register_guarantees() {
         let all: Vec<_> = RegisterGuarantees::singles().filter(|it| !is_too_rare(*it)).collect();
         let expected: Vec<_> = all.iter().filter(|it| theory.gives(**it) == Some(true)).collect();
         let mut unrefuted: Vec<&RegisterGuarantees> = all.iter().collect();
-        for seed in 0..100 {
+        for seed in 0..200 {
             if seed >= 10 && unrefuted.len() <= expected.len() {
                 break;
             }
             // With five nodes, a coordinator often has no replica of its own to answer first.
             let nodes = [3, 5][seed as usize % 2];
-            let plan =
+            let mut plan =
                 quorum_plan(&QuorumSettings { nodes, ..settings.clone() }, &FAULT_KINDS, seed);
-            let options = Options { world: slow_network(), judging: SimCheckMode::Nothing };
+            let mut world = slow_network();
+            // The rarest violations need contention, many final reads and very late messages.
+            if let (100.., RunWorkload::Register(load)) = (seed, &mut plan.workload) {
+                (load.rate, load.ops_per_key) = (1_000, 50);
+                (load.keys_at_once, load.clients_per_key) = (1, 10);
+                (world.lost_per_mille, world.doubled_per_mille) = (150, 900);
+            }
+            let options = Options { world, judging: SimCheckMode::Nothing };
             let history = simulate_plan(&plan, &options).unwrap().history;
             unrefuted.retain(|it| {
                 let model = ModelChoice::WeakRegister(**it);
