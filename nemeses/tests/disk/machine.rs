@@ -1,5 +1,6 @@
 //! A test fixture that mounts one FUSE disk in a private mount namespace and can cut its power.
 
+use std::cell::Cell;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -33,6 +34,9 @@ pub(crate) fn with_disk(
     test: impl FnOnce(&mut DiskFixture) + Send + 'static,
 ) {
     let name = std::thread::current().name().unwrap_or("a test").to_owned();
+    if !nix::unistd::geteuid().is_root() {
+        return rerun_in_user_namespace(&name);
+    }
     let done = std::thread::spawn(move || {
         if let Err(why) = unshare_mounts() {
             return skip(&name, &format!("no disk can be mounted: {why}"));
@@ -43,6 +47,25 @@ pub(crate) fn with_disk(
     });
     if let Err(panic) = done.join() {
         std::panic::resume_unwind(panic);
+    }
+}
+
+/// Runs the whole test once more in a user namespace, where an ordinary user may mount.
+fn rerun_in_user_namespace(name: &str) {
+    thread_local!(static HAS_RERUN: Cell<bool> = const { Cell::new(false) });
+    if HAS_RERUN.replace(true) {
+        return;
+    }
+    let output = Command::new("unshare")
+        .arg("--map-root-user")
+        .arg(std::env::current_exe().unwrap())
+        .args(["--include-ignored", "--exact", name])
+        .stderr(Stdio::inherit())
+        .output()
+        .unwrap();
+    match &*String::from_utf8_lossy(&output.stdout) {
+        "" => skip(name, "no user namespace can be made"),
+        said => assert!(output.status.success() && said.contains(" 1 passed"), "{said}"),
     }
 }
 
