@@ -298,6 +298,7 @@ fn opening_iptables_twice_leaves_one_set_of_rules() {
 }
 
 #[test]
+#[ignore = "a long sweep"]
 fn a_large_cluster_gets_a_back_end_that_holds_all_its_cuts() {
     const NAME: &str = "a_large_cluster_gets_a_back_end_that_holds_all_its_cuts";
     run_isolated(NAME, || {

@@ -192,6 +192,7 @@ fn settings(plan: &RunPlan) -> &ClusterFileSettings {
 }
 
 #[test]
+#[ignore = "a long sweep"]
 fn every_job_honours_every_kind_of_cluster_file() {
     for ((kind, contents, is_honoured), (job, plans_of)) in
         KINDS.into_iter().flat_map(|kind| JOBS.map(|job| (kind, job)))

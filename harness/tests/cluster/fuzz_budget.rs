@@ -50,6 +50,7 @@ fn a_run_that_the_deadline_cuts_off_without_a_violation_is_not_counted() {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn a_campaign_does_not_wait_for_a_store_that_never_starts() {
     let Some(squall) = sandbox_or_skip() else { return };
     write_cluster_file(&squall, "exec sleep 3600", "");

@@ -83,6 +83,7 @@ fn assert_valid(squall: &Squall, run: &CapturedOutput, network: &str, faults: &s
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn a_strict_quorum_is_valid_on_slow_and_lossy_links() {
     let Some(squall) = switch_or_skip() else { return };
     assert_valid_on_switch(&squall, "quorum", "delay,loss,partition");

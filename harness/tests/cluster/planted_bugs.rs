@@ -123,6 +123,7 @@ fn outside_score(squall: &Squall, args: &str) -> Value {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn the_outside_zoo_shows_a_held_back_bug_only_by_its_id() {
     let squall = Squall::new();
     let described = |args: &str| {

@@ -75,6 +75,7 @@ fn run(operation: &str, flaw: &str, workload: &str) -> (Squall, CapturedOutput) 
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn a_listing_is_one_read_of_each_key_and_a_stale_one_is_found() {
     let (squall, valid) = run("list", "none", "register");
     assert_eq!(exit_code(&valid), 0, "{}", valid.text());

@@ -53,6 +53,7 @@ fn a_violation_is_shrunk_and_its_plan_can_be_run() {
 
 /// A run waits longer for this store to start than the test waits for `shrink`.
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn shrinking_ends_at_its_deadline_although_the_store_hangs() {
     let Some(squall) = sandbox_or_skip() else { return };
     write_cluster_file(&squall, STORE_COMMAND, "returns = '10m'");

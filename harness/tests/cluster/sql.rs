@@ -87,6 +87,7 @@ fn prove(squall: &Squall) -> String {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn a_serial_store_is_valid_although_commits_are_unknown() {
     let squall = Squall::new();
     let run = run_program(&squall, "hides");

@@ -421,34 +421,53 @@ fn sample_qualities() -> Vec<LinkQuality> {
     texts.map(|text| serde_json::from_str(text).unwrap()).into_iter().chain(gates).collect()
 }
 
+// Each check waits for its probes, so three tests share the qualities.
 #[test]
-fn the_probes_confirm_the_injection_and_heal_of_each_quality() {
-    for_each_network(
-        "bad_links::the_probes_confirm_the_injection_and_heal_of_each_quality",
-        2,
-        |cluster| {
-            let (there, back) = (DirectedLink::new("n1", "n2"), DirectedLink::new("n2", "n1"));
-            let mut prober = LinkProber::open(&cluster.star.targets).unwrap();
-            for quality in sample_qualities() {
-                let degraded: BTreeMap<DirectedLink, LinkQuality> =
-                    [&there, &back].map(|pair| (pair.clone(), quality.clone())).into();
-                if cluster.network.refuses(&there, &quality).is_some() {
-                    assert!(cluster.network.apply(&degraded).is_err());
-                    continue;
-                }
-                let healthy = LinkQuality::default();
-                for (links, before, now) in
-                    [(degraded.clone(), &healthy, &quality), (BTreeMap::new(), &quality, &healthy)]
-                {
-                    let change = LinkQualityChange { before: before.clone(), now: now.clone() };
-                    let changes =
-                        degraded.keys().map(|pair| (pair.clone(), change.clone())).collect();
-                    let mut prepared = prober.prepare(&changes).unwrap();
-                    cluster.network.apply(&links).unwrap();
-                    let report = prober.verify_changes(&changes, &mut prepared, TIMEOUT).unwrap();
-                    assert!(report.ok, "{}: {change:?}: {report:?}", cluster.network.kind());
-                }
-            }
-        },
+fn delay_and_loss_are_confirmed_and_healed() {
+    confirm_injection_and_heal(
+        "bad_links::delay_and_loss_are_confirmed_and_healed",
+        &sample_qualities()[..3],
     );
+}
+
+#[test]
+fn changed_and_paced_packets_are_confirmed_and_healed() {
+    confirm_injection_and_heal(
+        "bad_links::changed_and_paced_packets_are_confirmed_and_healed",
+        &sample_qualities()[3..8],
+    );
+}
+
+#[test]
+fn blocked_connections_are_confirmed_and_healed() {
+    confirm_injection_and_heal(
+        "bad_links::blocked_connections_are_confirmed_and_healed",
+        &sample_qualities()[8..],
+    );
+}
+
+fn confirm_injection_and_heal(test: &str, qualities: &[LinkQuality]) {
+    for_each_network(test, 2, |cluster| {
+        let (there, back) = (DirectedLink::new("n1", "n2"), DirectedLink::new("n2", "n1"));
+        let mut prober = LinkProber::open(&cluster.star.targets).unwrap();
+        for quality in qualities {
+            let degraded: BTreeMap<DirectedLink, LinkQuality> =
+                [&there, &back].map(|pair| (pair.clone(), quality.clone())).into();
+            if cluster.network.refuses(&there, quality).is_some() {
+                assert!(cluster.network.apply(&degraded).is_err());
+                continue;
+            }
+            let healthy = LinkQuality::default();
+            for (links, before, now) in
+                [(degraded.clone(), &healthy, quality), (BTreeMap::new(), quality, &healthy)]
+            {
+                let change = LinkQualityChange { before: before.clone(), now: now.clone() };
+                let changes = degraded.keys().map(|pair| (pair.clone(), change.clone())).collect();
+                let mut prepared = prober.prepare(&changes).unwrap();
+                cluster.network.apply(&links).unwrap();
+                let report = prober.verify_changes(&changes, &mut prepared, TIMEOUT).unwrap();
+                assert!(report.ok, "{}: {change:?}: {report:?}", cluster.network.kind());
+            }
+        }
+    });
 }

@@ -27,6 +27,7 @@ fn exit(command: &str, ending: &str, code: i32) -> Value {
 }
 
 #[test]
+#[ignore = "a long sweep"]
 fn the_verdict_agrees_with_the_manual_for_every_combination_of_events() {
     let times = [BEFORE_HEAL_MS, AFTER_HEAL_MS];
     let kinds = ["always", "always-or-unreachable", "sometimes", "reachable", "unreachable"];

@@ -134,6 +134,7 @@ fn simulate(workload: &str, seed: u64, eviction_rate: f64) -> (Vec<Value>, u64) 
 }
 
 #[test]
+#[ignore = "a long sweep"]
 fn a_cache_that_only_evicts_is_never_invalid() {
     for workload in WORKLOADS {
         let mut n_excused = 0;

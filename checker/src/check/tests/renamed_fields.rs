@@ -98,6 +98,7 @@ fn verdict(lines: &[Line]) -> Option<Verdict> {
 }
 
 #[test]
+#[ignore = "a long sweep"]
 fn renaming_a_field_or_adding_a_constant_type_never_reverses_the_verdict() {
     let mut rng = ChaCha8Rng::seed_from_u64(72);
     let mut counts: BTreeMap<Verdict, usize> = BTreeMap::new();

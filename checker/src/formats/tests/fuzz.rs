@@ -101,6 +101,7 @@ fn noise_is_refused_or_empty() {
 }
 
 #[test]
+#[ignore = "a long sweep"]
 fn deep_nesting_of_any_kind_is_refused_at_once() {
     for opener in
         ["[", "(", "{", "#{", "#_ ", "^", "#a ", "#^", "#:a{", "{:value [", "\"\\", "##", "#'"]

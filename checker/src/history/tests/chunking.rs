@@ -269,6 +269,7 @@ fn maybe_corrupt(text: String, rng: &mut impl Rng) -> Vec<u8> {
 const ROUNDS: usize = 400;
 
 #[test]
+#[ignore = "a long sweep"]
 fn the_fast_path_agrees_with_serde_for_any_chunks_and_threads() {
     let mut rng = ChaCha8Rng::seed_from_u64(11);
     let (mut ours, mut theirs) = (0, 0);

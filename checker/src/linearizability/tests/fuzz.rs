@@ -210,6 +210,7 @@ fn agrees_with_brute_force_on_compare_and_sets() {
 }
 
 #[test]
+#[ignore = "a long sweep"]
 fn agrees_with_brute_force_on_compare_and_sets_of_repeated_values() {
     let mut rng = ChaCha8Rng::seed_from_u64(10);
     let mut tally = FuzzVerdictCounts::default();

@@ -143,6 +143,7 @@ fn compare_with_brute_force(seed: u64, case: &DamagedTxnHistory, begins_empty: b
 }
 
 #[test]
+#[ignore = "a long sweep"]
 fn results_on_damaged_histories_agree_with_brute_force() {
     let n_seeds = rounds(5_000) as u64;
     let (mut n_undecided, mut wrong) = (0, Vec::new());

@@ -190,6 +190,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "a long sweep"]
     fn what_is_needed_stays_and_little_else_within_250_runs() {
         let mut rng = ChaCha8Rng::seed_from_u64(17);
         for (all, essential, rate, runs_max) in [

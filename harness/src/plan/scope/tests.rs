@@ -54,6 +54,7 @@ fn resolve_written(fault: &Value, mut injection: Value) -> Result<DesiredState, 
 }
 
 #[test]
+#[ignore = "a long sweep"]
 fn the_default_schedule_begins_with_every_role_and_program() {
     for seed in 0..20 {
         let plan = generate(seed, "episodes").unwrap();

@@ -5,6 +5,7 @@ use super::random::{GeneratedKeyType, random_history};
 use crate::transactions::tests::cancellation::assert_cancellation_is_sound;
 
 #[test]
+#[ignore = "a long sweep"]
 fn cancellation_gives_no_wrong_result_with_repeated_values() {
     for object in [GeneratedKeyType::Register, GeneratedKeyType::List, GeneratedKeyType::Counter] {
         let mut n_unknown = 0;

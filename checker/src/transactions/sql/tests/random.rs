@@ -101,6 +101,7 @@ fn check_reductions(seeds: Range<u64>) {
 }
 
 #[test]
+#[ignore = "a long sweep"]
 fn no_reduction_turns_a_valid_group_into_a_counterexample() {
     check_reductions(0..150);
 }

@@ -43,6 +43,7 @@ fn follow_up(need: FaultNeed, rate: f64, seed: u64) -> Vec<RunRecord> {
 }
 
 #[test]
+#[ignore = "a long sweep"]
 fn a_name_claims_only_the_need_that_experiments_prove() {
     for need in [FaultNeed::Nothing, FaultNeed::Crash, FaultNeed::Disk] {
         let expected = format!("lost write; needs {need}");

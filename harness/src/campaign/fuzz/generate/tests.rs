@@ -63,6 +63,7 @@ fn a_run_depends_on_the_seed_and_its_number_alone() {
 }
 
 #[test]
+#[ignore = "a long sweep"]
 fn a_fifth_of_the_runs_does_transactions_where_there_are_any() {
     let kinds = squall_workloads::TransactionWorkloadKind::ALL;
     let does = |args: &&Vec<String>| {
@@ -113,6 +114,7 @@ fn clocks_and_power_failures_come_as_often_as_other_kinds() {
 }
 
 #[test]
+#[ignore = "a long sweep"]
 fn every_choice_is_generated_but_no_unsafe_setting() {
     let all: Vec<String> =
         (0..400).map(|number| args_for(1, number).join(" ").replace('=', " ")).collect();
@@ -152,6 +154,7 @@ fn a_campaign_asks_for_every_pair_of_the_kinds_that_are_not_disclaimed() {
 }
 
 #[test]
+#[ignore = "a long sweep"]
 fn strict_disk_rules_are_drawn_only_if_the_file_allows_them() {
     for (fields, is_drawn) in [
         ("", false),

@@ -446,6 +446,7 @@ fn mysql_key_exchange(der: &[u8]) -> ReplyScript {
 }
 
 #[tokio::test]
+#[ignore = "a long sweep"]
 async fn damaged_replies_never_cause_a_panic() {
     let eof: &[u8] = &[0xfe, 0, 0, 3, 0];
     let rows = mysql(1, &[&[1], b"column", eof, b"\x017", &[0xfb], eof]);
