@@ -51,6 +51,7 @@ pub mod report;
 pub mod results;
 #[doc(hidden)]
 pub mod run;
+mod runner;
 #[doc(hidden)]
 pub mod sandbox;
 pub(crate) mod seed;

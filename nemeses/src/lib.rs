@@ -82,6 +82,9 @@ mod target;
 pub mod topology;
 pub mod world;
 
+#[doc(hidden)]
+pub use process_table::with_descendants;
+
 pub use capability::Capability;
 pub use error::{Error, Result};
 pub use fabric::Fabric;

@@ -19,7 +19,9 @@ pub fn namespace_pids(init_pid: u32) -> Result<Vec<u32>> {
 }
 
 /// Returns the `roots` and all their descendants.
-pub(crate) fn with_descendants(roots: &[u32]) -> BTreeSet<u32> {
+#[doc(hidden)]
+#[must_use]
+pub fn with_descendants(roots: &[u32]) -> BTreeSet<u32> {
     let parents = read_parents().unwrap_or_default();
     let mut all: BTreeSet<u32> = roots.iter().copied().collect();
     loop {

@@ -57,11 +57,11 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::codec;
 use crate::doctor;
-use crate::download;
 use crate::exit;
 use crate::image;
 use crate::options::program::program_arg;
 use crate::report::stdout;
+use crate::runner::reaper;
 use crate::sandbox::enter::SandboxArgs;
 use crate::sandbox::groups;
 
@@ -251,10 +251,10 @@ enum CliCommand {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         words: Vec<std::ffi::OsString>,
     },
-    #[command(name = "__leashed", hide = true)]
-    Leashed {
-        /// A program and its arguments; the program is killed when the parent process exits
-        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+    #[command(name = "__reap", hide = true)]
+    Reap {
+        /// A program and its arguments; its daemons are killed when the parent process exits
+        #[arg(required = true)]
         words: Vec<std::ffi::OsString>,
     },
     #[command(name = "__store-client", hide = true)]
@@ -327,6 +327,7 @@ pub fn main() -> ExitCode {
     }
     image::set_progress_callback(stdout::print_note);
     image::users::allow_self_reexec();
+    reaper::HAS_REAPER.store(true, std::sync::atomic::Ordering::Relaxed);
     run_and_report(|| dispatch(cli.verb))
 }
 
@@ -426,7 +427,7 @@ fn dispatch(subcommand: CliCommand) -> anyhow::Result<u8> {
         }
         CliCommand::StoreClient(args) => store_client::run_store_client(&args),
         CliCommand::Simulate => sim::run_batch_worker(),
-        CliCommand::Leashed { words: argv } => Err(download::exec_with_parent_death_signal(&argv)),
+        CliCommand::Reap { words } => forward_exit_code(reaper::run_reaper(&words)),
         CliCommand::Probe { name } => run_probe_child(&name),
     }
 }

@@ -2,8 +2,10 @@
 //! place in the cache.
 
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::{fs, io};
+
+use crate::runner::{QUERY_TIMEOUT, run_tool};
 
 /// Returns the versions of the package `name` in APT's package lists, newest first.
 pub(super) fn available_versions(name: &str) -> Vec<String> {
@@ -22,7 +24,7 @@ pub(super) fn companion_packages(package: &Path) -> Vec<(String, String)> {
 
 /// Returns the output of a program that only reads local files; empty if it fails.
 fn query(program: &str, args: &[&std::ffi::OsStr]) -> String {
-    let output = Command::new(program).args(args).stdin(Stdio::null()).output();
+    let output = run_tool(Command::new(program).args(args), QUERY_TIMEOUT);
     output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default()
 }
 

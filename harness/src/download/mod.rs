@@ -24,13 +24,14 @@ use anyhow::Result;
 use serde_json::Value;
 
 use self::spec::{PackageSource, ReleaseSpec};
-pub(crate) use self::subprocess::{exec_with_parent_death_signal, limit_downloads_to};
+pub(crate) use self::subprocess::limit_downloads_to;
 use crate::codec;
 use crate::exit::{UsageError, usage};
 use crate::hash::sha256_hex;
 use crate::image::cache::{ArtifactCache, CachedImage};
 use crate::image::id_map::IdSubstitutes;
 use crate::image::{ImageConfig, ImageInfo};
+use crate::runner::{QUERY_TIMEOUT, run_tool};
 
 /// Name of the cache subdirectory for releases.
 const CACHE_CATEGORY: &str = "releases";
@@ -189,7 +190,9 @@ impl CachedRelease {
     /// without the libraries that it depends on.
     fn check_libraries(&self, program: &Path) -> Result<()> {
         // Without `ldd`, skip the check; the nodes will report a missing library themselves.
-        let Ok(output) = Command::new("ldd").arg(program).output() else { return Ok(()) };
+        let Ok(output) = run_tool(Command::new("ldd").arg(program), QUERY_TIMEOUT) else {
+            return Ok(());
+        };
         let output = String::from_utf8_lossy(&output.stdout).into_owned();
         let missing: Vec<&str> = output
             .lines()

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use anyhow::{Context, Result};
 
@@ -13,6 +13,7 @@ use super::placeholders::{PLACEHOLDER_LIST, encode_paths};
 use crate::codec;
 use crate::image::{CachedImage, cache};
 use crate::plan::RunPlan;
+use crate::runner::{QUERY_TIMEOUT, run_tool};
 use crate::systems::program::TestedProgram;
 use crate::systems::{SystemPlan, find_program};
 
@@ -142,7 +143,7 @@ fn add_program_to_initramfs(initramfs: &mut Initramfs, program: &Path) -> Result
         return initramfs.add_program(program);
     }
     let query_args = ["-c", "import sys; print(sys.executable)"];
-    let output = Command::new(program).args(query_args).stdin(Stdio::null()).output();
+    let output = run_tool(Command::new(program).args(query_args), QUERY_TIMEOUT);
     let real = output.ok().map(|output| String::from_utf8_lossy(&output.stdout).trim().to_owned());
     let Some(real) = real.filter(|real| Path::new(real).is_file()) else {
         return initramfs.add_program(program);

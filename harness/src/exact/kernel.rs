@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 use flate2::read::GzDecoder;
@@ -12,6 +12,7 @@ use flate2::read::GzDecoder;
 use crate::cache_dir::{cache_root, default_cache_root};
 use crate::command_line::shell_quote_path;
 use crate::exit::usage;
+use crate::runner::{QUERY_TIMEOUT, run_tool};
 
 /// Modules for networking, link faults and disk faults. Built-in or missing ones are skipped.
 const GUEST_MODULES: [&str; 24] = [
@@ -192,11 +193,10 @@ fn read_module(path: &Path) -> Result<Vec<u8>> {
         "zst" => "zstd",
         _ => bail!("cannot read {}: unknown file format", path.display()),
     };
-    let mut command = Command::new(program);
-    let output = command.arg("-dc").arg(path).stdin(Stdio::null()).output();
-    match output {
+    match run_tool(Command::new(program).arg("-dc").arg(path), QUERY_TIMEOUT) {
         Ok(output) if output.status.success() => Ok(output.stdout),
         Ok(_) => bail!("cannot read {}: `{program}` failed to decompress the file", path.display()),
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error.into()),
         Err(_) => Err(usage(
             format!(
                 "{} is compressed, and decompressing it needs the missing program `{program}`",

@@ -17,6 +17,7 @@ use super::watchdog::VmWatchdog;
 use crate::codec;
 use crate::exit::usage;
 use crate::report::stdout;
+use crate::runner::{QUERY_TIMEOUT, run_tool};
 use crate::supervise::{SignalReceiver, spawn_unblocked};
 
 /// The QEMU executable, from the package `qemu-system-x86`.
@@ -439,7 +440,7 @@ pub(super) fn qemu_version() -> Result<String> {
             "run without `--exact`, or use an x86-64 machine",
         ));
     }
-    let output = Command::new(QEMU).arg("--version").stdin(Stdio::null()).output();
+    let output = run_tool(Command::new(QEMU).arg("--version"), QUERY_TIMEOUT);
     let output = output.map_err(|_| {
         usage(
             format!("`--exact` needs the program `{QEMU}`, which was not found"),

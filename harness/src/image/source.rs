@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{BufReader, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
+use std::process::{Command, Output};
 
 use anyhow::{Context, Result, anyhow};
 
@@ -18,6 +18,7 @@ use super::rootfs::ImageRootfs;
 use super::{CachedImage, ImageInfo, cache, is_root_with_multiple_uids, report_progress, users};
 use crate::exit::{UsageError, usage};
 use crate::hash::{file_stamp, sha256_hex};
+use crate::runner::{QUERY_TIMEOUT, TRANSFER_TIMEOUT, run_tool};
 
 /// Container engines that can export an image, in the order in which they are tried.
 const ENGINES: [&str; 2] = ["docker", "podman"];
@@ -185,8 +186,8 @@ enum EngineError {
 }
 
 fn run_container_engine(engine: &str, args: &[&str]) -> Result<String, EngineError> {
-    let output = Command::new(engine).args(args).stdin(Stdio::null()).output();
-    match output {
+    let timeout = if args[0] == "save" { TRANSFER_TIMEOUT } else { QUERY_TIMEOUT };
+    match run_tool(Command::new(engine).args(args), timeout) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
             Err(EngineError::NotInstalled)
         }

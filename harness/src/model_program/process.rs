@@ -1,21 +1,17 @@
 //! Runs a model program and exchanges lines with it, within limits on time and size.
 //!
 //! One thread serves all three pipes without blocking, so neither a large batch nor heavy stderr
-//! output can deadlock. The program has its own process group, which ctrl-C in the terminal does
-//! not reach. The group's leader is a watchdog that kills the group when Squall exits for any
-//! reason.
+//! output can deadlock.
 
 use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, BorrowedFd};
-use std::os::unix::process::CommandExt;
-use std::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command, ExitStatus, Stdio};
+use std::process::{ChildStderr, ChildStdin, ChildStdout, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, poll};
-use rustix::process::{Pid, Signal, kill_process_group};
 
-use crate::supervise::spawn_unblocked;
+use crate::runner::{ProcessPolicy, RunningCommand};
 
 /// Maximum length of one response, in bytes.
 pub(super) const LINE_MAX: usize = 16 << 20;
@@ -67,39 +63,8 @@ pub(super) enum ModelProgramFailure {
     Io(io::Error),
 }
 
-/// A child process that leads the model program's process group. It kills the whole group when this
-/// guard is dropped or when Squall dies.
-struct ProcessGroupGuard(Child);
-
-impl ProcessGroupGuard {
-    fn start() -> io::Result<ProcessGroupGuard> {
-        let mut command = shell_command("read -r line; kill -KILL 0");
-        command.process_group(0).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
-        spawn_unblocked(&mut command).map(ProcessGroupGuard)
-    }
-
-    fn kill_group(&self) {
-        // The group ID cannot have been reused, since the leader is reaped only on drop.
-        let _ = kill_process_group(Pid::from_child(&self.0), Signal::KILL);
-    }
-}
-
-impl Drop for ProcessGroupGuard {
-    fn drop(&mut self) {
-        self.kill_group();
-        let _ = self.0.wait();
-    }
-}
-
-fn shell_command(line: &str) -> Command {
-    let mut command = Command::new("/bin/sh");
-    command.args(["-c", line]);
-    command
-}
-
 pub(super) struct ModelProcess<'a> {
-    watchdog: ProcessGroupGuard,
-    child: Child,
+    running: RunningCommand,
     limits: ResponseLimits<'a>,
     /// The pipe to the program's stdin; `None` once it is closed.
     stdin: Option<ChildStdin>,
@@ -113,13 +78,13 @@ pub(super) struct ModelProcess<'a> {
 
 impl<'a> ModelProcess<'a> {
     pub(super) fn start(line: &str, limits: ResponseLimits<'a>) -> io::Result<ModelProcess<'a>> {
-        let watchdog = ProcessGroupGuard::start()?;
-        let mut command = shell_command(line);
-        command.process_group(Pid::from_child(&watchdog.0).as_raw_nonzero().get());
+        let mut command = Command::new("/bin/sh");
+        command.args(["-c", line]);
         // Forgetting to flush stdout is the most common mistake in model programs.
         command.env("PYTHONUNBUFFERED", "1");
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut child = spawn_unblocked(&mut command)?;
+        let mut running = RunningCommand::spawn(&mut command, ProcessPolicy::KillGroup)?;
+        let child = &mut running.child;
         let (stdin, stdout, stderr) =
             (child.stdin.take(), child.stdout.take(), child.stderr.take());
         for pipe in
@@ -128,17 +93,7 @@ impl<'a> ModelProcess<'a> {
             rustix::io::ioctl_fionbio(pipe, true)?;
         }
         let (output, stderr_tail, buffer) = (Vec::new(), Vec::new(), vec![0; READ_BYTES]);
-        Ok(ModelProcess {
-            watchdog,
-            child,
-            limits,
-            stdin,
-            stdout,
-            stderr,
-            output,
-            stderr_tail,
-            buffer,
-        })
+        Ok(ModelProcess { running, limits, stdin, stdout, stderr, output, stderr_tail, buffer })
     }
 
     /// Sends each request as a line and passes each response line to `on_response`, which may
@@ -197,10 +152,8 @@ impl<'a> ModelProcess<'a> {
 
     /// Kills the program and its descendants, and returns the last lines of its stderr.
     pub(super) fn kill(mut self) -> Vec<String> {
-        self.watchdog.kill_group();
-        // The program may have left the process group.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        self.running.kill();
+        let _ = self.running.finish_blocking(EXIT_GRACE);
         let _ = self.read_stderr();
         let text = to_lossy_string(&self.stderr_tail);
         let skipped = text.lines().count().saturating_sub(STDERR_LINES_MAX);
@@ -248,6 +201,8 @@ impl<'a> ModelProcess<'a> {
         let mut polled: Vec<PollFd<'_>> =
             pipes.into_iter().filter_map(|(fd, flags)| Some(PollFd::new(fd?, flags))).collect();
         match poll(&mut polled, POLL_MS) {
+            // If the program has exited, this kills the processes that hold its pipes open.
+            Ok(0) => drop(self.running.poll()?),
             Ok(_) | Err(Errno::EINTR) => {}
             Err(error) => return Err(error.into()),
         }
@@ -266,10 +221,10 @@ impl<'a> ModelProcess<'a> {
 
     fn wait_for_exit(&mut self) -> Option<ExitStatus> {
         let started = Instant::now();
-        while self.child.try_wait().ok()?.is_none() && started.elapsed() < EXIT_GRACE {
+        while self.running.poll().ok()?.is_none() && started.elapsed() < EXIT_GRACE {
             self.pump_pipes(&mut &[][..]).ok()?;
         }
-        self.child.try_wait().ok()?
+        self.running.poll().ok()?
     }
 
     fn extra_output_failure(&self) -> Option<ModelProgramFailure> {

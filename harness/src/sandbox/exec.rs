@@ -5,20 +5,17 @@
 //! process that no parent has reaped. It is therefore never killed, but asked to kill the command.
 
 use std::fs::{self, File};
-use std::io::{Read, Seek, Write};
+use std::io::Write;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
 use anyhow::{Context, Result};
 use nix::sched::CloneFlags;
-use nix::sys::signal::{SigSet, Signal, kill, killpg};
+use nix::sys::signal::{SigSet, Signal, killpg};
 use nix::unistd::Pid;
-use rustix::fs::{MemfdFlags, memfd_create};
 use serde::{Deserialize, Serialize};
 use squall_checker::escape::printable;
-use squall_nemeses::deadline::AdaptiveDeadline;
 
 use super::container::{ContainerSpec, ROOT_DIR, relative_to_root};
 use super::launch::{LaunchSpec, NodeCommandLine, describe_exit, shell_exit_code};
@@ -27,7 +24,7 @@ use super::sdk;
 use super::user::UserTask;
 use crate::codec;
 use crate::command_line::shell_quote;
-use crate::deadline::await_with_deadline;
+use crate::runner::{ProcessPolicy, RunningCommand, TimeLimit};
 use crate::supervise::spawn_unblocked;
 
 /// Holds a [`RunningNode`] for each node that is running.
@@ -84,22 +81,6 @@ pub(crate) fn container_root(init_pid: u32) -> PathBuf {
     format!("/proc/{init_pid}/root{ROOT_DIR}").into()
 }
 
-/// Asks the `squall __exec` with this PID to kill its command.
-pub(crate) fn kill_command(exec_pid: Option<u32>) {
-    if let Some(pid) = exec_pid.and_then(|pid| i32::try_from(pid).ok()) {
-        let _ = kill(Pid::from_raw(pid), KILL_REQUEST);
-    }
-}
-
-/// Kills the command of a `squall __exec` when it is dropped.
-struct ExecGuard(tokio::process::Child);
-
-impl Drop for ExecGuard {
-    fn drop(&mut self) {
-        kill_command(self.0.id());
-    }
-}
-
 impl ExecSpec {
     pub(crate) fn new(node: &str, words: Vec<String>) -> ExecSpec {
         ExecSpec { node: node.to_owned(), words, ..ExecSpec::default() }
@@ -109,31 +90,21 @@ impl ExecSpec {
     pub(crate) fn to_command(&self) -> Command {
         let mut command = Command::new(SQUALL_PATH);
         command.env_clear().arg("__exec").arg(codec::to_json(self));
-        command.stdin(Stdio::null()).process_group(0);
         command
     }
 
     /// Runs the command. The error names it, and says how it ended.
-    pub(crate) async fn run(&self, timeout: Duration) -> Result<(), String> {
+    pub(crate) async fn run(&self, limit: TimeLimit) -> Result<(), String> {
         let shown = printable(&self.words.join(" "), SHOWN_CHARS_MAX).to_string();
-        // A pipe would stay open for as long as a background process runs.
-        let spawn = || -> std::io::Result<_> {
-            let output = File::from(memfd_create("output", MemfdFlags::CLOEXEC)?);
-            let mut command = tokio::process::Command::from(self.to_command());
-            let child = command.stdout(output.try_clone()?).stderr(output.try_clone()?).spawn()?;
-            Ok((ExecGuard(child), output))
+        let (command, policy) = (&mut self.to_command(), ProcessPolicy::AskSupervisor);
+        let mut running = RunningCommand::capture(command, Stdio::null(), policy)
+            .map_err(|error| format!("`{shown}` cannot start: {error}"))?;
+        let ending = match running.finish(limit).await {
+            Ok(status) if status.success() => return Ok(()),
+            Ok(status) => format!("ended with {}", describe_exit(shell_exit_code(status))),
+            Err(error) => error.to_string(),
         };
-        let (mut child, mut output) =
-            spawn().map_err(|error| format!("`{shown}` cannot start: {error}"))?;
-        let limit = AdaptiveDeadline::for_new_process(timeout, child.0.id());
-        let ending = match await_with_deadline(&limit, child.0.wait()).await {
-            Some(Ok(status)) if status.success() => return Ok(()),
-            Some(Ok(status)) => format!("ended with {}", describe_exit(shell_exit_code(status))),
-            _ => format!("did not finish within {} s", timeout.as_secs_f32()),
-        };
-        let mut bytes = Vec::new();
-        let _ = output.rewind().and_then(|()| output.take(1 << 20).read_to_end(&mut bytes));
-        let text = String::from_utf8_lossy(&bytes);
+        let text = format!("{}\n{}", running.stdout.tail(), running.stderr.tail());
         Err(match text.lines().rfind(|line| !line.trim().is_empty()) {
             Some(last) => format!("`{shown}` {ending}: {}", printable(last, SHOWN_CHARS_MAX)),
             None => format!("`{shown}` {ending}"),

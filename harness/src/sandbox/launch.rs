@@ -350,7 +350,7 @@ fn reap_children(node: Pid, tracer: Option<&LauncherTracer>) -> Result<Option<i3
 }
 
 /// Returns a child's exit code, or 128 plus the signal number as shells do.
-pub(super) fn shell_exit_code(status: ExitStatus) -> i32 {
+pub(crate) fn shell_exit_code(status: ExitStatus) -> i32 {
     status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0))
 }
 

@@ -4,6 +4,7 @@
 //! therefore get a nested user namespace that maps the sandbox's root to `node`. Their files still
 //! belong to the user who started Squall.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -64,6 +65,14 @@ pub fn shell(line: &str) -> Command {
     let (program, args) = UserTask { run: line.into(), ..UserTask::default() }.program_and_args();
     let mut command = Command::new(program);
     command.args(args);
+    command
+}
+
+/// Like [`shell`], with only the variables `env`, and in the directory `dir`.
+pub(crate) fn shell_in(line: &str, env: &BTreeMap<String, String>, dir: &Path) -> Command {
+    let value_of = |name: &str| env.get(if name == "PWD" { "FILES" } else { name }).cloned();
+    let mut command = shell(&super::quoting::quote_paths(line, value_of));
+    command.env_clear().envs(env).current_dir(dir);
     command
 }
 

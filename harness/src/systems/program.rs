@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
@@ -21,6 +21,7 @@ use crate::exit::usage;
 use crate::hash::sha256;
 use crate::image::{self, CachedImage};
 use crate::results::{RunDirectory, versioned_json};
+use crate::runner::{ProcessPolicy, RunningCommand};
 
 /// The history header field that holds the [`TestedProgram`] which the user specified.
 pub(crate) const PROGRAM_FIELD: &str = "program";
@@ -30,9 +31,6 @@ pub(crate) const PROGRAM_FORMAT: &str = "squall_program";
 
 /// Timeout of `PROGRAM --version`.
 const VERSION_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Maximum number of bytes read from a program's output.
-const OUTPUT_BYTES_MAX: u64 = 4096;
 
 /// The identity of the program under test.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -325,25 +323,22 @@ pub(super) fn query_version(
     wait_for_output(spawn_version_command(program, environment)?)
 }
 
-fn spawn_version_command(program: &Path, environment: &BTreeMap<String, String>) -> Result<Child> {
+fn spawn_version_command(
+    program: &Path,
+    environment: &BTreeMap<String, String>,
+) -> Result<RunningCommand> {
     let mut command = Command::new(program);
-    command
-        .arg("--version")
-        .env_clear()
-        .envs(environment)
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped());
-    command.spawn().map_err(|error| {
-        anyhow!("cannot start the program: {}", explain_spawn_error(program, &error))
-    })
+    command.arg("--version").env_clear().envs(environment);
+    RunningCommand::capture(&mut command, Stdio::null(), ProcessPolicy::KillGroup).map_err(
+        |error| anyhow!("cannot start the program: {}", explain_spawn_error(program, &error)),
+    )
 }
 
 /// Explains a failed `exec` from the file's first bytes, as `ENOENT` and `ENOEXEC` say little.
 fn explain_spawn_error(program: &Path, error: &std::io::Error) -> String {
-    let head =
-        File::open(program).map(|file| read_truncated_output(Some(file)).unwrap_or_default());
-    let head = head.unwrap_or_default();
+    let mut head = Vec::new();
+    let _ = File::open(program).and_then(|file| file.take(4_096).read_to_end(&mut head));
+    let head = String::from_utf8_lossy(&head);
     let first = head.lines().next().unwrap_or_default();
     let interpreter = first.strip_prefix("#!").and_then(|line| line.split_whitespace().next());
     let is_elf = head.starts_with("\x7fELF");
@@ -365,40 +360,19 @@ fn explain_spawn_error(program: &Path, error: &std::io::Error) -> String {
     }
 }
 
-fn wait_for_output(mut child: Child) -> Result<String> {
-    let pause = Duration::from_millis(10);
-    for _ in 0..VERSION_TIMEOUT.as_millis() / pause.as_millis() {
-        if let Some(status) = child.try_wait().context("cannot wait for `--version` to finish")? {
-            let output = read_truncated_output(child.stdout.take())?;
-            return check_exit_status(status, output, &read_truncated_output(child.stderr.take())?);
-        }
-        std::thread::sleep(pause);
-    }
-    // `kill` may fail if the process has just exited.
-    let _ = child.kill();
-    child.wait().context("cannot wait for `--version` to finish")?;
-    bail!("`--version` did not finish within {} s", VERSION_TIMEOUT.as_secs())
-}
-
-fn check_exit_status(status: ExitStatus, output: String, stderr: &str) -> Result<String> {
+fn wait_for_output(mut running: RunningCommand) -> Result<String> {
+    let status =
+        running.finish_blocking(VERSION_TIMEOUT).map_err(|it| anyhow!("`--version` {it}"))?;
     if status.success() {
-        return Ok(output);
+        return Ok(running.stdout.head());
     }
+    let stderr = running.stderr.head();
     let stderr = stderr.lines().next().unwrap_or_default().trim();
     let colon = if stderr.is_empty() { "" } else { ": " };
     bail!(
         "`--version` failed with {status}{colon}{}",
         squall_checker::escape::printable(stderr, 200)
     )
-}
-
-fn read_truncated_output(pipe: Option<impl Read>) -> Result<String> {
-    let mut output = Vec::new();
-    let pipe = pipe.context("cannot open the program's output")?;
-    pipe.take(OUTPUT_BYTES_MAX)
-        .read_to_end(&mut output)
-        .context("cannot read the program's output")?;
-    Ok(String::from_utf8_lossy(&output).into_owned())
 }
 
 /// Extracts `0.1.0` from `squall 0.1.0`, the `--version` output of Squall's built-in stores.

@@ -30,6 +30,7 @@ const HARNESS_LAYERS: &[&str] = &[
     "log",
     "memory",
     "deadline",
+    "runner",
     "parse",
     "seed",
     "client",

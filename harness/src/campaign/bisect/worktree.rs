@@ -3,20 +3,25 @@
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
-use nix::sys::signal::{Signal, killpg};
-use nix::unistd::Pid;
+use rustix::process::Signal;
 
 use crate::exit::usage;
 use crate::pack;
-use crate::supervise::{SignalReceiver, spawn_unblocked};
+use crate::runner::{ProcessPolicy, RunningCommand, TRANSFER_TIMEOUT, run_tool};
+use crate::supervise::SignalReceiver;
 use crate::systems::SystemPlan;
 use crate::systems::cluster_file::ClusterFileSettings;
 use crate::systems::program::TestedProgram;
+
+const BUILD_TIMEOUT: Duration = Duration::from_secs(6 * 60 * 60);
+
+/// Time between SIGTERM and SIGKILL for an interrupted build.
+const BUILD_STOP_GRACE: Duration = Duration::from_secs(5);
 
 /// Paths that are searched for the built binary if `--program` is not given.
 const DEFAULT_PROGRAM_PATHS: [&str; 3] =
@@ -105,18 +110,22 @@ impl BuildWorktree {
             .current_dir(&self.root)
             .stdin(Stdio::null())
             .stdout(log.try_clone().context("cannot redirect the build's output to the build log")?)
-            .stderr(log)
-            .process_group(0);
-        let mut build = spawn_unblocked(&mut build).context("cannot start the build command")?;
-        let group = Pid::from_raw(build.id().cast_signed());
-        let ended = signals.wait_for(&mut build, |_| {
-            // The build may have just exited.
-            let _ = killpg(group, Signal::SIGTERM);
-        })?;
-        if ended.interrupted {
+            .stderr(log);
+        // A build may start a server that later builds use, such as a compiler cache.
+        let mut build = RunningCommand::spawn(&mut build, ProcessPolicy::KeepBackground)
+            .context("cannot start the build command")?;
+        let mut is_interrupted = false;
+        let ended = build.finish_while(BUILD_TIMEOUT, || {
+            is_interrupted = signals.drain_termination_signals()? > 0;
+            if is_interrupted { bail!("interrupted") } else { Ok(()) }
+        });
+        if is_interrupted {
+            build.signal_group(Signal::TERM);
+            let _ = build.finish_blocking(BUILD_STOP_GRACE);
+            build.signal_group(Signal::KILL);
             return Ok(BuildOutcome::Interrupted);
         }
-        if !ended.status.success() {
+        if !ended.context("the build command")?.success() {
             let output_text = fs::read_to_string(&self.log).unwrap_or_default();
             let last =
                 output_text.lines().rev().find(|line| !line.trim().is_empty()).unwrap_or_default();
@@ -236,7 +245,7 @@ fn run_git<'a, const N: usize, const M: usize>(
 ) -> Result<String> {
     let mut git = Command::new("git");
     git.args(["-c", "core.hooksPath=/dev/null", "-C"]).arg(dir).args(args).args(operands);
-    let output = git.stdin(Stdio::null()).output().context("cannot start git")?;
+    let output = run_tool(&mut git, TRANSFER_TIMEOUT).context("cannot run git")?;
     if !output.status.success() {
         let output_text = String::from_utf8_lossy(&output.stderr);
         bail!("git: {}", output_text.trim().lines().next().unwrap_or("the command failed"));

@@ -5,11 +5,12 @@ use std::fs::File;
 use std::io::Read;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use anyhow::{Context, Result};
 
 use crate::exit::usage;
+use crate::runner::{QUERY_TIMEOUT, run_tool};
 
 /// Dynamic loader to use for an ELF file that names none, such as a shared library.
 const DEFAULT_LOADER: &str = "/lib64/ld-linux-x86-64.so.2";
@@ -35,11 +36,7 @@ pub(super) fn shared_libraries(program: &Path) -> Result<Vec<PathBuf>> {
         .read_to_end(&mut head)
         .with_context(|| format!("cannot read {}", program.display()))?;
     let Some(loader) = parse_elf_interpreter(&head) else { return Ok(Vec::new()) };
-    let output = Command::new(&loader)
-        .arg("--list")
-        .arg(program)
-        .stdin(Stdio::null())
-        .output()
+    let output = run_tool(Command::new(&loader).arg("--list").arg(program), QUERY_TIMEOUT)
         .with_context(|| format!("cannot list the shared libraries with {}", loader.display()))?;
     let (found, missing) = parse_loader_list(&String::from_utf8_lossy(&output.stdout));
     if let Some(missing) = missing {

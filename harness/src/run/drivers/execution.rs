@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,12 +14,14 @@ use squall_checker::history::driver_events::{
 use tokio::time::Instant;
 
 use super::output::DriverOutput;
-use super::process::DriverProcessSpec;
+use super::process::execute_driver;
 use super::test_runner::TestExecution;
 use crate::results::RunDirectory;
 use crate::run::assertions::{AssertionChannel, AssertionFileKind, AssertionLog};
 use crate::run::record::RecorderHandle;
-use crate::sandbox::sdk;
+use crate::runner::ProcessPolicy;
+use crate::runner::reaper::with_reaper;
+use crate::sandbox::{sdk, user};
 use crate::seed::generator;
 use crate::systems::cluster_file::DriverTable;
 
@@ -101,7 +104,7 @@ impl DriverSlot {
     }
 
     /// Returns the process of the slot's field of `[driver]`.
-    fn host_process(&self, seed: u64, extra: Option<(String, String)>) -> DriverProcessSpec<'_> {
+    fn host_process(&self, seed: u64, extra: Option<(String, String)>) -> Command {
         let context = &self.context;
         let mut environment = context.environment.clone();
         environment.extend(sdk::variables(self.channel.dir()).into_iter().chain(extra));
@@ -110,12 +113,8 @@ impl DriverSlot {
             ("DRIVER".into(), self.copy.to_string()),
             ("SHARED".into(), context.dir.shared().display().to_string()),
         ]);
-        DriverProcessSpec::OnHost {
-            line: context.table.line(self.command).unwrap_or_default(),
-            environment,
-            dir: &context.files,
-            needs_watchdog: !context.is_sandboxed,
-        }
+        let line = context.table.line(self.command).unwrap_or_default();
+        with_reaper(user::shell_in(line, &environment, &context.files))
     }
 
     /// Executes `program` until it exits or `stop` yields a reason.
@@ -135,15 +134,16 @@ impl DriverSlot {
         let (process, test) = match program {
             DriverProgram::Field(extra) => {
                 output.log(&format!("squall: starting {source} with $SEED {seed}"));
-                (self.host_process(seed, extra), None)
+                ((self.host_process(seed, extra), ProcessPolicy::KillGroup), None)
             }
             DriverProgram::Test(test) => {
                 output.log(&format!("squall: starting {} in {}", test.path, test.service_name()));
-                (DriverProcessSpec::InService(test.exec_spec(channel.dir(), seed)), Some(test))
+                let command = test.exec_spec(channel.dir(), seed).to_command();
+                ((command, ProcessPolicy::AskSupervisor), Some(test))
             }
         };
         let began = Instant::now();
-        let ended = process.execute(&output, stop).await;
+        let ended = execute_driver(process, &output, stop).await;
         let (mut ending, code) = ended.with_context(|| format!("cannot start {source}"))?;
         let has_failed = code != 0 && ending != DriverEnding::Stopped;
         if let Some(test) = test.as_ref().filter(|_| has_failed)

@@ -16,8 +16,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use squall_checker::history::driver_events::{DriverCommand, DriverEnding, DriverExit};
+use squall_nemeses::deadline::AdaptiveDeadline;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use self::copies::{DriverCopies, DriverOrder};
 use self::execution::{DriverContext, DriverProgram, DriverSlot};
@@ -115,8 +116,9 @@ impl<'a> RunDrivers<'a> {
 
     /// Completes when a command that runs before or after the faults must be stopped.
     async fn time_limit(&self, context: &DriverContext) -> DriverEnding {
-        let limit = self.pool.await_unless_run_stops(sleep(context.table.timeout())).await;
-        if limit.is_ok() { DriverEnding::TimedOut } else { DriverEnding::Stopped }
+        let stopped = self.pool.await_unless_run_stops(std::future::pending::<()>());
+        let limit = context.table.time_limit().apply(AdaptiveDeadline::for_process_tree, stopped);
+        if limit.await.is_none() { DriverEnding::TimedOut } else { DriverEnding::Stopped }
     }
 
     /// Starts the commands that run during the faults.

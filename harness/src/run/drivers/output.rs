@@ -82,8 +82,8 @@ impl DriverOutput {
     }
 
     /// Copies a pipe until it closes.
-    pub(super) async fn copy(&self, pipe: Option<impl AsyncRead + Unpin>, is_stdout: bool) {
-        let Some(mut pipe) = pipe.map(BufReader::new) else { return };
+    pub(super) async fn copy(&self, pipe: impl AsyncRead + Unpin, is_stdout: bool) {
+        let mut pipe = BufReader::new(pipe);
         let mut line = Vec::new();
         for number in 1.. {
             line.clear();

@@ -7,13 +7,14 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::sync::Mutex;
 
 use anyhow::{Context, Result, bail};
 use litemap::LiteMap;
 
 use super::ClusterFileAdapter;
+use crate::runner::{QUERY_TIMEOUT, output_within, run_tool};
 use crate::sandbox::network::BALANCER_ADDRESS;
 use crate::systems::{Member, NodeFiles};
 
@@ -148,15 +149,11 @@ impl CertificateAuthority {
         let address = format!("{}:{}", node.address, port);
         // PostgreSQL needs STARTTLS before the handshake.
         for extra_args in [&[][..], &["-starttls", "postgres"]] {
-            let result = Command::new("timeout")
-                .args(["2", OPENSSL, "s_client", "-connect", &address, "-CAfile", "ca.pem"])
-                .args(["-cert", "cert.pem", "-key", "key.pem"])
-                .args(extra_args)
-                .current_dir(&self.dir)
-                .stdin(Stdio::null())
-                .output();
-            let stdout = result.map(|output| String::from_utf8_lossy(&output.stdout).into_owned());
-            let stdout = stdout.unwrap_or_default();
+            let mut command = Command::new(OPENSSL);
+            command.args(["s_client", "-connect", &address, "-CAfile", "ca.pem"]).args(extra_args);
+            command.args(["-cert", "cert.pem", "-key", "key.pem"]).current_dir(&self.dir);
+            let stdout =
+                output_within(command, std::time::Duration::from_secs(2)).unwrap_or_default();
             if stdout.contains("-----BEGIN CERTIFICATE-----") {
                 let code = stdout.lines().find(|line| line.contains("Verify return code:"));
                 return match code.unwrap_or_default() {
@@ -207,11 +204,7 @@ impl ClusterFileAdapter {
 }
 
 fn run_openssl(dir: &Path, args: &[&str]) -> Result<()> {
-    let output = Command::new(OPENSSL)
-        .args(args)
-        .current_dir(dir)
-        .stdin(Stdio::null())
-        .output()
+    let output = run_tool(Command::new(OPENSSL).args(args).current_dir(dir), QUERY_TIMEOUT)
         .context("`tls = true` needs `openssl`; install it with `apt-get install openssl`")?;
     if !output.status.success() {
         let stderr = String::from_utf8_lossy(&output.stderr);

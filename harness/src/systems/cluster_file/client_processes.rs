@@ -4,31 +4,27 @@
 //! processes let the clients go on while the fault is still active.
 
 use std::path::PathBuf;
-use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use litemap::LiteMap;
-use rustix::io::Errno;
-use rustix::process::{Pid, WaitOptions, waitpgid};
 use serde_json::{Value, json};
 use squall_nemeses::deadline::AdaptiveDeadline;
 use squall_workloads::{
     ClientMicroOp, ClientOperation, ClientTransaction, TransactionWorkloadKind,
 };
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
-use tokio::process::{Child, ChildStdin, ChildStdout};
+use tokio::io::AsyncWriteExt;
 use tokio::sync::Semaphore;
 use tokio::task::{JoinError, JoinSet};
 
 use super::format::CommandVariables;
 use super::leaders::LeaderTracker;
+use super::line_process::LineProcess;
 use super::program_client::encode_operation;
 use super::response::ProgramResponse;
 use super::transactions;
 use crate::deadline::await_with_deadline;
-use crate::sandbox::user;
 use crate::systems::Member;
 use crate::tasks;
 
@@ -332,13 +328,17 @@ impl ClientProcessPool {
             Some(transaction) => transactions::encode_request(transaction, node, timeout),
             None => encode_operation(&ClientOperation::read(UNWRITTEN_KEY), node, timeout),
         };
-        let limit = AdaptiveDeadline::for_new_process(START_TIMEOUT + timeout, process.child.id());
+        let limit = AdaptiveDeadline::for_new_process(
+            START_TIMEOUT + timeout,
+            Some(process.lines.running.child.id()),
+        );
         match await_with_deadline(&limit, process.send_request(&first)).await {
             None => Err(process.diagnose_timeout().await),
-            Some(Err(error)) => Err(match self.last_stderr_line() {
-                Some(complaint) if error.starts_with("it ended") => format!("{error}: {complaint}"),
-                _ => error,
-            }),
+            Some(Err(error)) if error.starts_with(super::CLIENT_ENDED) => {
+                let complaint = process.lines.last_complaint().await;
+                Err(complaint.map_or(error.clone(), |it| format!("{error}: {it}")))
+            }
+            Some(Err(error)) => Err(error),
             Some(Ok(ProgramResponse::Ok(value)))
                 if self.first_transaction.is_none() && !is_empty_value(&value) =>
             {
@@ -349,33 +349,11 @@ impl ClientProcessPool {
         }
     }
 
-    /// Returns the last non-empty line of the shared stderr log, cut to 200 characters.
-    fn last_stderr_line(&self) -> Option<String> {
-        let text = std::fs::read_to_string(self.log.as_ref()?).ok()?;
-        let last = text.lines().rfind(|line| !line.trim().is_empty())?.trim();
-        Some(last.chars().take(200).collect())
-    }
-
     fn spawn(&self) -> ProcessStartResult {
-        let log = self
-            .log
-            .as_ref()
-            .and_then(|path| std::fs::File::options().create(true).append(true).open(path).ok());
-        let mut command = self.variables.shell(&self.command, &self.path, &self.files);
-        command
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(log.map_or_else(Stdio::null, Stdio::from))
-            .process_group(0);
-        let mut child =
-            command.spawn().map_err(|error| format!("cannot start the program: {error}"))?;
-        let input = child.stdin.take().expect("stdin is piped");
-        let output = child.stdout.take().expect("stdout is piped");
-        let output = BufReader::new(output).lines();
+        let shell = self.variables.shell(&self.command, &self.path, &self.files);
         Ok(Box::new(ClientProcess {
-            child,
-            input: Some(input),
-            output,
+            lines: LineProcess::spawn(shell, self.log.as_deref())
+                .map_err(|error| format!("cannot start the program: {error}"))?,
             n_responses: 0,
             keep_alive: false,
             owes_response: false,
@@ -397,10 +375,7 @@ pub(super) type ProcessStartResult = Result<Box<ClientProcess>, String>;
 
 /// A running client program.
 pub(super) struct ClientProcess {
-    child: Child,
-    /// The process's standard input; `None` once it is closed.
-    input: Option<ChildStdin>,
-    output: Lines<BufReader<ChildStdout>>,
+    lines: LineProcess,
     /// Number of responses read so far.
     n_responses: u64,
     /// Whether the process asked not to be restarted after an unknown outcome, by setting `keep` in
@@ -410,26 +385,12 @@ pub(super) struct ClientProcess {
     pub(super) owes_response: bool,
 }
 
-impl Drop for ClientProcess {
-    fn drop(&mut self) {
-        user::kill_group(self.child.id());
-        // In the sandbox, Squall is process 1 and inherits the children of the killed shell.
-        if let Some(group) = self.child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)) {
-            let reap = move || {
-                while let Ok(_) | Err(Errno::INTR) = waitpgid(group, WaitOptions::empty()) {}
-            };
-            // Without the thread, only zombies remain.
-            let _ = std::thread::Builder::new().spawn(reap);
-        }
-    }
-}
-
 impl ClientProcess {
     /// Sends one request line and reads one response line.
     pub(super) async fn send_request(&mut self, line: &str) -> Result<ProgramResponse, String> {
         self.keep_alive = false;
         // Output that is already waiting would be mistaken for this request's response.
-        let early = tokio::time::timeout(Duration::ZERO, self.output.next_line()).await;
+        let early = tokio::time::timeout(Duration::ZERO, self.lines.next_line()).await;
         if let Ok(Ok(Some(early))) = early {
             let early: String = early.chars().take(80).collect();
             return Err(format!(
@@ -438,14 +399,14 @@ impl ClientProcess {
             ));
         }
         let closed = || format!("{}, or closed its standard input", super::CLIENT_ENDED);
-        let input = self.input.as_mut().ok_or_else(closed)?;
+        let input = self.lines.input.as_mut().ok_or_else(closed)?;
         input.write_all(format!("{line}\n").as_bytes()).await.map_err(|_| closed())?;
         self.owes_response = true;
         self.read_response().await
     }
 
     async fn read_response(&mut self) -> Result<ProgramResponse, String> {
-        let response = self.output.next_line().await;
+        let response = self.lines.next_line().await;
         self.owes_response = false;
         let response = response
             .map_err(|error| error.to_string())?
@@ -461,13 +422,14 @@ impl ClientProcess {
     /// request yet, it is just slow. If it responds once its stdin is closed, it failed to flush
     /// its stdout.
     async fn diagnose_timeout(mut self) -> String {
-        let unread = self.input.as_ref().and_then(|input| rustix::io::ioctl_fionread(input).ok());
+        let unread =
+            self.lines.input.as_ref().and_then(|input| rustix::io::ioctl_fionread(input).ok());
         if unread.is_some_and(|bytes| bytes > 0) {
             return START_TIMED_OUT.into();
         }
-        self.input = None;
-        let limit = AdaptiveDeadline::for_processes(FLUSH_TIMEOUT, self.child.id());
-        match await_with_deadline(&limit, self.output.next_line()).await {
+        self.lines.input = None;
+        let limit = AdaptiveDeadline::for_processes(FLUSH_TIMEOUT, [self.lines.running.child.id()]);
+        match await_with_deadline(&limit, self.lines.next_line()).await {
             Some(Ok(Some(_))) => {
                 "the program responded only after its standard input was closed; flush standard \
                  output after each line"
@@ -478,6 +440,6 @@ impl ClientProcess {
     }
 
     pub(super) fn is_running(&mut self) -> bool {
-        self.child.try_wait().is_ok_and(|ended| ended.is_none())
+        self.lines.running.poll().is_ok_and(|ended| ended.is_none())
     }
 }

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use squall_checker::history::driver_events::DriverCommand;
 
 use super::{ClusterFile, ClusterFileDuration};
+use crate::runner::TimeLimit;
 
 const COUNT_MAX: u32 = 100;
 
@@ -71,7 +72,11 @@ impl DriverTable {
     }
 
     pub(crate) fn timeout(&self) -> Duration {
-        self.timeout.map_or(DEFAULT_TIMEOUT, |it| Duration::from_millis(it.as_ms()))
+        self.time_limit().duration
+    }
+
+    pub(crate) fn time_limit(&self) -> TimeLimit {
+        TimeLimit::new(self.timeout.map(|it| Duration::from_millis(it.as_ms())), DEFAULT_TIMEOUT)
     }
 }
 

@@ -12,6 +12,7 @@ use super::format::CommandVariables;
 use super::hold::HeldCommand;
 use super::probe;
 use crate::results::unverified::{UNVERIFIED_HOLD, UNVERIFIED_SUCCESS};
+use crate::runner::ProcessPolicy::KeepBackground;
 use crate::systems::Member;
 
 /// Timeout of a fault's `start` or `end` command, and of the beginning and the end of its `hold`.
@@ -142,8 +143,8 @@ impl CustomFaultRunner {
         } else if self.is_held(name) && step == CustomFaultStep::Start {
             slot.insert(self.hold(target, "")?).wait_until_begun().await?;
         } else if let Some(line) = line {
-            let (location, limit) = ((&*self.path, &*self.files), self.command_timeout());
-            let ran = probe::run_admin_command(line, variables, location, limit).await;
+            let shell = variables.shell(line, &self.path, &self.files);
+            let ran = probe::run_shell(line, shell, KeepBackground, self.command_timeout()).await;
             ran.map_err(|why| format!("`{field}` of `fault.{name}`: {why}"))?;
         }
         match (&fault.check, self.is_held(name)) {

@@ -2,13 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::process::Stdio;
 
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
-use tokio::process::{Child, ChildStdin, ChildStdout};
+use tokio::io::AsyncWriteExt;
 
 use super::format::CommandVariables;
-use crate::sandbox::user;
+use super::line_process::LineProcess;
 
 /// The command and environment for starting a process that subscribes to the store's change feed.
 pub(crate) struct ChangeFeedCommand {
@@ -22,13 +20,8 @@ pub(crate) struct ChangeFeedCommand {
 }
 
 /// A client process that subscribes to the store's change feed and prints its events. Dropping this
-/// kills the process group.
-pub(crate) struct ChangeFeedProcess {
-    child: Child,
-    /// Kept open, because many programs exit at EOF on stdin.
-    _input: ChildStdin,
-    output: Lines<BufReader<ChildStdout>>,
-}
+/// kills the process group. Its input stays open, because many programs exit at the end of that.
+pub(crate) struct ChangeFeedProcess(LineProcess);
 
 impl ChangeFeedCommand {
     /// Starts a change feed process for `node`, and writes `subscription_request` to its stdin.
@@ -40,35 +33,20 @@ impl ChangeFeedCommand {
         node: &str,
         subscription_request: &str,
     ) -> Result<ChangeFeedProcess, String> {
-        let log = std::fs::File::options().create(true).append(true).open(&self.log).ok();
         let variables = self.variables.get(node).ok_or_else(|| format!("unknown node {node}"))?;
-        let mut command = variables.shell(&self.command, &self.path, &self.files);
-        command
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(log.map_or_else(Stdio::null, Stdio::from))
-            .process_group(0);
-        let mut child =
-            command.spawn().map_err(|error| format!("cannot start the program: {error}"))?;
-        let mut input = child.stdin.take().expect("stdin is piped");
-        let output = child.stdout.take().expect("stdout is piped");
+        let shell = variables.shell(&self.command, &self.path, &self.files);
+        let mut program = LineProcess::spawn(shell, Some(&self.log))
+            .map_err(|error| format!("cannot start the program: {error}"))?;
+        let input = program.input.as_mut().expect("stdin is piped");
         let sent = input.write_all(format!("{subscription_request}\n").as_bytes()).await;
-        let output = BufReader::new(output).lines();
-        let program = ChangeFeedProcess { child, _input: input, output };
         sent.map_err(|_| "the program exited, or closed its standard input".to_owned())?;
-        Ok(program)
+        Ok(ChangeFeedProcess(program))
     }
 }
 
 impl ChangeFeedProcess {
     /// Returns the next line, or `None` at EOF. Cancellation-safe.
     pub(crate) async fn next_line(&mut self) -> Option<String> {
-        self.output.next_line().await.ok().flatten()
-    }
-}
-
-impl Drop for ChangeFeedProcess {
-    fn drop(&mut self) {
-        user::kill_group(self.child.id());
+        self.0.next_line().await.ok().flatten()
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -15,7 +16,6 @@ pub use super::fields::ClusterFile;
 use super::log_table::LogSection;
 use super::misplaced::explain_misplaced_field;
 use crate::codec::{SCHEMA, SourceDocument};
-use crate::sandbox::quoting::quote_paths;
 use crate::sandbox::user;
 use crate::server_url::credentials::CREDENTIALS_VARIABLE;
 
@@ -299,13 +299,8 @@ impl CommandVariables {
     }
 
     /// Returns the command that runs `line` with these variables in `dir`, with `path` as `PATH`.
-    pub(super) fn shell(&self, line: &str, path: &str, dir: &Path) -> tokio::process::Command {
-        let env = self.environment(path);
-        let line =
-            quote_paths(line, |name| env.get(if name == "PWD" { "FILES" } else { name }).cloned());
-        let mut command = tokio::process::Command::from(user::shell(&line));
-        command.env_clear().envs(env).current_dir(dir);
-        command
+    pub(super) fn shell(&self, line: &str, path: &str, dir: &Path) -> Command {
+        user::shell_in(line, &self.environment(path), dir)
     }
 
     /// Returns the full environment for a command, with `path` as its `PATH`.

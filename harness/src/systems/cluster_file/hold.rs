@@ -2,79 +2,91 @@
 //!
 //! The command is never killed because Squall exits: it sees the end of its input, and heals.
 
-use std::fs::File;
-use std::io;
-use std::os::unix::fs::FileExt;
-use std::process::{ExitStatus, Stdio};
-use std::time::Duration;
+use std::io::{self, Write};
+use std::process::{Command, ExitStatus, Stdio};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::{Duration, Instant};
 
-use rustix::fs::{MemfdFlags, memfd_create};
-use tokio::io::AsyncWriteExt;
-use tokio::process::{Child, Command};
+use squall_nemeses::deadline::AdaptiveDeadline;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::sleep;
 
 use super::probe::quote_error_line;
-use crate::sandbox::user;
+use crate::runner::{ProcessPolicy, RunningCommand};
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 
-const OUTPUT_POLL_INTERVAL: Duration = Duration::from_millis(3);
-
-/// How much of a command's output is read.
-const OUTPUT_BYTES_MAX: usize = 4_096;
+const POLL_INTERVAL: Duration = Duration::from_millis(3);
 
 /// A running `hold` command. Dropping it heals the fault, without waiting for that.
 pub(crate) struct HeldCommand {
     /// Names the command and its host in messages.
     name: String,
-    child: Child,
-    /// The task that owns the command's input.
+    running: Arc<Mutex<RunningCommand>>,
+    /// The task that owns the command's input, and keeps reading its output.
     heartbeat: JoinSet<()>,
-    /// Files instead of pipes, so that SIGPIPE cannot end a command that outlives Squall.
-    stdout: File,
-    stderr: File,
     /// The time limit for beginning, and that for healing.
     limit: Duration,
 }
 
+fn lock(running: &Mutex<RunningCommand>) -> MutexGuard<'_, RunningCommand> {
+    running.lock().expect("no holder of this lock panics")
+}
+
 impl HeldCommand {
     pub(super) fn spawn(name: String, mut shell: Command, limit: Duration) -> io::Result<Self> {
-        let [stdout, stderr] = ["stdout", "stderr"].map(|it| memfd_create(it, MemfdFlags::CLOEXEC));
-        let (stdout, stderr) = (File::from(stdout?), File::from(stderr?));
-        shell.stdin(Stdio::piped()).stdout(stdout.try_clone()?).stderr(stderr.try_clone()?);
-        let mut child = shell.process_group(0).spawn()?;
-        let mut input = child.stdin.take().ok_or(io::ErrorKind::BrokenPipe)?;
-        let mut heartbeat = JoinSet::new();
+        let (reader, mut input) = io::pipe()?;
+        rustix::io::ioctl_fionbio(&input, true)?;
+        let running =
+            RunningCommand::capture(&mut shell, Stdio::from(reader), ProcessPolicy::OutliveSquall)?;
+        let (running, mut heartbeat) = (Arc::new(Mutex::new(running)), JoinSet::new());
+        let (shared, mut next_beat) = (Arc::clone(&running), Instant::now());
         heartbeat.spawn(async move {
-            while input.write_all(b"\n").await.is_ok() {
-                sleep(HEARTBEAT_INTERVAL).await;
+            while lock(&shared).poll().is_ok_and(|status| status.is_none()) {
+                if Instant::now() >= next_beat {
+                    next_beat = Instant::now() + HEARTBEAT_INTERVAL;
+                    // The command need not read its input.
+                    let _ = input.write(b"\n");
+                }
+                let pause = lock(&shared).pause();
+                sleep(pause).await;
             }
         });
-        Ok(HeldCommand { name, child, heartbeat, stdout, stderr, limit })
+        Ok(HeldCommand { name, running, heartbeat, limit })
+    }
+
+    /// Waits until the command has exited or `is_done`. Returns `false` at the time limit.
+    async fn wait_for(&mut self, is_done: fn(&RunningCommand) -> bool) -> bool {
+        let pid = lock(&self.running).child.id();
+        let deadline = AdaptiveDeadline::for_new_process(self.limit, Some(pid));
+        while self.confirm_running().is_ok() && !is_done(&lock(&self.running)) {
+            if deadline.is_over() {
+                return false;
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        true
     }
 
     /// Waits for the command's first line, with which it says that the fault has begun.
     pub(crate) async fn wait_until_begun(&mut self) -> Result<(), String> {
-        let deadline = Instant::now() + self.limit;
-        while !read_end(&self.stdout).contains('\n') {
-            self.confirm_running()?;
-            if Instant::now() > deadline {
-                let seconds = self.limit.as_secs();
-                return Err(format!("{} printed no line within {seconds} s", self.name));
+        match self.wait_for(|running| running.stdout.tail().contains('\n')).await {
+            true => self.confirm_running(),
+            false => {
+                Err(format!("{} printed no line within {} s", self.name, self.limit.as_secs()))
             }
-            sleep(OUTPUT_POLL_INTERVAL).await;
         }
-        self.confirm_running()
     }
 
     /// Fails if the command has exited, although the fault is not over.
     pub(crate) fn confirm_running(&mut self) -> Result<(), String> {
-        match self.child.try_wait() {
-            Ok(None) => Ok(()),
-            Ok(Some(status)) => Err(self.describe_exit("ended early", status)),
-            Err(error) => Err(format!("cannot wait for {}: {error}", self.name)),
-        }
+        self.status()?.map_or(Ok(()), |status| Err(self.describe_exit("ended early", status)))
+    }
+
+    fn status(&self) -> Result<Option<ExitStatus>, String> {
+        lock(&self.running)
+            .poll()
+            .map_err(|error| format!("cannot wait for {}: {error}", self.name))
     }
 
     /// Closes the command's input, which tells it to heal. Returns `false` if it had already exited.
@@ -86,12 +98,12 @@ impl HeldCommand {
 
     /// Waits until a released command has exited with 0.
     pub(crate) async fn wait_until_healed(&mut self) -> Result<(), String> {
-        match timeout(self.limit, self.child.wait()).await {
-            Ok(Ok(status)) if status.success() => Ok(()),
-            Ok(Ok(status)) => Err(self.describe_exit("failed", status)),
-            Ok(Err(error)) => Err(format!("cannot wait for {}: {error}", self.name)),
-            Err(_) => {
-                user::kill_group(self.child.id());
+        self.wait_for(|_| false).await;
+        match self.status()? {
+            Some(status) if status.success() => Ok(()),
+            Some(status) => Err(self.describe_exit("failed", status)),
+            None => {
+                lock(&self.running).kill();
                 let seconds = self.limit.as_secs();
                 Err(format!("{} still ran {seconds} s after the end of its input", self.name))
             }
@@ -99,18 +111,7 @@ impl HeldCommand {
     }
 
     fn describe_exit(&self, what: &str, status: ExitStatus) -> String {
-        format!(
-            "{} {what} with {status}{}",
-            self.name,
-            quote_error_line(&[&read_end(&self.stderr)])
-        )
+        let quote = quote_error_line(&[&lock(&self.running).stderr.tail()]);
+        format!("{} {what} with {status}{quote}", self.name)
     }
-}
-
-/// Returns the last part of an output file. The command's own position in it does not change.
-fn read_end(file: &File) -> String {
-    let mut bytes = [0; OUTPUT_BYTES_MAX];
-    let start = file.metadata().map_or(0, |it| it.len().saturating_sub(OUTPUT_BYTES_MAX as u64));
-    let count = file.read_at(&mut bytes, start).unwrap_or(0);
-    String::from_utf8_lossy(&bytes[..count]).into_owned()
 }

@@ -29,6 +29,7 @@ mod hold;
 mod http_client;
 mod http_table;
 mod leaders;
+mod line_process;
 mod log_table;
 mod members;
 mod misplaced;

@@ -5,22 +5,15 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::fs::File;
-use std::io::{self, ErrorKind, Read, Seek};
+use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
-use std::process::{Output, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use rustix::fs::{MemfdFlags, memfd_create};
-use squall_nemeses::deadline::AdaptiveDeadline;
-use tokio::io::AsyncWriteExt;
-use tokio::process::Command;
-
 use super::format::{CommandVariables, NodeProbe};
-use crate::deadline::await_with_deadline;
-use crate::sandbox::user;
+use crate::runner::{ProcessPolicy, RunningCommand, TimeLimit};
 use crate::systems::http::{self, HttpError};
 
 /// How long a probe result is reused.
@@ -95,10 +88,9 @@ impl NodeProber {
                 .or_default(),
         );
         let mut last = last.lock().await;
-        if let Some((started, result)) =
+        if let Some((_, result)) =
             last.as_ref().filter(|(started, _)| started.elapsed() < CACHE_TTL)
         {
-            let _ = started;
             return result.clone();
         }
         let started = Instant::now();
@@ -150,68 +142,28 @@ pub(super) async fn run_command(
     (search_path, work_dir): (&str, &Path),
     timeout: Duration,
 ) -> Result<String, ProbeError> {
-    let mut shell = shell_command(command, variables, (search_path, work_dir));
-    shell.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let child = shell.spawn().map_err(spawn_error)?;
-    let group = child.id();
-    let limit = AdaptiveDeadline::for_new_process(timeout, group);
-    let ended = await_with_deadline(&limit, child.wait_with_output()).await;
-    // Kill leftover background processes, which would keep the pipes open.
-    user::kill_group(group);
-    stdout_or_error(command, timeout, ended)
+    let shell = variables.shell(command, search_path, work_dir);
+    run_shell(command, shell, ProcessPolicy::KillGroup, timeout).await
 }
 
-/// Shell code that is prepended to a command so that the command dies with Squall. A background
-/// subshell reads from a pipe that Squall holds open, and kills the process group on EOF.
-const WATCHDOG_PREFIX: &str =
-    "exec 3<&0 </dev/null; ( (read -r _ <&3 || kill -KILL 0) >/dev/null 2>&1 & ); exec 3<&-; ";
-
-/// Runs a shell command that changes the cluster. It is killed on a timeout or if Squall dies. Once
-/// it has exited, its background processes are left running, as they may be servers.
-///
-/// # Errors
-/// The same as for [`run_command`].
-pub(super) async fn run_admin_command(
-    command: &str,
-    variables: &CommandVariables,
-    search_path_and_work_dir: (&str, &Path),
+/// Like [`run_command`], for the `shell` that runs `line`, and with a policy for its processes.
+pub(super) async fn run_shell(
+    line: &str,
+    mut shell: Command,
+    policy: ProcessPolicy,
     timeout: Duration,
 ) -> Result<String, ProbeError> {
-    // Capture output in a memfd, because a background server would keep a pipe open.
-    let log = memfd_create("said", MemfdFlags::CLOEXEC).map_err(|error| spawn_error(error.into()));
-    let mut log = File::from(log?);
-    let share = || log.try_clone().map_err(spawn_error);
-    let mut shell =
-        shell_command(&format!("{WATCHDOG_PREFIX}{command}"), variables, search_path_and_work_dir);
-    shell.stdin(Stdio::piped()).stdout(share()?).stderr(share()?);
-    let mut child = shell.spawn().map_err(spawn_error)?;
-    let (group, watchdog) = (child.id(), child.stdin.take());
-    let ended =
-        await_with_deadline(&AdaptiveDeadline::for_new_process(timeout, group), child.wait()).await;
-    match watchdog.filter(|_| ended.is_some()) {
-        // Release the watchdog. A write error means that it has already exited.
-        Some(mut watchdog) => drop(watchdog.write_all(b"\n").await),
-        None => user::kill_group(group),
+    let mut running = RunningCommand::capture(&mut shell, Stdio::null(), policy)
+        .map_err(|error| ProbeError::Failed(format!("cannot start a shell: {error}")))?;
+    let name = format!("the command `{}`", abbreviate_command(line));
+    match running.finish(TimeLimit::new(None, timeout)).await {
+        Ok(status) if status.success() => Ok(running.stdout.head()),
+        Ok(status) => {
+            let quote = quote_error_line(&[&running.stderr.tail(), &running.stdout.tail()]);
+            Err(ProbeError::Failed(format!("{name} failed with {status}{quote}")))
+        }
+        Err(error) => Err(ProbeError::TimedOut(format!("{name} {error}"))),
     }
-    let mut stderr = Vec::new();
-    // If the output cannot be read, the exit status is enough.
-    let _ = log.rewind().and_then(|()| log.read_to_end(&mut stderr));
-    let output = |status| Output { status, stdout: Vec::new(), stderr };
-    stdout_or_error(command, timeout, ended.map(|status| status.map(output)))
-}
-
-fn shell_command(
-    command_line: &str,
-    variables: &CommandVariables,
-    (search_path, work_dir): (&str, &Path),
-) -> Command {
-    let mut shell = variables.shell(command_line, search_path, work_dir);
-    shell.process_group(0).kill_on_drop(true);
-    shell
-}
-
-fn spawn_error(error: io::Error) -> ProbeError {
-    ProbeError::Failed(format!("cannot start a shell: {error}"))
 }
 
 /// Returns the last line that mentions an error, or else the last line. Details and hints often
@@ -219,34 +171,6 @@ fn spawn_error(error: io::Error) -> ProbeError {
 fn find_error_line(output: &str) -> Option<&str> {
     let names_error = |line: &&str| line.to_ascii_lowercase().contains("error");
     output.lines().rfind(names_error).or_else(|| output.lines().last())
-}
-
-/// Returns a command's stdout or the reason it failed. `exit_result` is `None` after a timeout.
-fn stdout_or_error(
-    command: &str,
-    timeout: Duration,
-    exit_result: Option<io::Result<Output>>,
-) -> Result<String, ProbeError> {
-    let late = || {
-        format!(
-            "the command `{}` did not finish within {} s",
-            abbreviate_command(command),
-            timeout.as_secs()
-        )
-    };
-    let output = exit_result.ok_or_else(|| ProbeError::TimedOut(late()))?;
-    let output = output
-        .map_err(|error| ProbeError::TimedOut(format!("cannot wait for a shell: {error}")))?;
-    if output.status.success() {
-        return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
-    }
-    let [stderr, stdout] = [&output.stderr, &output.stdout].map(|it| String::from_utf8_lossy(it));
-    Err(ProbeError::Failed(format!(
-        "the command `{}` failed with {}{}",
-        abbreviate_command(command),
-        output.status,
-        quote_error_line(&[&stderr, &stdout])
-    )))
 }
 
 /// Returns a colon and the error in the first of `outputs` that is not empty, or else nothing.

@@ -10,6 +10,7 @@ use super::service_table::ServiceCommand;
 use super::services::ClusterService;
 use super::{ClusterFileAdapter, OpenRole};
 use crate::image::ImageConfig;
+use crate::runner::TimeLimit;
 use crate::sandbox::exec::ExecSpec;
 use crate::systems::Member;
 
@@ -71,7 +72,7 @@ impl ClusterFileAdapter {
         };
         spec.words.first()?;
         let timeout = table.health_timeout.map(|it| Duration::from_millis(it.as_ms()));
-        let result = spec.run(timeout.unwrap_or(DEFAULT_HEALTH_TIMEOUT)).await;
+        let result = spec.run(TimeLimit::new(timeout, DEFAULT_HEALTH_TIMEOUT)).await;
         if result.is_err() {
             tokio::time::sleep(HEALTH_RETRY_PAUSE).await;
         }
@@ -80,10 +81,14 @@ impl ClusterFileAdapter {
 
     /// Runs the `post_start` commands of a service, each within `timeout`.
     pub(super) async fn run_hooks(&self, member: &Member, timeout: Duration) -> Result<()> {
-        for hook in self.role_of(member).service.iter().flat_map(|it| &it.table.post_start) {
+        let Some(ClusterService { table, .. }) = &self.role_of(member).service else {
+            return Ok(());
+        };
+        let limit = TimeLimit::new(table.start_timeout.and(Some(timeout)), timeout);
+        for hook in &table.post_start {
             let spec = self.exec_spec(member, &hook.command);
             let spec = ExecSpec { user: hook.user.clone(), keeps_background: true, ..spec };
-            spec.run(timeout).await.map_err(|why| anyhow!("its `post_start` command {why}"))?;
+            spec.run(limit).await.map_err(|why| anyhow!("its `post_start` command {why}"))?;
         }
         Ok(())
     }

@@ -1,7 +1,6 @@
 //! Runs `squall fuzz` on one cluster file as a child process, and stops it at its first violation.
 
 use std::fs::{self, File};
-use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -11,10 +10,10 @@ use serde::Deserialize;
 use squall_checker::verdict::Verdict;
 
 use super::measurement::ZooMeasurement;
-use crate::campaign::ChildRun;
 use crate::codec;
 use crate::results::saved_verdict::{OUTPUT_FILE, read_last_error_line};
-use crate::supervise::{SignalReceiver, spawn_unblocked};
+use crate::runner::{ProcessPolicy, RunningCommand};
+use crate::supervise::SignalReceiver;
 
 /// The fields of a line in a campaign's `runs.jsonl` that the zoo needs.
 #[derive(Deserialize)]
@@ -38,7 +37,7 @@ pub(super) fn fuzz_until_violation(
     let log = File::create(out.join(OUTPUT_FILE)).context("cannot create a campaign's log")?;
     let mut command = Command::new("/proc/self/exe");
     command
-        .args(["__leashed", "/proc/self/exe", "fuzz"])
+        .arg("fuzz")
         .arg(cluster_file)
         .args([format!("--seed={seed}"), format!("--jobs={jobs}")])
         .arg(format!("--budget={}ms", budget.as_millis()))
@@ -47,20 +46,22 @@ pub(super) fn fuzz_until_violation(
         .env_remove("GITHUB_STEP_SUMMARY")
         .stdin(Stdio::null())
         .stdout(Stdio::null())
-        .stderr(log)
-        .process_group(0);
+        .stderr(log);
     let started = Instant::now();
-    let mut child = ChildRun(spawn_unblocked(&mut command).context("cannot start `squall fuzz`")?);
+    let mut child = RunningCommand::spawn(&mut command, ProcessPolicy::KillGroup)
+        .context("cannot start `squall fuzz`")?;
     loop {
-        let has_exited = child.try_wait()?.is_some();
+        let has_exited = child.poll()?.is_some();
         let measurement = read_campaign(out, seed, started.elapsed());
         if has_exited {
             return Ok(Some(measurement));
         }
         let is_interrupted = signals.wait()? > 0;
         if is_interrupted || measurement.is_violation() {
-            child.request_stop();
-            let is_interrupted = child.wait(signals)?.interrupted || is_interrupted;
+            child.signal_group(rustix::process::Signal::TERM);
+            let is_interrupted =
+                signals.wait_for(&mut child.child, |it| drop(it.kill()))?.interrupted
+                    || is_interrupted;
             return Ok((!is_interrupted).then_some(measurement));
         }
     }

@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
+use std::process::{Command, Output};
 
 use anyhow::{Context, Result};
 use serde_json::Value;
@@ -12,6 +12,7 @@ use crate::codec;
 use crate::command_line::shell_quote_path;
 use crate::exit::usage;
 use crate::parse::path::normalize;
+use crate::runner::{QUERY_TIMEOUT, run_tool};
 
 /// The ways to call Compose, in the order in which they are tried.
 const PROGRAMS: [&[&str]; 2] = [&["docker", "compose"], &["docker-compose"]];
@@ -76,7 +77,7 @@ impl ComposeProgram {
     /// Runs Compose without the environment variables in `removed`. The error is its message.
     fn run(&self, args: &[&str], removed: &[OsString]) -> Result<Output, String> {
         let mut command = Command::new(self.words[0]);
-        command.args(&self.words[1..]).stdin(Stdio::null());
+        command.args(&self.words[1..]);
         for file in &self.files {
             command.arg("--file").arg(std::path::absolute(file).unwrap_or_else(|_| file.clone()));
         }
@@ -85,7 +86,7 @@ impl ComposeProgram {
             command.env("DOCKER_CONFIG", Path::new(&home).join(".docker"));
         }
         removed.iter().for_each(|name| _ = command.env_remove(name));
-        match command.args(args).output() {
+        match run_tool(command.args(args), QUERY_TIMEOUT) {
             Ok(output) if output.status.success() => Ok(output),
             Ok(output) => Err(messages(&output.stderr).join("; ")),
             Err(error) => Err(error.to_string()),
