@@ -159,6 +159,27 @@ fn mysql_accepts_caching_sha2_password_with_and_without_tls() {
 }
 
 #[test]
+#[ignore = "nightly: needs MySQL"]
+fn a_writable_mysql_replica_is_refused_without_the_privilege_to_ask() {
+    let Some(server) = TestServer::start(ServerKind::Mysql) else { return };
+    server.ask(&format!(
+        "create user plain identified by '{PASSWORD}'; grant all on test.* to plain"
+    ));
+    let (squall, url) = (Squall::new(), server.url().replace(USER, "plain"));
+    let source = run_url(&squall, &url, &["--workload", "set"]);
+    assert_eq!(exit_code(&source), 0, "{}", source.text());
+    for channel in ["", "second"] {
+        server.ask(&format!(
+            "change replication source to source_host = '{}', source_port = 1, source_user = 'r' \
+             for channel '{channel}'; start replica",
+            server.address.ip()
+        ));
+        let url = format!("{url}?promises=ser");
+        assert_refused(&squall, &url, ("is a replica", "--allow replication"));
+    }
+}
+
+#[test]
 #[ignore = "needs Redis"]
 fn redis_is_tested_by_its_url() {
     let Some(server) = TestServer::start(ServerKind::Redis) else { return };
@@ -179,7 +200,9 @@ fn redis_is_tested_by_its_url() {
     assert_eq!(server.contents(), "", "{}", interrupted.text());
 
     server.ask(&format!("acl setuser plain on >{PASSWORD} ~* +@read +@write"));
-    let partial = run_url(&squall, &url.replace(USER, "plain"), &[]);
+    // This user may run neither `INFO` nor `SELECT`.
+    assert_refused(&squall, &url.replace(USER, "plain"), ("refuses `INFO`", "--allow eviction"));
+    let partial = run_url(&squall, &url.replace(USER, "plain"), &["--allow", "eviction"]);
     assert_eq!(exit_code(&partial), 0, "{}", partial.text());
     for workload in ["list-append", "queue", "register with `cas`"] {
         let note = format!("skipped the workload {workload}: NOPERM");
@@ -191,6 +214,8 @@ fn redis_is_tested_by_its_url() {
     let other_database = format!("{}/4", url.replace(USER, "blind"));
     assert_refused(&squall, &other_database, ("refuses `INFO`", "--allow eviction"));
     server.ask("flushall");
+    let empty = run_url(&squall, &other_database, &["--workload", "set"]);
+    assert_eq!(exit_code(&empty), 0, "{}", empty.text());
 
     server.ask(&format!("acl setuser default on >{PASSWORD} ~* +@all"));
     for word in [PASSWORD, USER] {
@@ -204,7 +229,7 @@ fn redis_is_tested_by_its_url() {
     }
     assert_eq!(files_with_password(squall.dir()), "");
 
-    server.ask(&format!("acl setuser reader on >{PASSWORD} ~* +@read"));
+    server.ask(&format!("acl setuser reader on >{PASSWORD} ~* +@read +info"));
     assert_refused(&squall, &url.replace(USER, "reader"), ("NOPERM", "ACL SETUSER"));
     server.ask(&format!("acl setuser writer on >{PASSWORD} ~* +@all -scan"));
     assert_refused(&squall, &url.replace(USER, "writer"), ("scan", "ACL SETUSER"));

@@ -99,14 +99,16 @@ impl RedisSession {
         (!is_empty).then_some(refusal)
     }
 
-    /// Eviction takes keys from every database, so this checks all that the user may select.
+    /// Eviction takes keys from every database, so this checks all of them.
     async fn are_all_databases_empty(&mut self) -> bool {
         for next in 0..1_024 {
             if self.call(command(&["DBSIZE"])).await.ok() != Some(RedisReply::Integer(0)) {
                 return false;
             }
             if let Err(error) = self.call(command(&["SELECT", &next.to_string()])).await {
-                return !error.breaks_connection;
+                // Any other refusal, such as NOPERM, may hide a database.
+                let why = error.to_string();
+                return why.contains("DB index") || why.contains("cluster mode");
             }
         }
         false

@@ -55,7 +55,10 @@ impl SqlSession {
             self.refuse_mysql_replica().await?;
             (facts.not_single_primary, is_other_product) = self.why_not_mysql(&version).await?;
             facts.version = version;
-            if self.is_replicating().await? {
+            let may_hide_source =
+                terms.is_some() && !is_other_product && !facts.version.contains("MariaDB");
+            if self.is_replicating().await? || (may_hide_source && self.has_hidden_source().await?)
+            {
                 facts.not_single_primary = Some("it is a replica of another server".into());
                 let cause = "the server is a replica, and writes that its source lacks can break \
                              its replication or a failover";
@@ -114,6 +117,22 @@ impl SqlSession {
             }
         }
         Ok(self.query_text(MYSQL_REPLICATION_THREADS).await?.is_some())
+    }
+
+    /// Returns whether a MySQL server has a replication source, even a stopped one, that this user
+    /// may not list. Anyone may wait for a position of the source. The wait fails at once for an
+    /// unknown file, but the session's profile shows that it began.
+    async fn has_hidden_source(&mut self) -> Result<bool, ProtocolError> {
+        const SEVERAL_CHANNELS: &str = "3079";
+        if self.try_query("show replica status").await?.is_some() {
+            return Ok(false);
+        }
+        self.try_query("set profiling = 1").await?;
+        let waited = self.query("select master_pos_wait('squall.1', 0, 0.01)").await;
+        let stages = self.try_query("show profile").await?.unwrap_or_default();
+        self.try_query("set profiling = 0").await?;
+        let has_waited = stages.rows.iter().flatten().flatten().any(|it| it.contains(" SQL th"));
+        Ok(has_waited || waited.is_err_and(|error| error.code == SEVERAL_CHANNELS))
     }
 
     pub(super) async fn query_text(&mut self, sql: &str) -> Result<Option<String>, ProtocolError> {
