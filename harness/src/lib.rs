@@ -54,6 +54,7 @@ pub mod run;
 mod runner;
 #[doc(hidden)]
 pub mod sandbox;
+mod secrets;
 pub(crate) mod seed;
 mod server_url;
 pub mod sim;

@@ -84,6 +84,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
         "harness",
         &["squall-checker", "squall-nemeses", "squall-node", "squall-workloads"],
         &[
+            "aho-corasick",
             "anstream",
             "anstyle",
             "anyhow",

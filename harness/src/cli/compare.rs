@@ -283,6 +283,7 @@ pub(super) fn options_from_args(args: &CompareArgs, seed: u64) -> Result<Compare
     for variant in &options.variants {
         let mut plan = variant.run.to_plan()?;
         super::live::validate_live_flag(&plan, args.live)?;
+        plan.system.read_secrets()?;
         if args.live {
             super::live::check_servers(&mut plan, &args.allow)?;
         }

@@ -93,6 +93,14 @@ fn record_run(request: RecordRequest<'_>, seed: u64) -> Result<Option<RunDirecto
             format!("use at most {NODES_MAX} nodes, or remove `--exact`"),
         ));
     }
+    if let SystemPlan::ClusterFile(file) = &plan.system
+        && let names @ [_, ..] = &file.cluster.outside_secrets()[..]
+    {
+        return Err(usage(
+            format!("a recording holds all memory of its VM, including {}", names.join(", ")),
+            "give each entry of `[secrets]` a `value` for tests, or remove `--exact`",
+        ));
+    }
     // Resolve the image here, since the emulated machine has no container engine.
     let default_program =
         || plan.system.has_image().then(|| TestedProgram::default_for(&plan.system));

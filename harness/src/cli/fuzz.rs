@@ -228,6 +228,7 @@ fn live_args(args: &FuzzArgs, options: &FuzzOptions) -> Result<Vec<String>> {
         run.test.system = Some(system.clone());
         // The campaign reports options that do not fit.
         let Ok(plan) = run.planner().and_then(|it| it.plan(options.seed)) else { continue };
+        plan.system.read_secrets()?;
         live_args = args.live.run_args(&plan)?;
         allow_environment_credentials(&plan);
     }

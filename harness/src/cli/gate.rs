@@ -124,12 +124,14 @@ fn assign_programs(gate: &mut GateFile, args: &GateArgs) -> Result<()> {
     Ok(())
 }
 
-/// Gives `--live` to the checks that test a running cluster. A dry run does not need it.
+/// Gives `--live` to the checks that test a running cluster, and fails if a secret is missing. A dry
+/// run needs neither.
 fn assign_live_args(gate: &mut GateFile, args: &GateArgs) -> Result<()> {
     let mut live = args.live.clone();
     live.live |= args.dry_run;
     for check in &mut gate.checks {
         let plan = check.run_options_without_downloads(1).to_plan().ok();
+        plan.as_ref().filter(|_| !args.dry_run).map(|it| it.system.read_secrets()).transpose()?;
         if let Some(plan) = plan.filter(|it| it.system.settings().is_existing_cluster()) {
             check.live_args = live.run_args(&plan)?;
         }

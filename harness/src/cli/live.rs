@@ -261,12 +261,14 @@ fn heal_earlier_runs(plan: &RunPlan, signals: &SignalReceiver) -> Result<()> {
 fn record_live_run(plan: &RunPlan, dir: &RunDirectory, signals: &SignalReceiver) -> Result<()> {
     let nodes = &existing_cluster_settings(&plan.system)?.cluster.nodes;
     let root = std::fs::canonicalize(dir.root()).context("cannot find the run directory")?;
+    let secrets = plan.system.read_secrets()?;
     let (mut child, mut lifeline) = spawn_worker(&["__live".as_ref(), root.as_ref()])?;
     let ended = signals.wait_for(&mut child, |_| {
         // A broken pipe means that the worker is already exiting.
         let _ = lifeline.write_all(b"stop\n");
     })?;
     drop(lifeline);
+    dir.hide_secrets(secrets);
     // A worker that was killed, or failed to heal a fault, has left the fault active.
     if let Some(leftover) = FaultLedger::open(nodes)?.unhealed_faults() {
         stdout::print_note(&format!("{}; healing it now", describe_unhealed_faults(&leftover)));

@@ -161,8 +161,15 @@ fn choose_cluster_files(
             "the archive has the values that `squall init` took from the environment: {}",
             more.from_environment.join(", ")
         ));
-    } else if more.service.values().any(|service| !service.env.is_empty()) {
-        stdout::print_note("the archive has the `env` values of all services, even passwords");
+    }
+    let has_env = recorded.cluster.services().iter().any(|service| !service.table.env.is_empty());
+    if has_env || more.connection.credentials().password.is_some() {
+        stdout::print_note(
+            "the archive has the literal values of `env` and `[connection]`, even passwords",
+        );
+    }
+    if let names @ [_, ..] = &recorded.cluster.outside_secrets()[..] {
+        stdout::print_note(&format!("a replay needs the secrets {}", names.join(", ")));
     }
     for name in selection.files.keys() {
         let path = settings.files.join(name);

@@ -177,6 +177,7 @@ pub(super) fn run_test(args: &RunArgs) -> Result<u8> {
         live::allow_environment_credentials(&first);
     }
     live::confirm_servers(&first, args.server.as_deref())?;
+    first.system.read_secrets()?;
     let program = options.program.program_for_run(&first.system)?;
     if options.plan.is_none() {
         options.upgrade.add_to_plan(&mut first, program.as_ref())?;
@@ -344,6 +345,7 @@ fn execute_run(
         provided: (provided != HostResources::default()).then(|| codec::to_json(&provided)),
         examine: args.examine,
     };
+    let secrets = plan.system.read_secrets()?;
     let node_files = NodeFilesGuard::new(root.join("nodes"), plan.system.has_image())?;
     let guardian = SandboxHandle::launch(&root, &orders, hold::print_node_shell_commands)?;
     let doctor = (!args.only_record).then(|| spawn_host_diagnostics(&dir)).flatten();
@@ -354,6 +356,7 @@ fn execute_run(
     if let Err(error) = node_files.release() {
         stdout::print_note(&format!("{error:#}"));
     }
+    dir.hide_secrets(secrets);
     if let Some(Err(error)) = keeper.map(CgroupManagerProcess::end) {
         stdout::print_note(&format!("{error:#}"));
     }

@@ -31,6 +31,8 @@ const CREDENTIAL_NAMES: [&str; 12] = [
 /// Parts of file names that suggest a credential.
 const CREDENTIAL_WORDS: [&str; 6] = ["secret", "credential", "password", "token", ".key", ".env"];
 
+const HAS_SECRETS: &str = "it is an env file with secrets";
+
 /// A path that the run uses, but that is not in the archive.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct OmittedFile {
@@ -65,6 +67,8 @@ struct FileSelector<'a> {
     bytes_max: u64,
     /// The cluster file, which is packed separately.
     cluster_file: &'a Path,
+    /// The real paths of the files from which the run reads its secrets.
+    env_files: Vec<PathBuf>,
     selection: FileSelection,
     /// Chosen files that are yet to be searched, with the directories that their callers search.
     unscanned: VecDeque<(PathBuf, BTreeSet<PathBuf>)>,
@@ -87,6 +91,7 @@ pub(crate) fn select_files(
         root: settings.files.canonicalize().unwrap_or_else(|_| settings.files.clone()),
         bytes_max,
         cluster_file,
+        env_files: settings.env_files().iter().flat_map(fs::canonicalize).collect(),
         selection: FileSelection::default(),
         unscanned: VecDeque::new(),
         dirs: VecDeque::new(),
@@ -95,6 +100,13 @@ pub(crate) fn select_files(
         selector
             .add_path(&normalize(name), FileRequester::User)
             .map_err(|why| usage(format!("--include {}: {why}", name.display()), ""))?;
+    }
+    for path in settings.env_files() {
+        selector.omit(
+            &normalize(&relative_path(&path, &normalize(&settings.files))),
+            HAS_SECRETS,
+            false,
+        );
     }
     let cluster = &settings.cluster;
     for (field, line) in cluster_commands(cluster) {
@@ -221,6 +233,9 @@ impl FileSelector<'_> {
             return Ok(*bytes);
         }
         let real = self.resolve(name, requester)?;
+        if requester != FileRequester::User && self.env_files.contains(&real) {
+            return Err(HAS_SECRETS.into());
+        }
         let cannot_read = |error| format!("it cannot be read: {error}");
         let data = fs::metadata(&real).map_err(cannot_read)?;
         if !data.is_file() || name.to_str().is_none() {

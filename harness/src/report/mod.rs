@@ -41,6 +41,7 @@ pub(crate) mod runs_page;
 mod sandbox_notes;
 pub(crate) mod serve;
 mod service_notes;
+mod shown_plan;
 mod spacetime;
 pub mod stats;
 mod stats_text;

@@ -9,6 +9,7 @@ use squall_checker::history::binary::write_binary;
 
 use super::{ResultsError, RunDirectory};
 use crate::results::{DiagramFiles, RenderedReport};
+use crate::secrets::RunSecrets;
 
 /// Buffer size for writing the binary history.
 const WRITE_BYTES: usize = 1 << 20;
@@ -30,6 +31,13 @@ pub struct CheckResultFiles {
 }
 
 impl RunDirectory {
+    /// Masks the text files that the nodes and drivers of a finished run have left.
+    pub(crate) fn hide_secrets(&self, secrets: Option<RunSecrets>) {
+        for dir in [self.root().join("nodes"), self.shared(), self.driver_logs()] {
+            secrets.iter().for_each(|it| it.in_files.apply_to_files(&dir));
+        }
+    }
+
     /// Writes `witness.sql`, or removes that of an earlier check.
     pub(crate) fn write_witness_sql(&self, script: Option<&str>) -> Result<(), ResultsError> {
         match script {

@@ -149,9 +149,12 @@ pub fn run_in_sandbox(run_dir: &Path, args: &SandboxArgs) -> Result<i32> {
     done.map(|()| 0)
 }
 
+/// Reads the plan that this process executes, and its secrets.
 fn read_plan(run_dir: &RunDirectory) -> Result<RunPlan> {
     let text = codec::read_file(run_dir.plan()).context("cannot read the plan")?;
-    RunPlan::from_json(&text).map_err(|error| anyhow!(error)).context("cannot read the plan")
+    let plan =
+        RunPlan::from_json(&text).map_err(|error| anyhow!("cannot read the plan: {error}"))?;
+    plan.system.install_secrets().map(|()| plan)
 }
 
 fn build_runtime() -> Result<tokio::runtime::Runtime> {

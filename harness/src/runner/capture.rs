@@ -12,16 +12,16 @@ const TAIL_BYTES: usize = 64 << 10;
 
 /// The start and the end of what a command has written to a pipe.
 #[derive(Default)]
-pub(crate) struct CapturedPipe {
+pub(crate) struct BoundedOutput {
     pipe: Option<PipeReader>,
     bytes: Vec<u8>,
     /// Whether the command had to wait for the last read.
     pub(super) was_full: bool,
 }
 
-impl CapturedPipe {
-    pub(super) fn new(pipe: PipeReader) -> CapturedPipe {
-        CapturedPipe { pipe: Some(pipe), ..CapturedPipe::default() }
+impl BoundedOutput {
+    pub(super) fn new(pipe: PipeReader) -> BoundedOutput {
+        BoundedOutput { pipe: Some(pipe), ..BoundedOutput::default() }
     }
 
     /// Reads what is in the pipe now. The pipe stays blocking, because the watchdog shares its mode.

@@ -23,7 +23,7 @@ use rustix::process::{Pid, Signal, WaitOptions, kill_process, kill_process_group
 use squall_nemeses::deadline::AdaptiveDeadline;
 use tokio::process::{ChildStderr, ChildStdout};
 
-use self::capture::CapturedPipe;
+use self::capture::BoundedOutput;
 use crate::deadline::await_with_deadline;
 use crate::supervise::spawn_unblocked;
 
@@ -94,8 +94,8 @@ impl TimeLimit {
 pub(crate) struct RunningCommand {
     /// For its PID and pipes. Wait with [`RunningCommand::poll`], which applies the policy.
     pub(crate) child: Child,
-    pub(crate) stdout: CapturedPipe,
-    pub(crate) stderr: CapturedPipe,
+    pub(crate) stdout: BoundedOutput,
+    pub(crate) stderr: BoundedOutput,
     policy: ProcessPolicy,
     watchdog: Option<Child>,
     started: Instant,
@@ -120,7 +120,7 @@ impl RunningCommand {
         let ((stdout, out_writer), (stderr, error_writer)) = (io::pipe()?, io::pipe()?);
         let watchdog = spawn_watchdog(stdout.try_clone()?.into(), stderr.try_clone()?.into())?;
         command.stdin(stdin).stdout(out_writer).stderr(error_writer);
-        let pipes = [stdout, stderr].map(CapturedPipe::new);
+        let pipes = [stdout, stderr].map(BoundedOutput::new);
         let running = RunningCommand::start(command, policy, Some(watchdog), pipes);
         // Close this process's write ends.
         command.stdout(Stdio::null()).stderr(Stdio::null());
@@ -131,7 +131,7 @@ impl RunningCommand {
         command: &mut Command,
         policy: ProcessPolicy,
         watchdog: Option<Child>,
-        [stdout, stderr]: [CapturedPipe; 2],
+        [stdout, stderr]: [BoundedOutput; 2],
     ) -> io::Result<Self> {
         let child = spawn_group_leader(command).inspect_err(|_| reap_groups(watchdog.as_ref()))?;
         let (started, status) = (Instant::now(), None);

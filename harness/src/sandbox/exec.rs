@@ -25,6 +25,7 @@ use super::user::UserTask;
 use crate::codec;
 use crate::command_line::shell_quote;
 use crate::runner::{ProcessPolicy, RunningCommand, TimeLimit};
+use crate::secrets::hide;
 use crate::supervise::spawn_unblocked;
 
 /// Holds a [`RunningNode`] for each node that is running.
@@ -95,7 +96,7 @@ impl ExecSpec {
 
     /// Runs the command. The error names it, and says how it ended.
     pub(crate) async fn run(&self, limit: TimeLimit) -> Result<(), String> {
-        let shown = printable(&self.words.join(" "), SHOWN_CHARS_MAX).to_string();
+        let shown = printable(&hide(&self.words.join(" ")), SHOWN_CHARS_MAX).to_string();
         let (command, policy) = (&mut self.to_command(), ProcessPolicy::AskSupervisor);
         let mut running = RunningCommand::capture(command, Stdio::null(), policy)
             .map_err(|error| format!("`{shown}` cannot start: {error}"))?;
@@ -106,7 +107,9 @@ impl ExecSpec {
         };
         let text = format!("{}\n{}", running.stdout.tail(), running.stderr.tail());
         Err(match text.lines().rfind(|line| !line.trim().is_empty()) {
-            Some(last) => format!("`{shown}` {ending}: {}", printable(last, SHOWN_CHARS_MAX)),
+            Some(last) => {
+                format!("`{shown}` {ending}: {}", printable(&hide(last), SHOWN_CHARS_MAX))
+            }
             None => format!("`{shown}` {ending}"),
         })
     }

@@ -110,6 +110,12 @@ pub(crate) fn look_up(
     known_credentials().get(&server_key(protocol, user, address)).cloned().unwrap_or_default()
 }
 
+/// Returns the passwords and tokens of all servers.
+pub(crate) fn known_passwords() -> Vec<String> {
+    let all = known_credentials().clone().into_values();
+    all.flat_map(|it| [it.password, it.session_token]).flatten().collect()
+}
+
 /// Gives the known credentials to a child process that runs Squall.
 pub(crate) fn pass_to_child(command: &mut Command) {
     let known = known_credentials();

@@ -29,7 +29,10 @@ fn processes_see_the_same_under_docker_and_under_squall() {
     });
     project.add_image("mirror:dev", &[], &config);
     let said = assert_exits(squall, 0, &["init", "compose.yaml"]);
-    assert!(said.contains("values from your environment: FROM_CALLER\n"), "{said}");
+    assert!(
+        said.lines().any(|it| it.contains("`[secrets]`") && it.contains("FROM_CALLER")),
+        "{said}"
+    );
     assert!(said.contains("role db: db1, db2, db3") && said.contains("ignored `ports` of db2"));
     let check = "until wget -qO- http://tester:8080/from-image; do sleep 0.1; done";
     let driver = format!("omit = []\ndriver.finally = 'busybox sh -c \"{check}\"'");
@@ -45,7 +48,7 @@ fn processes_see_the_same_under_docker_and_under_squall() {
     let written = fs::read_to_string(squall.dir().join("writable/store.conf")).unwrap();
     assert_eq!(written, "sync never\n", "the host is not changed");
     let packed = assert_exits(squall, 0, &["pack", "latest", "--to", "run.tar.gz"]);
-    assert!(packed.contains("took from the environment: FROM_CALLER"), "{packed}");
+    assert!(packed.contains("a replay needs the secrets FROM_CALLER"), "{packed}");
     let names = project.docker(&["tar", "--list", "--file", "run.tar.gz"]);
     assert!(names.contains("/log.txt") && !names.contains("/volumes/"), "{names}");
 
@@ -60,7 +63,13 @@ fn processes_see_the_same_under_docker_and_under_squall() {
         ("tester", "service-tester"),
     ] {
         let own = fs::read_to_string(squall.latest().join("nodes").join(node).join("log.txt"));
-        assert_eq!(seen(&own.unwrap()), seen(&log_of(service)), "{service}");
+        let own = own.unwrap();
+        assert!(!own.contains("a password"), "{own}");
+        assert_eq!(
+            seen(&own.replace("${FROM_CALLER}", "a password")),
+            seen(&log_of(service)),
+            "{service}"
+        );
     }
     assert!(seen(&log_of("tester")).contains(&"/shared/order:4242"));
 }

@@ -53,13 +53,15 @@ fn values_from_the_environment_inactive_services_and_missing_images_are_announce
     let squall = Squall::new();
     let output = init(&squall, Some(COMPOSE), "compose.yaml");
     for expected in [
-        "values from your environment: FIRST, SHORT\n",
+        "each run reads these `[secrets]`: FIRST, SHORT\n",
         "no active profile has them: debug",
         "docker-compose -f compose.yaml build db\n",
         "next, provide the images, and run: squall run\n",
     ] {
         assert!(output.stdout.contains(expected), "{}", output.text());
     }
+    let text = fs::read_to_string(squall.dir().join("squall.toml")).unwrap();
+    assert!(text.contains(r#"command = ["x${SHORT}", "${FIRST}"]"#), "{text}");
     assert_eq!(exit_code(&squall.run(&["plan"])), 0);
 }
 
@@ -76,7 +78,55 @@ fn json_needs_no_compose() {
     assert!(short_form.stderr.contains("config --format json"), "{}", short_form.text());
     fs::write(squall.dir().join("compose.json"), json).unwrap();
     let output = init(&squall, None, "compose.json");
-    for expected in ["may have values from your environment: FIRST\n", "docker pull redis\n"] {
+    for expected in ["`[secrets]`: FIRST\n", "docker pull redis\n"] {
         assert!(output.stdout.contains(expected), "{}", output.text());
+    }
+}
+
+#[test]
+#[ignore = "needs Compose"]
+fn no_value_of_an_env_file_or_of_the_environment_is_copied() {
+    let bin = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/stores/compose/bin");
+    if !std::path::Path::new(bin).exists() {
+        return crate::common::report_missing_package("docker-compose");
+    }
+    let compose = r#"
+include: [sub/more.yaml]
+services:
+  db:
+    image: redis:${TAG}
+    env_file: [first.env, {path: second, format: raw}]
+    environment: [CALLER, OWN=literal, "URL=redis://redis:${WORD}@db:${PORT}/$$x"]
+    command: redis-server --requirepass ${PW}
+    ports: ["${PORT}"]
+    healthcheck: {test: "redis-cli -a $PW ping"}
+"#;
+    let squall = Squall::new();
+    fs::create_dir(squall.dir().join("sub")).unwrap();
+    for (name, text) in [
+        ("compose.yaml", compose),
+        (".env", "TAG=7\nPORT=6379\nWORD=redis\nPW='marked$1'"),
+        ("first.env", "OWN=marked2\nBOTH=marked3\nHOME=\"marked4 $PW\""),
+        ("second", "BOTH='marked5'"),
+        ("sub/more.yaml", "services: {app: {image: app, command: [run, $INNER]}}"),
+        ("sub/.env", "INNER=marked6"),
+    ] {
+        fs::write(squall.dir().join(name), text).unwrap();
+    }
+    let env = [("PATH", bin), ("CALLER", "marked7")];
+    let said = wait_for_output(squall.spawn_with_env(&["init", "compose.yaml"], &env)).text();
+    let text = said + &fs::read_to_string(squall.dir().join("squall.toml")).unwrap();
+    assert!(!text.contains("marked"), "{text}");
+    for expected in [
+        r#"from_environment = ["PORT", "TAG"]"#,
+        r#"connection.password = "${PW}""#,
+        r#"env.URL = "redis://redis:${WORD}@db:6379/$$x""#,
+        r#"env.OWN = "literal""#,
+        r#"BOTH = { file = "second", raw = true }"#,
+        r#"ENV1_HOME = { fallback = ".env", file = "first.env", name = "HOME" }"#,
+        r#"INNER = { fallback = "sub/.env" }"#,
+        "CALLER = {}",
+    ] {
+        assert!(text.contains(expected), "{expected}: {text}");
     }
 }

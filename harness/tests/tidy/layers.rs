@@ -21,6 +21,7 @@ const HARNESS_LAYERS: &[&str] = &[
     "hash",
     "spelling",
     "codec",
+    "secrets",
     "server_url",
     "command_line",
     "exit",

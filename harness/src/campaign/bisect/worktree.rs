@@ -205,6 +205,8 @@ fn use_files_in(dir: &Path, settings: &ClusterFileSettings) -> Result<BuildOutco
         }
     }
     pack::move_cluster_dir(&mut moved, dir);
+    // Env files are rarely in the repository.
+    moved.cluster.keep_env_files_in(&settings.files);
     Ok(BuildOutcome::Files(Box::new(SystemPlan::ClusterFile(Box::new(moved)))))
 }
 

@@ -110,10 +110,12 @@ impl RunToReplay {
         };
         let (old_dir, dir) = (settings.files.clone(), args.find_dir(settings, input, needs)?);
         self.cluster_file = pack::find_cluster_file(settings, &dir).map(|(path, _)| path);
-        if dir == old_dir {
-            return Ok(());
+        if dir != old_dir {
+            pack::move_cluster_dir(settings, &dir);
         }
-        pack::move_cluster_dir(settings, &dir);
+        if !needs.runs_nothing {
+            settings.read_secrets()?;
+        }
         let older = self.upgrade.iter_mut().map(|upgrade| &mut upgrade.from);
         for program in self.original_program.iter_mut().chain(older) {
             program.path = pack::rebase_path(&program.path, &old_dir, &dir);

@@ -8,7 +8,9 @@ use std::io::{BufRead, BufReader, Read};
 use squall_checker::sorting::LightSort as _;
 
 use crate::report::links::program_logs;
+use crate::report::shown_plan::page_mask;
 use crate::results::RunDirectory;
+use crate::secrets::SecretMask;
 
 /// Maximum number of bytes read from one node's log.
 const BYTES_MAX: u64 = 256 << 20;
@@ -57,12 +59,17 @@ pub(super) struct NodeLogs {
     /// Whether some node runs named programs.
     pub(super) has_programs: bool,
     period_ns: u64,
+    mask: SecretMask,
 }
 
 impl NodeLogs {
     /// Reads the logs of `nodes` in a run that ended at `end_ns`. A missing log counts as empty.
     pub(super) fn read(run_dir: &RunDirectory, nodes: &[String], end_ns: u64) -> NodeLogs {
-        let mut logs = NodeLogs { period_ns: end_ns / PERIODS, ..NodeLogs::default() };
+        let mut logs = NodeLogs {
+            period_ns: end_ns / PERIODS,
+            mask: page_mask(run_dir),
+            ..NodeLogs::default()
+        };
         for (node, name) in nodes.iter().enumerate() {
             logs.has_programs |= !program_logs(run_dir, name).is_empty();
             if let Ok(file) = File::open(run_dir.node(name).log()) {
@@ -98,7 +105,7 @@ impl NodeLogs {
                 term,
                 is_leader: leads,
             }));
-            let text = text.chars().take(CHARS_MAX).collect();
+            let text = self.mask.apply(text).chars().take(CHARS_MAX).collect();
             self.lines.push(NodeLogLine { node, time_ns, level: guess_severity(&line), text });
             if self.lines.len() > 100 * LINES_MAX {
                 self.thin_out();

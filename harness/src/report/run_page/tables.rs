@@ -18,6 +18,7 @@ use crate::report::links::program_logs;
 use crate::report::page::{html_table, text_cells};
 use crate::report::roles::node_with_role;
 use crate::report::serve::RUN_FILES;
+use crate::report::shown_plan::{page_mask, shown_plan};
 use crate::report::stats::{FaultImpact, FaultStats, TimeToFirstSuccess};
 use crate::report::summary::ReportSummary;
 use crate::report::{HtmlReportInputs, Report, debug_build};
@@ -168,17 +169,19 @@ pub(super) fn files_section(
         @for note in summary.notes { p.note { "Note: " (note) "." } }
         @if let Some(line) = report.objects.summary_line() { p.note { (line) } }
         @if let Some(run_dir) = inputs.folder {
-            (collapsible_file("Test plan", &run_dir.plan()))
+            @let mask = page_mask(run_dir);
+            (collapsible_file("Test plan", &run_dir.plan(), &|text| shown_plan(text, &mask)))
             (
                 collapsible_file(
-                    "How the plan was executed on this machine", &run_dir.resolved_plan_file()
+                    "How the plan was executed on this machine", &run_dir.resolved_plan_file(),
+                    &|text| text
                 )
             )
             @for node in header.iter().flat_map(|header| &header.nodes).take(100) {
                 (
                     collapsible_file(
                         &format!("Start command of {}", node_with_role(header, node)),
-                        &run_dir.node(node).command()
+                        &run_dir.node(node).command(), &|text| mask.apply(&text)
                     )
                 )
             }
@@ -209,8 +212,8 @@ fn log_links(run_dir: &RunDirectory, role: &RecordedRole) -> Markup {
     }
 }
 
-fn collapsible_file(title: &str, path: &Path) -> Markup {
-    let Ok(text) = fs::read_to_string(path) else { return html! {} };
+fn collapsible_file(title: &str, path: &Path, conceal: &dyn Fn(String) -> String) -> Markup {
+    let Ok(text) = fs::read_to_string(path).map(conceal) else { return html! {} };
     html! { details { summary { (title) } pre { (truncate_chars(&text, FILE_CHARS_MAX)) } } }
 }
 

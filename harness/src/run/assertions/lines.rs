@@ -9,6 +9,7 @@ use squall_checker::escape::printable;
 
 use super::AssertionLog;
 use super::parse::{is_setup_complete, parse_line};
+use crate::secrets::hide;
 
 /// Maximum size of all unfinished lines of one program together.
 const UNFINISHED_BYTES_MAX: usize = 8 << 20;
@@ -117,8 +118,8 @@ impl AssertionLines {
 
     fn read_line(&mut self, line: &[u8]) -> Result<(), String> {
         let reports = parse_line(&self.source, line).map_err(|why| {
-            let start = String::from_utf8_lossy(line[..line.len().min(400)].trim_ascii());
-            format!("it wrote a damaged line ({why}): {}", printable(&start, 80))
+            let start = String::from_utf8_lossy(line.trim_ascii());
+            format!("it wrote a damaged line ({why}): {}", printable(&hide(&start), 80))
         })?;
         if reports.is_empty() && is_setup_complete(line) {
             self.log.is_setup_complete.send_replace(true);

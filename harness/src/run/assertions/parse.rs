@@ -10,6 +10,8 @@ use serde_json::value::RawValue;
 use squall_checker::escape::printable;
 use squall_checker::history::driver_events::{AssertionKind, AssertionReport};
 
+use crate::secrets::hide;
+
 /// Maximum recorded length of a message or a location, in characters.
 const TEXT_CHARS_MAX: usize = 1_000;
 
@@ -133,14 +135,15 @@ fn to_value(raw: Option<&RawValue>) -> Value {
     let Some(text) = raw.map(RawValue::get) else { return Value::Null };
     let is_small =
         text.len() <= DETAILS_CHARS_MAX && text.matches(['{', '[']).count() <= BRACKETS_MAX;
-    let value = is_small.then(|| serde_json::from_str(text).ok()).flatten();
+    let value = is_small.then(|| serde_json::from_str(&hide(text)).ok()).flatten();
     value.unwrap_or_else(|| shorten(text, DETAILS_CHARS_MAX).into())
 }
 
 fn shorten(text: &str, chars_max: usize) -> String {
+    let text = hide(text);
     match text.char_indices().nth(chars_max) {
         Some((end, _)) => format!("{}…", &text[..end]),
-        None => text.to_owned(),
+        None => text,
     }
 }
 

@@ -9,6 +9,7 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWriteExt, BufRead
 
 use crate::run::record::RunClock;
 use crate::sandbox::programs::{ProgramFiles, split_tagged_line};
+use crate::secrets::{hide, hide_in_file};
 
 /// Number of log lines included in a finding.
 const TAIL_LINES: usize = 10;
@@ -55,7 +56,7 @@ pub(super) async fn pump_log(
             if tail.len() == TAIL_LINES {
                 tail.pop_front();
             }
-            tail.push_back(text.trim_end().to_owned());
+            tail.push_back(hide(text.trim_end()));
         }
         append_line(&mut file, now_ns, &text).await;
     }
@@ -66,7 +67,7 @@ async fn open_log(path: PathBuf) -> Option<tokio::fs::File> {
 }
 
 async fn append_line(log: &mut tokio::fs::File, time_ns: u64, text: &str) {
-    let stamped = format!("{:>12.6} {}\n", time_ns as f64 / 1e9, text.trim_end());
+    let stamped = format!("{:>12.6} {}\n", time_ns as f64 / 1e9, hide_in_file(text.trim_end()));
     // The recorder already reports a full disk, so ignore write errors here.
     let _ = log.write_all(stamped.as_bytes()).await;
     let _ = log.flush().await;
@@ -77,7 +78,7 @@ pub(super) fn read_tail(log: &Path) -> LogTail {
     let text = crate::codec::read_file(log).unwrap_or_default();
     let mut tail = LogTail::new();
     for line in text.lines().rev().take(TAIL_LINES) {
-        tail.push_front(line.trim_start().split_once(' ').unwrap_or_default().1.to_owned());
+        tail.push_front(hide(line.trim_start().split_once(' ').unwrap_or_default().1));
     }
     tail
 }

@@ -13,6 +13,7 @@ use squall_nemeses::syscalls::UNMOVED_WAIT;
 
 use super::NodeCluster;
 use crate::run::alarm::ViolationAlarm;
+use crate::secrets::hide;
 use crate::systems::cluster_file::LogRules;
 
 /// Maximum matches recorded per node and pattern; a node may log the same line thousands of times.
@@ -128,7 +129,8 @@ impl NodeCluster {
             if state.forbidden.iter().filter(|earlier| **earlier == entry).count() < LINES_MAX {
                 let (node, expression) = entry.clone();
                 state.forbidden.push(entry);
-                let line = &line[..line.len().min(LINE_BYTES_MAX)];
+                let line = hide(&String::from_utf8_lossy(line));
+                let line = &line.as_bytes()[..line.len().min(LINE_BYTES_MAX)];
                 let line = String::from_utf8_lossy(line).into_owned();
                 // If a fault may stop the node, the checker decides later whether that explains the
                 // line.

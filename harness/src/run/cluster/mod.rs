@@ -40,6 +40,7 @@ use crate::run::record::{RecorderHandle, RunClock};
 use crate::sandbox::SandboxNetwork;
 use crate::sandbox::disks::NodeDisks;
 use crate::sandbox::launch::NodeCommandLine;
+use crate::secrets::hide_in_file;
 use crate::systems::cluster_file::ClusterService;
 use crate::systems::roles::NodeRole;
 use crate::systems::{JoinMode, Member, NodeFiles, NodePeers, System};
@@ -141,7 +142,7 @@ impl NodeCluster {
         for member in cluster.nodes_and_services() {
             let command = cluster.start_command(member);
             let path = run_dir.node(&member.id).command();
-            std::fs::write(&path, command.display_line() + "\n")
+            std::fs::write(&path, hide_in_file(&command.display_line()) + "\n")
                 .with_context(|| format!("cannot write {}", path.display()))?;
         }
         Ok(cluster)

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use super::NodeCluster;
 use super::sockets::listening_sockets;
 use crate::hash::sha256;
+use crate::secrets::hide_in_file;
 use crate::systems::program::ListeningProcess;
 
 impl NodeCluster {
@@ -33,7 +34,7 @@ impl NodeCluster {
             path: fs::read_link(&exe).ok()?,
             // Hash via `/proc/PID/exe`, which is the running binary even if the file was replaced.
             sha256: sha256(&exe).ok()?,
-            args: args.map(|arg| String::from_utf8_lossy(arg).into_owned()).collect(),
+            args: args.map(|arg| hide_in_file(&String::from_utf8_lossy(arg))).collect(),
         })
     }
 }

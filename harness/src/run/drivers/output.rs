@@ -12,15 +12,16 @@ use squall_checker::verdict::Verdict;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
 
 use crate::run::record::RunClock;
+use crate::secrets::{excerpt, hide_in_file};
 
 const TAIL_LINES: usize = 10;
 
 /// Number of lines that are kept from a verdict onwards.
 const VERDICT_LINES: usize = 30;
 
-/// Longer lines are split in the log, and cut to [`KEPT_BYTES_MAX`] in a finding.
+/// Longer lines are split in the log, and cut to [`KEPT_CHARS_MAX`] in a finding.
 const LINE_BYTES_MAX: u64 = 64 << 10;
-const KEPT_BYTES_MAX: usize = 1_000;
+const KEPT_CHARS_MAX: usize = 1_000;
 
 /// Size at which a log ends.
 const LOG_BYTES_MAX: u64 = 16 << 20;
@@ -91,18 +92,19 @@ impl DriverOutput {
             if !read.is_ok_and(|count| count > 0) {
                 return;
             }
-            self.log(String::from_utf8_lossy(&line).trim_end());
-            let kept = String::from_utf8_lossy(&line[..line.len().min(KEPT_BYTES_MAX)]);
-            self.keep(anstream::adapter::strip_str(kept.trim_end()).to_string(), is_stdout);
+            let text = String::from_utf8_lossy(&line);
+            self.log(&hide_in_file(text.trim_end()));
+            self.keep(&anstream::adapter::strip_str(text.trim_end()).to_string(), is_stdout);
             if number % LINES_PER_PAUSE == 0 {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         }
     }
 
-    fn keep(&self, line: String, is_stdout: bool) {
+    fn keep(&self, line: &str, is_stdout: bool) {
         let mut state = self.state();
-        let said = verdict_word(&line).filter(|_| is_stdout);
+        let said = verdict_word(line).filter(|_| is_stdout);
+        let line = excerpt(line, KEPT_CHARS_MAX);
         if let Some(said) = said.filter(|_| said > state.verdict.as_ref().map(|it| it.0)) {
             state.verdict = Some((said, Vec::new()));
         }

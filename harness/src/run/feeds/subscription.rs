@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::FINAL_SILENCE;
 use crate::run::record::RecorderHandle;
+use crate::secrets::{excerpt, hide};
 use crate::systems::cluster_file::{ChangeFeedCommand, ChangeFeedProcess};
 
 /// Range of random lifetimes for a subscription while faults are injected. The short ones test
@@ -276,10 +277,13 @@ impl ActiveSubscription {
 
 /// Parses a line from a feed program, keeping only the known fields.
 fn parse_feed_line(line: &str) -> Result<Map<String, Value>, String> {
-    let short: String = line.chars().take(80).collect();
+    let short = excerpt(line, 80);
     let mut body: Map<String, Value> = serde_json::from_str(line)
         .map_err(|_| format!("invalid line from the change feed: `{short}`; see docs/feeds.md"))?;
     body.retain(|name, _| FEED_FIELDS.contains(&name.as_str()));
+    if let Some(Value::String(why)) = body.get_mut("closed") {
+        *why = hide(why);
+    }
     if body.is_empty() {
         return Err(format!(
             "the change feed line `{short}` has none of the fields {}; see docs/feeds.md",

@@ -78,6 +78,7 @@ pub(crate) fn heal_faults_from_earlier_run(nodes: &[String]) -> Result<i32> {
     let ledger = FaultLedger::open(nodes)?;
     let Some(unhealed) = ledger.unhealed_faults() else { return Ok(0) };
     let settings = existing_cluster_settings(&unhealed.system)?;
+    unhealed.system.install_secrets()?;
     let own = settings.build_custom_fault_runner(
         &settings.resolve_existing_cluster_nodes()?,
         None,

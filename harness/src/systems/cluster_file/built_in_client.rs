@@ -79,17 +79,16 @@ impl ClusterFile {
     /// credentials in the cluster file.
     pub(super) fn endpoint(&self, target: &RedirectTarget) -> ServerEndpoint {
         let address = target.address;
-        match (&target.listed_host, self.login()) {
+        let (host, mut credentials) = match (&target.listed_host, self.login()) {
             (Some(host), Some(login)) => {
-                let credentials =
-                    credentials::look_up(login, &format!("{host}:{}", address.port()));
-                ServerEndpoint { address, host: host.clone(), credentials }
+                (host.clone(), credentials::look_up(login, &format!("{host}:{}", address.port())))
             }
-            _ => {
-                let credentials = self.extensions().connection.credentials();
-                ServerEndpoint { address, host: address.ip().to_string(), credentials }
-            }
+            _ => (address.ip().to_string(), self.extensions().connection.credentials()),
+        };
+        for text in credentials.password.iter_mut().chain(&mut credentials.access_key) {
+            *text = self.expand_secrets(text);
         }
+        ServerEndpoint { address, host, credentials }
     }
 }
 
@@ -102,10 +101,11 @@ impl ClusterFileAdapter {
         Some(self.built_in.get_or_init(|| {
             let table = &cluster.extensions().connection;
             let values = cluster.client_settings().expect("the settings were validated");
+            let expand = |text: &String| cluster.expand_secrets(text);
             let settings = ProtocolSettings {
                 protocol,
-                user: table.user.clone(),
-                database: table.database.clone().or_else(|| table.bucket.clone()),
+                user: table.user.as_ref().map(expand),
+                database: table.database.as_ref().or(table.bucket.as_ref()).map(expand),
                 region: table.region.clone().unwrap_or_else(|| "us-east-1".into()),
                 tls: self.tls_settings(),
                 allows_cleartext: table.cleartext_password,

@@ -25,6 +25,7 @@ use super::program_client::encode_operation;
 use super::response::ProgramResponse;
 use super::transactions;
 use crate::deadline::await_with_deadline;
+use crate::secrets::{excerpt, hide};
 use crate::systems::Member;
 use crate::tasks;
 
@@ -342,6 +343,7 @@ impl ClientProcessPool {
             Some(Ok(ProgramResponse::Ok(value)))
                 if self.first_transaction.is_none() && !is_empty_value(&value) =>
             {
+                let value = hide(&value.to_string());
                 Err(format!("the client program returned {value} for a key that was never written"))
             }
             // Accept errors too: a partitioned node may refuse the read without any client bug.
@@ -392,7 +394,7 @@ impl ClientProcess {
         // Output that is already waiting would be mistaken for this request's response.
         let early = tokio::time::timeout(Duration::ZERO, self.lines.next_line()).await;
         if let Ok(Ok(Some(early))) = early {
-            let early: String = early.chars().take(80).collect();
+            let early = excerpt(&early, 80);
             return Err(format!(
                 "the program responded to request {} more than once: `{early}`",
                 self.n_responses

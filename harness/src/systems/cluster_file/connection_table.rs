@@ -87,7 +87,7 @@ impl ConnectionTable {
         *self == ConnectionTable::default()
     }
 
-    pub(super) fn credentials(&self) -> ServerCredentials {
+    pub(crate) fn credentials(&self) -> ServerCredentials {
         let password = self.password.clone().or_else(|| self.secret_key.clone());
         let access_key = self.access_key.clone();
         ServerCredentials { password, access_key, session_token: None }

@@ -24,9 +24,11 @@ use super::log_table::LogSection;
 use super::program_table::ProgramTable;
 use super::protocol::GuaranteeSource;
 use super::role_table::RoleTable;
+use super::secret_table::SecretSource;
 use super::service_table::ServiceTable;
 use super::setting_table::{ChosenSettings, SettingTable};
 use super::span::ClusterFileDuration;
+use crate::secrets::SecretValues;
 use crate::server_url::WireProtocol;
 
 /// Defines the file format, the facade and the conversions between them from one list of fields.
@@ -58,6 +60,8 @@ macro_rules! cluster_file_fields {
             pub(super) http: HttpExtensions,
             /// The faults whose `start` is written as `hold`.
             pub(crate) held_faults: BTreeSet<String>,
+            /// Empty, except in the copy that runs the commands. It is never serialized.
+            pub(super) secret_values: SecretValues,
         }
 
         /// Describes how to start a database and how to send requests to it. All commands are run
@@ -90,6 +94,7 @@ macro_rules! cluster_file_fields {
                     $($extension: document.$extension,)*
                     http: more.unwrap_or_default(),
                     held_faults,
+                    secret_values: SecretValues::default(),
                 };
                 file
             }
@@ -290,6 +295,10 @@ cluster_file_fields! { released {
     /// SDKs do.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     setup_complete: bool,
+    /// Variables that each run reads from the environment or from env files. Results have only
+    /// their names.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    secrets: BTreeMap<String, SecretSource>,
     /// The environment variables whose values `squall init` copied into this file. `squall pack`
     /// names them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

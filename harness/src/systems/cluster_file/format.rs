@@ -17,6 +17,7 @@ use super::log_table::LogSection;
 use super::misplaced::explain_misplaced_field;
 use crate::codec::{SCHEMA, SourceDocument};
 use crate::sandbox::user;
+use crate::secrets::SecretValues;
 use crate::server_url::credentials::CREDENTIALS_VARIABLE;
 
 /// Version of the protocol between Squall and a client program. It is passed as `SQUALL_PROTOCOL`,
@@ -123,6 +124,7 @@ impl ClusterFile {
         self.validate_driver()?;
         self.usual.validate()?;
         self.validate_settings()?;
+        self.validate_secrets()?;
         self.validate_protocol()?;
         self.log.as_ref().map_or(Ok(()), LogSection::validate)?;
         // Validate these after the custom faults, to which they may refer.
@@ -191,6 +193,8 @@ pub(super) struct CommandVariables {
     own: BTreeMap<String, String>,
     /// Squall's own environment, inherited only by commands that run outside a sandbox.
     inherited: BTreeMap<String, String>,
+    /// Kept apart, so that a service gets only the secrets that it names.
+    secrets: SecretValues,
 }
 
 impl CommandVariables {
@@ -223,7 +227,7 @@ impl CommandVariables {
             ("N".into(), n_nodes.to_string()),
             ("FILES".into(), cluster_file_dir.display().to_string()),
         ]);
-        CommandVariables { own, inherited: BTreeMap::new() }.with_member(member)
+        CommandVariables { own, ..Default::default() }.with_member(member)
     }
 
     /// Sets the name, number and address of `member`.
@@ -246,6 +250,10 @@ impl CommandVariables {
         self.inherited = std::env::vars_os().filter_map(variable_as_text).collect();
         self.inherited.remove(CREDENTIALS_VARIABLE);
         self
+    }
+
+    pub(super) fn with_secrets(self, secrets: &SecretValues) -> CommandVariables {
+        CommandVariables { secrets: secrets.clone(), ..self }
     }
 
     pub(super) fn remove(&mut self, name: &str) {
@@ -279,7 +287,7 @@ impl CommandVariables {
             let end = inner.find(|character| !is_name(character)).unwrap_or(inner.len());
             let (name, tail) = inner.split_at(end);
             let closed = if after.starts_with('{') { tail.strip_prefix('}') } else { Some(tail) };
-            match (self.own.get(name), closed) {
+            match (self.secrets.get(name).or(self.own.get(name)), closed) {
                 (Some(value), Some(tail)) => {
                     filled.push_str(value);
                     rest = tail;
@@ -313,7 +321,7 @@ impl CommandVariables {
         ];
         let more = more.map(|(name, value)| (name.to_owned(), value.to_owned()));
         let own = self.own.clone().into_iter().chain(more);
-        self.inherited.clone().into_iter().chain(own).collect()
+        self.inherited.clone().into_iter().chain((*self.secrets).clone()).chain(own).collect()
     }
 }
 

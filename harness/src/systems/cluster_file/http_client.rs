@@ -28,6 +28,7 @@ use super::format::{ClusterFile, CommandVariables, HttpFailure, HttpTable};
 use super::http_table::HttpExtensions;
 use super::leaders::LeaderTracker;
 use super::readiness::ClientPortTracker;
+use crate::secrets::hide;
 use crate::systems::http::{HttpConnection, HttpError, HttpResponse};
 
 /// 4xx statuses after which a request may still take effect: Request Timeout, Too Early and Too
@@ -189,7 +190,7 @@ impl HttpProtocol {
         let text = String::from_utf8_lossy(&response.body);
         let (status, reads) = (response.status, operation.f.is_read_only());
         let note = || {
-            let message = format!("status {status}: {}", text.trim());
+            let message = format!("status {status}: {}", hide(text.trim()));
             OperationError::new(format!("http-{status}"), message)
         };
         let matches = |pattern: &HttpFailure| match pattern {
@@ -209,7 +210,7 @@ impl HttpProtocol {
         match (status, body_error) {
             (200..300, Some(error)) => ClientOutcome::Unknown(OperationError::new(
                 ERROR_IN_RESPONSE,
-                embedded_error::error_message(error),
+                hide(&embedded_error::error_message(error)),
             )),
             (200..300, None) if reads => self
                 .extract_value(&text, json.as_ref())
@@ -239,7 +240,7 @@ impl HttpProtocol {
             (Some(_), None) => {
                 return Err(OperationError::new(
                     "malformed-reply",
-                    format!("the response is not JSON: {text}"),
+                    format!("the response is not JSON: {}", hide(text)),
                 ));
             }
             (Some(pointer), Some(json)) => json.pointer(pointer).cloned().unwrap_or(Value::Null),
@@ -249,7 +250,10 @@ impl HttpProtocol {
 }
 
 fn parse_text_value(text: &str) -> ObservedValue {
-    ObservedValue::from_text(Some(text).filter(|text| !text.is_empty()))
+    match ObservedValue::from_text(Some(text).filter(|text| !text.is_empty())) {
+        ObservedValue::Foreign(_) => ObservedValue::foreign(&hide(text)),
+        value => value,
+    }
 }
 
 /// Converts a JSON value to a read result. A string of digits counts as a number.
@@ -260,7 +264,7 @@ pub(super) fn parse_json_value(value: &Value) -> ObservedValue {
         Value::Array(elements) if elements.iter().all(Value::is_i64) => {
             ObservedValue::List(elements.iter().filter_map(Value::as_i64).collect())
         }
-        other => ObservedValue::from_text(Some(&other.to_string())),
+        other => parse_text_value(&other.to_string()),
     }
 }
 

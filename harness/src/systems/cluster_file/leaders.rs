@@ -14,6 +14,7 @@ use squall_nemeses::deadline::AdaptiveDeadline;
 use super::format::NodeProbe;
 use super::probe::{self, LEADER_TIMEOUT, NodeProbeResult, ProbeError};
 use super::{ClusterFileAdapter, OpenRole};
+use crate::secrets::hide;
 use crate::systems::Member;
 use crate::tasks;
 
@@ -75,7 +76,7 @@ impl LeaderTracker {
         let lines = output.lines().map(str::trim).filter(|line| !line.is_empty());
         let groups = lines
             .take(GROUPS_MAX)
-            .map(|line| printable(line, GROUP_CHARS_MAX).to_string())
+            .map(|line| printable(&hide(line), GROUP_CHARS_MAX).to_string())
             .collect();
         self.groups.lock().expect("no holder of this lock panics").insert(node.to_owned(), groups);
     }

@@ -13,6 +13,7 @@ use tokio::time::timeout;
 
 use crate::runner::reaper::with_reaper;
 use crate::runner::{ProcessPolicy, RunningCommand};
+use crate::secrets::{excerpt, hide_in_file};
 
 /// Maximum length of a response. The read of a large set is one line.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
@@ -70,7 +71,7 @@ impl LineProcess {
         let _ = timeout(5 * SILENCE, self.running.wait()).await;
         self.running.kill();
         let line = timeout(5 * SILENCE, self.logging).await.ok()?.ok()?;
-        (!line.is_empty()).then(|| line.trim().chars().take(200).collect())
+        (!line.is_empty()).then(|| excerpt(line.trim(), 200))
     }
 }
 
@@ -83,7 +84,10 @@ async fn copy_to_log(errors: ChildStderr, log: Option<File>) -> String {
         let (Ok(1..), line) = (read, String::from_utf8_lossy(&line)) else { return last };
         let has_room = |log: &&File| log.metadata().is_ok_and(|it| it.len() < LOG_BYTES_MAX);
         // The recorder already reports a full disk.
-        let _ = log.as_ref().filter(has_room).map(|mut log| log.write_all(line.as_bytes()));
+        let _ = log
+            .as_ref()
+            .filter(has_room)
+            .map(|mut log| log.write_all(hide_in_file(&line).as_bytes()));
         if !line.trim().is_empty() {
             last = line.into_owned();
         }

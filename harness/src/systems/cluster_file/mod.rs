@@ -49,6 +49,7 @@ mod redirect_targets;
 mod redirects;
 mod response;
 mod role_table;
+pub(crate) mod secret_table;
 mod server_setup;
 mod service_checks;
 mod service_commands;

@@ -142,6 +142,7 @@ impl ClusterFileSettings {
         if let Some(program) = &program {
             settings.cluster = settings.cluster.with_program(program);
         }
+        settings.cluster.usual.extensions.secret_values = self.secret_values()?;
         let version = settings.query_version(&path, program.as_deref());
         let node_roles = settings.roles();
         let open = |(name, service, file): (Option<String>, Option<ClusterService>, _)| {

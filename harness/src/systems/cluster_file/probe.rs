@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use super::format::{CommandVariables, NodeProbe};
 use crate::runner::{ProcessPolicy, RunningCommand, TimeLimit};
+use crate::secrets::{excerpt, hide};
 use crate::systems::http::{self, HttpError};
 
 /// How long a probe result is reused.
@@ -108,6 +109,7 @@ impl NodeProber {
 /// Succeeds if a GET of `url` returns status 200.
 async fn probe_url(url: &str, timeout: Duration) -> NodeProbeResult {
     let (host, path) = split_url(url).map_err(ProbeError::Failed)?;
+    let url = hide(url);
     match http::get(host, &super::http_client::encode_path(path), timeout).await {
         Ok(response) if response.status == 200 => Ok(()),
         Ok(response) => {
@@ -127,8 +129,8 @@ pub(super) fn split_url(url: &str) -> Result<(SocketAddr, &str), String> {
     let address = host
         .parse()
         .or_else(|_| host.parse::<Ipv4Addr>().map(|address| SocketAddr::from((address, 80))));
-    let address =
-        address.map_err(|_| format!("invalid URL `{url}`: expected `http://$IP:PORT/PATH`"))?;
+    let address = address
+        .map_err(|_| format!("invalid URL `{}`: expected `http://$IP:PORT/PATH`", hide(url)))?;
     Ok((address, if path.is_empty() { "/" } else { path }))
 }
 
@@ -176,12 +178,11 @@ fn find_error_line(output: &str) -> Option<&str> {
 /// Returns a colon and the error in the first of `outputs` that is not empty, or else nothing.
 pub(super) fn quote_error_line(outputs: &[&str]) -> String {
     let line = outputs.iter().find_map(|output| find_error_line(output.trim()));
-    line.map(|line| ": ".chars().chain(line.chars().take(OUTPUT_CHARS_MAX)).collect())
-        .unwrap_or_default()
+    line.map(|line| format!(": {}", excerpt(line, OUTPUT_CHARS_MAX))).unwrap_or_default()
 }
 
 fn abbreviate_command(command: &str) -> String {
-    let line = command.trim().lines().map(str::trim).collect::<Vec<_>>().join("; ");
+    let line = hide(command).trim().lines().map(str::trim).collect::<Vec<_>>().join("; ");
     if line.chars().count() > 60 { line.chars().take(60).chain(['…']).collect() } else { line }
 }
 

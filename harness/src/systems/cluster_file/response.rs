@@ -2,6 +2,8 @@
 
 use serde_json::{Map, Value};
 
+use crate::secrets::{excerpt, hide};
+
 /// A client program's response to an operation.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum ProgramResponse {
@@ -21,11 +23,12 @@ impl ProgramResponse {
     /// Parses a response line. The `bool` is true if the program set `keep`, which asks Squall not
     /// to restart it after an unknown outcome.
     pub(super) fn parse(line: &str) -> Result<(ProgramResponse, bool), String> {
-        let short: String = line.chars().take(80).collect();
+        let short = || excerpt(line, 80);
         let mut object: Map<String, Value> = serde_json::from_str(line).map_err(|_| {
             format!(
-                "the response is not a JSON object: `{short}`; write logs to standard error, not \
-                 to standard output"
+                "the response is not a JSON object: `{}`; write logs to standard error, not \
+                 to standard output",
+                short()
             )
         })?;
         let text = |value: Value| match value {
@@ -38,8 +41,8 @@ impl ProgramResponse {
             let response = match name.as_str() {
                 "ok" => Some(ProgramResponse::Ok(value)),
                 "differs" => Some(ProgramResponse::Differs(value)),
-                "failed" => Some(ProgramResponse::Failed(text(value))),
-                "unknown" => Some(ProgramResponse::Unknown(text(value))),
+                "failed" => Some(ProgramResponse::Failed(hide(&text(value)))),
+                "unknown" => Some(ProgramResponse::Unknown(hide(&text(value)))),
                 "redirect" => Some(ProgramResponse::Redirect(text(value))),
                 _ => None,
             };
@@ -48,8 +51,9 @@ impl ProgramResponse {
             }
         }
         Err(format!(
-            "the response `{short}` must have exactly one of the fields `ok`, `differs`, `failed`, \
-             `unknown` and `redirect`"
+            "the response `{}` must have exactly one of the fields `ok`, `differs`, `failed`, \
+             `unknown` and `redirect`",
+            short()
         ))
     }
 }

@@ -226,7 +226,7 @@ impl ServiceTable {
     }
 
     /// Returns each text in which variables are replaced, with the name of its field.
-    pub(super) fn templates_mut(&mut self) -> Vec<(String, &mut String)> {
+    pub(crate) fn templates_mut(&mut self) -> Vec<(String, &mut String)> {
         let hooks = self.post_start.iter_mut().map(|it| ("post_start", it.command.texts_mut()));
         let lists = [
             ("run", self.run.as_mut_slice()),

@@ -41,6 +41,11 @@ pub(crate) struct SettingTable(
 #[serde(try_from = "String")]
 struct SettingName(String);
 
+/// Returns whether `name` can be a variable, and means nothing to Squall or the shell.
+pub(super) fn is_free_variable_name(name: &str) -> bool {
+    SettingName::try_from(name.to_owned()).is_ok()
+}
+
 impl TryFrom<String> for SettingName {
     type Error = String;
 
@@ -296,10 +301,12 @@ impl ClusterFile {
 
     /// Adds a variable for each setting, and fills the settings into the lists of peers.
     pub(super) fn add_setting_variables(&self, variables: CommandVariables) -> CommandVariables {
+        let variables = variables.with_secrets(&self.extensions().secret_values);
         let add = |all: CommandVariables, (name, value): (String, String)| all.with(&name, value);
         let settings = self.current_settings().into_iter().fold(CommandVariables::default(), add);
         let peers = variables.iter().filter(|(name, _)| name.starts_with("PEERS"));
-        let peers = peers.map(|(name, list)| (name.clone(), settings.expand(list)));
+        let peers =
+            peers.map(|(name, list)| (name.clone(), self.expand_secrets(&settings.expand(list))));
         peers.chain(self.current_settings()).fold(variables.clone(), add)
     }
 

@@ -8,6 +8,7 @@ use super::ClusterFileSettings;
 use super::program_under_test::PROGRAM;
 use crate::runner::output_within;
 use crate::runner::reaper::with_reaper;
+use crate::secrets::excerpt;
 
 /// Timeout of the `version` command. It grows on a busy machine, because a campaign would take a
 /// run without a version for a run of another release.
@@ -25,11 +26,12 @@ impl ClusterFileSettings {
             .args(["-c", &line])
             .env_clear()
             .envs(self.cluster.current_settings())
+            .envs(&*self.cluster.extensions().secret_values)
             .envs([("PATH", path), ("FILES", &self.files.to_string_lossy())])
             .envs(program.map(|program| (PROGRAM, program)))
             .current_dir(&self.files);
         let stdout = output_within(with_reaper(command), VERSION_TIMEOUT)?;
         let first = stdout.lines().next()?.trim();
-        (!first.is_empty()).then(|| first.chars().take(80).collect())
+        (!first.is_empty()).then(|| excerpt(first, 80))
     }
 }

@@ -8,6 +8,7 @@ use squall_checker::escape::printable;
 use squall_checker::history::mark::REFUSED;
 use squall_workloads::{MISMATCH, ObservedValue, OperationError};
 
+use crate::secrets::hide;
 use crate::server_url::WireProtocol;
 use crate::server_url::credentials::{ServerCredentials, password_variable};
 
@@ -144,7 +145,7 @@ impl ProtocolError {
     pub(super) fn redacted(mut self, credentials: &ServerCredentials) -> ProtocolError {
         // The message of a redirect is an address, which a short password may be part of.
         if self.kind != super::REDIRECT {
-            self.0.message = credentials.redact(std::mem::take(&mut self.0.message));
+            self.0.message = hide(&credentials.redact(std::mem::take(&mut self.0.message)));
         }
         self
     }

@@ -99,7 +99,11 @@ fn find_drivers(services: &[ImportedService]) -> ProposedWorkload {
     found
 }
 
-fn login(protocol: WireProtocol, server: &ImportedService) -> BTreeMap<&'static str, String> {
+/// Returns the fields of `[connection]` for `server`.
+pub(super) fn login(
+    protocol: WireProtocol,
+    server: &ImportedService,
+) -> BTreeMap<&'static str, String> {
     let port = server.product().map(|product| product.port);
     let defaults = DEFAULT_LOGINS.iter().filter(|it| Some(it.0) == port);
     let mut login =
@@ -108,7 +112,7 @@ fn login(protocol: WireProtocol, server: &ImportedService) -> BTreeMap<&'static 
         let value = names.split(' ').find_map(|name| server.table.env.get(name));
         login.extend(value.filter(|it| !it.is_empty()).map(|value| (*field, literal(value))));
     }
-    let stated = server.option("requirepass").filter(|it| !it.contains('$'));
+    let stated = server.option("requirepass").filter(|it| !it.contains("$$"));
     login.extend(stated.map(|it| ("password", it.trim_matches(['"', '\'']).to_owned())));
     login
 }

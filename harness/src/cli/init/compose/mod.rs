@@ -1,12 +1,13 @@
 //! Generates a cluster file from a Compose file (docs/compose.md).
 //!
 //! ```text
-//! resolve     lets Compose parse the file, and finds the environment variables that it used
+//! resolve     lets Compose parse the file
 //! model       the JSON that Compose prints
 //! translate   the keys of one service, as fields of `[service.NAME]`
 //! images      what the images add: ports, test commands and the use of an SDK
 //! roles       which services are nodes, and of which role
 //! client      the built-in client or the drivers
+//! variables   references to the environment and to env files, instead of their values
 //! render      the text of the file, with a comment on each guess
 //! ```
 
@@ -20,6 +21,7 @@ mod roles;
 #[cfg(test)]
 mod tests;
 mod translate;
+mod variables;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -28,6 +30,7 @@ use anyhow::{Context, Result};
 
 use self::resolve::ResolvedProject;
 use self::translate::ImportedService;
+use self::variables::VariableReferences;
 use crate::exit::usage;
 use crate::image::users::reexec_with_subordinate_ids;
 use crate::parse::path::normalize;
@@ -57,24 +60,50 @@ pub(super) fn is_compose_file(path: &Path) -> bool {
 pub(super) fn convert(path: &Path, out: &Path) -> Result<ComposeConversion> {
     // Opening an image would do this later, and so repeat all that comes before.
     reexec_with_subordinate_ids();
-    let project = resolve::resolve_project(path)?;
+    let mut project = resolve::resolve_project(path)?;
     let out = normalize(&std::path::absolute(out).context("cannot find the current directory")?);
     let mut services = translate::translate_services(&project, &out)?;
+    let marked = match project.marked.take() {
+        Some(model) => {
+            let project = ResolvedProject { model, dir: project.dir.clone(), ..Default::default() };
+            translate::translate_services(&project, &out)?
+        }
+        None => services.clone(),
+    };
     roles::omit_dashboards(&mut services);
     let missing = images::inspect_images(&mut services, &project, &out);
-    Ok(convert_services(&project, services, missing))
+    Ok(convert_services((&project, &out), (services, marked), missing))
 }
 
+/// `marked` has the same services with marks around variables.
 /// `missing` has the commands that provide the missing images.
 fn convert_services(
-    project: &ResolvedProject,
-    mut services: Vec<ImportedService>,
+    (project, out): (&ResolvedProject, &Path),
+    (mut services, marked): (Vec<ImportedService>, Vec<ImportedService>),
     missing: Vec<String>,
 ) -> ComposeConversion {
     let mut roles = roles::assign_roles(&mut services);
-    let workload = client::propose_workload(&mut roles, &mut services);
-    let notes: Vec<String> = project.notes.iter().cloned().chain(ignored_keys(&services)).collect();
-    let text = render::render_file(project, (&services, &roles, &workload), (&notes, &missing));
+    let mut workload = client::propose_workload(&mut roles, &mut services);
+    // The guesses above need the values.
+    let mut references = VariableReferences::default();
+    for (service, marked) in services.iter_mut().zip(marked) {
+        references.add_service(service, marked, (project, out));
+    }
+    if let Some(client) = &mut workload.client {
+        client.login.extend(client::login(client.protocol, &services[roles[0].members[0]]));
+    }
+    let mut notes = Vec::from_iter(project.notes.iter().cloned().chain(ignored_keys(&services)));
+    for (names, what) in [
+        (Vec::from_iter(references.secrets.keys().cloned()), "each run reads these `[secrets]`"),
+        (Vec::from_iter(references.copied.clone()), "the cluster file may have the values of"),
+    ] {
+        notes.extend((!names.is_empty()).then(|| format!("{what}: {}", names.join(", "))));
+    }
+    let text = render::render_file(
+        (project, &references),
+        (&services, &roles, &workload),
+        (&notes, &missing),
+    );
     let mut summary = render::summarize(&services, &roles, &workload);
     let mut steps = Vec::new();
     if !missing.is_empty() {

@@ -6,6 +6,7 @@ use super::client::ProposedWorkload;
 use super::resolve::ResolvedProject;
 use super::roles::GuessedRole;
 use super::translate::ImportedService;
+use super::variables::VariableReferences;
 use crate::codec;
 use crate::server_url::WireProtocol;
 use crate::systems::test_commands::TESTS_DIR;
@@ -56,6 +57,7 @@ fn toml_value(value: &Value) -> String {
                 _ => format!("[\n  {},\n]", items.join(",\n  ")),
             }
         }
+        Value::Object(fields) if fields.is_empty() => "{}".into(),
         Value::Object(fields) => {
             let mut fields = Vec::from_iter(fields);
             fields.sort_by_key(|(key, _)| (*key != "type", *key != "source"));
@@ -218,7 +220,7 @@ fn fields_of(service: &ImportedService) -> ServiceFields {
 
 /// Returns the cluster file. `missing` has the commands that provide the missing images.
 pub(super) fn render_file(
-    project: &ResolvedProject,
+    (project, references): (&ResolvedProject, &VariableReferences),
     (services, roles, workload): (&[ImportedService], &[GuessedRole], &ProposedWorkload),
     (notes, missing): (&[String], &[String]),
 ) -> String {
@@ -240,11 +242,11 @@ pub(super) fn render_file(
             text.line(&format!("#   {}", command.replace(char::is_control, " ")))
         });
     }
-    if !project.variables.is_empty() {
+    if !references.copied.is_empty() {
         text.paragraph(&[
             "`squall pack` repeats that the values of these variables may be in this file.",
         ]);
-        text.field("from_environment", &json!(project.variables));
+        text.field("from_environment", &json!(references.copied));
     }
     text.paragraph(&["The services and roles to leave out, such as dashboards."]);
     text.field(
@@ -263,6 +265,11 @@ pub(super) fn render_file(
     text.drivers(workload);
     if workload.is_missing() {
         text.0 += THREE_CLIENTS;
+    }
+    if !references.secrets.is_empty() {
+        text.paragraph(&["Each run reads these, and records only their names (docs/secrets.md)."]);
+        text.line("[secrets]");
+        references.secrets.iter().for_each(|(name, it)| text.field(name, &codec::to_value(it)));
     }
     roles.iter().for_each(|role| text.role(role, services));
     for service in services.iter().filter(|service| service.table.role.is_none()) {

@@ -1,6 +1,5 @@
 //! Lets Docker Compose resolve a Compose file, and finds out what went into the result.
 
-use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
@@ -8,7 +7,7 @@ use anyhow::{Context, Result};
 use serde_json::Value;
 
 use super::model::ComposeProject;
-use crate::codec;
+use super::variables::{ComposeVariable, find_env_files, list_variables, without_marks};
 use crate::command_line::shell_quote_path;
 use crate::exit::usage;
 use crate::parse::path::normalize;
@@ -21,6 +20,8 @@ const PROGRAMS: [&[&str]; 2] = [&["docker", "compose"], &["docker-compose"]];
 const DEFAULT_STEMS: [&str; 2] = ["compose", "docker-compose"];
 
 const CONFIG_ARGS: [&str; 3] = ["config", "--format", "json"];
+
+const INCLUDE_DEPTH_MAX: u32 = 3;
 
 const INSTALL_HINT: &str = "install Compose 2 or newer: the package `docker-compose-plugin` from \
     Docker, `docker-compose-v2` on Ubuntu, or `docker-compose` from Debian 13 or conda-forge. It \
@@ -37,8 +38,12 @@ pub(super) struct ResolvedProject {
     pub(super) dir: PathBuf,
     /// The start of a shell command that runs Compose on this project.
     pub(super) command: String,
-    /// The variables of the caller's environment whose values are, or may be, in `model`.
-    pub(super) variables: Vec<String>,
+    pub(super) env_files: Vec<PathBuf>,
+    pub(super) variables: Vec<ComposeVariable>,
+    /// The project with marks around the values of `variables`.
+    pub(super) marked: Option<ComposeProject>,
+    /// The project with its `env_file` entries unresolved; null if Compose cannot print that.
+    pub(super) listing: Value,
     pub(super) notes: Vec<String>,
 }
 
@@ -74,18 +79,18 @@ impl ComposeProgram {
         Err(usage(format!("cannot read {}: {what}", path.display()), INSTALL_HINT))
     }
 
-    /// Runs Compose without the environment variables in `removed`. The error is its message.
-    fn run(&self, args: &[&str], removed: &[OsString]) -> Result<Output, String> {
+    /// Runs Compose with marks around the values of `marked`. The error is its message.
+    fn run(&self, args: &[&str], marked: &[&mut ComposeVariable]) -> Result<Output, String> {
         let mut command = Command::new(self.words[0]);
         command.args(&self.words[1..]);
         for file in &self.files {
             command.arg("--file").arg(std::path::absolute(file).unwrap_or_else(|_| file.clone()));
         }
-        // Without `HOME`, `docker` would not find its plugins.
+        // With a marked `HOME`, `docker` would not find its plugins.
         if let (None, Some(home)) = (std::env::var_os("DOCKER_CONFIG"), std::env::var_os("HOME")) {
             command.env("DOCKER_CONFIG", Path::new(&home).join(".docker"));
         }
-        removed.iter().for_each(|name| _ = command.env_remove(name));
+        command.envs(marked.iter().map(|it| (&it.name, it.marked_value())));
         match run_tool(command.args(args), QUERY_TIMEOUT) {
             Ok(output) if output.status.success() => Ok(output),
             Ok(output) => Err(messages(&output.stderr).join("; ")),
@@ -93,23 +98,17 @@ impl ComposeProgram {
         }
     }
 
-    /// Returns those of the variables `names` without which Compose prints something else than
-    /// `json`. This also covers `env_file`, `include` and variables that are passed through.
-    fn variables_in_use(&self, names: &[OsString], json: &[u8]) -> Vec<String> {
-        if names.is_empty() || self.run(&CONFIG_ARGS, names).is_ok_and(|it| it.stdout == json) {
-            return Vec::new();
+    /// Finds out by bisection which `variables` can be marked without another change to `json`. A
+    /// port or a duration, for example, cannot.
+    fn try_marks(&self, variables: &mut [&mut ComposeVariable], json: &[u8]) {
+        let output = self.run(&CONFIG_ARGS, variables);
+        let is_same = output.is_ok_and(|it| without_marks(&it.stdout) == without_marks(json));
+        if is_same || variables.len() < 2 {
+            return variables.iter_mut().for_each(|it| it.accepts_marks = Some(is_same));
         }
-        if let [name] = names {
-            return vec![name.to_string_lossy().into_owned()];
-        }
-        let halves = names.chunks(names.len().div_ceil(2));
-        let found: Vec<String> =
-            halves.flat_map(|half| self.variables_in_use(half, json)).collect();
-        if !found.is_empty() {
-            return found;
-        }
-        // Several variables stand in for each other, as in `${A:-$B}`.
-        variables_with_values_in(json)
+        variables
+            .chunks_mut(variables.len().div_ceil(2))
+            .for_each(|half| self.try_marks(half, json));
     }
 
     /// Notes the services that only a profile would enable.
@@ -136,18 +135,6 @@ fn messages(stderr: &[u8]) -> Vec<String> {
     lines
 }
 
-/// Returns the environment variables whose values, unless they are very common, occur in `json`.
-fn variables_with_values_in(json: &[u8]) -> Vec<String> {
-    let json = String::from_utf8_lossy(json);
-    let occurs = |value: &str| {
-        let quoted = codec::to_json(&value.replace('$', "$$"));
-        let is_common = ["true", "false"].contains(&value) || Path::new(value).is_dir();
-        value.len() >= 4 && !is_common && json.contains(quoted.trim_matches('"'))
-    };
-    let found = std::env::vars_os().filter(|(_, value)| occurs(&value.to_string_lossy()));
-    found.map(|(name, _)| name.to_string_lossy().into_owned()).collect()
-}
-
 /// Runs Compose on the file of `project`, and fills in its other fields.
 fn run_compose(project: &mut ResolvedProject) -> Result<()> {
     let program = ComposeProgram::find(&project.path)?;
@@ -164,12 +151,19 @@ fn run_compose(project: &mut ResolvedProject) -> Result<()> {
     let merged = program.files.iter().skip(1).map(|it| format!("merged {}", it.display()));
     project.notes.extend(merged);
     // Compose needs these to run, and to keep to the engine that the user chose.
-    let is_needed = |name: &str| name == "PATH" || name.starts_with("DOCKER_");
-    let names = std::env::vars_os().map(|(name, _)| name);
-    let names: Vec<OsString> = names.filter(|name| !is_needed(&name.to_string_lossy())).collect();
-    project.variables = program.variables_in_use(&names, &output.stdout);
-    let needed = variables_with_values_in(&output.stdout).into_iter();
-    project.variables.extend(needed.filter(|name| is_needed(name)));
+    let is_needed =
+        |name: &str| ["PATH", "DOCKER_CONFIG", "DOCKER_CONTEXT", "DOCKER_HOST"].contains(&name);
+    for file in &program.files {
+        find_env_files(&std::path::absolute(file)?, INCLUDE_DEPTH_MAX, &mut project.env_files);
+    }
+    project.variables = list_variables(&project.env_files);
+    let mut marked = Vec::from_iter(project.variables.iter_mut().filter(|it| !is_needed(&it.name)));
+    program.try_marks(&mut marked, &output.stdout);
+    marked.retain(|it| it.accepts_marks == Some(true));
+    let marked = program.run(&CONFIG_ARGS, &marked).map_err(|why| usage(why, ""))?;
+    project.marked = Some(parse_model(&marked.stdout, &project.path)?);
+    let listing = program.run(&[&CONFIG_ARGS[..], &["--no-env-resolution"]].concat(), &[]);
+    project.listing = listing.ok().and_then(|it| without_marks(&it.stdout)).unwrap_or_default();
     project.model = parse_model(&output.stdout, &project.path)?;
     project.notes.extend(program.note_inactive_services(&project.model));
     Ok(())
@@ -201,7 +195,13 @@ pub(super) fn resolve_project(path: &Path) -> Result<ResolvedProject> {
     let is_json = path.extension().is_some_and(|extension| extension == "json");
     if is_json {
         project.model = parse_model(&contents, path)?;
-        project.variables = variables_with_values_in(&contents);
+        // The JSON no longer names its env files.
+        let beside = std::fs::read_dir(&project.dir)?.flatten().map(|entry| entry.path());
+        let is_env_file =
+            |path: &PathBuf| path.is_file() && path.to_string_lossy().ends_with(".env");
+        project.env_files = beside.filter(is_env_file).collect();
+        project.env_files.sort();
+        project.variables = list_variables(&project.env_files);
         project.notes.push(
             "the JSON, and so the cluster file, may have values from the environment in which \
              Compose ran; check them before you share either"
@@ -209,19 +209,6 @@ pub(super) fn resolve_project(path: &Path) -> Result<ResolvedProject> {
         );
     } else {
         run_compose(&mut project)?;
-    }
-    project.variables.sort();
-    project.variables.dedup();
-    if !project.variables.is_empty() {
-        let (has, names) = (if is_json { "may have" } else { "has" }, project.variables.join(", "));
-        project.notes.push(format!("the cluster file {has} values from your environment: {names}"));
-    }
-    let has_env_files = project.dir.join(".env").is_file()
-        || String::from_utf8_lossy(&contents).contains("env_file");
-    if has_env_files && !is_json {
-        project
-            .notes
-            .push("values from `.env` or `env_file` are copied to the cluster file".into());
     }
     Ok(project)
 }

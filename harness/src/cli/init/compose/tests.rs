@@ -12,7 +12,7 @@ fn converted(services: Value) -> ComposeConversion {
     let project = ResolvedProject { model, dir: "/p".into(), ..Default::default() };
     let mut services = translate::translate_services(&project, Path::new("/p/test")).unwrap();
     roles::omit_dashboards(&mut services);
-    convert_services(&project, services, Vec::new())
+    convert_services((&project, "/p".as_ref()), (services.clone(), services), Vec::new())
 }
 
 fn read(converted: &ComposeConversion) -> ClusterFileSettings {
