@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use super::ClusterFile;
 use super::format::{CommandVariables, referenced_files};
 use crate::codec::to_json;
+use crate::parse::path::normalize;
 use crate::systems::is_executable;
 
 /// Files from this size on are taken for programs or data, not scripts.
@@ -19,7 +20,7 @@ const STOCK_SERVERS: &str = "dragonfly keydb-server kvrocks mariadb mariadbd mar
 
 /// The words that may precede a command's program.
 const PREFIXES: &str =
-    "bash do docker-entrypoint.sh else env exec nice nohup sh stdbuf taskset then";
+    "bash do docker-entrypoint.sh else env exec nice nohup sh stdbuf taskset then timeout";
 
 /// Text, in lower case, that builds an address or makes a stock server replicate.
 const PEER_HINTS: &str = "${ip% ${ip/ -join //n{ //n% gcomm: group_seeds group-seeds \
@@ -62,11 +63,19 @@ fn runs_stock_server(script: &str, settings: &str) -> bool {
             || PREFIXES.split(' ').any(|it| it == word)
     };
     let script = script.replace("\\\n", " ").replace(":-", "/").replace(['"', '\'', '}'], "");
-    let commands = script.split(['\n', ';', '&', '|', ')']);
     let mut words = script.split([' ', '\n', '=', ';', ')']).chain(settings.split('"'));
     let is_named = words.any(is_stock_server);
-    let mut programs = commands.filter_map(|it| it.split_whitespace().find(|it| !is_prefix(it)));
-    programs.any(|it| is_stock_server(it) || (is_named && it.starts_with('$') && !it.contains('/')))
+    let is_stock =
+        |it: &str| is_stock_server(it) || (is_named && it.starts_with('$') && !it.contains('/'));
+    // A program that runs beside the server, such as a proxy, may find peers by itself.
+    let jobs = script.replace("&&", ";").replace(">&", ">").replace("&>", ">");
+    let has_jobs = jobs.contains('&');
+    jobs.split('&').all(|job| {
+        let commands = job.split(['\n', ';', '|', ')']);
+        let mut programs =
+            commands.filter_map(|it| it.split_whitespace().find(|it| !is_prefix(it)));
+        programs.any(|it| is_stock(it) || (has_jobs && is_named && ["wait", "sleep"].contains(&it)))
+    })
 }
 
 /// Returns the files that a path with variables or wildcards may mean, such as `$FILES/$NODE.conf`.
@@ -94,11 +103,17 @@ impl ClusterFile {
             let text = lines.join("\n").replace("${PROGRAM}", program);
             let text = text.replace("$PROGRAM", program) + "\n";
             let mut named = referenced_files(&text, dir, |_| None);
+            for target in
+                text.split("cd ").skip(1).filter_map(|it| it.split([' ', ';', '\n']).next())
+            {
+                let target = target.replace(['"', '{', '}'], "").replace("$FILES", ".");
+                named.extend(referenced_files(&text, &dir.join(target), |_| None));
+            }
             let included = text.lines().filter_map(|it| it.strip_prefix("!includedir"));
             let words = included.fold(text.replace(['"', '\''], ""), |all, it| all + it + "/*.cnf");
             let words = words.split([' ', '\n', '=', ';']);
             named.extend(words.filter_map(|it| possible_files(it, dir)).flatten());
-            for path in named.into_iter().filter(|it| is_users_file(it)) {
+            for path in named.iter().map(|it| normalize(it)).filter(|it| is_users_file(it)) {
                 is_text.entry(path).or_insert_with_key(|path| {
                     let is_small =
                         path.metadata().is_ok_and(|it| (1..SCRIPT_BYTES_MAX).contains(&it.len()));
@@ -150,7 +165,9 @@ mod tests {
     #[test]
     fn only_a_stock_server_that_knows_no_other_address_runs_alone() {
         let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir(dir.path().join("conf")).unwrap();
         for (name, text) in [
+            ("conf/own.conf", "replicaof x 1"),
             ("a b.sh", "redis-server $FILES/n2.conf"),
             ("n2.conf", "primary n1"),
             (
@@ -181,6 +198,9 @@ mod tests {
             ("run = '$server'\nsettings.server = ['redis-server', 'valkey-server']", 1),
             ("run = 'redis-server \"$(dirname \"$0\")/n2.conf\"'", 3),
             ("run = 'mysqld'\nconfig.x = '!includedir $FILES'", 3),
+            ("run = 'timeout 9 redis-server 2>&1 & wait'", 1),
+            ("run = 'redis-server --port 2 & exec myproxy'", 3),
+            ("run = 'cd $FILES/conf && redis-server own.conf'", 3),
             ("image = 'mystore.tar'", 3),
             ("run = 'mystore --listen $IP'", 3),
             ("run = 'launch redis-server'", 3),
