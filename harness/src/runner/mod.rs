@@ -19,6 +19,7 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::SigSet;
+use nix::sys::wait::{Id, WaitPidFlag, waitid, waitpid};
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, kill_process_group, waitpgid};
 use squall_nemeses::deadline::AdaptiveDeadline;
 use tokio::process::{ChildStderr, ChildStdout};
@@ -158,6 +159,7 @@ impl RunningCommand {
     /// Reads pending output, and returns the exit status if the command has finished. Never blocks.
     pub(crate) fn poll(&mut self) -> io::Result<Option<ExitStatus>> {
         if self.status.is_none() {
+            self.reap_orphans();
             self.status = self.child.try_wait()?;
             if self.status.is_some() && self.policy == ProcessPolicy::KillGroup {
                 self.signal_group(Signal::KILL);
@@ -169,6 +171,14 @@ impl RunningCommand {
             }
         }
         Ok(self.status)
+    }
+
+    /// Reaps the dead processes of the group that Squall has inherited, but not the command itself.
+    fn reap_orphans(&self) {
+        let leader = nix::unistd::Pid::from_raw(self.child.id().cast_signed());
+        let peek = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
+        let dead = std::iter::from_fn(|| waitid(Id::PGid(leader), peek).ok()?.pid());
+        dead.take_while(|pid| *pid != leader).for_each(|pid| _ = waitpid(pid, None));
     }
 
     fn release_watchdog(&mut self) {

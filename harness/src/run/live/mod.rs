@@ -225,7 +225,7 @@ impl LiveRun {
             self.pool.show_progress(load.began, &activity, faults.active_fault_counter());
         let fault_phase = async {
             let began = self.pool.warm_up(load.began, &activity, (&service, &drivers)).await?;
-            self.inject_and_heal(&faults, began, &activity).await.map(|()| began)
+            self.inject_and_heal(&faults, began, (&activity, &|| load.stop())).await.map(|()| began)
         };
         let recovered = match fault_phase.await {
             Ok(began) => self.run_recovery_phase(began, &activity, (&service, &drivers)).await,
@@ -257,7 +257,7 @@ impl LiveRun {
         &self,
         faults: &Arc<FaultEngine>,
         began: Instant,
-        activity: &ClientActivity,
+        (activity, stop_load): (&ClientActivity, &dyn Fn()),
     ) -> Result<(), RunStopReason> {
         let ClientPool { plan, history, .. } = &self.pool;
         let end = began + Duration::from_millis(plan.timing.warm_up_ms + plan.timing.storm_ms);
@@ -277,7 +277,8 @@ impl LiveRun {
             tokio::time::sleep_until(end).await;
             anyhow::Ok(())
         });
-        let injected = injected.await;
+        // The heal waits for a `start` command that is still running.
+        let injected = injected.await.inspect_err(|_| stop_load());
         let healed = faults.heal_all().await.and(faults.check_no_leftovers().await);
         if let Err(error) = &healed {
             // The user must learn of this even if the run was interrupted.
