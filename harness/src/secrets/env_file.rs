@@ -1,12 +1,14 @@
 //! Parses `.env` files as Docker Compose does. The dotenv crates follow other dialects.
 
 use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::Read;
 use std::path::Path;
 use std::sync::LazyLock;
 
 use regex::{Captures, Regex};
 
-use crate::codec;
+const BYTES_MAX: u64 = 16 << 20;
 
 /// A name, and then nothing, or a value in single quotes, in double quotes or without quotes.
 static ENTRY: LazyLock<Regex> = LazyLock::new(|| {
@@ -31,7 +33,9 @@ pub(crate) fn read(
     is_raw: bool,
     project: &BTreeMap<String, String>,
 ) -> BTreeMap<String, String> {
-    let text = codec::read_file(path).unwrap_or_default();
+    let mut bytes = Vec::new();
+    let _ = File::open(path).and_then(|file| file.take(BYTES_MAX).read_to_end(&mut bytes));
+    let text = String::from_utf8_lossy(&bytes);
     let text = text.trim_start_matches('\u{feff}');
     if is_raw {
         let entries = text.lines().filter_map(|line| line.trim_start().split_once('='));

@@ -2,18 +2,18 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::ops::Range;
 use std::path::Path;
 
-use aho_corasick::{AhoCorasick, MatchKind};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use aho_corasick::{AhoCorasick, Match, MatchKind, PatternID};
 
 use crate::codec;
 
 /// Parts of the names of variables that hold credentials.
 const CREDENTIAL_WORDS: [&str; 6] = ["PASS", "PWD", "SECRET", "TOKEN", "KEY", "AUTH"];
 
-const URL_ENCODED: &AsciiSet =
-    &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+/// The characters with which JSON, URLs, shells and string literals escape others.
+const ESCAPE_CHARS: [char; 5] = ['\\', '\'', '"', '%', '+'];
 
 /// Larger files are data, and are not rewritten.
 const FILE_BYTES_MAX: u64 = 16 << 20;
@@ -33,14 +33,33 @@ fn is_distinctive(value: &str) -> bool {
     value.len() >= if is_word { 12 } else { 8 }
 }
 
-/// Returns `value` as JSON, a URL, or a node's start command would have it.
-fn spellings(value: &str) -> [String; 4] {
-    let in_json = |text: &str| {
-        let quoted = codec::to_json(&text);
-        quoted[1..quoted.len() - 1].to_owned()
-    };
-    let in_url = utf8_percent_encode(value, URL_ENCODED).to_string();
-    [value.to_owned(), in_json(value), in_json(&value.replace('\'', r"'\''")), in_url]
+/// Undoes the escapes of `text`, and drops its quotes and backslashes, so that all spellings of a
+/// value become one. Also returns the part of `text` from which each byte comes.
+fn unescape(text: &str) -> (Vec<u8>, Vec<Range<usize>>) {
+    let (mut bytes, mut origins, mut at) = (Vec::new(), Vec::new(), 0);
+    while let Some(first) = text[at..].chars().next() {
+        let rest = &text[at..];
+        let hex = |prefix: &str| {
+            let byte = u8::from_str_radix(rest.strip_prefix(prefix)?.get(..2)?, 16).ok()?;
+            Some((vec![byte], prefix.len() + 2))
+        };
+        let unicode = |length: usize| {
+            let escape = rest.get(..length).filter(|it| it.starts_with("\\u"))?;
+            Some((codec::from_json::<String>(&format!("\"{escape}\"")).ok()?.into_bytes(), length))
+        };
+        let decoded = matches!(first, '%' | '\\')
+            .then(|| hex("%").or(hex("\\x")).or(unicode(6)).or(unicode(12)))
+            .flatten();
+        let length = decoded.as_ref().map_or(first.len_utf8(), |it| it.1);
+        for byte in decoded.as_ref().map_or(&rest.as_bytes()[..length], |it| &it.0) {
+            if !matches!(byte, b'\\' | b'\'' | b'"') {
+                bytes.push(if *byte == b'+' { b' ' } else { *byte });
+                origins.push(at..at + length);
+            }
+        }
+        at += length;
+    }
+    (bytes, origins)
 }
 
 impl SecretMask {
@@ -55,7 +74,7 @@ impl SecretMask {
     /// Hides `passwords` of any length, and the values of `variables`. Different values get different
     /// replacements, so that two assertions or values never become one.
     pub(crate) fn new(variables: &[(String, String)], passwords: &[String]) -> SecretMask {
-        let mut hidden = Vec::from_iter(passwords.iter().map(|it| ("password", it.as_str())));
+        let mut hidden = Vec::new();
         for (name, value) in variables {
             // Logs are masked line by line.
             let lines = value.lines().map(str::trim).filter(|it| SecretMask::covers(name, it));
@@ -63,22 +82,23 @@ impl SecretMask {
             let password = in_url().filter(|it| SecretMask::covers("PASS", it));
             hidden.extend(lines.chain(password).map(|it| (name.as_str(), it)));
         }
+        hidden.extend(passwords.iter().map(|it| ("password", it.as_str())));
         // A reference to another variable reveals nothing.
         hidden.retain(|(_, it)| {
             !(it.is_empty() || it.starts_with("${") && it.find('}') == Some(it.len() - 1))
         });
-        let mut all = BTreeMap::new();
+        let mut all: BTreeMap<Vec<u8>, String> = BTreeMap::new();
         for (name, value) in hidden {
             let numbered = (2..).map(|number| format!("${{{name}#{number}}}"));
             let free = [format!("${{{name}}}")]
                 .into_iter()
                 .chain(numbered)
-                .find(|it| !all.contains_key(it));
-            if let Some(free) = free.filter(|_| !all.contains_key(value)) {
+                .find(|it| !all.contains_key(it.as_bytes()));
+            if let Some(free) = free.filter(|_| !all.contains_key(value.as_bytes())) {
                 // A replacement stands for itself, so that a text can be masked twice.
-                all.extend(
-                    spellings(value).into_iter().chain([free.clone()]).map(|it| (it, free.clone())),
-                );
+                all.extend([value, &free].map(|it| (it.into(), free.clone())));
+                let plain = Some(unescape(value).0).filter(|it| it.len() >= 4);
+                plain.map(|it| all.entry(it).or_insert(free));
             }
         }
         let build =
@@ -91,18 +111,37 @@ impl SecretMask {
     /// Returns `text` without the values. A short one is replaced only where it is a whole word.
     pub(crate) fn apply(&self, text: &str) -> String {
         let Some(finder) = &self.finder else { return text.to_owned() };
-        let mut masked = String::new();
-        finder.replace_all_with(text, &mut masked, |found, value, masked| {
-            let (before, after) = (&text[..found.start()], &text[found.end()..]);
+        let text =
+            self.replace(text, &mut finder.find_iter(text).map(|it| (it.range(), it.pattern())));
+        if !text.contains(ESCAPE_CHARS) {
+            return text;
+        }
+        let (bytes, origins) = unescape(&text);
+        let origin =
+            |it: Match| (origins[it.start()].start..origins[it.end() - 1].end, it.pattern());
+        self.replace(&text, &mut finder.find_iter(&bytes).map(origin))
+    }
+
+    fn replace(
+        &self,
+        text: &str,
+        found: &mut dyn Iterator<Item = (Range<usize>, PatternID)>,
+    ) -> String {
+        let (mut masked, mut copied) = (String::new(), 0);
+        for (range, pattern) in found {
+            let Some(value) = text.get(range.clone()).filter(|_| range.start >= copied) else {
+                continue;
+            };
+            let (before, after) = (&text[..range.start], &text[range.end..]);
             // An option as in `-pWORD`, or an escape as in `\nWORD`, is not part of the word.
             let is_joined = before.ends_with(char::is_alphanumeric)
                 && !matches!(before.chars().nth_back(1), Some('-' | '\\'));
-            let is_hidden =
-                is_distinctive(value) || !(is_joined || after.starts_with(char::is_alphanumeric));
-            *masked += if is_hidden { &self.replacements[found.pattern()] } else { value };
-            true
-        });
-        masked
+            if is_distinctive(value) || !(is_joined || after.starts_with(char::is_alphanumeric)) {
+                masked.extend([&before[copied..], &self.replacements[pattern]]);
+                copied = range.end;
+            }
+        }
+        masked + &text[copied..]
     }
 
     /// Masks the text files below `dir`, which no node may use any longer. Follows no link.
@@ -130,7 +169,8 @@ mod tests {
     #[test]
     fn values_become_names_in_every_spelling_and_common_words_stay() {
         let variables = [
-            ("A", "it's/\"one\""),
+            ("A", "it's/\"one"),
+            ("B", "a b&é😀z"),
             ("A", "another-value"),
             ("URL", "pg://app:hunter2@db"),
             ("PEM", "first-line\r\nsecond-line"),
@@ -141,7 +181,8 @@ mod tests {
         let variables = variables.map(|(name, value)| (name.into(), value.into()));
         let mask = SecretMask::new(&variables, &["pw".into(), "URL".into(), String::new()]);
         for (text, expected) in [
-            (r#"it's/"one" it's/\"one\" it%27s%2F%22one%22"#, "${A} ${A} ${A}"),
+            (r#"it's/"one it'\''s/\"one it%27s%2F%22one"#, "${A} ${A} ${A}"),
+            (r"a b\u0026\u00e9\ud83d\ude00z, a+b%26\xc3\xa9😀z, 5%", "${B}, ${B}, 5%"),
             ("xanother-valuex", "x${A#2}x"),
             ("pg://app:hunter2@db, hunter2", "${URL}, ${URL#2}"),
             ("second-line", "${PEM#2}"),

@@ -139,7 +139,9 @@ fn patroni_behind_a_proxy_loses_writes_only_without_synchronous_mode() {
     fs::write(squall.dir().join("plan.json"), plan.to_string()).unwrap();
     let args = ["run", "squall.toml", "--plan=plan.json"];
     assert_exits(squall, 0, &args);
-    edit_cluster_file(squall, "SYNCHRONOUS = \"true\"", "SYNCHRONOUS = \"false\"");
+    let path = squall.dir().join("patroni.env");
+    let variables = fs::read_to_string(&path).unwrap();
+    fs::write(path, variables.replace("SYNCHRONOUS=true", "SYNCHRONOUS=false")).unwrap();
     let lossy = assert_exits(squall, 1, &args);
     assert!(lossy.contains("lost"), "{lossy}");
 }

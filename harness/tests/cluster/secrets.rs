@@ -10,6 +10,7 @@ use crate::common::{CapturedOutput, Squall, exit_code, sandbox_or_skip, wait_for
 const FILE: &str = r#"
 client = "sh client.sh"
 version = "echo 1.0 $FROM_CALLER"
+omit = ["dashboard"]
 log.never = ["given"]
 settings.mode = ["a", "b"]
 fault.noisy = { start = "touch /tmp/on", end = "rm -f /tmp/on", check = "env | grep ^FROM_F; [ ! -e /tmp/on ]" }
@@ -21,8 +22,12 @@ exit 3"""
 
 [secrets]
 FROM_CALLER = {}
+UNSET = {}
 FROM_FILE = { file = "app.conf", name = "KEY" }
 FROM_DOTENV = { fallback = ".env" }
+
+[service.dashboard]
+run = "true ${UNSET}"
 
 [role.db]
 port = 8000
@@ -128,7 +133,8 @@ fn no_job_writes_a_secret() {
     let Some(squall) = project() else { return };
     for (job, expected) in [
         ("run store.toml", 1),
-        ("replay latest --runs 1", 1),
+        ("pack latest --to run.tar.gz", 0),
+        ("replay run.tar.gz --runs 1", 1),
         ("shrink latest --budget 30s", 1),
         ("fuzz store.toml --runs 1 --out results/nights/1 -- --time 2s --faults none", 1),
         ("report results/nights", 0),

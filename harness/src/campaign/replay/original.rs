@@ -25,6 +25,7 @@ use crate::results::group;
 use crate::results::saved_verdict::SavedVerdict;
 use crate::results::{CheckInput, RunDirectory};
 use crate::systems::SystemPlan;
+use crate::systems::cluster_file::ClusterFile;
 use crate::systems::program::TestedProgram;
 
 /// The run to replay, as loaded from its directory or its history.
@@ -155,7 +156,22 @@ impl RunToReplay {
             cluster.images().iter().for_each(|image| add("image", image.clone()));
             settings.bind_sources().iter().for_each(|it| add("copy of", it.display().to_string()));
             cluster.nodes.iter().for_each(|node| add("running node", node.clone()));
-            rows.extend(pack::cluster_commands(cluster));
+            // Only nodes are masked. A command outside the sandbox must not be able to hide.
+            let mask = cluster.literal_mask(Vec::new(), Vec::new());
+            for (field, text) in pack::cluster_commands(cluster) {
+                let is_on_node = ClusterFile::is_used_on_a_node(&field);
+                let is_env = is_on_node && field.contains(".env.\"");
+                rows.push((
+                    field,
+                    if is_env {
+                        "***".into()
+                    } else if is_on_node {
+                        mask.apply(&text)
+                    } else {
+                        text
+                    },
+                ));
+            }
         }
         if rows.is_empty() {
             return;

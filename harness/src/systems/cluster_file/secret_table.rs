@@ -64,6 +64,15 @@ impl ClusterFile {
         })
     }
 
+    /// Drops the secrets to which `written` refers, but only in the services that it omits.
+    pub(super) fn drop_omitted_secrets(&mut self, written: &str) {
+        let rest = crate::codec::to_json(self).replace("${", "$");
+        let is_needed = |name: &str| {
+            rest.contains(&format!("${name}")) || !written.contains(&format!("${{{name}}}"))
+        };
+        self.usual.extensions.secrets.retain(|name, _| is_needed(name));
+    }
+
     /// Makes the paths of the env files start at `dir`, wherever the cluster file is.
     pub(crate) fn keep_env_files_in(&mut self, dir: &Path) {
         for source in self.usual.extensions.secrets.values_mut() {
@@ -132,6 +141,9 @@ impl ClusterFileSettings {
             let name = name.as_ref().unwrap_or(key);
             let found = value.as_ref().or(first.get(name)).cloned().or(std::env::var(name).ok());
             match (found.or(last.get(name).cloned()), file.as_ref().or(fallback.as_ref())) {
+                (Some(value), _) if value.contains(char::REPLACEMENT_CHARACTER) => {
+                    missing.push(format!("{name} (it is not UTF-8)"))
+                }
                 (Some(value), _) => drop(values.insert(key.clone(), value)),
                 (None, Some(file)) => missing.push(format!("{name} (from {})", file.display())),
                 (None, None) => missing.push(name.clone()),
@@ -139,7 +151,7 @@ impl ClusterFileSettings {
         }
         if !missing.is_empty() {
             let hint = format!(
-                "set them in the environment, or in their files in {}",
+                "set them in the environment, or in their UTF-8 files; the paths start at `{}`",
                 self.files.display()
             );
             return Err(usage(format!("no value for the secrets {}", missing.join(", ")), hint));
@@ -148,7 +160,12 @@ impl ClusterFileSettings {
         let beside = Some(self.files.join(".env")).filter(|path| path.is_file());
         let beside = beside.map(|path| env_file::read(&path, false, &BTreeMap::new()));
         let others = files.into_values().flatten().chain(beside).flatten();
-        let variables = Vec::from_iter(values.clone().into_iter().chain(others));
+        let mut variables = Vec::from_iter(values.clone().into_iter().chain(others));
+        let mounts = self.cluster.services().into_iter().flat_map(|service| service.table.mounts);
+        variables.extend(mounts.filter_map(|(target, mount)| {
+            let name = format!("secrets/{}", target.strip_prefix("/run/secrets/")?);
+            Some((name, crate::codec::read_file(self.files.join(mount.source?)).ok()?))
+        }));
         let mut cluster = self.cluster.clone();
         cluster.usual.extensions.secret_values = values.into();
         let password = cluster.extensions().connection.credentials().password;

@@ -81,6 +81,7 @@ impl ClusterFile {
     /// the size of each role to the number of its services.
     pub(super) fn resolve_services(&mut self) -> Result<(), String> {
         let workloads = self.driver().map(|it| it.services.clone()).unwrap_or_default();
+        let written = (!self.extensions().omit.is_empty()).then(|| crate::codec::to_json(self));
         let more = &mut self.usual.extensions;
         let mut omitted = std::mem::take(&mut more.omit);
         let known = Vec::from_iter(more.service.keys().chain(more.role.keys()).map(String::as_str));
@@ -124,6 +125,7 @@ impl ClusterFile {
         for service in self.service_tables_mut() {
             service.depends_on.retain(|name, _| !omitted.contains(name));
         }
+        written.inspect(|text| self.drop_omitted_secrets(text));
         Ok(())
     }
 
