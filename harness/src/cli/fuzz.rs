@@ -138,6 +138,18 @@ pub(super) struct MergeArgs {
 /// Runs a fuzzing campaign and returns the exit code for its verdict. With `--shard`, returns 0
 /// once this machine has finished its share and had a conclusive run, even if it found violations.
 pub(super) fn run_fuzz(args: &FuzzArgs) -> Result<u8> {
+    if !args.systems.is_empty() || !Path::new("squall.toml").is_file() {
+        return run_fuzz_campaign(args);
+    }
+    let command = SquallCommand::new("fuzz").path("squall.toml");
+    let note = |verb: &str| {
+        format!("squall.toml {verb} not tested, only the built-in stores; to test it: `{command}`")
+    };
+    stdout::print_note(&note("is"));
+    run_fuzz_campaign(args).inspect(|_| stdout::print(&(note("was") + "\n")))
+}
+
+fn run_fuzz_campaign(args: &FuzzArgs) -> Result<u8> {
     if args.systems.iter().any(|system| crate::server_url::is_url(system)) {
         return Err(usage(
             "a campaign needs a cluster file, not a URL",

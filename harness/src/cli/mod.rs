@@ -33,6 +33,8 @@ pub(crate) mod page;
 mod plan;
 mod proof;
 mod proof_gaps;
+#[cfg(test)]
+mod readme_tests;
 mod replay;
 mod run;
 mod self_test;

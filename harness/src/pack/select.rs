@@ -17,6 +17,7 @@ use super::words::FILES;
 use crate::exit::usage;
 use crate::parse::path::{normalize, relative_path};
 use crate::sandbox::user::is_scratch;
+use crate::systems::cluster_file::relative_paths::prefix_programs;
 use crate::systems::cluster_file::{ClusterFile, ClusterFileSettings};
 
 /// Maximum number of files that are taken from the directory.
@@ -112,6 +113,10 @@ pub(crate) fn select_files(
     for (field, line) in cluster_commands(cluster) {
         let is_in_image = cluster.is_inside_image(&field);
         let line = if is_in_image { line } else { replace_dir(&line, &settings.files, FILES) };
+        let line = match ClusterFile::is_node_script(&field) {
+            true => prefix_programs(&line, &settings.files, |_, _| format!("{FILES}/")),
+            false => line,
+        };
         let starts_in_root = !ClusterFile::is_used_on_a_node(&field);
         let found = ReferenceScanner::scan_command(&selector.root, &line, starts_in_root);
         found.missing.iter().for_each(|name| selector.omit(name, "it does not exist", false));

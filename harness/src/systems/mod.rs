@@ -451,6 +451,12 @@ pub trait System: Send + Sync {
         self.first_files()
     }
 
+    /// Returns a likely mistake in the command of a node whose first start has failed.
+    #[doc(hidden)]
+    fn advise_on_failed_start(&self, _member: &Member, _files: &NodeFiles) -> Option<String> {
+        None
+    }
+
     /// Returns whether the nodes write event traces.
     fn traces(&self) -> bool {
         false

@@ -41,6 +41,7 @@ mod printed_commands;
 mod protocols;
 mod quirky_store;
 mod ranges;
+mod readme;
 mod replay;
 mod reported_paths;
 mod reproduce;

@@ -386,7 +386,7 @@ impl ClientSelfTest<'_> {
             if let Err(seen) = self.wait_for_value(member, key, 3).await {
                 return SelfTestOutcome::Note(format!(
                     "wrote 3 through {}, but {} still returns {seen}; check that the nodes form \
-                     one cluster (the `run` command gets the other nodes in $PEERS)",
+                     one cluster (the `run` command gets the other nodes in $OTHER_PEERS)",
                     self.member.id, member.id
                 ));
             }

@@ -6,7 +6,7 @@ use squall_checker::history::mark::HarnessObservation;
 use squall_nemeses::deadline::AdaptiveDeadline;
 
 use super::NodeCluster;
-use crate::report::stdout::print_note;
+use crate::report::stdout::{print_note, print_note_once};
 use crate::systems::NodeStatus;
 
 /// Initial interval between readiness polls: short compared with a node start, long compared with a
@@ -83,6 +83,9 @@ impl NodeCluster {
         if result.is_err() && self.is_disk_damaged(node) && !self.is_running(node) {
             return None; // The node may refuse to start on a disk that a fault has damaged.
         }
+        if result.is_err() && phase == "start" {
+            self.print_start_advice(node);
+        }
         let reason = result.as_ref().err().cloned();
         self.history.record_finding(HarnessObservation::Ready {
             node: node.to_owned(),
@@ -95,6 +98,12 @@ impl NodeCluster {
         let status = result.ok()?;
         self.record_incarnation(node, status.incarnation);
         Some(status)
+    }
+
+    pub(super) fn print_start_advice(&self, node: &str) {
+        let advice =
+            self.system.advise_on_failed_start(self.member(node), &self.node_resources(node).files);
+        advice.inspect(|it| print_note_once(&format!("hint: a node did not start, and {it}")));
     }
 
     /// Records a node's incarnation number. Returns `false` if it has not increased, which means

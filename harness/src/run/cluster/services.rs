@@ -128,6 +128,7 @@ impl NodeCluster {
     /// Says that `service` did `what`, and quotes the end of its log.
     pub(super) fn describe_failed_start(&self, service: &ClusterService, what: &str) -> String {
         let ClusterService { name, id, .. } = service;
+        self.print_start_advice(id);
         let mut parts = vec![format!("the service `{name}` {what} during the set-up")];
         parts.extend((!self.is_running(id)).then(|| self.exit_description(id)));
         let mut tail = self.log_tail(id);

@@ -9,6 +9,7 @@ use anyhow::{Context, Result};
 
 use super::argv::{self, ArgvTemplate};
 use super::format::CommandVariables;
+use super::relative_paths::{prefix_programs, with_fallback_to};
 use super::{ClusterFile, ClusterFileAdapter, ClusterFileSettings, OpenRole};
 use crate::exit::usage;
 use crate::image::{self, CachedImage, ImageConfig, ImageInfo};
@@ -149,7 +150,15 @@ impl ClusterFileSettings {
         let argv = file.start_commands().into_iter().map(|(_, run)| match run.trim() {
             // The program of a service may be on one of its mounts.
             "" if is_service => Ok(None),
-            _ => Self::node_argv(run, &unpacked),
+            // Without a shell, the choice between the two files has to be made now.
+            _ => {
+                let is_own =
+                    |path: &str| unpacked.contains(&unpacked.image.config.folder.join(path));
+                let prefix = |_: &str, path: &str| {
+                    if is_own(path) || path.contains('$') { "" } else { "$SQUALL_FILES/" }.into()
+                };
+                Self::node_argv(&prefix_programs(run, &self.files, prefix), &unpacked)
+            }
         });
         let argv = argv.collect::<Result<_, _>>().map_err(|(what, hint)| {
             usage(format!("image {}: {what}", unpacked.image.name), hint)
@@ -233,6 +242,11 @@ fn image_environment(config: &ImageConfig) -> BTreeMap<String, String> {
 impl NodeImage {
     pub(super) fn config(&self) -> &ImageConfig {
         &self.unpacked.image.config
+    }
+
+    /// Returns whether the image's working directory has `path`.
+    pub(super) fn has_relative(&self, path: &str) -> bool {
+        self.unpacked.contains(&self.config().folder.join(path))
     }
 
     /// Returns the image's cache directory, which must stay reachable in the sandbox.
@@ -349,7 +363,11 @@ impl ClusterFileAdapter {
             file.start_commands().into_iter().zip(&image.argv).map(|((name, run), argv)| {
                 container.run = match argv {
                     None if run.trim().is_empty() => config.argv().cloned().collect(),
-                    None => vec![SHELL.into(), "-c".into(), run.into()],
+                    None => vec![
+                        SHELL.into(),
+                        "-c".into(),
+                        with_fallback_to(run, &self.settings.files, "SQUALL_FILES"),
+                    ],
                     Some(argv) => argv.expand(|text| all.expand(text)),
                 };
                 let command = container.to_command(overrides.clone());

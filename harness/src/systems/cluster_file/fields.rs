@@ -272,6 +272,10 @@ cluster_file_fields! { released {
     /// Further lists of all nodes: each entry gives the format for a variable `$PEERS_NAME`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     peer_lists: BTreeMap<String, String>,
+    /// The text between the entries of a list and of its `OTHER_` form, by the list's name, such as
+    /// `PEERS` or `PEERS_RAFT`. Defaults to a comma.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    separators: BTreeMap<String, String>,
     /// Templates of configuration files, by their path in the node's directory. Squall fills in the
     /// variables, and writes the files before the node first starts.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]

@@ -198,27 +198,8 @@ pub(super) struct CommandVariables {
 }
 
 impl CommandVariables {
-    /// Creates the variables for the commands of `member`. `$PEERS` is `peer_template` expanded for
-    /// each of `members`, joined by commas.
+    /// Creates the variables for the commands of `member`, without the lists of nodes.
     pub(super) fn new(
-        member: &Member,
-        members: &[Member],
-        cluster_file_dir: &Path,
-        peer_template: &str,
-    ) -> CommandVariables {
-        let variables =
-            CommandVariables::for_single_member(member, members.len(), cluster_file_dir);
-        let names = members
-            .iter()
-            .map(|peer| {
-                CommandVariables::for_single_member(peer, members.len(), cluster_file_dir)
-                    .expand(peer_template)
-            })
-            .collect::<Vec<_>>();
-        variables.with("PEERS", names.join(","))
-    }
-
-    fn for_single_member(
         member: &Member,
         n_nodes: usize,
         cluster_file_dir: &Path,
@@ -460,13 +441,8 @@ mod tests {
     #[test]
     fn only_known_variables_are_expanded() {
         let members = members();
-        let variables =
-            CommandVariables::new(&members[1], &members, Path::new("/db"), "$NODE=http://$IP:2380");
+        let variables = CommandVariables::new(&members[1], 3, Path::new("/db"));
         assert_eq!(variables.expand("$NODE $ID ${IP}:1 $N $FILES/x"), "n2 2 10.0.0.2:1 3 /db/x");
-        assert_eq!(
-            variables.expand("$PEERS"),
-            "n1=http://10.0.0.1:2380,n2=http://10.0.0.2:2380,n3=http://10.0.0.3:2380"
-        );
         for other in ["$HOME", "$", "${NODE", "$(date)", "$NODES", "cost: 5$"] {
             assert_eq!(variables.expand(other), other);
         }

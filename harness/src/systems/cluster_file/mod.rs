@@ -47,6 +47,7 @@ mod range_requests;
 mod readiness;
 mod redirect_targets;
 mod redirects;
+pub(crate) mod relative_paths;
 mod response;
 mod role_table;
 pub(crate) mod secret_table;
@@ -123,6 +124,7 @@ use super::{
     AdminRequestOutcome, JoinMode, Member, MembershipView, NodeFiles, NodePeers, NodeStatus,
     System, SystemFuture, WorkloadRequirements,
 };
+use crate::parse::path::normalize;
 use crate::sandbox::launch::NodeCommandLine;
 use crate::sandbox::user::is_scratch;
 use crate::systems::protocols::ProtocolSettings;
@@ -203,13 +205,8 @@ impl ClusterFileAdapter {
 
     fn variables(&self, member: &Member, members: &[Member]) -> CommandVariables {
         let ClusterFileSettings { files, cluster, .. } = &self.settings;
-        let variables = CommandVariables::new(
-            member,
-            members,
-            files,
-            cluster.peers.as_deref().unwrap_or("$IP"),
-        )
-        .with("PROMISES", cluster.current_guarantee_name());
+        let variables = CommandVariables::new(member, members.len(), files)
+            .with("PROMISES", cluster.current_guarantee_name());
         let variables = self.with_role_variables(variables, member, members);
         let variables = cluster.add_setting_variables(variables);
         let variables = cluster
@@ -223,13 +220,13 @@ impl ClusterFileAdapter {
             None => variables,
         };
         let Some(existing) = self.find_existing_node(&member.id) else { return variables };
-        let all = self.existing_nodes.iter().map(|existing| &*existing.entry).collect::<Vec<_>>();
-        variables
+        let all =
+            self.existing_nodes.iter().map(|it| (it.entry == existing.entry, it.entry.clone()));
+        self.with_list(variables, "PEERS", &Vec::from_iter(all))
             .with("NODE", existing.host.clone())
             .with("HOST", existing.host.clone())
             .with("IP", existing.address.ip().to_string())
             .with("PORT", existing.address.port().to_string())
-            .with("PEERS", all.join(","))
             .inherit_environment()
     }
 
@@ -288,6 +285,9 @@ impl System for ClusterFileAdapter {
         let image =
             self.roles.iter().flat_map(|open| &open.image).map(container::NodeImage::cache_dir);
         let sources = self.settings.bind_sources().into_iter().filter(|path| !is_scratch(path));
+        // A program such as `../target/debug/store`.
+        let above = self.settings.node_files().into_iter().map(|path| normalize(&path));
+        let own = own.chain(above.filter(|path| !path.starts_with(&self.settings.files)));
         own.chain(path_dirs).chain(image).chain(sources).collect()
     }
 
@@ -443,6 +443,10 @@ impl System for ClusterFileAdapter {
 
     fn first_files(&self) -> Option<PathBuf> {
         self.roles.iter().find_map(|open| open.image.as_ref()).map(container::NodeImage::root_dir)
+    }
+
+    fn advise_on_failed_start(&self, member: &Member, files: &NodeFiles) -> Option<String> {
+        self.advise_on_relative_paths(member, &files.data)
     }
 
     fn image_root(&self, member: &Member) -> Option<PathBuf> {

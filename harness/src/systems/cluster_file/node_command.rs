@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use super::relative_paths::with_fallback_to;
 use super::{ClusterFileAdapter, OpenRole};
 use crate::sandbox::launch::{HOST_NAME_VARIABLE, NodeCommandLine};
 use crate::sandbox::programs::NodeProgramsSpec;
@@ -47,7 +48,9 @@ impl ClusterFileAdapter {
         let set = file.client.as_deref().and_then(maelstrom::detect_set_workload);
         env.extend(set.map(|set| (maelstrom::SET_VARIABLE.to_owned(), set.to_owned())));
         let command = |run: &str, first: Option<(String, PathBuf)>| {
-            let task = UserTask { run: run.into(), folder: Some(files.data.clone()), first };
+            let locate = |script: &str| with_fallback_to(script, &self.settings.files, "FILES");
+            let first = first.map(|(script, marker)| (locate(&script), marker));
+            let task = UserTask { run: locate(run), folder: Some(files.data.clone()), first };
             let (program, args) = task.program_and_args();
             NodeCommandLine { program, args, env: env.clone() }
         };

@@ -1,5 +1,5 @@
 //! Computes the variables that describe a node's role and list other nodes: `$ROLE`, `$INDEX`,
-//! `$PORT`, `$PEERS`, `$PEERS_NAME` and `$N_NAME`.
+//! `$PORT`, `$PEERS`, `$PEERS_NAME`, `$OTHER_PEERS`, `$OTHER_PEERS_NAME` and `$N_NAME`.
 
 use std::collections::BTreeSet;
 
@@ -37,10 +37,20 @@ impl ClusterFile {
             }
         }
         let defined: Vec<&str> = defined.iter().map(String::as_str).collect();
+        let lists = [&["PEERS"], &defined[..]].concat();
+        if let Some(name) =
+            self.extensions().separators.keys().find(|it| !lists.contains(&it.as_str()))
+        {
+            return Err(format!(
+                "`separators.{name}` names no list{}",
+                suggest_or_list(name, &lists)
+            ));
+        }
         for (field, text) in
             self.clone().templates_mut().into_iter().filter(|_| !defined.is_empty())
         {
-            let text = text.replace("$$", "").replace("${", "$");
+            let text =
+                text.replace("$$", "").replace("${", "$").replace("$OTHER_PEERS_", "$PEERS_");
             let is_in_name = |char: char| char.is_ascii_alphanumeric() || char == '_';
             let mut used =
                 text.split('$').skip(1).filter_map(|it| it.split(|char| !is_in_name(char)).next());
@@ -62,6 +72,22 @@ impl ClusterFile {
 }
 
 impl ClusterFileAdapter {
+    /// Sets the list `name`, and its form without the entry that is marked as the node's own.
+    pub(super) fn with_list(
+        &self,
+        variables: CommandVariables,
+        name: &str,
+        entries: &[(bool, String)],
+    ) -> CommandVariables {
+        let separator =
+            self.settings.cluster.extensions().separators.get(name).map_or(",", |it| it);
+        let join = |has_own: bool| {
+            let listed = entries.iter().filter(|(is_own, _)| has_own || !is_own);
+            Vec::from_iter(listed.map(|(_, text)| text.as_str())).join(separator)
+        };
+        variables.with(name, join(true)).with(&format!("OTHER_{name}"), join(false))
+    }
+
     /// Adds the variables of the role of `member`, and the lists of `members`.
     pub(super) fn with_role_variables(
         &self,
@@ -69,6 +95,12 @@ impl ClusterFileAdapter {
         member: &Member,
         members: &[Member],
     ) -> CommandVariables {
+        let format = self.settings.cluster.peers.as_deref().unwrap_or("$IP");
+        let entry = |peer: &Member| {
+            (peer.id == member.id, variables.clone().with_member(peer).expand(format))
+        };
+        let variables =
+            self.with_list(variables.clone(), "PEERS", &Vec::from_iter(members.iter().map(entry)));
         // A command that runs against one node is given no other members.
         let members = self
             .founders
@@ -79,12 +111,12 @@ impl ClusterFileAdapter {
             let listed =
                 members.iter().filter(|peer| role.is_none_or(|it| it.role.contains(&peer.id)));
             let entry = |peer: &Member| self.with_identity(variables.clone(), peer).expand(format);
-            listed.map(entry).collect::<Vec<_>>().join(",")
+            Vec::from_iter(listed.map(|peer| (peer.id == member.id, entry(peer))))
         };
         let mut all = self.with_identity(variables.clone(), member);
         let variable = |name: &str| format!("{LIST_PREFIX}{}", variable_suffix(name));
         for (name, format) in &self.settings.cluster.extensions().peer_lists {
-            all = all.with(&variable(name), list(None, format));
+            all = self.with_list(all, &variable(name), &list(None, format));
         }
         let mut roles = Vec::from_iter(self.roles.iter().filter(|it| !it.role.name.is_empty()));
         roles.dedup_by_key(|open| &open.role.name);
@@ -92,13 +124,13 @@ impl ClusterFileAdapter {
             let (name, count) = (&open.role.name, open.role.nodes.len().to_string());
             let peers = list(Some(open), open.file.peers.as_deref().unwrap_or("$IP"));
             if *name == self.role_of(member).role.name {
-                all = all.with("PEERS", peers.clone()).with("N", count.clone());
+                all = self.with_list(all, "PEERS", &peers).with("N", count.clone());
             }
-            all = all
-                .with(&variable(name), peers)
+            all = self
+                .with_list(all, &variable(name), &peers)
                 .with(&format!("N_{}", variable_suffix(name)), count);
             for (name, format) in &open.file.extensions().peer_lists {
-                all = all.with(&variable(name), list(Some(open), format));
+                all = self.with_list(all, &variable(name), &list(Some(open), format));
             }
         }
         all

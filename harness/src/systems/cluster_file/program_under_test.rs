@@ -1,14 +1,15 @@
 //! Makes sure that a cluster file's commands start the program under test.
 //!
 //! The program that the user names must be the one that runs. A command therefore either uses
-//! `$PROGRAM` or begins with the program's bare file name, which is replaced by `$PROGRAM`. `PATH`
-//! is not trusted, because it may hold another program of the same name.
+//! `$PROGRAM` or runs the program's file name, bare or in a relative path, which is replaced by
+//! `$PROGRAM`. `PATH` is not trusted, because it may hold another program of the same name.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
 use super::super::find_program;
 use super::commands::is_config_file;
+use super::relative_paths::{program_words, relative_path};
 use super::{ClusterFile, ClusterFileSettings};
 use crate::download;
 use crate::image::CachedImage;
@@ -53,14 +54,21 @@ fn uses_program_variable(line: &str) -> bool {
     })
 }
 
-/// Replaces the line's command name by `"$PROGRAM"` if it is the bare file name of `program`.
-fn substitute_program(line: &str, program: &Path) -> String {
-    let range = command_name_range(line);
-    if program.file_name().is_some_and(|name| name == &line[range.clone()]) {
-        format!("{}\"${PROGRAM}\"{}", &line[..range.start], &line[range.end..])
-    } else {
-        line.to_owned()
+/// Replaces the line's command name by `"$PROGRAM"` if it is the bare file name of `program`. With
+/// `in_paths`, also replaces the programs and scripts with a relative path to that name.
+fn substitute_program(line: &str, program: &Path, in_paths: bool) -> String {
+    let first = command_name_range(line);
+    let mut ranges = if in_paths { program_words(line) } else { Vec::new() };
+    ranges.retain(|it| {
+        relative_path(&line[it.clone()])
+            .is_some_and(|it| Path::new(&it).file_name() == program.file_name())
+    });
+    if program.file_name().is_some_and(|name| name == &line[first.clone()]) {
+        ranges = vec![first];
     }
+    let mut line = line.to_owned();
+    ranges.into_iter().rev().for_each(|it| line.replace_range(it, &format!("\"${PROGRAM}\"")));
+    line
 }
 
 impl ClusterFileSettings {
@@ -158,9 +166,15 @@ impl ClusterFile {
     /// Rewrites each command that starts with the bare name of `program` to use `$PROGRAM`.
     pub(super) fn with_program(mut self, program: &Path) -> ClusterFile {
         let original = self.clone();
+        // A file that has `$PROGRAM` may name another version beside it on purpose.
+        let is_explicit = self.host_start_commands().iter().any(|it| uses_program_variable(it));
         for (field, line) in self.templates_mut() {
             if !is_config_file(&field) && !original.is_inside_image(&field) {
-                *line = substitute_program(line, program);
+                *line = substitute_program(
+                    line,
+                    program,
+                    ClusterFile::is_node_script(&field) && !is_explicit,
+                );
             }
         }
         self
@@ -170,7 +184,7 @@ impl ClusterFile {
     fn starts_program(&self, program: &Path) -> bool {
         self.host_start_commands()
             .iter()
-            .any(|line| uses_program_variable(&substitute_program(line, program)))
+            .any(|line| uses_program_variable(&substitute_program(line, program, true)))
     }
 
     /// Checks that the cluster file's `run` command starts the binary named by its `program`
@@ -191,10 +205,14 @@ mod tests {
 
     #[test]
     fn a_line_starts_the_named_file_and_no_other_of_its_name() {
-        let started = |line: &str| substitute_program(line, Path::new("/v3/my-store"));
+        let started = |line: &str| substitute_program(line, Path::new("/v3/my-store"), true);
         assert_eq!(started("my-store --port 1"), "\"$PROGRAM\" --port 1");
         assert_eq!(started(" exec A=1 my-store"), " exec A=1 \"$PROGRAM\"");
         assert_eq!(started("my-store>log"), "\"$PROGRAM\">log");
+        assert_eq!(
+            started("cd a; python3 bin/my-store ./my-store"),
+            "cd a; python3 \"$PROGRAM\" ./my-store"
+        );
         for other in ["my-store-3.0 x", "/old/my-store", "sh -c my-store", "echo my-store", ""] {
             assert_eq!(started(other), other);
         }

@@ -112,7 +112,10 @@ impl ClusterFile {
 pub(crate) fn is_free_secret_name(name: &str) -> bool {
     let is_own =
         ["BLOCK", "DRIVER", "HISTORY", "OTHER", "SEED", "SHARED", "TABLES"].contains(&name);
-    is_free_variable_name(name) && !is_own && !name.starts_with("PYTHON")
+    is_free_variable_name(name)
+        && !is_own
+        && !name.starts_with("PYTHON")
+        && !name.starts_with("OTHER_PEERS")
 }
 
 impl ClusterFileSettings {

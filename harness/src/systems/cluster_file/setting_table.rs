@@ -304,7 +304,9 @@ impl ClusterFile {
         let variables = variables.with_secrets(&self.extensions().secret_values);
         let add = |all: CommandVariables, (name, value): (String, String)| all.with(&name, value);
         let settings = self.current_settings().into_iter().fold(CommandVariables::default(), add);
-        let peers = variables.iter().filter(|(name, _)| name.starts_with("PEERS"));
+        let peers = variables
+            .iter()
+            .filter(|(name, _)| name.trim_start_matches("OTHER_").starts_with("PEERS"));
         let peers =
             peers.map(|(name, list)| (name.clone(), self.expand_secrets(&settings.expand(list))));
         peers.chain(self.current_settings()).fold(variables.clone(), add)
