@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::common::{check_installed, report_missing_package};
+use crate::common::{Squall, check_installed, report_missing_package};
 
 /// Environment variable that names the directory with the unpacked kernel package.
 const KERNEL_DIR_VAR: &str = "SQUALL_OLD_KERNEL";
@@ -27,7 +27,8 @@ fi
 mount -t proc proc /proc; mount -t sysfs sys /sys; mount -t devtmpfs dev /dev
 insmod /lib/veth.ko
 cd /tmp
-squall run quorum --nodes 1 --n 1 --r 1 --w 1 --clients 3 --rate 20 --time 9s --faults clock 2>&1 | cat
+squall run quorum --nodes 1 --n 1 --r 1 --w 1 --clients 3 --rate 20 --time 9s --faults clock \\
+  --seed 1 2>&1 | cat
 grep '\"f\":\"ready\"' results/latest/history.jsonl
 poweroff -f
 ";
@@ -43,10 +44,11 @@ fn a_node_whose_clock_can_be_moved_starts_on_linux_6_1() {
     let Some(package) = std::env::var_os(KERNEL_DIR_VAR).map(PathBuf::from) else {
         return report_missing_package("linux-image-amd64");
     };
-    let dir = tempfile::tempdir().expect("a temporary folder");
-    let files = dir.path().join("files");
+    // The guest cannot see that it waits for a CPU, so its deadlines do not grow.
+    let squall = Squall::exclusive();
+    let files = squall.dir().join("files");
     populate_initramfs(&files, &package);
-    let image = dir.path().join("initramfs");
+    let image = squall.dir().join("initramfs");
     let pack = "cd \"$0\" && find . | busybox cpio -o -H newc > \"$1\"";
     let packed = Command::new("sh").args(["-c", pack]).arg(&files).arg(&image).output();
     assert!(packed.expect("a shell").status.success(), "the files are packed");
