@@ -5,7 +5,8 @@ use std::fs;
 use std::ops::Range;
 use std::path::Path;
 
-use aho_corasick::{AhoCorasick, Match, MatchKind, PatternID};
+use aho_corasick::{AhoCorasick, Match, PatternID};
+use squall_checker::sorting::LightSort as _;
 
 use crate::codec;
 
@@ -101,25 +102,25 @@ impl SecretMask {
                 plain.map(|it| all.entry(it).or_insert(free));
             }
         }
-        let build =
-            || AhoCorasick::builder().match_kind(MatchKind::LeftmostLongest).build(all.keys());
-        let finder =
-            (!all.is_empty()).then(|| build().expect("the values are far below its limits"));
+        let finder = (!all.is_empty())
+            .then(|| AhoCorasick::new(all.keys()).expect("the values are far below its limits"));
         SecretMask { finder, replacements: all.into_values().collect() }
     }
 
     /// Returns `text` without the values. A short one is replaced only where it is a whole word.
     pub(crate) fn apply(&self, text: &str) -> String {
         let Some(finder) = &self.finder else { return text.to_owned() };
-        let text =
-            self.replace(text, &mut finder.find_iter(text).map(|it| (it.range(), it.pattern())));
+        let text = self.replace(
+            text,
+            &mut finder.find_overlapping_iter(text).map(|it| (it.range(), it.pattern())),
+        );
         if !text.contains(ESCAPE_CHARS) {
             return text;
         }
         let (bytes, origins) = unescape(&text);
         let origin =
             |it: Match| (origins[it.start()].start..origins[it.end() - 1].end, it.pattern());
-        self.replace(&text, &mut finder.find_iter(&bytes).map(origin))
+        self.replace(&text, &mut finder.find_overlapping_iter(&bytes).map(origin))
     }
 
     fn replace(
@@ -128,6 +129,9 @@ impl SecretMask {
         found: &mut dyn Iterator<Item = (Range<usize>, PatternID)>,
     ) -> String {
         let (mut masked, mut copied) = (String::new(), 0);
+        // All matches are needed, as a short value inside a word must not shadow another one.
+        let mut found = Vec::from_iter(found);
+        found.light_sort_by_key(|(range, _)| (range.start, usize::MAX - range.end));
         for (range, pattern) in found {
             let Some(value) = text.get(range.clone()).filter(|_| range.start >= copied) else {
                 continue;
