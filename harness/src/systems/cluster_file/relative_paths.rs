@@ -15,8 +15,8 @@ use crate::systems::Member;
 
 /// A comment, a redirection with its target, an operator, or a word with its quotes.
 static TOKEN: LazyLock<Regex> = LazyLock::new(|| {
-    let word =
-        r#"(?:'[^']*'|"(?:[^"\\]|\\.)*"|\$\((?:[^()]|\([^()]*\))*\)|\\[^\n]|[^ \t\r\n;&|()<>\\])+"#;
+    let nested = (0..5).fold(String::new(), |inner, _| format!(r"\((?:[^()]|{inner})*\)"));
+    let word = format!(r#"(?:'[^']*'|"(?:[^"\\]|\\.)*"|\${nested}|\\[^\n]|[^ \t\r\n;&|()<>\\])+"#);
     Regex::new(&format!(r"(?s)#[^\n]*|\\\n|[0-9]?[<>]+[&-]?[ \t]*{word}|[\n;&|()]|{word}"))
         .expect("it is valid")
 });
