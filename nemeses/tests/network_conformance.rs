@@ -71,11 +71,12 @@ impl NetworkFixture {
             (healed.n_lost(), healed.n_duplicated(), keeps_order(healed), healed.n_damaged),
             (0, 0, true, 0)
         );
-        assert!(
-            quality.delay_us == 0 || healed.median_us().unwrap() < quality.delay_us,
-            "{:?}",
-            healed.median_us()
-        );
+        // A stall can delay a whole flow, but nothing makes a link faster than its delay.
+        let again = || meter.measure([there.clone()], FLOW).unwrap()[&there].median_us();
+        let mut medians =
+            [healed.median_us()].into_iter().chain(std::iter::repeat_with(again).take(9));
+        let least_us = quality.delay_us.saturating_sub(quality.jitter_us);
+        assert!(least_us == 0 || medians.any(|it| it.unwrap() < least_us), "the delay remains");
         Some(measured)
     }
 }

@@ -64,7 +64,8 @@ fn processes_see_the_same_under_docker_and_under_squall() {
     ] {
         let own = fs::read_to_string(squall.latest().join("nodes").join(node).join("log.txt"));
         let own = own.unwrap();
-        assert!(!own.contains("a password"), "{own}");
+        assert!(!own.contains("a password") && !own.contains("FROM_FILE=a b"), "{own}");
+        let own = own.replace("${secrets/token}", "FROM_FILE=a b");
         assert_eq!(
             seen(&own.replace("${FROM_CALLER}", "a password")),
             seen(&log_of(service)),

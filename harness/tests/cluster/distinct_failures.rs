@@ -99,7 +99,9 @@ fn an_accepted_failure_passes_until_another_appears() {
     let (options, run_options) = ("--runs 1 --jobs 2 --corpus corpus", "--faults none --time 2s");
     let night = |bugs: &[&str], seed: u32, more: &str| {
         write_store(&squall, bugs);
-        let frequent = include_str!("../data/five_bugs_store.py").replace("% 100 == 0", "% 3 == 0");
+        // Only early reads are stale, because a stale final read would be a lost write.
+        let frequent =
+            include_str!("../data/five_bugs_store.py").replace("% 100 == 0", "in range(9, 60, 3)");
         fs::write(squall.dir().join("store.py"), frequent).expect("a script");
         let args = format!(
             "fuzz store.toml {options} --seed {seed}{more} -- --nodes 1 --rate 300 {run_options}"
