@@ -48,7 +48,7 @@ const WATCHDOG: &str = "exec 3<&1 4<&2 >/dev/null 2>&1; read -r group && \
 /// also inherits the orphans of its commands.
 static UNREAPED_GROUPS: Mutex<Vec<Pid>> = Mutex::new(Vec::new());
 
-/// What happens to the processes of a command.
+/// Decides when the processes of a command are killed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ProcessPolicy {
     /// The process group is killed when the command exits or is dropped, or when Squall dies.

@@ -15,7 +15,7 @@ pub(crate) use self::mask::SecretMask;
 /// The values of a cluster file's `[secrets]`, by name.
 pub(crate) type SecretValues = Arc<BTreeMap<String, String>>;
 
-/// What a run must not reveal.
+/// The secret values of one run, and the masks that hide them.
 pub(crate) struct RunSecrets {
     pub(crate) values: SecretValues,
     /// For log files: the values that the plan does not have.

@@ -23,7 +23,7 @@ pub(crate) struct SecretSource {
     /// The name in the files and in the environment, if it differs from that of the secret.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) name: Option<String>,
-    /// A value for tests, which is no secret and is stored in every plan.
+    /// A literal value for tests. Every plan stores it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) value: Option<String>,
     /// An env file that takes precedence over the environment, like Compose's `env_file`.

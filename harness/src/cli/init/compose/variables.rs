@@ -148,7 +148,7 @@ impl VariableReferences {
             let ComposeVariable { name, value, file, mark, accepts_marks } = variable;
             let source =
                 SecretSource { fallback: file.as_ref().map(relative), ..Default::default() };
-            // Without marks, only a value that is no coincidence can be recognized.
+            // Without marks, search only for values that are unlikely to occur by chance.
             let is_telling = SecretMask::covers(name, value) && !Path::new(value).exists();
             let pattern = (*accepts_marks == Some(true)).then(|| variable.marked_value());
             let pattern =
