@@ -1,5 +1,6 @@
 //! Lets Docker Compose resolve a Compose file, and finds out what went into the result.
 
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
@@ -55,13 +56,22 @@ struct ComposeProgram {
 
 impl ComposeProgram {
     fn find(path: &Path) -> Result<ComposeProgram> {
-        let mut old_version = None;
+        let mut obstacle = None;
         for words in PROGRAMS {
             let mut program = ComposeProgram { words, files: Vec::new() };
-            let Ok(version) = program.run(&["version", "--short"], &[]) else { continue };
+            let version = match program.command(&["version", "--short"], &[]) {
+                Ok(output) if output.status.success() => output,
+                Err(error) if error.kind() == ErrorKind::TimedOut => {
+                    obstacle = Some(error.to_string());
+                    continue;
+                }
+                _ => continue,
+            };
             let version = String::from_utf8_lossy(&version.stdout).trim().to_owned();
             if version.trim_start_matches('v').starts_with("1.") {
-                old_version = Some(format!("`{}` is version {version}", words.join(" ")));
+                let name = words.join(" ");
+                obstacle =
+                    Some(format!("`{name}` is version {version}, which is too old to print JSON"));
                 continue;
             }
             let is_default =
@@ -72,15 +82,21 @@ impl ComposeProgram {
             program.files.extend(more.find(|file| is_default && file.is_file()));
             return Ok(program);
         }
-        let what = match old_version {
-            Some(version) => format!("{version}, which is too old to print JSON"),
-            None => "neither `docker compose` nor `docker-compose` is installed".into(),
-        };
+        let what =
+            obstacle.unwrap_or("neither `docker compose` nor `docker-compose` is installed".into());
         Err(usage(format!("cannot read {}: {what}", path.display()), INSTALL_HINT))
     }
 
     /// Runs Compose with marks around the values of `marked`. The error is its message.
     fn run(&self, args: &[&str], marked: &[&mut ComposeVariable]) -> Result<Output, String> {
+        match self.command(args, marked) {
+            Ok(output) if output.status.success() => Ok(output),
+            Ok(output) => Err(messages(&output.stderr).join("; ")),
+            Err(error) => Err(error.to_string()),
+        }
+    }
+
+    fn command(&self, args: &[&str], marked: &[&mut ComposeVariable]) -> io::Result<Output> {
         let mut command = Command::new(self.words[0]);
         command.args(&self.words[1..]);
         for file in &self.files {
@@ -91,11 +107,7 @@ impl ComposeProgram {
             command.env("DOCKER_CONFIG", Path::new(&home).join(".docker"));
         }
         command.envs(marked.iter().map(|it| (&it.name, it.marked_value())));
-        match run_tool(command.args(args), QUERY_TIMEOUT) {
-            Ok(output) if output.status.success() => Ok(output),
-            Ok(output) => Err(messages(&output.stderr).join("; ")),
-            Err(error) => Err(error.to_string()),
-        }
+        run_tool(command.args(args), QUERY_TIMEOUT)
     }
 
     /// Finds out by bisection which `variables` can be marked without another change to `json`. A
