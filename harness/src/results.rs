@@ -93,17 +93,21 @@ impl RunDirectory {
         self.root.join("data-on-server")
     }
 
-    /// Returns the user's own runs in or below `dir` that still have data on a running server.
-    pub(crate) fn find_with_live_data(dir: &Path) -> Vec<RunDirectory> {
+    /// Returns the runs in or below `dir`.
+    pub(crate) fn find_all(dir: &Path) -> Vec<RunDirectory> {
         let run = RunDirectory::from_path(dir);
         if run.plan().is_file() {
-            return Vec::from_iter(
-                (run.live_data_marker().exists() && !run.is_unpacked()).then_some(run),
-            );
+            return vec![run];
         }
         let entries = fs::read_dir(dir).into_iter().flatten().flatten();
         let dirs = entries.filter(|entry| entry.file_type().is_ok_and(|it| it.is_dir()));
-        dirs.flat_map(|entry| RunDirectory::find_with_live_data(&entry.path())).collect()
+        dirs.flat_map(|entry| RunDirectory::find_all(&entry.path())).collect()
+    }
+
+    /// Returns the user's own runs in or below `dir` that still have data on a running server.
+    pub(crate) fn find_with_live_data(dir: &Path) -> Vec<RunDirectory> {
+        let all = RunDirectory::find_all(dir).into_iter();
+        all.filter(|run| run.live_data_marker().exists() && !run.is_unpacked()).collect()
     }
 
     /// Deletes `dir` with its runs, unless `squall clean` still needs one of them.

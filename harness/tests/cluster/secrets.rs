@@ -11,6 +11,7 @@ const FILE: &str = r#"
 client = "sh client.sh"
 version = "echo 1.0 $FROM_CALLER"
 omit = ["dashboard"]
+from_environment = ["TAG"]
 log.never = ["given"]
 settings.mode = ["a", "b"]
 fault.noisy = { start = "touch /tmp/on", end = "rm -f /tmp/on", check = "env | grep ^FROM_F; [ ! -e /tmp/on ]" }
@@ -110,6 +111,7 @@ fn a_run_and_its_archive_have_only_the_names_of_secrets() {
     assert!(log.contains("OUTSIDE-1 OUTSIDE-'2\" OUTSIDE-3"), "{log}");
     let said = run(&squall, "pack latest --to results/run.tar.gz", 0).text();
     assert!(said.contains("literal values of `env`") && said.contains("app.conf: it is an env"));
+    assert!(said.contains("took from the environment: TAG"), "{said}");
     assert!(assert_no_marks(&squall.dir().join("results")) > 20);
     assert!(run(&squall, "run store.toml --exact", 254).stderr.contains("all memory of its VM"));
 
@@ -144,4 +146,25 @@ fn no_job_writes_a_secret() {
         run(&squall, job, expected);
     }
     assert!(assert_no_marks(&squall.dir().join("results")) > 100);
+}
+
+#[test]
+#[ignore = "slow: runs a real cluster"]
+fn a_resumed_job_hides_the_secrets_that_its_killed_run_has_left() {
+    let Some(squall) = project() else { return };
+    let line = "gate gate.toml --seed 1 --out results/gate";
+    let args = Vec::from_iter(line.split(' '));
+    let mut job = squall.spawn_with_env(&args, &[("FROM_CALLER", "outside-1")]);
+    let results = squall.dir().join("results");
+    squall.wait_for("a node's copy of an env file", || has_file(&results, "app.conf"));
+    job.kill().unwrap();
+    wait_for_output(job);
+    squall.wait_for("the end of the run", || squall.processes().is_empty());
+    run(&squall, line, 1);
+    assert!(assert_no_marks(&results) > 20);
+}
+
+fn has_file(dir: &Path, name: &str) -> bool {
+    let mut entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    entries.any(|it| it.file_name() == name || has_file(&it.path(), name))
 }

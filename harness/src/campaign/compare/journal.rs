@@ -15,8 +15,10 @@ use super::measurements::{RunDetails, RunMeasurements};
 use crate::campaign::JobIdentity;
 use crate::codec;
 use crate::exit::usage;
+use crate::plan::RunPlan;
 use crate::report::formatting::plural;
 use crate::report::stdout;
+use crate::results::RunDirectory;
 
 pub(crate) const JOURNAL_FILE: &str = "unfinished.jsonl";
 
@@ -66,6 +68,7 @@ impl JobJournal {
         let text = String::from_utf8_lossy(&bytes[..length]);
         let mut journal = JobJournal { path, file, recorded: Vec::new() };
         if let Some(earlier) = parse_header(&text) {
+            hide_secrets_of_killed_runs(out);
             let mut changes = identity.changes_since(&earlier.identity);
             changes.extend((earlier.seed != seed).then_some("the seed"));
             if changes.is_empty() {
@@ -100,6 +103,14 @@ impl JobJournal {
     pub(super) fn remove(self) -> Result<()> {
         fs::remove_file(&self.path)
             .with_context(|| format!("cannot remove {}", self.path.display()))
+    }
+}
+
+/// Masks what the nodes of an unfinished job's last runs have left, as those runs could not.
+fn hide_secrets_of_killed_runs(out: &Path) {
+    for run in RunDirectory::find_all(out).iter().filter(|run| !run.verdict().exists()) {
+        let plan = RunPlan::from_json(&codec::read_file(run.plan()).unwrap_or_default());
+        run.hide_secrets(plan.ok().and_then(|plan| plan.system.read_secrets().ok()?));
     }
 }
 
