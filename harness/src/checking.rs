@@ -153,6 +153,7 @@ fn check_run_until(
     let mut report = Report::from_check(history, ReportSections::ALL, || {
         check_interpretations(&interpretations, NodeTraceAvailability::AtHand(&traces), &options)
     });
+    report.quote_nodes(history, run_dir);
     report.judgement.notes.extend(note_if_server_is_child_process(run_dir));
     let named = run_dir.display_path().display().to_string();
     let page_inputs =

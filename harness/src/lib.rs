@@ -64,6 +64,7 @@ pub(crate) mod statistics;
 pub mod supervise;
 pub mod systems;
 pub(crate) mod tasks;
+mod text_form;
 
 // Paths from earlier releases.
 #[doc(hidden)]

@@ -17,6 +17,8 @@
 //!   squall.log                               the harness's own log
 //!   drivers/  shared/                        the output of `[driver]` commands, and their `$SHARED`
 //!   clients.log                              stderr of a cluster file's client programs
+//!   exchange.txt                             the requests and responses before the workload
+//!   responses.jsonl                          the responses of `[http]`, `[tcp]` or `[command]`
 //!   nodes/n1/{data/, log.txt, trace.jsonl, command.txt}   `squall fuzz` packs data and trace
 //!   nodes/n1/status.json                     the node's status when a violation stopped the run
 //! ```
@@ -58,6 +60,9 @@ pub(crate) mod symptom;
 mod tests;
 pub(crate) mod unverified;
 pub(crate) mod versioned_json;
+
+/// Name of the file beside the history that has the responses of its operations.
+pub(crate) const RESPONSES_FILE: &str = "responses.jsonl";
 
 /// Name of the symbolic link to the newest run in a results directory.
 pub const LATEST: &str = "latest";
@@ -316,6 +321,16 @@ impl RunDirectory {
     /// Path of `clients.log`, the standard error of a cluster file's client programs.
     pub(crate) fn client_log(&self) -> PathBuf {
         self.root.join("clients.log")
+    }
+
+    /// Path of `exchange.txt`, the requests and responses of the opening exchange.
+    pub(crate) fn exchange_transcript(&self) -> PathBuf {
+        self.root.join("exchange.txt")
+    }
+
+    /// Path of the file with a `SavedResponse` for each operation.
+    pub(crate) fn responses(&self) -> PathBuf {
+        self.root.join(RESPONSES_FILE)
     }
 
     /// Returns the directory with the output of the drivers.

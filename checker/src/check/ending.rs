@@ -52,7 +52,7 @@ pub(super) fn check_how_run_ended(
             let message = format!("the harness failed at {}", seconds(end.time_ns));
             Some(
                 RuleFinding::new(RULE, Verdict::HarnessError, message)
-                    .with_evidence(end.detail.clone()),
+                    .with_evidence(end.detail.iter().flat_map(|it| it.lines()).map(str::to_owned)),
             )
         }
     }

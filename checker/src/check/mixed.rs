@@ -135,7 +135,7 @@ pub(super) fn skipped_workload_notes(history: &History) -> impl Iterator<Item = 
     skipped_workloads(history).into_iter().map(|skipped| {
         let reason = printable(&skipped.reason, REASON_CHARS_MAX);
         format!(
-            "the workload {} was skipped because its smoke test failed: {reason}",
+            "the workload {} was skipped because the store did not serve it: {reason}",
             skipped.workload
         )
     })

@@ -190,6 +190,7 @@ pub(super) fn check_and_print_verdict(
     let ended_early = interrupt.as_ref().is_some_and(InterruptHandler::was_stop_requested)
         && note_undecided_keys(&mut report);
     report.judgement.notes.extend(input.run_dir().and_then(note_if_server_is_child_process));
+    input.run_dir().inspect(|dir| report.quote_nodes(history, dir));
     report_inferred_model(history, &report);
     // Keep the stored verdict: it may be more complete, and it depends on no external model
     // program.

@@ -139,6 +139,10 @@ enum ClusterTemplate {
     Ssh,
     /// Any store with an HTTP API
     Http,
+    /// Any store that takes a line of text over TCP
+    Tcp,
+    /// Any store with a command-line client
+    Command,
     /// Any store, with a client written in Python
     Python,
     /// Any store, with a client written as a shell script
@@ -156,6 +160,9 @@ macro_rules! file {
 
 /// The example store without a bug.
 const STORE: TemplateFile = file!("store.py");
+
+/// A correct store with a protocol of lines, whose followers refuse requests.
+const LINE_STORE: TemplateFile = file!("line-store.py");
 
 /// The `nats-power.toml` template, in which NATS loses acknowledged messages. It is `nats.toml`
 /// with the `all-down` fault enabled, and without the `disclaims` line that excludes this fault.
@@ -214,6 +221,8 @@ fn template_files(template: Option<ClusterTemplate>) -> Vec<TemplateFile> {
             vec![file!("ssh.toml"), file!("ssh-faults.sh"), file!("etcd-client.py")]
         }
         Some(ClusterTemplate::Http) => vec![file!("http.toml"), STORE],
+        Some(ClusterTemplate::Tcp) => vec![file!("tcp.toml"), LINE_STORE],
+        Some(ClusterTemplate::Command) => vec![file!("command.toml"), file!("kv.sh"), LINE_STORE],
         Some(ClusterTemplate::Python) => vec![file!("python.toml"), file!("client.py"), STORE],
         Some(ClusterTemplate::Sh) => vec![file!("sh.toml"), file!("client.sh"), STORE],
     }

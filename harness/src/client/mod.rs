@@ -9,6 +9,7 @@ mod bind;
 mod choice;
 pub(crate) mod final_reads;
 mod lifecycle;
+pub(crate) mod raw_exchange;
 mod session;
 
 pub use self::back_off::BackOff;

@@ -154,7 +154,7 @@ pub(crate) struct PlanArgs {
     pub(crate) clients_per_key: Option<u32>,
 
     /// Total operations per second across all clients; 0 means no limit: each client sends its next
-    /// operation as soon as it gets a response [default: 1000]
+    /// operation as soon as it gets a response [default: 1000; 60 with `[command]`]
     #[arg(long, value_name = "NUM", help_heading = "Clients")]
     pub(crate) rate: Option<u32>,
 

@@ -373,12 +373,12 @@ impl RunWorkload {
         match self.client_functions().into_iter().find(|f| !supported.contains(f)) {
             None => Ok(()),
             Some(ClientFunction::Cas) if system.settings().is_from_cluster_file() => Err(format!(
-                "`--cas` needs a client program (`client`) or a `cas` request in `[http]`, and \
+                "`--cas` needs a client program (`client`) or a `cas` request, and \
                  `{name}` has neither"
             )),
             Some(_) if system.settings().is_from_cluster_file() => Err(format!(
-                "the workload `{workload}` needs a client program (`client`), because `[http]` \
-                 supports only registers"
+                "the workload `{workload}` needs a client program (`client`), because a table \
+                 of requests supports only registers"
             )),
             Some(ClientFunction::Cas) => Err(format!("`{name}` does not support compare-and-set")),
             Some(_) => Err(format!("`{name}` does not support the workload `{workload}`")),

@@ -2,6 +2,7 @@
 
 use squall_checker::check::timeline::{InjectionRecord, Timeline};
 use squall_checker::history::History;
+use squall_checker::history::parts::skipped_workloads;
 
 use super::formatting::{format_count, plural};
 use crate::parse::duration::format_time_ms;
@@ -34,6 +35,13 @@ pub(super) fn describe_client_crashes(history: &History) -> Option<String> {
             plural(n_crashes, "time")
         )
     })
+}
+
+/// Returns a warning that names the workloads that the opening exchange left out.
+pub(super) fn describe_skipped_workloads(history: &History) -> Option<String> {
+    let names = Vec::from_iter(skipped_workloads(history).into_iter().map(|it| it.workload));
+    (!names.is_empty())
+        .then(|| format!("not tested, as the store did not serve them: {}", names.join(", ")))
 }
 
 fn timeout_hint(history: &History, timeline: &Timeline) -> Option<String> {

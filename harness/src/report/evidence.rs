@@ -14,6 +14,7 @@ use super::cause::ViolationDiagnosis;
 use super::client_limits::client_limit_hints;
 use super::losses::{self, PowerLoss};
 use super::outages::Outages;
+use super::quotes::NodeQuotation;
 use super::{Report, ReportSections};
 
 /// Additional facts for a report, such as outages and power losses. They are kept here because
@@ -34,6 +35,7 @@ pub(super) struct ReportEvidence {
     pub(super) cause: ViolationDiagnosis,
     /// The notes that even the shortest report shows.
     pub(super) warnings: Vec<String>,
+    pub(super) quotations: Vec<NodeQuotation>,
     pub(super) assertions: Vec<AssertionOutcome>,
     /// The rule and the time of each violation that a driver or a node reported itself.
     pub(super) reported_violations: Vec<(String, u64)>,
@@ -66,6 +68,7 @@ impl ReportEvidence {
             client_hints: client_limit_hints(history, &timeline),
             cause: ViolationDiagnosis::default(),
             warnings: Vec::new(),
+            quotations: Vec::new(),
             assertions: AssertionOutcome::from_history(history),
             // `check` runs after the damage, whose time it does not tell.
             reported_violations: reported

@@ -2,7 +2,7 @@
 //! module prints.
 //!
 //! [`Report`] holds a check result and the history's statistics; `text` renders it for people and
-//! `json` for programs. A report depends only on the history and the nodes' traces, so
+//! `json` for programs. A report depends only on the files of the run, so
 //! `squall check` prints the same as `squall run` did.
 
 mod account;
@@ -33,6 +33,7 @@ pub(crate) mod page;
 mod palette;
 #[doc(hidden)]
 pub mod progress;
+mod quotes;
 pub(crate) mod refusals;
 pub(crate) mod rerun;
 pub(crate) mod roles;
@@ -70,6 +71,7 @@ use squall_checker::transactions::IsolationReport;
 use squall_checker::verdict::Verdict;
 
 use self::cause::ViolationDiagnosis;
+use self::evidence::ReportEvidence;
 use self::objects::CheckedObjects;
 use self::stats::RunStats;
 pub use self::summary::RunListEntry;
@@ -223,6 +225,7 @@ impl Report {
             (result.verdict == Verdict::Invalid).then(|| cause::note_on_listings(history));
         objects.evidence.warnings.extend(listings.flatten().map(str::to_owned));
         objects.evidence.warnings.extend(client_limits::describe_client_crashes(history));
+        objects.evidence.warnings.extend(client_limits::describe_skipped_workloads(history));
         result.notes.extend(objects.evidence.warnings.iter().cloned());
         result.notes.extend(sandbox_notes::notes_for_verdict(
             history,
@@ -324,7 +327,7 @@ impl Report {
         run_page::render_run_page(self, inputs)
     }
 
-    /// Returns the result files for the run directory, which depend only on the history and traces.
+    /// Returns the result files for the run directory, which depend only on the recorded files.
     pub fn files(&self) -> CheckResultFiles {
         let at = WitnessLocation::Files {
             witness: "witness.txt".into(),
@@ -332,10 +335,13 @@ impl Report {
         };
         let verdict = text::format_verdict(self, &at, &TextReportLimits::FULL);
         let numbers = self.format_statistics(&TextReportLimits::FULL);
+        let ReportEvidence { cause, quotations, .. } = &self.objects.evidence;
+        let quoted: String = quotations.iter().map(quotes::NodeQuotation::to_paragraph).collect();
+        let witness = witness::files::witness_files(&self.judgement, cause);
         CheckResultFiles {
             verdict: json::render_verdict_json(self),
             report: anstream::adapter::strip_str(&(verdict + &numbers)).to_string(),
-            witness: witness::files::witness_files(&self.judgement, &self.objects.evidence.cause),
+            witness: witness.map(|(text, history)| (text + &quoted, history)),
             picture: self.picture.clone(),
             spacetime: self.spacetime.clone(),
         }

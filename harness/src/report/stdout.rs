@@ -48,6 +48,11 @@ pub fn print_note(text: &str) {
     let _ = anstream::stderr().lock().write_all(lines.as_bytes());
 }
 
+/// Prints one line of a note that the user may copy.
+pub(crate) fn print_unwrapped_note(line: &str) {
+    let _ = anstream::stderr().lock().write_all((escape_text(line) + "\n").as_bytes());
+}
+
 /// Prints a note unless this process has printed it before. A job plans many runs from one file.
 pub(crate) fn print_note_once(text: &str) {
     static PRINTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());

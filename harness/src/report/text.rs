@@ -36,6 +36,10 @@ const LAST_LINE_CHARS: usize = 4_000;
 /// because it often ends with its conclusion.
 const MESSAGE_CHARS: usize = 320;
 
+/// The limits for a message of the harness.
+const MESSAGE_LIMITS: TextReportLimits =
+    TextReportLimits { evidence: 30, line_chars: LAST_LINE_CHARS, ..TextReportLimits::COMPACT };
+
 /// Formats the run's description, its outcome counts and the verdict with its evidence.
 pub(super) fn format_verdict(
     report: &Report,
@@ -113,10 +117,13 @@ pub(super) fn verdict_paragraphs(
     let (proof, rest) = evidence.split_at(n_proof.min(evidence.len()));
     let proof = proof.iter().map(|line| format!("  {}", printable(line, PROOF_LINE_CHARS)));
     add(ParagraphImportance::Verdict, &proof.collect::<Vec<_>>());
-    let rest = evidence_lines(rest, limits);
+    // The message of a harness error ends with its remedy, so it is never cut.
+    let is_message = result.findings.first().is_some_and(|it| it.rule == "ending");
+    let rest = evidence_lines(rest, &if is_message { MESSAGE_LIMITS } else { *limits });
     for (index, line) in rest.iter().enumerate() {
         // The first line states the violation. The last line of a node's log has the cause.
         let importance = match index == 0 || index + 1 == rest.len() {
+            _ if is_message => ParagraphImportance::Verdict,
             _ if n_proof > 0 => ParagraphImportance::Note,
             true => ParagraphImportance::KeyEvidence,
             false => ParagraphImportance::Evidence,
@@ -141,6 +148,10 @@ pub(super) fn verdict_paragraphs(
         let line =
             format!("  diagram of the messages around the violation: {}", escape_text(spacetime));
         add(ParagraphImportance::Note, &[line]);
+    }
+    for quotation in &report.objects.evidence.quotations {
+        let is_brief = *limits != TextReportLimits::FULL;
+        add(ParagraphImportance::Verdict, &quotation.verdict_lines(is_brief));
     }
     add(ParagraphImportance::Verdict, &known_bugs::report_lines(report));
     for line in other_finding_lines(&result.findings, limits) {

@@ -218,8 +218,7 @@ fn untested_operations(
     OptionalOperation::ALL.into_iter().filter(is_untested).collect()
 }
 
-/// Returns the cluster file fields with which default runs test `faults` and `operations`. A
-/// proposed list includes the entries that the file has already.
+/// Returns the cluster file fields with which default runs test `faults` and `operations`.
 fn proposed_fields(
     settings: &ClusterFileSettings,
     faults: &[(&str, &str)],
@@ -231,20 +230,23 @@ fn proposed_fields(
     let kills = if claims.contains(&"power") { "power" } else { CONCURRENT_KILLS };
     claims.retain(|kind| [kills, "clock"].contains(kind) && !file.claims_to_survive(kind));
     if !claims.is_empty() {
-        let listed = file.extensions().survives.iter().map(String::as_str);
-        fields.push(format!("`survives = {:?}`", listed.chain(claims).collect::<Vec<_>>()));
+        fields.push(extend_list("survives", !file.extensions().survives.is_empty(), &claims));
     }
-    if file.http.is_some() {
-        fields.extend(operations.iter().map(|operation| format!("`http.{}`", operation.name())));
+    if let Some(table) = file.request_transport().map(|it| it.name()) {
+        fields.extend(operations.iter().map(|operation| format!("`{table}.{}`", operation.name())));
     } else if !operations.is_empty() {
-        let declared = file.declared_operations();
-        let all = OptionalOperation::ALL.into_iter();
-        let all = all.filter(|it| declared.contains(it) || operations.contains(it));
-        let names: Vec<&str> =
-            all.map(OptionalOperation::name).chain(file.declared_read_names()).collect();
-        fields.push(format!("`operations = {names:?}`"));
+        let names = Vec::from_iter(operations.iter().map(|it| it.name()));
+        fields.push(extend_list("operations", !file.extensions().operations.is_empty(), &names));
     }
     fields
+}
+
+/// Says what to add to a file so that its list `field` has `entries`.
+fn extend_list(field: &str, exists: bool, entries: &[&str]) -> String {
+    match exists {
+        true => format!("`{}` to `{field}`", format!("{entries:?}").trim_matches(['[', ']'])),
+        false => format!("`{field} = {entries:?}`"),
+    }
 }
 
 #[cfg(test)]

@@ -155,6 +155,7 @@ impl ClientPool {
             clients: n_clients,
             spare_clients: if n_clients > 0 { spare_client_count(&self.plan) } else { 0 },
             log: run_dir.client_log(),
+            transcript: Some(run_dir.exchange_transcript()),
             ..workload_requirements(&self.plan, part)
         };
         let parts = self.plan.workload.component_workloads();
@@ -207,6 +208,7 @@ impl ClientPool {
     }
 
     fn record_skipped_workload(&self, name: &str, reason: String) {
+        let reason = reason.split_whitespace().collect::<Vec<_>>().join(" ");
         stdout::print_note(&format!("skipped the workload {name}: {reason}"));
         let record = SkippedWorkload { workload: name.into(), reason };
         self.history.record_info(LEFT_OUT_WORKLOAD.into(), codec::to_value(&record));
@@ -402,6 +404,8 @@ pub(crate) fn workload_requirements(plan: &RunPlan, part: &RunWorkload) -> Workl
         spare_clients: 0,
         operation_timeout: Duration::from_millis(plan.timing.operation_timeout_ms),
         log: Default::default(),
+        transcript: None,
+        print_note: stdout::print_unwrapped_note,
         declared_operations: part.declared_operations(&plan.system),
     }
 }

@@ -15,6 +15,7 @@ use squall_workloads::{
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+use crate::client::raw_exchange::RawExchange;
 use crate::client::{AttemptDecision, ClientOperationTracker};
 pub use crate::client::{BackOff, ClientIndex, ClientStats, fail_indeterminate_read};
 use crate::report::cause::REDIRECT_EVENT;
@@ -154,7 +155,9 @@ impl ClientDriver {
         let first_ns = pending.invoked_ns();
         loop {
             let was_prepared = prepared.is_ok();
-            let ((outcome, observed), returned_ns) = self.send_once(request, prepared).await;
+            let sent = RawExchange::observe(self.send_once(request, prepared)).await;
+            let (((outcome, observed), returned_ns), RawExchange { response, .. }) = sent;
+            response.inspect(|it| pending.save_response(self.client.node(), it.to_string()));
             if self.last_redirect().is_some() || matches!(outcome, ClientOutcome::Ok(_)) {
                 pending.set_answering_node(self.client.node());
             }

@@ -22,7 +22,6 @@ mod tap;
 pub(crate) mod transaction;
 mod writer;
 
-use std::fs::OpenOptions;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -38,7 +37,7 @@ pub use self::handle::{InvokedOperation, OperationSlot, RecorderGone, RecorderHa
 use self::handle::{QUEUE_LINES, RecorderEntry};
 pub use self::seal::seal;
 pub use self::tap::{TapReceiver, TapSender, TappedLine, tap};
-use self::writer::{HistorySink, RecorderThread};
+use self::writer::{HistoryFiles, HistorySink, RecorderThread};
 
 /// The size of a finished history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,8 +65,7 @@ impl Recorder {
     /// # Errors
     /// If the file exists already or cannot be written, or the thread cannot be started.
     pub fn create(path: &Path, header: &HistoryHeader, clock: RunClock) -> io::Result<Recorder> {
-        let file = OpenOptions::new().write(true).create_new(true).open(path)?;
-        Recorder::from_sink(Box::new(file), header, clock, None)
+        Recorder::from_sink(HistoryFiles::create(path)?, header, clock, None)
     }
 
     /// Like [`Recorder::create`], but also sends a copy of each recorded operation to the online
@@ -81,8 +79,7 @@ impl Recorder {
         clock: RunClock,
         tap: TapSender,
     ) -> io::Result<Recorder> {
-        let file = OpenOptions::new().write(true).create_new(true).open(path)?;
-        Recorder::from_sink(Box::new(file), header, clock, Some(tap))
+        Recorder::from_sink(HistoryFiles::create(path)?, header, clock, Some(tap))
     }
 
     fn from_sink(

@@ -12,6 +12,11 @@ pub(crate) fn quote_paths(line: &str, value_of: impl Fn(&str) -> Option<String>)
     let is_special = |it: char| it.is_whitespace() || "*?[".contains(it);
     let mut names = PATH_VARIABLES.to_vec();
     names.retain(|name| value_of(name).is_some_and(|path| path.contains(is_special)));
+    quote_variables(line, &names)
+}
+
+/// Makes each use in `line` of the variables `names` one word, except between single quotes.
+pub(crate) fn quote_variables(line: &str, names: &[&str]) -> String {
     let (mut quoted, mut rest, mut in_double_quotes) = (String::new(), line, false);
     while let Some(first) = rest.chars().next() {
         let after = &rest[first.len_utf8()..];

@@ -40,10 +40,12 @@ impl ServerCredentials {
     }
 
     /// Removes the credentials from a server's message. Redis, for example, quotes the arguments of
-    /// a command that it does not know.
-    pub(crate) fn redact(&self, text: String) -> String {
+    /// a command that it does not know. The name of the `user` stays even if it is the password too,
+    /// because the plan has it, and hiding it would reveal just that.
+    pub(crate) fn redact(&self, text: String, user: Option<&str>) -> String {
         let secrets = [&self.password, &self.access_key, &self.session_token];
-        let secrets = secrets.into_iter().flatten().filter(|secret| !secret.is_empty());
+        let secrets =
+            secrets.into_iter().flatten().filter(|it| !it.is_empty() && Some(it.as_str()) != user);
         secrets.fold(text, |text, secret| text.replace(secret, "***"))
     }
 }
@@ -158,6 +160,13 @@ pub(crate) fn take_credentials(argument: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_password_that_is_the_name_of_the_user_does_not_hide_that_name() {
+        let login = ServerCredentials { password: Some("app".into()), ..Default::default() };
+        assert_eq!(login.redact("user app".into(), Some("app")), "user app");
+        assert_eq!(login.redact("user bob: app".into(), Some("bob")), "user bob: ***");
+    }
 
     #[test]
     fn a_password_goes_only_to_the_server_and_user_that_it_was_written_with() {

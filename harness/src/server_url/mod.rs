@@ -31,6 +31,15 @@ pub(crate) enum WireProtocol {
 }
 
 impl WireProtocol {
+    /// Returns the user of a login that names none.
+    pub(crate) fn default_user(self) -> Option<&'static str> {
+        match self {
+            WireProtocol::Postgres => Some("postgres"),
+            WireProtocol::Mysql => Some("root"),
+            WireProtocol::Redis | WireProtocol::S3 => None,
+        }
+    }
+
     /// Returns the value of `protocol` in a cluster file, which is also a URL scheme.
     pub(crate) fn name(self) -> &'static str {
         match self {

@@ -184,6 +184,10 @@ pub struct WorkloadRequirements {
     pub spare_clients: u32,
     /// Log file for the error output of client programs.
     pub log: PathBuf,
+    /// The file that gets the requests and responses of the opening exchange.
+    pub(crate) transcript: Option<PathBuf>,
+    /// Shows one line of a note to the user.
+    pub(crate) print_note: fn(&str),
     pub(crate) operation_timeout: std::time::Duration,
     /// The shape of the table, if the workload is `sql`.
     pub(crate) sql_shape: Option<squall_workloads::SqlShape>,

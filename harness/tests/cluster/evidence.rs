@@ -123,7 +123,9 @@ fn a_run_does_not_wait_for_a_node_that_has_exited() {
     assert!(output.contains("INVALID crash"), "{output}");
     write_cluster_file(&squall, "[ $ID = 3 ] && exit 3; exec sleep 9999", "returns = '10m'");
     let output = run_store(&squall, "--time 2s --faults none", 255);
-    assert!(output.contains("node n3") && output.contains("only by IPv4 unicast"), "{output}");
+    assert!(output.contains("node n3") && !output.contains("IPv4 unicast"), "{output}");
+    let report = std::fs::read_to_string(squall.latest().join("report.json")).expect("a report");
+    assert!(!report.contains("verified as healed") && !report.contains("no node crashed"));
 }
 
 #[test]

@@ -59,6 +59,7 @@ mod shell_lines;
 mod side_effects;
 mod spares;
 mod sql;
+mod strangers;
 mod topology;
 mod transactions;
 mod triggers;

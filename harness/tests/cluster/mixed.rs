@@ -115,18 +115,18 @@ for line in sys.stdin:
 
 #[test]
 #[ignore = "nightly: runs a real cluster"]
-fn the_smoke_test_allows_a_double_increment_only_after_a_retry() {
+fn the_opening_exchange_allows_a_double_increment_only_after_a_retry() {
     let Some(squall) = sandbox_or_skip() else { return };
     require_python();
     fs::write(squall.dir().join("counter.py"), COUNTER_CLIENT).expect("a file");
-    let smoke_test_fails = |args: &str| {
+    let exchange_fails = |args: &str| {
         let run = "run = \"python3 -m http.server -b $IP 7000\"";
         let file = format!("port = 7000\n{run}\nclient = \"python3 counter.py {args}\"\n");
         fs::write(squall.dir().join("db.toml"), file).expect("a file");
         let args =
             ["run", "db.toml", "--nodes=1", "--workload=counter", "--faults=none", "--time=2s"];
-        squall.run(&args).text().contains("the smoke test before the workload failed")
+        squall.run(&args).text().contains("the opening exchange failed")
     };
-    assert!(!smoke_test_fails("unknown 1"));
-    assert!(smoke_test_fails("ok 2"));
+    assert!(!exchange_fails("unknown 1"));
+    assert!(exchange_fails("ok 2"));
 }

@@ -1,4 +1,4 @@
-//! Tests compare-and-set and delete with cluster files: in default runs, in the smoke test and in
+//! Tests compare-and-set and delete with cluster files: in default runs, in the opening exchange and in
 //! the client self-test.
 
 use std::fs;

@@ -93,7 +93,7 @@ fn a_listing_is_one_read_of_each_key_and_a_stale_one_is_found() {
 }
 
 #[test]
-#[ignore = "nightly: waits for the smoke test to give up"]
+#[ignore = "nightly: waits for the opening exchange to give up"]
 fn a_listing_that_is_not_an_object_is_not_taken_for_an_empty_one() {
     let (_, run) = run("list", "array", "register");
     assert!(exit_code(&run) == 255 && run.text().contains("must be an object"), "{}", run.text());

@@ -126,7 +126,7 @@ fn an_index_that_lacks_rows_is_named() {
 #[ignore = "nightly: runs a real cluster"]
 fn a_program_that_misreports_a_statement_fails_before_the_load() {
     let run = run_program(&Squall::new(), "swaps");
-    assert!(exit_code(&run) == 255 && run.text().contains("smoke test"), "{}", run.text());
+    assert!(exit_code(&run) == 255 && run.text().contains("opening exchange"), "{}", run.text());
 }
 
 /// Compares the isolation levels of a server, and returns the isolation of the strongest models.

@@ -307,3 +307,16 @@ fn a_day_of_faults_round_trips_and_too_many_injections_are_refused() {
         "{error}"
     );
 }
+
+#[test]
+fn options_that_cannot_apply_to_the_cluster_are_refused() {
+    let squall = Squall::new();
+    for (fields, options, expected) in [
+        ("nodes = ['127.0.0.1:1']", &["--lb"][..], "in front of a running cluster"),
+        ("port = 1\nrun = 'x'", &["--nodes=1", "--overlap=kill+kill"], "need two nodes"),
+    ] {
+        fs::write(squall.dir().join("db.toml"), format!("{fields}\nclient = 'c'")).unwrap();
+        let plan = squall.run(&[&["plan", "db.toml"], options].concat());
+        assert!(exit_code(&plan) == 254 && plan.stderr.contains(expected), "{}", plan.text());
+    }
+}

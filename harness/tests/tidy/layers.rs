@@ -20,6 +20,7 @@ const HARNESS_LAYERS: &[&str] = &[
     "cache_dir",
     "hash",
     "spelling",
+    "text_form",
     "codec",
     "secrets",
     "server_url",

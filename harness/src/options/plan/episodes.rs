@@ -99,6 +99,10 @@ fn parse_pair(
         let why = format!("--overlap {pair}: no fault may overlap a wipe");
         return Err(usage(why, "remove this pair; `--faults wipe` runs wipes on their own"));
     }
+    if system.nodes() == 1 && matches!(&kinds[..], [one, other] if one == other) {
+        let why = format!("--overlap {pair}: two faults of one kind need two nodes");
+        return Err(usage(why, "choose two different kinds, or more nodes"));
+    }
     kinds.try_into().map_err(|_| {
         usage(format!("--overlap {pair}: expected two fault kinds"), "write a pair as `kill+clock`")
     })

@@ -143,6 +143,12 @@ impl Planner {
     /// duration.
     pub(crate) fn choose(&self, seed: u64) -> Result<(RunPlan, [&'static str; 4])> {
         let (system, deployment) = (&self.store, self.deployment_features());
+        if self.topology.lb && system.settings().is_existing_cluster() {
+            return Err(usage(
+                "--lb: Squall cannot put a load balancer in front of a running cluster",
+                "remove the option; to test your own load balancer, list it in `nodes`",
+            ));
+        }
         let (workload, feeds, workload_reason) = self.workload_plan(seed)?;
         let mut faults = self.schedule_recipe(system, deployment, seed)?;
         let episodes = self.episode_recipe((system, deployment), &faults.kinds)?;

@@ -15,7 +15,7 @@ use crate::plan::{MIXED, MixedWorkload, RunWorkload, feeds};
 use crate::report::stdout;
 use crate::spelling::{did_you_mean, near_miss};
 use crate::systems::SystemPlan;
-use crate::systems::cluster_file::OptionalOperation;
+use crate::systems::cluster_file::{OptionalOperation, RequestTransport};
 
 /// Default number of operations per key in runs that kill nodes at file operations. It is low so
 /// that clients move on to another key while a node is down. Otherwise the first write after the
@@ -26,6 +26,10 @@ const OPS_PER_KEY_AT_CRASHES: u32 = 30;
 /// these operations. Such a cluster runs a single workload.
 const EXISTING_CLUSTER_CAS_PERCENT: u32 = 35;
 const EXISTING_CLUSTER_DELETES_PERCENT: u32 = 20;
+
+/// Default operations per second with `[command]`. Each starts processes, which compete with the
+/// nodes for the CPUs.
+const COMMAND_RATE: u32 = 60;
 
 impl Planner {
     /// Returns the workload, the number of change feeds that run alongside it, and the reason for
@@ -170,10 +174,10 @@ impl Planner {
 
     /// Returns the operations per second, capped at the system's maximum.
     fn limited_rate(&self) -> u32 {
-        match (
-            self.rate.unwrap_or(Options::default().rate),
-            self.store.settings().ops_per_second_max(),
-        ) {
+        let runs_commands = matches!(&self.store, SystemPlan::ClusterFile(file)
+            if file.cluster.request_transport() == Some(RequestTransport::Command));
+        let default = if runs_commands { COMMAND_RATE } else { Options::default().rate };
+        match (self.rate.unwrap_or(default), self.store.settings().ops_per_second_max()) {
             (asked, Some(limit)) if asked == 0 || asked > limit => limit,
             (asked, _) => asked,
         }
@@ -207,7 +211,7 @@ impl Planner {
     }
 }
 
-/// Returns whether `system` is a running cluster that has a client program or `[http]`.
+/// Returns whether `system` is a running cluster that has a client program or a table of requests.
 fn runs_one_workload(system: &SystemPlan) -> bool {
     matches!(system, SystemPlan::ClusterFile(file)
         if file.cluster.describes_existing_cluster() && file.cluster.protocol().is_none())

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
+use std::path::Path;
 
 use squall_checker::sorting::LightSort as _;
 
@@ -72,9 +73,7 @@ impl NodeLogs {
         };
         for (node, name) in nodes.iter().enumerate() {
             logs.has_programs |= !program_logs(run_dir, name).is_empty();
-            if let Ok(file) = File::open(run_dir.node(name).log()) {
-                logs.add_log(node, BufReader::new(file.take(BYTES_MAX)));
-            }
+            logs.add_log(node, read_stamped_lines(&run_dir.node(name).log()));
         }
         logs.thin_out();
         logs
@@ -94,11 +93,9 @@ impl NodeLogs {
         self.lines = ranked.into_iter().take(LINES_MAX).map(|(_, line)| line).collect();
     }
 
-    fn add_log(&mut self, node: usize, log: impl BufRead) {
-        // Split on bytes so that lines with invalid UTF-8 are kept.
-        for line in log.split(b'\n').map_while(Result::ok) {
-            let line = String::from_utf8_lossy(&line);
-            let Some((time_ns, text)) = split_timestamp(&line) else { continue };
+    fn add_log(&mut self, node: usize, log: impl Iterator<Item = (u64, String)>) {
+        for (time_ns, line) in log {
+            let text = &*line;
             self.roles.extend(parse_role_change(text).map(|(leads, term)| LoggedRoleChange {
                 node,
                 time_ns,
@@ -106,12 +103,34 @@ impl NodeLogs {
                 is_leader: leads,
             }));
             let text = self.mask.apply(text).chars().take(CHARS_MAX).collect();
-            self.lines.push(NodeLogLine { node, time_ns, level: guess_severity(&line), text });
+            self.lines.push(NodeLogLine {
+                node,
+                time_ns,
+                level: guess_severity(&format!(" {line}")),
+                text,
+            });
             if self.lines.len() > 100 * LINES_MAX {
                 self.thin_out();
             }
         }
     }
+}
+
+/// Returns the time and the text of each line of a node's log. A missing log counts as empty.
+pub(in crate::report) fn read_stamped_lines(
+    path: &Path,
+) -> impl Iterator<Item = (u64, String)> + use<> {
+    File::open(path)
+        .into_iter()
+        .flat_map(|file| stamped_lines(BufReader::new(file.take(BYTES_MAX))))
+}
+
+fn stamped_lines(log: impl BufRead) -> impl Iterator<Item = (u64, String)> {
+    // Split on bytes so that lines with invalid UTF-8 are kept.
+    log.split(b'\n').map_while(Result::ok).filter_map(|line| {
+        split_timestamp(&String::from_utf8_lossy(&line))
+            .map(|(time_ns, text)| (time_ns, text.into()))
+    })
 }
 
 /// Splits a line such as `0.439759 text` into its time in nanoseconds and its text.
@@ -148,7 +167,7 @@ mod tests {
     fn a_noisy_start_leaves_room_for_the_rest_of_the_run() {
         let log = "0.5 ERROR starting\n".repeat(30_000) + "79.5 promoted\n";
         let mut logs = NodeLogs { period_ns: 1_000_000_000, ..NodeLogs::default() };
-        logs.add_log(0, log.as_bytes());
+        logs.add_log(0, stamped_lines(log.as_bytes()));
         logs.thin_out();
         assert!(logs.lines.len() == LINES_MAX && logs.lines.iter().any(|it| it.text == "promoted"));
     }
@@ -159,7 +178,7 @@ mod tests {
                    no stamp\n\
                    12.5 {\"level\":\"warn\",\"msg\":\"8e9e became leader at term 2\"}\n";
         let mut logs = NodeLogs::default();
-        logs.add_log(1, log.as_bytes());
+        logs.add_log(1, stamped_lines(log.as_bytes()));
         let parsed: Vec<_> = logs.lines.iter().map(|line| (line.time_ns, line.level)).collect();
         assert_eq!(
             parsed,

@@ -8,7 +8,7 @@ mod columns;
 mod downtime;
 mod lanes;
 mod leadership;
-mod logs;
+pub(super) mod logs;
 pub(super) mod rows;
 mod static_svg;
 

@@ -125,7 +125,11 @@ fn verdict_reasons(report: &Report) -> Markup {
     html! {
         ul.why {
             li { (to_sentence(&finding.message)) }
-            @for line in evidence.take(20) { li { (line) } }
+            @if finding.rule == "ending" && finding.evidence.len() > 1 {
+                li { pre { (finding.evidence.join("\n")) } }
+            } @else {
+                @for line in evidence.take(20) { li { (line) } }
+            }
             @if finding.verdict == Verdict::Valid && !report.has_only_drivers() {
                 li { "The checker produced a proof for each result, and verified that proof \
                      against the history." }

@@ -60,6 +60,11 @@ pub(crate) fn render_run_page(report: &Report, inputs: &HtmlReportInputs<'_>) ->
             "why",
             explanation::render_section(report, inputs, &summary),
         ),
+        (
+            "What the nodes said",
+            "quotes",
+            html! { @for it in &report.objects.evidence.quotations { (it.to_markup()) } },
+        ),
         (timeline_title(&summary), "when", axis.as_ref().map(timeline_section).unwrap_or_default()),
         (
             "Messages around the violation",

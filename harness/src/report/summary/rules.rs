@@ -36,7 +36,10 @@ pub(super) fn rule_rows(
         evidence: finding.evidence.clone(),
     });
     let mut rules: Vec<RuleResultRow> = found.collect();
-    if !history.header.as_ref().is_some_and(|header| header.has_nodes_or_faults()) {
+    // A run that never began its load has passed nothing.
+    let never_began =
+        timeline.phases.is_empty() && report.judgement.verdict == Verdict::HarnessError;
+    if never_began || !history.header.as_ref().is_some_and(|header| header.has_nodes_or_faults()) {
         return rules;
     }
     let expected = timeline.exits.iter().filter(|exit| exit.expected).count() as u64;

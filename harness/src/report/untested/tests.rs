@@ -112,3 +112,15 @@ fn transactions_are_proposed_only_if_the_file_promises_an_isolation_level() {
         "transactions; try `squall run db.toml --live --workload bank`"
     );
 }
+
+#[test]
+#[cfg(target_arch = "x86_64")]
+fn a_list_that_the_file_has_is_extended_and_not_added_again() {
+    let fixture =
+        ClusterRunFixture::with_registers(json!({ "survives": ["torn"], "operations": ["cas"] }));
+    let hint = fixture.hint().unwrap();
+    assert!(
+        hint.ends_with(r#"add `"power", "clock"` to `survives`, `"delete"` to `operations`"#),
+        "{hint}"
+    );
+}

@@ -20,9 +20,10 @@ mod write_errors;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-use squall_workloads::{ClientOutcome, ObservedValue};
+use squall_workloads::ClientOutcome;
 
 pub(crate) use self::steps::run_self_test;
+use crate::client::raw_exchange::describe_value;
 
 /// One step of the client self-test and its outcome.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,16 +49,6 @@ pub(crate) enum SelfTestOutcome {
     /// The situation that the step checks never arose, and the string says why. This is not a
     /// failure: with a correct store it may never arise.
     NotObserved(String),
-}
-
-/// Formats a value as a client program would write it.
-fn describe_value(value: &ObservedValue) -> String {
-    match value {
-        ObservedValue::Nothing => "null".into(),
-        ObservedValue::Number(number) => number.to_string(),
-        ObservedValue::List(elements) => format!("{elements:?}"),
-        ObservedValue::Foreign(text) => format!("`{}`", text.escape_debug()),
-    }
 }
 
 fn describe_outcome(outcome: &ClientOutcome) -> String {

@@ -47,9 +47,12 @@ impl ClientSelfTest<'_> {
     /// may reach the store as garbage.
     pub(super) async fn check_optional_operations(&self, file: &ClusterFile) -> SelfTestOutcome {
         let declared = file.declared_operations();
-        // `[http]` can send only the operations that it declares.
-        let candidates =
-            if file.http.is_some() { declared.clone() } else { OptionalOperation::ALL.into() };
+        // A table of requests can send only the operations that it declares.
+        let candidates = if file.request_transport().is_some() {
+            declared.clone()
+        } else {
+            OptionalOperation::ALL.into()
+        };
         if candidates.is_empty() {
             return SelfTestOutcome::Fine;
         }

@@ -19,6 +19,8 @@ const CANDIDATE_KEYS_MAX: usize = 200;
 pub(super) struct RedirectSurvey {
     /// A node that acknowledged a redirected write.
     pub(super) owner: Option<Member>,
+    /// A node that acknowledged a write itself.
+    pub(super) writable: Option<Member>,
     /// Why a redirect could not be followed.
     error: Option<String>,
 }
@@ -31,7 +33,9 @@ impl RedirectSurvey {
             for number in 0..N_SURVEY_KEYS {
                 let write = ClientOperation::write(format!("squall-route-{number}"), 1);
                 match execute(&mut *client, &write).await {
-                    ClientOutcome::Ok(_) if client.node() == member.id => {}
+                    ClientOutcome::Ok(_) if client.node() == member.id => {
+                        survey.writable.get_or_insert_with(|| member.clone());
+                    }
                     ClientOutcome::Ok(_) => {
                         survey.owner = serving.iter().find(|it| it.id == client.node()).cloned();
                     }

@@ -44,7 +44,7 @@ pub(crate) async fn run_self_test(
     let redirects = RedirectSurvey::run(cluster, &serving).await;
     let member = match &redirects.owner {
         Some(owner) => owner.clone(),
-        None => pick_serving_member(cluster).await,
+        None => pick_serving_member(cluster, redirects.writable.as_ref()).await,
     };
     let port = cluster.system().port_of(&member).unwrap_or_else(|| plan.system.port());
     let address = SocketAddr::from((member.address, port));
@@ -102,6 +102,8 @@ pub(crate) async fn run_self_test(
                 result: bench.check_lost_response(answer).await,
             });
         }
+        let tried = "if the connection closes during a read, the client reports no result";
+        steps.push(self_test_step(tried, bench.check_interrupted_read().await));
         let late = bench.check_late_response().await;
         steps.push(super::SelfTestStep {
             tried: "a late response is not mistaken for the response to the next request".into(),
@@ -162,8 +164,8 @@ fn self_test_step(description: &str, result: SelfTestOutcome) -> SelfTestStep {
     SelfTestStep { tried: description.into(), result }
 }
 
-/// Returns the leader if it serves clients, and otherwise the first node that does.
-async fn pick_serving_member(cluster: &NodeCluster) -> Member {
+/// Returns the leader if it serves clients, and otherwise `writable` or the first node that does.
+async fn pick_serving_member(cluster: &NodeCluster, writable: Option<&Member>) -> Member {
     let system = cluster.system();
     let mut serving = cluster.members().iter().filter(|member| system.serves_clients(member));
     for member in serving.clone() {
@@ -171,7 +173,7 @@ async fn pick_serving_member(cluster: &NodeCluster) -> Member {
             return member.clone();
         }
     }
-    serving.next().unwrap_or(&cluster.members()[0]).clone()
+    writable.or(serving.next()).unwrap_or(&cluster.members()[0]).clone()
 }
 
 /// State of the self-test that checks a store's client against a running cluster. One node is also
@@ -228,6 +230,10 @@ impl ClientSelfTest<'_> {
             if let ClientOutcome::Failed(note) | ClientOutcome::Unknown(note) =
                 self.write_with_retries(&mut *client, &key, value).await
             {
+                // A command may take it for an option, and no workload writes one.
+                if value < 0 {
+                    continue;
+                }
                 return SelfTestOutcome::NotExamined(format!(
                     "a write to {} failed although the cluster is healthy: {note}; if only the \
                      leader accepts writes, set `leader` in the cluster file; if another node \
@@ -313,6 +319,28 @@ impl ClientSelfTest<'_> {
                  whenever an operation times out"
                         .into(),
                 )
+            }
+            _ => SelfTestOutcome::Fine,
+        }
+    }
+
+    /// Checks that a read without a response is not taken for a key without a value.
+    async fn check_interrupted_read(&self) -> SelfTestOutcome {
+        let key = &*self.key_owned_by(&self.member, "squall-unread").await;
+        self.write_with_retries(&mut *self.new_client(&self.member, "unread"), key, 6).await;
+        if let Err(seen) = self.wait_for_value(&self.member, key, 6).await {
+            return SelfTestOutcome::NotObserved(format!("wrote 6, but a read returned {seen}"));
+        }
+        self.relay.intercept_key(key, RelayResponseAction::Disconnect);
+        let mut client = self.new_client(&self.via_relay, "unread");
+        match execute(&mut *client, &ClientOperation::read(key)).await {
+            ClientOutcome::Ok(seen) if seen != ObservedValue::Number(6) => {
+                SelfTestOutcome::Wrong(format!(
+                    "the read received no response, but the client returned {}, so a correct store \
+                     would seem to lose writes; `absent` and `value` must match only the store's \
+                     own responses",
+                    describe_value(&seen)
+                ))
             }
             _ => SelfTestOutcome::Fine,
         }

@@ -8,7 +8,7 @@ use squall_workloads::{ClientOperation, ClientOutcome, OperationError, StoreClie
 
 use super::SelfTestOutcome;
 use super::steps::{ClientSelfTest, execute};
-use crate::systems::cluster_file::ERROR_IN_RESPONSE;
+use crate::systems::cluster_file::{ERROR_IN_RESPONSE, UNMATCHED_RESPONSE, mentions_timeout};
 
 /// Number of test writes; enough to see an intermittent error.
 const N_WRITES: i64 = 100;
@@ -18,22 +18,6 @@ const TIME_LIMIT: Duration = Duration::from_secs(4);
 
 /// Maximum attempts for a write on which a self-test step depends.
 const WRITE_ATTEMPTS: u32 = 8;
-
-/// Phrases that indicate a timeout, after which a write may still take effect.
-const TIMEOUT_PHRASES: [&str; 9] = [
-    "timeout",
-    "time-out",
-    "time out",
-    "timed out",
-    "time limit",
-    "deadline",
-    "too long",
-    "canceled",
-    "cancelled",
-];
-
-/// HTTP statuses that indicate a timeout: Request Timeout and Gateway Timeout.
-const TIMEOUT_STATUSES: [&str; 2] = ["http-408", "http-504"];
 
 impl ClientSelfTest<'_> {
     /// Writes a value, retrying a few times if it does not succeed.
@@ -82,13 +66,12 @@ impl ClientSelfTest<'_> {
 /// Returns advice for the cluster file's author about an error that left a write's outcome unknown.
 fn advice_for_error(note: &OperationError) -> Option<String> {
     let message = note.message.trim();
-    let (is_http, is_from_client) = (note.kind.starts_with("http-"), note.kind == "unknown");
-    if !(note.kind == ERROR_IN_RESPONSE || is_http || is_from_client) {
+    let (status, is_from_client) = (note.kind.strip_prefix("http-"), note.kind == "unknown");
+    let is_unmatched = note.kind == UNMATCHED_RESPONSE || note.kind.starts_with("exit-");
+    if !(note.kind == ERROR_IN_RESPONSE || status.is_some() || is_unmatched || is_from_client) {
         return None; // The store did not respond at all.
     }
-    let lower = message.to_lowercase();
-    let is_timeout = TIMEOUT_STATUSES.contains(&&*note.kind);
-    if is_timeout || TIMEOUT_PHRASES.iter().any(|phrase| lower.contains(phrase)) {
+    if mentions_timeout(note) {
         return Some(format!(
             "the healthy store responded to a write with `{message}`. Such a write may still take \
              effect, so `unknown` is the correct outcome"
@@ -96,16 +79,12 @@ fn advice_for_error(note: &OperationError) -> Option<String> {
     }
     let how = if is_from_client {
         "make the client report `failed`".to_owned()
-    } else if is_http {
-        format!(
-            "add the status code to the `[http]` table: `failed = [{}]`",
-            note.kind.trim_start_matches("http-")
-        )
+    } else if let Some(status) = status {
+        format!("add the status code to the `[http]` table: `failed = [{status}]`")
+    } else if is_unmatched {
+        "add its text to `failed`".to_owned()
     } else {
-        format!(
-            "add the error to the `[http]` table: `failed = [{}]`",
-            serde_json::Value::from(message)
-        )
+        format!("add the error to `failed`: `failed = [{}]`", serde_json::Value::from(message))
     };
     Some(format!(
         "the healthy store responded to a write with `{message}`, which Squall records as an unknown \

@@ -19,9 +19,9 @@ const POLL_INTERVAL_MAX: Duration = Duration::from_millis(200);
 /// Delay after which the user is told why a node is not ready yet.
 pub(super) const SLOW_START_NOTICE: Duration = Duration::from_secs(8);
 
-/// How long to wait after a node starts before checking whether it listens on the wrong address. A
-/// starting node may still change its address.
-const LISTEN_GRACE: Duration = Duration::from_secs(5);
+/// Delay after which the user is warned of a node that listens on the wrong address. The wait goes
+/// on, because many stores open a private port first.
+const WRONG_ADDRESS_NOTICE: Duration = Duration::from_secs(3);
 
 impl NodeCluster {
     /// Polls a node until it is ready or `timeout` expires.
@@ -35,10 +35,9 @@ impl NodeCluster {
     ) -> Result<NodeStatus, String> {
         let began = Instant::now();
         let limit = AdaptiveDeadline::for_processes(timeout, self.target(node).init_pid);
-        let listen_grace =
-            AdaptiveDeadline::for_processes(LISTEN_GRACE, self.target(node).init_pid);
         let member = self.member(node);
         let mut is_reported = self.system.port().is_none();
+        let mut has_warned = is_reported;
         loop {
             if self.has_ended(node) {
                 return Err(self.exit_description(node) + &self.advice_on_exit(node));
@@ -54,17 +53,17 @@ impl NodeCluster {
             let waited = began.elapsed();
             let is_restarting = !self.is_running(node);
             let message = if is_restarting { self.exit_description(node) } else { message };
-            // A node may still change its listening address while it starts.
             let mismatch =
-                if listen_grace.is_over() { self.find_listen_mismatch(node) } else { None };
-            let is_permanent = mismatch.as_ref().is_some_and(|found| found.is_permanent);
-            let why = mismatch.map_or(message, |found| found.message);
-            if is_permanent || limit.is_over() {
-                return Err(why);
+                (waited > WRONG_ADDRESS_NOTICE).then(|| self.find_listen_mismatch(node)).flatten();
+            if limit.is_over() {
+                return Err(mismatch.unwrap_or(message));
             }
-            if !is_reported && waited > SLOW_START_NOTICE {
+            if let Some(why) = mismatch.filter(|_| !has_warned) {
+                (has_warned, is_reported) = (true, true);
+                print_note_once(&format!("warning: {why}; still waiting"));
+            } else if !is_reported && waited > SLOW_START_NOTICE {
                 is_reported = true;
-                print_note(&format!("{node} is not ready yet: {why}"));
+                print_note(&format!("{node} is not ready yet: {message}"));
             }
             tokio::time::sleep((waited / 50).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX)).await;
         }

@@ -1,53 +1,33 @@
 //! Diagnoses a node that listens but cannot be reached at its port. Its user-written command may
 //! specify another port or a loopback address.
 
-use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
 
 use super::NodeCluster;
 
 /// The `TCP_LISTEN` state as `/proc/net/tcp` prints it (include/net/tcp_states.h).
 const TCP_LISTEN: &str = "0A";
 
-/// Diagnosis of a node that listens on the wrong address or port.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct WrongListenAddress {
-    pub(super) message: String,
-    /// True if the problem will not go away by waiting. A wrong port may be temporary: many stores
-    /// open only their peer port until they have copied the data.
-    pub(super) is_permanent: bool,
-}
-
 impl NodeCluster {
     /// Explains why a listening node is unreachable, or returns `None` if its address is not the
     /// cause.
-    pub(super) fn find_listen_mismatch(&self, node: &str) -> Option<WrongListenAddress> {
+    pub(super) fn find_listen_mismatch(&self, node: &str) -> Option<String> {
         let port = self.system.port_of(self.member(node))?;
         let target = self.target(node);
-        let sockets =
-            std::fs::read_to_string(format!("/proc/{}/net/tcp", target.init_pid?)).ok()?;
-        let ipv6 = std::fs::read_to_string(format!("/proc/{}/net/tcp6", target.init_pid?));
-        // An IPv6 socket also accepts IPv4 connections, unless `IPV6_V6ONLY` is set.
-        if ipv6.is_ok_and(|ipv6| has_listener(&ipv6)) {
-            return None;
-        }
-        diagnose_listeners(
-            node,
-            SocketAddr::from((target.address, port)),
-            &parse_listen_addresses(&sockets),
-        )
+        let listeners = socket_tables(target.init_pid?).flat_map(|it| parse_listen_addresses(&it));
+        diagnose_listeners(node, (target.address, port).into(), &Vec::from_iter(listeners))
     }
+}
+
+fn socket_tables(pid: u32) -> impl Iterator<Item = String> {
+    let tables = ["tcp", "tcp6"].map(|table| format!("/proc/{pid}/net/{table}"));
+    tables.into_iter().filter_map(|table| std::fs::read_to_string(table).ok())
 }
 
 /// Returns the sockets on which a node listens at `port`, as `/proc/PID/fd` names them.
 pub(super) fn listening_sockets(pid: u32, port: u16) -> Vec<String> {
-    let tables = ["tcp", "tcp6"].map(|table| format!("/proc/{pid}/net/{table}"));
-    let tables = tables.iter().filter_map(|table| std::fs::read_to_string(table).ok());
-    tables.flat_map(|table| parse_listening_inodes(&table, port)).collect()
-}
-
-/// Returns whether a table in the format of `/proc/net/tcp` has a listening socket.
-fn has_listener(sockets: &str) -> bool {
-    sockets.lines().skip(1).any(|line| line.split_whitespace().nth(3) == Some(TCP_LISTEN))
+    socket_tables(pid).flat_map(|table| parse_listening_inodes(&table, port)).collect()
 }
 
 fn parse_listening_inodes(sockets: &str, port: u16) -> Vec<String> {
@@ -60,17 +40,21 @@ fn parse_listening_inodes(sockets: &str, port: u16) -> Vec<String> {
     sockets.lines().skip(1).filter_map(number).collect()
 }
 
-/// Parses the addresses of the listening sockets from `/proc/net/tcp` (proc(5)).
-fn parse_listen_addresses(sockets: &str) -> Vec<SocketAddrV4> {
+/// Parses the addresses of the listening sockets from `/proc/net/tcp` or `tcp6` (proc(5)).
+fn parse_listen_addresses(sockets: &str) -> Vec<SocketAddr> {
     let parse = |line: &str| {
         let mut fields = line.split_whitespace().skip(1);
         let (address, port) = fields.next()?.split_once(':')?;
         if fields.nth(1)? != TCP_LISTEN {
             return None;
         }
-        // The address is printed in the host's byte order.
-        let address = u32::from_str_radix(address, 16).ok()?.to_ne_bytes();
-        Some(SocketAddrV4::new(Ipv4Addr::from(address), u16::from_str_radix(port, 16).ok()?))
+        // Each 32-bit word of the address is printed in the host's byte order.
+        let words =
+            (0..4).map_while(|at| u32::from_str_radix(address.get(8 * at..8 * at + 8)?, 16).ok());
+        let bytes = Vec::from_iter(words.flat_map(u32::to_ne_bytes));
+        let ipv4 = <[u8; 4]>::try_from(&bytes[..]).map(IpAddr::from);
+        let address = ipv4.or_else(|_| <[u8; 16]>::try_from(&bytes[..]).map(IpAddr::from)).ok()?;
+        Some(SocketAddr::new(address.to_canonical(), u16::from_str_radix(port, 16).ok()?))
     };
     sockets.lines().skip(1).filter_map(parse).collect()
 }
@@ -78,32 +62,30 @@ fn parse_listen_addresses(sockets: &str) -> Vec<SocketAddrV4> {
 fn diagnose_listeners(
     node: &str,
     expected: SocketAddr,
-    listeners: &[SocketAddrV4],
-) -> Option<WrongListenAddress> {
-    let serves = |at: &&SocketAddrV4| {
-        at.port() == expected.port() && (at.ip().is_unspecified() || at.ip() == &expected.ip())
-    };
-    if listeners.is_empty() || listeners.iter().any(|at| serves(&at)) {
+    listeners: &[SocketAddr],
+) -> Option<String> {
+    let port = expected.port();
+    // An IPv6 socket also accepts IPv4 connections, unless `IPV6_V6ONLY` is set.
+    let serves =
+        |at: &SocketAddr| *at == expected || (at.port() == port && at.ip().is_unspecified());
+    if listeners.is_empty() || listeners.iter().any(serves) {
         return None;
     }
-    let loopback =
-        listeners.iter().find(|at| at.ip().is_loopback() && at.port() == expected.port());
-    if let Some(loopback) = loopback {
-        let message = format!(
+    let is_only_loopback = listeners.iter().all(|at| at.ip().is_loopback());
+    let at_port = listeners.iter().find(|at| at.ip().is_loopback() && at.port() == port);
+    if let Some(loopback) = at_port.or(listeners.first().filter(|_| is_only_loopback)) {
+        return Some(format!(
             "{node} listens on the loopback address {loopback}, which clients and other nodes \
-                 cannot reach; make it listen on $IP"
-        );
-        return Some(WrongListenAddress { message, is_permanent: true });
+             cannot reach; make it listen on $IP:{port}"
+        ));
     }
-    let ports: Vec<String> = listeners.iter().map(|at| at.port().to_string()).collect();
-    let message = format!(
-        "{node} listens on port {}, but the cluster file specifies `port = {}`; if the node opens \
+    let ports = BTreeSet::from_iter(listeners.iter().map(|at| at.port().to_string()));
+    Some(format!(
+        "{node} listens on port {}, but the cluster file specifies `port = {port}`; if the node opens \
          that port only after `setup`, or never, it needs a `ready` check that does not use the \
          port",
-        ports.join(" and "),
-        expected.port()
-    );
-    Some(WrongListenAddress { message, is_permanent: false })
+        Vec::from_iter(ports).join(" and "),
+    ))
 }
 
 #[cfg(test)]
@@ -120,8 +102,8 @@ mod tests {
         let address = "0000000000000000FFFF00000200000A:1F90";
         let table =
             |state: &str| format!("  sl  local_address\n 0: {address} {address} {state} 0:0\n");
-        assert!(!has_listener(&table("01")));
-        assert!(has_listener(&table("0A")));
+        assert_eq!(parse_listen_addresses(&table("01")), []);
+        assert_eq!(parse_listen_addresses(&table("0A")).len(), 1);
     }
 
     #[test]
@@ -140,15 +122,19 @@ mod tests {
         let diagnose = |expected: &str| diagnose_listeners("n1", expected.parse().unwrap(), &found);
         let loopback = diagnose("10.0.0.2:8080").unwrap();
         assert!(
-            loopback.message.contains("127.0.0.1:8080, which clients and other nodes cannot reach"),
+            loopback.contains("127.0.0.1:8080, which clients and other nodes cannot reach"),
             "{loopback:?}"
         );
-        let port = diagnose("10.0.0.2:9090").unwrap();
-        assert!(port.message.contains("port 8080, but the cluster file"), "{port:?}");
-        assert!(
-            loopback.is_permanent && !port.is_permanent,
-            "a store may open its ports one by one"
+        let other = ["[::]:8080".parse().unwrap()];
+        let port = diagnose_listeners("n1", "10.0.0.2:9090".parse().unwrap(), &other).unwrap();
+        assert!(port.contains("port 8080, but the cluster file"), "{port:?}");
+        let ipv6 = SOCKETS.replace("0100007F:1F90 0", "00000000000000000000000001000000:1F90 0");
+        let ipv6 = diagnose_listeners(
+            "n1",
+            "10.0.0.2:80".parse().unwrap(),
+            &parse_listen_addresses(&ipv6),
         );
+        assert!(ipv6.unwrap().contains("address [::1]:8080, which clients"));
         let all = ["0.0.0.0:8080".parse().unwrap()];
         assert_eq!(diagnose_listeners("n1", "10.0.0.2:8080".parse().unwrap(), &all), None);
         assert_eq!(diagnose_listeners("n1", "10.0.0.2:8080".parse().unwrap(), &[]), None);

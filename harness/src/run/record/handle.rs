@@ -15,6 +15,7 @@ use tokio::sync::{Semaphore, oneshot};
 
 use super::RunClock;
 use super::line::split_name_and_value;
+use crate::client::raw_exchange::SavedResponse;
 
 /// Queue capacity in operation lines (about 10 MB). At 1,000 operations per second, this bridges a
 /// disk stall of 30 s.
@@ -64,6 +65,8 @@ pub(super) enum RecorderEntry {
         process: String,
         body: serde_json::Map<String, serde_json::Value>,
     },
+    /// A line for the file of responses. The reservation of its operation bounds their number.
+    Response(Box<SavedResponse>),
     /// Asks the writer to confirm that all earlier entries are in the file.
     Flush(oneshot::Sender<()>),
     /// Tells the writer to stop.
@@ -236,6 +239,13 @@ impl InvokedOperation<'_> {
         if *self.node != *node {
             self.node = node.into();
         }
+    }
+
+    /// Saves what `node` responded, beside the history.
+    pub(crate) fn save_response(&self, node: &str, response: String) {
+        let (process, invoked_ns) = (self.process, self.invoked_ns);
+        let saved = SavedResponse { process, invoked_ns, node: node.into(), response };
+        self.reservation.handle.push(RecorderEntry::Response(Box::new(saved)));
     }
 
     /// Enqueues the completion without blocking. The caller takes `returned_ns` right after reading

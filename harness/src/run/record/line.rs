@@ -70,7 +70,7 @@ pub(super) fn append_entry(out: &mut Vec<u8>, index: u64, entry: &RecorderEntry)
         RecorderEntry::Feed { time_ns, process, body } => {
             write_feed(out, (index, *time_ns), process, body);
         }
-        RecorderEntry::Flush(_) | RecorderEntry::Close => {}
+        RecorderEntry::Response(_) | RecorderEntry::Flush(_) | RecorderEntry::Close => {}
     }
 }
 

@@ -173,6 +173,7 @@ fn to_tapped_line(index: u64, entry: &RecorderEntry, line: &[u8]) -> Option<Tapp
         | RecorderEntry::Info { .. }
         | RecorderEntry::Fault { .. }
         | RecorderEntry::Feed { .. }
+        | RecorderEntry::Response(_)
         | RecorderEntry::Flush(_)
         | RecorderEntry::Close => None,
     }

@@ -3,6 +3,7 @@
 
 use std::fs::File;
 use std::io::{self, Write};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, TryRecvError};
 use std::time::Duration;
@@ -12,6 +13,8 @@ use tokio::sync::{Semaphore, watch};
 use super::handle::RecorderEntry;
 use super::tap::TapSender;
 use super::{RecordingStats, line};
+use crate::codec;
+use crate::results::RESPONSES_FILE;
 
 /// Interval between polls of the queue, and so the most that a killed harness loses. At 200,000
 /// operations per second, 8,000 lines (an eighth of the queue) accumulate in this time.
@@ -29,11 +32,39 @@ const RELEASE_BATCH_LINES: usize = 1024;
 pub(super) trait HistorySink: Write + Send {
     /// Makes all previous writes durable.
     fn sync(&mut self) -> io::Result<()>;
+
+    /// Appends lines to the file of responses.
+    fn write_responses(&mut self, _lines: &[u8]) -> io::Result<()> {
+        Ok(())
+    }
 }
 
-impl HistorySink for File {
+/// A history file, and the path of the responses beside it.
+pub(super) struct HistoryFiles(File, PathBuf);
+
+impl HistoryFiles {
+    pub(super) fn create(path: &Path) -> io::Result<Box<HistoryFiles>> {
+        Ok(Box::new(HistoryFiles(File::create_new(path)?, path.with_file_name(RESPONSES_FILE))))
+    }
+}
+
+impl Write for HistoryFiles {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl HistorySink for HistoryFiles {
     fn sync(&mut self) -> io::Result<()> {
-        self.sync_all()
+        self.0.sync_all()
+    }
+
+    fn write_responses(&mut self, lines: &[u8]) -> io::Result<()> {
+        File::options().create(true).append(true).open(&self.1)?.write_all(lines)
     }
 }
 
@@ -45,6 +76,7 @@ pub(super) struct RecorderThread {
     failure: watch::Sender<Option<String>>,
     tap: Option<TapSender>,
     buffer: Vec<u8>,
+    responses: String,
     stats: RecordingStats,
 }
 
@@ -74,6 +106,7 @@ impl RecorderThread {
             failure,
             tap,
             buffer: Vec::with_capacity(2 * FLUSH_BYTES),
+            responses: String::new(),
             stats,
         }
     }
@@ -117,6 +150,9 @@ impl RecorderThread {
                     self.flush_buffer()?;
                     let _ = confirm.send(());
                 }
+                Ok(RecorderEntry::Response(saved)) => {
+                    self.responses.extend([&codec::to_json(&saved), "\n"]);
+                }
                 Ok(entry) => {
                     let begin = self.buffer.len();
                     line::append_entry(&mut self.buffer, self.stats.events, &entry);
@@ -142,6 +178,9 @@ impl RecorderThread {
         self.sink.write_all(&self.buffer)?;
         self.stats.bytes += self.buffer.len() as u64;
         self.buffer.clear();
+        if !self.responses.is_empty() {
+            self.sink.write_responses(std::mem::take(&mut self.responses).as_bytes())?;
+        }
         Ok(())
     }
 }

@@ -10,10 +10,10 @@ use squall_workloads::{
 };
 
 use super::connection_table::TlsMode;
-use super::http_client::add_leader_hint_or_fail_read;
 use super::leaders::LeaderTracker;
 use super::redirect_targets::RedirectTarget;
 use super::redirects::redirect_to;
+use super::requests::add_leader_hint_or_fail_read;
 use super::{ClusterFile, ClusterFileAdapter};
 use crate::server_url::credentials;
 use crate::systems::protocols::{

@@ -99,12 +99,12 @@ impl ClusterFile {
         all.into_iter().filter_map(|(name, is_declared)| is_declared.then_some(name)).collect()
     }
 
-    /// Returns the updates that `operations` lists, or that `[http]` has a request for.
+    /// Returns the updates that `operations` lists, or that have a request template.
     pub(crate) fn declared_operations(&self) -> Vec<OptionalOperation> {
-        let extensions = self.extensions();
+        let table = self.request_table();
         let is_declared = |operation: &OptionalOperation| {
             self.operation_entries().iter().any(|it| it.as_update() == Some(*operation))
-                || extensions.http.has_template_for(*operation)
+                || table.as_ref().is_some_and(|it| it.has_template_for(*operation))
         };
         OptionalOperation::ALL.into_iter().filter(is_declared).collect()
     }

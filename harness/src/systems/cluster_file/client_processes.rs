@@ -32,8 +32,9 @@ use crate::tasks;
 /// A key that is never written. A new process reads it to connect before the test starts.
 const UNWRITTEN_KEY: &str = "squall-unwritten";
 
-/// Error message for a client program that starts too slowly, possibly because of machine load.
-pub(super) const START_TIMED_OUT: &str = "timed out waiting for the response to the first request";
+/// The start of the error message for a client program that starts too slowly, possibly because of
+/// machine load.
+pub(super) const START_TIMED_OUT: &str = "a new process of the client program did not";
 
 /// Time for a new process to read its first request; enough to start an interpreter under load.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
@@ -426,19 +427,20 @@ impl ClientProcess {
     async fn diagnose_timeout(mut self) -> String {
         let unread =
             self.lines.input.as_ref().and_then(|input| rustix::io::ioctl_fionread(input).ok());
-        if unread.is_some_and(|bytes| bytes > 0) {
-            return START_TIMED_OUT.into();
-        }
-        self.lines.input = None;
-        let limit = AdaptiveDeadline::for_processes(FLUSH_TIMEOUT, [self.lines.running.child.id()]);
-        match await_with_deadline(&limit, self.lines.next_line()).await {
-            Some(Ok(Some(_))) => {
-                "the program responded only after its standard input was closed; flush standard \
-                 output after each line"
-                    .into()
+        let mut why = format!("{START_TIMED_OUT} read its first request in time");
+        if unread.is_none_or(|bytes| bytes == 0) {
+            self.lines.input = None;
+            let pid = self.lines.running.child.id();
+            let limit = AdaptiveDeadline::for_processes(FLUSH_TIMEOUT, [pid]);
+            if let Some(Ok(Some(_))) = await_with_deadline(&limit, self.lines.next_line()).await {
+                return "the program responded only after its standard input was closed; flush \
+                        standard output after each line"
+                    .into();
             }
-            _ => START_TIMED_OUT.into(),
+            why = format!("{START_TIMED_OUT} respond in time to a read of `{UNWRITTEN_KEY}`");
         }
+        let complaint = self.lines.last_complaint().await;
+        why + &complaint.map(|it| format!("; its last message: {it}")).unwrap_or_default()
     }
 
     pub(super) fn is_running(&mut self) -> bool {

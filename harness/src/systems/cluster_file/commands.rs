@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::ClusterFile;
 use super::driver_table::DriverTable;
 use super::program_table::ProgramTable;
+use super::requests::RequestTable;
 use super::service_table::{MountKind, ServiceTable};
 
 /// Text in which variables are replaced, with the path of its field, such as `role.db.run`.
@@ -55,6 +56,8 @@ impl ClusterFile {
             ("version", self.version.as_mut()),
         ];
         let mut all = named("", own);
+        let requests = more.command.iter_mut().flat_map(RequestTable::requests_mut);
+        all.extend(requests.map(|(name, line)| (format!("command.{name}"), line)));
         all.extend(program_and_config_templates("", &mut more.programs, &mut more.config));
         if let Some(DriverTable { run, finally, check, .. }) = &mut more.driver {
             let own = [("run", run), ("finally", finally), ("check", check)];
@@ -90,6 +93,12 @@ impl ClusterFile {
             all.extend(named(&format!("fault.{name}."), steps));
         }
         all
+    }
+
+    /// Returns the lines of `[command]`.
+    pub(super) fn request_commands(&self) -> Vec<String> {
+        let mut table = self.extensions().command.clone();
+        table.iter_mut().flat_map(RequestTable::requests_mut).map(|it| it.1.clone()).collect()
     }
 
     /// Returns whether the paths in a field of [`ClusterFile::templates_mut`] are those of an image.

@@ -95,7 +95,7 @@ impl ClusterFile {
 
     /// Returns whether Squall sends operations of its own to the store.
     pub(crate) fn has_client(&self) -> bool {
-        self.client.is_some() || self.http.is_some() || self.protocol().is_some()
+        self.client.is_some() || self.request_transport().is_some() || self.protocol().is_some()
     }
 
     fn validate_service_workload(&self, driver: &DriverTable) -> Result<(), String> {

@@ -19,10 +19,10 @@ use super::defaults::RunDefaults;
 use super::driver_table::DriverTable;
 use super::format::HttpTable;
 use super::guarantee::{LockLease, StoreGuarantee};
-use super::http_table::{HttpExtensions, HttpTableDocument};
 use super::log_table::LogSection;
 use super::program_table::ProgramTable;
 use super::protocol::GuaranteeSource;
+use super::requests::RequestTable;
 use super::role_table::RoleTable;
 use super::secret_table::SecretSource;
 use super::service_table::ServiceTable;
@@ -57,7 +57,8 @@ macro_rules! cluster_file_fields {
         #[derive(Debug, Clone, Default, PartialEq, Eq)]
         pub(crate) struct ClusterFileExtensions {
             $(pub(crate) $extension: $extension_type,)*
-            pub(super) http: HttpExtensions,
+            /// What [`HttpTable`] cannot hold; see [`ClusterFile::request_table`].
+            pub(super) http: RequestTable,
             /// The faults whose `start` is written as `hold`.
             pub(crate) held_faults: BTreeSet<String>,
             /// Empty, except in the copy that runs the commands. It is never serialized.
@@ -78,7 +79,7 @@ macro_rules! cluster_file_fields {
             /// HTTP requests for reads and writes. Use this instead of `client` for a store with an
             /// HTTP API.
             #[serde(default, skip_serializing_if = "Option::is_none")]
-            http: Option<HttpTableDocument>,
+            http: Option<RequestTable>,
         }
 
         /// The names of the fields at the top level of a cluster file.
@@ -87,7 +88,7 @@ macro_rules! cluster_file_fields {
 
         impl From<ClusterFileDocument> for ClusterFile {
             fn from(document: ClusterFileDocument) -> ClusterFile {
-                let (http, more) = document.http.map(HttpTableDocument::into_parts).unzip();
+                let (http, more) = document.http.map(RequestTable::split_off_released).unzip();
                 let (fault, held_faults) = FaultTable::into_parts(document.fault);
                 let mut file = ClusterFile { $($name: document.$name,)* fault, http };
                 file.usual.extensions = ClusterFileExtensions {
@@ -108,7 +109,7 @@ macro_rules! cluster_file_fields {
                     $($name: file.$name,)*
                     fault: FaultTable::from_parts((file.fault, extensions.held_faults)),
                     $($extension: extensions.$extension,)*
-                    http: file.http.map(|table| HttpTableDocument::from_parts(table, more)),
+                    http: file.http.map(|table| more.with_released(table)),
                 }
             }
         }
@@ -215,6 +216,12 @@ cluster_file_fields! { released {
     /// of `client` or `[http]`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     protocol: Option<WireProtocol>,
+    /// Requests for reads and writes, each of which is a line of text over TCP.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    tcp: Option<RequestTable>,
+    /// Shell commands for reads and writes, such as calls of the store's own client.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    command: Option<RequestTable>,
     /// How the built-in client logs in.
     #[serde(default, skip_serializing_if = "ConnectionTable::is_empty")]
     connection: ConnectionTable,

@@ -100,23 +100,27 @@ impl ClusterFile {
     /// # Errors
     /// The message names the invalid field.
     pub fn validate(&self) -> Result<(), String> {
-        match (&self.client, &self.http, self.protocol()) {
-            (None, None, None) if self.driver().is_none() => {
+        let mut clients = Vec::from_iter(self.client.iter().map(|_| "`client`".to_owned()));
+        clients.extend(self.request_transports().map(|it| format!("`[{}]`", it.name())));
+        match (&clients[..], self.protocol()) {
+            ([], None) if self.driver().is_none() => {
                 return Err(
                     "the cluster file has neither `client` nor `[http]` nor `protocol`; add one of \
-                     them to specify how clients send requests, or add your own workload as `[driver]`"
+                     them, `[tcp]` or `[command]` to specify how clients send requests, or add your \
+                     own workload as `[driver]`"
                         .into(),
                 );
             }
-            (Some(_), Some(_), _) => {
-                return Err(
-                    "`client` and `[http]` cannot be used together; remove one of them".into()
-                );
+            ([one, other, ..], _) => {
+                return Err(format!(
+                    "{one} and {other} cannot be used together; remove one of them"
+                ));
             }
-            (Some(_), _, Some(_)) | (_, Some(_), Some(_)) => {
-                return Err("`protocol` replaces `client` and `[http]`; remove one of them, and \
-                     name a program for change feeds in `feed_client`"
-                    .into());
+            ([client], Some(_)) => {
+                return Err(format!(
+                    "`protocol` replaces {client}; remove one of them, and name a program for \
+                     change feeds in `feed_client`"
+                ));
             }
             _ => {}
         }
@@ -143,7 +147,7 @@ impl ClusterFile {
             self.validate_nodes()?;
         }
         self.check_run_uses_program()?;
-        self.validate_http_table()?;
+        self.validate_request_table()?;
         let changes = [&self.members, &self.join, &self.leave].map(Option::is_some);
         if changes.contains(&true) && (changes.contains(&false) || self.leader.is_none()) {
             return Err(

@@ -144,7 +144,7 @@ impl JsonSchema for LeaderLogPattern {
 ///
 /// The error message puts the pattern in double quotes. In backticks, Squall would take it for a
 /// misspelt name and suggest a correction.
-fn compile_regex(text: &str) -> Result<Regex, String> {
+pub(super) fn compile_regex(text: &str) -> Result<Regex, String> {
     RegexBuilder::new(text).unicode(false).build().map_err(|error| {
         // The last line states the error; the lines before it only point at the position.
         let message = error.to_string();

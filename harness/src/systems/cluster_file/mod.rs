@@ -17,7 +17,7 @@ mod container;
 mod custom_faults;
 mod defaults;
 mod driver_table;
-mod embedded_error;
+mod exchange;
 mod existing;
 mod fault_runner;
 mod feeds;
@@ -26,8 +26,6 @@ mod format;
 mod from_url;
 mod guarantee;
 mod hold;
-mod http_client;
-mod http_table;
 mod leaders;
 mod line_process;
 mod log_table;
@@ -48,6 +46,7 @@ mod readiness;
 mod redirect_targets;
 mod redirects;
 pub(crate) mod relative_paths;
+mod requests;
 mod response;
 mod role_table;
 pub(crate) mod secret_table;
@@ -62,7 +61,6 @@ pub(crate) mod setting_guarantee;
 pub(crate) mod setting_table;
 mod settings;
 mod single_server;
-mod smoke_test;
 mod span;
 mod sql_requests;
 mod sql_setup;
@@ -89,6 +87,8 @@ pub use self::custom_faults::CustomFault;
 pub(crate) use self::custom_faults::HOST_FAULTS;
 pub(crate) use self::defaults::option_values;
 pub(crate) use self::driver_table::DriverTable;
+use self::exchange::OpeningExchange;
+pub(crate) use self::exchange::{MissingFeature, mentions_timeout};
 use self::existing::ExistingNode;
 pub(crate) use self::fault_runner::{
     CheckExpectation, CustomFaultRunner, CustomFaultStep, FaultCheck, command_evidence,
@@ -99,8 +99,6 @@ pub use self::format::{ClusterFile, HttpFailure, HttpTable};
 pub use self::guarantee::{LockLease, StoreGuarantee};
 pub(crate) use self::guarantee::{NO_GUARANTEE, is_valid_guarantee};
 pub(crate) use self::hold::HeldCommand;
-pub(crate) use self::http_client::ERROR_IN_RESPONSE;
-use self::http_client::HttpProtocol;
 use self::leaders::LeaderTracker;
 pub(crate) use self::log_table::LogRules;
 pub use self::log_table::{LeaderLogPattern, LogPattern, LogSection};
@@ -113,12 +111,14 @@ pub(crate) use self::program_client::{
 pub(crate) use self::protocol::SQL_ISOLATION_VALUES;
 use self::readiness::ClientPortTracker;
 use self::redirect_targets::RedirectTargets;
+use self::redirects::FollowerRefusals;
 pub(crate) use self::redirects::{BAD_REDIRECT, REDIRECT_LIMIT};
+use self::requests::RequestProtocol;
+pub(crate) use self::requests::{ERROR_IN_RESPONSE, RequestTransport, UNMATCHED_RESPONSE};
 pub(crate) use self::service_checks::is_kernel_path;
 pub(crate) use self::service_mounts::MountLayout;
 pub(crate) use self::services::{ClusterService, natural_sort_key};
 pub use self::settings::ClusterFileSettings;
-pub(crate) use self::smoke_test::MissingFeature;
 pub use self::span::ClusterFileDuration;
 use super::{
     AdminRequestOutcome, JoinMode, Member, MembershipView, NodeFiles, NodePeers, NodeStatus,
@@ -137,9 +137,10 @@ pub(crate) const START_TIMEOUT_MS: u64 = 60_000;
 /// seconds after a partition, and must copy all their data to a new member.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(12);
 
-/// Timeout for smoke-testing one workload in a run that has several. It does not apply to the first
-/// workload, which is tested before the others are tested concurrently.
-const SMOKE_TEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// Limits on the opening exchange of a further workload in a mixed run, if the client may not
+/// implement that workload: its time, and its requests to each node.
+const OPTIONAL_EXCHANGE_TIMEOUT: Duration = Duration::from_secs(2);
+const OPTIONAL_EXCHANGE_ROUNDS: usize = 2;
 
 /// Timeout for the cluster file's `setup` command. The wait for a node to open its client port has
 /// the same timeout. A store that is known to be slow gets extra time.
@@ -168,13 +169,14 @@ pub(super) struct ClusterFileAdapter {
     /// The `PATH` for all commands.
     path: String,
     version: Option<String>,
-    requests: Option<Arc<HttpProtocol>>,
+    requests: Option<Arc<RequestProtocol>>,
     /// The settings of the built-in client; see [`ClusterFileAdapter::protocol_settings`].
     built_in: OnceLock<(Arc<ProtocolSettings>, Arc<ClusterFile>)>,
     prober: Arc<NodeProber>,
     leaders: LeaderTracker,
     client_ports: ClientPortTracker,
     redirect_targets: RedirectTargets,
+    refusals: FollowerRefusals,
     newcomers: JoiningNodes,
     /// TLS certificates, created when the first node starts if TLS is enabled.
     certificates: OnceLock<Result<CertificateAuthority, String>>,
@@ -484,21 +486,21 @@ impl System for ClusterFileAdapter {
     ) -> SystemFuture<'a, Result<()>> {
         Box::pin(async move {
             let members = &self.members_for_clients(members);
-            if self.settings.cluster.protocol().is_some() {
-                smoke_test::test_built_in_workload(self, members, work).await?;
-            } else if work.declared_operations.is_empty() {
-                let test = smoke_test::run_quick_smoke_test(self, members, work);
-                let tried = tokio::time::timeout(SMOKE_TEST_TIMEOUT, test).await;
-                tried.unwrap_or_else(|_| Err(anyhow!("the smoke test took longer than 2 s")))?;
+            let exchange = OpeningExchange::first(self, members, work);
+            if self.settings.cluster.protocol().is_some() || !work.declared_operations.is_empty() {
+                // The client is known to have the workload, so a slow store is waited for.
+                Box::pin(exchange.for_further_workload(usize::MAX).run()).await?;
             } else {
-                // A failure ends the run, so a slow store must not cause one.
-                smoke_test::test_declared_operations(self, members, work).await?;
+                let exchange = exchange.for_further_workload(OPTIONAL_EXCHANGE_ROUNDS);
+                let tried =
+                    tokio::time::timeout(OPTIONAL_EXCHANGE_TIMEOUT, Box::pin(exchange.run()));
+                tried.await.unwrap_or_else(|_| Err(anyhow!("no node served it within 2 s")))?;
             }
             let Some(first) = members.first().filter(|_| self.settings.cluster.client.is_some())
             else {
                 return Ok(());
             };
-            // Start one extra client program, as the smoke test may have killed one.
+            // Start one extra client program, as the exchange may have killed one.
             let stocked = self
                 .client_process_pool(first)
                 .start_spares(members, work.clients as usize + 1)
@@ -507,7 +509,7 @@ impl System for ClusterFileAdapter {
         })
     }
 
-    /// Runs `setup` and smoke-tests the workload's operations.
+    /// Runs `setup` and the opening exchange.
     fn begin<'a>(
         &'a self,
         members: &'a [Member],
@@ -534,18 +536,19 @@ impl System for ClusterFileAdapter {
                 return self.wait_for_leader_probe().await;
             }
             Box::pin(self.set_up_servers(members, 2 * timeout)).await?;
-            let trial = smoke_test::run_smoke_test(self, members, work);
+            let exchange = OpeningExchange::first(self, members, work);
+            let trial = Box::pin(exchange.run());
             if self.settings.cluster.client.is_none() {
                 trial.await?;
                 return self.wait_for_leader_probe().await;
             }
-            // Start the client programs during the smoke test: interpreters are slow to start, and
-            // the test has to wait for the nodes anyway.
+            // Start the client programs during the exchange: interpreters are slow to start, and
+            // the exchange has to wait for the nodes anyway.
             let programs = self.client_process_pool(first);
             let stock = programs.start_spares(members, work.clients as usize);
             let (tried, stocked) = tokio::join!(trial, stock);
             tried?;
-            // The smoke test has taken some of the processes.
+            // The exchange has taken some of the processes.
             let n_missing = (work.clients as usize).saturating_sub(programs.n_spares());
             let stocked = match stocked {
                 Ok(()) => programs.start_spares(members, n_missing).await,

@@ -10,10 +10,10 @@ use super::certificates::OPENSSL;
 use super::container::NodeImage;
 use super::fault_runner::CustomFaultRunner;
 use super::feeds::ChangeFeedCommand;
-use super::http_client::HttpProtocol;
 use super::leaders::LeaderTracker;
 use super::members::JoiningNodes;
 use super::readiness::ClientPortTracker;
+use super::requests::RequestProtocol;
 use super::{ClusterFileAdapter, ClusterFileSettings, ClusterService, OpenRole};
 
 use crate::sandbox::user::is_scratch;
@@ -136,7 +136,7 @@ impl ClusterFileSettings {
         // Nodes may run through `squall maelstrom`, and Squall itself may not be in `PATH`.
         let own = std::env::current_exe().ok().and_then(|own| Some(own.parent()?.to_owned()));
         let path = own.map_or(path.clone(), |own| format!("{path}:{}", own.display()));
-        let requests = HttpProtocol::from_cluster_file(&self.cluster);
+        let requests = RequestProtocol::from_cluster_file(&self.cluster);
         let requests = requests.map_err(|error| anyhow!(error))?.map(Arc::new);
         let mut settings = self.clone();
         if let Some(program) = &program {
@@ -171,6 +171,7 @@ impl ClusterFileSettings {
             leaders: LeaderTracker::default(),
             client_ports: ClientPortTracker::default(),
             redirect_targets: Default::default(),
+            refusals: Default::default(),
             newcomers: JoiningNodes::default(),
             certificates: OnceLock::new(),
             client_pool: OnceLock::new(),

@@ -110,7 +110,7 @@ impl NodeProber {
 async fn probe_url(url: &str, timeout: Duration) -> NodeProbeResult {
     let (host, path) = split_url(url).map_err(ProbeError::Failed)?;
     let url = hide(url);
-    match http::get(host, &super::http_client::encode_path(path), timeout).await {
+    match http::get(host, &super::requests::encode_path(path), timeout).await {
         Ok(response) if response.status == 200 => Ok(()),
         Ok(response) => {
             Err(ProbeError::Failed(format!("{url} responded with status {}", response.status)))

@@ -7,6 +7,7 @@
 //! with `keep` has no response in flight, so it continues with its sessions. A program's own timeout
 //! ends just after Squall's, so that response may also come within a grace period.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -22,11 +23,12 @@ use tokio::task::JoinHandle;
 
 use super::ClusterFileAdapter;
 use super::client_processes::{ClientProcess, ClientProcessPool, ProcessStartResult};
-use super::http_client::{add_leader_hint_or_fail_read, parse_json_value};
 use super::range_requests::TransactionStandIn;
 use super::redirects::redirect_to;
+use super::requests::{add_leader_hint_or_fail_read, parse_json_value};
 use super::response::ProgramResponse;
 use super::transactions;
+use crate::client::raw_exchange::RawExchange;
 use crate::systems::Member;
 use crate::tasks;
 
@@ -187,8 +189,11 @@ impl ProgramClient {
 impl ClusterFileAdapter {
     pub(super) fn client_process_pool(&self, member: &Member) -> Arc<ClientProcessPool> {
         let kind = || self.transaction_workload.get().copied().flatten();
-        let new =
-            || self.new_client_process_pool(member, kind()).expect("the file has a client program");
+        let new = || {
+            let log = self.client_log.get().cloned();
+            self.new_client_process_pool(member, kind(), log)
+                .expect("the file has a client program")
+        };
         Arc::clone(self.client_pool.get_or_init(new))
     }
 
@@ -199,16 +204,16 @@ impl ClusterFileAdapter {
         &self,
         member: &Member,
         kind: Option<TransactionWorkloadKind>,
+        log: Option<PathBuf>,
     ) -> Option<Arc<ClientProcessPool>> {
         let command = self.settings.cluster.client.clone()?;
         let (path, files) = (self.path.clone(), self.settings.files.clone());
-        let (leaders, log) = (self.leaders.clone(), self.client_log.get().cloned());
         let programs = ClientProcessPool::new(
             command,
             self.node_variables(member),
             (path, files),
             log,
-            leaders,
+            self.leaders.clone(),
         );
         let addresses = self.existing_nodes.iter().map(|existing| existing.entry.clone()).collect();
         let timeout = self.operation_timeout.get().copied().unwrap_or_default();
@@ -303,6 +308,7 @@ impl StoreClient for ProgramClient {
                 }
             };
             let answer = self.send_request(&line, deadline).await;
+            RawExchange::report(|it| it.request = Some(line));
             let (outcome, seen) = match (answer, request) {
                 (Err(note), _) => (ClientOutcome::Unknown(note), Vec::new()),
                 (Ok(answer), StoreRequest::Operation(it)) => (to_outcome(it, answer), Vec::new()),
@@ -357,8 +363,6 @@ fn to_outcome(operation: &ClientOperation, answer: ProgramResponse) -> ClientOut
 
 #[cfg(test)]
 mod tests {
-    use std::path::PathBuf;
-
     use serde_json::Value;
 
     use super::super::format::CommandVariables;

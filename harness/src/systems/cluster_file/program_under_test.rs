@@ -246,6 +246,16 @@ mod tests {
     }
 
     #[test]
+    fn the_default_program_is_the_one_that_keeps_the_node_running() {
+        use crate::systems::SystemSettings;
+        for run in ["echo a >> log\nexec A=1 sh x", "mkdir d && sh x | tee log", "sh x & wait"] {
+            let text = format!("port = 1\nclient = 'c'\nrun = {run:?}");
+            let file = ClusterFileSettings::read(Path::new("/db/store.toml"), &text, 1).unwrap();
+            assert!(file.default_program().unwrap().0.ends_with("sh"), "{run}");
+        }
+    }
+
+    #[test]
     fn a_release_is_searched_for_the_program_that_the_file_starts() {
         let names = |text: &str| {
             ClusterFileSettings::read(Path::new("/db/store.toml"), text, 1)

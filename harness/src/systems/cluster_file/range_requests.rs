@@ -7,7 +7,7 @@ use squall_workloads::{
     ClientMicroOp, ClientOperation, ClientTransaction, ObservedValue, TransactionPurpose,
 };
 
-use super::http_client::parse_json_value;
+use super::requests::parse_json_value;
 use crate::systems::transaction_steps::{common_key_prefix, is_range_read};
 
 /// How a transaction is sent to a client program, if not as a `txn`.

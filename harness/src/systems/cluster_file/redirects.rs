@@ -4,10 +4,11 @@
 //! operation starts at the client's own node: a client that remembered the owner of a key would
 //! never ask a deposed leader.
 
-use std::sync::Arc;
+use std::collections::BTreeSet;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use litemap::LiteMap;
+use squall_checker::history::mark::REFUSED;
 use squall_workloads::{
     BoxFuture, ClientOutcome, IdempotencyKey, OperationError, RequestResult, StoreClient,
     StoreRequest,
@@ -15,12 +16,12 @@ use squall_workloads::{
 
 use super::ClusterFileAdapter;
 use super::built_in_client::BuiltInClient;
-use super::http_client::HttpClient;
 use super::program_client::ProgramClient;
 use super::redirect_targets::{RedirectTarget, RedirectTargets};
+use super::requests::RequestClient;
 use crate::systems::Member;
-use crate::systems::http::HttpConnection;
 use crate::systems::protocols::REDIRECT;
+use crate::text_form::form_of;
 
 /// Error kind of an operation that was redirected to something other than a node for clients.
 pub(crate) const BAD_REDIRECT: &str = "bad-redirect";
@@ -33,6 +34,21 @@ const REDIRECTS_MAX: usize = 5;
 /// Returns the outcome that makes a [`RedirectFollowingClient`] repeat the request at `target`.
 pub(super) fn redirect_to(target: impl Into<String>) -> ClientOutcome {
     ClientOutcome::Failed(OperationError::new(REDIRECT, target))
+}
+
+/// The forms of the errors with which nodes of the healthy cluster refused a read that another node
+/// served. A node that gives one of them is a follower, and not broken.
+#[derive(Clone, Default)]
+pub(super) struct FollowerRefusals(Arc<OnceLock<BTreeSet<String>>>);
+
+impl FollowerRefusals {
+    pub(super) fn learn<'a>(&self, errors: impl Iterator<Item = &'a OperationError>) {
+        self.0.get_or_init(|| errors.map(|error| form_of(&error.to_string())).collect());
+    }
+
+    fn contains(&self, error: &OperationError) -> bool {
+        self.0.get().is_some_and(|it| !it.is_empty() && it.contains(&form_of(&error.to_string())))
+    }
 }
 
 impl ClusterFileAdapter {
@@ -51,22 +67,12 @@ impl ClusterFileAdapter {
                 client.has_ranges = self.settings.cluster.reads_ranges();
                 MovableClient::Program(client)
             }
-            (_, Some(requests)) => {
-                let client = HttpClient {
-                    node: home.node.clone(),
-                    address: home.address,
-                    protocol: Arc::clone(requests),
-                    variables: home.variables.clone(),
-                    leaders: self.leaders.clone(),
-                    has_leader: self.role_of(member).role.has_leader,
-                    is_sharded: self.roles.iter().any(|open| open.role.has_groups),
-                    client_ports: self.client_ports.clone(),
-                    connection: None,
-                };
-                MovableClient::Http(Box::new(client), LiteMap::new())
+            (_, Some(protocol)) => {
+                MovableClient::Requests(Box::new(RequestClient::new(self, member, protocol)))
             }
         };
-        Box::new(RedirectFollowingClient::new(client, home, self.redirect_targets.clone()))
+        let client = RedirectFollowingClient::new(client, home, self.redirect_targets.clone());
+        Box::new(RedirectFollowingClient { refusals: self.refusals.clone(), ..client })
     }
 }
 
@@ -74,12 +80,11 @@ impl ClusterFileAdapter {
 enum MovableClient {
     Program(ProgramClient),
     BuiltIn(Box<BuiltInClient>),
-    /// The map holds the idle connections to other nodes.
-    Http(Box<HttpClient>, LiteMap<String, HttpConnection>),
+    Requests(Box<RequestClient>),
 }
 
 impl MovableClient {
-    fn at(&mut self, target: &RedirectTarget) -> &mut dyn StoreClient {
+    fn at(&mut self, target: &Arc<RedirectTarget>) -> &mut dyn StoreClient {
         match self {
             MovableClient::Program(client) => {
                 // Only the nodes n1, n2, … have host names. The load balancer has none.
@@ -93,15 +98,8 @@ impl MovableClient {
                 client.move_to(target);
                 &mut **client
             }
-            MovableClient::Http(client, idle) => {
-                if client.node != target.node {
-                    if let Some(connection) = client.connection.take() {
-                        idle.insert(client.node.clone(), connection);
-                    }
-                    client.connection = idle.remove(&target.node);
-                    (client.node, client.address) = (target.node.clone(), target.address);
-                    client.variables = target.variables.clone();
-                }
+            MovableClient::Requests(client) => {
+                client.move_to(target);
                 &mut **client
             }
         }
@@ -113,6 +111,7 @@ impl MovableClient {
 struct RedirectFollowingClient {
     client: MovableClient,
     targets: RedirectTargets,
+    refusals: FollowerRefusals,
     home: Arc<RedirectTarget>,
     current: Arc<RedirectTarget>,
     stamp: IdempotencyKey,
@@ -122,7 +121,8 @@ impl RedirectFollowingClient {
     fn new(client: MovableClient, home: RedirectTarget, targets: RedirectTargets) -> Self {
         let home = Arc::new(home);
         let current = Arc::clone(&home);
-        RedirectFollowingClient { client, targets, home, current, stamp: IdempotencyKey(0) }
+        let (refusals, stamp) = (FollowerRefusals::default(), IdempotencyKey(0));
+        RedirectFollowingClient { client, targets, refusals, home, current, stamp }
     }
 
     /// Sends the prepared request and follows its redirects. An error is a definite failure.
@@ -135,6 +135,9 @@ impl RedirectFollowingClient {
         loop {
             let target = match self.client.at(&self.current).perform(request, remaining).await {
                 (ClientOutcome::Failed(error), _) if error.kind == REDIRECT => error.message,
+                (ClientOutcome::Failed(error), _) if self.refusals.contains(&error) => {
+                    return Err(OperationError { kind: REFUSED.into(), ..error });
+                }
                 result => return Ok(result),
             };
             let next = self.targets.resolve(&target).ok_or_else(|| {

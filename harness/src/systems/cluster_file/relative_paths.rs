@@ -54,6 +54,27 @@ fn simple_commands(script: &str) -> Vec<Vec<Range<usize>>> {
     commands
 }
 
+/// Returns the command of `script` that keeps a node running, from its program on: the last one,
+/// unless that only waits or handles the output of another.
+pub(super) fn foreground_command(script: &str) -> Option<&str> {
+    const BYSTANDERS: &str = "cat done echo esac exit fi grep sleep tail tee true wait }";
+    simple_commands(script).into_iter().rev().find_map(|words| {
+        let program = words.iter().find(|it| !is_prefix(&script[(*it).clone()]))?;
+        let is_bystander = is_in(BYSTANDERS, &script[program.clone()]);
+        Some(&script[program.start..words.last()?.end]).filter(|_| !is_bystander)
+    })
+}
+
+fn is_in(list: &str, word: &str) -> bool {
+    list.split(' ').any(|it| it == word)
+}
+
+/// Returns whether the program of a command is still to come after `word`.
+fn is_prefix(word: &str) -> bool {
+    let is_option = word.starts_with(|it: char| it == '-' || it.is_ascii_digit());
+    word.contains('=') || (is_option && !word.contains('/')) || is_in(WRAPPERS, word)
+}
+
 /// Returns the path that `word` stands for, if it is relative.
 pub(super) fn relative_path(word: &str) -> Option<String> {
     let path = shlex::split(word)?.pop()?;
@@ -63,14 +84,9 @@ pub(super) fn relative_path(word: &str) -> Option<String> {
 /// Returns the words of `script` that name a program, or the code of an interpreter, by a relative
 /// path. Other arguments are never among them.
 pub(super) fn program_words(script: &str) -> Vec<Range<usize>> {
-    let is_in = |list: &str, word: &str| list.split(' ').any(|it| it == word);
     let mut found = Vec::new();
     for words in simple_commands(script) {
         let mut words = words.into_iter().map(|range| (&script[range.clone()], range));
-        let is_prefix = |word: &str| {
-            let is_option = word.starts_with(|it: char| it == '-' || it.is_ascii_digit());
-            word.contains('=') || (is_option && !word.contains('/')) || is_in(WRAPPERS, word)
-        };
         let Some((program, range)) = words.find(|it| !is_prefix(it.0)) else { continue };
         found.extend(program.contains('/').then_some(range));
         let name = program.trim_matches(['"', '\'']).rsplit('/').next().unwrap_or_default();

@@ -91,7 +91,7 @@ impl ClusterFile {
         outside.map(|(key, it)| it.name.as_deref().unwrap_or(key)).collect()
     }
 
-    /// Returns a mask for the file's literal `env` values and password, and for the given ones.
+    /// Returns a mask for the file's literal `env` values and credentials, and for the given ones.
     pub(crate) fn literal_mask(
         &self,
         mut variables: Vec<(String, String)>,
@@ -103,8 +103,15 @@ impl ClusterFile {
                 known.clone().with("NODE", service.id.clone()).with("ID", service.id[1..].into());
             variables.extend(service.environment(&own));
         }
+        variables.extend(self.request_table().into_iter().flat_map(|it| it.literal_credentials()));
         passwords.extend(self.extensions().connection.credentials().password);
+        passwords.retain(|it| !self.is_user_name(it));
         SecretMask::new(&variables, &passwords)
+    }
+
+    /// Returns whether `text` is the name of the built-in client's user, which is no secret.
+    fn is_user_name(&self, text: &str) -> bool {
+        self.login().and_then(|(protocol, user)| user.or(protocol.default_user())) == Some(text)
     }
 }
 
@@ -174,7 +181,11 @@ impl ClusterFileSettings {
         let password = cluster.extensions().connection.credentials().password;
         let password = password.filter(|it| cluster.expand_secrets(it) != *it);
         let passwords = Vec::from_iter(
-            known_passwords().iter().chain(&password).map(|it| cluster.expand_secrets(it)),
+            known_passwords()
+                .iter()
+                .chain(&password)
+                .map(|it| cluster.expand_secrets(it))
+                .filter(|it| !cluster.is_user_name(it)),
         );
         Ok(RunSecrets {
             in_files: SecretMask::new(&variables, &passwords),

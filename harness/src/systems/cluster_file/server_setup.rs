@@ -7,7 +7,7 @@ use anyhow::{Result, anyhow};
 use sha2::{Digest, Sha256};
 use squall_nemeses::deadline::AdaptiveDeadline;
 
-use super::smoke_test::{MissingFeature, avoid_keys_of_worker, test_built_in_workload};
+use super::exchange::{MissingFeature, OpeningExchange, avoid_keys_of_worker};
 use super::{ClusterFile, ClusterFileAdapter, ClusterFileSettings};
 use crate::exit::usage;
 use crate::server_url::{S3_FORM, WireProtocol};
@@ -81,7 +81,12 @@ impl ClusterFileAdapter {
 
     async fn set_up_server(&self, member: &Member) -> Result<ServerFacts, ProtocolError> {
         let (endpoint, settings) = self.endpoint_of(member);
-        let facts = endpoint.inspect(settings, STEP_TIMEOUT).await?;
+        let is_redis = self.settings.cluster.protocol() == Some(WireProtocol::Redis);
+        let facts = match endpoint.inspect(settings, STEP_TIMEOUT).await {
+            // A small server may hang up on `INFO`.
+            Err(error) if is_redis && error.suggests_wrong_protocol() => ServerFacts::default(),
+            facts => facts?,
+        };
         endpoint.set_up(settings, STEP_TIMEOUT).await.map(|()| facts)
     }
 
@@ -187,7 +192,8 @@ impl ClusterFileAdapter {
     ) -> Result<String, ServerProblem> {
         let version = self.set_up_running_servers(members, true).await?;
         avoid_keys_of_worker();
-        test_built_in_workload(self, members, workload).await.map_err(|error| {
+        let exchange = OpeningExchange::first(self, members, workload);
+        exchange.for_further_workload(usize::MAX).run().await.map_err(|error| {
             let lacks = if error.is::<MissingFeature>() { "lacks a feature of" } else { "failed" };
             ServerProblem {
                 cause: format!("the server {lacks} the workload: {error:#}"),

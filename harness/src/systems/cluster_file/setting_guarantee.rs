@@ -102,11 +102,11 @@ fn level_without_predicates(guarantee: &StoreGuarantee, workload: &str) -> Optio
 
 impl ClusterFile {
     /// Returns whether `guarantee` is the single word `durable`, and therefore about sets instead
-    /// of `workload`. Only `[http]`, which has no sets, applies that word to registers.
+    /// of `workload`. Only a table of requests, which has no sets, applies that word to registers.
     pub(super) fn is_meant_for_sets(&self, guarantee: &StoreGuarantee, workload: &str) -> bool {
         let is_durable = matches!(guarantee, StoreGuarantee::Objects(word)
             if word == RegisterGuarantees::DURABLE.name());
-        is_durable && workload == REGISTER && self.http.is_none()
+        is_durable && workload == REGISTER && self.request_transport().is_none()
     }
 
     /// Returns the weakest guarantee that the current values declare for `workload`, if any does.

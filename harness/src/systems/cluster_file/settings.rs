@@ -17,7 +17,8 @@ use squall_workloads::{ClientFunction, TransactionWorkloadKind, WorkloadKind};
 use super::claims::OptionalOperation;
 use super::format::{ClusterFile, referenced_files};
 use super::guarantee::REGISTER;
-use super::http_client::HttpProtocol;
+use super::relative_paths::foreground_command;
+use super::requests::RequestProtocol;
 use super::server_setup::NAME_THE_GUARANTEE;
 use super::setting_guarantee::STRICT_SERIALIZABLE;
 
@@ -72,7 +73,7 @@ impl ClusterFileSettings {
     pub fn read(path: &Path, text: &str, nodes: u32) -> Result<ClusterFileSettings, String> {
         let mut cluster = ClusterFile::from_toml(text)?;
         cluster.move_credentials_to_memory();
-        HttpProtocol::from_cluster_file(&cluster)?;
+        RequestProtocol::from_cluster_file(&cluster)?;
         let path = std::path::absolute(path).map_err(|error| error.to_string())?;
         let files = path.parent().unwrap_or(Path::new("/")).to_owned();
         let name = system_name(&path);
@@ -85,7 +86,7 @@ impl ClusterFileSettings {
             cluster.n_nodes_in_roles().unwrap_or(nodes)
         };
         let mut lines = cluster.host_start_commands();
-        lines.extend(cluster.feed_command().cloned());
+        lines.extend(cluster.feed_command().cloned().into_iter().chain(cluster.request_commands()));
         lines.extend(cluster.driver_lines());
         lines.extend(cluster.role_files().into_iter().filter_map(|(_, file)| file.init));
         let programs = lines.iter().flat_map(|line| referenced_files(line, &files, find));
@@ -174,11 +175,9 @@ impl SystemSettings for ClusterFileSettings {
     }
 
     fn supported_operations(&self) -> &'static [ClientFunction] {
-        match self.cluster.http {
-            Some(_) if self.cluster.extensions().http.cas.is_some() => {
-                &[ClientFunction::Read, ClientFunction::Write, ClientFunction::Cas]
-            }
-            Some(_) => &[ClientFunction::Read, ClientFunction::Write],
+        match self.cluster.request_table().map(|table| table.cas.is_some()) {
+            Some(true) => &[ClientFunction::Read, ClientFunction::Write, ClientFunction::Cas],
+            Some(false) => &[ClientFunction::Read, ClientFunction::Write],
             None => &ClientFunction::ALL,
         }
     }
@@ -188,29 +187,30 @@ impl SystemSettings for ClusterFileSettings {
     }
 
     fn supports_deletes(&self) -> bool {
-        self.cluster.http.is_none() || self.cluster.extensions().http.delete.is_some()
+        self.cluster.request_table().is_none_or(|table| table.delete.is_some())
     }
 
     fn supports_cas_on_absent_keys(&self) -> bool {
-        self.cluster.http.is_none() || self.cluster.extensions().http.create.is_some()
+        self.cluster.request_table().is_none_or(|table| table.create.is_some())
     }
 
     fn check_transaction_support(&self) -> Result<(), String> {
-        match self.cluster.http {
-            Some(_) => {
-                Err("`[http]` requests cannot express a transaction; set `client` to a client \
-                     program instead"
-                    .into())
-            }
+        match self.cluster.request_transport() {
+            Some(transport) => Err(format!(
+                "`[{}]` requests cannot express a transaction; set `client` to a client program \
+                 instead",
+                transport.name()
+            )),
             None => self.cluster.check_protocol_has("list-append"),
         }
     }
 
     fn check_queue_and_lock_support(&self) -> Result<(), String> {
-        match self.cluster.http {
-            Some(_) => Err("`[http]` supports only registers; set `client` to a client program \
-                     instead"
-                .into()),
+        match self.cluster.request_transport() {
+            Some(transport) => Err(format!(
+                "`[{}]` supports only registers; set `client` to a client program instead",
+                transport.name()
+            )),
             None => self.cluster.check_protocol_has("queue"),
         }
     }
@@ -334,14 +334,17 @@ impl SystemSettings for ClusterFileSettings {
 
     /// Returns whether a healthy node may refuse client requests. That is possible in four cases:
     /// - The store has a leader.
-    /// - It uses HTTP, where a node may answer with a redirect.
+    /// - It has a table of requests, to which a node may respond with a redirect or a refusal.
     /// - It has a built-in client and several nodes, of which some may be replicas.
     /// - It has a `ready` command, which a node may pass without serving clients.
     fn followers_may_refuse_requests(&self) -> bool {
         self.roles_with_files().iter().any(|(role, file)| {
             let has_replicas = file.protocol().is_some() && self.nodes > 1;
             role.serves_clients
-                && (role.has_leader || has_replicas || file.http.is_some() || file.ready.is_some())
+                && (role.has_leader
+                    || has_replicas
+                    || file.request_transport().is_some()
+                    || file.ready.is_some())
         })
     }
 
@@ -378,8 +381,15 @@ impl SystemSettings for ClusterFileSettings {
             return Ok((own, String::new()));
         }
         let mut lines = self.cluster.host_start_commands();
-        lines.extend(self.cluster.client.clone().filter(|_| self.is_existing_cluster()));
-        lines.extend(self.cluster.driver_lines().filter(|_| self.is_existing_cluster()));
+        let clients =
+            self.cluster.client.clone().into_iter().chain(self.cluster.request_commands());
+        lines.extend(
+            clients.chain(self.cluster.driver_lines()).filter(|_| self.is_existing_cluster()),
+        );
+        // A node's command ends with the program that stays in the foreground.
+        let serving = lines.iter().filter(|_| !self.is_existing_cluster()).take(1);
+        let serving = serving.flat_map(|line| foreground_command(line)).map(str::to_owned);
+        let lines = Vec::from_iter(serving.chain(lines.iter().cloned()));
         let first =
             lines.iter().flat_map(|line| referenced_files(line, &self.files, find_program)).next();
         let path = first

@@ -24,7 +24,7 @@ const PREFIXES: &str =
 
 /// Text, in lower case, that builds an address or makes a stock server replicate.
 const PEER_HINTS: &str = "${ip% ${ip/ -join //n{ //n% gcomm: group_seeds group-seeds \
-    master_host peers pg_basebackup primary_conninfo replicaof slaveof source_host";
+    master_host $n_ ${n_ peers pg_basebackup primary_conninfo replicaof slaveof source_host";
 
 fn is_stock_server(path: &str) -> bool {
     STOCK_SERVERS.split(' ').any(|it| path.rsplit('/').next() == Some(it))
@@ -126,15 +126,18 @@ impl ClusterFile {
         (all, is_text.into_iter().filter(|it| !it.1).map(|it| it.0).collect())
     }
 
-    /// Returns whether the file has no roles, and nothing that it names in `dir` mentions a peer.
+    /// Returns whether the file has at most one role and no services, and nothing that it names in
+    /// `dir` mentions a peer.
     pub(super) fn has_unrelated_nodes(&self, dir: &Path) -> bool {
         let settings = to_json(&self.extensions().settings);
-        !self.has_roles() && !names_other_nodes(&(self.read_commands(dir, |_| true).0 + &settings))
+        self.extensions().role.len() <= 1
+            && self.services().is_empty()
+            && !names_other_nodes(&(self.read_commands(dir, |_| true).0 + &settings))
     }
 
     /// Returns why the file gets one node by default, if it does.
     pub(crate) fn single_server_reason(&self, dir: &Path) -> Option<&'static str> {
-        self.protocol().filter(|_| self.has_unrelated_nodes(dir))?;
+        self.protocol().filter(|_| !self.has_roles() && self.has_unrelated_nodes(dir))?;
         // Several nodes would be refused, as their guarantee cannot be inferred.
         let sql = "an SQL server without `promises`, whose commands name no other address";
         let stock = "a stock server whose commands and configuration name no other address";

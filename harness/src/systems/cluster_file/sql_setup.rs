@@ -6,9 +6,7 @@ use anyhow::Result;
 use squall_workloads::SqlStatementKind::{Count, Delete, Insert, Keys, Select, Update, Upsert};
 use squall_workloads::{ClientTransaction, SqlAnswer, SqlColumn, SqlShape, SqlStatement};
 
-use super::ClusterFileAdapter;
-use super::smoke_test::retry_until_result_is;
-use crate::systems::Member;
+use super::exchange::OpeningExchange;
 
 /// The name and the number of the group in which the statements are tried.
 const TRIAL_GROUP: (&str, i64) = ("squall-trial", -1);
@@ -16,13 +14,11 @@ const TRIAL_GROUP: (&str, i64) = ("squall-trial", -1);
 /// Sets up the table through a client. A client that misreports a statement would otherwise show
 /// only as a violation.
 pub(super) async fn set_up_sql_table(
-    system: &ClusterFileAdapter,
-    members: &[Member],
+    exchange: &OpeningExchange<'_>,
     shape: &SqlShape,
-    attempts_per_node: usize,
 ) -> Result<()> {
-    let (shape, attempts) = (&Arc::new(shape.clone()), (system, attempts_per_node));
-    retry_until_result_is(attempts, members, ClientTransaction::sql_setup(shape), None).await?;
+    let shape = &Arc::new(shape.clone());
+    exchange.require(ClientTransaction::sql_setup(shape), &[]).await?;
     let (key, all) = ((SqlColumn::Key, 1, 1), (SqlColumn::Value, 0, 9));
     let rows = |value: i64, trail: &[i64]| SqlAnswer::Rows(vec![(1, value, trail.to_vec())]);
     let trials = [
@@ -43,7 +39,7 @@ pub(super) async fn set_up_sql_table(
             statement,
         ];
         let transaction = ClientTransaction::sql(shape, TRIAL_GROUP, statements);
-        retry_until_result_is(attempts, members, transaction, Some(answer.into())).await?;
+        exchange.require(transaction, &[answer.into()]).await?;
     }
     Ok(())
 }

@@ -9,8 +9,8 @@ use squall_workloads::{
     TransactionPurpose,
 };
 
-use super::http_client::parse_json_value;
 use super::redirects::redirect_to;
+use super::requests::parse_json_value;
 use super::response::ProgramResponse;
 use super::sql_requests;
 use crate::systems::transaction_steps::pause_between_steps;

@@ -37,4 +37,13 @@ mod tests {
             assert_eq!(file.warnings().count(), n_warnings, "{run}");
         }
     }
+
+    #[test]
+    fn unrelated_servers_in_one_role_get_a_warning_too() {
+        for (run, n_warnings) in [("x $IP", 1), ("x $PEERS_DB", 0), ("x $N_DB", 0)] {
+            let text = format!("client = 'c'\n[role.db]\ncount = 3\nport = 1\nrun = '{run}'");
+            let file = ClusterFileSettings::read("/x.toml".as_ref(), &text, 3).unwrap();
+            assert_eq!(file.warnings().count(), n_warnings, "{run}");
+        }
+    }
 }

@@ -127,6 +127,6 @@ impl ProtocolClient {
     }
 
     fn to_operation_error(&self, error: ProtocolError) -> OperationError {
-        error.redacted(&self.endpoint.credentials).into_operation_error()
+        error.redacted(&self.endpoint.credentials, &self.settings).into_operation_error()
     }
 }

@@ -142,10 +142,15 @@ impl ProtocolError {
         self
     }
 
-    pub(super) fn redacted(mut self, credentials: &ServerCredentials) -> ProtocolError {
+    pub(super) fn redacted(
+        mut self,
+        credentials: &ServerCredentials,
+        settings: &super::ProtocolSettings,
+    ) -> ProtocolError {
         // The message of a redirect is an address, which a short password may be part of.
         if self.kind != super::REDIRECT {
-            self.0.message = hide(&credentials.redact(std::mem::take(&mut self.0.message)));
+            let user = settings.user.as_deref().or(settings.protocol.default_user());
+            self.0.message = hide(&credentials.redact(std::mem::take(&mut self.0.message), user));
         }
         self
     }

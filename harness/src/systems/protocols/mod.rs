@@ -83,6 +83,12 @@ pub(super) struct SharedClientState {
     has_created_data: AtomicBool,
     /// Whether the server only imitates the product whose documentation defines the errors.
     is_other_product: AtomicBool,
+    /// Whether a Redis server has no `ROLE`, and no other sign of replicas.
+    has_no_roles: AtomicBool,
+    /// Whether the server's `INFO` names a role.
+    names_role: AtomicBool,
+    /// Whether a Redis server responds with `OK` to commands that it does not know.
+    acknowledges_anything: AtomicBool,
     has_unlogged_tables: AtomicBool,
     /// Whether the lone word before the `@` of a Redis URL turned out to be a user.
     logs_in_as_user: AtomicBool,
@@ -231,7 +237,7 @@ impl ServerEndpoint {
             Ok(mut connection) => within(timeout, work(&mut *connection)).await,
             Err(error) => Err(error),
         };
-        result.map_err(|error| error.redacted(&self.credentials))
+        result.map_err(|error| error.redacted(&self.credentials, settings))
     }
 
     /// See [`ServerConnection::inspect`].
@@ -282,7 +288,7 @@ impl ServerEndpoint {
                 connection.count_dropped_keys().await.map(|_| connection)
             };
             open.push(within(timeout, Box::pin(connect)).await.map_err(|error| {
-                let error = error.redacted(&self.credentials);
+                let error = error.redacted(&self.credentials, settings);
                 let but = format!("the server accepted only {n_open}: {error}");
                 terms.refuse_connections(&but).unwrap_or(error)
             })?);

@@ -43,10 +43,25 @@ pub(super) struct RedisSession {
 }
 
 fn unexpected(reply: &RedisReply) -> ProtocolError {
-    ProtocolError::malformed(format!("unexpected reply: {:.100}", format!("{reply:?}")))
+    ProtocolError::malformed(format!("unexpected reply: {:.100}", reply.to_string()))
+}
+
+/// Returns whether an error says that the server does not have the command.
+fn is_unknown_command(error: &str) -> bool {
+    let error = error.to_ascii_lowercase().replace('_', " ");
+    let error =
+        error.trim_start_matches("error").trim_start_matches("err").trim_start_matches([':', ' ']);
+    let words = ["unknown", "unsupported", "unrecognized", "invalid"];
+    words.iter().any(|word| error.strip_prefix(word).is_some_and(|it| it.starts_with(" command")))
 }
 
 impl RedisSession {
+    /// Returns whether reads must ask for the node's role, because it may be a replica.
+    fn may_be_replica(&self) -> bool {
+        self.settings.has_several_nodes
+            && !self.settings.shared.has_no_roles.load(Ordering::Relaxed)
+    }
+
     pub(super) async fn connect(
         settings: Arc<ProtocolSettings>,
         endpoint: &ServerEndpoint,
@@ -145,9 +160,7 @@ impl RedisSession {
             "DENIED" => refused().with_fix("give the server a password, or `protected-mode no`"),
             // The server closes the connection after this answer.
             _ if text.starts_with("ERR max number of clients") => refused().breaking_connection(),
-            _ if text.to_ascii_lowercase().starts_with("err unknown command") => {
-                ProtocolError::rejected(UNSUPPORTED, text)
-            }
+            _ if is_unknown_command(text) => ProtocolError::rejected(UNSUPPORTED, text),
             _ => ProtocolError::ambiguous(text),
         };
         error.with_code(code)
@@ -200,7 +213,7 @@ impl RedisSession {
         writes: bool,
     ) -> Result<Vec<RedisReply>, ProtocolError> {
         let may_use_replica = self.settings.reads_replicas && attempt.request.is_read_only();
-        let checks_role = !writes && self.settings.has_several_nodes && !may_use_replica;
+        let checks_role = !writes && self.may_be_replica() && !may_use_replica;
         commands.extend(checks_role.then(|| command(&["ROLE"])));
         self.announce_asking(attempt).await?;
         attempt.is_committing = writes;

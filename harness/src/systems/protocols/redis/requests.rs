@@ -104,6 +104,12 @@ impl RedisSession {
         let words = match (operation.f, operation.argument) {
             (ClientFunction::Read | ClientFunction::ReadCounter, _) => command(&["GET", &key]),
             (ClientFunction::ReadSet, _) => command(&["SMEMBERS", &key]),
+            (ClientFunction::Write, OperationArgument::None)
+                if self.settings.shared.acknowledges_anything.load(Ordering::Relaxed) =>
+            {
+                let why = "the server responds with OK even to `INFO`, so `DEL` cannot be tested";
+                return Err(ProtocolError::rejected(UNSUPPORTED, why));
+            }
             (ClientFunction::Write, OperationArgument::None) => command(&["DEL", &key]),
             (ClientFunction::Write, OperationArgument::Value(value)) => with_value("SET", value),
             (ClientFunction::Increment, OperationArgument::Value(it)) => with_value("INCRBY", it),
@@ -139,7 +145,7 @@ impl RedisSession {
             commands.push(command(&[name, key]));
         }
         // `MULTI` would end the `WATCH`, so the role is read both before and after the value.
-        let checks_role = self.settings.has_several_nodes;
+        let checks_role = self.may_be_replica();
         if checks_role {
             commands.insert(0, command(&["ROLE"]));
             commands.push(command(&["ROLE"]));

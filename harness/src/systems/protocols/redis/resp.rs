@@ -1,6 +1,6 @@
 //! RESP2, the wire format of Redis.
 
-use std::fmt::Write;
+use std::fmt::{self, Write};
 
 use bytes::Buf;
 
@@ -27,6 +27,17 @@ impl RedisReply {
         match self {
             RedisReply::Text(text) => Some(text),
             _ => None,
+        }
+    }
+}
+
+impl fmt::Display for RedisReply {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            RedisReply::Null => write!(f, "(nil)"),
+            RedisReply::Text(text) | RedisReply::Error(text) => write!(f, "`{text}`"),
+            RedisReply::Integer(number) => write!(f, "the integer {number}"),
+            RedisReply::Array(items) => write!(f, "an array of length {}", items.len()),
         }
     }
 }

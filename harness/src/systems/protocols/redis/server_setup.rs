@@ -1,5 +1,6 @@
 //! Inspects a Redis server before a run, watches it for eviction, and removes the run's keys.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -59,7 +60,15 @@ impl RedisSession {
     }
 
     pub(super) async fn inspect_server(&mut self) -> Result<ServerFacts, ProtocolError> {
-        let info = RedisInfo(self.ask(&["INFO"]).await?);
+        let settings = Arc::clone(&self.settings);
+        let info = self.ask(&["INFO"]).await;
+        let info =
+            RedisInfo(info.inspect_err(|_| {
+                settings.shared.is_other_product.store(true, Ordering::Relaxed)
+            })?);
+        let has_role = matches!(info.field("role"), Some("master" | "slave"));
+        settings.shared.names_role.fetch_or(has_role, Ordering::Relaxed);
+        settings.shared.acknowledges_anything.fetch_or(info.0 == "OK", Ordering::Relaxed);
         if info.field("role") == Some("slave") {
             return Err(ProtocolError::replica("the server is a read-only replica"));
         }
@@ -144,13 +153,15 @@ impl RedisSession {
     }
 
     pub(super) async fn try_writes(&mut self) -> Result<(), ProtocolError> {
-        let key = format!("{}probe", self.key_prefix);
+        let is_live = self.settings.run_id.is_some();
+        let key = format!("{}probe", if is_live { &self.key_prefix } else { "squall-" });
         // The commands of the clean-up come first, so that no key is written that cannot be
         // removed.
-        if self.settings.run_id.is_some() {
+        if is_live {
             self.call(command(&["SCAN", "0", "COUNT", "1"])).await?;
         }
-        for words in [&["DEL", &key][..], &["SET", &key, "0"], &["GET", &key], &["DEL", &key]] {
+        let all = [&["DEL", &key][..], &["SET", &key, "0"], &["GET", &key], &["DEL", &key]];
+        for words in all.into_iter().filter(|words| is_live || words[0] != "DEL") {
             match self.call(command(words)).await {
                 Err(error) if error.kind != REDIRECT => return Err(error),
                 _ => self.settings.record_created_data(),
@@ -173,9 +184,17 @@ impl RedisSession {
                 .map_err(|it| it.with_fix(fix))?;
         }
         if self.settings.has_several_nodes && !self.settings.reads_replicas {
-            let fix =
-                "Squall needs `ROLE` to recognize replicas; allow it, or set `replica_reads=on`";
-            self.call(command(&["ROLE"])).await.map_err(|error| error.with_fix(fix))?;
+            let fix = "Squall needs `ROLE` to recognize replicas; allow it, or let replicas serve \
+                       reads with `--set replica_reads=on`";
+            let (role, shared) = (self.call(command(&["ROLE"])).await, &self.settings.shared);
+            match role {
+                Ok(RedisReply::Array(_)) => {}
+                Err(it) if it.code == "NOPERM" || shared.names_role.load(Ordering::Relaxed) => {
+                    return Err(it.with_fix(fix));
+                }
+                // Any node that answers a read is held to the store's guarantee.
+                _ => shared.has_no_roles.store(true, Ordering::Relaxed),
+            }
         }
         Ok(())
     }

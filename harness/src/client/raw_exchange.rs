@@ -1,0 +1,128 @@
+//! Lets the caller of a client see what the client sent and received.
+//!
+//! The released trait `StoreClient` returns only outcomes, and clients wrap each other. The text
+//! therefore travels beside the call, in a task-local variable.
+
+use std::cell::RefCell;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+use squall_checker::escape::printable;
+use squall_workloads::ObservedValue;
+
+use crate::secrets::hide;
+use crate::text_form::form_of;
+
+/// Longer requests and responses are cut where they are quoted or saved.
+const QUOTE_CHARS_MAX: usize = 400;
+
+tokio::task_local! {
+    static CURRENT: RefCell<RawExchange>;
+}
+
+/// The last request of an operation and its response, as far as the client has them as text.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct RawExchange {
+    pub(crate) request: Option<String>,
+    pub(crate) response: Option<RawResponse>,
+}
+
+impl RawExchange {
+    /// Awaits a call of a client, and returns what the client reported meanwhile.
+    pub(crate) async fn observe<T>(call: impl Future<Output = T>) -> (T, RawExchange) {
+        CURRENT.scope(RefCell::default(), async { (call.await, CURRENT.with(RefCell::take)) }).await
+    }
+
+    /// Changes what [`RawExchange::observe`] returns, if a caller observes this task.
+    pub(crate) fn report(change: impl FnOnce(&mut RawExchange)) {
+        let _ = CURRENT.try_with(|current| change(&mut current.borrow_mut()));
+    }
+}
+
+/// What the transport says about a response.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ResponseStatus {
+    Http(u16),
+    ExitCode(u16),
+    /// A TCP response arrived with its end.
+    Complete,
+    /// Some text arrived, but not its end.
+    Incomplete,
+}
+
+/// A response of a node, or the result of a command.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct RawResponse {
+    pub(crate) status: ResponseStatus,
+    /// The body. For a command, this is its standard output and then its standard error.
+    pub(crate) text: String,
+    /// The length of the part of `text` that is not standard error.
+    pub(crate) body_bytes: usize,
+}
+
+impl RawResponse {
+    pub(crate) fn new(status: ResponseStatus, body: &[u8]) -> RawResponse {
+        let text = String::from_utf8_lossy(body).into_owned();
+        RawResponse { status, body_bytes: text.len(), text }
+    }
+
+    pub(crate) fn body(&self) -> &str {
+        self.text.get(..self.body_bytes).unwrap_or(&self.text)
+    }
+
+    /// Returns the HTTP status or the exit code.
+    pub(crate) fn code(&self) -> Option<u16> {
+        match self.status {
+            ResponseStatus::Http(code) | ResponseStatus::ExitCode(code) => Some(code),
+            ResponseStatus::Complete | ResponseStatus::Incomplete => None,
+        }
+    }
+
+    /// Returns whether the transport reports no error.
+    pub(crate) fn has_good_status(&self) -> bool {
+        use ResponseStatus::{Complete, ExitCode, Http};
+        matches!(self.status, Http(200..300) | ExitCode(0) | Complete)
+    }
+
+    /// Returns what this response has in common with others of its kind.
+    pub(crate) fn form(&self) -> (Option<u16>, String) {
+        (self.code(), form_of(&self.text))
+    }
+}
+
+impl fmt::Display for RawResponse {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let text = quote_line(self.text.trim());
+        match self.status {
+            ResponseStatus::Http(status) => write!(f, "status {status}: {text}"),
+            ResponseStatus::ExitCode(code) => write!(f, "exit code {code}: {text}"),
+            ResponseStatus::Complete if text.is_empty() => write!(f, "(an empty line)"),
+            ResponseStatus::Complete => write!(f, "{text}"),
+            ResponseStatus::Incomplete => write!(f, "{text} (incomplete)"),
+        }
+    }
+}
+
+/// Returns `text` as one short line without secrets or control characters.
+pub(crate) fn quote_line(text: &str) -> String {
+    printable(&hide(text).replace('\n', r"\n").replace('\r', r"\r"), QUOTE_CHARS_MAX)
+}
+
+/// Formats a value as a client program would write it.
+pub(crate) fn describe_value(value: &ObservedValue) -> String {
+    match value {
+        ObservedValue::Nothing => "null".into(),
+        ObservedValue::Number(number) => number.to_string(),
+        ObservedValue::List(elements) => format!("{elements:?}"),
+        ObservedValue::Foreign(text) => format!("`{}`", quote_line(text)),
+    }
+}
+
+/// A line of `responses.jsonl`: the response to the operation that `process` invoked at that time.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct SavedResponse {
+    pub(crate) process: u64,
+    pub(crate) invoked_ns: u64,
+    pub(crate) node: String,
+    pub(crate) response: String,
+}
