@@ -49,11 +49,14 @@ pub(super) fn check_how_run_ended(
             Some(unconfirmed_violation_finding(timeline.seen_online.as_ref(), confirmation))
         }
         EndReason::HarnessError => {
-            let message = format!("the harness failed at {}", seconds(end.time_ns));
-            Some(
-                RuleFinding::new(RULE, Verdict::HarnessError, message)
-                    .with_evidence(end.detail.iter().flat_map(|it| it.lines()).map(str::to_owned)),
-            )
+            // A message of several lines begins with its own summary.
+            let detail = end.detail.as_deref().unwrap_or_default();
+            let (message, evidence) = match detail.trim_end().split_once('\n') {
+                Some((summary, rest)) => (summary.to_owned(), rest),
+                None => (format!("the harness failed at {}", seconds(end.time_ns)), detail),
+            };
+            let finding = RuleFinding::new(RULE, Verdict::HarnessError, message);
+            Some(finding.with_evidence(evidence.lines().map(str::to_owned)))
         }
     }
 }

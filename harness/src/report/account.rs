@@ -62,7 +62,10 @@ fn describe_writes(workloads: &[WorkloadWriteCoverage]) -> String {
     match n_unread {
         _ if n_changed == 0 => writes,
         _ if are_all(ObjectKind::Unreadable) => changed,
-        0 if workloads.iter().any(|workload| workload.objects == ObjectKind::Unreadable) => {
+        0 if workloads
+            .iter()
+            .any(|it| it.objects == ObjectKind::Unreadable && it.acknowledged_writes > 0) =>
+        {
             format!("{changed}; the final reads covered every object except the locks")
         }
         0 if n_changed == 1 => format!("{changed}, covered by the final reads"),

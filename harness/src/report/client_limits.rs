@@ -5,6 +5,7 @@ use squall_checker::history::History;
 use squall_checker::history::parts::skipped_workloads;
 
 use super::formatting::{format_count, plural};
+use super::rerun::cluster_file_settings;
 use crate::parse::duration::format_time_ms;
 use crate::plan::PLAN_FIELD;
 use crate::systems::cluster_file::{CLIENT_CRASH_EVENT, CLIENT_SHORTAGE_EVENT};
@@ -15,15 +16,25 @@ const TIMEOUTS_MIN: u64 = 5;
 /// Returns hints on operations that timed out without a fault, and on clients without a process.
 pub(super) fn client_limit_hints(history: &History, timeline: &Timeline) -> Vec<String> {
     let n_waits = history.harness_events(CLIENT_SHORTAGE_EVENT).count() as u64;
-    let shortage = (n_waits > 0).then(|| {
-        format!(
-            "clients waited {} for a new process of the client program, and sent nothing \
-             meanwhile; make the program start faster, and respond with `\"keep\": true` so that \
-             it is not replaced after an unknown outcome",
-            plural(n_waits, "time")
-        )
-    });
-    timeout_hint(history, timeline).into_iter().chain(shortage).collect()
+    let settings = history.header.as_ref().and_then(cluster_file_settings);
+    let runs_commands = settings.is_some_and(|it| it.cluster.extensions().command.is_some());
+    let (what, remedy) = match runs_commands {
+        true => {
+            ("a CPU", "`[tcp]`, `[http]` and client programs need no process for each operation")
+        }
+        false => (
+            "a new process of the client program",
+            "make the program start faster, and respond with `\"keep\": true` so that it is not \
+             replaced after an unknown outcome",
+        ),
+    };
+    let waits = plural(n_waits, "time");
+    let shortage =
+        format!("clients waited {waits} for {what}, and sent nothing meanwhile; {remedy}");
+    let retries =
+        if runs_commands { "; a command must start quickly, and must not retry" } else { "" };
+    let timeouts = timeout_hint(history, timeline).map(|hint| hint + retries);
+    timeouts.into_iter().chain((n_waits > 0).then_some(shortage)).collect()
 }
 
 /// Returns a warning if the client program ended in the middle of an operation.

@@ -12,7 +12,7 @@ use super::Report;
 use super::rerun::{ClusterFileRun, cluster_file_settings};
 use crate::command_line::{SquallCommand, TypedArguments, shell_quote_path};
 use crate::results::{RunDirectory, STANDARD_INPUT};
-use crate::systems::cluster_file::ClusterFileSettings;
+use crate::systems::cluster_file::{ClusterFileSettings, PROPOSAL_HEAD};
 
 /// The number of runs with which to measure how often a violation reproduces.
 const REPLAY_RUNS: u32 = 10;
@@ -133,7 +133,8 @@ impl<'a> FollowUpCommands<'a> {
             return Some(("check what this machine supports", doctor));
         }
         // The cluster file is a more likely cause than the machine.
-        let run_dir = self.run_dir?;
+        let mut evidence = result.findings.iter().flat_map(|it| &it.evidence);
+        let run_dir = self.run_dir.filter(|_| !evidence.any(|it| it.starts_with(PROPOSAL_HEAD)))?;
         let has_content = |path: &Path| fs::metadata(path).is_ok_and(|file| file.len() > 0);
         let mut nodes = fs::read_dir(run_dir.nodes()).into_iter().flatten().flatten();
         let dir = shell_quote_path(self.input);

@@ -263,7 +263,10 @@ impl ClientPool {
         let active =
             (0..self.plan.workload.clients()).filter(|it| !self.is_client_workload_skipped(*it));
         let mut clients: Vec<_> = active.map(client).collect();
-        if let Some(layout) = self.plan.aimed_client_layout(total_client_count(&self.plan)) {
+        if let Some(mut layout) = self.plan.aimed_client_layout(total_client_count(&self.plan)) {
+            let parts = self.plan.workload.component_workloads();
+            let mut skipped = self.skipped_workloads.get().into_iter().flatten();
+            layout.uses_cas &= skipped.all(|it| parts[*it as usize].options().cas_percent == 0);
             let load = Arc::new(AimedLoad {
                 layout,
                 system: Arc::clone(system),

@@ -113,6 +113,9 @@ fn a_redis_server_with_only_get_and_set_is_tested_with_those() {
         output.contains("not tested, as the store did not serve them: counter, set"),
         "{output}"
     );
+    let doctor =
+        expect_exit_code(&squall.run(&["doctor", "store.toml", "--nodes=1", "--wait=3s"]), 2);
+    assert!(doctor.contains("so runs do not test `cas`") && !doctor.contains("WRONG"), "{doctor}");
     assert!(run_store(&squall, &format!("{CALM} --workload counter"), 255).contains("INCRBY"));
     edit(&squall, "store.toml", |text| text + "operations = ['delete']");
     assert!(run_store(&squall, CALM, 255).contains("needs `delete`"));

@@ -82,4 +82,5 @@ class Server(socketserver.ThreadingTCPServer):
 
 if is_stuck:
     threading.Thread(target=lambda: [][7]).start()
-Server(("", 8080), Lines if "lines" in habits else Resp if "resp" in habits else Http).serve_forever()
+handler = Lines if "lines" in habits else Resp if "resp" in habits else Http
+Server(("", 8080), handler).serve_forever()

@@ -55,8 +55,7 @@ fn the_traces_of_six_languages_are_quoted_whole() {
 
 #[test]
 fn the_earliest_trace_is_quoted_as_text_and_ordinary_lines_are_not() {
-    let found =
-        first_trace(&[(5, "panic: late"), (2, "panic: <b>\x1b[31mearly\u{202e}")]).unwrap();
+    let found = first_trace(&[(5, "panic: late"), (2, "panic: <b>\x1b[31mearly\u{202e}")]).unwrap();
     assert_eq!(found.title, "first stack trace in the logs, from n2 at 2.000 s");
     assert_eq!(found.lines, [r"panic: <b>early\u{202e}"]);
     assert!(found.to_markup().0.contains("&lt;b&gt;"));

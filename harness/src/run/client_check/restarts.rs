@@ -64,8 +64,8 @@ impl ClientSelfTest<'_> {
         }
         match stale {
             Some(stale) => SelfTestOutcome::Note(format!(
-                "a write of the value 9 was acknowledged, but after the restart {stale}; check \
-                 that the store keeps its data in the working directory of the `run` command"
+                "a write of the value 9 was acknowledged, but after the restart {stale}; either \
+                 the store lost it, or it keeps its data outside the node's directory"
             )),
             None => SelfTestOutcome::NotExamined(format!(
                 "after the restart, no node served a read {}: {error}",

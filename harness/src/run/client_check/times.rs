@@ -45,7 +45,7 @@ impl RecoveryTimes {
         let missing: Vec<String> = missing.collect();
         if self.restart.is_none() && self.failover.is_none() {
             return SelfTestOutcome::NotExamined(
-                "the store did not resume serving requests".into(),
+                "neither a restart nor a failover could be timed; see the steps above".into(),
             );
         }
         if missing.is_empty() {

@@ -3,6 +3,7 @@
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 use litemap::LiteMap;
 use squall_workloads::{ClientFunction, StoreRequest};
@@ -52,6 +53,13 @@ impl RecentWrites {
         let mut nodes: Vec<_> = state.began_by_node.iter().filter(|it| *it.1 >= since).collect();
         nodes.sort_by_key(|(_, began)| std::cmp::Reverse(**began));
         nodes.into_iter().map(|(node, _)| node.clone()).collect()
+    }
+
+    /// Returns how long the latest write took.
+    pub(crate) fn latest_latency(&self) -> Duration {
+        let state = self.lock();
+        let times = state.acknowledged_at.zip(state.began_by_node.values().max());
+        times.map_or(Duration::ZERO, |(end, began)| end.saturating_duration_since(*began))
     }
 
     /// Returns the time of the latest acknowledgement.

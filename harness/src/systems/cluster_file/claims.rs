@@ -83,6 +83,11 @@ impl ClusterFile {
         }
     }
 
+    /// Returns whether the operations are those of a built-in client, and not the user's choice.
+    pub(crate) fn implies_operations(&self) -> bool {
+        self.protocol().is_some() && self.extensions().operations.is_empty()
+    }
+
     /// Returns whether some reads of registers are sent as listings.
     pub(super) fn lists_keys(&self) -> bool {
         self.operation_entries().contains(&DeclaredOperation::List)

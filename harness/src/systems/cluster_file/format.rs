@@ -220,6 +220,7 @@ impl CommandVariables {
         let number = member.id.trim_start_matches(|character: char| !character.is_ascii_digit());
         self.with("NODE", member.id.clone())
             .with("ID", number.into())
+            .with("ID0", number.parse().map_or(0, |it: u32| it.saturating_sub(1)).to_string())
             .with("IP", member.address.to_string())
     }
 
@@ -446,7 +447,10 @@ mod tests {
     fn only_known_variables_are_expanded() {
         let members = members();
         let variables = CommandVariables::new(&members[1], 3, Path::new("/db"));
-        assert_eq!(variables.expand("$NODE $ID ${IP}:1 $N $FILES/x"), "n2 2 10.0.0.2:1 3 /db/x");
+        assert_eq!(
+            variables.expand("$NODE $ID $ID0 ${IP}:1 $N $FILES/x"),
+            "n2 2 1 10.0.0.2:1 3 /db/x"
+        );
         for other in ["$HOME", "$", "${NODE", "$(date)", "$NODES", "cost: 5$"] {
             assert_eq!(variables.expand(other), other);
         }

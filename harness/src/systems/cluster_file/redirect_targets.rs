@@ -58,6 +58,12 @@ impl RedirectTargets {
         }
     }
 
+    /// Like [`RedirectTargets::resolve`], but a number is a node's `$ID`.
+    pub(super) fn resolve_hint(&self, text: &str) -> Option<Arc<RedirectTarget>> {
+        let prefix = if text.trim().parse::<u32>().is_ok() { "n" } else { "" };
+        self.resolve(&format!("{prefix}{}", text.trim()))
+    }
+
     fn lock(&self) -> MutexGuard<'_, Vec<Arc<RedirectTarget>>> {
         self.0.lock().expect("no holder of this lock panics")
     }

@@ -21,7 +21,7 @@ const PROBE_PAUSE_MIN: Duration = Duration::from_millis(10);
 /// has several leaders.
 const OTHER_CLAIMS_WAIT: Duration = Duration::from_millis(10);
 
-/// Writes that began longer ago than this say nothing about which node leads.
+/// Writes that ended longer ago than this say nothing about which node leads.
 const RECENT: Duration = Duration::from_millis(150);
 
 /// The node that a step targets.
@@ -154,7 +154,9 @@ impl EpisodeRunner {
         }
         let active = self.engine.progress.active_steps();
         let injections = active.iter().filter_map(|step| step.reached_at(FaultMilestone::Injected));
-        let since = injections.fold(Instant::now() - RECENT, Instant::max);
+        // In a slow store, even the latest write began a while ago.
+        let recent = RECENT + self.engine.activity.writes.latest_latency();
+        let since = injections.fold(Instant::now() - recent, Instant::max);
         let mut writers = self.engine.activity.writes.nodes_since(since);
         if !self.sees_writes {
             // Any node may be the one that takes writes, so they take turns.

@@ -111,8 +111,11 @@ impl NodeSurvey {
         let certain = refusals.iter().filter(|it| !it.error().is_some_and(mentions_timeout));
         let refusals = responses(certain.copied());
         lines.add_rules("failed", &refusals, &good);
-        let is_leader = |word: &str| {
-            let named = targets.resolve(word);
+        let is_leader = |label: &str, word: &str| {
+            // A bare number may be a term.
+            let named = targets.resolve_hint(word).filter(|_| {
+                word.parse::<u32>().is_err() || label.to_lowercase().contains("leader")
+            });
             self.effective.iter().any(|it| named.iter().any(|node| node.node == it.write.last_node))
         };
         refusals.iter().any(|it| lines.add_location("leader_hint", it, &is_leader));
@@ -172,7 +175,7 @@ impl NodeSurvey {
         }
         if !self.has_value(read) {
             quotes.push(quote_expecting(read, &format!("the value {value} where `value` says")));
-            let is_value = |word: &str| word == TRIAL_VALUE.to_string();
+            let is_value = |_: &str, word: &str| word == TRIAL_VALUE.to_string();
             read.response.iter().for_each(|it| _ = lines.add_location("value", it, &is_value));
         }
         let is_understood = self.absences().any(|it| it.returned(&ObservedValue::Nothing));
@@ -218,7 +221,9 @@ impl NodeSurvey {
     /// Explains a survey in which no write was read back.
     fn explain_lack_of_service(&self, file: &ClusterFile) -> String {
         let value = describe_value(&self.object.requests("").2);
-        if let Some(TrialWrite { write, read: Some(read), .. }) = self.unread.first() {
+        if let Some(TrialWrite { write, read: Some(read), .. }) =
+            self.unread.iter().find(|it| it.write.error().is_none())
+        {
             let read = quote_expecting(read, &value);
             return format!(
                 "{FAILED}: no node returned a value that was written\n{}\n{read}",

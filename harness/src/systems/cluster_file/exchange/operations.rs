@@ -89,7 +89,7 @@ impl OpeningExchange<'_> {
         let Err(error) = self.try_operations().await else { return Ok(()) };
         let cluster = &self.system.settings.cluster;
         let declared = self.work.declared_operations.first().map(|it| it.name());
-        let is_asked_for = declared.is_some() && !cluster.extensions().operations.is_empty();
+        let is_asked_for = declared.is_some() && !cluster.implies_operations();
         let why = match (error.downcast_ref::<UnsupportedRequest>(), cluster.protocol()) {
             _ if self.is_first || is_asked_for => return Err(error),
             (Some(UnsupportedRequest { why, .. }), Some(_)) => why.clone(),

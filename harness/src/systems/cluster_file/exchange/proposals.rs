@@ -16,6 +16,9 @@ use crate::text_form::{fixed_parts, variable_words};
 const TIMEOUT_PHRASES: &str =
     "timeout,time-out,time out,timed out,time limit,deadline,too long,canceled,cancelled";
 
+/// The start of the line after which a message has the proposed lines.
+pub(crate) const PROPOSAL_HEAD: &str = "set in ";
+
 /// Longer text does not make a readable rule.
 const RULE_BYTES_MAX: usize = 100;
 
@@ -26,6 +29,9 @@ pub(crate) fn mentions_timeout(error: &OperationError) -> bool {
     ["http-408", "http-504"].contains(&&*error.kind)
         || TIMEOUT_PHRASES.split(',').any(|phrase| message.contains(phrase))
 }
+
+/// Decides on a word of a response, given its field's name or the text before it, and the word.
+type IsWanted<'a> = &'a dyn Fn(&str, &str) -> bool;
 
 /// The lines to add to a table of requests. There are none for other clients.
 pub(super) struct ProposedLines {
@@ -84,11 +90,11 @@ impl ProposedLines {
         &mut self,
         field: &str,
         response: &RawResponse,
-        is_wanted: &dyn Fn(&str) -> bool,
+        is_wanted: IsWanted<'_>,
     ) -> bool {
         let json = codec::from_json::<Value>(response.body()).ok();
         let pointer =
-            json.and_then(|json| find_pointer(&json, is_wanted)).filter(|it| !it.is_empty());
+            json.and_then(|json| find_pointer("", &json, is_wanted)).filter(|it| !it.is_empty());
         let location =
             pointer.or_else(|| response.text.lines().find_map(|it| line_expression(it, is_wanted)));
         let old = if field == "value" { &self.table.value } else { &self.table.leader_hint };
@@ -100,7 +106,7 @@ impl ProposedLines {
 impl fmt::Display for ProposedLines {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if !(self.lines.is_empty() || self.name.is_empty()) {
-            write!(f, "\nset in `[{}]`:\n  {}", self.name, self.lines.join("\n  "))?;
+            write!(f, "\n{PROPOSAL_HEAD}`[{}]`:\n  {}", self.name, self.lines.join("\n  "))?;
         }
         Ok(())
     }
@@ -136,7 +142,9 @@ fn candidate_rules(response: &RawResponse) -> impl Iterator<Item = ResponseRule>
         trim(part.strip_suffix('"').filter(|_| is_open).unwrap_or(part))
     });
     let mut parts = Vec::from_iter(parts.filter(|it| it.contains(char::is_alphabetic)));
-    parts.light_sort_by_key(|it| std::cmp::Reverse(it.len()));
+    // Refusals and timeouts often differ only in their message.
+    let has_message = |part: &str| part.contains("\":\"") || part.contains("\": \"");
+    parts.light_sort_by_key(|it| std::cmp::Reverse((has_message(it), it.len())));
     // The whole text, unless it has a key, a value or a time: `{}`, `{"ok":1}` or nothing.
     let text = response.text.trim();
     let is_fixed = variable_words(text).all(|it| it.len() == 1);
@@ -157,10 +165,10 @@ fn candidate_rules(response: &RawResponse) -> impl Iterator<Item = ResponseRule>
     parts.map(|it| ResponseRule::Text(it.into())).chain(whole).chain(status).chain(empty)
 }
 
-fn find_pointer(json: &Value, is_wanted: &dyn Fn(&str) -> bool) -> Option<String> {
+fn find_pointer(label: &str, json: &Value, is_wanted: IsWanted<'_>) -> Option<String> {
     let below = |name: &str, json: &Value| {
-        let name = name.replace('~', "~0").replace('/', "~1");
-        Some(format!("/{name}{}", find_pointer(json, is_wanted)?))
+        let rest = find_pointer(name, json, is_wanted)?;
+        Some(format!("/{}{rest}", name.replace('~', "~0").replace('/', "~1")))
     };
     match json {
         Value::Object(fields) => {
@@ -169,16 +177,16 @@ fn find_pointer(json: &Value, is_wanted: &dyn Fn(&str) -> bool) -> Option<String
             fields.find_map(|(name, it)| below(name, it))
         }
         Value::Array(items) => (0..).zip(items).find_map(|(at, it)| below(&at.to_string(), it)),
-        Value::String(text) => is_wanted(text).then(String::new),
-        other => is_wanted(&other.to_string()).then(String::new),
+        Value::String(text) => is_wanted(label, text).then(String::new),
+        other => is_wanted(label, &other.to_string()).then(String::new),
     }
 }
 
 /// Returns an expression for all of `line`, with a group for the word that `is_wanted`.
-fn line_expression(line: &str, is_wanted: &dyn Fn(&str) -> bool) -> Option<String> {
+fn line_expression(line: &str, is_wanted: IsWanted<'_>) -> Option<String> {
     let mut words = variable_words(line).map(|it| &line[it]).enumerate();
-    let (index, word) = words.find(|(_, it)| is_wanted(it.trim_end_matches('.')))?;
     let (parts, mut expression) = (fixed_parts(line), "^".to_owned());
+    let (index, word) = words.find(|(at, it)| is_wanted(parts[*at], it.trim_end_matches('.')))?;
     for (at, part) in parts.iter().enumerate() {
         expression += &regex::escape(part);
         expression += match at {

@@ -140,6 +140,7 @@ impl OpeningExchange<'_> {
             }
             let is_over = match (&since_effect, survey.problem()) {
                 (_, None) if !self.is_first => true,
+                _ if n_visits < self.members.len() => false,
                 (Some((first, _)), _) if n_visits + 1 < first + self.members.len() => false,
                 (Some((_, [settle, _])), None) => {
                     !self.has_new_refusals(&survey) || settle.is_over()
@@ -163,7 +164,8 @@ impl OpeningExchange<'_> {
             let refusals = survey.refusals().filter(|_| !cluster.extensions().every_node_serves);
             self.system.refusals.learn(refusals);
             let advice = survey.advise_on_refusals(cluster, &self.system.redirect_targets);
-            advice.lines().for_each(self.work.print_note);
+            let slow = self.system.requests.as_ref().and_then(|it| it.warning());
+            advice.lines().chain(slow.as_deref()).for_each(self.work.print_note);
         }
         Ok(())
     }

@@ -139,6 +139,12 @@ fn all_lines_are_proposed_at_once() {
         [r"ok = [{ regex = '\A\{\}\s*\z' }]", "value = '/value'", "absent = ['Code: NotFound']"];
     assert_proposes("command", "", &[grpc], (NotUnderstood, &lines));
 
+    let json = |fields| format!(r#"0 {{"result": null, "leader_hint": {fields}}}"#);
+    let (done, refusal) = (json(r#"null, "error": null"#), json(r#"1, "error": "not leader""#));
+    let (_, message) = examine("tcp", "", &[working(&done, "0 424242", &done), [&refusal; 4]]);
+    assert!(message.contains(r#"failed = ['"error": "not leader"']"#), "{message}");
+    assert!(message.ends_with("leader_hint = '/leader_hint'"), "{message}");
+
     let silent = working("0 ", "0 424242", "0 ");
     assert_proposes("command", "", &[silent], (NotUnderstood, &["ok = [0]", "absent = ['']"]));
 

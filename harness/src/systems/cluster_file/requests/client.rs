@@ -14,11 +14,12 @@ use squall_workloads::{
 };
 use tokio::time::timeout;
 
-use super::super::ClusterFileAdapter;
 use super::super::leaders::LeaderTracker;
 use super::super::readiness::ClientPortTracker;
 use super::super::redirect_targets::{RedirectTarget, RedirectTargets};
 use super::super::redirects::redirect_to;
+use super::super::{ClusterFileAdapter, NO_PROCESS_READY};
+use super::command::CommandTurn;
 use super::tcp::LineConnection;
 use super::{RequestProtocol, RequestTemplate, command};
 use crate::client::raw_exchange::{RawExchange, RawResponse, ResponseStatus};
@@ -30,7 +31,7 @@ use crate::systems::protocols::UNSUPPORTED;
 enum RequestChannel {
     Http(HttpConnection),
     Line(LineConnection),
-    Command(Command),
+    Command(Command, CommandTurn),
 }
 
 /// A client for `[http]`, `[tcp]` or `[command]`.
@@ -126,7 +127,10 @@ impl RequestClient {
             RequestTemplate::Command(template) => {
                 let line = command::shell_line(template, &variables).map_err(unsupported)?;
                 let shell = variables.shell(&line, &self.place.0, &self.place.1);
-                Ok((variables.expand(&line), RequestChannel::Command(shell)))
+                // Give up before the caller does, which would take the node for unreachable.
+                let turn = timeout(deadline * 9 / 10, self.protocol.commands.take_turn()).await;
+                let turn = turn.map_err(|_| OperationError::new("client", NO_PROCESS_READY))?;
+                Ok((variables.expand(&line), RequestChannel::Command(shell, turn)))
             }
         }
     }
@@ -150,10 +154,12 @@ impl RequestClient {
                 connection.exchange(request, &self.protocol.framing).await.map_err(lost)?,
                 None,
             )),
-            RequestChannel::Command(shell) => match command::run(shell).await {
-                Ok(response) => Ok((response, None)),
-                Err(error) => Err(OperationError::new("client", error.to_string())),
-            },
+            RequestChannel::Command(shell, turn) => {
+                match self.protocol.commands.run(shell, turn).await {
+                    Ok(response) => Ok((response, None)),
+                    Err(error) => Err(OperationError::new("client", error.to_string())),
+                }
+            }
         }
     }
 
@@ -175,10 +181,7 @@ impl RequestClient {
             ClientOutcome::Unknown(note) => (note, redirect.is_some()),
             conclusive => return conclusive,
         };
-        let hinted = rules.leader_hint(response).and_then(|hint| {
-            let is_number = hint.trim().parse::<u32>().is_ok();
-            self.targets.resolve(&format!("{}{}", if is_number { "n" } else { "" }, hint.trim()))
-        });
+        let hinted = rules.leader_hint(response).and_then(|it| self.targets.resolve_hint(&it));
         let hinted = hinted.map(|it| it.node.clone()).filter(|it| it != self.node());
         match (hinted, redirect) {
             (Some(leader), _) if rules.is_declared_failure(response) => redirect_to(leader),

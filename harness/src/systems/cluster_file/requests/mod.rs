@@ -12,10 +12,12 @@ mod tcp;
 mod tests;
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use squall_workloads::{ClientFunction, ClientOperation, OperationArgument};
 
 pub(super) use self::client::{RequestClient, add_leader_hint_or_fail_read};
+use self::command::CommandGate;
 use self::http::HttpRequestTemplate;
 pub(super) use self::http::encode_path;
 pub(crate) use self::rules::{ERROR_IN_RESPONSE, UNMATCHED_RESPONSE};
@@ -23,6 +25,9 @@ pub(super) use self::rules::{ResponseRules, parse_json_value};
 pub(crate) use self::table::{RequestTable, RequestTransport, ResponseRule};
 use self::tcp::TcpFraming;
 use super::format::{ClusterFile, CommandVariables};
+
+/// The next value of `$REQUEST_ID`, for stores that deduplicate requests.
+static NEXT_REQUEST_ID: AtomicU64 = AtomicU64::new(1);
 
 /// A request in the form that its transport needs.
 #[derive(Debug)]
@@ -55,6 +60,7 @@ pub(super) struct RequestProtocol {
     templates: BTreeMap<&'static str, RequestTemplate>,
     rules: ResponseRules,
     framing: TcpFraming,
+    commands: CommandGate,
 }
 
 impl RequestProtocol {
@@ -73,7 +79,12 @@ impl RequestProtocol {
             Ok((field, parsed.map_err(|why| format!("`{}.{field}`: {why}", transport.name()))?))
         });
         let templates = templates.collect::<Result<_, String>>()?;
-        Ok(Some(RequestProtocol { templates, rules, framing }))
+        Ok(Some(RequestProtocol { templates, rules, framing, commands: CommandGate::new() }))
+    }
+
+    /// Returns a warning if the commands that have run so far were slow.
+    pub(super) fn warning(&self) -> Option<String> {
+        self.commands.warning()
     }
 
     /// Returns the template for `operation` and the variables to expand it with, or `None` if the
@@ -91,7 +102,8 @@ impl RequestProtocol {
             (ClientFunction::Cas, OperationArgument::Pair(old, it)) => ("cas", old, Some(it)),
             _ => return None,
         };
-        let mut variables = variables.with("KEY", operation.key.to_string());
+        let id = NEXT_REQUEST_ID.fetch_add(1, Ordering::Relaxed).to_string();
+        let mut variables = variables.with("KEY", operation.key.to_string()).with("REQUEST_ID", id);
         for (name, number) in [("EXPECTED", expected), ("VALUE", value)] {
             variables =
                 number.into_iter().fold(variables, |all, it| all.with(name, it.to_string()));

@@ -215,7 +215,7 @@ async fn a_key_is_data_in_a_command() {
         let variables = CommandVariables::default().with("KEY", key.into());
         let line = command::shell_line(template, &variables)?;
         let mut shell = variables.shell(&line, "/usr/bin:/bin", dir.path());
-        Ok::<_, String>(command::run(&mut shell).await.unwrap())
+        Ok::<_, String>(CommandGate::new().run(&mut shell, &mut None).await.unwrap())
     };
     let quoted = r#"printf '{"k": "$KEY"}'; echo "$KEY" >&2; exit 3"#;
     let response = run(quoted, "k1").await.unwrap();
