@@ -6,7 +6,7 @@ use std::ops::Range;
 /// negative numbers do not count, because they often stand for `false` or for an error.
 pub(crate) fn variable_words(text: &str) -> impl Iterator<Item = Range<usize>> {
     let words = text.split(|it: char| !it.is_ascii_alphanumeric() && !"_.+/-".contains(it));
-    let is_code = |word: &str| word.parse::<i64>().is_ok_and(|number| number <= 0);
+    let is_code = |word: &str| word == "0" || word.parse::<i64>().is_ok_and(|number| number < 0);
     words.filter(move |it| it.contains(|it: char| it.is_ascii_digit()) && !is_code(it)).map(
         |word| {
             let start = word.as_ptr().addr() - text.as_ptr().addr();

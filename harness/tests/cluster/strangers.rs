@@ -38,13 +38,18 @@ fn add_proposed_lines(squall: &Squall, output: &CapturedOutput) {
 
 #[test]
 fn a_line_protocol_gets_a_verdict_at_the_second_run() {
-    let table = "[tcp]\nread = 'GET $KEY'\nwrite = 'SET $KEY $VALUE'";
+    let table = "[tcp]\nread = 'GET $KEY'\nwrite = 'SET $KEY $VALUE'\n\
+        cas = 'CAS $KEY $EXPECTED $VALUE'";
     let Some(squall) = store("lines", table) else { return };
     let squall = squall.with_default_output();
     let first = run_subcommand(&squall, "run", CALM);
     assert!(expect_exit_code(&first, 255).contains("response of n1: stored"), "{}", first.text());
     add_proposed_lines(&squall, &first);
-    run_store(&squall, CALM, 0);
+    let output = run_store(&squall, CALM, 0);
+    assert!(
+        output.contains("ok = ['stored', 'swapped']") && output.contains("mismatch = ['differs']"),
+        "{output}"
+    );
     assert!(read_result(&squall, "history.jsonl").contains(r#""from":"n2""#));
     assert!(read_result(&squall, "exchange.txt").contains("request to n3:    SET squall-"));
 }
@@ -129,7 +134,7 @@ fn a_redis_server_with_only_get_and_set_is_tested_with_those() {
 #[ignore = "nightly: waits for the workloads that the server lacks"]
 fn a_redis_server_that_acknowledges_any_command_is_not_accused_of_losing_deletes() {
     let Some(squall) = store("resp agrees", "protocol = 'redis'") else { return };
-    assert!(run_store(&squall, CALM, 0).contains("register with `delete`"));
+    assert!(run_store(&squall, CALM, 0).contains("`cas`, register with `delete`"));
 }
 
 #[test]

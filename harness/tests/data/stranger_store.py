@@ -8,6 +8,7 @@ import threading
 from http.server import BaseHTTPRequestHandler
 
 habits, leads, data = sys.argv[1:], os.environ["ID"] == "1", {}
+lock = threading.Lock()
 is_stuck = "stuck" in habits and os.path.exists("started")
 open("started", "w").close()
 
@@ -52,8 +53,15 @@ class Lines(socketserver.StreamRequestHandler):
         words = self.rfile.readline().decode().split()
         if not leads:
             self.wfile.write(b"REDIRECT n1:8080")
+        elif len(words) == 4:
+            with lock:
+                matches = data.get(words[1]) == words[2]
+                if matches:
+                    write(words[1], words[3])
+            self.wfile.write(b"swapped" if matches else b"differs")
         elif len(words) == 3:
-            write(*words[1:])
+            with lock:
+                write(*words[1:])
             self.wfile.write(b"stored")
         elif words:
             self.wfile.write(f"{words[1]} = {data.get(words[1], 'nil')}".encode())

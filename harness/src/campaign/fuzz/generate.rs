@@ -17,6 +17,7 @@ use crate::plan::schedule::episode::EPISODES;
 use crate::plan::{RunPlan, fault_info};
 use crate::sandbox::disks;
 use crate::seed::generator;
+use crate::server_url::WireProtocol;
 use crate::systems::SystemPlan;
 
 /// Maximum number of attempts at drawing random options that work together. A draw is rejected if,
@@ -267,7 +268,7 @@ impl RunGenerator<'_> {
         let transactions = match system {
             "quorum" => None,
             "raft" | "etcd" => Some(TRANSACTIONS),
-            _ if !has_client => None,
+            _ if !has_client || file.as_ref().is_some_and(may_lack_transactions) => None,
             _ => Some(TRANSACTIONS_OF_ANY_LEVEL),
         };
         let transactions = transactions.filter(|_| rng.random_range(0..100) < TRANSACTIONS_PERCENT);
@@ -299,6 +300,13 @@ impl RunGenerator<'_> {
         }
         Some(given.or(&drawn))
     }
+}
+
+/// Returns whether the store may be a Redis server without `MULTI`. A default run tests its
+/// transactions if it has them, whereas a run with one workload would fail.
+fn may_lack_transactions(planner: &Planner) -> bool {
+    matches!(&planner.store, SystemPlan::ClusterFile(it)
+        if it.cluster.protocol() == Some(WireProtocol::Redis))
 }
 
 /// Returns whether a cluster file claims to survive power failures, and leaves the disk rules open.

@@ -5,6 +5,8 @@ use std::fs::File;
 use std::io::{BufRead, BufReader};
 
 use serde_json::Value;
+use squall_checker::history::operation::Outcome;
+use squall_checker::linearizability::WitnessRow;
 use squall_checker::seconds::seconds_with_digits;
 use squall_checker::sorting::LightSort as _;
 use squall_checker::verdict::Verdict;
@@ -50,8 +52,15 @@ pub(super) fn quote_responses(
             shown.process, shown.invoked
         ))
     });
-    let title = "responses to the operations of the counterexample".into();
-    Some(NodeQuotation { title, lines: lines.collect(), excerpt: Vec::new() })
+    let lines = Vec::from_iter(lines);
+    // A rule that takes an open outcome for a failure makes a correct store invalid.
+    let is_failed_write = |row: &WitnessRow| row.outcome == Outcome::Fail && row.f == "write";
+    let excerpt = rows.iter().zip(&lines).filter(|it| is_failed_write(it.0)).map(|it| it.1.clone());
+    let excerpt = Vec::from_iter(excerpt.take(1));
+    let doubt =
+        if excerpt.is_empty() { "" } else { "; `failed` must match only requests without effect" };
+    let title = format!("responses to the operations of the counterexample{doubt}");
+    Some(NodeQuotation { title, lines, excerpt })
 }
 
 /// Returns the values that the counterexample writes, each with its key and the time of its write.

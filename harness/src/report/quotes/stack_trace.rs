@@ -11,6 +11,12 @@ const LINES_MAX: usize = 40;
 
 const PYTHON_HEAD: &str = "Traceback (most recent call last):";
 
+/// How Python joins the trace of an exception to that of its cause.
+const PYTHON_CHAIN: [&str; 2] = ["During handling of the above", "The above exception was"];
+
+/// The last line of a trace of Python.
+static PYTHON_MESSAGE: LazyLock<Regex> = LazyLock::new(|| compile(r"^[\w.]+(: |:?$)"));
+
 fn compile(text: &str) -> Regex {
     Regex::new(&format!("(?-u){text}")).expect("it is valid")
 }
@@ -27,12 +33,14 @@ static HEAD: LazyLock<Regex> = LazyLock::new(|| {
 
 /// The first frame of a trace whose message can be any line.
 static FIRST_FRAME: LazyLock<Regex> = LazyLock::new(|| {
-    compile(r"^\s+at \S.*(\S\(.*\)|:\d+:\d+\)?)( .*)?$|^\s*#0 +0x|^goroutine \d+ \[running")
+    compile(
+        r"^\s+at \S.*(\S\(.*\)|[[:alpha:]]:\d+:\d+\)?)( .*)?$|^\s*#0 +0x|^goroutine \d+ \[running",
+    )
 });
 
 /// A line that continues a trace.
 static SEQUEL: LazyLock<Regex> = LazyLock::new(|| {
-    compile(r"^(\s|$|goroutine |created by |Caused by|\[signal |stack backtrace|#\d|\S+\(.*\)$)")
+    compile(r"^(\s|goroutine |created by |Caused by|\[signal |stack backtrace|#\d|\S+\(.*\)$)")
 });
 
 /// Returns the time and the lines of the first trace in one log.
@@ -50,14 +58,19 @@ fn find_trace(mut log: impl Iterator<Item = (u64, String)>) -> Option<(u64, Vec<
     })?;
     // Python ends with its message, and Rust puts it on the second line.
     let (is_python, is_rust) = (lines[0].contains(PYTHON_HEAD), lines[0].contains("panicked at "));
-    for (_, line) in log.take(if is_python { 50 * LINES_MAX } else { LINES_MAX }) {
-        let is_sequel = SEQUEL.is_match(line.as_bytes()) || (is_rust && lines.len() == 1);
-        if is_sequel || is_python {
-            lines.extend(Some(line).filter(|it| !it.is_empty()));
-        }
+    let mut has_message = false;
+    for (_, line) in
+        log.take(if is_python { 50 * LINES_MAX } else { LINES_MAX }).filter(|it| !it.1.is_empty())
+    {
+        let is_sequel = match is_python {
+            true => !has_message || PYTHON_CHAIN.iter().any(|it| line.starts_with(it)),
+            false => SEQUEL.is_match(line.as_bytes()) || (is_rust && lines.len() == 1),
+        };
         if !is_sequel {
             break;
         }
+        has_message = PYTHON_MESSAGE.is_match(line.as_bytes());
+        lines.push(line);
     }
     if lines.len() > LINES_MAX + 2 {
         lines.splice(1..lines.len() - LINES_MAX, ["…".to_owned()]);

@@ -41,6 +41,11 @@ fn the_traces_of_six_languages_are_quoted_whole() {
             "TypeError",
         ),
         ("terminate called after throwing an instance of 'E'\n  what():  bad log", "bad log"),
+        (
+            "Traceback (most recent call last):\n  File \"a\"\nKeyError\n\nDuring handling of the above\n\n\
+             Traceback (most recent call last):\nException in thread T:\n  File \"b\"\nOSError: last",
+            "OSError: last",
+        ),
         ("kv: raft.cc:9: void f(): Assertion `i > 0' failed.", "raft.cc"),
     ] {
         let found = first_trace(&[(3, &format!("started\n{trace}\nINFO elected"))]).expect(trace);

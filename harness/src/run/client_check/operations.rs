@@ -75,7 +75,7 @@ impl ClientSelfTest<'_> {
                     if is_declared =>
                 {
                     return SelfTestOutcome::Wrong(format!(
-                        "the cluster file declares `{name}`, but {why}; fix the client or the \
+                        "the cluster file declares `{name}`, but {why}; fix the client, its rules or the \
                          store, or remove the operation from the file"
                     ));
                 }

@@ -10,7 +10,8 @@ data: dict[str, str] = {}
 if os.path.exists("log"):
     with open("log") as old:
         # The last line may have been cut by a crash.
-        data.update(line.split() for line in old if line.endswith("\n"))
+        entries = [line.split() for line in old if line.endswith("\n")]
+    data.update((key, value) for key, value in entries)
 log, lock = os.open("log.new", os.O_WRONLY | os.O_CREAT | os.O_TRUNC), threading.Lock()
 
 

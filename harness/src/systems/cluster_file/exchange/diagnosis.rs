@@ -2,16 +2,19 @@
 //! that the second run works.
 
 use squall_checker::history::mark::REFUSED;
-use squall_workloads::{ClientOutcome, ObservedValue, OperationError};
+use squall_workloads::{ClientOutcome, OperationError};
 
 use super::super::ClusterFile;
 use super::super::redirect_targets::RedirectTargets;
 use super::super::requests::RequestTransport;
 use super::operations::{TRIAL_VALUE, TrialObject};
-use super::proposals::{ProposedLines, mentions_timeout};
+use super::proposals::{ProposedLines, is_followers_response, mentions_timeout};
 use super::survey::{NodeResponses, NodeSurvey, TrialWrite};
 use super::{ExchangeAttempt, FAILED};
 use crate::client::raw_exchange::{RawResponse, ResponseStatus, describe_value};
+
+/// The note on a response that is safe, but makes the run weaker.
+pub(super) const UNMATCHED: &str = "no rule matches this response, so its outcome is unknown";
 
 /// Why a run cannot begin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,7 +39,9 @@ impl NodeResponses {
     }
 }
 
-fn responses<'a>(all: impl IntoIterator<Item = &'a ExchangeAttempt>) -> Vec<&'a RawResponse> {
+pub(super) fn responses<'a>(
+    all: impl IntoIterator<Item = &'a ExchangeAttempt>,
+) -> Vec<&'a RawResponse> {
     all.into_iter().flat_map(|it| &it.response).collect()
 }
 
@@ -44,15 +49,29 @@ fn quote_expecting(attempt: &ExchangeAttempt, expected: &str) -> String {
     format!("{}\n  expected:         {expected}", attempt.quote())
 }
 
+/// Describes requests of which none succeeded, and quotes one of each form.
+pub(super) fn describe_failures<'a>(
+    summary: &str,
+    attempts: impl Iterator<Item = &'a ExchangeAttempt>,
+) -> String {
+    let mut attempts = Vec::from_iter(attempts);
+    attempts.dedup_by(|one, other| {
+        one.has_form_of(other) && one.is_unanswered() == other.is_unanswered()
+    });
+    let quotes: String = attempts.iter().take(3).map(|it| it.quote() + "\n").collect();
+    format!("{FAILED}: {summary}\n{quotes}  expected:         a success")
+}
+
 impl NodeSurvey {
     /// Returns whether the node's last response to a read of a written key had the value.
-    fn serves_reads(&self, node: &NodeResponses) -> bool {
+    pub(super) fn serves_reads(&self, node: &NodeResponses) -> bool {
         node.trial.read.iter().chain(&node.written).any(|read| self.shows_value(read))
     }
 
     /// Returns how the nodes that serve reads respond for an unused key.
     fn absences(&self) -> impl Iterator<Item = &ExchangeAttempt> {
-        self.nodes.values().filter(|it| self.serves_reads(it)).flat_map(|it| &it.unwritten)
+        let serving = self.nodes.values().filter(|it| self.serves_reads(it));
+        self.absence.iter().chain(serving.flat_map(|it| &it.unwritten))
     }
 
     /// Returns the successes whose form no working node has, and that had no effect: writes that
@@ -68,8 +87,7 @@ impl NodeSurvey {
     }
 
     pub(super) fn problem(&self) -> Option<SurveyProblem> {
-        let has_absence = self.object != TrialObject::Register
-            || self.absences().any(|it| it.returned(&ObservedValue::Nothing));
+        let has_absence = self.object != TrialObject::Register || self.absence.is_some();
         let has_response = self.absences().any(|it| it.response.is_some());
         match self.working() {
             Some(_) if has_absence => {
@@ -82,8 +100,8 @@ impl NodeSurvey {
 
     /// Returns the errors with which nodes refuse to read a key that another node returns.
     pub(super) fn refusals(&self) -> impl Iterator<Item = &OperationError> {
-        let refusing = self.nodes.values().filter(|it| !self.serves_reads(it));
-        let reads = refusing.flat_map(|it| it.written.iter().chain(&it.unwritten));
+        let refusing = self.nodes.iter().filter(|(name, _)| !self.served.contains(*name));
+        let reads = refusing.flat_map(|(_, it)| it.written.iter().chain(&it.unwritten));
         let errors = reads.filter(|it| !it.is_unanswered()).filter_map(ExchangeAttempt::error);
         errors.filter(|it| it.kind != REFUSED && !mentions_timeout(it))
     }
@@ -108,9 +126,6 @@ impl NodeSurvey {
     ) {
         let good = self.effective.iter().flat_map(|it| it.read.iter().chain([&it.write]));
         let good = responses(good.chain(self.absences()));
-        let certain = refusals.iter().filter(|it| !it.error().is_some_and(mentions_timeout));
-        let refusals = responses(certain.copied());
-        lines.add_rules("failed", &refusals, &good);
         let is_leader = |label: &str, word: &str| {
             // A bare number may be a term.
             let named = targets.resolve_hint(word).filter(|_| {
@@ -118,27 +133,45 @@ impl NodeSurvey {
             });
             self.effective.iter().any(|it| named.iter().any(|node| node.node == it.write.last_node))
         };
+        // An error such as "no quorum" can precede the effect, and is safe as an unknown outcome.
+        let is_certain = |it: &&ExchangeAttempt| {
+            it.error().is_none()
+                || it.response.iter().any(|it| is_followers_response(it, &is_leader))
+        };
+        let refusals = responses(refusals.iter().copied().filter(is_certain));
+        lines.add_rules("failed", &refusals, &good);
         refusals.iter().any(|it| lines.add_location("leader_hint", it, &is_leader));
     }
 
-    /// Returns a note on the nodes whose responses leave their writes with an unknown outcome.
-    pub(super) fn advise_on_refusals(
+    /// Returns the writes that were acknowledged in a prompt form, and those in another form whose
+    /// effect came only later.
+    fn prompt_and_delayed_writes(&self) -> [Vec<&ExchangeAttempt>; 2] {
+        let has_prompt = self.effective.iter().any(|it| !it.is_delayed);
+        [false, true].map(|is_delayed| {
+            let own =
+                self.effective.iter().filter(|it| (it.is_delayed && has_prompt) == is_delayed);
+            own.map(|it| &it.write).collect()
+        })
+    }
+
+    /// Returns notes on responses that make a run weaker, or that may not mean what they count as.
+    pub(super) fn advise_on_responses(
         &self,
         file: &ClusterFile,
         targets: &RedirectTargets,
     ) -> String {
-        let mut lines = ProposedLines::new(file);
+        let (mut failed, mut ok) = (ProposedLines::new(file), ProposedLines::new(file));
         let unknown =
             self.rejected_writes().filter(|it| matches!(it.outcome, ClientOutcome::Unknown(_)));
         let unknown = Vec::from_iter(unknown);
-        self.propose_refusals(&mut lines, &unknown, targets);
-        match (unknown.first(), lines.to_string()) {
-            (Some(first), lines) if !lines.is_empty() => format!(
-                "note: no rule matches this response, so such writes have an unknown outcome\n{}{lines}",
-                first.quote()
-            ),
-            _ => String::new(),
+        self.propose_refusals(&mut failed, &unknown, targets);
+        let [prompt, mut delayed] = self.prompt_and_delayed_writes();
+        delayed.retain(|it| it.error().is_none());
+        if !delayed.is_empty() {
+            ok.add_rules("ok", &responses(prompt), &responses(delayed.iter().copied()));
         }
+        let doubt = "this response counts as a success, but its write appeared only later";
+        failed.to_note(UNMATCHED, &unknown) + &ok.to_note(doubt, &delayed)
     }
 
     /// Returns the message for `problem`: its summary, the requests that show it, and the remedy.
@@ -164,8 +197,12 @@ impl NodeSurvey {
         let refusals = Vec::from_iter(hidden.iter().copied().chain(undeclared));
         let (write, read) = (&effective.write, effective.read.as_ref().unwrap_or(&effective.write));
         let mut others = responses(refusals.iter().copied());
-        if write.error().is_some() || !hidden.is_empty() {
-            lines.add_rules("ok", &responses([write]), &others);
+        let [prompt, delayed] = self.prompt_and_delayed_writes();
+        others.extend(responses(delayed.iter().copied()));
+        if write.error().is_some() || !hidden.is_empty() || !delayed.is_empty() {
+            // Text that reads have too may be a greeting.
+            lines.common_text = responses([read]).iter().map(|it| it.text.as_str()).collect();
+            lines.add_rules("ok", &responses(prompt), &others);
         }
         if write.error().is_some() {
             quotes.push(quote_expecting(
@@ -178,7 +215,7 @@ impl NodeSurvey {
             let is_value = |_: &str, word: &str| word == TRIAL_VALUE.to_string();
             read.response.iter().for_each(|it| _ = lines.add_location("value", it, &is_value));
         }
-        let is_understood = self.absences().any(|it| it.returned(&ObservedValue::Nothing));
+        let is_understood = self.absence.is_some();
         let absence = self.absences().min_by_key(|it| it.is_unanswered());
         if let Some(absence) = absence.filter(|_| !is_understood) {
             quotes.push(quote_expecting(absence, "no value, as the key was never written"));
@@ -230,24 +267,22 @@ impl NodeSurvey {
                 write.quote()
             );
         }
-        let mut writes = Vec::from_iter(self.nodes.values().map(|it| &it.trial.write));
-        writes.dedup_by(|one, other| {
-            one.has_form_of(other) && one.is_unanswered() == other.is_unanswered()
-        });
-        let quotes = Vec::from_iter(writes.iter().take(3).map(|it| it.quote()));
-        let lacks_type = file.request_transport() == Some(RequestTransport::Http)
-            && writes.iter().any(|it| {
-                it.request.contains(r"\n\n{")
-                    && !it.request.to_lowercase().contains("content-type")
-                    && it.response.iter().any(|it| matches!(it.code(), Some(400 | 415 | 422)))
-            });
-        let hint = match lacks_type {
-            true => "\nthe request has a JSON body, but no header `Content-Type: application/json`",
-            false => "",
+        let writes = self.nodes.values().map(|it| &it.trial.write);
+        let lacks_type = |it: &ExchangeAttempt| {
+            it.request.contains(r"\n\n{")
+                && !it.request.to_lowercase().contains("content-type")
+                && it.response.iter().any(|it| matches!(it.code(), Some(400 | 415 | 422)))
         };
-        format!(
-            "{FAILED}: no node acknowledged a write\n{}\n  expected:         a success{hint}",
-            quotes.join("\n")
-        )
+        let hint = match file.request_transport() {
+            Some(RequestTransport::Http) if writes.clone().any(lacks_type) => {
+                "\nthe request has a JSON body, but no header `Content-Type: application/json`"
+            }
+            Some(RequestTransport::Tcp) if !self.unread.is_empty() => {
+                "\nif a response has several lines or follows a greeting, `response_end` must \
+                 match its end"
+            }
+            _ => "",
+        };
+        describe_failures("no node acknowledged a write", writes) + hint
     }
 }

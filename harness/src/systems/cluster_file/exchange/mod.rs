@@ -17,7 +17,7 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use squall_nemeses::deadline::AdaptiveDeadline;
 use squall_workloads::{
-    ClientOutcome, IdempotencyKey, MISMATCH, ObservedValue, OperationError, StoreClient,
+    ClientOutcome, IdempotencyKey, ObservedValue, OperationArgument, OperationError, StoreClient,
     StoreRequest,
 };
 
@@ -28,7 +28,7 @@ use super::client_processes::START_TIMED_OUT;
 use crate::client::raw_exchange::{RawExchange, RawResponse, describe_value, quote_line};
 use crate::secrets::hide;
 use crate::systems::protocols::UNSUPPORTED;
-use crate::systems::{Member, System, WorkloadRequirements};
+use crate::systems::{Member, System, SystemSettings, WorkloadRequirements};
 
 /// Time allowed for a healthy cluster to serve one operation. It is generous because some stores
 /// elect a leader only after they report being ready.
@@ -56,6 +56,15 @@ pub(super) fn avoid_keys_of_worker() {
 /// Returns an unused key. Exchanges run concurrently, and all objects may share one namespace.
 fn new_key() -> String {
     format!("squall-trial{}", NEXT_KEY_NUMBER.fetch_add(1, Ordering::Relaxed))
+}
+
+fn describe_request(request: &StoreRequest) -> String {
+    match request.operation() {
+        Ok(it) if !it.f.is_read_only() && it.argument == OperationArgument::None => {
+            format!("delete {}", it.key)
+        }
+        _ => request.to_string(),
+    }
 }
 
 /// The error for a request that a node answered with `unsupported`.
@@ -160,6 +169,9 @@ impl<'a> OpeningExchange<'a> {
         request: &StoreRequest,
         timeout: Duration,
     ) -> Result<ExchangeAttempt> {
+        if let Some(rate) = self.system.settings.ops_per_second_max() {
+            tokio::time::sleep(Duration::from_secs(1) / rate).await;
+        }
         let has_program = self.system.settings.cluster.client.is_some();
         let patience = if has_program { PROGRAM_TIMEOUT } else { timeout };
         let prepared = client.prepare(request, IdempotencyKey(1), patience).await;
@@ -182,7 +194,9 @@ impl<'a> OpeningExchange<'a> {
         let attempt = ExchangeAttempt {
             node,
             last_node: client.node().to_owned(),
-            request: quote_line(raw.request.unwrap_or_else(|| request.to_string()).trim_end()),
+            request: quote_line(
+                raw.request.unwrap_or_else(|| describe_request(request)).trim_end(),
+            ),
             response: raw.response.map(hidden),
             outcome,
         };
@@ -219,11 +233,8 @@ impl<'a> OpeningExchange<'a> {
         for member in self.visits() {
             let mut client = self.system.client(member, "trial");
             let attempt = self.send(&mut *client, &request, ATTEMPT_TIMEOUT).await?;
-            // A compare-and-set was executed even if an earlier attempt has set the value.
-            let is_executed = attempt.error().is_none_or(|it| it.kind == MISMATCH);
-            if is_executed
-                && (expected.is_empty() || expected.iter().any(|it| attempt.returned(it)))
-            {
+            let is_expected = expected.is_empty() || expected.iter().any(|it| attempt.returned(it));
+            if attempt.error().is_none() && is_expected {
                 return Ok(());
             }
             last = attempt.quote();

@@ -1,18 +1,24 @@
 //! The requests that the opening exchange sends for each workload.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use anyhow::{Result, anyhow};
+use anyhow::{Context, Result, anyhow, bail};
 use squall_workloads::{
     ClientFunction, ClientMicroOp, ClientOperation, ClientOutcome, ClientTransaction,
-    IdempotencyKey, ObservedValue, OperationArgument, StoreClient, StoreRequest,
+    IdempotencyKey, MISMATCH, ObservedValue, OperationArgument, StoreClient, StoreRequest,
     TransactionWorkloadKind,
 };
 
 use super::super::OptionalOperation;
 use super::super::program_client::ProgramClient;
 use super::super::sql_setup::set_up_sql_table;
-use super::{OpeningExchange, SHORT_ATTEMPT_TIMEOUT, UnsupportedRequest, new_key};
+use super::diagnosis::{UNMATCHED, describe_failures, responses};
+use super::proposals::ProposedLines;
+use super::{
+    ATTEMPT_TIMEOUT, ExchangeAttempt, OpeningExchange, RETRY_DELAY, SHORT_ATTEMPT_TIMEOUT,
+    UnsupportedRequest, new_key,
+};
 use crate::server_url::WireProtocol;
 use crate::systems::System;
 
@@ -94,7 +100,7 @@ impl OpeningExchange<'_> {
             _ if self.is_first || is_asked_for => return Err(error),
             (Some(UnsupportedRequest { why, .. }), Some(_)) => why.clone(),
             // Small servers have no common way to reject a command.
-            (None, Some(WireProtocol::Redis)) => format!("{error:#}"),
+            (None, Some(WireProtocol::Redis)) => "see exchange.txt for the responses".into(),
             _ => return Err(error),
         };
         Err(MissingFeature { operation: declared, why }.into())
@@ -132,36 +138,92 @@ impl OpeningExchange<'_> {
         }
     }
 
-    /// Tries compare-and-set, delete and listings, as far as the workload uses them.
+    /// Checks that a node executes `operation`. Each attempt has a key of its own, as the effect of an
+    /// earlier one could pass for a result.
     ///
-    /// An update may have the wrong effect: that is a bug of the store, for which the checker gives
+    /// The update may have the wrong effect: that is a bug of the store, for which the checker gives
     /// a counterexample. Only a value that it cannot have written shows that the client took the
     /// operation for another one. An operation that the file does not declare must have its effect.
+    async fn try_update(&self, operation: OptionalOperation, is_declared: bool) -> Result<()> {
+        use ObservedValue::{Nothing, Number};
+        let (function, argument, effect) = match operation {
+            OptionalOperation::Cas => {
+                (ClientFunction::Cas, OperationArgument::Pair(Some(7), 8), Number(8))
+            }
+            OptionalOperation::Delete => (ClientFunction::Write, OperationArgument::None, Nothing),
+        };
+        let (limit, mut attempts) = (self.deadline(), BTreeMap::new());
+        for member in self.visits() {
+            let key = &*new_key();
+            self.require(ClientOperation::write(key, 7), &[]).await?;
+            let mut client = self.system.client(member, "trial");
+            let mut send = async |f, argument| {
+                self.send(
+                    &mut *client,
+                    &ClientOperation::new(f, key, argument).into(),
+                    ATTEMPT_TIMEOUT,
+                )
+                .await
+            };
+            let update = send(function, argument).await?;
+            let is_unmatched =
+                update.response.is_some() && update.error().is_some() && update.may_be_success();
+            let read = match is_unmatched {
+                true => Some(send(ClientFunction::Read, OperationArgument::None).await?),
+                false => None,
+            };
+            if update.error().is_none_or(|it| it.kind == MISMATCH && is_declared)
+                || read.is_some_and(|it| it.returned(&effect))
+            {
+                let differing =
+                    match self.system.requests.is_some() && operation == OptionalOperation::Cas {
+                        true => Some(send(function, OperationArgument::Pair(Some(5), 7)).await?),
+                        false => None,
+                    };
+                self.advise_on_update(&update, differing.as_ref());
+                drop(client);
+                let possible = [effect, Number(8), Number(7), Nothing];
+                return self
+                    .require(
+                        ClientOperation::read(key),
+                        &possible[..if is_declared { 4 } else { 1 }],
+                    )
+                    .await;
+            }
+            attempts.insert(&member.id, update);
+            if limit.is_over() {
+                break;
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+        bail!(describe_failures("no node served a request", attempts.values()))
+    }
+
+    /// Prints the rules that a successful `update` and a compare-and-set of a `differing` value lack.
+    fn advise_on_update(&self, update: &ExchangeAttempt, differing: Option<&ExchangeAttempt>) {
+        for (field, attempt, other) in
+            [("ok", Some(update), differing), ("mismatch", differing, Some(update))]
+        {
+            let Some(attempt) =
+                attempt.filter(|it| matches!(it.outcome, ClientOutcome::Unknown(_)))
+            else {
+                continue;
+            };
+            let mut lines = ProposedLines::new(&self.system.settings.cluster);
+            lines.add_rules(field, &responses([attempt]), &responses(other));
+            lines.to_note(UNMATCHED, &[attempt]).lines().for_each(self.work.print_note);
+        }
+    }
+
+    /// Tries compare-and-set, delete and listings, as far as the workload uses them.
     async fn try_optional_operations(&self) -> Result<()> {
         for operation in OptionalOperation::ALL {
             let is_declared = self.work.declared_operations.contains(&operation);
-            let is_sent = operation == OptionalOperation::Cas
-                && self.work.functions.contains(&ClientFunction::Cas);
-            let (function, argument) = match operation {
-                _ if !(is_declared || is_sent) => continue,
-                OptionalOperation::Cas => {
-                    (ClientFunction::Cas, OperationArgument::Pair(Some(7), 8))
-                }
-                OptionalOperation::Delete => (ClientFunction::Write, OperationArgument::None),
-            };
-            let key = &*new_key();
-            let possible =
-                [ObservedValue::Number(8), ObservedValue::Number(7), ObservedValue::Nothing];
-            let possible = if is_declared { &possible[..] } else { &possible[..1] };
-            self.require(ClientOperation::write(key, 7), &[]).await?;
-            let trial = async {
-                self.require(ClientOperation::new(function, key, argument), &[]).await?;
-                self.require(ClientOperation::read(key), possible).await
-            };
-            let name = operation.name();
-            trial.await.map_err(|it| {
-                it.context(format!("the run needs `{name}`, but it does not work"))
-            })?;
+            let has_cas = self.work.functions.contains(&ClientFunction::Cas);
+            if is_declared || (has_cas && operation == OptionalOperation::Cas) {
+                let why = || format!("the run needs `{}`, but it does not work", operation.name());
+                self.try_update(operation, is_declared).await.with_context(why)?;
+            }
         }
         if self.is_first && self.system.serves_listings() == Ok(true) {
             let key = &*new_key();
@@ -187,8 +249,7 @@ impl OpeningExchange<'_> {
             let (write, ..) = TrialObject::Transactional(kind).requests(&new_key());
             for member in self.members {
                 let mut client = ProgramClient::new(Arc::clone(&programs), "trial", &member.id);
-                if client.prepare(&write, IdempotencyKey(1), super::ATTEMPT_TIMEOUT).await.is_err()
-                {
+                if client.prepare(&write, IdempotencyKey(1), ATTEMPT_TIMEOUT).await.is_err() {
                     break;
                 }
                 if let ClientOutcome::Ok(_) = client.perform(&write, SHORT_ATTEMPT_TIMEOUT).await.0

@@ -8,6 +8,7 @@ use squall_workloads::OperationError;
 
 use super::super::ClusterFile;
 use super::super::requests::{RequestTable, ResponseRule};
+use super::ExchangeAttempt;
 use crate::client::raw_exchange::RawResponse;
 use crate::codec;
 use crate::text_form::{fixed_parts, variable_words};
@@ -15,6 +16,10 @@ use crate::text_form::{fixed_parts, variable_words};
 /// Phrases that indicate a timeout, after which a write may still take effect.
 const TIMEOUT_PHRASES: &str =
     "timeout,time-out,time out,timed out,time limit,deadline,too long,canceled,cancelled";
+
+/// What a node says if it does not lead, without spaces and punctuation.
+const FOLLOWER_PHRASES: &str =
+    "notleader nottheleader notaleader wrongleader notprimary notmaster readonly redirect moved";
 
 /// The start of the line after which a message has the proposed lines.
 pub(crate) const PROPOSAL_HEAD: &str = "set in ";
@@ -25,29 +30,49 @@ const RULE_BYTES_MAX: usize = 100;
 /// Returns whether `error` says that a node or a proxy gave up waiting. Such a response must never
 /// be proposed as a definite failure.
 pub(crate) fn mentions_timeout(error: &OperationError) -> bool {
-    let message = error.message.to_lowercase();
-    ["http-408", "http-504"].contains(&&*error.kind)
-        || TIMEOUT_PHRASES.split(',').any(|phrase| message.contains(phrase))
+    ["http-408", "http-504"].contains(&&*error.kind) || has_timeout_phrase(&error.message)
+}
+
+fn has_timeout_phrase(text: &str) -> bool {
+    let text = text.to_lowercase();
+    TIMEOUT_PHRASES.split(',').any(|phrase| text.contains(phrase))
 }
 
 /// Decides on a word of a response, given its field's name or the text before it, and the word.
 type IsWanted<'a> = &'a dyn Fn(&str, &str) -> bool;
+
+/// Returns whether `response` says that its node does not lead, or names the node that `is_leader`.
+pub(super) fn is_followers_response(response: &RawResponse, is_leader: IsWanted<'_>) -> bool {
+    let letters = response.text.to_lowercase().replace(|it: char| !it.is_ascii_alphabetic(), "");
+    FOLLOWER_PHRASES.split(' ').any(|it| letters.contains(it))
+        || (response.text.lines().any(|it| line_expression(it, is_leader).is_some())
+            && !["unreach", "forward", "connect", "dial"].iter().any(|it| letters.contains(it)))
+}
 
 /// The lines to add to a table of requests. There are none for other clients.
 pub(super) struct ProposedLines {
     name: &'static str,
     table: RequestTable,
     lines: Vec<String>,
+    /// Rules avoid this text if they can.
+    pub(super) common_text: String,
 }
 
 impl ProposedLines {
     pub(super) fn new(file: &ClusterFile) -> ProposedLines {
         let name = file.request_transport().map_or("", |it| it.name());
-        ProposedLines { name, table: file.request_table().unwrap_or_default(), lines: Vec::new() }
+        let table = file.request_table().unwrap_or_default();
+        ProposedLines { name, table, lines: Vec::new(), common_text: String::new() }
     }
 
     pub(super) fn add_response_end(&mut self) {
-        self.lines.push("response_end = ''".into());
+        self.lines.extend(self.table.response_end.is_none().then(|| "response_end = ''".into()));
+    }
+
+    /// Returns a note that quotes the first of `attempts`, if there are lines to propose.
+    pub(super) fn to_note(&self, why: &str, attempts: &[&ExchangeAttempt]) -> String {
+        let first = attempts.first().filter(|_| !self.lines.is_empty());
+        first.map(|it| format!("note: {why}\n{}{self}\n", it.quote())).unwrap_or_default()
     }
 
     /// Proposes rules for `field` that match all of `wanted` and none of `others`, after those that
@@ -61,12 +86,13 @@ impl ProposedLines {
         let mut rules = match field {
             "failed" => self.table.failed.clone(),
             "ok" => self.table.ok.clone().unwrap_or_default(),
+            "mismatch" => self.table.mismatch.clone().unwrap_or_default(),
             _ => self.table.absent.clone().unwrap_or_default(),
         };
         let (n_old, mut new) = (rules.len(), Vec::new());
-        for response in wanted {
+        for response in wanted.iter().filter(|it| !has_timeout_phrase(&it.text)) {
             if !new.iter().any(|rule| is_match(rule, response)) {
-                new.extend(candidate_rules(response).find(|rule| {
+                new.extend(candidate_rules(response, &self.common_text).find(|rule| {
                     !rules.contains(rule) && !others.iter().any(|it| is_match(rule, it))
                 }));
             }
@@ -78,8 +104,17 @@ impl ProposedLines {
                 ResponseRule::Text(text) => toml_string(text),
                 ResponseRule::Regex { regex } => format!("{{ regex = {} }}", toml_string(regex)),
             });
-            let condition =
-                if field == "failed" { "  # only if it never takes effect" } else { "" };
+            let condition = match field {
+                "failed" => "  # only if it never takes effect",
+                "absent"
+                    if wanted
+                        .iter()
+                        .any(|it| it.text.trim().is_empty() && it.code() != Some(404)) =>
+                {
+                    "  # only if no error looks the same"
+                }
+                _ => "",
+            };
             self.lines.push(format!("{field} = [{}]{condition}", Vec::from_iter(rules).join(", ")));
         }
     }
@@ -131,7 +166,10 @@ fn is_match(rule: &ResponseRule, response: &RawResponse) -> bool {
 }
 
 /// Returns rules that match `response`, the most specific first.
-fn candidate_rules(response: &RawResponse) -> impl Iterator<Item = ResponseRule> {
+fn candidate_rules<'a>(
+    response: &'a RawResponse,
+    avoided: &str,
+) -> impl Iterator<Item = ResponseRule> + use<'a> {
     fn trim(text: &str) -> &str {
         text.trim_matches(|it: char| it.is_whitespace() || "{}[],:=".contains(it))
     }
@@ -144,7 +182,9 @@ fn candidate_rules(response: &RawResponse) -> impl Iterator<Item = ResponseRule>
     let mut parts = Vec::from_iter(parts.filter(|it| it.contains(char::is_alphabetic)));
     // Refusals and timeouts often differ only in their message.
     let has_message = |part: &str| part.contains("\":\"") || part.contains("\": \"");
-    parts.light_sort_by_key(|it| std::cmp::Reverse((has_message(it), it.len())));
+    parts.light_sort_by_key(|it| {
+        std::cmp::Reverse((!avoided.contains(it), has_message(it), it.len()))
+    });
     // The whole text, unless it has a key, a value or a time: `{}`, `{"ok":1}` or nothing.
     let text = response.text.trim();
     let is_fixed = variable_words(text).all(|it| it.len() == 1);
@@ -188,7 +228,7 @@ fn line_expression(line: &str, is_wanted: IsWanted<'_>) -> Option<String> {
     let (parts, mut expression) = (fixed_parts(line), "^".to_owned());
     let (index, word) = words.find(|(at, it)| is_wanted(parts[*at], it.trim_end_matches('.')))?;
     for (at, part) in parts.iter().enumerate() {
-        expression += &regex::escape(part);
+        expression += &regex::escape(part).replace('0', r"\d+");
         expression += match at {
             _ if at + 1 == parts.len() => "$",
             _ if at == index && word.ends_with('.') => r"(\S+)\.",

@@ -1,6 +1,6 @@
 //! Tries a write and a read on every node, until the responses show a working store or a mistake.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Result, bail};
@@ -10,6 +10,7 @@ use squall_workloads::{ClientOperation, ClientOutcome, ObservedValue};
 use super::super::requests::UNMATCHED_RESPONSE;
 use super::diagnosis::SurveyProblem;
 use super::operations::{TRIAL_VALUE, TrialObject};
+use super::proposals::mentions_timeout;
 use super::{
     ATTEMPT_TIMEOUT, ExchangeAttempt, OpeningExchange, RETRY_DELAY, SHORT_ATTEMPT_TIMEOUT, new_key,
 };
@@ -30,6 +31,8 @@ pub(super) struct TrialWrite {
     pub(super) key: String,
     pub(super) write: ExchangeAttempt,
     pub(super) read: Option<ExchangeAttempt>,
+    /// Whether the read that followed the write did not have its value.
+    pub(super) is_delayed: bool,
 }
 
 /// The latest responses of one node.
@@ -51,6 +54,10 @@ pub(super) struct NodeSurvey {
     pub(super) effective: Vec<TrialWrite>,
     /// Writes that were not read back although they may have succeeded, one for each other form.
     pub(super) unread: Vec<TrialWrite>,
+    /// The nodes that have ever returned a value.
+    pub(super) served: BTreeSet<String>,
+    /// The first read of an unused key for which such a node returned no value.
+    pub(super) absence: Option<ExchangeAttempt>,
     /// The key of a write to try again, because some stores create an object at its first use.
     retried_key: Option<String>,
     /// The number of writes with an unknown outcome, each of which may have been applied too.
@@ -66,14 +73,24 @@ impl ExchangeAttempt {
     /// Returns whether the request succeeded, or may have, for all that the rules know of its
     /// response.
     pub(super) fn may_be_success(&self) -> bool {
-        self.error().is_none_or(|it| it.kind == UNMATCHED_RESPONSE) || self.is_incomplete()
+        self.error().is_none_or(|it| it.kind == UNMATCHED_RESPONSE && !mentions_timeout(it))
+            || self.is_incomplete()
     }
 }
 
 impl NodeSurvey {
     pub(super) fn new(object: TrialObject) -> NodeSurvey {
-        let (nodes, effective, unread) = Default::default();
-        NodeSurvey { object, nodes, effective, unread, retried_key: None, n_unknown: 0 }
+        let (nodes, effective, unread, served, absence) = Default::default();
+        NodeSurvey {
+            object,
+            nodes,
+            effective,
+            unread,
+            served,
+            absence,
+            retried_key: None,
+            n_unknown: 0,
+        }
     }
 
     /// Returns whether `read` succeeded with the value that the trials write.
@@ -97,6 +114,15 @@ impl NodeSurvey {
     pub(super) fn working(&self) -> Option<&TrialWrite> {
         let is_read = |it: &TrialWrite| it.read.as_ref().is_some_and(|read| self.has_value(read));
         self.effective.iter().find(|it| it.write.error().is_none() && is_read(it))
+    }
+
+    pub(super) fn record_node(&mut self, name: &str, node: NodeResponses) {
+        if self.serves_reads(&node) {
+            self.served.insert(name.into());
+            let absence = node.unwritten.clone().filter(|it| it.returned(&ObservedValue::Nothing));
+            self.absence = self.absence.take().or(absence);
+        }
+        self.nodes.insert(name.into(), node);
     }
 
     pub(super) fn record(&mut self, trial: TrialWrite) {
@@ -163,7 +189,7 @@ impl OpeningExchange<'_> {
         if self.is_first {
             let refusals = survey.refusals().filter(|_| !cluster.extensions().every_node_serves);
             self.system.refusals.learn(refusals);
-            let advice = survey.advise_on_refusals(cluster, &self.system.redirect_targets);
+            let advice = survey.advise_on_responses(cluster, &self.system.redirect_targets);
             let slow = self.system.requests.as_ref().and_then(|it| it.warning());
             advice.lines().chain(slow.as_deref()).for_each(self.work.print_note);
         }
@@ -187,6 +213,12 @@ impl OpeningExchange<'_> {
             survey.retried_key.take().unwrap_or_else(new_key),
         );
         let (write, read, _) = survey.object.requests(&key);
+        let is_register = survey.object == TrialObject::Register;
+        // A node may own only some keys, so the key that it then stores is the best test.
+        let unwritten = match is_register && !survey.effective.is_empty() {
+            true => Some(self.send(&mut *client, &read, timeout).await?),
+            false => None,
+        };
         let write = self.send(&mut *client, &write, timeout).await?;
         let is_unknown = matches!(write.outcome, ClientOutcome::Unknown(_));
         // If the forms of responses are compared, a late effect must not seem to be another write's.
@@ -195,8 +227,7 @@ impl OpeningExchange<'_> {
             survey.retried_key = Some(key.clone());
             survey.n_unknown += usize::from(is_unknown);
         }
-        let mut trial = TrialWrite { key, write, read: None };
-        let is_register = survey.object == TrialObject::Register;
+        let mut trial = TrialWrite { key, write, read: None, is_delayed: false };
         // A node that ignores writes, as a follower may, can still serve reads.
         let mut responds =
             !trial.write.is_unanswered() || !survey.unread.is_empty() || survey.working().is_some();
@@ -205,23 +236,25 @@ impl OpeningExchange<'_> {
             responds = !trial.read.iter().any(ExchangeAttempt::is_unanswered);
         }
         survey.record(trial.clone());
-        let mut node = NodeResponses { trial, written: None, unwritten: None };
+        let mut node = NodeResponses { trial, written: None, unwritten };
         for mut earlier in
             survey.unread.clone().into_iter().filter(|it| responds && it.key != node.trial.key)
         {
             let (_, read, _) = survey.object.requests(&earlier.key);
             earlier.read = Some(self.send(&mut *client, &read, timeout).await?);
-            survey.record(earlier);
+            survey.record(TrialWrite { is_delayed: true, ..earlier });
         }
         if is_register && responds {
             if let Some(TrialWrite { key, .. }) = survey.effective.first() {
                 let read = ClientOperation::read(&**key).into();
                 node.written = Some(self.send(&mut *client, &read, timeout).await?);
             }
-            let read = ClientOperation::read(new_key()).into();
-            node.unwritten = Some(self.send(&mut *client, &read, timeout).await?);
+            if node.unwritten.is_none() {
+                let read = ClientOperation::read(new_key()).into();
+                node.unwritten = Some(self.send(&mut *client, &read, timeout).await?);
+            }
         }
-        survey.nodes.insert(member.id.clone(), node);
+        survey.record_node(&member.id, node);
         Ok(())
     }
 }

@@ -45,14 +45,19 @@ fn examine(table: &str, rules: &str, nodes: &[Responses<'_>]) -> (Option<SurveyP
         let [read, written, unwritten] =
             [1, 2, 3].map(|it| Some(attempt(it, ClientOperation::read("k"))));
         let write = attempt(0, ClientOperation::write("k", TRIAL_VALUE));
-        let trial = TrialWrite { key: node.into(), write, read };
+        let trial = TrialWrite {
+            key: node.into(),
+            write,
+            read,
+            is_delayed: responses[0].contains("later"),
+        };
         survey.record(trial.clone());
-        survey.nodes.insert(node.into(), NodeResponses { trial, written, unwritten });
+        survey.record_node(node, NodeResponses { trial, written, unwritten });
     }
     let targets = targets(&[("10.0.0.1:1", None), ("10.0.0.2:1", None)]);
     match survey.problem() {
         Some(problem) => (Some(problem), survey.explain(problem, &file, &targets)),
-        None => (None, survey.advise_on_refusals(&file, &targets)),
+        None => (None, survey.advise_on_responses(&file, &targets)),
     }
 }
 
@@ -154,12 +159,15 @@ fn all_lines_are_proposed_at_once() {
 }
 
 #[test]
-fn a_timeout_is_never_proposed_as_a_failure() {
+fn a_response_that_may_precede_the_effect_is_never_proposed_as_a_failure() {
     let advice = |response| examine("http", "value = '/v'", &[LEADER, [response; 4]]);
     assert!(advice("503 not the leader").1.contains("failed = ['not the leader']"));
-    for response in ["503 commit timed out", "504 "] {
+    for response in ["503 commit timed out", "504 ", "503 no quorum", "503 leader n1 unreachable"] {
         assert_eq!(advice(response), (None, String::new()));
     }
+    let (problem, message) = advice(r#"200 {"success": false, "message": "timeout"}"#);
+    assert!(problem == Some(HiddenRefusal) && message.contains("ok = ["), "{message}");
+    assert!(!message.contains("failed = ["), "{message}");
 }
 
 #[test]
@@ -172,4 +180,19 @@ fn a_store_that_returns_nothing_is_described_without_a_proposal() {
         assert!(problem == Some(NoService) && message.contains(expected), "{message}");
         assert!(message.contains("write k 424242") && !message.contains("set in"), "{message}");
     }
+}
+
+#[test]
+fn another_form_of_success_with_a_late_effect_is_pointed_out() {
+    let late = [r#"200 {"success": false, "when": "later"}"#, LEADER[1], LEADER[1], "404 "];
+    let (problem, note) = examine("http", "value = '/v'", &[LEADER, late]);
+    assert!(problem.is_none() && note.contains(r#"ok = ['"success": true, "index"']"#), "{note}");
+}
+
+#[test]
+fn a_proposal_has_no_timestamp_and_no_greeting() {
+    let leader = working("0 Welcome to the store\nOK", "0 Welcome to the store\n424242", "0 nil");
+    let (_, message) = examine("command", "", &[leader, ["1 08:00:22 try n1, 0 ms"; 4]]);
+    assert!(message.contains("ok = ['OK']"), "{message}");
+    assert!(message.ends_with(r"leader_hint = '^\S+:\S+:\S+ try (\S+), \d+ ms$'"), "{message}");
 }

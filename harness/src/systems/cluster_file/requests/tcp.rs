@@ -11,7 +11,7 @@ use rustix::net::{RecvFlags, recv};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use super::super::log_table::compile_regex;
+use super::rules::compile_for_lines;
 use super::table::RequestTable;
 use crate::client::raw_exchange::{RawResponse, ResponseStatus};
 
@@ -32,7 +32,7 @@ pub(super) struct TcpFraming {
 
 impl TcpFraming {
     pub(super) fn new(table: &RequestTable) -> Result<TcpFraming, String> {
-        let end = compile_regex(table.response_end.as_deref().unwrap_or("\n"));
+        let end = compile_for_lines(table.response_end.as_deref().unwrap_or("\n"));
         Ok(TcpFraming {
             request_end: table.request_end.clone().unwrap_or_else(|| "\n".into()),
             response_end: end.map_err(|why| format!("`tcp.response_end`: {why}"))?,

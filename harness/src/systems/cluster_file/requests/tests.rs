@@ -255,7 +255,7 @@ async fn a_tcp_response_counts_only_with_its_end() {
         ("", &["VALUE 1"], true, "VALUE 1 (incomplete)", false),
         ("", &["OK\nEND\n"], false, "OK", false),
         ("response_end = ''", &["OK"], false, "OK", true),
-        ("response_end = 'END\\n'", &["hi\n", "7\nEND\n"], false, r"hi\n7\nEND", true),
+        ("response_end = '^END\\n'", &["hi\n", "7\nEND\n"], false, r"hi\n7\nEND", true),
     ] {
         assert_eq!(exchange(rules, parts, closes).await, (expected.into(), is_reused));
     }
