@@ -93,7 +93,7 @@ fn a_declared_operation_that_the_client_lacks_ends_the_run() {
     let fields = "client = 'python3 client.py exit'\noperations = ['delete']";
     let run = run_on_store(&squall, "run", "correct", fields);
     assert_eq!(exit_code(&run), 255, "{}", run.text());
-    assert!(run.stdout.contains("declares `delete`"), "{}", run.text());
+    assert!(run.stdout.contains("needs `delete`"), "{}", run.text());
 }
 
 #[test]
