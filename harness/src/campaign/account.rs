@@ -27,6 +27,9 @@ pub(crate) struct JobAccount {
     /// In a job with several systems or settings, the families that only some of them got.
     partly_tested: BTreeSet<String>,
     not_tested: Vec<String>,
+    /// The workloads that at least one run skipped, because the store did not serve them.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) skipped_workloads: BTreeSet<String>,
 }
 
 impl Default for JobAccount {
@@ -39,6 +42,7 @@ impl Default for JobAccount {
             tested: BTreeSet::new(),
             partly_tested: BTreeSet::new(),
             not_tested: COMMON_FAMILIES.map(String::from).into(),
+            skipped_workloads: BTreeSet::new(),
         }
     }
 }
@@ -65,6 +69,7 @@ impl JobAccount {
         let mut sum = JobAccount::default();
         for part in parts {
             sum.add_runs(part.ran, part.conclusive, &part.tested);
+            sum.skipped_workloads.extend(part.skipped_workloads.iter().cloned());
         }
         let is_common = |family: &String| parts.iter().all(|part| part.tested.contains(family));
         (sum.tested, sum.partly_tested) = sum.tested.into_iter().partition(is_common);
@@ -104,12 +109,14 @@ impl JobAccount {
         (!self.tested.is_empty()).then(|| list_families(&self.tested))
     }
 
-    /// Names the fault families that were tested and those that were not.
-    pub(crate) fn describe_faults(&self) -> String {
+    /// Names the fault families that were tested, those that were not, and the skipped workloads.
+    pub(crate) fn describe_coverage(&self) -> String {
+        let skipped = Vec::from_iter(self.skipped_workloads.iter().map(String::as_str)).join(", ");
         let lists = [
             ("faults tested", self.list_tested().unwrap_or_else(|| "none".into())),
             ("tested only with some systems or settings", list_families(&self.partly_tested)),
             ("not tested", list_families(&self.not_tested)),
+            ("workloads that runs skipped", escape_text(&skipped)),
         ];
         let lists = lists.iter().filter(|(_, list)| !list.is_empty());
         lists.map(|(title, list)| format!("{title}: {list}")).collect::<Vec<_>>().join("; ")
@@ -120,7 +127,7 @@ impl JobAccount {
         html! {
             p.lead {
                 "Conclusive runs: " (format_count(self.conclusive)) " of " (format_count(self.ran)) ". "
-                (to_sentence(&self.describe_faults()))
+                (to_sentence(&self.describe_coverage()))
             }
         }
     }
@@ -136,7 +143,7 @@ impl JobAccount {
                 .set_description(interruption);
             suite.add_test_case(TestCase::new("the job finished", status));
         }
-        suite.set_system_out(self.describe_faults());
+        suite.set_system_out(self.describe_coverage());
         suite
     }
 }
@@ -163,11 +170,18 @@ mod tests {
     fn a_family_is_tested_only_by_conclusive_runs_of_every_part() {
         let parts = [account(1, &["torn", "delay", "move (not verified)"]), account(2, &["kill"])];
         assert_eq!(
-            JobAccount::combine(&parts).describe_faults(),
+            JobAccount::combine(&parts).describe_coverage(),
             "faults tested: node crashes; tested only with some systems or settings: power \
              failures, link faults, move (not verified); not tested: partitions, pauses, clock \
              faults, other disk faults"
         );
-        assert!(account(0, &["power"]).describe_faults().starts_with("faults tested: none; not"));
+        assert!(account(0, &["power"]).describe_coverage().starts_with("faults tested: none; not"));
+    }
+
+    #[test]
+    fn a_workload_that_any_part_skipped_is_named() {
+        let skipped = JobAccount { skipped_workloads: ["bank".into()].into(), ..account(1, &[]) };
+        let text = JobAccount::combine(&[account(1, &[]), skipped]).describe_coverage();
+        assert!(text.ends_with("; workloads that runs skipped: bank"), "{text}");
     }
 }

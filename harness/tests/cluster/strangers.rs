@@ -131,6 +131,16 @@ fn a_redis_server_with_only_get_and_set_is_tested_with_those() {
 }
 
 #[test]
+#[ignore = "nightly: runs a comparison"]
+fn a_job_names_the_workloads_that_its_runs_skipped() {
+    let Some(squall) = store("resp", "protocol = 'redis'") else { return };
+    let args = "compare store.toml --runs 1 --faults none --time 2s --workload mixed";
+    let output = squall.run(&Vec::from_iter(args.split(' ')));
+    let text = output.stdout.split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(text.contains("workloads that runs skipped: bank, counter"), "{}", output.text());
+}
+
+#[test]
 #[ignore = "nightly: waits for the workloads that the server lacks"]
 fn a_redis_server_that_acknowledges_any_command_is_not_accused_of_losing_deletes() {
     let Some(squall) = store("resp agrees", "protocol = 'redis'") else { return };

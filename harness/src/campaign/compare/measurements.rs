@@ -10,6 +10,7 @@ use squall_checker::check::evidence::RunEvidence;
 use squall_checker::check::timeline::Timeline;
 use squall_checker::history::History;
 use squall_checker::history::operation::OpFunction;
+use squall_checker::history::parts::skipped_workloads;
 use squall_checker::staleness::{
     KAtomicity, RegistersByKey, atomicity, client_of, delta_gamma, session_violations, stale_reads,
 };
@@ -74,6 +75,9 @@ pub(crate) struct RunMeasurements {
     pub(crate) writes_during_faults: Option<u64>,
     /// Number of faults that took effect, by kind.
     pub(crate) effective_faults: BTreeMap<String, u32>,
+    /// The workloads that the store did not serve.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) skipped_workloads: BTreeSet<String>,
     /// The assertions of drivers and nodes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) assertions: Vec<AssertionOutcome>,
@@ -160,6 +164,7 @@ impl RunMeasurements {
     /// Adds this run and its faults to `account`.
     pub(crate) fn add_to(&self, account: &mut JobAccount) {
         account.add_runs(1, self.violated.is_some().into(), self.effective_faults.keys());
+        account.skipped_workloads.extend(self.skipped_workloads.iter().cloned());
     }
 
     /// Returns the longer of the read outage and the write outage.
@@ -367,6 +372,7 @@ fn measure_history(history: &History, trace_metrics: TraceMetrics) -> RunMeasure
         leader_changes: evidence.leader_changes,
         writes_during_faults: evidence.writes_during_faults,
         effective_faults: count_effective_faults(&timeline),
+        skipped_workloads: skipped_workloads(history).into_iter().map(|it| it.workload).collect(),
         assertions: AssertionOutcome::from_history(history),
         operations,
         debug_build: debug_build::is_from_debug_build(history.header.as_ref()),

@@ -117,7 +117,7 @@ pub(crate) fn render_shard_summary(campaign: &CampaignResult, out: &Path) -> Str
     if campaign.replays > 0 {
         runs += &format!(" and {} of the corpus", plural(campaign.replays, "conclusive replay"));
     }
-    let faults = wrap_line(&campaign.account.describe_faults());
+    let faults = wrap_line(&campaign.account.describe_coverage());
     match (campaign.account.interrupted, campaign.has_conclusive_run()) {
         (true, _) => format!(
             "interrupted after {runs}, with {groups} of similar failures; to resume, repeat the command\n{faults}"
@@ -507,7 +507,7 @@ fn summary_items(campaign: &CampaignResult) -> Vec<(String, Vec<String>)> {
         }));
         (describe_rate_bound(campaign, runs), details)
     };
-    let mut facts = vec![(campaign.account.describe_faults(), Vec::new())];
+    let mut facts = vec![(campaign.account.describe_coverage(), Vec::new())];
     for runs in &campaign.systems {
         facts.push(system_item(runs));
         facts.extend(AssertionCounts::summarize(&runs.assertions));

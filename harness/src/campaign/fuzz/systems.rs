@@ -144,6 +144,8 @@ impl<'a> RunStatsBuilder<'a> {
             (!record.is_inconclusive()).into(),
             record.coverage.faults.keys(),
         );
+        let skipped = record.coverage.skipped_workloads.iter().cloned();
+        self.runs.account.skipped_workloads.extend(skipped);
         let coverage = &record.coverage;
         self.assertions.extend(&coverage.assertions);
         coverage.sights.iter().for_each(|state| *self.state_counts.entry(state).or_default() += 1);

@@ -99,7 +99,7 @@ fn describe_system(check: &GateCheckResult) -> Option<String> {
 
 /// Returns the lines that explain a check's outcome: its reasons, then what it tested.
 fn detail_lines(check: &GateCheckResult) -> impl Iterator<Item = String> {
-    let faults = (check.account.ran > 0).then(|| check.account.describe_faults());
+    let faults = (check.account.ran > 0).then(|| check.account.describe_coverage());
     check.reasons.iter().chain(&check.caveats).cloned().chain(faults).chain(describe_system(check))
 }
 
@@ -112,7 +112,7 @@ fn debug_build_warning(checks: &[GateCheckResult]) -> Option<&'static str> {
 /// Renders the verdict, and each check with its reasons, as terminal text.
 pub(crate) fn render_text(checks: &[GateCheckResult]) -> String {
     let mut text = format!("{}\n", headline(checks));
-    text.push_str(&wrap_text(&gate_account(checks).describe_faults(), "", "  "));
+    text.push_str(&wrap_text(&gate_account(checks).describe_coverage(), "", "  "));
     for (role, program) in describe_programs(checks) {
         let _ = writeln!(text, "{role}: {program}");
     }
@@ -137,7 +137,7 @@ pub(crate) fn render_markdown(checks: &[GateCheckResult]) -> String {
         .iter()
         .map(|(role, it)| format!("{}: {}\n\n", capitalize(role), markdown_code(it, false)))
         .collect();
-    let faults = markdown_text(&to_sentence(&gate_account(checks).describe_faults()), false);
+    let faults = markdown_text(&to_sentence(&gate_account(checks).describe_coverage()), false);
     let mut text = format!(
         "## {}\n\n{faults}\n\n{programs}| check | result | details |\n|---|---|---|\n",
         headline(checks)
@@ -219,7 +219,7 @@ fn render_requirements(check: &GateCheckResult, out: &Path) -> Markup {
         @for example in &check.examples {
             p.links { (escape_text(&example.sentence)) (run_links(out, &example.run)) }
         }
-        @if check.account.ran > 0 { p.note { (to_sentence(&check.account.describe_faults())) } }
+        @if check.account.ran > 0 { p.note { (to_sentence(&check.account.describe_coverage())) } }
         @if let Some(system) = describe_system(check) { p.note { (to_sentence(&escape_text(&system))) } }
         p.note { "First run: " code { (escape_text(&check.command)) } }
     }

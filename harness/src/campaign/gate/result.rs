@@ -122,9 +122,11 @@ impl GateCheckResult {
 
     fn add_runs_to(&self, account: &mut JobAccount, with_faults: bool) {
         for (index, run) in self.runs.iter().chain(&self.old).enumerate() {
-            let faults =
-                run.effective_faults.keys().filter(|_| with_faults && index < self.runs.len());
+            let counts = with_faults && index < self.runs.len();
+            let faults = run.effective_faults.keys().filter(|_| counts);
             account.add_runs(1, run.violated.is_some().into(), faults);
+            let skipped = run.skipped_workloads.iter().filter(|_| counts);
+            account.skipped_workloads.extend(skipped.cloned());
         }
     }
 }

@@ -86,7 +86,7 @@ fn render_heading(campaigns: &[CampaignDigest], history: &FailureTrends) -> Mark
     html! {
         h1 { span class=(token) { (word) } b { (headline(campaigns, history)) "." } }
         @if let Some(latest) = campaigns.last() {
-            p.lead { "Latest campaign: " (latest.account.describe_faults()) "." }
+            p.lead { "Latest campaign: " (latest.account.describe_coverage()) "." }
         }
     }
 }

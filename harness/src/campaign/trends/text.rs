@@ -11,7 +11,7 @@ pub(crate) fn render_text(campaigns: &[CampaignDigest], trends: &FailureTrends) 
     let mut text = wrap_text(&headline(campaigns, trends), "", "");
     let faults = campaigns
         .last()
-        .map(|latest| format!("latest campaign: {}", latest.account.describe_faults()));
+        .map(|latest| format!("latest campaign: {}", latest.account.describe_coverage()));
     text.extend(faults.map(|line| wrap_text(&line, "  ", "    ")));
     for failure in &trends.failures {
         let _ = writeln!(

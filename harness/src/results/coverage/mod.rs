@@ -23,6 +23,7 @@ use serde::{Deserialize, Serialize};
 use squall_checker::check::assertions::AssertionOutcome;
 use squall_checker::check::timeline::Timeline;
 use squall_checker::history::History;
+use squall_checker::history::parts::skipped_workloads;
 use squall_node::sim::SimTraceLog;
 
 use self::events::{CoverageEvent, TimedCoverageEvent};
@@ -53,6 +54,9 @@ pub(crate) struct RunCoverage {
     /// `kill of the leader`.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) scene: BTreeSet<String>,
+    /// The workloads that the store did not serve.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) skipped_workloads: BTreeSet<String>,
     /// The assertions of drivers and nodes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) assertions: Vec<AssertionOutcome>,
@@ -99,7 +103,9 @@ impl RunCoverage {
         let assertions = AssertionOutcome::from_history(history);
         let reached = assertions.iter().filter(|it| it.is_coverage_goal() && it.satisfied);
         coverage.sights.extend(reached.map(|it| format!("{} {}", it.kind, it.message)));
-        RunCoverage { pairs, assertions, ..coverage }
+        let skipped_workloads =
+            skipped_workloads(history).into_iter().map(|it| it.workload).collect();
+        RunCoverage { pairs, skipped_workloads, assertions, ..coverage }
     }
 }
 

@@ -166,7 +166,7 @@ fn render_json(report: &ComparisonReport<'_>) -> String {
         })
         .collect();
     let Recommendation { setting, reason, notes, .. } = &report.recommendation;
-    let limits = notes.iter().cloned().chain([report.account.describe_faults()]);
+    let limits = notes.iter().cloned().chain([report.account.describe_coverage()]);
     let limits: String = limits.map(|note| format!(" {}", to_sentence(&note))).collect();
     let mut value = json!({
         "account": codec::to_value(&report.account),
@@ -191,7 +191,7 @@ pub(crate) fn render_text(report: &ComparisonReport<'_>) -> String {
     let mut text = wrap_text(&recommendation_sentence(&report.recommendation), "", "");
     let notes = report.recommendation.notes.iter().map(|note| escape_text(note));
     text.extend(
-        notes.chain([report.account.describe_faults()]).map(|it| wrap_text(&it, "  ", "    ")),
+        notes.chain([report.account.describe_coverage()]).map(|it| wrap_text(&it, "  ", "    ")),
     );
     text.push('\n');
     isolation::append_text(&mut text, report);
