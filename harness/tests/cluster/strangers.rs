@@ -161,6 +161,18 @@ fn a_node_on_loopback_gets_a_warning_and_time() {
 }
 
 #[test]
+#[ignore = "nightly: waits for slow restarts"]
+fn a_node_that_was_ready_gets_no_warning_about_its_port_when_it_restarts() {
+    let Some(squall) = store("", HTTP) else { return };
+    let first = "[ -e ran ] && timeout 9 python3 -m http.server 9; touch ran; python3 store.py";
+    edit(&squall, "store.toml", |text| text.replace("python3 store.py", first));
+    let output =
+        run_subcommand(&squall, "run", "--nodes 1 --faults kill --time 6s --seed 1").text();
+    assert!(read_result(&squall, "history.jsonl").contains(r#""kill""#), "{output}");
+    assert!(!output.contains("listens on"), "{output}");
+}
+
+#[test]
 #[ignore = "slow: runs the self-test three times"]
 fn the_self_test_catches_a_command_that_retries_or_takes_silence_for_no_value() {
     let Some(squall) = store("", "") else { return };

@@ -15,6 +15,8 @@ pub(crate) struct NodeLifecycleState {
     pub(super) process: Option<NodeProcess>,
     /// Whether the node has ever run, and therefore has data.
     pub(super) has_run: bool,
+    /// Whether the node has ever been ready, which shows that its address and port are right.
+    pub(super) was_ready: bool,
     /// Exit status of the node's last process.
     pub(super) exit_status: Option<String>,
     pub(super) service: ServiceState,

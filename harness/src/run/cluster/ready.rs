@@ -37,7 +37,7 @@ impl NodeCluster {
         let limit = AdaptiveDeadline::for_processes(timeout, self.target(node).init_pid);
         let member = self.member(node);
         let mut is_reported = self.system.port().is_none();
-        let mut has_warned = is_reported;
+        let mut may_warn = !is_reported && !self.with_state(node, |node| node.was_ready);
         loop {
             if self.has_ended(node) {
                 return Err(self.exit_description(node) + &self.advice_on_exit(node));
@@ -45,6 +45,7 @@ impl NodeCluster {
             let message = match self.system.status(member).await {
                 Ok(status) if status.ready => {
                     self.mark_restart_finished(node);
+                    self.with_state(node, |node| node.was_ready = true);
                     return Ok(status);
                 }
                 Ok(status) => status.said,
@@ -58,8 +59,8 @@ impl NodeCluster {
             if limit.is_over() {
                 return Err(mismatch.unwrap_or(message));
             }
-            if let Some(why) = mismatch.filter(|_| !has_warned) {
-                (has_warned, is_reported) = (true, true);
+            if let Some(why) = mismatch.filter(|_| may_warn) {
+                (may_warn, is_reported) = (false, true);
                 print_note_once(&format!("warning: {why}; still waiting"));
             } else if !is_reported && waited > SLOW_START_NOTICE {
                 is_reported = true;
