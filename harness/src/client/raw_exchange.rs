@@ -39,7 +39,7 @@ impl RawExchange {
     }
 }
 
-/// What the transport says about a response.
+/// The HTTP status, the exit code, or the completeness of a TCP response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ResponseStatus {
     Http(u16),

@@ -57,7 +57,7 @@ macro_rules! cluster_file_fields {
         #[derive(Debug, Clone, Default, PartialEq, Eq)]
         pub(crate) struct ClusterFileExtensions {
             $(pub(crate) $extension: $extension_type,)*
-            /// What [`HttpTable`] cannot hold; see [`ClusterFile::request_table`].
+            /// The fields that [`HttpTable`] lacks; see [`ClusterFile::request_table`].
             pub(super) http: RequestTable,
             /// The faults whose `start` is written as `hold`.
             pub(crate) held_faults: BTreeSet<String>,

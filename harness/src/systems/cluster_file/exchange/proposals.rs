@@ -17,7 +17,7 @@ use crate::text_form::{fixed_parts, variable_words};
 const TIMEOUT_PHRASES: &str =
     "timeout,time-out,time out,timed out,time limit,deadline,too long,canceled,cancelled";
 
-/// What a node says if it does not lead, without spaces and punctuation.
+/// Phrases with which followers refuse requests, without spaces and punctuation.
 const FOLLOWER_PHRASES: &str =
     "notleader nottheleader notaleader wrongleader notprimary notmaster readonly redirect moved";
 

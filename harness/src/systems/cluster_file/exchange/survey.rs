@@ -44,7 +44,7 @@ pub(super) struct NodeResponses {
     pub(super) unwritten: Option<ExchangeAttempt>,
 }
 
-/// What the nodes have responded so far.
+/// The responses of the nodes so far.
 #[derive(Debug)]
 pub(super) struct NodeSurvey {
     pub(super) object: TrialObject,

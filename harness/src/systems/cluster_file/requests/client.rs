@@ -27,7 +27,7 @@ use crate::systems::Member;
 use crate::systems::http::{HttpConnection, HttpError};
 use crate::systems::protocols::UNSUPPORTED;
 
-/// What carries a request to a node.
+/// The connection or command that carries a request to a node.
 enum RequestChannel {
     Http(HttpConnection),
     Line(LineConnection),
@@ -174,8 +174,7 @@ impl RequestClient {
         location: Option<&str>,
     ) -> ClientOutcome {
         let rules = &self.protocol.rules;
-        // The request is to be repeated elsewhere (RFC 9110, 15.4).
-        let redirect = location.filter(|_| matches!(response.code(), Some(307 | 308)));
+        let redirect = location.filter(|_| asks_to_repeat_elsewhere(response));
         let (note, has_failed) = match rules.classify(operation, response) {
             ClientOutcome::Failed(note) if note.kind != MISMATCH => (note, true),
             ClientOutcome::Unknown(note) => (note, redirect.is_some()),
@@ -199,6 +198,11 @@ impl RequestClient {
             }
         }
     }
+}
+
+/// Other redirects may point to the result of a request that took effect (RFC 9110, 15.4).
+fn asks_to_repeat_elsewhere(response: &RawResponse) -> bool {
+    matches!(response.code(), Some(307 | 308))
 }
 
 impl StoreClient for RequestClient {
@@ -275,5 +279,18 @@ pub(in super::super) fn add_leader_hint_or_fail_read(
         }
         ClientOutcome::Unknown(note) if request.is_read_only() => ClientOutcome::Failed(note),
         other => other,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_307_and_308_redirects_are_failures() {
+        let repeats = |code: &u16| {
+            asks_to_repeat_elsewhere(&RawResponse::new(ResponseStatus::Http(*code), b""))
+        };
+        assert_eq!(Vec::from_iter((200..600).filter(repeats)), [307, 308]);
     }
 }

@@ -80,3 +80,17 @@ pub(in super::super) fn encode_path(path: &str) -> String {
     }
     encoded
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_template_is_parsed_into_method_path_headers_and_body() {
+        let text = "PUT /$KEY\nX-Client: $NODE\n\n{\"v\": $VALUE}";
+        let write = HttpRequestTemplate::parse(text).unwrap();
+        assert_eq!((write.method.as_str(), write.path.as_str()), ("PUT", "/$KEY"));
+        assert_eq!(write.headers, [("X-Client".to_owned(), "$NODE".to_owned())]);
+        assert_eq!(write.body, "{\"v\": $VALUE}");
+    }
+}
