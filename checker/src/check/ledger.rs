@@ -37,7 +37,7 @@ fn find_deciding_role(
     check: &mut impl FnMut(&HistoryInterpretations) -> CheckResult,
 ) -> Option<String> {
     file.ledger.candidates.iter().find_map(|candidate| {
-        let other = file.ledger.read_with(file.fields.with_items(&candidate.items))?;
+        let other = file.ledger.read_with(file.fields.with_items(&candidate.items))?.ok()?;
         let gives_times = candidate.effect == CandidateEffect::Orders;
         (!gives_times || orders_many_operations(&other.main.history)).then_some(())?;
         let verdict = check(&other).verdict;
@@ -64,24 +64,19 @@ fn find_doubt(
     };
     let option = |items: Vec<String>| format!("`{}`", file.fields.to_fields_option(items));
     let mut doubts: Vec<(&RoleCandidate, CheckResult)> = Vec::new();
+    let mut untried = None;
     for candidate in file.ledger.candidates.iter().filter(could_overturn) {
         // The options in one message must exclude each other.
         if doubts.first().is_some_and(|(first, _)| first.fields != candidate.fields) {
             continue;
         }
-        if !file.ledger.has_source() {
-            let message = format!(
-                "{}; to say whether it is, type {} or {}",
-                describe_doubt(&[candidate]),
-                option(candidate.items.clone()),
-                option(candidate.ignoring_items())
-            );
-            let findings = vec![RuleFinding::new("interpretation", Verdict::Unknown, message)];
-            let verdict = Verdict::Unknown;
-            return Some(CheckResult { verdict, findings, witness: None, ..result.clone() });
-        }
-        let Some(other) = file.ledger.read_with(file.fields.with_items(&candidate.items)) else {
-            continue;
+        let other = match file.ledger.read_with(file.fields.with_items(&candidate.items)) {
+            Some(Ok(other)) => other,
+            Some(Err(error)) if candidate.is_refuted_by(&error) => continue,
+            failed => {
+                untried.get_or_insert((candidate, failed.and_then(Result::err)));
+                continue;
+            }
         };
         let gives_times = candidate.effect == CandidateEffect::Orders;
         let checked = check(&other);
@@ -93,7 +88,17 @@ fn find_doubt(
             doubts.push((candidate, checked));
         }
     }
-    let (first, _) = doubts.first()?;
+    let Some((first, _)) = doubts.first() else {
+        let (candidate, error) = untried?;
+        let [used, ignored] = [candidate.items.clone(), candidate.ignoring_items()].map(option);
+        let doubt = describe_doubt(&[candidate]);
+        let message = format!("{doubt}; to say whether it is, type {used} or {ignored}");
+        let evidence = error.map(|error| format!("with {used}, the file is refused: {error}"));
+        let verdict = Verdict::Unknown;
+        let findings =
+            vec![RuleFinding::new("interpretation", verdict, message).with_evidence(evidence)];
+        return Some(CheckResult { verdict, findings, witness: None, ..result.clone() });
+    };
     let roles = doubts.iter().map(|(candidate, other)| (option(candidate.items.clone()), other));
     let alternatives: Vec<_> = roles.chain([(option(first.ignoring_items()), result)]).collect();
     let reason = describe_doubt(&doubts.iter().map(|(it, _)| *it).collect::<Vec<_>>());

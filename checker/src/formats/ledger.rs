@@ -4,13 +4,17 @@
 //! have a role that the file seems to lack, such as the invocation time under an unknown name. The
 //! ledger then keeps the file, so that the checker can read it again with that role. An option that
 //! the ledger proposes has therefore been tried.
+//!
+//! The first lines of a file decide how it is read. If that fails, or a later field could have a
+//! role, the file is read again by a sample of all its lines.
 
 use std::io::{self, Cursor, Read};
+use std::panic::RefUnwindSafe;
 use std::sync::Arc;
 
 use super::interpret::{HistoryInterpretations, leak_option_string};
 pub(crate) use super::records::{CandidateEffect, RoleCandidate};
-use super::records::{count_reads_of_written_values, find_role_candidates};
+use super::records::{RecordSample, count_reads_of_written_values, find_role_candidates};
 use super::text::ImportAmbiguities;
 use super::{
     EventOrder, FieldMapping, HistoryFileInterpretations, ReadOptions, format_name_list,
@@ -24,7 +28,10 @@ use crate::history::pairing::NON_CLIENT_PROCESSES;
 /// A file up to this size is kept in memory without asking whether it will be needed.
 const SMALL_FILE_BYTES: usize = 2 << 20;
 
-/// This many bytes of a larger file decide whether it is kept.
+/// The same for a source that cannot be opened again, such as a pipe.
+const SMALL_STREAM_BYTES: usize = 16 << 20;
+
+/// This many bytes of a larger source decide whether it is kept.
 const TRIAL_BYTES: usize = 64 << 10;
 
 /// The roles that are tried for each field of a refused file.
@@ -53,21 +60,59 @@ pub(crate) struct InputLedger {
     source: Option<SavedFile>,
 }
 
-/// The bytes of a file, and the options to read them with.
-#[derive(Debug, Clone)]
+/// A function that opens a file again, at its start.
+pub type ReopenFile =
+    Arc<dyn Fn() -> io::Result<Box<dyn Read + Send>> + Send + Sync + RefUnwindSafe>;
+
+type ReadResult = Result<(HistoryFileInterpretations, ImportAmbiguities), HistoryReadError>;
+
+/// A file that can be read again, and the options to read it with.
+#[derive(Clone)]
 struct SavedFile {
-    bytes: Arc<Vec<u8>>,
+    open: ReopenFile,
     options: ReadOptions,
     order: Option<EventOrder>,
+    /// A sample of the whole file, if its first lines did not suffice.
+    sample: Option<RecordSample>,
+}
+
+impl std::fmt::Debug for SavedFile {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("SavedFile")
+    }
+}
+
+fn unreadable(error: io::Error) -> HistoryReadError {
+    HistoryReadError { line: 1, column: None, operation: None, kind: error.into() }
 }
 
 impl SavedFile {
+    fn read(&self, fields: FieldMapping) -> ReadResult {
+        let options = ReadOptions { fields, ..self.options.clone() };
+        let mut source = (self.open)().map_err(unreadable)?;
+        read_and_interpret(&mut source, &options, self.order, self.sample.as_ref(), true)
+    }
+
     fn read_with(
         &self,
         fields: FieldMapping,
     ) -> Result<HistoryFileInterpretations, HistoryReadError> {
-        let options = ReadOptions { fields, ..self.options.clone() };
-        read_and_interpret(&mut &self.bytes[..], &options, self.order, true).map(|(file, _)| file)
+        self.read(fields).map(|(file, _)| file)
+    }
+
+    /// Reads the file by a sample of all its lines, if the `first` reading depended on where a field
+    /// first appears.
+    fn read_by_whole_sample(&mut self, first: ReadResult) -> ReadResult {
+        use ReadErrorKind::{Edn, Foreign, Io};
+        let is_final = match &first {
+            Ok((_, file)) => !file.has_late_role,
+            Err(error) => matches!(error.kind, Io(_) | Edn(_) | Foreign(_)),
+        };
+        if !is_final {
+            let source = (self.open)().map_err(unreadable)?;
+            self.sample = route::sample_whole_file(source, &self.options.fields);
+        }
+        if self.sample.is_some() { self.read(self.options.fields.clone()) } else { first }
     }
 }
 
@@ -125,14 +170,12 @@ impl InputLedger {
         notes.into_iter().flatten().chain(functions).collect()
     }
 
-    /// Returns whether the file can be read again.
-    pub(crate) fn has_source(&self) -> bool {
-        self.source.is_some()
-    }
-
-    /// Reads the file again with `fields`. Returns `None` if it cannot be read that way.
-    pub(crate) fn read_with(&self, fields: FieldMapping) -> Option<HistoryInterpretations> {
-        Some(self.source.as_ref()?.read_with(fields).ok()?.interpretations)
+    /// Reads the file again with `fields`. Returns `None` if the file was too large to keep.
+    pub(crate) fn read_with(
+        &self,
+        fields: FieldMapping,
+    ) -> Option<Result<HistoryInterpretations, HistoryReadError>> {
+        Some(self.source.as_ref()?.read_with(fields).map(|file| file.interpretations))
     }
 }
 
@@ -140,32 +183,49 @@ impl InputLedger {
 /// matter. Also returns what the file leaves open.
 pub(super) fn read_and_keep(
     source: &mut (dyn Read + Send),
+    reopen: Option<ReopenFile>,
     options: &ReadOptions,
     order: Option<EventOrder>,
-) -> Result<(HistoryFileInterpretations, ImportAmbiguities), HistoryReadError> {
-    let unreadable = |error: io::Error| HistoryReadError {
-        line: 1,
-        column: None,
-        operation: None,
-        kind: error.into(),
+) -> ReadResult {
+    let save = |open| SavedFile { open, options: options.clone(), order, sample: None };
+    let keep = |bytes: Vec<u8>| {
+        let bytes = Arc::<[u8]>::from(bytes);
+        save(Arc::new(move || Ok(Box::new(Cursor::new(bytes.clone())))))
     };
-    let read = |source: &mut (dyn Read + Send)| read_and_interpret(source, options, order, true);
-    let save = |bytes| SavedFile { bytes: Arc::new(bytes), options: options.clone(), order };
+    let limit = if reopen.is_some() { SMALL_FILE_BYTES } else { SMALL_STREAM_BYTES };
     let mut bytes = Vec::with_capacity(TRIAL_BYTES);
-    source.take(SMALL_FILE_BYTES as u64).read_to_end(&mut bytes).map_err(unreadable)?;
-    if bytes.len() == SMALL_FILE_BYTES {
-        let start = bytes[..TRIAL_BYTES].to_vec();
-        let trial = read(&mut &start[..]).map(|(file, _)| file.interpretations.ledger.candidates);
-        if !trial.as_ref().is_ok_and(|candidates| !candidates.is_empty()) {
-            return read(&mut Cursor::new(bytes).chain(source)).map_err(|error| match trial {
-                Err(early) if early.line == error.line => add_repairs(error, &save(start)),
-                _ => error,
-            });
-        }
+    source.take(limit as u64).read_to_end(&mut bytes).map_err(unreadable)?;
+    let start = (bytes.len() >= SMALL_FILE_BYTES).then(|| keep(bytes[..TRIAL_BYTES].to_vec()));
+    let trial = || Some(start.as_ref()?.read_with(options.fields.clone()));
+    let has_candidates =
+        |it: HistoryFileInterpretations| !it.interpretations.ledger.candidates.is_empty();
+    let mut is_whole = bytes.len() < limit;
+    if !is_whole && reopen.is_none() && trial().is_some_and(|it| it.is_ok_and(has_candidates)) {
         source.read_to_end(&mut bytes).map_err(unreadable)?;
+        is_whole = true;
     }
-    let saved = save(bytes);
-    let (file, ambiguities) = read(&mut &saved.bytes[..]).map_err(|it| add_repairs(it, &saved))?;
+    let (first, saved) = if is_whole {
+        let saved = keep(bytes);
+        (saved.read(options.fields.clone()), Some(saved))
+    } else {
+        let mut source = Cursor::new(bytes).chain(source);
+        (read_and_interpret(&mut source, options, order, None, true), reopen.map(save))
+    };
+    // The start of a large file is enough to find the repairs for an error in it.
+    let first = match (first, &start) {
+        (Err(error), Some(start))
+            if trial().is_some_and(|it| {
+                it.is_err_and(|early| early.to_string() == error.to_string())
+            }) =>
+        {
+            return Err(add_repairs(error, start));
+        }
+        (first, _) => first,
+    };
+    let Some(mut saved) = saved else { return first };
+    let (file, ambiguities) = saved
+        .read_by_whole_sample(first)
+        .map_err(|error| if start.is_some() { error } else { add_repairs(error, &saved) })?;
     let mut file = with_likely_key(file, &saved);
     let ledger = &mut file.interpretations.ledger;
     ledger.source = (!ledger.candidates.is_empty()).then_some(saved);
@@ -198,6 +258,15 @@ fn with_likely_key(
 }
 
 impl RoleCandidate {
+    /// Returns whether `error`, from reading the file with this role, proves that the fields do not
+    /// have it: as times or processes, they make a line contradict itself or another line.
+    pub(crate) fn is_refuted_by(&self, error: &HistoryReadError) -> bool {
+        let roles = ["time=", "begin=", "end=", "duration=", "process="];
+        roles.iter().any(|role| self.items[0].starts_with(role))
+            && !matches!(error.kind, ReadErrorKind::Io(_))
+            && !error.to_string().contains("type `")
+    }
+
     /// Returns the `--fields` items that deny the role.
     pub(crate) fn ignoring_items(&self) -> Vec<String> {
         self.fields.iter().map(|name| format!("ignore={name}")).collect()
@@ -213,7 +282,8 @@ fn add_repairs(error: HistoryReadError, saved: &SavedFile) -> HistoryReadError {
     if is_about_syntax || message.contains("type `") && !message.contains("=…") {
         return error;
     }
-    let names = route::unrecognized_names(&saved.bytes, mapping);
+    let names = (saved.open)().ok().and_then(|it| route::unrecognized_names(it, mapping));
+    let names = names.unwrap_or_default();
     // As the named result, the value may be left out when it is empty.
     let value = ("value", &REPAIR_ROLES[..1]);
     let fields = names.iter().take(REPAIR_FIELDS_MAX).map(|name| (&**name, &REPAIR_ROLES[..]));

@@ -51,11 +51,12 @@ pub use self::independent::IndependentKeyMode;
 use self::interpret::InterpretContext;
 pub use self::interpret::{EventOrder, HistoryInterpretations, Interpretation, ValueEquality};
 use self::ledger::InputLedger;
+pub use self::ledger::ReopenFile;
 pub(crate) use self::normalize::unrecognized::format_name_list;
 use self::normalize::{functions, nested, unrecognized};
 pub use self::records::FieldMapping;
-use self::records::RecordSyntax;
 pub(crate) use self::records::is_known_function;
+use self::records::{RecordSample, RecordSyntax};
 use self::route::ReaderChoice;
 use self::text::{ImportAmbiguities, PeekedSource, ReadDiagnostics};
 pub use self::transactions::{TransactionFile, read_transactions};
@@ -63,6 +64,7 @@ use crate::history::History;
 use crate::history::binary;
 pub use crate::history::chunks::ChunkOptions;
 use crate::history::error::{HistoryReadError, ReadErrorKind};
+use crate::history::mark::HistoryHeader;
 
 /// Size of the read buffer for formats that are parsed sequentially. The whole buffer is touched
 /// even for a short file, so it is kept small.
@@ -196,7 +198,8 @@ pub fn read(
     mut source: impl Read + Send,
     options: &ReadOptions,
 ) -> Result<ImportedHistory, HistoryReadError> {
-    let mut file = enforce_strict_mode(read_and_interpret(&mut source, options, None, false)?)?;
+    let mut file =
+        enforce_strict_mode(read_and_interpret(&mut source, options, None, None, false)?)?;
     file.notes.extend(file.interpretations.ledger.notes());
     Ok(ImportedHistory {
         history: file.interpretations.main.history,
@@ -216,7 +219,21 @@ pub fn read_interpretations(
     options: &ReadOptions,
     order: Option<EventOrder>,
 ) -> Result<HistoryFileInterpretations, HistoryReadError> {
-    enforce_strict_mode(ledger::read_and_keep(&mut source, options, order)?)
+    enforce_strict_mode(ledger::read_and_keep(&mut source, None, options, order)?)
+}
+
+/// Like [`read_interpretations`], for a file that `reopen` can open again from its start. A file of
+/// any size can then be read again, to try out what its fields could mean.
+///
+/// # Errors
+/// As for [`read_interpretations`].
+pub fn read_reopenable_interpretations(
+    mut source: impl Read + Send,
+    reopen: Option<ReopenFile>,
+    options: &ReadOptions,
+    order: Option<EventOrder>,
+) -> Result<HistoryFileInterpretations, HistoryReadError> {
+    enforce_strict_mode(ledger::read_and_keep(&mut source, reopen, options, order)?)
 }
 
 fn enforce_strict_mode(
@@ -235,10 +252,14 @@ fn read_and_interpret(
     source: &mut (dyn Read + Send),
     options: &ReadOptions,
     order: Option<EventOrder>,
+    sample: Option<&RecordSample>,
     include_alternatives: bool,
 ) -> Result<(HistoryFileInterpretations, ImportAmbiguities), HistoryReadError> {
     let UninterpretedHistory { mut history, format, mut notes, mut ambiguities } =
-        read_uninterpreted(source, options)?;
+        read_uninterpreted(source, options, sample)?;
+    // A format that the user chose is read without a sample.
+    ambiguities.has_late_role = (options.format.is_none() || !ambiguities.roles.is_empty())
+        && records::has_late_role(&history, &ambiguities, format != HistoryFormat::OperationLines);
     if ambiguities.roles.is_empty() {
         ambiguities.roles = options.fields.roles_of_fixed_format(!history.keys.is_empty());
         ambiguities.has_implicit_outcomes = format == HistoryFormat::OperationLines;
@@ -286,20 +307,28 @@ struct UninterpretedHistory {
     ambiguities: ImportAmbiguities,
 }
 
+/// Decodes a file, and returns the text of its operations and any header before them.
+fn open_operations<'a>(
+    source: impl Read + Send + 'a,
+    mapping: &FieldMapping,
+    diagnostics: &ReadDiagnostics,
+) -> Result<(PeekedSource<'a>, Option<HistoryHeader>), ReadErrorKind> {
+    let mut text =
+        strip_line_number_prefixes(PeekedSource::open(source, diagnostics)?, diagnostics)?;
+    let header = header::extract_custom_header(&mut text);
+    Ok((text.unwrap_operation_array(diagnostics)?, header))
+}
+
 fn read_uninterpreted(
     source: &mut (dyn Read + Send),
     options: &ReadOptions,
+    sample: Option<&RecordSample>,
 ) -> Result<UninterpretedHistory, HistoryReadError> {
     let diagnostics = ReadDiagnostics::default();
     let file_error = |kind| HistoryReadError { line: 1, column: None, operation: None, kind };
-    let text =
-        PeekedSource::open(source, &diagnostics).map_err(|error| file_error(error.into()))?;
-    let mut text =
-        strip_line_number_prefixes(text, &diagnostics).map_err(|error| file_error(error.into()))?;
-    let header = header::extract_custom_header(&mut text);
-    let text =
-        text.unwrap_operation_array(&diagnostics).map_err(|error| file_error(error.into()))?;
-    let route = route::choose_reader(text, &options.fields, options.format, &diagnostics);
+    let (text, header) =
+        open_operations(source, &options.fields, &diagnostics).map_err(file_error)?;
+    let route = route::choose_reader(text, &options.fields, options.format, sample, &diagnostics);
     let (read, format) = match route.map_err(file_error)? {
         ReaderChoice::FormatSpecific(text) => {
             let text =

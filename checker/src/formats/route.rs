@@ -1,12 +1,14 @@
 //! Chooses the reader for a file from its first bytes: a fast reader for a known format, or the
 //! general reader for [records](super::records) with arbitrary names.
 
+use std::io::Read;
+
 use super::detect::{FileSyntax, has_squall_header};
 use super::edn::keywords::has_only_standard_keywords;
 use super::records::{RecordSample, RecordSyntax};
 use super::rename::FieldRenames;
 use super::text::{PeekedSource, ReadDiagnostics};
-use super::{FieldMapping, HistoryFormat, non_history};
+use super::{FieldMapping, HistoryFormat, non_history, open_operations};
 use crate::history::error::ReadErrorKind;
 
 /// Number of leading bytes examined to decide whether a file uses a known format's names.
@@ -21,7 +23,8 @@ pub(super) enum ReaderChoice<'a> {
     Generic(PeekedSource<'a>, RecordSample, HistoryFormat),
 }
 
-/// Chooses the reader for a file, given the user's field mapping and requested format.
+/// Chooses the reader for a file, given the user's field mapping and requested format. It
+/// decides from `whole`, a sample of the whole file, if there is one.
 ///
 /// # Errors
 /// Fails if the file cannot be read, or if the mapping renames fields of a format with fixed names.
@@ -29,11 +32,11 @@ pub(super) fn choose_reader<'a>(
     text: PeekedSource<'a>,
     mapping: &FieldMapping,
     requested: Option<HistoryFormat>,
+    whole: Option<&RecordSample>,
     diagnostics: &ReadDiagnostics,
 ) -> Result<ReaderChoice<'a>, ReadErrorKind> {
     let notation = FileSyntax::detect(&text.head);
-    let is_fixed = has_squall_header(&text.head)
-        || matches!(notation, FileSyntax::Binary | FileSyntax::JepsenLog);
+    let is_fixed = has_fixed_names(&text.head, notation);
     if is_fixed && mapping.assigns_field_roles() {
         let message =
             "this file format has fixed field names; remove the field mappings from `--fields`";
@@ -53,13 +56,17 @@ pub(super) fn choose_reader<'a>(
         if syntax == RecordSyntax::Edn { HistoryFormat::Edn } else { HistoryFormat::Squall };
     let start = &text.head[..SAMPLE_BYTES.min(text.head.len())];
     let keeps_names = mapping.keeps_operations_verbatim() && syntax == RecordSyntax::Json;
-    if !is_named && can_use_format_specific_reader(&syntax, start, mapping)? {
+    let whole = whole.map(|sample| sample.clone().for_mapping(mapping));
+    let is_fast = |start: &[u8], mapping: &FieldMapping| {
+        can_use_format_specific_reader(&syntax, start, whole.as_ref(), mapping, diagnostics)
+    };
+    if !is_named && is_fast(start, mapping)? {
         return Ok(ReaderChoice::FormatSpecific(text));
     }
-    let sample = sample_records(&syntax, &text.head, mapping)?;
+    let sample = whole.clone().map_or_else(|| sample_records(&syntax, &text.head, mapping), Ok)?;
     let renames = mapping
         .to_field_renames()
-        .filter(|renames| !keeps_names && sample.can_apply_renames(renames));
+        .filter(|renames| !keeps_names && whole.is_none() && sample.can_apply_renames(renames));
     if let Some(renames) = renames {
         // Errors are ignored in this trial; they are reported when the whole file is read.
         let trial = apply_renames(
@@ -68,9 +75,7 @@ pub(super) fn choose_reader<'a>(
             &renames,
             &ReadDiagnostics::default(),
         )?;
-        if !trial.head.is_empty()
-            && can_use_format_specific_reader(&syntax, &trial.head, &mapping.without_field_roles())?
-        {
+        if !trial.head.is_empty() && is_fast(&trial.head, &mapping.without_field_roles())? {
             return Ok(ReaderChoice::FormatSpecific(apply_renames(
                 text,
                 &syntax,
@@ -79,6 +84,7 @@ pub(super) fn choose_reader<'a>(
             )?));
         }
     }
+    diagnostics.update_ambiguities(|it| it.sampled_fields = sample.names_with_values());
     let text = match notation {
         FileSyntax::Json => text.into_json_lines_without_adding_times(diagnostics)?,
         FileSyntax::Edn => text.drop_truncated_last_edn_form(diagnostics)?,
@@ -99,16 +105,44 @@ fn record_syntax(
     }
 }
 
+/// Opens a file of records, to look at them without reading a history.
+fn open_records<'a>(
+    file: impl Read + Send + 'a,
+    mapping: &FieldMapping,
+) -> Option<(RecordSyntax, PeekedSource<'a>)> {
+    let diagnostics = ReadDiagnostics::default();
+    let (text, _) = open_operations(file, mapping, &diagnostics).ok()?;
+    let notation = FileSyntax::detect(&text.head);
+    (!has_fixed_names(&text.head, notation)).then_some(())?;
+    Some((record_syntax(&text.head, notation, mapping)?, text))
+}
+
+fn has_fixed_names(head: &[u8], notation: FileSyntax) -> bool {
+    has_squall_header(head) || matches!(notation, FileSyntax::Binary | FileSyntax::JepsenLog)
+}
+
 /// Returns the names of the fields without a role at the start of `file`.
-pub(super) fn unrecognized_names(file: &[u8], mapping: &FieldMapping) -> Vec<String> {
-    let names = || {
-        let diagnostics = ReadDiagnostics::default();
-        let text = PeekedSource::open(file, &diagnostics).ok()?;
-        let head = text.unwrap_operation_array(&diagnostics).ok()?.head;
-        let syntax = record_syntax(&head, FileSyntax::detect(&head), mapping)?;
-        Some(sample_records(&syntax, &head, mapping).ok()?.unrecognized_names(mapping))
+pub(super) fn unrecognized_names(
+    file: impl Read + Send,
+    mapping: &FieldMapping,
+) -> Option<Vec<String>> {
+    let (syntax, text) = open_records(file, mapping)?;
+    Some(sample_records(&syntax, &text.head, mapping).ok()?.unrecognized_names(mapping))
+}
+
+/// Samples all of `file`. Returns `None` if it has no records, or if the usual sample has them all.
+pub(super) fn sample_whole_file(
+    file: impl Read + Send,
+    mapping: &FieldMapping,
+) -> Option<RecordSample> {
+    let (syntax, text) = open_records(file, mapping).filter(|it| it.1.head.len() > SAMPLE_BYTES)?;
+    let text = match syntax {
+        RecordSyntax::Json => {
+            text.into_json_lines_without_adding_times(&ReadDiagnostics::default()).ok()?
+        }
+        _ => text,
     };
-    names().unwrap_or_default()
+    Some(RecordSample::from_whole_file(syntax, text.into_source()))
 }
 
 fn apply_renames<'a>(
@@ -130,21 +164,24 @@ fn apply_renames<'a>(
 }
 
 /// Returns whether the fast reader of a known format, such as Jepsen's EDN, can parse the file.
-/// Decides from the field names in `file_start`.
+/// Decides from the field names in `whole`, or else in `file_start`.
 fn can_use_format_specific_reader(
     syntax: &RecordSyntax,
     file_start: &[u8],
+    whole: Option<&RecordSample>,
     mapping: &FieldMapping,
+    diagnostics: &ReadDiagnostics,
 ) -> Result<bool, ReadErrorKind> {
     let has = |piece: &[u8]| memchr::memmem::find(file_start, piece).is_some();
     let is_standard_edn = *syntax == RecordSyntax::Edn
         && [&b":invoke"[..], b":process"].into_iter().all(has)
         && !has(b":time \"")
         && has_only_standard_keywords(file_start);
-    if is_standard_edn {
+    if is_standard_edn && whole.is_none() {
         return Ok(true);
     }
-    let sample = sample_records(syntax, file_start, mapping)?;
+    let sample = whole.cloned().map_or_else(|| sample_records(syntax, file_start, mapping), Ok)?;
+    diagnostics.update_ambiguities(|it| it.sampled_fields = sample.names_with_values());
     let keeps_names = mapping.keeps_operations_verbatim() && *syntax == RecordSyntax::Json;
     Ok(if keeps_names {
         sample.is_empty_or_from_etcd()

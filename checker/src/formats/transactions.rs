@@ -86,7 +86,7 @@ fn read_transactions_inner(
         return None;
     }
     let ReaderChoice::FormatSpecific(text) =
-        route::choose_reader(text, &FieldMapping::default(), None, &diagnostics).ok()?
+        route::choose_reader(text, &FieldMapping::default(), None, None, &diagnostics).ok()?
     else {
         return None;
     };

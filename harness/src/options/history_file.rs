@@ -2,8 +2,10 @@
 
 mod source;
 
+use std::fs::File;
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
 use anyhow::Result;
 use squall_checker::formats::{
@@ -352,7 +354,12 @@ fn parse_history_interpretations(
         EventOrderArg::Time => EventOrder::Time,
         EventOrderArg::Lines => EventOrder::Lines,
     });
-    let import = formats::read_interpretations(source, &options, order).map_err(|error| {
+    let reopen = (path != Path::new(STANDARD_INPUT) && path.is_file()).then(|| {
+        let path = path.to_owned();
+        Arc::new(move || Ok(Box::new(File::open(&path)?) as BoxedReader)) as formats::ReopenFile
+    });
+    let import = formats::read_reopenable_interpretations(source, reopen, &options, order);
+    let import = import.map_err(|error| {
         // An error that already suggests an option needs no further hint.
         let has_own_hint = error.to_string().contains("type `");
         let hint = "`squall check --help` lists the formats; choose one with `--format`";

@@ -123,7 +123,8 @@ fn first_strict_mode_error(
         let (names, option) = (format_name_list(&fields), ignoring(&fields));
         let ledger = &interpretations.ledger;
         let mut candidates = ledger.candidates.iter();
-        let role = candidates.find(|it| ledger.read_with(mapping.with_items(&it.items)).is_some());
+        let role = candidates
+            .find(|it| matches!(ledger.read_with(mapping.with_items(&it.items)), Some(Ok(_))));
         let role = role.map_or_else(String::new, |it| {
             let option = mapping.to_fields_option(it.items.clone());
             format!("; for {} as {}, type `{option}`", format_name_list(&it.fields), it.role)

@@ -56,8 +56,23 @@ impl FieldContent {
     }
 }
 
-/// Infers the role of a field from its name and its sampled values.
+/// Returns whether [`infer_role`] could give a field of this name a role.
+pub(super) fn name_suggests_role(name: &str) -> bool {
+    let last = normalize_name(name.rsplit('.').next().unwrap_or(name));
+    FieldRole::from_field_name(name).is_some() || GENERIC_NAMES.contains(&last.as_str())
+}
+
+/// Infers the role of a field from its name and its sampled values, unless `mapping` gives that
+/// role to another field.
 pub(super) fn infer_role(
+    name: &str,
+    sample: &[RawRecord],
+    mapping: &FieldMapping,
+) -> Option<FieldRole> {
+    role_by_name_and_values(name, sample, mapping).filter(|role| !mapping.has_role(*role))
+}
+
+fn role_by_name_and_values(
     name: &str,
     sample: &[RawRecord],
     mapping: &FieldMapping,
@@ -91,7 +106,7 @@ pub(super) fn infer_role(
         return None;
     }
     let may_be = matches!(by_name, Some(FieldRole::Type | FieldRole::F | FieldRole::Outcome))
-        || (by_name.is_none() && GENERIC_NAMES.contains(&normalize_name(last).as_str()));
+        || (by_name.is_none() && name_suggests_role(name));
     if !may_be {
         return by_name;
     }

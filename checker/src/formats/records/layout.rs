@@ -15,6 +15,7 @@ use super::question::{FieldMappingAmbiguity, quote_name};
 use super::record::{RawRecord, unquote};
 use super::roles::{FieldRole, normalize_name};
 use super::synonyms::EventPhase;
+use crate::formats::format_name_list;
 use crate::history::vocabulary::FieldMeaning;
 use crate::sorting::LightSort as _;
 
@@ -24,10 +25,9 @@ pub(super) struct FieldLayout {
     fields: Vec<(FieldRole, String)>,
     /// Fields without a known role, or that duplicate another field.
     pub(super) ignored: Vec<String>,
-    /// Names of the fields that change an operation's meaning, such as `if_match`, which makes a
-    /// write conditional. Normalisation interprets them after the file is read (see
-    /// [`vocabulary`](crate::history::vocabulary)).
-    modifier_fields: Vec<String>,
+    /// The names of all fields so far, and of those that have had a value other than null.
+    names: Vec<String>,
+    names_with_values: Vec<String>,
     /// Whether each line holds a whole operation, because no line is an invocation.
     pub(super) is_one_line_per_operation: bool,
     /// Whether every line has the same event type, which then says nothing about its outcome.
@@ -53,23 +53,8 @@ impl FieldLayout {
         sample: &[RawRecord],
         mapping: &FieldMapping,
     ) -> Result<FieldLayout, FieldMappingAmbiguity> {
-        let names = field_names(sample);
-        // An ignored name may be a function, and an expected value may first appear after the
-        // sample.
-        let is_missing = |(role, name): &&(FieldRole, String)| {
-            !matches!(role, FieldRole::Ignore | FieldRole::Expected)
-                && !names.contains(&name.as_str())
-        };
-        if let Some((role, external)) = mapping.fields.iter().find(is_missing) {
-            let all: Vec<String> = names.iter().map(|name| quote_name(name)).collect();
-            let what = format!(
-                "`--fields {}={external}`: no line has this field; the file has the fields {}",
-                role.option_name(),
-                all.join(", ")
-            );
-            return Err(FieldMappingAmbiguity { problem: what, answers: Vec::new() });
-        }
         let mut layout = FieldLayout::from_names(sample, mapping);
+        layout.require_mapped_fields(mapping, |role| !role.is_optional())?;
         layout.resolve_duplicate_roles(sample, mapping)?;
         let types = field_values(layout.field_name_for(FieldRole::Type), sample);
         let phase = |word: &String| mapping.event_phase_of(word).or(EventPhase::from_synonym(word));
@@ -94,19 +79,38 @@ impl FieldLayout {
             let mut values = sample.iter().filter_map(|record| record.get(name));
             FieldMeaning::from_field(name).is_some() && !values.any(|value| value.starts_with('['))
         };
-        let mut layout = FieldLayout::default();
-        for name in field_names(sample) {
-            let inferred = || infer_role(name, sample, mapping).filter(|it| !mapping.has_role(*it));
-            let role = mapping.role(name).or_else(inferred);
-            match role {
-                None if mapping.meaning_of(name).is_some() || is_term(name) => {
-                    layout.modifier_fields.push(name.to_owned());
-                }
+        let mut layout = FieldLayout {
+            names: field_names(sample, |_| true),
+            names_with_values: field_names(sample, |value| value != "null"),
+            ..FieldLayout::default()
+        };
+        let mapped = mapping.fields.iter().filter(|it| it.0.is_optional()).map(|it| &it.1);
+        for name in layout.names.iter().chain(mapped.filter(|name| !layout.names.contains(name))) {
+            match mapping.role(name).or_else(|| infer_role(name, sample, mapping)) {
+                // Normalisation interprets such a field, for example `if_match`.
+                None if mapping.meaning_of(name).is_some() || is_term(name) => {}
                 Some(FieldRole::Ignore) | None => layout.ignored.push(name.to_owned()),
                 Some(role) => layout.fields.push((role, name.to_owned())),
             }
         }
         layout
+    }
+
+    /// Checks that the fields that `mapping` names for the roles in `is_due` have appeared.
+    pub(super) fn require_mapped_fields(
+        &self,
+        mapping: &FieldMapping,
+        is_due: fn(FieldRole) -> bool,
+    ) -> Result<(), FieldMappingAmbiguity> {
+        // An ignored name may be a function.
+        let mut due = mapping.fields.iter().filter(|it| it.0 != FieldRole::Ignore && is_due(it.0));
+        let Some((role, name)) = due.find(|it| !self.names.contains(&it.1)) else { return Ok(()) };
+        let problem = format!(
+            "`--fields {}={name}`: no line has this field; the file has the fields {}",
+            role.option_name(),
+            format_name_list(&self.names)
+        );
+        Err(FieldMappingAmbiguity { problem, answers: Vec::new() })
     }
 
     /// Returns the ignored fields that `mapping` does not mention.
@@ -144,38 +148,33 @@ impl FieldLayout {
         }
     }
 
-    /// Assigns roles to fields that first appear after the sample, such as the first `error`.
+    /// Assigns a role to each field that appears or has a value for the first time, if this record
+    /// alone settles the role, as with the first `error`. Any other field stays an extra field,
+    /// and the [ledger](crate::formats::ledger) reads the file again if its name suggests a role.
     pub(super) fn assign_roles_to_new_fields(
         &mut self,
         record: &RawRecord,
         mapping: &FieldMapping,
     ) {
         for (name, value) in &record.fields {
-            if self.role_of(name).is_some()
-                || self.ignored.contains(name)
-                || self.modifier_fields.contains(name)
+            let is_null = value == "null";
+            if (if is_null { &self.names } else { &self.names_with_values }).contains(name) {
+                continue;
+            }
+            self.names.extend((!self.names.contains(name)).then(|| name.clone()));
+            self.names_with_values.extend((!is_null).then(|| name.clone()));
+            if mapping.role(name).is_some()
+                || self.role_of(name).is_some_and(|it| !it.is_optional())
             {
                 continue;
             }
-            let is_outcome = || {
-                mapping
-                    .event_phase_of(&unquote(value))
-                    .or(EventPhase::from_synonym(&unquote(value)))
-                    .is_some()
-            };
-            let by_name = FieldRole::from_field_name(name).filter(|role| match role {
-                _ if mapping.has_role(*role) => false,
-                FieldRole::Outcome => is_outcome(),
-                FieldRole::Error | FieldRole::Value | FieldRole::Argument | FieldRole::Result => {
-                    true
-                }
-                FieldRole::Expected | FieldRole::New => true,
-                _ => false,
+            self.fields.retain(|it| it.1 != *name);
+            let role = infer_role(name, std::slice::from_ref(record), mapping).filter(|role| {
+                role.is_optional()
+                    && Some(*role) == FieldRole::from_field_name(name)
+                    && (*role == FieldRole::Error || !self.has_role(*role))
             });
-            match mapping.role(name).or(by_name) {
-                Some(FieldRole::Ignore) | None => self.ignored.push(name.clone()),
-                Some(role) => self.fields.push((role, name.clone())),
-            }
+            self.fields.extend(role.map(|role| (role, name.clone())));
         }
     }
 
@@ -550,12 +549,13 @@ fn is_left_to_custom_model(role: FieldRole, mapping: &FieldMapping) -> bool {
         )
 }
 
-/// Returns the names of the fields in `sample`, in the order of their first appearance.
-fn field_names(sample: &[RawRecord]) -> Vec<&str> {
-    let mut names: Vec<&str> = Vec::new();
-    for (name, _) in sample.iter().flat_map(|record| &record.fields) {
-        if !names.contains(&name.as_str()) {
-            names.push(name);
+/// Returns the names of the fields in `sample` that have a value that `counts`, in the order of
+/// their first appearance.
+pub(super) fn field_names(sample: &[RawRecord], counts: fn(&str) -> bool) -> Vec<String> {
+    let mut names = Vec::new();
+    for (name, value) in sample.iter().flat_map(|record| &record.fields) {
+        if counts(value) && !names.contains(name) {
+            names.push(name.clone());
         }
     }
     names

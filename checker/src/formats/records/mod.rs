@@ -14,7 +14,7 @@
 //! question         errors that ask the user for a `--fields` option
 //! ```
 //!
-//! A file in one of Squall's native formats goes to a dedicated, faster reader. The start of the
+//! A file in one of Squall's native formats goes to a dedicated, faster reader. A sample of the
 //! file decides which reader is used.
 
 mod calls;
@@ -40,7 +40,10 @@ mod table;
 mod tests;
 
 use std::collections::BTreeSet;
+use std::hash::BuildHasher as _;
 use std::io::Cursor;
+
+use rustc_hash::{FxBuildHasher, FxHashMap};
 
 pub(crate) use self::candidates::{CandidateEffect, RoleCandidate};
 pub(super) use self::candidates::{count_reads_of_written_values, find_role_candidates};
@@ -55,7 +58,7 @@ pub(super) use self::source::RecordSyntax;
 use self::synonyms::EventPhase;
 use super::normalize::is_batch_read;
 use super::rename::FieldRenames;
-use super::text::{ByteSource, ReadDiagnostics};
+use super::text::{ByteSource, ImportAmbiguities, ReadDiagnostics};
 use crate::history::History;
 use crate::history::chunks::ChunkOptions;
 use crate::history::error::HistoryReadError;
@@ -88,7 +91,30 @@ pub(super) fn json_to_name(json: &str) -> String {
     unquote(json)
 }
 
-/// The first records of a file, from which its layout is inferred.
+/// A sample of a whole file has this many of its first records.
+const LEADING_RECORDS: usize = 2_000;
+
+/// Such a sample also has this many records for each field name and start of a value.
+const RECORDS_PER_VALUE_KIND: usize = 16;
+
+/// The most kinds of values that are told apart, which bounds the size of a sample.
+const VALUE_KINDS_MAX: usize = 16_000;
+
+/// Returns whether a reader left a field uninterpreted that its sample lacked, and that could have
+/// had a role there.
+pub(super) fn has_late_role(history: &History, file: &ImportAmbiguities, has_types: bool) -> bool {
+    use FieldRole::{Error, Expected, Node};
+    // Where lines have an event type, these fields are interpreted alike by all readers.
+    let is_settled = |name| {
+        has_types && matches!(FieldRole::from_field_name(name), Some(Error | Expected | Node))
+    };
+    let known = || file.sampled_fields.iter().chain(file.roles.iter().map(|it| &it.1));
+    let mut late = history.extra_field_names().filter(|name| known().all(|it| it != name));
+    late.any(|name| content::name_suggests_role(name) && !is_settled(name))
+}
+
+/// Some records of a file, usually the first ones, from which its layout is inferred.
+#[derive(Debug, Clone)]
 pub(super) struct RecordSample {
     syntax: RecordSyntax,
     records: Vec<RawRecord>,
@@ -103,7 +129,7 @@ impl RecordSample {
     ) -> RecordSample {
         let mut records = Vec::new();
         let mut collect = |record: RawRecord| {
-            records.push(record.flatten_for_mapping(mapping).into_owned());
+            records.push(record);
             Ok(())
         };
         // Errors are ignored here; they are reported when the whole file is read.
@@ -113,10 +139,40 @@ impl RecordSample {
         };
         let source = Box::new(Cursor::new(prefix[..whole_lines].to_vec()));
         drop(syntax.for_each_record(source, &ReadDiagnostics::default(), &mut collect));
-        records.retain(|record| {
+        RecordSample { syntax, records }.for_mapping(mapping)
+    }
+
+    /// Samples all of a file: its first records, and later ones with a rare field or kind of value.
+    pub(super) fn from_whole_file(syntax: RecordSyntax, source: ByteSource<'_>) -> RecordSample {
+        let (mut records, mut counts) = (Vec::new(), FxHashMap::<_, usize>::default());
+        drop(syntax.for_each_record(source, &ReadDiagnostics::default(), &mut |record| {
+            let mut is_wanted = records.len() < LEADING_RECORDS;
+            for (name, value) in &record.fields {
+                let kind = FxBuildHasher.hash_one((name, value.get(..2).unwrap_or(value)));
+                if counts.len() < VALUE_KINDS_MAX || counts.contains_key(&kind) {
+                    let count = counts.entry(kind).or_default();
+                    *count += 1;
+                    is_wanted |= *count <= RECORDS_PER_VALUE_KIND;
+                }
+            }
+            records.extend(is_wanted.then_some(record));
+            Ok(())
+        }));
+        RecordSample { syntax, records }
+    }
+
+    /// Keeps the records of clients, and flattens the objects that `mapping` refers to.
+    pub(super) fn for_mapping(mut self, mapping: &FieldMapping) -> RecordSample {
+        self.records.retain_mut(|record| {
+            *record = record.flatten_for_mapping(mapping).into_owned();
             !is_non_client_record(record) && !feed::is_change_feed_record(record, mapping)
         });
-        RecordSample { syntax, records }
+        self
+    }
+
+    /// Returns the names of the fields that have a value other than null.
+    pub(super) fn names_with_values(&self) -> Vec<String> {
+        layout::field_names(&self.records, |value| value != "null")
     }
 
     /// Returns whether a fast, format-specific reader can parse the file. It must understand every
@@ -335,11 +391,13 @@ pub(super) fn read(
             collector.add_record(&record, record.line)
         })?,
     };
+    let mapped = collector.layout.require_mapped_fields(mapping, |_| true);
+    mapped.map_err(|question| question.into_error(None, mapping))?;
     collector.extra_fields.status_names =
         collector.layout.names(FieldRole::Outcome).map(str::to_owned).collect();
     diagnostics.update_ambiguities(|ambiguities| {
         ambiguities.roles = collector.layout.roles_by_option_name();
-        ambiguities.has_implicit_outcomes = !layout.has_role(FieldRole::Outcome)
+        ambiguities.has_implicit_outcomes = !collector.layout.has_role(FieldRole::Outcome)
             && collector.events.iter().any(|event| event.phase == EventPhase::Returned);
         ambiguities.has_translated_functions = true;
         ambiguities.lacks_processes = !layout.has_role(FieldRole::Process);

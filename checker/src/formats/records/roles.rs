@@ -285,6 +285,12 @@ impl FieldRole {
         Some(if role == FieldRole::Value { side.unwrap_or(role) } else { role })
     }
 
+    /// Returns whether recorders may leave the field out of most lines, as they do an error.
+    pub(super) fn is_optional(self) -> bool {
+        use FieldRole::{Argument, Error, Expected, Key, New, Node, Outcome, Result, Value};
+        matches!(self, Key | Value | Outcome | Error | Node | Argument | Result | Expected | New)
+    }
+
     /// Returns the role's description for error messages.
     pub(super) fn description(self) -> &'static str {
         match self {

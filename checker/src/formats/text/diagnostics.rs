@@ -24,6 +24,10 @@ pub(in crate::formats) struct ImportAmbiguities {
     pub(in crate::formats) time_offset_ns: u64,
     /// The fields that the reader used, each after the name of its role in `--fields`.
     pub(in crate::formats) roles: Vec<(&'static str, String)>,
+    /// The fields that had a value in the sample from which the reader was chosen.
+    pub(in crate::formats) sampled_fields: Vec<String>,
+    /// Whether a field that the sample lacked could have changed how the file is read.
+    pub(in crate::formats) has_late_role: bool,
     /// Whether operations count as successful because no field says otherwise.
     pub(in crate::formats) has_implicit_outcomes: bool,
     /// Whether the timestamps are plain numbers of unknown unit.
