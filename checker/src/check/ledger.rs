@@ -21,7 +21,7 @@ pub(super) fn check_accounting_for_input(
     mut check: impl FnMut(&HistoryInterpretations) -> CheckResult,
 ) -> CheckResult {
     let mut result = check(file);
-    if let Some(unknown) = find_doubt(file, &result, &mut check) {
+    if let Some(unknown) = find_doubt(file, &mut result, &mut check) {
         result = unknown;
     } else if matches!(result.verdict, Verdict::Unknown | Verdict::Vacuous) {
         result.notes.extend(find_deciding_role(file, &mut check));
@@ -48,22 +48,23 @@ fn find_deciding_role(
     })
 }
 
-/// Returns an unknown result if a role for an ignored field could overturn `result`.
+/// Returns an unknown result if a role for an ignored field could overturn `result`. If a role
+/// only changes the counterexample, adds a note to `result`.
 fn find_doubt(
     file: &HistoryInterpretations,
-    result: &CheckResult,
+    result: &mut CheckResult,
     check: &mut impl FnMut(&HistoryInterpretations) -> CheckResult,
 ) -> Option<CheckResult> {
-    let is_valid = result.verdict == Verdict::Valid;
+    let (is_valid, is_invalid) =
+        (result.verdict == Verdict::Valid, result.verdict == Verdict::Invalid);
     let could_overturn = |candidate: &&RoleCandidate| match candidate.effect {
         CandidateEffect::Reveals | CandidateEffect::Orders => is_valid,
-        CandidateEffect::Excuses => result.verdict == Verdict::Invalid,
-        CandidateEffect::Either | CandidateEffect::LikelyKey => {
-            is_valid || result.verdict == Verdict::Invalid
-        }
+        CandidateEffect::Excuses => is_invalid,
+        CandidateEffect::Either | CandidateEffect::Likely => is_valid || is_invalid,
     };
     let option = |items: Vec<String>| format!("`{}`", file.fields.to_fields_option(items));
     let mut doubts: Vec<(&RoleCandidate, CheckResult)> = Vec::new();
+    let evidence = |it: &CheckResult| it.most_severe_finding().map(|it| it.evidence.clone());
     let mut untried = None;
     for candidate in file.ledger.candidates.iter().filter(could_overturn) {
         // The options in one message must exclude each other.
@@ -86,6 +87,9 @@ fn find_doubt(
         };
         if differs || gives_times && orders_many_operations(&other.main.history) {
             doubts.push((candidate, checked));
+        } else if is_invalid && evidence(&checked) != evidence(result) {
+            let (doubt, option) = (describe_doubt(&[candidate]), option(candidate.items.clone()));
+            result.notes.push(format!("{doubt}; with {option}, the violation is another one"));
         }
     }
     let Some((first, _)) = doubts.first() else {
@@ -100,7 +104,7 @@ fn find_doubt(
         return Some(CheckResult { verdict, findings, witness: None, ..result.clone() });
     };
     let roles = doubts.iter().map(|(candidate, other)| (option(candidate.items.clone()), other));
-    let alternatives: Vec<_> = roles.chain([(option(first.ignoring_items()), result)]).collect();
+    let alternatives: Vec<_> = roles.chain([(option(first.ignoring_items()), &*result)]).collect();
     let reason = describe_doubt(&doubts.iter().map(|(it, _)| *it).collect::<Vec<_>>());
     Some(conflicting_verdicts_result(&reason, &alternatives, result.clone()))
 }

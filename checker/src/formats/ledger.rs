@@ -226,26 +226,25 @@ pub(super) fn read_and_keep(
     let (file, ambiguities) = saved
         .read_by_whole_sample(first)
         .map_err(|error| if start.is_some() { error } else { add_repairs(error, &saved) })?;
-    let mut file = with_likely_key(file, &saved);
+    let mut file = with_likely_role(file, &saved);
     let ledger = &mut file.interpretations.ledger;
     ledger.source = (!ledger.candidates.is_empty()).then_some(saved);
     Ok((file, ambiguities))
 }
 
-/// If an ignored field is probably the key, makes that the main interpretation. A counterexample
-/// then does not mix the operations of different keys.
-fn with_likely_key(
+/// If an ignored field is probably the key or the outcome, makes that the main interpretation. A
+/// counterexample then neither mixes different keys nor takes a failed write for a finished one.
+fn with_likely_role(
     file: HistoryFileInterpretations,
     saved: &SavedFile,
 ) -> HistoryFileInterpretations {
     let (plain, mapping) = (&file.interpretations, &saved.options.fields);
-    let mut keys =
-        plain.ledger.candidates.iter().filter(|it| it.effect == CandidateEffect::LikelyKey);
+    let mut keys = plain.ledger.candidates.iter().filter(|it| it.effect == CandidateEffect::Likely);
     let keyed =
         keys.find_map(|it| Some((it, saved.read_with(mapping.with_items(&it.items)).ok()?)));
     let Some((key, mut keyed)) = keyed else { return file };
     let name = format_name_list(&key.fields);
-    keyed.notes.push(format!("the field {name} may be the key of the operations"));
+    keyed.notes.push(format!("the field {name} may be {}", key.role));
     let [used, ignored] = [key.items.clone(), key.ignoring_items()]
         .map(|items| leak_option_string(mapping.to_fields_option(items)));
     let set = &mut keyed.interpretations;

@@ -274,6 +274,11 @@ fn read_and_interpret(
     if !history.is_recorded_by_squall() && !fields.keeps_operations_verbatim() {
         functions::standardize_function_names(&mut history, fields, format, &ambiguities);
         nested::flatten_request_options(&mut history, fields);
+        let results = ["result", "value"]
+            .map(|role| ambiguities.fields_with_role(role).min_by_key(|it| it.len()));
+        let native = if format == HistoryFormat::OperationLines { "res" } else { "value" };
+        let name = results[0].or(results[1]).unwrap_or(native);
+        ambiguities.update_results = records::collect_update_results(&history, name);
     }
     if matches!(format, HistoryFormat::Edn | HistoryFormat::PorcupineKv | HistoryFormat::JepsenLog)
     {

@@ -18,6 +18,10 @@ pub(crate) enum FieldMeaning {
     IfAbsent,
     /// Field: the mutation applies only if the key exists.
     IfPresent,
+    /// Field: whether a conditional update applied.
+    Applied,
+    /// Field: set if a conditional update did not apply.
+    Refused,
     /// Field: the ETag or version that the store returned.
     Tag,
     /// Field: whether a read or a delete found the key.
@@ -66,7 +70,7 @@ pub(crate) enum FieldMeaning {
 
 /// The recognised names. Each row has a meaning, its keyword in the `--fields` option, and the
 /// names in a history that have this meaning by default.
-pub(crate) const VOCABULARY: [(FieldMeaning, &str, &[&str]); 25] = [
+pub(crate) const VOCABULARY: [(FieldMeaning, &str, &[&str]); 27] = [
     (
         FieldMeaning::Expected,
         "expected",
@@ -95,6 +99,8 @@ pub(crate) const VOCABULARY: [(FieldMeaning, &str, &[&str]); 25] = [
         &["if_none_match", "nx", "if_absent", "if_not_exists", "create_only"],
     ),
     (FieldMeaning::IfPresent, "if_present", &["xx", "if_exists", "if_present"]),
+    (FieldMeaning::Applied, "applied", &[]),
+    (FieldMeaning::Refused, "refused", &[]),
     (
         FieldMeaning::Tag,
         "tag",

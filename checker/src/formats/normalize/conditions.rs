@@ -260,10 +260,13 @@ impl<'a> Normalizer<'a> {
             return Ok(());
         }
         self.set_conditional_write_outcome(operation, context);
-        if let Some(expected) = expected.filter(|_| operation.f != OpFunction::Cas) {
+        let is_pair = self.history.values.pair(operation.argument).is_some();
+        if let Some(expected) = expected.filter(|_| operation.f != OpFunction::Cas || !is_pair) {
             let new = if self.is_delete(operation) { absent } else { operation.argument };
             let origin = if self.is_delete(operation) { "a `delete`" } else { "a write" };
-            self.history.annotations_mut().record_origin(operation, origin);
+            if operation.f != OpFunction::Cas {
+                self.history.annotations_mut().record_origin(operation, origin);
+            }
             operation.f = OpFunction::Cas;
             operation.argument = self.history.values.intern_pair(expected, new);
             self.history.annotations_mut().has_converted_conditional_write = true;

@@ -6,6 +6,7 @@
 //! | [`functions`] | other names of functions, ignored functions | Squall's names |
 //! | [`nested`] | `"options":{"nx":true}` | the field `options.nx` |
 //! | [`absence`] | 404, `found: false`, the result of a delete | reads of null, conditional deletes |
+//! | [`refusals`] | `"swapped":false` | failed updates |
 //! | [`grouping`] | a column with the transaction | transactions |
 //! | [`conditions`] | `expected`, `nx`, `if_match` | compare-and-sets, [`KeyMetadata`]s |
 //! | [`expiry`] | `ttl`, `lease` | [`KeyMetadata`]s |
@@ -26,6 +27,7 @@ pub(super) mod functions;
 mod grouping;
 pub(super) mod nested;
 mod ranges;
+mod refusals;
 pub(super) mod unrecognized;
 
 use std::cell::RefCell;
@@ -116,6 +118,7 @@ pub(super) fn normalize_history(
     };
     pass.lists_may_be_several_keys = pass.may_have_ranges && pass.key_lists_match_value_lists();
     pass.normalize_not_found_results();
+    pass.apply_refusals();
     if !pass.group_transactions()? {
         pass.interpret_delete_results();
         pass.apply_conditions()?;

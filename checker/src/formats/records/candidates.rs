@@ -3,10 +3,12 @@
 //! Fields are judged by their values. A candidate never decides a verdict: the
 //! [ledger](crate::formats::ledger) reads the file again with it, and the two verdicts must agree.
 
+mod updates;
+
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use rustc_hash::{FxHashMap, FxHashSet};
-use serde_json::value::RawValue;
 
 use super::clock::{RawTimestamp, suffix_unit_ns};
 use super::mapping::FieldMapping;
@@ -16,21 +18,26 @@ use super::synonyms::{EventPhase, RESULT_FUNCTIONS};
 use crate::formats::text::ImportAmbiguities;
 use crate::history::History;
 use crate::history::event::EventType;
+use crate::history::extra_fields::{ExtraFields, object_fields};
 use crate::history::operation::{KeyId, OpFunction, Operation, Outcome, UNSPECIFIED_ERROR};
 use crate::history::time_mapping::TimeMapping;
 use crate::history::values::ValueId;
 use crate::history::vocabulary::FieldMeaning;
+use crate::sorting::LightSort as _;
 
 /// Parts of names that describe the request, the client or the log line. Such a field is a
 /// candidate only on strong evidence from its values.
 const METADATA_NAMES: [&str; 20] = [
-    "latency", "duration", "elapsed", "attempt", "retry", "retries", "version", "revision", "seq",
+    "latency", "duration", "elapsed", "attempt", "retry", "retrie", "version", "revision", "seq",
     "offset", "level", "logger", "message", "comment", "trace", "span", "region", "zone",
     "address", "port",
 ];
 
 /// In a history of at most this many operations, no key need occur twice.
 const FEW_OPERATIONS: usize = 8;
+
+/// The most fields of a nested object that are considered.
+const INNER_FIELDS_MAX: usize = 16;
 
 /// Which verdicts a candidate can overturn.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,8 +50,8 @@ pub(crate) enum CandidateEffect {
     Either,
     /// It may give the real-time order that the history lacks.
     Orders,
-    /// It is more likely to be the key than not.
-    LikelyKey,
+    /// It may do either, and is more likely to have the role than not.
+    Likely,
 }
 
 /// A role that ignored fields could have.
@@ -75,7 +82,29 @@ pub(in crate::formats) fn find_role_candidates(
 ) -> Vec<RoleCandidate> {
     let fields = fields.iter().map(|name| FieldValues::from_history(history, name));
     let (mut candidates, mut timestamps) = (Vec::new(), Vec::new());
+    // A user's model interprets conditions and results itself.
+    let is_interpreted = !mapping.keeps_operations_verbatim();
+    let has_conditions =
+        LazyCell::new(|| history.operations.iter().any(|it| updates::is_conditional(history, it)));
+    let as_update_field = |field: &FieldValues<'_>| {
+        let results = has_conditions.then(|| field.as_condition_result(mapping));
+        [results.unwrap_or_default(), field.as_write_option(mapping)].concat()
+    };
+    for name in file.update_results.names().filter(|_| is_interpreted) {
+        for part in FieldValues::from_table(history, &file.update_results, name).inner_fields() {
+            candidates.extend(part.as_outcome(file));
+            candidates.extend(
+                has_conditions.then(|| part.as_condition_result(mapping)).into_iter().flatten(),
+            );
+        }
+    }
     for field in fields {
+        if is_interpreted {
+            candidates.extend(as_update_field(&field));
+            if *has_conditions || !field.present().any(|(it, _)| is_completed_read(history, it)) {
+                candidates.extend(field.inner_fields().iter().flat_map(as_update_field));
+            }
+        }
         let mut outcomes = field.as_outcome(file);
         let is_status = |it: &RoleCandidate| it.role == FieldRole::Outcome.description();
         // A user's model gets all fields, and most texts are its own arguments.
@@ -199,30 +228,51 @@ fn could_be_durations(values: &OperationTimestamps) -> bool {
 
 impl<'h> FieldValues<'h> {
     fn from_history(history: &'h History, name: &str) -> FieldValues<'h> {
+        FieldValues::collect(history, name, |it| history.extra_fields(it))
+    }
+
+    fn from_table(history: &'h History, table: &'h ExtraFields, name: &str) -> FieldValues<'h> {
+        FieldValues::collect(history, name, |it| table.operation_fields(it))
+    }
+
+    fn collect<I: Iterator<Item = (&'h str, &'h str)>>(
+        history: &'h History,
+        name: &str,
+        fields: impl Fn(&'h Operation) -> I,
+    ) -> FieldValues<'h> {
         let values = history.operations.iter().map(|operation| {
-            let fields = history.extra_fields(operation);
-            let mut values = fields.filter(|it| it.0 == name && it.1 != "null").map(|it| it.1);
+            let mut values =
+                fields(operation).filter(|it| it.0 == name && it.1 != "null").map(|it| it.1);
             let first = values.next()?;
             Some([first, values.last().unwrap_or(first)])
         });
         FieldValues { name: name.to_owned(), history, values: values.collect() }
     }
 
-    /// If the values are objects, returns their fields, with dotted names.
+    /// If the values are objects, returns their fields at any depth, with dotted names.
     fn inner_fields(&self) -> Vec<FieldValues<'h>> {
-        let parse = |json: &'h str| {
-            let fields = json.starts_with('{').then(|| serde_json::from_str(json).ok());
-            fields.flatten().unwrap_or_default()
-        };
-        let first: BTreeMap<&str, &RawValue> =
-            self.present().next().map_or_else(BTreeMap::new, |it| parse(it.1));
-        let inner = |name: &str| {
-            let get = |json| parse(json).get(name).map(|value| value.get());
-            let both = |[first, last]: [&'h str; 2]| Some([get(first)?, get(last)?]);
-            let values = self.values.iter().map(|values| values.and_then(both)).collect();
-            FieldValues { name: format!("{}.{name}", self.name), history: self.history, values }
-        };
-        first.into_keys().map(inner).collect()
+        let mut fields: BTreeMap<String, Vec<Option<[&'h str; 2]>>> = BTreeMap::new();
+        for (index, values) in self.values.iter().enumerate() {
+            let objects = values.iter().flatten().filter(|json| json.starts_with('{'));
+            for (name, value) in
+                objects.flat_map(|it| object_fields(it.as_bytes()).unwrap_or_default())
+            {
+                let (name, value) = (name.as_str().trim_start_matches(':'), value.get());
+                if fields.len() < INNER_FIELDS_MAX && !fields.contains_key(name) {
+                    fields.insert(name.to_owned(), vec![None; self.values.len()]);
+                }
+                if let Some(values) = fields.get_mut(name).filter(|_| value != "null") {
+                    values[index].get_or_insert([value; 2])[1] = value;
+                }
+            }
+        }
+        let inner = fields.into_iter().flat_map(|(name, values)| {
+            let field = FieldValues { name: format!("{}.{name}", self.name), values, ..*self };
+            let is_shallow = field.name.matches('.').count() < 3;
+            let parts = is_shallow.then(|| field.inner_fields());
+            parts.into_iter().flatten().chain([field])
+        });
+        inner.collect()
     }
 
     fn plain_name(&self) -> String {
@@ -314,7 +364,7 @@ impl<'h> FieldValues<'h> {
         let is_few = self.values.len() <= FEW_OPERATIONS && history.functions.is_empty();
         // A store that mixes up its keys causes only a few reads of another key's value.
         let effect = match (repeats, self.is_metadata(), 10 * others > own) {
-            (true, false, false) => CandidateEffect::LikelyKey,
+            (true, false, false) => CandidateEffect::Likely,
             _ if has_key => return None,
             (true, true, false) if own > 0 => CandidateEffect::Either,
             (true, true, false) => CandidateEffect::Excuses,
@@ -378,8 +428,11 @@ impl<'h> FieldValues<'h> {
             && has(EventType::Ok)
             && values.len() > 1
             && (is_hint || !is_boolean);
-        let roles = [(FieldRole::Outcome, is_status), (FieldRole::Error, is_error)].into_iter();
-        roles.filter(|it| it.1).map(|(role, _)| candidate(&[(role, &self.name)], effect)).collect()
+        let as_status = if has(EventType::Fail) { CandidateEffect::Likely } else { effect };
+        let roles =
+            [(FieldRole::Outcome, as_status, is_status), (FieldRole::Error, effect, is_error)];
+        let roles = roles.into_iter().filter(|it| it.2);
+        roles.map(|(role, effect, _)| candidate(&[(role, &self.name)], effect)).collect()
     }
 
     /// Considers the field as the value of writes, if they all have none.
@@ -436,6 +489,23 @@ fn written_value(history: &History, operation: &Operation) -> Option<ValueId> {
 
 fn is_completed_read(history: &History, operation: &Operation) -> bool {
     operation.outcome == Outcome::Ok && RESULT_FUNCTIONS.contains(&history.function(operation))
+}
+
+/// Returns the objects that updates returned, as a field called `name`. Interpreting the history
+/// discards them, although one of their fields may say that the update did not apply.
+pub(in crate::formats) fn collect_update_results(history: &History, name: &str) -> ExtraFields {
+    let mut results: Vec<(u64, ValueId)> = Vec::new();
+    for it in history.operations.iter().filter(|it| it.f != OpFunction::Read) {
+        let result = it.observed().filter(|result| *result != it.argument && !result.is_inline());
+        let is_update =
+            || matches!(history.function(it), "cas" | "acquire" | "write" | "put" | "delete");
+        let result = result.filter(|result| is_update() && history.value(*result).starts_with('{'));
+        results.extend(it.complete_line().zip(result));
+    }
+    results.light_sort_by_key(|it| it.0);
+    let mut table = ExtraFields::default();
+    results.into_iter().for_each(|(line, result)| table.push(line, name, &history.value(result)));
+    table
 }
 
 /// Counts the reads that returned a value that some operation wrote.

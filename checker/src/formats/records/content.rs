@@ -8,6 +8,7 @@ use super::proposal::field_values;
 use super::record::{RawRecord, unquote};
 use super::roles::{FieldRole, normalize_name};
 use super::synonyms::{EventPhase, FunctionMeaning};
+use crate::history::vocabulary::FieldMeaning;
 
 /// Field names whose meaning must be inferred from their values. For example, `kind` may hold
 /// function names (`read`) or event types (`invoke`).
@@ -69,7 +70,9 @@ pub(super) fn infer_role(
     sample: &[RawRecord],
     mapping: &FieldMapping,
 ) -> Option<FieldRole> {
-    role_by_name_and_values(name, sample, mapping).filter(|role| !mapping.has_role(*role))
+    let is_flag =
+        matches!(mapping.meaning_of(name), Some(FieldMeaning::Applied | FieldMeaning::Refused));
+    role_by_name_and_values(name, sample, mapping).filter(|it| !is_flag && !mapping.has_role(*it))
 }
 
 fn role_by_name_and_values(

@@ -17,6 +17,7 @@ use crate::history::error::{HistoryReadError, ReadErrorKind};
 use crate::history::event::EventType;
 use crate::history::extra_fields::ExtraFields;
 use crate::history::names::NameTable;
+use crate::history::operation::Outcome;
 use crate::history::pairing::NON_CLIENT_PROCESSES;
 use crate::history::values::{DEPTH_MAX, ValueId, ValueTable};
 use crate::history::vocabulary::{FieldMeaning, field_reports_missing_key};
@@ -145,7 +146,7 @@ impl<'a> EventCollector<'a> {
         let (time, end) = self.event_times(record, phase, is_mark)?;
         let (argument, result) = self.intern_argument_and_result(record, f.as_deref(), phase)?;
         if !is_mark {
-            self.save_unmapped_fields(record, f.as_deref());
+            self.save_unmapped_fields(record, f.as_deref(), phase);
         }
         let text = |role: FieldRole| self.layout.get(record, role).filter(|value| *value != "null");
         let index = text(FieldRole::Index).and_then(|index| unquote(index).parse().ok());
@@ -213,7 +214,12 @@ impl<'a> EventCollector<'a> {
 
     /// Saves the record's fields that a [`RecordEvent`] cannot represent, such as unrecognised
     /// ones, in `extra_fields`.
-    fn save_unmapped_fields(&mut self, record: &RawRecord, function: Option<&str>) {
+    fn save_unmapped_fields(
+        &mut self,
+        record: &RawRecord,
+        function: Option<&str>,
+        phase: EventPhase,
+    ) {
         for (name, value) in &record.fields {
             let is_kept = match self.layout.role_of(name) {
                 _ if self.mapping.keeps_operations_verbatim()
@@ -225,7 +231,18 @@ impl<'a> EventCollector<'a> {
                 Some(FieldRole::Expected) => function != Some("cas"),
                 Some(FieldRole::Key) => value.starts_with('['),
                 Some(FieldRole::Outcome) => {
-                    value == "null" || self.means_not_found_or_mismatch(&unquote(value))
+                    // The event type decides the outcome, and may contradict this field.
+                    let is_overruled = phase == EventPhase::Completed(EventType::Ok)
+                        && self.layout.has_role(FieldRole::Type)
+                        && matches!(
+                            function,
+                            Some("cas" | "acquire" | "write" | "put" | "delete") | None
+                        )
+                        && value != "0"
+                        && self.mapping.flag_outcome(value) != Outcome::Ok;
+                    value == "null"
+                        || is_overruled
+                        || self.means_not_found_or_mismatch(&unquote(value))
                 }
                 Some(_) => false,
             };
@@ -238,10 +255,7 @@ impl<'a> EventCollector<'a> {
     /// Returns whether a status or error text means "key not found" or "condition failed". Either
     /// is a definite outcome, unlike a timeout.
     fn means_not_found_or_mismatch(&self, response: &str) -> bool {
-        self.mapping
-            .meaning_of(response)
-            .or_else(|| FieldMeaning::from_response_text(response))
-            .is_some()
+        self.mapping.response_meaning(response).is_some()
     }
 
     /// Returns `ok` or `fail` for a completion that looks indeterminate but whose response says
@@ -269,9 +283,7 @@ impl<'a> EventCollector<'a> {
         let answers =
             [FieldRole::Type, FieldRole::Outcome, FieldRole::Error].into_iter().filter_map(word);
         let mut answers = answers.filter(|word| self.mapping.event_phase_of(word).is_none());
-        let term = answers.find_map(|it| {
-            self.mapping.meaning_of(&it).or_else(|| FieldMeaning::from_response_text(&it))
-        })?;
+        let term = answers.find_map(|it| self.mapping.response_meaning(&it))?;
         let is_read = term == FieldMeaning::Absent
             && function.is_some_and(|function| RESULT_FUNCTIONS.contains(&function));
         let kind = if is_read { EventType::Ok } else { EventType::Fail };

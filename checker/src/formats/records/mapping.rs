@@ -4,12 +4,15 @@
 use std::str::FromStr;
 
 use super::question::format_fields_option;
-use super::roles::FieldRole;
-use super::synonyms::{EventPhase, FUNCTIONS};
+use super::record::unquote;
+use super::roles::{FieldRole, normalize_name};
+use super::synonyms::{EventPhase, FUNCTIONS, means_no_error};
 use crate::escape::printable;
 use crate::formats::operation_lines::ROW_FIELDS;
 use crate::formats::rename::FieldRenames;
+use crate::history::event::EventType;
 use crate::history::line::EVENT_FIELDS;
+use crate::history::operation::Outcome;
 use crate::history::vocabulary::FieldMeaning;
 use crate::model::ModelChoice;
 
@@ -157,6 +160,29 @@ impl FieldMapping {
     pub(in crate::formats) fn meaning_of(&self, name: &str) -> Option<FieldMeaning> {
         let given = self.terms.iter().find(|(_, external)| external == name).map(|(term, _)| *term);
         given.or((self.role(name) == Some(FieldRole::Expected)).then_some(FieldMeaning::Expected))
+    }
+
+    /// Returns what a status or error means, if it is "key not found" or "condition failed".
+    pub(in crate::formats) fn response_meaning(&self, text: &str) -> Option<FieldMeaning> {
+        self.meaning_of(text).or_else(|| FieldMeaning::from_response_text(text))
+    }
+
+    /// Returns whether the JSON value of a flag is other than false, zero, empty or "no error".
+    pub(in crate::formats) fn is_set(&self, json: &str) -> bool {
+        !means_no_error(json) && normalize_name(json) != "no"
+    }
+
+    /// Returns the outcome that the JSON value of an `applied` field reports.
+    pub(in crate::formats) fn flag_outcome(&self, json: &str) -> Outcome {
+        let word = unquote(json);
+        let is_refusal = self.response_meaning(&word).is_some() || word == "409";
+        match self.event_phase_of(&word).or_else(|| EventPhase::from_synonym(&word)) {
+            Some(EventPhase::Completed(EventType::Ok)) => Outcome::Ok,
+            Some(EventPhase::Completed(EventType::Fail)) => Outcome::Fail,
+            _ if is_refusal || !self.is_set(json) => Outcome::Fail,
+            Some(EventPhase::Completed(_)) => Outcome::Unknown,
+            _ => Outcome::Ok,
+        }
     }
 
     /// Returns the field name or response in the file to which the user assigned `meaning`.

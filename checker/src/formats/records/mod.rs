@@ -46,7 +46,9 @@ use std::io::Cursor;
 use rustc_hash::{FxBuildHasher, FxHashMap};
 
 pub(crate) use self::candidates::{CandidateEffect, RoleCandidate};
-pub(super) use self::candidates::{count_reads_of_written_values, find_role_candidates};
+pub(super) use self::candidates::{
+    collect_update_results, count_reads_of_written_values, find_role_candidates,
+};
 use self::clock::RawTimestamp;
 use self::events::EventCollector;
 use self::functions::FunctionMap;

@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::history::error::HistoryReadError;
+use crate::history::extra_fields::ExtraFields;
 use crate::history::time_mapping::TimeMapping;
 use crate::history::{History, TruncatedLine};
 
@@ -28,6 +29,8 @@ pub(in crate::formats) struct ImportAmbiguities {
     pub(in crate::formats) sampled_fields: Vec<String>,
     /// Whether a field that the sample lacked could have changed how the file is read.
     pub(in crate::formats) has_late_role: bool,
+    /// The objects that updates returned, under the name of their field.
+    pub(in crate::formats) update_results: ExtraFields,
     /// Whether operations count as successful because no field says otherwise.
     pub(in crate::formats) has_implicit_outcomes: bool,
     /// Whether the timestamps are plain numbers of unknown unit.

@@ -1,0 +1,47 @@
+//! Interprets a field that says whether a conditional update applied, such as `"swapped":false`.
+//! Many recorders write it beside an outcome, which then only says that the store answered.
+
+use super::Normalizer;
+use crate::formats::records::json_to_name;
+use crate::history::operation::{MISMATCH, Operation, Outcome, UNSPECIFIED_ERROR};
+use crate::history::vocabulary::FieldMeaning;
+
+impl Normalizer<'_> {
+    /// Corrects the outcome of each conditional update that succeeded only as a request.
+    pub(super) fn apply_refusals(&mut self) {
+        let (fields, mapping) = (self.fields, self.context.mapping);
+        let is_conditional = |it: &Operation| {
+            matches!(self.history.function(it), "cas" | "acquire")
+                || self.is_key_mutation(it) && self.has_condition(it)
+        };
+        let updates = self.history.operations.iter().copied().enumerate();
+        let updates = updates.filter(|(_, it)| it.outcome == Outcome::Ok && is_conditional(it));
+        let updates: Vec<(usize, Operation)> = updates.collect();
+        let flag = |operation: &Operation, meaning| {
+            fields.find_by_meaning(operation, meaning).map(|it| it.json).filter(|it| *it != "null")
+        };
+        let says =
+            |it: &Operation| flag(it, FieldMeaning::Applied).map(|it| mapping.flag_outcome(it));
+        let any_says = |outcome| updates.iter().any(|(_, it)| says(it) == Some(outcome));
+        // A recorder that writes only one value of a flag omits the other.
+        let omits_refusals = any_says(Outcome::Ok) && !any_says(Outcome::Fail);
+        for (index, mut operation) in updates {
+            let refusal = flag(&operation, FieldMeaning::Refused).filter(|it| mapping.is_set(it));
+            let words = [flag(&operation, FieldMeaning::Applied), refusal].into_iter().flatten();
+            let meaning = |word: String| mapping.response_meaning(&word);
+            let status = self.classify_status_or_error(&operation).map(|it| it.0);
+            let mut meanings = words.map(json_to_name).filter_map(meaning).chain(status);
+            match says(&operation).or(omits_refusals.then_some(Outcome::Fail)) {
+                _ if meanings.any(|it| it == FieldMeaning::Mismatch) => {
+                    self.mark_failed(&mut operation, MISMATCH)
+                }
+                said if refusal.is_some() || said == Some(Outcome::Fail) => {
+                    self.mark_failed(&mut operation, UNSPECIFIED_ERROR)
+                }
+                Some(Outcome::Unknown) => operation = operation.with_unknown_outcome(),
+                _ => {}
+            }
+            self.history.operations[index] = operation;
+        }
+    }
+}
