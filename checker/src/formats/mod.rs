@@ -65,6 +65,7 @@ use crate::history::binary;
 pub use crate::history::chunks::ChunkOptions;
 use crate::history::error::{HistoryReadError, ReadErrorKind};
 use crate::history::mark::HistoryHeader;
+use crate::history::vocabulary::FieldMeaning;
 
 /// Size of the read buffer for formats that are parsed sequentially. The whole buffer is touched
 /// even for a short file, so it is kept small.
@@ -321,7 +322,8 @@ fn open_operations<'a>(
     let mut text =
         strip_line_number_prefixes(PeekedSource::open(source, diagnostics)?, diagnostics)?;
     let header = header::extract_custom_header(&mut text);
-    Ok((text.unwrap_operation_array(diagnostics)?, header))
+    let array = mapping.name_with_meaning(FieldMeaning::Array);
+    Ok((text.unwrap_operation_array(array, diagnostics)?, header))
 }
 
 fn read_uninterpreted(
@@ -350,6 +352,14 @@ fn read_uninterpreted(
         }
     };
     let ambiguities = diagnostics.take_ambiguities();
+    if read.is_err() && !ambiguities.arrays.is_empty() {
+        let option =
+            |name| format!("`{}`", options.fields.to_fields_option([format!("array={name}")]));
+        let choices: Vec<String> = ambiguities.arrays.iter().take(8).map(option).collect();
+        let message =
+            format!("to choose the array with the operations, type {}", choices.join(" or "));
+        return Err(file_error(ReadErrorKind::Meaning(message)));
+    }
     let (mut history, notes) = diagnostics.finish_history(read)?;
     history.header = history.header.or(header);
     Ok(UninterpretedHistory { history, format, notes, ambiguities })

@@ -66,11 +66,13 @@ pub(crate) enum FieldMeaning {
     Unit,
     /// Setting: the time unit of the duration field.
     DurationUnit,
+    /// Setting: the array with the operations, in a JSON object that has several arrays.
+    Array,
 }
 
 /// The recognised names. Each row has a meaning, its keyword in the `--fields` option, and the
 /// names in a history that have this meaning by default.
-pub(crate) const VOCABULARY: [(FieldMeaning, &str, &[&str]); 27] = [
+pub(crate) const VOCABULARY: [(FieldMeaning, &str, &[&str]); 28] = [
     (
         FieldMeaning::Expected,
         "expected",
@@ -166,6 +168,7 @@ pub(crate) const VOCABULARY: [(FieldMeaning, &str, &[&str]); 27] = [
     (FieldMeaning::NoCondition, "no_condition", &[]),
     (FieldMeaning::Unit, "unit", &[]),
     (FieldMeaning::DurationUnit, "duration_unit", &[]),
+    (FieldMeaning::Array, "array", &[]),
 ];
 
 impl FieldMeaning {
@@ -189,6 +192,7 @@ impl FieldMeaning {
                 | FieldMeaning::NoCondition
                 | FieldMeaning::Unit
                 | FieldMeaning::DurationUnit
+                | FieldMeaning::Array
         )
     }
 

@@ -241,6 +241,8 @@ impl FieldMapping {
         self.types.retain(|(_, word)| other.event_phase_of(word).is_none());
         self.functions.retain(|(_, word)| other.canonical_function(word).is_none());
         self.terms.retain(|(_, name)| other.meaning_of(name).is_none() && !other.ignores(name));
+        self.terms
+            .retain(|it| it.0 != FieldMeaning::Array || other.name_with_meaning(it.0).is_none());
         self.terms.extend(other.terms);
         self.model = other.model.or(self.model);
         self.is_verbatim |= other.is_verbatim;
@@ -257,6 +259,10 @@ impl FieldMapping {
         let extra = FieldMapping::parse(extra_items.iter().map(String::as_str)).unwrap_or_default();
         let mut kept = self.clone();
         kept.fields.retain(|(_, name)| extra.role(name).is_none());
+        kept.terms.retain(|it| {
+            !extra.ignores(&it.1)
+                && (it.0 != FieldMeaning::Array || extra.name_with_meaning(it.0).is_none())
+        });
         format_fields_option(&[kept.to_option_items(), extra_items].concat())
     }
 

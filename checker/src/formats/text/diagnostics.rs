@@ -31,6 +31,8 @@ pub(in crate::formats) struct ImportAmbiguities {
     pub(in crate::formats) has_late_role: bool,
     /// The objects that updates returned, under the name of their field.
     pub(in crate::formats) update_results: ExtraFields,
+    /// The arrays that could hold the operations, if the file is one object and none was chosen.
+    pub(in crate::formats) arrays: Vec<String>,
     /// Whether operations count as successful because no field says otherwise.
     pub(in crate::formats) has_implicit_outcomes: bool,
     /// Whether the timestamps are plain numbers of unknown unit.

@@ -13,13 +13,14 @@ use crate::escape::printable;
 const SHOWN_CHARS_MAX: usize = 40;
 
 impl PeekedSource<'_> {
-    /// If the file is one JSON object with exactly one array of objects, returns that array.
-    /// Otherwise returns the file unchanged.
+    /// If the file is one JSON object with arrays of objects, returns the `chosen` or only array.
+    /// Otherwise returns the file unchanged, and records the names of any arrays.
     ///
     /// # Errors
     /// Fails if the file cannot be read.
     pub(in crate::formats) fn unwrap_operation_array(
         self,
+        chosen: Option<&str>,
         diagnostics: &ReadDiagnostics,
     ) -> io::Result<Self> {
         if !is_object_wrapping_array(&self.head) {
@@ -32,8 +33,11 @@ impl PeekedSource<'_> {
             serde_json::from_str::<Vec<BTreeMap<String, &RawValue>>>(value.get())
                 .is_ok_and(|objects| !objects.is_empty())
         };
-        let mut lists = fields.iter().filter(|(_, value)| is_list(value));
-        let (Some((name, list)), None) = (lists.next(), lists.next()) else {
+        let lists: Vec<_> = fields.iter().filter(|(_, value)| is_list(value)).collect();
+        let mut wanted = lists.iter().filter(|(name, _)| chosen.is_none_or(|it| it == *name));
+        let (Some((name, list)), None) = (wanted.next(), wanted.next()) else {
+            diagnostics
+                .update_ambiguities(|it| it.arrays = lists.iter().map(|it| it.0.clone()).collect());
             return PeekedSource::peek(Box::new(io::Cursor::new(all)));
         };
         diagnostics.add_note(format!(
@@ -90,7 +94,7 @@ mod tests {
     fn the_only_list_of_objects_is_taken_out_of_its_object() {
         let unwrap = |text: &str| {
             let text = PeekedSource::from_bytes(text.as_bytes().to_vec())
-                .unwrap_operation_array(&ReadDiagnostics::default())
+                .unwrap_operation_array(None, &ReadDiagnostics::default())
                 .unwrap();
             String::from_utf8(text.head).unwrap()
         };
