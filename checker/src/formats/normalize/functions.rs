@@ -10,13 +10,26 @@ use crate::history::{History, pairing};
 /// Names of the key-value operations that Squall knows, other than `read`, `write` and `cas`.
 const KEY_VALUE_FUNCTIONS: [&str; 5] = ["get", "put", "delete", "append", "txn"];
 
+/// Marks an ignored function, whose name a reader may also give to a function that it renames.
+pub(in crate::formats) const IGNORED_PREFIX: &str = "ignored ";
+
 /// Removes the operations of ignored functions, and returns the number removed per function.
 pub(in crate::formats) fn drop_ignored_operations(
     history: &mut History,
     mapping: &FieldMapping,
 ) -> Vec<(String, usize)> {
     let mut dropped: Vec<(String, usize)> = Vec::new();
-    if !function_names(history).into_iter().any(|name| mapping.ignores(name)) {
+    // `ignore` takes Squall's name for a function only if the file has no function of that name.
+    let is_ignored = |name: &&str| match name.strip_prefix(IGNORED_PREFIX) {
+        Some(own) => mapping.ignores(own),
+        None => {
+            mapping.ignores(name)
+                && history.functions.find(&format!("{IGNORED_PREFIX}{name}")).is_none()
+        }
+    };
+    let ignored: Vec<String> =
+        function_names(history).into_iter().filter(is_ignored).map(str::to_owned).collect();
+    if ignored.is_empty() {
         return dropped;
     }
     let mut operations = std::mem::take(&mut history.operations);
@@ -24,7 +37,8 @@ pub(in crate::formats) fn drop_ignored_operations(
     let mut n_kept = 0;
     operations.retain(|operation| {
         let name = history.function(operation);
-        let is_kept = !mapping.ignores(name);
+        let is_kept = ignored.iter().all(|it| it != name);
+        let name = name.strip_prefix(IGNORED_PREFIX).unwrap_or(name);
         new_indices.push(is_kept.then_some(n_kept));
         match dropped.iter_mut().find(|(known, _)| known == name) {
             _ if is_kept => n_kept += 1,

@@ -11,6 +11,7 @@ use super::record::{RawRecord, unquote};
 use super::roles::FieldRole;
 use super::source::error_at_line;
 use super::synonyms::{EventPhase, RESULT_FUNCTIONS, is_ambiguous_status, means_no_error};
+use crate::formats::normalize::functions::IGNORED_PREFIX;
 use crate::formats::normalize::is_batch_read;
 use crate::formats::text::ReadDiagnostics;
 use crate::history::error::{HistoryReadError, ReadErrorKind};
@@ -132,8 +133,9 @@ impl<'a> EventCollector<'a> {
         // Nemesis events have their own function names, which are not translated.
         let is_mark = process.as_deref().is_some_and(|name| NON_CLIENT_PROCESSES.contains(&name));
         let f = match f {
+            Some(f) if is_mark => Some(f),
             // Normalisation drops the operations of an ignored function.
-            Some(f) if is_mark || self.mapping.ignores(&f) => Some(f),
+            Some(f) if self.mapping.ignores(&f) => Some(format!("{IGNORED_PREFIX}{f}")),
             Some(f) => Some(self.canonical_function_name(f, line)?),
             None => None,
         };
