@@ -24,6 +24,7 @@ use crate::history::History;
 use crate::history::error::{HistoryReadError, ReadErrorKind};
 use crate::history::event::{EventProcess, EventType};
 use crate::history::pairing::NON_CLIENT_PROCESSES;
+use crate::history::vocabulary::FieldMeaning;
 
 /// A file up to this size is kept in memory without asking whether it will be needed.
 const SMALL_FILE_BYTES: usize = 2 << 20;
@@ -139,6 +140,15 @@ impl InputLedger {
             ledger.unpaired_lines =
                 unpaired.next().map(|it| (it.line, 1 + unpaired.count() as u64));
         }
+        // A tag is checked only against conditions.
+        let is_checked =
+            |name: &str| history.annotations().is_some_and(|it| it.applied_fields.contains(name));
+        unused.extend(
+            mapping
+                .name_with_meaning(FieldMeaning::Tag)
+                .filter(|it| !is_checked(it))
+                .map(str::to_owned),
+        );
         *(if is_verbatim { &mut ledger.model_fields } else { &mut ledger.ignored_fields }) = unused;
         ledger
     }

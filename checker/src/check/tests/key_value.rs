@@ -169,10 +169,10 @@ fn an_ambiguous_field_is_reported_only_if_the_verdicts_differ() {
     ];
     assert_fields_decide(
         &sequential_file(&counted),
-        [("if_version=version", Invalid), ("tag=version", Valid)],
+        [("if_version=version", Invalid), ("ignore=version", Valid)],
     );
     let repeated = sequential_file(&[PUT, counted[1], counted[2], GET]);
-    assert_fields_decide(&repeated, [("if_version=version", Invalid), ("tag=version", Valid)]);
+    assert_fields_decide(&repeated, [("if_version=version", Invalid), ("ignore=version", Valid)]);
     let bound = sequential_file(&[PUT, r#"delete "key":"a","end_key":"k""#, NONE]);
     assert_fields_decide(&bound, [("range_end=end_key", Invalid), ("range_last=end_key", Valid)]);
     let unitless = sequential_file(&[r#"put "value":"a","ttl":1"#, GET, NONE]).replace("_ms", "");

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use rustc_hash::FxHashSet;
+use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::{Normalizer, OperationField, SHOWN_CHARS_MAX, is_status_or_error_field};
 use crate::escape::printable;
@@ -80,6 +80,7 @@ impl<'a> Normalizer<'a> {
 
     pub(super) fn apply_conditions(&mut self) -> Result<(), HistoryReadError> {
         self.detect_ambiguous_version_field();
+        self.report_tag_with_two_values();
         if !self.fields.has_any_meaning(&CONDITIONS) {
             return Ok(());
         }
@@ -127,7 +128,48 @@ impl<'a> Normalizer<'a> {
             && versions.iter().any(|(_, version)| *version != versions[0].1)
             && !operations.iter().any(|operation| self.is_delete(operation));
         if has_repeats || versions.iter().any(|(_, version)| *version == Some("0")) {
-            self.record_ambiguity(format!("if_version={name}"), format!("tag={name}"));
+            // A returned version does not repeat.
+            let other = if has_repeats { "ignore" } else { "tag" };
+            self.record_ambiguity(format!("if_version={name}"), format!("{other}={name}"));
+        }
+    }
+
+    /// Reports the field that the user named as the tag if one tag of a key has two values. No model
+    /// checks that. Keys that are deleted or expire are exempt, because their versions may restart.
+    fn report_tag_with_two_values(&mut self) {
+        let Some(name) = self.context.mapping.name_with_meaning(FieldMeaning::Tag) else { return };
+        let history = &*self.history;
+        let is_gone = |it: &&Operation| {
+            let expiries = [FieldMeaning::Ttl, FieldMeaning::TtlMs, FieldMeaning::Lease];
+            self.is_delete(it)
+                || expiries.iter().any(|term| self.fields.find_by_meaning(it, *term).is_some())
+        };
+        let exempt: FxHashSet<_> =
+            history.operations.iter().filter(is_gone).map(|it| it.key).collect();
+        let mut first = FxHashMap::default();
+        let reason = history.operations.iter().filter(|it| !exempt.contains(&it.key)).find_map(|it| {
+            let tag = self.returned_etag(it, name)?;
+            let value = match it.f {
+                OpFunction::Read => it.observed()?,
+                OpFunction::Cas => history.values.pair(it.argument).map_or(it.argument, |pair| pair.1),
+                _ => it.argument,
+            };
+            let (value, line) = (json_to_name(&history.value(value)), it.complete_line()?);
+            let (other, before) = first.entry((it.key, tag.clone())).or_insert((value.clone(), line));
+            let [name, tag] = [name, &tag].map(|it| printable(it, SHOWN_CHARS_MAX));
+            (*other != value).then(|| {
+                format!("lines {before} and {line} show two values of one key with the same `{name}`, {tag}")
+            })
+        });
+        if let Some(reason) = reason {
+            let (name, may_hide_violation) = (name.to_owned(), true);
+            let field = UnsupportedField {
+                name,
+                reason,
+                may_hide_violation,
+                may_cause_false_positive: false,
+            };
+            self.history.annotations_mut().record_unsupported_field(field);
         }
     }
 

@@ -118,7 +118,8 @@ fn first_strict_mode_error(
     let ignoring = |names: &[&str]| {
         mapping.to_fields_option(names.iter().map(|name| format!("ignore={name}")))
     };
-    let fields: Vec<&str> = interpretations.ignored_fields().iter().map(String::as_str).collect();
+    let fields = interpretations.ignored_fields().iter().map(String::as_str);
+    let fields: Vec<&str> = fields.filter(|name| mapping.meaning_of(name).is_none()).collect();
     if !fields.is_empty() {
         let (names, option) = (format_name_list(&fields), ignoring(&fields));
         let ledger = &interpretations.ledger;
