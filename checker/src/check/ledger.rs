@@ -65,7 +65,7 @@ fn find_doubt(
     let option = |items: Vec<String>| format!("`{}`", file.fields.to_fields_option(items));
     let mut doubts: Vec<(&RoleCandidate, CheckResult)> = Vec::new();
     let evidence = |it: &CheckResult| it.most_severe_finding().map(|it| it.evidence.clone());
-    let mut untried = None;
+    let (mut untried, mut notes) = (None, Vec::new());
     for candidate in file.ledger.candidates.iter().filter(could_overturn) {
         // The options in one message must exclude each other.
         if doubts.first().is_some_and(|(first, _)| first.fields != candidate.fields) {
@@ -89,10 +89,11 @@ fn find_doubt(
             doubts.push((candidate, checked));
         } else if is_invalid && evidence(&checked) != evidence(result) {
             let (doubt, option) = (describe_doubt(&[candidate]), option(candidate.items.clone()));
-            result.notes.push(format!("{doubt}; with {option}, the violation is another one"));
+            notes.push(format!("{doubt}; with {option}, another violation remains"));
         }
     }
     let Some((first, _)) = doubts.first() else {
+        result.notes.extend(notes);
         let (candidate, error) = untried?;
         let [used, ignored] = [candidate.items.clone(), candidate.ignoring_items()].map(option);
         let doubt = describe_doubt(&[candidate]);

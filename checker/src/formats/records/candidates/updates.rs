@@ -1,8 +1,6 @@
 //! Finds the ignored fields that could change what an update did: whether it applied, its
 //! condition, or its expiry.
 
-use std::collections::BTreeSet;
-
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::super::mapping::FieldMapping;
@@ -14,6 +12,7 @@ use crate::history::History;
 use crate::history::operation::{OpFunction, Operation, Outcome};
 use crate::history::values::ValueId;
 use crate::history::vocabulary::FieldMeaning;
+use crate::sorting::LightSort as _;
 
 /// The most values that a field with the result of a condition has.
 const RESULTS_MAX: usize = 4;
@@ -24,6 +23,16 @@ pub(super) fn is_conditional(history: &History, operation: &Operation) -> bool {
     matches!(history.function(operation), "cas" | "acquire")
         || details.is_some_and(|it| it.requires_presence || it.requires_tag.is_some())
 }
+
+fn is_delete(history: &History, operation: &Operation) -> bool {
+    written_value(history, operation) == Some(ValueId::NULL)
+}
+
+fn has_digit(text: &str) -> bool {
+    text.contains(|c: char| c.is_ascii_digit())
+}
+
+type ValueSet<'h> = FxHashSet<Option<&'h str>>;
 
 impl<'h> FieldValues<'h> {
     fn candidate_for(&self, meaning: FieldMeaning, effect: CandidateEffect) -> RoleCandidate {
@@ -36,10 +45,13 @@ impl<'h> FieldValues<'h> {
         RoleCandidate { fields: vec![self.name.clone()], role, items, effect }
     }
 
-    /// Returns the values of the operations that `counts`, with `None` where the field is missing.
-    fn values_where(&self, counts: impl Fn(&Operation) -> bool) -> Vec<Option<&'h str>> {
+    /// Returns the distinct values of the successful operations that `counts`, with `None` for a
+    /// missing field, and the number of those operations.
+    fn distinct_values(&self, counts: impl Fn(&Operation) -> bool) -> (ValueSet<'h>, usize) {
         let all = self.history.operations.iter().zip(&self.values);
-        all.filter(|(it, _)| counts(it)).map(|(_, values)| values.map(|it| it[1])).collect()
+        let values = all.filter(|(it, _)| it.outcome == Outcome::Ok && counts(it));
+        let mut n = 0;
+        (values.map(|(_, values)| values.map(|it| it[1])).inspect(|_| n += 1).collect(), n)
     }
 
     /// Considers the field as the report of whether conditional updates applied.
@@ -48,130 +60,116 @@ impl<'h> FieldValues<'h> {
     /// weak, the field may explain a violation, but does not put a valid history in doubt.
     pub(super) fn as_condition_result(&self, mapping: &FieldMapping) -> Vec<RoleCandidate> {
         let history = self.history;
-        let is_delete = |it: &Operation| written_value(history, it) == Some(ValueId::NULL);
         // The results of deletes are also expressed as conditions.
-        let has_deletes = self.present().any(|(it, _)| is_delete(it));
-        let [results, writes, reads] = [0, 1, 2].map(|kind| {
-            self.values_where(|it| {
-                let own = if is_conditional(history, it) {
-                    0
-                } else {
-                    1 + u8::from(it.f != OpFunction::Write)
-                };
-                own == kind && it.outcome == Outcome::Ok && (has_deletes || !is_delete(it))
-            })
-        });
-        let words: BTreeSet<&str> = results.iter().flatten().copied().collect();
-        let is_known = |word: &&str| EventPhase::from_synonym(&unquote(word)).is_some();
-        let is_label = |word: &&str| !word.contains(|c: char| c.is_ascii_digit() || c == ',');
-        let applies =
-            |value: &Option<&str>| value.is_some_and(|it| mapping.flag_outcome(it) == Outcome::Ok);
-        let (mut successes, refusals): (Vec<&str>, Vec<&str>) =
-            words.iter().partition(|it| applies(&Some(it)));
-        let names_refusal = refusals.iter().any(|word| mapping.is_set(word));
-        if words.is_empty() || self.is_metadata() && !names_refusal {
-            return Vec::new();
-        }
+        let has_deletes = self.present().any(|(it, _)| is_delete(history, it));
+        let counts = |it: &Operation| has_deletes || !is_delete(history, it);
+        let (results, n) = self.distinct_values(|it| is_conditional(history, it) && counts(it));
+        let mut words: Vec<&str> = results.iter().flatten().copied().collect();
         let is_few = words.len() <= RESULTS_MAX;
-        let are_labels = is_few && words.iter().all(|it| is_label(it) || is_known(it));
-        let are_choices =
-            successes.len() > 1 && (are_labels || is_few && 4 * words.len() <= results.len());
-        let varies = |values: &[Option<&str>]| {
-            values.windows(2).any(|it| {
-                if are_choices { it[0] != it[1] } else { applies(&it[0]) != applies(&it[1]) }
-            })
-        };
-        if varies(&writes) && !names_refusal || !are_choices && results.iter().all(applies) {
+        if words.is_empty()
+            || !(is_few || results.contains(&None) || results.contains(&Some("\"\"")))
+        {
             return Vec::new();
         }
-        let is_shared =
-            |values: &[Option<&str>]| values.iter().flatten().any(|it| words.contains(it));
-        let is_weak = match varies(&results) {
-            true => {
-                varies(&reads) && is_shared(&reads)
-                    || !are_labels && (are_choices || words.len() > 2)
-            }
-            false => is_shared(&writes) || is_shared(&reads),
+        words.light_sort_by_key(|word| *word);
+        let applies = |word: &str| mapping.flag_outcome(word) == Outcome::Ok;
+        let is_known = |word: &str| EventPhase::from_synonym(&unquote(word)).is_some();
+        let (successes, refusals): (Vec<&str>, Vec<&str>) =
+            words.iter().partition(|it| applies(it));
+        // A word such as `mismatch` is better evidence than `false`.
+        let names_refusal = refusals.iter().any(|word| mapping.is_set(word));
+        let are_words = is_few && !words.iter().any(|word| word.contains([',', '{', '[']));
+        let are_labels = are_words && words.iter().all(|it| is_known(it) || !has_digit(it));
+        // Several values, such as `hit` and `miss`, of which any may mean success.
+        let are_choices = successes.len() > 1 && (are_labels || are_words && 4 * words.len() <= n);
+        let varies = |values: &ValueSet<'_>| match are_choices {
+            true => values.len() > 1,
+            false => [true, false]
+                .iter()
+                .all(|kind| values.iter().any(|it| it.is_some_and(applies) == *kind)),
         };
-        let effect = if is_weak && !names_refusal { Excuses } else { Either };
+        let [writes, reads] = [true, false].map(|is_write| {
+            let is_plain = |it: &Operation| !is_conditional(history, it) && counts(it);
+            self.distinct_values(|it| (it.f == OpFunction::Write) == is_write && is_plain(it)).0
+        });
+        let is_shared =
+            |values: &ValueSet<'_>| values.iter().any(|it| it.is_some() && results.contains(it));
+        let effect = match (varies(&results), successes.is_empty()) {
+            _ if names_refusal => Either,
+            _ if self.is_metadata() || varies(&writes) => return Vec::new(),
+            (false, false) => return Vec::new(),
+            (false, true) if is_shared(&writes) || is_shared(&reads) => Excuses,
+            (false, true) if n > FEW_OPERATIONS && !results.contains(&None) => Excuses,
+            (true, _) if varies(&reads) && is_shared(&reads) => Excuses,
+            (true, _) if !are_labels && (are_choices || words.len() > 2) => Excuses,
+            _ => Either,
+        };
         let applied = self.candidate_for(FieldMeaning::Applied, effect);
         if !are_choices {
-            let has_polarity = names_refusal || successes.is_empty();
-            let refused =
-                (!has_polarity).then(|| self.candidate_for(FieldMeaning::Refused, effect));
+            let is_either_way = !names_refusal && !successes.is_empty();
+            let refused = is_either_way.then(|| self.candidate_for(FieldMeaning::Refused, effect));
             return [applied].into_iter().chain(refused).collect();
         }
-        let all = successes.clone();
-        if successes.iter().any(is_known) {
-            successes.retain(is_known);
-        }
         let with_success = |success: &&str| {
-            let others = all.iter().filter(|it| *it != success && !is_known(it));
-            let others = others.map(|word| format!("fail={}", unquote(word)));
-            RoleCandidate {
-                items: applied.items.iter().cloned().chain(others).collect(),
-                ..applied.clone()
-            }
+            let others = successes.iter().filter(|it| *it != success && !is_known(it));
+            let mut candidate = applied.clone();
+            candidate.items.extend(others.map(|word| format!("fail={}", unquote(word))));
+            candidate
         };
-        successes.iter().map(with_success).collect()
+        let known = successes.iter().find(|it| is_known(it));
+        known.map_or_else(
+            || successes.iter().map(with_success).collect(),
+            |it| vec![with_success(it)],
+        )
     }
 
     /// Considers a field that only writes have as their expiry or condition.
     pub(super) fn as_write_option(&self, mapping: &FieldMapping) -> Vec<RoleCandidate> {
-        let history = self.history;
-        let set = || self.present().filter(|(_, value)| mapping.is_set(value));
-        let is_update = |it: &Operation| matches!(it.f, OpFunction::Write | OpFunction::Cas);
-        if set().next().is_none()
-            || !set().all(|(it, _)| is_update(it))
-            || FieldMeaning::from_field(&self.name).is_some()
-        {
-            return Vec::new();
-        }
-        let is_time = |value: &str| {
-            value == "true" || unquote(value).starts_with(|c: char| c.is_ascii_digit())
+        let set = self.present().filter(|(_, value)| mapping.is_set(value));
+        let is_update =
+            |it: &(&Operation, &str)| matches!(it.0.f, OpFunction::Write | OpFunction::Cas);
+        let values = set.map(|it| is_update(&it).then_some(it.1)).collect::<Option<FxHashSet<_>>>();
+        let values = values.filter(|_| FieldMeaning::from_field(&self.name).is_none());
+        let Some(values) = values.filter(|it| !it.is_empty()) else { return Vec::new() };
+        let is_time =
+            |it: &&str| *it == "true" || unquote(it).starts_with(|c: char| c.is_ascii_digit());
+        let is_word = |it: &&str| {
+            !has_digit(it)
+                && !it.contains([' ', '{', '['])
+                && mapping.flag_outcome(it) == Outcome::Ok
         };
-        let is_expiry = set().all(|it| is_time(it.1));
-        let writes = || set().filter(|(it, _)| it.f == OpFunction::Write);
-        let is_flag = writes().next().is_some_and(|(_, first)| {
-            (first == "1" || !first.contains(|c: char| c.is_ascii_digit() || c == '{'))
-                && writes().all(|it| it.1 == first)
-        });
-        // Conditions make writes fail. Without that evidence, a flag that most successful writes
-        // would violate is no condition.
-        let count = |outcome| writes().filter(|(it, _)| it.outcome == outcome).count();
-        let is_write = |it: &&Operation| it.f == OpFunction::Write;
-        let n_failed = history
-            .operations
-            .iter()
-            .filter(is_write)
-            .filter(|it| it.outcome == Outcome::Fail)
-            .count();
-        let is_on_some = writes().count() < history.operations.iter().filter(is_write).count();
-        let explains_failures = is_on_some && n_failed > 0 && n_failed == count(Outcome::Fail);
-        let keys: FxHashSet<_> = writes().map(|(it, _)| it.key).collect();
-        let n_deletes = history
-            .operations
-            .iter()
-            .filter(|it| written_value(history, it) == Some(ValueId::NULL))
-            .count();
-        let n_repeats = count(Outcome::Ok).saturating_sub(keys.len() + n_deletes);
-        let is_absence = explains_failures || n_repeats <= (writes().count() / 4).max(2);
-        let is_presence = explains_failures || self.values.len() <= FEW_OPERATIONS && is_on_some;
+        let flag = values.iter().find(|it| values.len() == 1 && (**it == "1" || is_word(it)));
+        let [if_absent, if_present] = flag.map_or([false; 2], |flag| self.fits_existence(flag));
+        let is_plain = !self.is_metadata();
         let roles = [
-            (FieldMeaning::Lease, Excuses, is_expiry && !self.is_metadata()),
-            (FieldMeaning::IfAbsent, Reveals, is_flag && is_absence && !self.is_metadata()),
-            (FieldMeaning::IfPresent, Reveals, is_flag && is_presence && !self.is_metadata()),
-            (
-                FieldMeaning::IfMatch,
-                Reveals,
-                writes().next().is_some() && self.holds_returned_tags(),
-            ),
+            (FieldMeaning::Lease, Excuses, is_plain && values.iter().all(is_time)),
+            (FieldMeaning::IfAbsent, Reveals, is_plain && if_absent),
+            (FieldMeaning::IfPresent, Reveals, is_plain && if_present),
+            (FieldMeaning::IfMatch, Reveals, self.holds_returned_tags()),
         ];
-        roles
-            .into_iter()
-            .filter(|it| it.2)
-            .map(|(role, effect, _)| self.candidate_for(role, effect))
-            .collect()
+        roles.into_iter().filter(|it| it.2).map(|it| self.candidate_for(it.0, it.1)).collect()
+    }
+
+    /// Returns whether `flag` could mean that a write requires its key to be absent, and whether it
+    /// could require the key to be present. A flag that many successful writes violate is no
+    /// condition. Most writes find their key, so that fits any flag, unless such writes also fail.
+    fn fits_existence(&self, flag: &str) -> [bool; 2] {
+        let (mut exists, mut n_flagged, mut n_overwrites) = (FxHashMap::default(), 0, 0);
+        let (mut has_failures, mut has_others) = (false, false);
+        let all = self.history.operations.iter().zip(&self.values);
+        for (write, value) in all.filter(|(it, _)| it.f == OpFunction::Write) {
+            let (is_flagged, is_ok) =
+                (value.is_some_and(|it| it[1] == flag), write.outcome == Outcome::Ok);
+            let existed =
+                is_ok && exists.insert(write.key, !is_delete(self.history, write)) == Some(true);
+            n_flagged += usize::from(is_flagged);
+            n_overwrites += usize::from(is_flagged && existed);
+            has_failures |= is_flagged && write.outcome == Outcome::Fail;
+            has_others |= !is_flagged;
+        }
+        let is_few = self.values.len() <= FEW_OPERATIONS;
+        let fits = [n_overwrites <= 2.max(n_flagged / 4), has_others && (is_few || has_failures)];
+        fits.map(|fits| fits && n_flagged > 0)
     }
 
     /// Returns whether each value is 0, or an ETag or version that another operation returned for
