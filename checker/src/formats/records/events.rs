@@ -6,6 +6,7 @@ use super::feed::{RawFeedRecord, is_change_feed_record};
 use super::functions::FunctionMap;
 use super::layout::FieldLayout;
 use super::mapping::FieldMapping;
+use super::proposal::requires_argument;
 use super::question::{FieldMappingAmbiguity, quote_name};
 use super::record::{RawRecord, unquote};
 use super::roles::FieldRole;
@@ -439,7 +440,18 @@ impl<'a> EventCollector<'a> {
         let get = |role: FieldRole| self.layout.get(record, role);
         let too_deep =
             |_| error_at_line(self.line, ReadErrorKind::ValueTooDeep { limit: DEPTH_MAX });
-        let (value, result) = (get(FieldRole::Value), get(FieldRole::Result));
+        // The field that the user named as the result may also hold the argument.
+        let is_shared = self.mapping.has_role(FieldRole::Result)
+            && !self.layout.has_role(FieldRole::Argument)
+            && !self.layout.has_role(FieldRole::Value);
+        let is_argument = is_shared
+            && get(FieldRole::New).is_none()
+            && (phase == EventPhase::Invoked
+                || self.layout.is_one_line_per_operation && f.is_some_and(requires_argument));
+        let (value, result) = match is_argument {
+            true => (get(FieldRole::Result), None),
+            false => (get(FieldRole::Value), get(FieldRole::Result)),
+        };
         let is_write = matches!(f, Some("write" | "put"));
         let argument = get(FieldRole::Argument)
             .or(get(FieldRole::New).filter(|_| is_write && value.is_none()));
@@ -451,16 +463,16 @@ impl<'a> EventCollector<'a> {
         let is_whole = self.layout.is_one_line_per_operation
             && (!self.layout.has_role(FieldRole::Type) || self.layout.has_role(FieldRole::Result));
         let (invoked, returned) = match phase {
-            EventPhase::Invoked => {
-                // The field that the user named as the result may also hold the argument.
-                let shared = result.filter(|_| self.mapping.has_role(FieldRole::Result));
-                let is_alone = !self.layout.has_role(FieldRole::Argument)
-                    && !self.layout.has_role(FieldRole::Value);
-                (pair.as_deref().or(argument).or(value).or(shared.filter(|_| is_alone)), None)
-            }
+            EventPhase::Invoked => (pair.as_deref().or(argument).or(value), None),
             // A write's result field is not the written value; `false` there means that it was
             // refused.
-            _ if f == Some("write") => (argument.or(value), if is_whole { result } else { value }),
+            _ if f == Some("write") && is_whole => (argument.or(value), result),
+            _ if f == Some("write") => {
+                let may_refuse = |it: &&str| {
+                    it.contains("false") || self.means_not_found_or_mismatch(&unquote(it))
+                };
+                (argument.or(value), result.filter(may_refuse).or(value))
+            }
             _ if pair.is_some() => (pair.as_deref(), result),
             _ if is_whole && !returns_value => (argument.or(value), result),
             _ if is_txn => (argument.or(value), result.or(value)),
