@@ -11,6 +11,7 @@ mod guesses;
 mod interpretation;
 mod key_value;
 mod key_value_oracle;
+mod late_fields;
 mod logs;
 mod merge;
 mod mixed;
@@ -24,6 +25,7 @@ mod serving;
 mod times;
 mod traces;
 mod unknown_functions;
+mod update_fields;
 mod vacuity;
 mod wrapped;
 

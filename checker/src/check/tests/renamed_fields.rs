@@ -134,6 +134,34 @@ fn renaming_a_field_or_adding_a_constant_type_never_reverses_the_verdict() {
 }
 
 #[test]
+#[ignore = "a long sweep"]
+fn renaming_a_field_of_a_long_file_never_reverses_the_verdict() {
+    let mut rng = ChaCha8Rng::seed_from_u64(87);
+    for round in 0..rounds(40) {
+        let mut calls = run_store(&mut rng, round % 2 == 0);
+        calls.iter_mut().for_each(|call| call.span = call.span.map(|time| time + 10_000));
+        let (f, end) =
+            (if calls[0].f.ends_with("queue") { "enqueue" } else { "write" }, calls[0].span[0]);
+        let warm_up = (1..900).map(|n| {
+            let (value, start) = (json!(1_000 + n), end - 1_000 - 10 * n);
+            let (argument, span) = (value.clone(), [start, start + 5]);
+            Call { client: 99, f, key: "w", argument, result: value, outcome: "ok", span }
+        });
+        calls.extend(warm_up);
+        let mut lines = to_lines(&calls, rng.random_range(1..5));
+        // Only an operation that did not succeed has a status, so the first one comes late.
+        lines
+            .iter_mut()
+            .for_each(|line| line.retain(|name, value| name != "status" || value != "ok"));
+        let expected = verdict(&lines);
+        let text = to_text(&lines).replace("status", "fazit");
+        let renamed = |fields| check_file(text.as_bytes(), fields).ok().map(|it| it.verdict);
+        assert!([expected, Some(Verdict::Unknown)].contains(&renamed("")), "round {round}");
+        assert!(!text.contains("fazit") || renamed("outcome=fazit") == expected, "round {round}");
+    }
+}
+
+#[test]
 fn a_file_without_real_time_is_never_called_linearizable() {
     let mut lines = to_lines(&run_store(&mut ChaCha8Rng::seed_from_u64(3), false), 1);
     lines.iter_mut().for_each(|line| drop(line.remove("start")));
