@@ -268,9 +268,9 @@ fn with_likely_role(
 
 impl RoleCandidate {
     /// Returns whether `error`, from reading the file with this role, proves that the fields do not
-    /// have it: as times or processes, they make a line contradict itself or another line.
+    /// have it: as times, processes or keys, they make a line contradict itself or another line.
     pub(crate) fn is_refuted_by(&self, error: &HistoryReadError) -> bool {
-        let roles = ["time=", "begin=", "end=", "duration=", "process="];
+        let roles = ["time=", "begin=", "end=", "duration=", "process=", "key="];
         roles.iter().any(|role| self.items[0].starts_with(role))
             && !matches!(error.kind, ReadErrorKind::Io(_))
             && !error.to_string().contains("type `")

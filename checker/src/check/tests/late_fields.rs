@@ -199,3 +199,12 @@ fn a_rereading_that_is_refused_settles_no_doubt() {
     assert_eq!(result.verdict, Unknown, "{:?}", result.findings);
     assert!(result.findings[0].evidence[0].contains("the file is refused"));
 }
+
+#[test]
+fn a_field_that_only_completions_have_is_not_the_key() {
+    let text = to_file(2, &[read(json!(0))], Layout::Events);
+    let lines = text.lines().zip(0..).map(|(line, n)| {
+        line.replace(r#""type":"ok""#, &format!(r#""type":"ok","dc":"d{}""#, n / 4)) + "\n"
+    });
+    assert_eq!(verdict(&lines.collect::<String>(), ""), Some(Valid));
+}
