@@ -9,7 +9,7 @@ use super::constraints::OrderConstraints;
 use super::decide::{CommitScenario, GroupChecker, StopPoll};
 use super::encode::EncodingFailure;
 use super::explain::{AnomalyExplanation, INDEX_DISAGREES, RefutationExplainer};
-use super::explain_defect::explain_defect;
+use super::explain_defect::{AbortedKeyRead, explain_defect, explain_stale_rows};
 use super::group::{GroupOperations, GroupReader, SqlTransaction};
 use super::model::SqlModel;
 use super::reduce::{GroupReduction, ReducedGroup, without_failed};
@@ -43,8 +43,13 @@ impl SqlCounterexample {
     ) -> Option<SqlCounterexample> {
         let recorded = reader.read(group, true).ok()?;
         let reduced = ReducedGroup::shrink(without_failed(&recorded), model, is_stopped);
-        let shown = with_aborted_writers(&reduced.transactions, &recorded);
-        let mut explanation = explain(&shown, model, is_stopped)?;
+        let aborted_read = AbortedKeyRead::find(&reduced.transactions, &recorded);
+        let aborted_write = aborted_read.as_ref().and_then(|it| it.writer.1.write);
+        let shown = with_aborted_writers(&reduced.transactions, &recorded, aborted_write);
+        let mut explanation = match aborted_read {
+            Some(read) => read.explain(&shown),
+            None => explain(&shown, model, is_stopped)?,
+        };
         let mut transactions: Vec<_> = shown.iter().map(|it| describe(history, it)).collect();
         if let Some((sentence, index, finder)) = find_index_disagreement(&shown, &recorded, model) {
             explanation.anomaly = INDEX_DISAGREES;
@@ -91,16 +96,17 @@ fn describe(history: &History, transaction: &SqlTransaction) -> WitnessTransacti
     }
 }
 
-/// Adds the failed and the undone writes that the answers in `reduced` show.
+/// Adds the failed and the undone writes that the answers in `reduced` show, and `other_write`.
 fn with_aborted_writers(
     reduced: &[SqlTransaction],
     recorded: &[SqlTransaction],
+    other_write: Option<i64>,
 ) -> Vec<SqlTransaction> {
     let shown = || reduced.iter().flat_map(|it| &it.statements);
     let writes: FxHashSet<i64> = shown().filter_map(|it| it.write).collect();
     let trails = shown().flat_map(RecordedStatement::rows).flat_map(|row| &row.trail);
     let without_writer: FxHashSet<i64> =
-        trails.copied().filter(|it| !writes.contains(it)).collect();
+        trails.copied().chain(other_write).filter(|it| !writes.contains(it)).collect();
     let is_shown_without_writer = |write: i64| without_writer.contains(&write);
     let restore = |transaction: &SqlTransaction| {
         let kept = reduced.iter().find(|it| it.index == transaction.index);
@@ -142,6 +148,9 @@ fn explain(
                 .explain(&refutation)
         }
     };
+    if !model.allows_stale_refusals() {
+        explanation.because.extend(explain_stale_rows(names));
+    }
     if !optional.is_empty() {
         explanation.because.push(format!(
             "the outcome of {} is unknown, and a commit would not help",

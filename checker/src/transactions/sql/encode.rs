@@ -126,15 +126,11 @@ impl<'a> ConstraintBuilder<'a> {
                 return Err(EncodingFailure::Stopped);
             }
             self.at = StatementRef { transaction: index, statement: position };
-            if statement.found_key_taken() {
-                self.add_refusal(statement.predicate.1).map_err(EncodingFailure::Defect)?;
-            }
-            if statement.is_undone {
-                continue;
-            }
             // A write that no read precedes needs a point for the start of its transaction.
-            let needs_point = !statement.kind.is_write()
-                || point == index && self.model.finds_unchanged_rows(statement);
+            let uses_snapshot = self.model.finds_unchanged_rows(statement)
+                || self.model.is_refused_after_snapshot(statement);
+            let needs_point = !statement.is_undone
+                && (!statement.kind.is_write() || point == index && uses_snapshot);
             if isolation == Isolation::StatementSnapshot && needs_point {
                 let next = self.new_point(index);
                 match point == index {
@@ -143,7 +139,12 @@ impl<'a> ConstraintBuilder<'a> {
                 }
                 point = next;
             }
-            self.add_statement(statement, point).map_err(EncodingFailure::Defect)?;
+            if statement.found_key_taken() {
+                self.add_refusal(statement, point).map_err(EncodingFailure::Defect)?;
+            }
+            if !statement.is_undone {
+                self.add_statement(statement, point).map_err(EncodingFailure::Defect)?;
+            }
         }
         if point != index {
             self.result.edges.push((point, index, FixedOrder::Program));
@@ -184,26 +185,44 @@ impl<'a> ConstraintBuilder<'a> {
         })
     }
 
-    /// Some row has had the key of a refused insert by the time of the commit.
-    fn add_refusal(&mut self, key: i64) -> Result<(), AnswerDefect> {
-        let (group, transaction) = (self.group, self.at.transaction);
-        let rows = group.rows_with_key(key).iter().copied();
-        if rows.clone().any(|row| self.own_length[row] > 0) {
+    /// A row has the key of a refused insert at some moment up to the commit and, if the level has
+    /// snapshots, not before `point`.
+    fn add_refusal(
+        &mut self,
+        statement: &RecordedStatement,
+        point: usize,
+    ) -> Result<(), AnswerDefect> {
+        let (group, transaction, key) = (self.group, self.at.transaction, statement.predicate.1);
+        let mut rows = group.rows_with_key(key).iter().map(|index| (*index, &group.rows[*index]));
+        // Nobody else can take a key that the transaction has written.
+        if self.has_written_key(key) {
+            let exists = rows.any(|(index, row)| row.value_after(self.own_length[index]).is_some());
+            return exists.then_some(()).ok_or(self.defect(AnswerDefectKind::MissedOwnWrite, None));
+        }
+        let (committed, model) = (self.committed, self.model);
+        let rows = rows.filter(|(_, row)| {
+            let (first, last) = (row.versions[1], row.versions[row.versions.len() - 1]);
+            let is_stale = last.value.is_none()
+                && committed[last.writer].end_ns < committed[transaction].begin_ns;
+            first.writer != transaction
+                && first.value.is_some()
+                && (!is_stale || model.allows_stale_refusals())
+        });
+        let max = rows.clone().count().checked_sub(1);
+        let max = max.ok_or(self.defect(AnswerDefectKind::TooManyRows, None))?;
+        // At `ser`, the refusal has read the row, which says more.
+        if !statement.is_undone && model.finds_all_rows(statement) {
             return Ok(());
         }
-        let others = rows.filter(|row| group.rows[*row].versions[1].writer != transaction);
-        let max_missing = others.clone().count().checked_sub(1);
-        let max_missing = max_missing.ok_or(self.defect(AnswerDefectKind::TooManyRows, None))?;
-        // At `ser`, the refusal has read the row, which says more.
-        let statement = &self.committed[transaction].statements[self.at.statement];
-        if statement.is_undone || !self.model.finds_all_rows(statement) {
-            self.add_limit(
-                transaction,
-                max_missing,
-                others.map(|row| (row, 1)),
-                ClaimKind::Present,
-            );
-        }
+        // A row comes too late or goes too early, but not both, so each counts at most once.
+        let too_late = rows.clone().map(|(index, _)| ((transaction, index), 1));
+        let too_early = rows
+            .filter(|_| model.is_refused_after_snapshot(statement))
+            .map(|(index, row)| {
+                ((point, index), row.all() & !row.matching(statement.predicate) & !1)
+            })
+            .filter(|(_, deleted)| *deleted != 0);
+        self.add_limit(max, too_late.chain(too_early), ClaimKind::Present);
         Ok(())
     }
 
@@ -405,8 +424,8 @@ impl<'a> ConstraintBuilder<'a> {
             return Err(self.defect(AnswerDefectKind::TooManyRows, None));
         };
         if max_missing < others.len() {
-            let outside = others.iter().map(|(row, found)| (*row, !found.may));
-            self.add_limit(count.point, max_missing, outside, ClaimKind::Present);
+            let outside = others.iter().map(|(row, found)| ((count.point, *row), !found.may));
+            self.add_limit(max_missing, outside, ClaimKind::Present);
         }
         // After a transaction has inserted a key, its snapshot may hide the key's earlier rows.
         let may_hide =
@@ -414,28 +433,24 @@ impl<'a> ConstraintBuilder<'a> {
         let is_hidden = |row: usize| may_hide && self.has_written_key(self.group.rows[row].key);
         others.retain(|(row, found)| found.must != 0 && !is_hidden(*row));
         if max < others.len() {
-            self.add_limit(
-                count.point,
-                max,
-                others.iter().map(|(row, found)| (*row, found.must)),
-                count.kind,
-            );
+            let inside = others.iter().map(|(row, found)| ((count.point, *row), found.must));
+            self.add_limit(max, inside, count.kind);
         }
         self.others = others;
         Ok(())
     }
 
+    /// At most `max` of the views, each a point and a row, have a version in their masks.
     fn add_limit(
         &mut self,
-        point: usize,
         max: usize,
-        terms: impl Iterator<Item = (usize, VersionMask)>,
+        terms: impl Iterator<Item = ((usize, usize), VersionMask)>,
         kind: ClaimKind,
     ) {
         if max == 0 {
-            return terms.for_each(|(row, mask)| self.exclude((point, row), mask, kind));
+            return terms.for_each(|(view, mask)| self.exclude(view, mask, kind));
         }
-        let terms = terms.map(|(row, mask)| (self.claim((point, row), mask, kind), mask)).collect();
+        let terms = terms.map(|(view, mask)| (self.claim(view, mask, kind), mask)).collect();
         self.result.limits.push(CountLimit { max, terms, at: self.at });
     }
 

@@ -3,7 +3,8 @@
 use rustc_hash::FxHashSet;
 
 use super::statement::{
-    RecordedStatement, StatementAnswer, StatementKind, format_statements, parse_statements,
+    RecordedStatement, ReturnedRow, StatementAnswer, StatementKind, format_statements,
+    parse_statements,
 };
 use crate::history::History;
 use crate::history::micro_operations::SQL_FUNCTION;
@@ -39,6 +40,16 @@ impl SqlTransaction {
 
     pub(super) fn has_effect(&self) -> bool {
         self.statements.iter().any(RecordedStatement::has_effect)
+    }
+
+    /// Returns the transaction's last write of `key` before its statement `end`, with the row.
+    pub(super) fn last_write_of(
+        &self,
+        key: i64,
+        end: usize,
+    ) -> Option<(&RecordedStatement, &ReturnedRow)> {
+        let mut writes = self.statements[..end].iter().rev().filter(|it| it.has_effect());
+        writes.find_map(|it| Some((it, it.rows().iter().find(|row| row.key == key)?)))
     }
 
     pub(super) fn lacks_answers(&self) -> bool {

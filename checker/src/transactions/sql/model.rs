@@ -77,6 +77,21 @@ impl SqlModel {
             && !self.is_lenient
     }
 
+    /// Returns whether a row can refuse an insert although its delete was acknowledged before the
+    /// insert's transaction began.
+    pub(super) fn allows_stale_refusals(self) -> bool {
+        !self.is_real_time || self.isolation == Isolation::ReadCommitted
+    }
+
+    /// Returns whether `statement` was refused by a row that its transaction's latest snapshot has,
+    /// or by a newer one. The unique index has no snapshots, but it is never behind them.
+    pub(super) fn is_refused_after_snapshot(self, statement: &RecordedStatement) -> bool {
+        matches!(self.isolation, Isolation::StatementSnapshot | Isolation::SnapshotIsolation)
+            && statement.found_key_taken()
+            && !statement.is_undone
+            && !self.is_lenient
+    }
+
     /// Returns whether `statement` may find a row by a version that was replaced earlier.
     ///
     /// A count returns no row, so repeatable read does not protect what it found.

@@ -93,8 +93,9 @@ impl GroupReduction {
                 if statement.is_undone
                     || statement.found_key_taken() && !model.finds_all_rows(statement)
                 {
-                    statements
-                        .extend(reducer.keeps_sources_of(statement).then(|| statement.clone()));
+                    let stays = reducer.keeps_sources_of(statement)
+                        || reducer.stays_refused_after_own_delete(transaction, at);
+                    statements.extend(stays.then(|| statement.clone()));
                     continue;
                 }
                 let reduced = reducer.without_dropped_rows(statement);
@@ -172,6 +173,17 @@ impl GroupReducer<'_> {
             true => !statement.is_undone,
             false => !self.dropped.iter().any(is_source),
         }
+    }
+
+    /// Returns whether the statement `at` is an insert that was refused a key which `transaction`
+    /// had deleted, and the delete remains. No other row can explain that.
+    fn stays_refused_after_own_delete(&self, transaction: &SqlTransaction, at: usize) -> bool {
+        let insert = &transaction.statements[at];
+        insert.found_key_taken()
+            && !self.model.is_lenient
+            && transaction.last_write_of(insert.predicate.1, at).is_some_and(|(write, row)| {
+                write.value.is_none() && self.kept_length(write, row).is_none()
+            })
     }
 
     fn has_kept_version(&self, is_wanted: impl Fn(i64, Option<i64>) -> bool) -> bool {

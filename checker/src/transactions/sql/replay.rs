@@ -32,6 +32,9 @@ struct ReplayState<'a> {
     /// The matching rows that a write skipped and nobody has changed since, each after the index of
     /// the write's transaction. Such a transaction cannot commit yet.
     skipped: BTreeSet<(usize, i64)>,
+    /// The keys that an insert was refused and that no row has had since its snapshot, each after
+    /// the index of the insert's transaction. Such a transaction cannot commit yet either.
+    refused: BTreeSet<(usize, i64)>,
 }
 
 const COMMITTED: usize = usize::MAX;
@@ -163,9 +166,15 @@ impl<'a> GroupReplay<'a> {
                 }
                 _ => end,
             };
-            let started =
-                transaction.live().filter(|it| (done..state.progress[index]).contains(&it.0));
-            for (at, write) in started.filter(|it| self.model.finds_unchanged_rows(it.1)) {
+            let reached = state.progress[index];
+            let started = || transaction.live().filter(|it| (done..reached).contains(&it.0));
+            for (at, insert) in started().filter(|it| self.model.is_refused_after_snapshot(it.1)) {
+                let (key, own) = (insert.predicate.1, own_rows(transaction, at));
+                if !own.values().chain(state.table.values()).any(|it| it.1 && it.0.key == key) {
+                    state.refused.insert((index, key));
+                }
+            }
+            for (at, write) in started().filter(|it| self.model.finds_unchanged_rows(it.1)) {
                 let own = own_rows(transaction, at);
                 let skipped = state.table.iter().filter(|(id, (row, exists))| {
                     *exists
@@ -178,15 +187,35 @@ impl<'a> GroupReplay<'a> {
         }
     }
 
+    /// Returns whether a row can have had the key that the statement `at` of `transaction` was
+    /// refused.
+    fn explains_refusal(
+        &self,
+        state: &ReplayState<'_>,
+        transaction: &SqlTransaction,
+        at: usize,
+    ) -> bool {
+        let (key, own) = (transaction.statements[at].predicate.1, own_rows(transaction, at));
+        if own.values().any(|it| it.0.key == key) {
+            return own.values().any(|it| it.0.key == key && it.1);
+        }
+        let versions = || state.versions.iter().filter(|it| it.0.key == key);
+        let is_stale = |row: &ReturnedRow| {
+            versions()
+                .any(|it| it.0.id() == row.id() && !it.1 && it.2.end_ns < transaction.begin_ns)
+        };
+        versions().any(|it| it.1 && (self.model.allows_stale_refusals() || !is_stale(it.0)))
+    }
+
     /// Returns whether each key that `transaction` inserted was free, and each that it was refused
-    /// has existed.
+    /// was taken.
     fn respects_keys(&self, state: &ReplayState<'a>, transaction: &'a SqlTransaction) -> bool {
         let mut table = state.table.clone();
-        transaction.statements.iter().all(|statement| {
-            let mut same_key = table.values().filter(|it| it.0.key == statement.predicate.1);
+        transaction.statements.iter().enumerate().all(|(at, statement)| {
             if statement.found_key_taken() {
-                return same_key.next().is_some();
+                return self.explains_refusal(state, transaction, at);
             }
+            let mut same_key = table.values().filter(|it| it.0.key == statement.predicate.1);
             let inserts = statement.rows().iter().any(|row| is_new_row(statement, row));
             let is_free = !(statement.has_effect() && inserts && same_key.any(|it| it.1));
             let written = statement.rows().iter().filter(|_| statement.has_effect());
@@ -238,7 +267,7 @@ impl<'a> GroupReplay<'a> {
         if state.progress[index] != transaction.statements.len()
             || !self.may_start(state, transaction)
             || !transaction.live().all(fits)
-            || state.skipped.iter().any(|(skipper, _)| *skipper == index)
+            || state.skipped.iter().chain(&state.refused).any(|(waiting, _)| *waiting == index)
             || !(self.model.is_lenient || self.respects_keys(state, transaction))
         {
             return None;
@@ -246,6 +275,7 @@ impl<'a> GroupReplay<'a> {
         let (mut next, written) = (state.clone(), own_rows(transaction, usize::MAX));
         next.versions.extend(written.values().map(|(row, exists)| (*row, *exists, transaction)));
         next.skipped.retain(|(_, row)| !written.contains_key(row));
+        next.refused.retain(|(_, key)| !written.values().any(|it| it.1 && it.0.key == *key));
         next.table.extend(written);
         let mut keys = FxHashSet::default();
         next.table.values().all(|(row, exists)| !exists || keys.insert(row.key)).then_some(())?;
@@ -256,8 +286,8 @@ impl<'a> GroupReplay<'a> {
 
     fn initial_state(&self) -> ReplayState<'a> {
         let progress = vec![0; self.transactions.len()];
-        let (table, skipped) = Default::default();
-        let mut state = ReplayState { table, versions: Vec::new(), progress, skipped };
+        let (table, skipped, refused) = Default::default();
+        let mut state = ReplayState { table, versions: Vec::new(), progress, skipped, refused };
         self.take_snapshots(&mut state);
         state
     }
@@ -297,10 +327,10 @@ impl<'a> GroupReplay<'a> {
                 }
                 next.push(after);
             }
-            stack.extend(
-                next.into_iter()
-                    .filter(|it| seen.insert((it.progress.clone(), it.skipped.clone()))),
-            );
+            next.retain(|it| {
+                seen.insert((it.progress.clone(), it.skipped.clone(), it.refused.clone()))
+            });
+            stack.extend(next);
             (seen.len() <= STATES_MAX).then_some(())?;
         }
         Some(false)

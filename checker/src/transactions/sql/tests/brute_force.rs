@@ -161,8 +161,9 @@ impl SqlOracle<'_> {
             let mut table = tables[latest].clone();
             own.iter().for_each(|row| store(&mut table, row.clone()));
             table.retain(|row| statement["k"] == row.key);
-            if statement["f"] == "insert" && statement["rows"] == json!([]) && table.is_empty() {
-                return None;
+            if statement["f"] == "insert" && statement["rows"] == json!([]) {
+                self.may_refuse(statement, transaction, snapshot, (done, tables), &own)
+                    .then_some(())?;
             }
             if statement["undone"] == true {
                 continue;
@@ -205,6 +206,29 @@ impl SqlOracle<'_> {
             }
         }
         Some(own)
+    }
+
+    /// Tries every moment at which `insert` can have found its key taken.
+    fn may_refuse(
+        &self,
+        insert: &Value,
+        transaction: &TestTransaction,
+        snapshot: usize,
+        (done, tables): (&[&TestTransaction], &[OracleTable]),
+        own: &OracleTable,
+    ) -> bool {
+        if own.iter().any(|row| insert["k"] == row.key) {
+            return own.iter().any(|row| selects(insert, row));
+        }
+        let has_snapshot = matches!(self.isolation, "si" | "statement") && insert["undone"] != true;
+        let is_long_gone = |row: &OracleRow| {
+            let is_deleted =
+                |table: &OracleTable| version(table, row).is_some_and(|it| it.is_deleted);
+            let deleter = tables.iter().position(is_deleted).map(|it| done[it - 1]);
+            self.isolation != "pl-2" && deleter.is_some_and(|it| self.precedes(it, transaction))
+        };
+        let mut rows = tables[if has_snapshot { snapshot } else { 0 }..].iter().flatten();
+        rows.any(|row| selects(insert, row) && !is_long_gone(row))
     }
 
     /// Tries every way in which a read without a snapshot can see each row, or leave it out.

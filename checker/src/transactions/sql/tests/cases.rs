@@ -290,7 +290,7 @@ fn the_explanation_starts_with_what_most_likely_happened() {
 
 #[test]
 fn counts_and_keys_need_committed_rows_at_every_level() {
-    check("", "index disagrees with table", "0..1 fail insert k1 v1 w1\n 2..3 keys v1 = 1");
+    check("", "index disagrees with table", "0..1 insert k1 v2 w1\n 2..3 keys v1 = 1");
     check("", "wrong count", "0..1 insert k1 v1 w1\n 2..3 count v1 = 2");
     check("", "lost row", "0..1 insert k1 v1 w1\n 2..3 count v1 final = 0");
     check("", "lost row", "0..1 insert k1 v1 w1\n 2..3 keys v1 final =");
@@ -318,6 +318,81 @@ fn a_key_must_be_free_at_each_insert() {
 fn a_refused_insert_needs_a_row_with_its_key() {
     check("", "phantom", "0..1 insert k1 v1 w1\n 2..3 insert k2 v1 w2 =");
     check("strong-ser", "", "0..1 insert k2 v1 w1\n 2..3 insert k2 v1 w2 =");
+}
+
+#[test]
+fn a_row_that_the_transaction_has_deleted_refuses_no_insert() {
+    let earlier_rows = "0..1 insert k1 v1 w1\n 2..3 delete k1 w2 = 1,1,1\n 4..5 insert k1 v1 w3\n";
+    let after = |text: &str| earlier_rows.to_owned() + text;
+    let refused = after("6..7 delete v1 w4 = 1,1,3; insert k1 v2 w5 =");
+    insta::assert_snapshot!(check("", "missed own write", &refused));
+    check("", "missed own write", &refused.replace("w5", "w5 undone"));
+    check("", "missed own write", &(refused.clone() + "\n 6..9 insert k1 v1 w6"));
+    check("", "missed own write", "0..1 insert k1 v1 w1; delete k1 w2 = 1,1,1; insert k1 v1 w3 =");
+    check("", "corrupt row", &refused.replace("insert k1 v2", "upsert k1 v2"));
+    check("strong-ser", "", &refused.replace("w4", "w4 undone"));
+    check("strong-ser", "", &after("6..7 insert k1 v2 w4 = ; delete v1 w5 = 1,1,3"));
+    check(
+        "strong-ser",
+        "",
+        &after("6..7 delete v1 w4 = 1,1,3; insert k1 v2 w5; insert k1 v3 w6 ="),
+    );
+}
+
+#[test]
+fn a_row_that_no_commit_left_in_the_table_refuses_no_insert() {
+    check("", "phantom", "0..5 insert k1 v1 w1; delete k1 w2 = 1,1,1\n 2..3 insert k1 v1 w3 =");
+    check("", "phantom", "0..1 insert k1 v1 w1 = ; insert k1 v1 w2");
+    check("", "aborted read (G1a)", "0..5 fail insert k1 v1 w1\n 2..3 insert k1 v1 w2 =");
+    check("strong-ser", "", "0..1 info insert k1 v1 w1\n 2..3 insert k1 v1 w2 =");
+}
+
+#[test]
+fn in_real_time_a_refusal_needs_a_row_that_exists_while_its_transaction_runs() {
+    let deleted = "0..1 insert k1 v1 w1\n 2..3 delete k1 w2 = 1,1,1\n 4..5 insert k1 v2 w3 =";
+    insta::assert_snapshot!(check("ser strong-pl-2", "phantom", deleted));
+    check("ser strong-pl-2", "phantom", &deleted.replace("w3", "w3 undone"));
+    let between = format!("{deleted}\n 6..7 insert k1 v1 w4");
+    insta::assert_snapshot!(check("ser strong-pl-2", "phantom", &between));
+    check("ser", "phantom", "0..1 insert k1 v1 w1 =\n 2..3 insert k1 v1 w2");
+    check("strong-ser", "", &deleted.replace("2..3", "2..4"));
+    check("strong-ser", "", &deleted.replace("2..3", "2..3 info"));
+    check("strong-ser", "", &between.replace("6..7", "5..7"));
+}
+
+#[test]
+fn a_refusal_may_be_ahead_of_the_snapshot_but_not_behind_it() {
+    let behind = "0..1 insert k1 v1 w1
+        2..9 delete k1 w2 = 1,1,1; insert k2 v1 w3
+        2..9 select k2 = 2,1,3; insert k1 v2 w4 =";
+    insta::assert_snapshot!(check("strong-rr", "phantom", behind));
+    // The row comes and goes between the snapshot and the commit.
+    check(
+        "strong-si strong-rr",
+        "phantom",
+        "0..9 select k1 = ; insert k1 v2 w3 = ; select k1 = ; insert k1 v2 w4
+        2..3 insert k1 v1 w1
+        4..5 delete k1 w2 = 1,1,1",
+    );
+}
+
+#[test]
+fn a_key_that_only_an_aborted_write_explains_is_an_aborted_read() {
+    let aborted = "aborted read (G1a)";
+    insta::assert_snapshot!(check("", aborted, "0..1 fail insert k1 v1 w1\n 2..3 keys v1 = 1"));
+    for writes in [
+        "0..1 fail upsert k1 v1 w1 = ?",
+        "0..1 insert k1 v1 w1 undone",
+        "0..1 insert k1 v2 w1\n 2..3 fail update v2 v1 w2 = ?",
+        "0..1 insert k1 v2 w1\n 2..3 update k1 v1 w2 undone = 1,1,1,2",
+    ] {
+        check("", aborted, &format!("{writes}\n 4..5 keys v1 = 1"));
+    }
+    for writes in
+        ["0..1 fail insert k1 v2 w1", "0..1 fail update v2 v1 w1 = ?", "6..7 fail insert k1 v1 w1"]
+    {
+        check("", "index disagrees with table", &format!("{writes}\n 4..5 keys v1 = 1"));
+    }
 }
 
 #[test]

@@ -21,6 +21,8 @@ struct CarelessStore {
     percents: [u32; 3],
     /// Whether an own write of a key hides the key's other rows, as in InnoDB.
     hides_keys: bool,
+    /// Whether most statements insert or delete, and some inserts are refused for no reason.
+    churns_keys: bool,
 }
 
 fn id(row: &Value) -> i64 {
@@ -64,6 +66,7 @@ impl CarelessStore {
         rows.retain(|row| (bound(1)..=bound(2)).contains(&row[column].as_i64()));
         let kind = statement["f"].as_str().unwrap().to_owned();
         match &*kind {
+            "insert" if self.churns_keys && self.n_writes > 3 && self.chance(25) => rows.clear(),
             "count" => return statement["n"] = rows.len().into(),
             "keys" => return statement["keys"] = rows.iter().map(|row| row[0].clone()).collect(),
             "insert" | "upsert" if rows.is_empty() => rows.push(json!([statement["k"], 0, []])),
@@ -91,6 +94,7 @@ impl CarelessStore {
         let kinds: &[&str] = match number {
             0 => &["insert"],
             _ if is_final => &["select", "select", "keys", "count"],
+            _ if self.churns_keys => &["select", "insert", "insert", "insert", "delete", "delete"],
             _ => &[
                 "select", "select", "count", "keys", "insert", "upsert", "update", "update",
                 "delete",
@@ -160,6 +164,8 @@ pub(super) fn history(seed: u64, n_max: u64) -> Vec<TestTransaction> {
     let styles = [[0, 20, 0], [0, 0, 0], [100, 100, 0], [60, 90, 0], [50, 100, 30]];
     let (percents, n) = (styles[rng.random_range(0..styles.len())], rng.random_range(3..=n_max));
     let (n_keys, hides_keys) = (rng.random_range(2..=4), rng.random_bool(0.5));
+    let churns_keys = seed % 3 == 2;
+    let n_keys = if churns_keys { 2 } else { n_keys };
     let mut store = CarelessStore {
         rng,
         tables: vec![BTreeMap::new()],
@@ -167,6 +173,7 @@ pub(super) fn history(seed: u64, n_max: u64) -> Vec<TestTransaction> {
         n_writes: 0,
         percents,
         hides_keys,
+        churns_keys,
     };
     let mut transactions: Vec<_> = (0..n).map(|it| store.transaction(it, it + 1 == n)).collect();
     if store.chance(25) {
