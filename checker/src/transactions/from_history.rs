@@ -90,7 +90,7 @@ pub(super) fn new_txn_history_builder(history: &History, starts_empty: bool) -> 
     if let Some(initial) = &history.initial {
         builder.set_initial_value(initial);
     }
-    // A client with concurrent requests appears as several processes of the same name.
+    // A named client gets another process after an unknown outcome, and for a concurrent request.
     let mut first: FxHashMap<&str, u64> = FxHashMap::default();
     for (&process, name) in &history.process_names {
         let own = name.parse().ok().filter(|own| !history.process_names.contains_key(own));

@@ -2,13 +2,14 @@
 
 use std::fmt::Write;
 
-use super::data::{MicroOp, Outcome, PackedMicroOp, Transaction, TxnHistory, TxnKey, TxnValue};
+use rustc_hash::FxHashMap;
 
-/// Formats the transactions that demonstrate an anomaly as JSON lines, one per invocation or
-/// completion, in time order. The reads show only values that these transactions wrote, so the
-/// output can be checked on its own.
+use super::data::{MicroOp, Outcome, PackedMicroOp, TxnHistory, TxnKey, TxnValue};
+
+/// Formats the transactions that demonstrate an anomaly as JSON lines, in time order. The reads
+/// show only values that these transactions wrote, so the output can be checked on its own.
 pub(super) fn format_history(subhistory: &TxnHistory) -> String {
-    format_json_lines(&subhistory.transactions, |txn, is_completion| {
+    format_json_lines(subhistory, |txn, is_completion| {
         subhistory
             .ops_of(txn)
             .iter()
@@ -20,9 +21,30 @@ pub(super) fn format_history(subhistory: &TxnHistory) -> String {
 /// Formats transactions as JSON lines. `format_micro_ops` receives a transaction's index and
 /// whether the line is its completion.
 pub(super) fn format_json_lines(
-    transactions: &[Transaction],
+    history: &TxnHistory,
     format_micro_ops: impl Fn(u32, bool) -> Vec<String>,
 ) -> String {
+    let transactions = &history.transactions;
+    let mut first_process: FxHashMap<u32, u64> = FxHashMap::default();
+    let clients: Vec<u64> = (history.sessions.iter().zip(transactions))
+        .map(|(session, it)| *first_process.entry(*session).or_insert(it.process))
+        .collect();
+    // A process number cannot outlast a timeout or an overlap, but the client of a record can.
+    if clients.iter().zip(transactions).any(|(client, it)| *client != it.process) {
+        let record = |(txn, client): (u32, &u64)| {
+            let it = &transactions[txn as usize];
+            let (kind, end) = match (it.outcome, it.returned_ns) {
+                (_, u64::MAX) => ("info", String::new()),
+                (Outcome::Fail, end_ns) => ("fail", format!(r#","end":{end_ns}"#)),
+                (_, end_ns) => ("ok", format!(r#","end":{end_ns}"#)),
+            };
+            let (start, ops) = (it.invoked_ns, format_micro_ops(txn, kind == "ok").join(","));
+            format!(
+                r#"{{"start":{start}{end},"type":"{kind}","client":{client},"f":"txn","value":[{ops}]}}"#
+            ) + "\n"
+        };
+        return (0..).zip(&clients).map(record).collect();
+    }
     let mut events: Vec<(u64, bool, u32)> = Vec::new();
     for (txn, transaction) in (0_u32..).zip(transactions) {
         events.push((transaction.invoked_ns, false, txn));

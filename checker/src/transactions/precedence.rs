@@ -5,9 +5,8 @@
 //! completion leads to the next barrier, and each barrier leads to the transactions invoked after
 //! it.
 //!
-//! A *session* is the sequence of one client's transactions. An indeterminate transaction may take
-//! effect at any time, so it ends its session, and the client continues in a new one. Concurrent
-//! transactions of one client are unordered.
+//! A *session* consists of one client's transactions. Concurrent ones are unordered, and an
+//! indeterminate one precedes nothing, because it may take effect at any time.
 
 use rustc_hash::FxHashMap;
 
@@ -16,27 +15,19 @@ use super::data::{Outcome, Transaction, TxnHistory};
 /// Sentinel index for "none", such as the session predecessor of a client's first transaction.
 pub(super) const NONE: u32 = u32::MAX;
 
-/// Returns a session id for each of `transactions`, which must be in invocation order. A client
-/// starts a new session after a transaction that never returned. `clients` maps process ids to
-/// client ids; an unlisted process is its own client.
+/// Returns a session id for each of `transactions`. `clients` maps process ids to client ids; an
+/// unlisted process is its own client.
 pub(super) fn assign_sessions(
     transactions: &[Transaction],
     clients: &FxHashMap<u64, u64>,
 ) -> Vec<u32> {
-    let mut current: FxHashMap<u64, u32> = FxHashMap::default();
-    let mut n_sessions = 0;
-    let mut session = |transaction: &Transaction| {
+    let mut sessions: FxHashMap<u64, u32> = FxHashMap::default();
+    let session = |transaction: &Transaction| {
         let client = *clients.get(&transaction.process).unwrap_or(&transaction.process);
-        let session = *current.entry(client).or_insert_with(|| {
-            n_sessions += 1;
-            n_sessions - 1
-        });
-        if transaction.returned_ns == u64::MAX {
-            current.remove(&client);
-        }
-        session
+        let next = sessions.len() as u32;
+        *sessions.entry(client).or_insert(next)
     };
-    transactions.iter().map(&mut session).collect()
+    transactions.iter().map(session).collect()
 }
 
 /// The latest transactions of a session, which are the candidates to directly precede its next one.
@@ -76,7 +67,8 @@ impl SessionFrontier {
     pub(super) fn add_transaction(&mut self, history: &TxnHistory, txn: u32) {
         let returned_ns = history.transactions[txn as usize].returned_ns;
         self.first_return_ns = Some(self.first_return_ns.unwrap_or(u64::MAX).min(returned_ns));
-        self.latest.push(txn);
+        // A transaction that never returned precedes nothing, and would stay here forever.
+        self.latest.extend((returned_ns != u64::MAX).then_some(txn));
     }
 }
 

@@ -71,7 +71,7 @@ pub(super) fn subhistory(
         });
     }
     let mut part = builder.finish()?;
-    // Copy the session ids, because the transaction that ended a session may be excluded.
+    // Copy the session ids, because the builder does not know which processes are one client.
     part.sessions = txns.iter().map(|&index| history.sessions[index as usize]).collect();
     Ok(part)
 }

@@ -102,7 +102,7 @@ pub(super) fn format_history_with_ops(history: &TxnHistory, ops: &MicroOpTable) 
             }
         }
     };
-    format_json_lines(&history.transactions, |txn, is_completion| {
+    format_json_lines(history, |txn, is_completion| {
         ops.ops_of(txn).iter().map(|(key, op)| step(*key, op, is_completion)).collect()
     })
 }

@@ -33,8 +33,6 @@ pub(super) enum OracleTxnOutcome {
 #[derive(Debug, Clone)]
 pub(super) struct OracleTxn {
     pub(super) process: u64,
-    /// Session id. A client starts a new session after an indeterminate transaction.
-    pub(super) session: u64,
     pub(super) begin: u64,
     pub(super) end: u64,
     pub(super) outcome: OracleTxnOutcome,
@@ -64,7 +62,7 @@ impl OracleTxn {
     /// none, 1: session order, 2: real time).
     fn must_precede(&self, other: &OracleTxn, order: usize) -> bool {
         let has_ended = self.outcome == OracleTxnOutcome::Ok && self.end < other.begin;
-        has_ended && (order == 2 || order == 1 && self.session == other.session)
+        has_ended && (order == 2 || order == 1 && self.process == other.process)
     }
 }
 

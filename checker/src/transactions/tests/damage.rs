@@ -72,7 +72,7 @@ impl StaleTxnStore {
         {
             self.versions.iter_mut().zip(own).for_each(|(versions, own)| versions.extend(own));
         }
-        OracleTxn { process, session: 0, begin, end, outcome, ops }
+        OracleTxn { process, begin, end, outcome, ops }
     }
 }
 
@@ -104,15 +104,9 @@ pub(super) fn random_damaged_history(seed: u64) -> DamagedTxnHistory {
     DamagedTxnHistory { txns, n_keys, damage }
 }
 
-/// Sorts the transactions, assigns sessions, and renumbers times so that all are distinct.
+/// Sorts the transactions, and renumbers times so that all are distinct.
 fn normalize_times(txns: &mut [OracleTxn]) {
     txns.sort_by_key(|txn| txn.begin);
-    let mut sessions = [0, 1, 2];
-    for txn in txns.iter_mut() {
-        let session = &mut sessions[txn.process as usize];
-        txn.session = *session;
-        *session += if txn.outcome == OracleTxnOutcome::Unknown { 10 } else { 0 };
-    }
     let mut events: Vec<(u64, bool, usize)> = Vec::new();
     for (index, txn) in txns.iter().enumerate() {
         events.push((txn.begin, false, index));

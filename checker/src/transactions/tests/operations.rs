@@ -44,15 +44,9 @@ fn has_serial_order(
     let is_done = |index: usize| done >> index & 1 == 1;
     let is_before = |first: &PlainOracleOp, second: &PlainOracleOp| {
         let ended = first.end.is_some_and(|end| end < second.begin);
-        let lost = |op: &PlainOracleOp| {
-            let between = first.begin <= op.begin && op.begin < second.begin;
-            op.process == first.process && op.end.is_none() && between
-        };
         match order {
             OrderConstraint::Free => false,
-            OrderConstraint::Session => {
-                ended && first.process == second.process && !ops.iter().any(lost)
-            }
+            OrderConstraint::Session => ended && first.process == second.process,
             OrderConstraint::RealTime => ended,
         }
     };
@@ -86,7 +80,7 @@ fn random_history(seed: u64) -> (String, Vec<PlainOracleOp>) {
     let (mut lines, mut ops) = (Vec::new(), Vec::new());
     let mut versions = [vec![None], vec![None]];
     let mut free_at = [0, 0, 0];
-    let mut names = [0, 1, 2_u64];
+    let (mut names, is_named) = ([0, 1, 2_u64], seed % 2 == 1);
     for number in 1..=rng.random_range(3..=6_u64) {
         let client = rng.random_range(0..3_usize);
         let process = names[client];
@@ -122,19 +116,10 @@ fn random_history(seed: u64) -> (String, Vec<PlainOracleOp>) {
             effect.filter(|action| kind != "info" || !matches!(action, PlainAction::Read(_)))
         {
             ops.push(PlainOracleOp { process, begin, end: end_of, key, action });
-        } else if kind == "info" {
-            // An indeterminate read has no effect but ends the session, like a write that is never
-            // read.
-            ops.push(PlainOracleOp {
-                process,
-                begin,
-                end: None,
-                key,
-                action: PlainAction::Write(99),
-            });
         }
-        // After an indeterminate outcome, the client continues with a new process id.
-        names[client] += if kind == "info" { 3 } else { 0 };
+        // After an indeterminate outcome, a numbered client continues with a new process id.
+        names[client] += if kind == "info" && !is_named { 3 } else { 0 };
+        let process = if is_named { format!("\"c{process}\"") } else { process.to_string() };
         if matches!(action, PlainAction::Write(_) | PlainAction::Cas(..)) && kind != "fail" {
             versions[key].push(Some(number));
         }
@@ -152,7 +137,7 @@ fn random_history(seed: u64) -> (String, Vec<PlainOracleOp>) {
     (lines.into_iter().map(|(_, line)| line + "\n").collect(), ops)
 }
 
-fn check_text_at_level(text: &str, level: IsolationLevel) -> CheckResult {
+pub(super) fn check_text_at_level(text: &str, level: IsolationLevel) -> CheckResult {
     let options = ReadOptions { initial: EdnValue::parse("nil"), ..ReadOptions::default() };
     let read = read_interpretations(text.as_bytes(), &options, None)
         .unwrap_or_else(|error| panic!("{error}\n{text}"));

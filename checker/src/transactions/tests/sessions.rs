@@ -1,14 +1,16 @@
-//! Tests session order: an indeterminate outcome ends a session, and concurrent transactions of one
-//! client are unordered.
+//! Tests session order: an indeterminate transaction precedes nothing, and concurrent transactions
+//! of one client are unordered.
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::notation::{add_micro_op, parse_transactions};
+use super::operations::check_text_at_level;
 use super::reference;
 use crate::transactions::data::{Outcome, TxnCompletion, TxnHistory, TxnHistoryBuilder};
 use crate::transactions::level::{Isolation, IsolationLevel, OrderConstraint};
 use crate::transactions::{IsolationReport, Options, replay};
+use crate::verdict::Verdict;
 
 fn level_holds(transactions: &TxnHistory, level: &str) -> bool {
     let level: IsolationLevel = level.parse().expect("a level");
@@ -20,15 +22,80 @@ fn level_holds(transactions: &TxnHistory, level: &str) -> bool {
 }
 
 #[test]
-fn an_indeterminate_outcome_starts_a_new_session() {
+fn a_session_outlasts_an_indeterminate_transaction_which_precedes_nothing() {
     let lines = |outcome: &str| {
         let unknown = format!("1 5-6 {outcome}: w y 1");
         parse_transactions(&["1 1-2 ok: w x 1", &unknown, "1 7-8 ok: r x"])
     };
     assert!(!level_holds(&lines("ok"), "session-ser"));
     assert!(!level_holds(&lines("fail"), "session-ser"));
-    assert!(level_holds(&lines("unknown"), "session-ser"));
-    assert!(!level_holds(&lines("unknown"), "strong-ser"));
+    assert!(!level_holds(&lines("unknown"), "session-ser"));
+    let late = parse_transactions(&["1 1-2 unknown: w x 1", "1 3-4 ok: r x", "1 5-6 ok: r x 1"]);
+    assert!(level_holds(&late, "session-ser"));
+}
+
+/// Formats `(client, start, end, type, value)` as two events each, or as one record each.
+fn file(steps: &[(&str, u64, u64, &str, &str)], as_records: bool) -> String {
+    let format_step = |(client, start, end, kind, value): &(&str, u64, u64, &str, &str)| {
+        let rest = format!(r#""f":"txn","value":[{value}]}}"#);
+        match as_records {
+            true => {
+                format!(r#"{{"client":{client},"start":{start},"end":{end},"type":"{kind}",{rest}"#)
+            }
+            false => format!(
+                r#"{{"process":{client},"time":{start},"type":"invoke",{rest}
+{{"process":{client},"time":{end},"type":"{kind}",{rest}"#
+            ),
+        }
+    };
+    steps.iter().map(|it| format_step(it) + "\n").collect()
+}
+
+#[test]
+fn a_client_that_keeps_its_name_keeps_its_session() {
+    let (write, other, stale) = (r#"["w","x",1]"#, r#"["w","y",1]"#, r#"["r","x",null]"#);
+    for level in ["sequential", "session-si", "session-ra", "causal"] {
+        let check = |text: &str| check_text_at_level(text, level.parse().expect("a level"));
+        let assert_invalid = |text: String| {
+            let result = check(&text);
+            assert_eq!(result.verdict, Verdict::Invalid, "{level}\n{text}");
+            let levels = result.levels.expect("a report");
+            let witness = &levels.primary_violation().expect("a violation").history;
+            assert_eq!(check(witness).verdict, Verdict::Invalid, "{level}\n{witness}");
+        };
+        for (name, new_name) in [(r#""a""#, r#""b""#), ("7", "8")] {
+            let timeout = |last| {
+                [(name, 1, 2, "ok", write), (name, 3, 4, "info", other), (last, 5, 6, "ok", stale)]
+            };
+            for as_records in [false, true] {
+                assert_invalid(file(&timeout(name), as_records));
+                assert_eq!(check(&file(&timeout(new_name), as_records)).verdict, Verdict::Valid);
+            }
+            let overlap = |start| {
+                [
+                    (name, 1, 9, "ok", other),
+                    (name, 2, 4, "ok", write),
+                    (name, start, 12, "ok", stale),
+                ]
+            };
+            assert_invalid(file(&overlap(10), true));
+            assert_eq!(check(&file(&overlap(3), true)).verdict, Verdict::Valid);
+        }
+    }
+}
+
+#[test]
+fn a_counterexample_keeps_a_session_that_has_an_indeterminate_transaction() {
+    let steps = [
+        (r#""a""#, 1, 2, "ok", r#"["w","x",1]"#),
+        (r#""a""#, 3, 4, "info", r#"["w","z",1]"#),
+        (r#""a""#, 5, 6, "info", r#"["w","y",1]"#),
+        (r#""b""#, 7, 8, "ok", r#"["r","y",1],["r","x",null]"#),
+    ];
+    let check = |text: &str| check_text_at_level(text, "causal".parse().expect("a level"));
+    let levels = check(&file(&steps, false)).levels.expect("a report");
+    let witness = &levels.primary_violation().expect("a violation").history;
+    assert_eq!(check(witness).verdict, Verdict::Invalid, "{witness}");
 }
 
 #[test]
@@ -45,14 +112,10 @@ fn concurrent_transactions_of_one_client_are_unordered() {
 /// checker.
 fn precedes_in_session(transactions: &TxnHistory, first: usize, second: usize) -> bool {
     let [one, other] = [first, second].map(|index| &transactions.transactions[index]);
-    let lost = |index: usize| {
-        let between = &transactions.transactions[index];
-        between.process == one.process && between.outcome == Outcome::Unknown
-    };
     one.process == other.process
         && one.returned_ns <= other.invoked_ns
         && first < second
-        && !(first..second).any(lost)
+        && one.outcome != Outcome::Unknown
 }
 
 /// Generates a history whose clients overlap their transactions and continue after indeterminate

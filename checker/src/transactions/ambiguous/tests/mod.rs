@@ -21,7 +21,7 @@ fn parse_history(lines: &[String]) -> TxnHistory {
             events.push((
                 time.parse().expect("a time"),
                 format!(
-                    r#"{{"time":{time},"process":{process},"type":"{kind}","f":"txn","value":{value}}}"#
+                    r#"{{"time":{time},"process":"c{process}","type":"{kind}","f":"txn","value":{value}}}"#
                 ),
             ));
         };

@@ -114,8 +114,8 @@ pub(super) fn random_history(seed: u64, key_type: GeneratedKeyType) -> Vec<Strin
         let end = begin + 10 * store.rng.random_range(0..5) + 1;
         free_at[process] = end / 10 + 1;
         let line = store.random_transaction(names[process], begin, end);
-        // After an indeterminate outcome, the client continues with a new process id.
-        names[process] += 3 * usize::from(line.contains(" info "));
+        // After an indeterminate outcome, the client keeps its name in half of the histories.
+        names[process] += 3 * usize::from(seed % 2 == 1 && line.contains(" info "));
         lines.push(line);
     }
     lines
