@@ -36,6 +36,7 @@ pub fn check_with_external_model(
         check_each_interpretation(&flags, false, |index| {
             check_interpretation(&candidates[index].history, traces, model, options)
         })
+        .1
     })
 }
 

@@ -1,6 +1,7 @@
 //! Checks a file that has several plausible interpretations, and reports only a verdict that holds
 //! in all of them.
 
+use std::borrow::Cow;
 use std::num::NonZeroU8;
 
 use rustc_hash::FxHashMap;
@@ -49,29 +50,54 @@ pub fn check_interpretations_at_level(
     config: &CheckOptions<'_>,
     level: Option<IsolationLevel>,
 ) -> CheckResult {
-    let history = &interpretations.main.history;
-    if history.operations.is_empty() && history.header.iter().any(|it| it.has_only_drivers()) {
-        return super::check_history_with(history, traces, config);
-    }
-    check_accounting_for_input(interpretations, |file| {
-        check_all_interpretations(file, traces, config, level)
-    })
+    check_and_choose_interpretation(interpretations, traces, config, level).0
 }
 
-fn check_all_interpretations(
-    interpretations: &HistoryInterpretations,
+/// Like [`check_interpretations_at_level`], and also returns the history that an invalid result is
+/// about.
+pub fn check_and_choose_interpretation<'a>(
+    interpretations: &'a HistoryInterpretations,
     traces: NodeTraceAvailability<'_>,
     config: &CheckOptions<'_>,
     level: Option<IsolationLevel>,
-) -> CheckResult {
+) -> (CheckResult, Cow<'a, History>) {
+    let history = &interpretations.main.history;
+    if history.operations.is_empty() && history.header.iter().any(|it| it.has_only_drivers()) {
+        return (super::check_history_with(history, traces, config), Cow::Borrowed(history));
+    }
+    let mut chosen = Cow::Borrowed(history);
+    let result = check_accounting_for_input(interpretations, |file| {
+        // Another reading of the file can only raise a doubt.
+        if !std::ptr::eq(file, interpretations) {
+            return check_all_interpretations(file, traces, config, level).0;
+        }
+        let result;
+        (result, chosen) = check_all_interpretations(interpretations, traces, config, level);
+        result
+    });
+    (result, chosen)
+}
+
+fn check_all_interpretations<'a>(
+    interpretations: &'a HistoryInterpretations,
+    traces: NodeTraceAvailability<'_>,
+    config: &CheckOptions<'_>,
+    level: Option<IsolationLevel>,
+) -> (CheckResult, Cow<'a, History>) {
     let assumptions = CheckAssumptions {
         dropped_keys: None,
         level,
         initial_state_unknown: !interpretations.initial_is_known,
         lacks_real_time: !interpretations.main.history.has_real_time(),
     };
-    let check = |history: &History| {
-        let result = check_interpretation(history, traces, config, assumptions, interpretations);
+    let check = |history: &History, rewritten: &mut Option<History>| {
+        let result = check_interpretation(
+            history,
+            traces,
+            config,
+            assumptions,
+            (interpretations, rewritten),
+        );
         key_value::downgrade_if_ignored_fields_matter(history, &interpretations.fields, result)
     };
     let mut candidates: Vec<&Interpretation> =
@@ -92,21 +118,27 @@ fn check_all_interpretations(
     let breaks_ties = matches!(candidates[..], [main, other]
         if other.history.moments.line_order_only_breaks_ties()
             && main.flags == [EventOrder::Time.flag()]);
-    let result =
-        check_each_interpretation(&flags, breaks_ties, |index| check(&candidates[index].history));
+    let mut rewritten = vec![None; candidates.len()];
+    let (index, result) = check_each_interpretation(&flags, breaks_ties, |index| {
+        check(&candidates[index].history, &mut rewritten[index])
+    });
+    let chosen = rewritten.swap_remove(index);
+    let chosen = chosen.map_or(Cow::Borrowed(&candidates[index].history), Cow::Owned);
     let is_guessed =
         result.examination.chosen == ModelChoiceSource::Guessed && result.levels.is_none();
-    match result.verdict {
+    let check = |history: &History| check(history, &mut None);
+    let result = match result.verdict {
         Verdict::Invalid if is_guessed => {
             model_fit::downgrade_if_model_guess_is_doubtful(interpretations, result, check)
         }
         _ => result,
-    }
+    };
+    (result, chosen)
 }
 
 /// Checks each way of reading a history file, by calling `check` with its index, and merges the
 /// verdicts. `flags[i]` holds the command-line options that select reading `i`; the most likely
-/// comes first.
+/// comes first. Also returns the index of the reading that the result is about.
 ///
 /// Set `differ_only_in_tie_order` if there are just two readings, by timestamp and by line, which
 /// disagree only on events with equal timestamps.
@@ -114,7 +146,7 @@ pub(super) fn check_each_interpretation(
     flags: &[&[&'static str]],
     differ_only_in_tie_order: bool,
     mut check: impl FnMut(usize) -> CheckResult,
-) -> CheckResult {
+) -> (usize, CheckResult) {
     let undecided = |main: &CheckResult, index: usize, other: &CheckResult| {
         let differs = |flags: &[&'static str], than: &[&'static str]| {
             // An interpretation that no option selects has a description instead of a flag.
@@ -143,13 +175,13 @@ pub(super) fn check_each_interpretation(
             levels.holds(IsolationLevel::STRICT_SERIALIZABLE) == Some(true)
         };
         if by_lines.verdict == Verdict::Valid && by_lines.levels.as_ref().is_none_or(holds) {
-            return by_lines;
+            return (1, by_lines);
         }
         let by_time = check(0);
         return match by_time.verdict {
-            Verdict::Invalid => by_time,
-            verdict if verdict == by_lines.verdict => by_time,
-            _ => undecided(&by_time, 1, &by_lines),
+            Verdict::Invalid => (0, by_time),
+            verdict if verdict == by_lines.verdict => (0, by_time),
+            _ => (0, undecided(&by_time, 1, &by_lines)),
         };
     }
     let main = check(0);
@@ -157,14 +189,14 @@ pub(super) fn check_each_interpretation(
     for (index, flags) in flags.iter().enumerate().skip(1) {
         let result = check(index);
         if result.verdict != main.verdict {
-            return undecided(&main, index, &result);
+            return (0, undecided(&main, index, &result));
         }
         if *flags == [EventOrder::Time.flag()] && main.verdict == Verdict::Invalid {
-            by_time = Some(result);
+            by_time = Some((index, result));
         }
     }
     // If both orders are invalid, timestamp order gives the clearer explanation.
-    by_time.unwrap_or(main)
+    by_time.unwrap_or((0, main))
 }
 
 /// Builds an unknown result for a history whose verdict depends on an option that the user did not
@@ -200,21 +232,27 @@ pub(super) fn conflicting_verdicts_result(
 
 /// Checks one interpretation of a history file. Where the checker must guess the model, the initial
 /// state or what an `add` returns, it also tries the alternatives, so that a wrong guess is not
-/// reported as a violation.
+/// reported as a violation. If the result is about such an alternative, that is put in `rewritten`.
 fn check_interpretation(
     history: &History,
     traces: NodeTraceAvailability<'_>,
     config: &CheckOptions<'_>,
     assumptions: CheckAssumptions,
-    interpretations: &HistoryInterpretations,
+    (interpretations, rewritten): (&HistoryInterpretations, &mut Option<History>),
 ) -> CheckResult {
     let has_declared_model =
         history.is_recorded_by_squall() && ModelChoice::from_header(history).is_some();
     if has_declared_model || history.has_sql_transactions() {
         return check_with_assumptions(history, traces, config, assumptions);
     }
-    let check = |history: &History| {
-        check_trying_alternative_guesses(history, traces, config, assumptions, interpretations)
+    let mut check = |history: &History| {
+        check_trying_alternative_guesses(
+            history,
+            traces,
+            config,
+            assumptions,
+            (interpretations, rewritten),
+        )
     };
     if config.model.is_some_and(|model| model.object_noun() == ModelChoice::Counter.object_noun()) {
         // A counter that is only read keeps its initial value, like a register.
@@ -234,6 +272,7 @@ fn check_interpretation(
                  because later reads or dequeues returned those values"
                     .to_owned(),
             );
+            rewritten.get_or_insert(returned);
             result
         }
         Some((SetElementOrigin::Ambiguous, returned)) => {
@@ -265,7 +304,7 @@ fn check_trying_alternative_guesses(
     traces: NodeTraceAvailability<'_>,
     config: &CheckOptions<'_>,
     assumptions: CheckAssumptions,
-    interpretations: &HistoryInterpretations,
+    file: (&HistoryInterpretations, &mut Option<History>),
 ) -> CheckResult {
     let result = check_with_assumptions(history, traces, config, assumptions);
     let model = result.examination.model;
@@ -276,7 +315,7 @@ fn check_trying_alternative_guesses(
     if is_guessed
         && result.verdict == Verdict::Unknown
         && let Some(question) =
-            unknown_functions::unknown_functions_finding(history, &interpretations.fields)
+            unknown_functions::unknown_functions_finding(history, &file.0.fields)
     {
         let line = result.most_severe_finding().map(|finding| finding.message.clone());
         return CheckResult { findings: vec![question.with_evidence(line)], ..result };
@@ -316,7 +355,7 @@ fn check_trying_alternative_guesses(
     let result = cross_check_with_other_models(history, traces, config, result, &weaker);
     match result.verdict {
         Verdict::Invalid => {
-            recheck_with_inferred_initial_state(history, traces, config, result, interpretations)
+            recheck_with_inferred_initial_state(history, traces, config, result, file)
         }
         _ => result,
     }
@@ -388,7 +427,7 @@ fn recheck_with_inferred_initial_state(
     traces: NodeTraceAvailability<'_>,
     config: &CheckOptions<'_>,
     result: CheckResult,
-    interpretations: &HistoryInterpretations,
+    (interpretations, rewritten): (&HistoryInterpretations, &mut Option<History>),
 ) -> CheckResult {
     match result.examination.model {
         _ if interpretations.initial_is_known => result,
@@ -400,7 +439,7 @@ fn recheck_with_inferred_initial_state(
             traces,
             config,
             result,
-            interpretations.nulls,
+            (interpretations.nulls, rewritten),
         ),
         ModelChoice::Counter | ModelChoice::PlainCounter => {
             recheck_counter_with_inferred_start(history, traces, config, result)
@@ -460,7 +499,7 @@ fn recheck_registers_with_inferred_start(
     traces: NodeTraceAvailability<'_>,
     config: &CheckOptions<'_>,
     result: CheckResult,
-    nulls: NullReadSemantics,
+    (nulls, rewritten): (NullReadSemantics, &mut Option<History>),
 ) -> CheckResult {
     let unwritten = UnwrittenValue::find_all(history);
     let Some(first) = unwritten.first() else { return result };
@@ -474,14 +513,20 @@ fn recheck_registers_with_inferred_start(
     };
     let Some(other) = other else { return result };
     let rechecked = check_history_with(&other, traces, config);
+    let named = |f: OpFunction| history.operations.iter().filter(move |it| it.f == f);
+    let finds_null = named(OpFunction::Read).any(|it| it.observed() == Some(ValueId::NULL));
+    let has_delete = named(OpFunction::Write).any(|it| it.argument == ValueId::NULL);
     match rechecked.verdict {
         // The history is invalid whatever the initial values were.
         Verdict::Invalid if flag.is_empty() || !first.could_be_initial(history) => result,
+        // With an initial value, only a delete would explain a key without a value.
+        Verdict::Invalid if finds_null && !has_delete => result,
         Verdict::Invalid => {
             let note = format!(
                 "checked with `{flag}`, because a read returned this initial value before any \
                  write of the value was invoked; the history is also invalid without the flag"
             );
+            *rewritten = Some(other);
             CheckResult { notes: rechecked.notes.into_iter().chain([note]).collect(), ..rechecked }
         }
         _ if flag.is_empty() => {

@@ -5,7 +5,10 @@ use super::linearizable::{ModelCheckReport, undecided_objects_finding};
 use super::vacuity::RECORD_READS_REMEDY;
 use crate::finding::{RuleFinding, ViolationClass, vacuous_finding};
 use crate::history::History;
-use crate::invariants::{InvariantRule, count_unpolled_messages};
+use crate::invariants::object::ObjectHistory;
+use crate::invariants::{
+    InvariantRule, count_unpolled_messages, describe_reliance_on_unknown_write, untested_guarantees,
+};
 use crate::linearizability::{LinearizabilityWitness, ObjectResult, first_object_violation};
 use crate::model::{ModelChoice, RegisterGuarantees};
 use crate::verdict::Verdict;
@@ -21,11 +24,11 @@ pub(super) fn invariant_findings(
     let objects = &report.objects;
     let is_tested = |object: &ObjectResult| {
         matches!(object.verdict(), Verdict::Unknown | Verdict::Invalid)
-            || rule.is_tested_by(history, object_operation_indices(object), report.model)
+            || rule.is_tested_by(history, object_operation_indices(object))
     };
     if !objects.is_empty() && !objects.iter().any(is_tested) {
         // No object was observed, and none has a violation such as a lost element.
-        return (vec![vacuous_history_finding(history, report, rule)], None);
+        return (vec![vacuous_history_finding(history, report.model, report, rule)], None);
     }
     let witness =
         first_object_violation(objects).and_then(|object| object.witness(history, report.model));
@@ -49,18 +52,24 @@ pub(super) fn invariant_findings(
     (findings, witness)
 }
 
+/// `untested` is the model, or those of its guarantees that nothing could have violated.
 fn vacuous_history_finding(
     history: &History,
+    untested: ModelChoice,
     report: &ModelCheckReport,
     rule: &InvariantRule,
 ) -> RuleFinding {
-    let suffix = message_suffix(history, report);
+    let suffix = message_suffix(history, untested, report);
     let (before, after) = if suffix.starts_with(';') { ("", &*suffix) } else { (&*suffix, "") };
     let message =
         format!("{}{}, so there was nothing to check{}", rule.vacuous_message, before, after);
-    let remedy = match report.model.register_guarantees() {
+    let remedy = match untested.register_guarantees() {
+        Some(RegisterGuarantees::READ_YOUR_WRITES) => {
+            "a client must read a key after its own write"
+        }
+        Some(RegisterGuarantees::MONOTONIC_READS) => "a client must read a key twice",
         Some(it) if !it.implies(RegisterGuarantees::DURABLE) => {
-            "one process must read a key after it has written or read that key"
+            "a client must read a key after its own write, and read a key twice"
         }
         _ => RECORD_READS_REMEDY,
     };
@@ -77,13 +86,24 @@ fn finding_if_all_valid(
     if objects.is_empty() || objects.iter().any(|object| object.verdict() != Verdict::Valid) {
         return None;
     }
-    let is_observed = |object: &&ObjectResult| {
-        rule.is_tested_by(history, object_operation_indices(object), report.model)
-    };
+    let is_observed =
+        |object: &&ObjectResult| rule.is_tested_by(history, object_operation_indices(object));
     let n_unobserved = objects.len() - objects.iter().filter(is_observed).count();
     if n_unobserved == objects.len() {
-        return Some(vacuous_history_finding(history, report, rule));
+        return Some(vacuous_history_finding(history, report.model, report, rule));
     }
+    let each = || {
+        objects.iter().map(|it| ObjectHistory { history, indices: object_operation_indices(it) })
+    };
+    let guarantees = report.model.register_guarantees();
+    let untested = guarantees
+        .and_then(|asked| each().try_fold(asked, |left, it| untested_guarantees(&it, left)));
+    if let Some(untested) = untested.map(ModelChoice::WeakRegister) {
+        return Some(vacuous_history_finding(history, untested, report, rule));
+    }
+    let is_durable = guarantees.is_some_and(RegisterGuarantees::relies_on_final_reads);
+    let reliance =
+        is_durable.then(|| each().find_map(|it| describe_reliance_on_unknown_write(&it)));
     let subject = match objects.len() {
         1 => format!("the {}", report.model.object_noun()),
         _ => format!("each of {}", report.describe_object_count()),
@@ -91,15 +111,22 @@ fn finding_if_all_valid(
     let unobserved = (n_unobserved > 0).then(|| {
         format!("{n_unobserved} of these objects were never observed, so they were not tested")
     });
-    let message = format!("{subject} {}{}", rule.valid_message, message_suffix(history, report));
-    let evidence = unobserved.into_iter().chain(describe_duplicates(history, report, rule));
+    let message = format!(
+        "{subject} {}{}",
+        rule.valid_message,
+        message_suffix(history, report.model, report)
+    );
+    let evidence = unobserved
+        .into_iter()
+        .chain(describe_duplicates(history, report, rule))
+        .chain(reliance.flatten());
     Some(RuleFinding::new(name, Verdict::Valid, message).with_evidence(evidence))
 }
 
 /// Returns the name of a register's guarantees, or the number of a log's acknowledged messages that
 /// were never polled.
-fn message_suffix(history: &History, report: &ModelCheckReport) -> String {
-    if let Some(guarantees) = report.model.register_guarantees() {
+fn message_suffix(history: &History, model: ModelChoice, report: &ModelCheckReport) -> String {
+    if let Some(guarantees) = model.register_guarantees() {
         return format!(" `{}`", guarantees.name());
     }
     let logs = report.objects.iter().filter(|_| report.model == ModelChoice::Log);

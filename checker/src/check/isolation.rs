@@ -359,8 +359,10 @@ fn violation_finding(levels: &IsolationReport, level: IsolationLevel) -> RuleFin
 /// Lists the anomaly's transactions, why they have no valid order, and how often the anomaly
 /// occurs.
 fn violation_evidence(violation: &IsolationViolation) -> Vec<String> {
-    let others = (violation.others > 0 && !violation.is_sql())
-        .then(|| format!("the same anomaly occurs in {} more places", violation.others));
+    let others = (violation.others > 0 && !violation.is_sql()).then(|| {
+        let places = if violation.others == 1 { "place" } else { "places" };
+        format!("the same anomaly occurs in {} more {places}", violation.others)
+    });
     let mut parts = [violation.lines(), violation.because.clone()];
     // SQL takes many lines, so the reasons come first, where a short output still has them.
     if violation.is_sql() {

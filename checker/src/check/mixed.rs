@@ -5,10 +5,11 @@ use std::borrow::Cow;
 
 use super::linearizable::{CheckOptions, ModelCheckReport, ModelChoiceSource, select_model};
 use super::timeline::Timeline;
-use super::{CheckAssumptions, ClientCheckResult, check_client_operations};
+use super::{CheckAssumptions, CheckResult, ClientCheckResult, check_client_operations};
 use crate::escape::printable;
 use crate::finding::RuleFinding;
 use crate::history::History;
+use crate::history::operation::Operation;
 use crate::history::parts::{
     ConcurrentWorkload, PARTS, SEATS, covers_all_operations, skipped_workloads, workload_parts,
 };
@@ -63,6 +64,81 @@ pub(super) fn check_mixed_workloads(
         (0..results.len()).max_by_key(|index| (results[*index].1.verdict(), usize::MAX - index))?;
     let (_, main) = results.swap_remove(index);
     Some(ClientCheckResult { findings, ..main })
+}
+
+/// A workload of a history, with the model against which it was checked.
+pub(super) struct WorkloadScope<'a> {
+    /// The workload and the number of all clients; `None` if the history has no other.
+    part: Option<(ConcurrentWorkload, u64)>,
+    pub(super) model: ModelChoice,
+    pub(super) options: CheckOptions<'a>,
+}
+
+/// Lists the workloads of a history. If it has only one, that was checked against `model`.
+pub(super) fn checked_workloads<'a>(
+    history: &History,
+    config: &CheckOptions<'a>,
+    model: ModelChoice,
+) -> Vec<WorkloadScope<'a>> {
+    let Some(header) = history.header.as_ref().filter(|it| it.extra.contains_key(PARTS)) else {
+        return vec![WorkloadScope { part: None, model, options: *config }];
+    };
+    let n_clients = header.extra.get(SEATS).and_then(serde_json::Value::as_u64).unwrap_or(1);
+    let parts = workload_parts(header).unwrap_or_default();
+    let target = workload_for_model(&parts, config.model);
+    let workloads = parts.into_iter().enumerate().map(|(index, part)| {
+        let options = CheckOptions { model: config.model.filter(|_| index == target), ..*config };
+        let model = select_model(&part.extract_history(history), options.model).0;
+        WorkloadScope { part: Some((part, n_clients)), model, options }
+    });
+    workloads.collect()
+}
+
+impl WorkloadScope<'_> {
+    pub(super) fn ran(&self, operation: &Operation) -> bool {
+        self.part.as_ref().is_none_or(|(it, n)| it.is_run_by_process(operation.process, *n))
+    }
+
+    pub(super) fn is_alone(&self) -> bool {
+        self.part.is_none()
+    }
+
+    pub(super) fn is_unpromised(&self) -> bool {
+        self.part.as_ref().is_some_and(|(it, _)| it.unpromised)
+    }
+
+    pub(super) fn own_history<'h>(&self, history: &'h History) -> Cow<'h, History> {
+        let part = self.part.as_ref().map(|(it, _)| it.extract_history(history));
+        part.map_or(Cow::Borrowed(history), Cow::Owned)
+    }
+
+    /// Returns the position of the workload's violation among the findings of `result`.
+    pub(super) fn violation(&self, result: &CheckResult) -> Option<usize> {
+        let prefix = self.part.as_ref().map(|(it, _)| format!("{}: ", it.workload));
+        let is_own = |it: &RuleFinding| it.message.starts_with(prefix.as_deref().unwrap_or(""));
+        result.findings.iter().position(|it| it.verdict == Verdict::Invalid && is_own(it))
+    }
+
+    /// Makes `result` show the violation of this workload first. Returns false if it has none.
+    pub(super) fn take_the_lead(
+        &self,
+        history: &History,
+        result: &mut CheckResult,
+        assumptions: CheckAssumptions,
+    ) -> bool {
+        let Some(at) = self.violation(result).filter(|at| *at > 0) else {
+            return self.violation(result).is_some();
+        };
+        let (own, timeline) = (self.own_history(history), Timeline::from_history(history));
+        let own = check_client_operations(&own, &self.options, assumptions, &timeline);
+        let is_confirmed = own.verdict() == Verdict::Invalid;
+        if is_confirmed {
+            (result.examination, result.witness, result.levels) =
+                (own.report, own.witness, own.levels);
+            result.findings[..=at].rotate_right(1);
+        }
+        is_confirmed
+    }
 }
 
 /// Returns the index of the workload with the data type of `model`, or else of the first.

@@ -10,6 +10,8 @@ pub mod assertions;
 mod balances;
 mod crash;
 #[doc(hidden)]
+pub mod damage;
+#[doc(hidden)]
 pub mod drivers;
 mod dropped_keys;
 mod ending;
@@ -54,6 +56,8 @@ use self::ending::OnlineViolationConfirmation;
 pub use self::evidence::OPERATIONS_MIN;
 use self::evidence::RunEvidence;
 pub use self::external::check_with_external_model;
+#[doc(hidden)]
+pub use self::interpretations::check_and_choose_interpretation;
 pub use self::interpretations::{check_interpretations, check_interpretations_at_level};
 pub use self::isolation::check_levels;
 #[doc(hidden)]

@@ -14,6 +14,7 @@ use super::{CheckAssumptions, ClientCheckResult};
 use crate::finding::RuleFinding;
 use crate::history::History;
 use crate::history::operation::{OpFunction, Operation};
+use crate::history::sessions::Sessions;
 use crate::model::ModelChoice;
 use crate::transactions::{
     IsolationLevel, IsolationReport, Options, OrderConstraint, convert_operations,
@@ -162,13 +163,11 @@ fn prove_level_via_linearizability(
 /// the clocks are inexact, or if a client invokes an operation at the instant its previous one
 /// completes: the two would count as concurrent.
 pub(super) fn real_time_implies_session_order(history: &History) -> bool {
-    let ends: FxHashSet<(u64, u64)> = history
-        .operations
-        .iter()
-        .filter_map(|operation| Some((operation.process, operation.returned_ns()?)))
-        .collect();
-    let begins_at_an_end =
-        |operation: &Operation| ends.contains(&(operation.process, operation.invoked_ns));
+    let sessions = Sessions::from_names(history);
+    let ends =
+        history.operations.iter().filter_map(|it| Some((sessions.session(it), it.returned_ns()?)));
+    let ends: FxHashSet<_> = ends.collect();
+    let begins_at_an_end = |it: &Operation| ends.contains(&(sessions.session(it), it.invoked_ns));
     history.clock_error_ns() == 0 && !history.operations.iter().any(begins_at_an_end)
 }
 

@@ -39,7 +39,7 @@ pub fn check_transaction_file(
     let flags: Vec<&[&'static str]> = flags.iter().map(|flags| &flags[..]).collect();
     let breaks_ties = interpretations.time_variants.len() == 2 && flags.len() == 2;
     let mut main = None;
-    let result = check_each_interpretation(&flags, breaks_ties, |index| {
+    let (_, result) = check_each_interpretation(&flags, breaks_ties, |index| {
         let transactions = interpretations.transactions_for(index);
         let options = Options::default().with_stop(config.options.stop);
         let mut levels = IsolationReport::from_history(transactions, &options);

@@ -141,6 +141,14 @@ impl History {
         self.extra_fields(operation).filter(|(field, _)| *field == name).last().map(|it| it.1)
     }
 
+    /// Returns whether a flag field of the operation, such as Jepsen's `final?`, is true.
+    pub(crate) fn has_flag(&self, operation: &Operation, name: &str) -> bool {
+        // Tabular formats have no booleans, so `1` and the string `true` count too.
+        let is_true =
+            |json: &str| json == "1" || json.trim_matches('"').eq_ignore_ascii_case("true");
+        self.extra_fields(operation).any(|(field, json)| is_flag(field, name) && is_true(json))
+    }
+
     /// Returns the names of all extra fields in the file.
     pub fn extra_field_names(&self) -> impl Iterator<Item = &str> {
         self.values.extra_fields.iter().flat_map(|fields| fields.names())
@@ -162,6 +170,12 @@ impl History {
     pub(crate) fn shared_extra_fields(&self) -> Arc<ExtraFields> {
         self.values.extra_fields.clone().unwrap_or_default()
     }
+}
+
+/// Compares a field's name by its letters only, ignoring case. `flag` is in lower case.
+pub(super) fn is_flag(field: &str, flag: &str) -> bool {
+    let letters = field.bytes().filter(u8::is_ascii_alphabetic);
+    letters.map(|letter| letter.to_ascii_lowercase()).eq(flag.bytes())
 }
 
 /// Returns the fields of a JSON object in source order, with their values unparsed.

@@ -45,6 +45,7 @@ pub mod event;
 pub(crate) mod extra_fields;
 mod fast_line;
 pub mod feeds;
+pub(crate) mod final_reads;
 pub(crate) mod interval;
 pub(crate) mod line;
 #[doc(hidden)]
@@ -58,12 +59,17 @@ pub(crate) mod pairing;
 pub mod parts;
 mod plain_json;
 pub mod read;
+#[doc(hidden)]
+pub mod register_effect;
+#[doc(hidden)]
+pub mod sessions;
 #[cfg(test)]
 pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
 #[doc(hidden)]
 pub mod time_mapping;
+pub(crate) mod value_map;
 pub(crate) mod value_text;
 pub mod values;
 pub(crate) mod vocabulary;
@@ -265,6 +271,16 @@ impl History {
                 && values.into_iter().flatten().any(|it| lists_statements(&self.value(it)))
         };
         self.functions.find(SQL_FUNCTION).is_some() && self.operations.iter().any(is_sql)
+    }
+
+    /// Returns the operation that `process` invoked on `line`.
+    #[doc(hidden)]
+    pub fn operation_on_line(&self, line: u64, process: u64) -> Option<&Operation> {
+        let from = self.operations.partition_point(|it| it.invoke_line() < line);
+        let is_it = |it: &&Operation| (it.invoke_line(), it.process) == (line, process);
+        let mut on_line = self.operations[from..].iter().take_while(|it| it.invoke_line() == line);
+        // A reader of records puts them in the order of their times.
+        on_line.find(is_it).or_else(|| self.operations.iter().find(is_it))
     }
 
     /// Returns the key that `operation` acts on, if it has one.

@@ -10,6 +10,7 @@ use serde_json::{Map, Value};
 use super::event::EventProcess;
 use super::mark::HistoryHeader;
 use super::operation::Operation;
+use super::sessions::SESSION_EVENT;
 use super::{AmbiguousOperation, History, NonClientEvent};
 
 /// Header field that lists the workloads, each as a [`ConcurrentWorkload`].
@@ -102,6 +103,9 @@ impl ConcurrentWorkload {
                 reason: doubt.reason.clone(),
             })
         });
+        // These say which reads are final, and which operations share a session.
+        let affects_verdict =
+            |it: &&NonClientEvent| it.is_phase_or_end() || it.event.f == SESSION_EVENT;
         if let Some(header) = &mut header {
             header.workload.clone_from(&self.workload);
             header.extra.remove(PARTS);
@@ -111,8 +115,7 @@ impl ConcurrentWorkload {
             header,
             doubts: doubts.collect(),
             operations,
-            // These say which reads are final.
-            marks: history.marks.iter().filter(|it| it.is_phase_or_end()).cloned().collect(),
+            marks: history.marks.iter().filter(affects_verdict).cloned().collect(),
             ..history.clone()
         }
     }

@@ -51,13 +51,17 @@ mod weak_register;
 pub(crate) use self::bank::transfer_accounts;
 pub(crate) use self::counter_results::{find_counter_violation, results_look_unrelated_to_counter};
 pub(crate) use self::log::{SEEK_TO_BEGINNING, count_unpolled_messages, is_log_transaction};
-pub(crate) use self::object::has_flag;
 use self::object::{ObjectHistory, TimedOperation};
 pub(crate) use self::owned_lock::{has_fencing_tokens, has_stale_fencing_token};
 pub(crate) use self::semaphore::max_permits_held;
-pub(crate) use self::violation::{InvariantViolation, WitnessOperation};
+#[doc(hidden)]
+pub use self::tolerant_set::unsettled_sets;
+pub(crate) use self::violation::{InvariantViolation, OperationFormatter, WitnessOperation};
 #[doc(hidden)]
 pub use self::weak_register::unsettled_keys;
+pub(crate) use self::weak_register::{
+    describe_reliance_on_unknown_write, kept_guarantees, untested_guarantees,
+};
 use crate::history::History;
 use crate::history::operation::{Operation, Outcome};
 use crate::model::ModelChoice;
@@ -135,15 +139,8 @@ impl InvariantRule {
 
     /// Returns whether any of these operations could have violated the invariant. If none could,
     /// the check is vacuous.
-    pub(crate) fn is_tested_by(
-        &self,
-        history: &History,
-        indices: &[u32],
-        model: ModelChoice,
-    ) -> bool {
-        let object = ObjectHistory { history, indices };
-        object.non_failed_ops().any(|op| (self.is_observation)(&op))
-            && model.register_guarantees().is_none_or(|it| weak_register::is_tested(&object, it))
+    pub(crate) fn is_tested_by(&self, history: &History, indices: &[u32]) -> bool {
+        ObjectHistory { history, indices }.non_failed_ops().any(|op| (self.is_observation)(&op))
     }
 
     /// Counts the elements that were dequeued more often than they were enqueued. The model allows

@@ -5,8 +5,8 @@ use std::borrow::Cow;
 
 use crate::escape::printable;
 use crate::history::History;
+use crate::history::final_reads::{FINAL_FIELD, RunExtent};
 use crate::history::interval::interval;
-use crate::history::mark::{EndReason, HarnessObservation};
 use crate::history::operation::{Operation, Outcome};
 use crate::history::values::ValueId;
 use crate::model::ModelValue;
@@ -65,7 +65,7 @@ impl<'a> ObjectHistory<'a> {
         let Some(last) = reads().max_by_key(|read| (read.end_ns, read.result_line_number())) else {
             return Vec::new();
         };
-        let marked = reads().filter(|read| read.index != last.index && read.has_flag("final"));
+        let marked = reads().filter(|read| read.index != last.index && read.has_flag(FINAL_FIELD));
         [(last, "which is the last read")]
             .into_iter()
             .chain(marked.map(|it| (it, "which is marked as final")))
@@ -75,35 +75,10 @@ impl<'a> ObjectHistory<'a> {
     /// Returns whether operation `index` precedes the final reads of a run that Squall did not
     /// finish. It does not show the object's final state, even if it is the last one.
     pub(super) fn precedes_unfinished_final_reads(&self, index: usize) -> bool {
-        self.run_extent().is_some_and(|run| {
+        RunExtent::from_history(self.history).is_some_and(|run| {
             !run.is_complete && self.history.operations[index].invoked_ns < run.final_reads_ns
         })
     }
-
-    /// Returns how far the run got, if the history records its phases.
-    pub(super) fn run_extent(&self) -> Option<RunExtent> {
-        let mut is_complete = false;
-        let mut marks = self.history.marks.iter().rev().filter(|mark| mark.is_phase_or_end());
-        marks.find_map(|mark| match mark.finding()? {
-            HarnessObservation::End { reason, .. } => {
-                is_complete = reason == EndReason::Complete;
-                None
-            }
-            HarnessObservation::Phase { name } => {
-                let final_reads_ns = if name == "final" { mark.event.time } else { u64::MAX };
-                Some(RunExtent { final_reads_ns, is_complete })
-            }
-            _ => None,
-        })
-    }
-}
-
-/// How far a run of Squall got.
-#[derive(Clone, Copy)]
-pub(super) struct RunExtent {
-    /// When the final reads began; `u64::MAX` if they never did.
-    pub(super) final_reads_ns: u64,
-    pub(super) is_complete: bool,
 }
 
 impl<'a> TimedOperation<'a> {
@@ -155,10 +130,8 @@ impl<'a> TimedOperation<'a> {
         self.history.value(self.result_id())
     }
 
-    /// Returns whether a flag field such as Jepsen's `final?` is true. Field names are compared by
-    /// their letters only, ignoring case, so `name` must consist of lower-case letters.
     pub(super) fn has_flag(&self, name: &str) -> bool {
-        has_flag(self.history, self.operation, name)
+        self.history.has_flag(self.operation, name)
     }
 
     pub(super) fn invoke_line_number(&self) -> u64 {
@@ -179,17 +152,6 @@ impl<'a> TimedOperation<'a> {
             self.result_line_number()
         )
     }
-}
-
-/// Returns whether the operation's flag field `name` is true; see [`TimedOperation::has_flag`].
-pub(crate) fn has_flag(history: &History, operation: &Operation, name: &str) -> bool {
-    let is_named = |field: &str| {
-        let letters = field.bytes().filter(u8::is_ascii_alphabetic);
-        letters.map(|letter| letter.to_ascii_lowercase()).eq(name.bytes())
-    };
-    // Tabular formats have no booleans, so `1` and the string `true` count too.
-    let is_true = |json: &str| json == "1" || json.trim_matches('"').eq_ignore_ascii_case("true");
-    history.extra_fields(operation).any(|(field, json)| is_named(field) && is_true(json))
 }
 
 /// Returns the reason for an unknown verdict when the model does not support this operation.

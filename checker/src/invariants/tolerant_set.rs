@@ -17,13 +17,16 @@ use super::violation::{OperationFormatter, display_value, pluralise};
 use super::{
     InvariantResult, InvariantRule, InvariantViolation, WitnessOperation, first_violation,
 };
+use crate::history::History;
+use crate::history::by_key::OperationsByKey;
+use crate::history::final_reads::{FinalReadBasis, FinalReads};
 use crate::history::values::ValueId;
 use crate::model::ModelValue;
 use crate::sorting::LightSort as _;
 
 pub(super) static RULE: InvariantRule = InvariantRule {
     functions: &["add", "broadcast", "read"],
-    check: |object, _| check_final_set_reads(object),
+    check: |object, _| check_replicas(object),
     is_observation: |act| act.f == "read" && act.is_ok() && act.result_id() != ValueId::NULL,
     valid_message: "contained every acknowledged element at the last read, and no unexpected element",
     vacuous_message: "the set was never read",
@@ -41,6 +44,58 @@ const ADDS: [&str; 2] = ["add", "broadcast"];
 
 fn is_add(op: &TimedOperation<'_>) -> bool {
     ADDS.contains(&op.f)
+}
+
+/// Returns the keys of the sets whose final reads should be repeated, because the nodes disagree.
+pub fn unsettled_sets(history: &History) -> Vec<&str> {
+    let by_key = OperationsByKey::new(history);
+    let unsettled = by_key.keys().flatten().filter(|key| {
+        let object = ObjectHistory { history, indices: by_key.indices(Some(*key)) };
+        find_disagreement(&object, &final_reads_of_nodes(&object).reads).is_some()
+    });
+    unsettled.filter_map(|key| history.keys.get(key.index())).collect()
+}
+
+fn final_reads_of_nodes<'a>(object: &ObjectHistory<'a>) -> FinalReads<TimedOperation<'a>> {
+    let reads = object.non_failed_ops().filter(RULE.is_observation);
+    let added_ns = object.non_failed_ops().filter(|it| is_add(it) && it.is_ok());
+    let reads = reads.filter(|it| it.operation.node.is_some()).map(|it| (it.operation, it));
+    FinalReads::select(object.history, reads, added_ns.map(|it| it.end_ns).max())
+}
+
+/// Returns an acknowledged add, a read that lacks its element, and a read that has it.
+fn find_disagreement<'a>(
+    object: &ObjectHistory<'a>,
+    finals: &[TimedOperation<'a>],
+) -> Option<[TimedOperation<'a>; 3]> {
+    finals.get(1)?;
+    let members = |read: &TimedOperation<'_>| Some(read.result().members()?.into_iter().collect());
+    let members: Vec<FxHashSet<ModelValue>> = finals.iter().map(members).collect::<Option<_>>()?;
+    let mut disagreement = None;
+    for add in object.non_failed_ops().filter(|it| is_add(it) && it.is_ok()) {
+        let read = |has: bool| members.iter().position(|it| it.contains(&add.argument()) == has);
+        // An element that all lack is lost, which makes the others irrelevant.
+        let having = finals[read(true)?];
+        disagreement = disagreement.or(read(false).map(|lacking| [add, finals[lacking], having]));
+    }
+    disagreement
+}
+
+/// Checks the final reads, with the same verdict in whichever order the nodes were read.
+fn check_replicas(object: &ObjectHistory<'_>) -> InvariantResult {
+    let FinalReads { reads, basis, .. } = final_reads_of_nodes(object);
+    let Some([add, lacking, having]) = find_disagreement(object, &reads) else {
+        return check_final_set_reads(object);
+    };
+    let phrases = OperationFormatter::new(object.history, &[lacking.index, having.index]);
+    let other = format!("{} returned it", phrases.describe_read(having.index));
+    let mut violation = lost_add_violation(object, (&lacking, "which is a final read"), &add, 0);
+    if matches!(basis, FinalReadBasis::Phase | FinalReadBasis::Marks) {
+        violation.notes.push(format!("the element is not lost: {other}"));
+        return Ok(Some(InvariantViolation { summary: "did not converge", ..violation }));
+    }
+    let (lacking, element) = (phrases.describe_read(lacking.index), display_value(&add.argument()));
+    Err(format!("the last reads disagree: {lacking} lacks {element}, but {other}"))
 }
 
 fn check_all_set_reads(object: &ObjectHistory<'_>) -> InvariantResult {

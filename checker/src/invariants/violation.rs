@@ -37,13 +37,13 @@ pub(crate) struct WitnessOperation {
 
 impl WitnessOperation {
     /// Cites the operation at `index`, to be shown with its full result.
-    pub(super) fn new(index: usize) -> WitnessOperation {
+    pub(crate) fn new(index: usize) -> WitnessOperation {
         WitnessOperation { index, result_excerpt: None, summed_indices: Vec::new() }
     }
 
     /// Creates a witness operation for the read at `index`. Of the list that the read returned, the
     /// report shows only `items`.
-    pub(super) fn with_result_excerpt(index: usize, items: &[String]) -> WitnessOperation {
+    pub(crate) fn with_result_excerpt(index: usize, items: &[String]) -> WitnessOperation {
         WitnessOperation {
             result_excerpt: Some(format!("[{}]", items.join(","))),
             ..WitnessOperation::new(index)
@@ -71,7 +71,7 @@ impl InvariantViolation {
 }
 
 /// Formats the processes and times of operations for a violation's explanation.
-pub(super) struct OperationFormatter<'a> {
+pub(crate) struct OperationFormatter<'a> {
     history: &'a History,
     digits: usize,
 }
@@ -79,7 +79,7 @@ pub(super) struct OperationFormatter<'a> {
 impl<'a> OperationFormatter<'a> {
     /// Creates a formatter that prints times with just enough decimal places to tell apart the
     /// operations at `indices`.
-    pub(super) fn new(history: &'a History, indices: &[usize]) -> OperationFormatter<'a> {
+    pub(crate) fn new(history: &'a History, indices: &[usize]) -> OperationFormatter<'a> {
         let operations = indices.iter().map(|&index| &history.operations[index]);
         let times_ns: Vec<u64> = operations
             .flat_map(|operation| [Some(operation.invoked_ns), operation.returned_ns()])
@@ -89,7 +89,7 @@ impl<'a> OperationFormatter<'a> {
     }
 
     /// Names the operation's process, such as `process 3`.
-    pub(super) fn format_process(&self, op_index: usize) -> String {
+    pub(crate) fn format_process(&self, op_index: usize) -> String {
         format!("process {}", self.history.process_name(self.operation(op_index).process))
     }
 
@@ -99,7 +99,7 @@ impl<'a> OperationFormatter<'a> {
     }
 
     /// Formats the operation's completion time, such as `1.207 s`.
-    pub(super) fn completed_at(&self, index: usize) -> String {
+    pub(crate) fn completed_at(&self, index: usize) -> String {
         let returned_ns = self.operation(index).returned_ns();
         returned_ns.map_or_else(
             || "an unknown time".to_owned(),
@@ -108,7 +108,7 @@ impl<'a> OperationFormatter<'a> {
     }
 
     /// Describes a read, such as `the read by process 3 (1.203 s to 1.207 s)`.
-    pub(super) fn describe_read(&self, index: usize) -> String {
+    pub(crate) fn describe_read(&self, index: usize) -> String {
         format!(
             "the read by {} ({} to {})",
             self.format_process(index),

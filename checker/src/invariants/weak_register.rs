@@ -11,22 +11,26 @@
 //! | all | a read returns a value that nobody wrote | this one |
 //! | `regular` | a read returns a value that was superseded before the read began | this one |
 //! | `durable` | the final reads of all replicas return superseded values | [`durable`] |
-//! | `read-your-writes` | a read returns a value that an earlier write of its process superseded | [`sessions`] |
-//! | `monotonic-reads` | a process reads an older value after a newer one | [`sessions`] |
+//! | `read-your-writes` | a read returns a value that an earlier write of its session superseded | [`sessions`] |
+//! | `monotonic-reads` | a session reads an older value after a newer one | [`sessions`] |
 
 mod durable;
 mod sessions;
 
-use rustc_hash::FxHashMap;
+use std::ops::Range;
 
+pub(crate) use self::durable::describe_reliance_on_unknown_write;
 pub use self::durable::unsettled_keys;
 use super::object::{ObjectHistory, TimedOperation};
 use super::violation::{OperationFormatter, display_value};
 use super::{InvariantResult, InvariantRule, InvariantViolation, WitnessOperation};
 use crate::history::History;
 use crate::history::operation::OpFunction;
+use crate::history::register_effect::{RegisterEffect, attempted_value};
+use crate::history::value_map::ValueMap;
 use crate::history::values::ValueId;
 use crate::model::{ModelChoice, RegisterGuarantees};
+use crate::sorting::LightSort as _;
 
 pub(super) static RULE: InvariantRule = InvariantRule {
     functions: &["read", "write", "cas"],
@@ -40,26 +44,40 @@ pub(super) static RULE: InvariantRule = InvariantRule {
 fn check_register(object: &ObjectHistory<'_>, model: ModelChoice) -> InvariantResult {
     let Some(guarantees) = model.register_guarantees() else { return Ok(None) };
     let register = WeakRegisterHistory::new(object)?;
-    let wants = |guarantee| guarantees.implies(guarantee);
-    let mut reads = register.reads.iter();
-    let violation = reads.find_map(|read| match register.newest_source(read) {
-        None => Some(register.unwritten_value_violation(read)),
-        Some(_) if !wants(RegisterGuarantees::REGULAR) => None,
-        Some(source) => {
-            let newer = register.superseding_write(source, read)?;
-            Some(register.superseded_value_violation("had a stale read", source, newer, read))
-        }
-    });
-    match violation.or_else(|| sessions::find_violation(&register, guarantees)) {
-        None if guarantees.relies_on_final_reads() => durable::check_final_reads(&register),
+    match register.find_unwritten_value() {
+        None => register.check(guarantees),
         violation => Ok(violation),
     }
 }
 
-/// Returns whether a read could have violated one of `guarantees`, given that there is a read.
-pub(super) fn is_tested(object: &ObjectHistory<'_>, guarantees: RegisterGuarantees) -> bool {
-    guarantees.implies(RegisterGuarantees::DURABLE)
-        || WeakRegisterHistory::new(object).is_ok_and(|it| sessions::are_tested(&it, guarantees))
+/// Returns those of the guarantees that were `asked` for that no read of `object` could have
+/// violated. The object has a read, which is enough for those that need no session.
+pub(crate) fn untested_guarantees(
+    object: &ObjectHistory<'_>,
+    asked: RegisterGuarantees,
+) -> Option<RegisterGuarantees> {
+    let of_sessions = asked.session_guarantees()?;
+    let register = WeakRegisterHistory::new(object).ok();
+    let is_tested = |it: &_| register.iter().any(|register| sessions::is_tested(register, *it));
+    RegisterGuarantees::all_of(of_sessions.each().filter(|it| !is_tested(it)))
+}
+
+/// Returns the guarantees that all `objects` keep, and that a read of one could have violated.
+pub(crate) fn kept_guarantees<'a>(
+    objects: impl Iterator<Item = ObjectHistory<'a>>,
+) -> Vec<RegisterGuarantees> {
+    let mut kept: Vec<_> = RegisterGuarantees::singles().map(|it| (it, false)).collect();
+    for object in objects {
+        let register = WeakRegisterHistory::new(&object).ok().filter(|_| !kept.is_empty());
+        let Some(register) = register.filter(|it| it.find_unwritten_value().is_none()) else {
+            return Vec::new();
+        };
+        kept.retain_mut(|(guarantee, is_tested)| {
+            *is_tested = *is_tested || sessions::is_tested(&register, *guarantee);
+            register.check(*guarantee) == Ok(None)
+        });
+    }
+    kept.into_iter().filter_map(|(guarantee, is_tested)| is_tested.then_some(guarantee)).collect()
 }
 
 /// A read or a write, with its value.
@@ -77,28 +95,17 @@ fn precedes(source: ReadSource<'_, '_>, later: &ValueAccess<'_>) -> bool {
     source.is_none_or(|write| write.op.end_ns < later.op.start_ns)
 }
 
-/// Writes in a sorted order. Each comes with the position of the best write up to it.
-struct RankedWrites<'a>(Vec<(ValueAccess<'a>, usize)>);
+/// A write in a sorted list, with the position of the best write up to it.
+type RankedWrite<'a> = (ValueAccess<'a>, usize);
 
-impl<'a> RankedWrites<'a> {
-    fn new(
-        mut writes: Vec<ValueAccess<'a>>,
-        order: fn(&TimedOperation<'_>) -> i64,
-        rank: fn(&TimedOperation<'_>) -> i64,
-    ) -> RankedWrites<'a> {
-        writes.sort_by_key(|write| order(&write.op));
-        let mut best = 0;
-        let ranked = writes.iter().enumerate().map(|(position, write)| {
-            best = if rank(&write.op) > rank(&writes[best].op) { position } else { best };
-            (*write, best)
-        });
-        RankedWrites(ranked.collect())
-    }
-
-    /// Returns the best of the first writes, for which `is_included` holds.
-    fn best(&self, is_included: impl Fn(&TimedOperation<'_>) -> bool) -> ReadSource<'_, 'a> {
-        let n_included = self.0.partition_point(|(write, _)| is_included(&write.op));
-        Some(&self.0[self.0[n_included.checked_sub(1)?].1].0)
+/// Gives each of the sorted `writes` the position of the one with the highest `rank` up to it.
+fn rank_writes(writes: &mut [RankedWrite<'_>], rank: fn(&TimedOperation<'_>) -> i64) {
+    let mut best = 0;
+    for position in 0..writes.len() {
+        if rank(&writes[position].0.op) > rank(&writes[best].0.op) {
+            best = position;
+        }
+        writes[position].1 = best;
     }
 }
 
@@ -108,50 +115,84 @@ struct WeakRegisterHistory<'a> {
     /// The successful reads, in the order of their completions.
     reads: Vec<ValueAccess<'a>>,
     /// The acknowledged writes, in the order of their completions and ranked by their invocations.
-    acknowledged: RankedWrites<'a>,
-    /// All writes that did not fail, in the order of their invocations and ranked by their
-    /// completions.
-    by_value: FxHashMap<ValueId, RankedWrites<'a>>,
+    acknowledged: Vec<RankedWrite<'a>>,
+    /// All writes that did not fail. Those of one value are together, in the order of their
+    /// invocations and ranked by their completions.
+    writes: Vec<RankedWrite<'a>>,
+    /// The range of each value in `writes`.
+    by_value: ValueMap<Range<u32>>,
+    /// Why no violation does not make the register valid.
+    doubt: Option<String>,
 }
 
 impl<'a> WeakRegisterHistory<'a> {
     fn new(object: &'a ObjectHistory<'a>) -> Result<WeakRegisterHistory<'a>, String> {
         let history = object.history;
-        if let Some(field) = history.annotations().and_then(|it| it.first_metadata_field.as_ref()) {
-            return Err(format!(
-                "this guarantee is not defined for the field `{}`",
-                display_value(field)
-            ));
-        }
-        let (mut reads, mut acknowledged) = (Vec::new(), Vec::new());
-        let mut by_value: FxHashMap<ValueId, Vec<ValueAccess<'a>>> = FxHashMap::default();
+        let (mut reads, mut writes, mut doubt) = (Vec::new(), Vec::new(), None);
         for op in object.non_failed_ops() {
-            let argument = op.operation.argument;
-            let (read, written) = match op.operation.f {
-                OpFunction::Read => (Some(op.result_id()), None),
-                OpFunction::Cas => match history.values.pair(argument) {
-                    None => return Err(op.describe_invalid_value()),
-                    pair => pair.unzip(),
-                },
-                _ => (None, Some(argument)),
+            let undefined = |what: &str| {
+                let line = op.invoke_line_number();
+                format!("this guarantee is not defined for {what}, as on line {line}")
             };
-            reads.extend(read.filter(|_| op.is_ok()).map(|value| ValueAccess { op, value }));
-            if let Some(value) = written {
-                by_value.entry(value).or_default().push(ValueAccess { op, value });
-                acknowledged.extend(op.is_ok().then_some(ValueAccess { op, value }));
+            match history.annotations().and_then(|it| it.metadata(op.operation)) {
+                Some(it) if it.ttl_ns.is_some() => return Err(undefined("keys that expire")),
+                Some(it) if it.requires_presence || it.requires_tag.is_some() => {
+                    doubt.get_or_insert_with(|| undefined("conditions"));
+                }
+                Some(it) if it.tag.is_some() => {
+                    doubt.get_or_insert_with(|| undefined("version tags"));
+                }
+                _ => {}
             }
+            let effect = RegisterEffect::from_operation(history, op.operation);
+            if effect == RegisterEffect::Unsupported {
+                return Err(op.describe_invalid_value());
+            }
+            let access = |value| ValueAccess { op, value };
+            reads.extend(effect.observed().filter(|_| op.is_ok()).map(access));
+            writes.extend(effect.written().map(|value| (access(value), 0)));
         }
-        reads.sort_by_key(|read| (read.op.end_ns, read.op.result_line_number()));
-        let by_invocation = |writes| RankedWrites::new(writes, |op| op.start_ns, |op| op.end_ns);
-        Ok(WeakRegisterHistory {
-            object,
-            reads,
-            acknowledged: RankedWrites::new(acknowledged, |op| op.end_ns, |op| op.start_ns),
-            by_value: by_value
-                .into_iter()
-                .map(|(it, writes)| (it, by_invocation(writes)))
-                .collect(),
-        })
+        reads.light_sort_by_key(|read| (read.op.end_ns, read.op.result_line_number()));
+        let mut acknowledged: Vec<_> =
+            writes.iter().copied().filter(|it| it.0.op.is_ok()).collect();
+        acknowledged
+            .light_sort_by_key(|(write, _)| (write.op.end_ns, write.op.result_line_number()));
+        rank_writes(&mut acknowledged, |op| op.start_ns);
+        writes.light_sort_by_key(|(write, _)| (write.value, write.op.start_ns));
+        let mut by_value = ValueMap::with_capacity_and_hasher(writes.len(), Default::default());
+        let mut end = 0;
+        for same in writes.chunk_by_mut(|one, other| one.0.value == other.0.value) {
+            rank_writes(same, |op| op.end_ns);
+            by_value.insert(same[0].0.value, end..end + same.len() as u32);
+            end += same.len() as u32;
+        }
+        Ok(WeakRegisterHistory { object, reads, acknowledged, writes, by_value, doubt })
+    }
+
+    fn find_unwritten_value(&self) -> Option<InvariantViolation> {
+        let read = self.reads.iter().find(|read| self.newest_source(read).is_none())?;
+        Some(self.unwritten_value_violation(read))
+    }
+
+    /// Checks a register whose reads all returned written values.
+    fn check(&self, guarantees: RegisterGuarantees) -> InvariantResult {
+        let stale = |read: &ValueAccess<'_>| {
+            let source = self.newest_source(read)?;
+            let newer = self.superseding_write(source, read)?;
+            Some(self.superseded_value_violation("had a stale read", source, newer, read))
+        };
+        let is_regular = guarantees.implies(RegisterGuarantees::REGULAR);
+        let stale = is_regular.then(|| self.reads.iter().find_map(stale)).flatten();
+        let violation = match stale.or_else(|| sessions::find_violation(self, guarantees)) {
+            None if guarantees.relies_on_final_reads() => durable::check_final_reads(self)?,
+            violation => violation,
+        };
+        self.doubt.clone().filter(|_| violation.is_none()).map_or(Ok(violation), Err)
+    }
+
+    /// Returns the writes of `value` that did not fail, in the order of their invocations.
+    fn writes_of(&self, value: ValueId) -> &[RankedWrite<'a>] {
+        self.by_value.get(&value).map_or(&[], |it| &self.writes[it.start as usize..it.end as usize])
     }
 
     fn history(&self) -> &'a History {
@@ -159,8 +200,8 @@ impl<'a> WeakRegisterHistory<'a> {
     }
 
     /// Returns the writes that `read` may have seen, in the order of their invocations.
-    fn possible_writes(&self, read: &ValueAccess<'_>) -> &[(ValueAccess<'a>, usize)] {
-        let writes = self.by_value.get(&read.value).map_or(&[][..], |writes| &writes.0);
+    fn possible_writes(&self, read: &ValueAccess<'_>) -> &[RankedWrite<'a>] {
+        let writes = self.writes_of(read.value);
         &writes[..writes.partition_point(|(write, _)| write.op.start_ns <= read.op.end_ns)]
     }
 
@@ -180,8 +221,10 @@ impl<'a> WeakRegisterHistory<'a> {
         source: ReadSource<'_, '_>,
         read: &ValueAccess<'_>,
     ) -> Option<&ValueAccess<'a>> {
-        let newest = self.acknowledged.best(|write| write.end_ns < read.op.start_ns);
-        newest.filter(|newest| precedes(source, newest))
+        let writes = &self.acknowledged;
+        let n_before = writes.partition_point(|(write, _)| write.op.end_ns < read.op.start_ns);
+        Some(&writes[writes[n_before.checked_sub(1)?].1].0)
+            .filter(|newest| precedes(source, newest))
     }
 
     fn display(&self, access: &ValueAccess<'_>) -> String {
@@ -193,10 +236,13 @@ impl<'a> WeakRegisterHistory<'a> {
     }
 
     fn unwritten_value_violation(&self, read: &ValueAccess<'_>) -> InvariantViolation {
-        let later = self.by_value.get(&read.value).map(|writes| writes.0[0].0.op.index);
+        let later = self.writes_of(read.value).first().map(|(write, _)| write.op.index);
         let later = later.filter(|index| *index != read.op.index);
-        let failed = || self.object.find_failed_op("write", &read.op.result()).map(|op| op.index);
-        let (other, why) = match (later, failed()) {
+        let has_failed = |op: &TimedOperation<'_>| {
+            op.is_failed() && attempted_value(self.history(), op.operation) == Some(read.value)
+        };
+        let failed = self.object.ops_including_failed().find(has_failed).map(|op| op.index);
+        let (other, why) = match (later, failed) {
             (Some(later), _) => (Some(later), "before any write of that value began"),
             (None, Some(failed)) => (Some(failed), "whose write had failed"),
             (None, None) => (None, "but no client wrote that value"),

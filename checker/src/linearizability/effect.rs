@@ -1,8 +1,9 @@
-//! Interprets each operation of a history as an observation or update of a register.
+//! Gives the linearizability algorithms the effect of each operation on its register.
 
 use super::time::{OperationTimes, RegisterOpRef};
 use crate::history::History;
-use crate::history::operation::{OpFunction, Operation, Outcome};
+use crate::history::operation::{OpFunction, Operation};
+pub(crate) use crate::history::register_effect::RegisterEffect;
 use crate::history::values::ValueId;
 use crate::parallel;
 
@@ -75,88 +76,11 @@ impl<'a> RegisterHistory<'a> {
     }
 }
 
-/// The effect of an operation on a register: the value that it read, the value that it wrote, or
-/// both. For an indeterminate operation, this is the effect that it has if it takes place.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum RegisterEffect {
-    /// The operation neither changed the register nor revealed its value. Examples are a failed
-    /// write and a read that timed out.
-    NoEffect,
-    /// The register held this value: a read, or a failed compare-and-set that reports the actual
-    /// value.
-    Observed(ValueId),
-    /// The register did not hold this value: a failed compare-and-set that reports no value.
-    ObservedOther(ValueId),
-    /// The register was set to this value.
-    Wrote(ValueId),
-    /// The register held the first value and was set to the second.
-    Replaced(ValueId, ValueId),
-    /// Registers do not support this operation.
-    Unsupported,
-}
-
-/// Error kind of a compare-and-set that ran and found a different value. A failure without an error
-/// means the same, as in Porcupine's etcd model. Any other kind, such as a refused connection,
-/// means that no comparison took place.
-const MISMATCH: &str = "mismatch";
-
 impl RegisterEffect {
-    #[inline]
-    pub(crate) fn from_operation(history: &History, operation: &Operation) -> RegisterEffect {
-        match (operation.f, operation.outcome) {
-            (OpFunction::Read, Outcome::Ok) => {
-                RegisterEffect::Observed(operation.observed().unwrap_or(ValueId::NULL))
-            }
-            (OpFunction::Read, _) | (OpFunction::Write, Outcome::Fail) => RegisterEffect::NoEffect,
-            (OpFunction::Write, _) => RegisterEffect::Wrote(operation.argument),
-            (OpFunction::Cas, outcome) => {
-                match (history.values.pair(operation.argument), outcome) {
-                    (None, Outcome::Fail) => operation
-                        .observed()
-                        .map_or(RegisterEffect::NoEffect, RegisterEffect::Observed),
-                    (None, _) => RegisterEffect::Unsupported,
-                    (Some((expected, _)), Outcome::Fail) => {
-                        RegisterEffect::from_failed_cas(history, operation, expected)
-                    }
-                    (Some((expected, new)), _) => RegisterEffect::Replaced(expected, new),
-                }
-            }
-            (OpFunction::Other(_), _) => RegisterEffect::Unsupported,
-        }
-    }
-
     pub(super) fn from_op_ref(history: &History, op_ref: RegisterOpRef) -> RegisterEffect {
         match op_ref.operation_index() {
             Some(op_ref) => RegisterEffect::from_operation(history, &history.operations[op_ref]),
             None => RegisterEffect::Wrote(ValueId::NULL),
-        }
-    }
-
-    fn from_failed_cas(
-        history: &History,
-        operation: &Operation,
-        expected: ValueId,
-    ) -> RegisterEffect {
-        match (operation.observed(), history.error_kind(operation)) {
-            (Some(seen), _) => RegisterEffect::Observed(seen),
-            (None, None | Some(MISMATCH)) => RegisterEffect::ObservedOther(expected),
-            (None, Some(_)) => RegisterEffect::NoEffect,
-        }
-    }
-
-    /// Returns the value written, or `None` if the register is unchanged.
-    pub(crate) fn written(self) -> Option<ValueId> {
-        match self {
-            RegisterEffect::Wrote(value) | RegisterEffect::Replaced(_, value) => Some(value),
-            _ => None,
-        }
-    }
-
-    /// Returns the value that the operation found in the register, if known.
-    pub(crate) fn observed(self) -> Option<ValueId> {
-        match self {
-            RegisterEffect::Observed(value) | RegisterEffect::Replaced(value, _) => Some(value),
-            _ => None,
         }
     }
 }

@@ -204,6 +204,21 @@ pub fn linearization_with(
     key::compute_linearization(&registers, by_key.indices(key), options)
 }
 
+/// Checks some operations of one register, and returns the counterexample if they are invalid.
+pub(crate) fn check_register_operations(
+    history: &History,
+    indices: &[u32],
+    options: &Options<'_>,
+) -> Option<LinearizabilityWitness> {
+    let key = history.operations[*indices.first()? as usize].key;
+    let registers = RegisterHistory::new(history, options.threads);
+    let KeyVerdict::Invalid(certificate) = key::check_register(&registers, indices, options).1
+    else {
+        return None;
+    };
+    Some(LinearizabilityWitness::from_certificate(history, key, certificate))
+}
+
 /// Preprocesses the history once for all keys. Returns its register view and each key's operations.
 fn index_history(history: &History, threads: usize) -> (RegisterHistory<'_>, OperationsByKey) {
     let threads = parallel::effective_threads(threads, history.operations.len());

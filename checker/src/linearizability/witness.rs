@@ -22,7 +22,10 @@ use super::certificate::Certificate;
 use super::{KeyResult, RegisterOpRef, window};
 use crate::escape::printable;
 use crate::history::History;
-use crate::history::operation::{OpFunction, Operation, Outcome};
+use crate::history::operation::{KeyId, OpFunction, Operation, Outcome};
+use crate::history::sessions::Sessions;
+use crate::invariants::SEEK_TO_BEGINNING;
+use crate::model::{ModelChoice, RegisterGuarantees};
 use crate::sorting::LightSort as _;
 
 /// A small subhistory that still shows the violation, with its explanation.
@@ -56,12 +59,47 @@ pub struct LinearizabilityWitness {
     /// For an EDN history, each value as JSON text and as EDN text, so that messages use the file's
     /// notation.
     edn_notations: Vec<(String, String)>,
-    /// History lines on which a Kafka consumer rewound to the start of the log. In Jepsen, these
-    /// are `assign` operations with `seek-to-beginning?`.
-    seek_to_beginning_lines: Vec<u64>,
+    context: WitnessContext,
     /// If the user supplied the model, the text that describes each operation. The key is the line
     /// number of the operation's invocation.
     descriptions: BTreeMap<u64, String>,
+}
+
+/// What the rows of a witness leave out, and a reader or another check of them must know.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+struct WitnessContext {
+    guarantees: Option<RegisterGuarantees>,
+    /// Processes, each with an earlier one whose session it continues.
+    continued_sessions: BTreeMap<u64, u64>,
+    /// History lines on which a Kafka consumer rewound to the start of the log. In Jepsen, these
+    /// are `assign` operations with `seek-to-beginning?`.
+    seek_to_beginning_lines: Vec<u64>,
+    /// The lines of the reads that returned more elements than their rows have.
+    abridged_lines: Vec<u64>,
+}
+
+impl WitnessContext {
+    fn new(history: &History, model: ModelChoice, rows: &[WitnessRow]) -> WitnessContext {
+        let guarantees = model.register_guarantees();
+        let mut context = WitnessContext { guarantees, ..WitnessContext::default() };
+        let (sessions, mut firsts) = (Sessions::from_history(history), BTreeMap::new());
+        for row in rows {
+            let line = row.invoke_line;
+            let Some(operation) = history.operation_on_line(line, row.process) else { continue };
+            let first = *firsts.entry(sessions.session(operation)).or_insert(row.process);
+            if guarantees.is_some() && first != row.process {
+                context.continued_sessions.insert(row.process, first);
+            }
+            let seeks = history.has_flag(operation, SEEK_TO_BEGINNING);
+            context.seek_to_beginning_lines.extend(seeks.then_some(line));
+            let result =
+                operation.observed().filter(|_| row.f == "read" && row.value.ends_with(']'));
+            let is_abridged =
+                result.is_some_and(|it| !history.display_value(it).contains(&row.value));
+            context.abridged_lines.extend(is_abridged.then_some(line));
+        }
+        context
+    }
 }
 
 /// One operation of a witness, with unescaped names and values.
@@ -150,14 +188,25 @@ impl LinearizabilityWitness {
         history: &History,
         result: &KeyResult,
     ) -> Option<LinearizabilityWitness> {
-        let certificate = result.certificate.clone()?;
+        Some(LinearizabilityWitness::from_certificate(
+            history,
+            result.key,
+            result.certificate.clone()?,
+        ))
+    }
+
+    pub(super) fn from_certificate(
+        history: &History,
+        key: Option<KeyId>,
+        certificate: Certificate,
+    ) -> LinearizabilityWitness {
         let digits = sentence::decimal_places_for_times(history, &certificate);
         let explainer = sentence::CertificateExplainer { history, digits };
         let cited = certificate.operations();
         let all = match certificate {
             // A window is already self-contained.
             Certificate::Window(_) => cited.clone(),
-            _ => chain::with_transitive_writers(history, result.key, &cited),
+            _ => chain::with_transitive_writers(history, key, &cited),
         };
         let anchor = match &certificate {
             Certificate::Window(window) => window
@@ -181,8 +230,8 @@ impl LinearizabilityWitness {
             .collect();
         operations.light_sort_by_key(|operation| (operation.invoked_ns, operation.invoke_line));
         format_processes_and_times(history, &mut operations, digits);
-        Some(LinearizabilityWitness {
-            key: result.key.and_then(|key| history.keys.get(key.index())).map(str::to_owned),
+        LinearizabilityWitness {
+            key: key.and_then(|key| history.keys.get(key.index())).map(str::to_owned),
             object_label: None,
             violation: None,
             heart: None,
@@ -193,9 +242,20 @@ impl LinearizabilityWitness {
             clock_error_ns: history.clock_error_ns(),
             edn_notations: Vec::new(),
             value_returning_functions: Vec::new(),
-            seek_to_beginning_lines: Vec::new(),
+            context: WitnessContext::default(),
             descriptions: BTreeMap::new(),
-        })
+        }
+    }
+
+    /// Looks up the operations of the rows in the history, other than merged ones.
+    #[doc(hidden)]
+    pub fn cited<'a>(&self, history: &'a History) -> Vec<&'a Operation> {
+        let rows = self.operations.iter().filter(|row| row.folded == 0);
+        rows.filter_map(|row| history.operation_on_line(row.invoke_line, row.process)).collect()
+    }
+
+    pub(crate) fn set_violation_phrase(&mut self, phrase: &'static str) {
+        self.violation = Some(phrase);
     }
 
     /// Returns whether a counter update returned a total that happens to equal its argument, as

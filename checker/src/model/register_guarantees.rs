@@ -21,9 +21,9 @@ const NAMES: [(u8, &str); 9] = [
 impl RegisterGuarantees {
     /// No final read returns a superseded value.
     pub const DURABLE: RegisterGuarantees = RegisterGuarantees(NAMES[0].0);
-    /// No read returns a value that an earlier write of the same process has superseded.
+    /// No read returns a value that an earlier write of the same session has superseded.
     pub const READ_YOUR_WRITES: RegisterGuarantees = RegisterGuarantees(NAMES[1].0);
-    /// The reads of a process never return to an older value.
+    /// The reads of a session never return to an older value.
     pub const MONOTONIC_READS: RegisterGuarantees = RegisterGuarantees(NAMES[2].0);
     /// No read returns a value that was superseded before the read began.
     pub const REGULAR: RegisterGuarantees = RegisterGuarantees(NAMES[3].0);
@@ -57,6 +57,22 @@ impl RegisterGuarantees {
     /// Returns what both `self` and `other` guarantee, if anything.
     pub fn common(self, other: RegisterGuarantees) -> Option<RegisterGuarantees> {
         RegisterGuarantees::from_bits(self.0 & other.0)
+    }
+
+    /// Returns the guarantees of one word that these imply.
+    pub(crate) fn each(self) -> impl Iterator<Item = RegisterGuarantees> {
+        Self::singles().filter(move |it| self.implies(*it))
+    }
+
+    /// Combines `guarantees`, if there are any.
+    pub(crate) fn all_of(guarantees: impl Iterator<Item = Self>) -> Option<RegisterGuarantees> {
+        RegisterGuarantees::from_bits(guarantees.fold(0, |bits, it| bits | it.0))
+    }
+
+    /// Returns the session guarantees in the name. `regular` needs no session, whatever it implies.
+    pub(crate) fn session_guarantees(self) -> Option<RegisterGuarantees> {
+        let implied = if self.implies(Self::REGULAR) { Self::REGULAR } else { Self::DURABLE };
+        RegisterGuarantees::from_bits(self.0 & !implied.0)
     }
 
     /// Returns whether stale reads are allowed until the final reads, which must be fresh.

@@ -41,6 +41,8 @@ pub struct IsolationViolation {
     pub history: String,
     /// Whether the times of the transactions are those of the file. Otherwise reports show lines.
     pub(crate) has_file_times: bool,
+    /// The name that the file gives the process of each transaction, if known.
+    pub(crate) process_names: Vec<String>,
 }
 
 /// One transaction of a violation, prepared for display.
@@ -57,6 +59,14 @@ pub struct WitnessTransaction {
 }
 
 impl IsolationViolation {
+    /// Returns the escaped name of the process of one of the transactions.
+    #[doc(hidden)]
+    pub fn process_name(&self, process: u64) -> String {
+        let at = self.transactions.iter().position(|it| it.transaction.process == process);
+        let name = at.and_then(|at| self.process_names.get(at));
+        name.map_or_else(|| process.to_string(), |name| crate::escape::printable(name, 40))
+    }
+
     pub(super) fn from_witness(
         full_history: &TxnHistory,
         level: IsolationLevel,
@@ -112,6 +122,7 @@ impl IsolationViolation {
         let (others, history) = (*others, format_history(subhistory));
         Some(IsolationViolation {
             has_file_times: true,
+            process_names: Vec::new(),
             level,
             anomaly,
             transactions,
@@ -156,6 +167,7 @@ impl IsolationViolation {
                 (false, Outcome::Fail) => format!("line {}, failed", entry.transaction.lines[0]),
                 (false, _) => format!("line {}", entry.transaction.lines[0]),
             };
+            let process = self.process_name(process);
             let when = format!("(process {process}, {when})");
             if !self.is_sql() {
                 return vec![format!("T{number}  {}  {when}", entry.text)];
@@ -545,6 +557,7 @@ pub(super) fn merge_violations_across_initial_states(
         );
         Some(IsolationViolation {
             has_file_times: true,
+            process_names: Vec::new(),
             anomaly: "no possible order",
             transactions,
             because: vec![text],

@@ -494,7 +494,11 @@ impl IsolationReport {
     ) {
         let is_counted = history.moments == crate::history::time_mapping::TimeMapping::Counted;
         self.has_real_time = has_real_time;
-        self.violations.iter_mut().for_each(|it| it.has_file_times = has_real_time && !is_counted);
+        for violation in &mut self.violations {
+            violation.has_file_times = has_real_time && !is_counted;
+            let processes = violation.transactions.iter().map(|it| it.transaction.process);
+            violation.process_names = processes.map(|it| history.process_name(it).into()).collect();
+        }
     }
 
     /// Like [`IsolationReport::holds`], but a level with real-time order is undecided if the file

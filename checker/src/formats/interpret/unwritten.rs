@@ -3,13 +3,14 @@
 
 use std::hash::Hash;
 
-use rustc_hash::{FxHashMap, FxHashSet};
+use rustc_hash::FxHashSet;
 
 use super::initial::{AppendedKeys, is_read_micro_op, prepend_operations};
 use super::transactions::TXN;
 use crate::history::History;
 use crate::history::micro_operations::parse_known_micro_ops;
 use crate::history::operation::{KeyId, OpFunction, Operation, Outcome, SmallNameId};
+use crate::history::value_map::ValueMap;
 use crate::history::values::ValueId;
 
 /// A value that a read returned before any client had tried to write it. The store may have held it
@@ -143,13 +144,13 @@ pub(crate) fn has_multi_key_operations(history: &History) -> bool {
 
 /// The time of the first write, and the times of all reads, of each key-value pair.
 struct AccessTimes<K, V> {
-    written: FxHashMap<(K, V), u64>,
+    written: ValueMap<u64, (K, V)>,
     read: Vec<(u64, (K, V))>,
 }
 
 impl<K, V> Default for AccessTimes<K, V> {
     fn default() -> Self {
-        AccessTimes { written: FxHashMap::default(), read: Vec::new() }
+        AccessTimes { written: ValueMap::default(), read: Vec::new() }
     }
 }
 

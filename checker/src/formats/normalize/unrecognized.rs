@@ -12,9 +12,9 @@ use crate::history::vocabulary::same_name;
 use crate::history::{History, NonClientEvent};
 use crate::model::ModelChoice;
 
-/// Non-standard event fields that the consistency models use, and that are therefore not reported
-/// as unrecognised.
-const MODEL_FIELDS: [&str; 2] = ["final", "seek_to_beginning"];
+/// Non-standard event fields that the consistency models use or that `witness.jsonl` has, and that
+/// are therefore not reported as unrecognised.
+const MODEL_FIELDS: [&str; 3] = ["final", "seek_to_beginning", "line"];
 
 /// Maximum number of names listed in one message.
 const LISTED_NAMES_MAX: usize = 20;

@@ -1,17 +1,13 @@
 //! Checks that the final reads of a register return a value that is not superseded.
-//!
-//! A replica may need time to catch up, so only its last final read counts. A read is final if it
-//! is in a run's final phase, or is marked `final`. In a history with neither, a read is final
-//! if it began after every acknowledgement, and no read began after it had ended.
-
-use std::collections::BTreeMap;
 
 use super::{ValueAccess, WeakRegisterHistory};
 use crate::history::History;
 use crate::history::by_key::OperationsByKey;
+use crate::history::final_reads::{FinalReadBasis, FinalReads};
 use crate::history::operation::OpFunction;
 use crate::invariants::InvariantResult;
 use crate::invariants::object::ObjectHistory;
+use crate::invariants::violation::pluralise;
 
 /// Returns the keys whose final reads should be repeated, because they disagree or are superseded.
 pub fn unsettled_keys(history: &History) -> Vec<&str> {
@@ -23,31 +19,34 @@ pub fn unsettled_keys(history: &History) -> Vec<&str> {
     unsettled.filter_map(|key| history.keys.get(key.index())).collect()
 }
 
-/// Returns the last final read of each node, or of each process if the history names no nodes.
-fn last_final_reads<'r, 'a>(register: &'r WeakRegisterHistory<'a>) -> Vec<&'r ValueAccess<'a>> {
-    let run = register.object.run_extent();
+fn final_reads<'r, 'a>(register: &'r WeakRegisterHistory<'a>) -> FinalReads<&'r ValueAccess<'a>> {
     let reads = register.reads.iter().filter(|read| read.op.operation.f == OpFunction::Read);
-    let is_final = |read: &&ValueAccess<'_>| match run {
-        Some(run) => read.op.operation.invoked_ns >= run.final_reads_ns,
-        None => read.op.has_flag("final"),
-    };
-    let replica = |read: &ValueAccess<'_>| {
-        read.op.operation.node.map(|node| node.index()).ok_or(read.op.process())
-    };
-    let finals: BTreeMap<_, _> =
-        reads.clone().filter(is_final).map(|it| (replica(it), it)).collect();
-    if run.is_some() || !finals.is_empty() {
-        return finals.into_values().collect();
-    }
-    let last_write = register.acknowledged.0.last().map(|(write, _)| write);
-    let last_start_ns = reads.clone().map(|read| read.op.start_ns).max();
-    let last = reads.filter(|read| Some(read.op.end_ns) >= last_start_ns);
-    last.filter(|read| super::precedes(last_write, read)).collect()
+    let written_ns = register.acknowledged.last().map(|(write, _)| write.op.end_ns);
+    FinalReads::select(register.history(), reads.map(|it| (it.op.operation, it)), written_ns)
+}
+
+/// Returns a note if a valid register ends with a value that only a write of unknown outcome
+/// explains, although writes that began after it were acknowledged.
+pub(crate) fn describe_reliance_on_unknown_write(object: &ObjectHistory<'_>) -> Option<String> {
+    object.non_failed_ops().find(|it| !it.is_ok() && it.operation.f != OpFunction::Read)?;
+    let register = WeakRegisterHistory::new(object).ok()?;
+    let read = *final_reads(&register).reads.last()?;
+    let source = register.newest_source(read)?.filter(|it| !it.op.is_ok())?;
+    let last = register.possible_writes(read).last()?.0;
+    let later = register.acknowledged.iter().filter(|it| it.0.op.start_ns > last.op.start_ns);
+    let n_later = Some(later.count()).filter(|n| *n > 0)?;
+    let what = if register.display(source) == "null" { "delete" } else { "write" };
+    Some(format!(
+        "the verdict rests on the {what} on line {}, whose outcome is unknown: unless it took \
+         effect after {} that began later, the final reads show a loss",
+        source.op.invoke_line_number(),
+        pluralise(n_later, "acknowledged write")
+    ))
 }
 
 pub(super) fn check_final_reads(register: &WeakRegisterHistory<'_>) -> InvariantResult {
-    let Some((last_write, _)) = register.acknowledged.0.last() else { return Ok(None) };
-    let finals = last_final_reads(register);
+    let Some((last_write, _)) = register.acknowledged.last() else { return Ok(None) };
+    let FinalReads { reads: finals, basis, .. } = final_reads(register);
     let superseded = |read: &ValueAccess<'_>| {
         let source = register.newest_source(read)?;
         Some((source, register.superseding_write(source, read)?))
@@ -65,12 +64,14 @@ pub(super) fn check_final_reads(register: &WeakRegisterHistory<'_>) -> Invariant
         read.value == last.value && superseded(read).is_some() == superseded(last).is_some()
     };
     match superseded(last).filter(|_| finals.iter().all(|read| superseded(read).is_some())) {
-        Some(_) if register.object.run_extent().is_some_and(|run| !run.is_complete) => {
-            Err(format!(
-                "a final read returned the superseded value {}, but the run ended while it was retried",
-                describe(last)
-            ))
-        }
+        Some(_) if basis == FinalReadBasis::UnfinishedPhase => Err(format!(
+            "a final read returned the superseded value {}, but the run ended while it was retried",
+            describe(last)
+        )),
+        Some(_) if basis == FinalReadBasis::LeftUnmarked => Err(format!(
+            "the last read returned the superseded value {}, but is not marked as final",
+            describe(last)
+        )),
         Some((source, newer)) => {
             let mut lost = register.superseded_value_violation("lost a write", source, newer, last);
             lost.notes.push(match finals.len() {

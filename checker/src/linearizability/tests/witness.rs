@@ -56,7 +56,7 @@ fn reads_that_go_back() {
     key `k` is not linearizable, as these 4 operations show
 
       process 3 finished reading 2 at 0.030 s, but a read that process 4 began later, at 0.031 s, still returned 1
-      1 is the older value: process 1 finished writing 1 at 0.005 s, before process 3 began reading 2 at 0.020 s
+      1 would have to be the older value: process 1 finished writing 1 at 0.005 s, before process 3 began reading 2 at 0.020 s
 
       invoked  returned  process  node  operation  lines
       0.000 s  0.005 s   1        n1    write 1    1, 2
@@ -72,7 +72,7 @@ fn concurrent_writes_seen_in_two_orders() {
     key `k` is not linearizable, as these 5 operations show
 
       process 3 finished reading 2 at 0.040 s, but a read that process 4 began later, at 0.050 s, still returned 1
-      1 is the older value: process 3 finished reading 1 at 0.020 s, before process 3 began reading 2 at 0.030 s
+      1 would have to be the older value: process 3 finished reading 1 at 0.020 s, before process 3 began reading 2 at 0.030 s
 
       invoked  returned  process  node  operation  lines
       0.000 s  0.100 s   1        n1    write 1    1, 9

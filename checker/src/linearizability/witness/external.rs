@@ -74,7 +74,7 @@ impl LinearizabilityWitness {
             clock_error_ns: history.clock_error_ns(),
             value_returning_functions: Vec::new(),
             edn_notations: Vec::new(),
-            seek_to_beginning_lines: Vec::new(),
+            context: Default::default(),
             descriptions,
         }
     }

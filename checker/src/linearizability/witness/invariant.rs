@@ -4,32 +4,22 @@ use super::model::{
     assign_processes_to_merged_rows, build_witness_row, functions_returning_counter_value,
     merge_adds_into_row, object_kind_and_name,
 };
-use super::{FailingOperation, LinearizabilityWitness, WitnessRow, format_processes_and_times};
+use super::{
+    FailingOperation, LinearizabilityWitness, WitnessContext, WitnessRow,
+    format_processes_and_times,
+};
 use crate::history::History;
-use crate::history::operation::Operation;
-use crate::invariants::{InvariantViolation, SEEK_TO_BEGINNING, WitnessOperation, has_flag};
-use crate::linearizability::general::{ModelResult, invariant};
+use crate::invariants::{InvariantViolation, WitnessOperation};
 use crate::model::ModelChoice;
 use crate::seconds::digits_to_distinguish;
 use crate::sorting::LightSort as _;
 
 impl LinearizabilityWitness {
-    /// Builds the witness for an object that was checked against an invariant. Returns `None` if
-    /// the invariant holds.
-    pub(super) fn from_invariant_result(
+    /// Builds the witness for a `violation` of the object with this key and name.
+    pub(crate) fn from_violation(
         history: &History,
         choice: ModelChoice,
-        result: &ModelResult,
-    ) -> Option<LinearizabilityWitness> {
-        let violation = invariant::describe_violation(history, choice, result)?;
-        Some(LinearizabilityWitness::from_violation(history, choice, result, violation))
-    }
-
-    /// Builds the witness for an invariant `violation` of the object in `result`.
-    pub(super) fn from_violation(
-        history: &History,
-        choice: ModelChoice,
-        result: &ModelResult,
+        (key, name): (Option<&str>, &str),
         violation: InvariantViolation,
     ) -> LinearizabilityWitness {
         let operation = |cited: &WitnessOperation| {
@@ -48,14 +38,10 @@ impl LinearizabilityWitness {
         let times_ns: Vec<u64> = times_ns.flatten().collect();
         let digits = digits_to_distinguish(&times_ns);
         format_processes_and_times(history, &mut operations, digits);
-        let key = result.key.and_then(|key| history.keys.get(key.index()));
-        let cited_operations =
-            violation.witnesses.iter().map(|cited| &history.operations[cited.index]);
-        let seeks = cited_operations.filter(|it| has_flag(history, it, SEEK_TO_BEGINNING));
         let (index, label) = violation.failing_operation;
         LinearizabilityWitness {
             key: key.map(str::to_owned),
-            object_label: Some(object_kind_and_name(choice, key, &result.name)),
+            object_label: Some(object_kind_and_name(choice, key, name)),
             violation: Some(violation.summary),
             heart: Some(FailingOperation {
                 line: history.operations[index].invoke_line(),
@@ -68,7 +54,7 @@ impl LinearizabilityWitness {
             clock_error_ns: history.clock_error_ns(),
             edn_notations: Vec::new(),
             value_returning_functions: functions_returning_counter_value(history, choice),
-            seek_to_beginning_lines: seeks.map(Operation::invoke_line).collect(),
+            context: WitnessContext::new(history, choice, &operations),
             descriptions: Default::default(),
             operations,
         }

@@ -1,12 +1,15 @@
 //! Writes a witness as a standalone history that gets the same verdict.
 
 use serde::Serialize;
+use serde_json::json;
 use serde_json::value::RawValue;
 
 use super::{LinearizabilityWitness, Outcome, WitnessRow};
 use crate::history::event::EventType;
 use crate::history::mark::HistoryClock;
 use crate::history::read::FORMAT_VERSION;
+use crate::history::sessions::SESSION_EVENT;
+use crate::model::RegisterGuarantees;
 use crate::sorting::LightSort as _;
 
 /// One line of `witness.jsonl`: an invocation or a completion. `value` is written without
@@ -49,6 +52,8 @@ struct WitnessHistoryHeader<'a> {
     clock: HistoryClock,
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     numbered: &'a [&'static str],
+    #[serde(skip_serializing_if = "Option::is_none")]
+    promises: Option<&'static str>,
 }
 
 impl LinearizabilityWitness {
@@ -58,17 +63,24 @@ impl LinearizabilityWitness {
     /// without sorting a process could appear to have two pending operations. Indeterminate
     /// operations get no completion.
     ///
-    /// There is a header line only if the checker needs one: to learn the clock error, or to learn
-    /// that an `add` returns the counter's value.
+    /// There is a header line only if the checker needs one: to learn the clock error, the
+    /// guarantees of a register, or that an `add` returns the counter's value.
     pub fn history_lines(&self) -> Vec<u8> {
         let mut out = Vec::new();
         let numbered = self.counter_functions_for_header();
-        if self.clock_error_ns > 0 || !numbered.is_empty() {
+        let promises = self.context.guarantees.map(RegisterGuarantees::name);
+        if self.clock_error_ns > 0 || !numbered.is_empty() || promises.is_some() {
             let clock = HistoryClock { error_ns: self.clock_error_ns, ..HistoryClock::default() };
             push_json_line(
                 &mut out,
-                &WitnessHistoryHeader { squall_history: FORMAT_VERSION, clock, numbered },
+                &WitnessHistoryHeader { squall_history: FORMAT_VERSION, clock, numbered, promises },
             );
+        }
+        for (process, earlier) in &self.context.continued_sessions {
+            let value = json!({"process": process, "continues": earlier});
+            let (f, by) = (SESSION_EVENT, "harness");
+            let event = json!({"time": 0, "type": "info", "process": by, "f": f, "value": value});
+            push_json_line(&mut out, &event);
         }
         let mut events: Vec<(u64, usize, bool, u64, EventType)> = Vec::new();
         for (position, operation) in self.operations.iter().enumerate() {
@@ -167,7 +179,7 @@ impl LinearizabilityWitness {
                 value,
                 node: operation.node.as_deref(),
                 error,
-                seeks: self.seek_to_beginning_lines.contains(&operation.invoke_line),
+                seeks: self.context.seek_to_beginning_lines.contains(&operation.invoke_line),
                 line,
             },
         );

@@ -3,13 +3,16 @@
 
 use std::collections::BTreeSet;
 
-use super::{LinearizabilityWitness, WitnessRow, claims, format_processes_and_times};
+use super::{
+    LinearizabilityWitness, WitnessContext, WitnessRow, claims, format_processes_and_times,
+};
 use crate::history::History;
 use crate::history::operation::{Operation, Outcome};
 use crate::invariants;
 use crate::linearizability::Options;
 use crate::linearizability::general::{
     EXTERNAL_ALGORITHM, ModelResult, ModelVerdict, Refutation, ViolationClaim, check_custom_model,
+    invariant,
 };
 use crate::model::{
     AdditionResultClassifier, CounterModel, CounterOp, FetchAddCounterModel, Model, ModelCall,
@@ -30,15 +33,16 @@ impl LinearizabilityWitness {
         if result.algorithm == EXTERNAL_ALGORITHM {
             return None;
         }
+        let key = result.key.and_then(|key| history.keys.get(key.index()));
+        let describe =
+            |it| LinearizabilityWitness::from_violation(history, choice, (key, &result.name), it);
         if choice.is_invariant() {
-            return LinearizabilityWitness::from_invariant_result(history, choice, result);
+            return invariant::describe_violation(history, choice, result).map(describe);
         }
         if choice == ModelChoice::Counter
             && let Some(violation) = invariants::find_counter_violation(history, &result.places)
         {
-            return Some(LinearizabilityWitness::from_violation(
-                history, choice, result, violation,
-            ));
+            return Some(describe(violation));
         }
         let is_plain = choice == ModelChoice::PlainCounter;
         let choice = if is_plain { ModelChoice::Counter } else { choice };
@@ -68,20 +72,19 @@ impl LinearizabilityWitness {
             (operation.invoked_ns, operation.invoke_line)
         });
         format_processes_and_times(history, &mut operations, explainer.digits);
-        let key = result.key.and_then(|key| history.keys.get(key.index()));
         Some(LinearizabilityWitness {
             key: key.map(str::to_owned),
             object_label: Some(object_kind_and_name(choice, key, &result.name)),
             violation: has_multi_key_transactions(history, choice)
                 .then_some("is not strictly serializable"),
             heart: Some(explainer.failing_operation()),
+            context: WitnessContext::new(history, choice, &operations),
             operations,
             sentence: explainer.explain(),
             because: explainer.supporting_facts(),
             time_decimals: explainer.digits,
             clock_error_ns: history.clock_error_ns(),
             edn_notations: Vec::new(),
-            seek_to_beginning_lines: Vec::new(),
             value_returning_functions: if is_plain {
                 Vec::new()
             } else {

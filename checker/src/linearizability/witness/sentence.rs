@@ -6,6 +6,7 @@ use super::{Certificate, RegisterOpRef, SHOWN_CHARS_MAX, value_json};
 use crate::escape::printable;
 use crate::history::History;
 use crate::history::operation::{OpFunction, Operation};
+use crate::history::register_effect::RegisterEffect;
 use crate::history::values::ValueId;
 use crate::seconds::fewest_digits;
 use crate::sorting::LightSort as _;
@@ -184,9 +185,27 @@ impl CertificateExplainer<'_> {
         if let [earlier, main] = conflicting_real_time_edges(self.history, certificate)[..] {
             let old = &self.history.operations[main.then];
             let value = self.format_value(old);
-            because.push(match (
-                old.f == OpFunction::Read, earlier.first == RegisterOpRef::INITIAL
-            ) {
+            // The edge may end or begin at another link of a chain of compare-and-sets.
+            let is_initial = earlier.first == RegisterOpRef::INITIAL;
+            let effect = |it| RegisterEffect::from_op_ref(self.history, it);
+            let first = effect(earlier.first);
+            let is_linked = ![first.written(), first.observed()].contains(&old.observed());
+            because.push(match (old.f == OpFunction::Read, is_initial) {
+                (true, true) if is_linked => format!(
+                    "{} is older: only compare-and-sets lead to it from the initial state, so it \
+                     must come before every write",
+                    self.describe_value(old)
+                ),
+                (true, false) if is_linked => format!(
+                    "{} is older: only compare-and-sets link it to an operation that came first: {}",
+                    self.describe_value(old),
+                    self.describe_edge(earlier)
+                ),
+                // The other read may as well be the stale one.
+                (true, false) if self.history.operations[earlier.then].f == OpFunction::Read => {
+                    let (value, edge) = (self.describe_value(old), self.describe_edge(earlier));
+                    format!("{value} would have to be the older value: {edge}")
+                }
                 (true, true) if self.is_absent(old) => {
                     "the register had no value only before the first write".to_owned()
                 }
@@ -336,6 +355,10 @@ impl CertificateExplainer<'_> {
 
     fn process_name(&self, operation: &Operation) -> String {
         printable(&self.history.process_name(operation.process), SHOWN_CHARS_MAX)
+    }
+
+    fn describe_value(&self, read: &Operation) -> String {
+        if self.is_absent(read) { "the absence of a value".into() } else { self.format_value(read) }
     }
 
     fn format_value(&self, operation: &Operation) -> String {

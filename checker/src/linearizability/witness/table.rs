@@ -67,6 +67,9 @@ impl LinearizabilityWitness {
             self.description(operation.invoke_line).unwrap_or_default().to_owned()
         } else if self.result_looks_like_echo(operation) {
             format!("{} -> {value}", describe::describe_operation(operation))
+        } else if self.context.abridged_lines.contains(&operation.invoke_line) {
+            let shown = value.strip_suffix(']').unwrap_or(&value);
+            format!("read -> {shown}{}…]", if shown == "[" { "" } else { "," })
         } else {
             describe::describe_operation(operation)
         };

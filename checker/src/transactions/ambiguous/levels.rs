@@ -441,6 +441,7 @@ impl<'j> AmbiguousHistoryChecker<'j> {
         };
         IsolationViolation {
             has_file_times: true,
+            process_names: Vec::new(),
             level,
             anomaly: "no possible order",
             transactions: txns.into_iter().map(entry).collect(),

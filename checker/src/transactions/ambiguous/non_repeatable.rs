@@ -66,6 +66,7 @@ impl<'s> NonRepeatableRead<'s> {
         };
         let violation = IsolationViolation {
             has_file_times: true,
+            process_names: Vec::new(),
             level,
             anomaly: "non-repeatable read (P2)",
             transactions: vec![entry],

@@ -68,6 +68,7 @@ impl SqlCounterexample {
             arrows,
             others: 0,
             has_file_times: true,
+            process_names: Vec::new(),
             history: reader.format_history(&group.name, &shown),
         };
         let (group, size) = (group.name.clone(), reduced.size());

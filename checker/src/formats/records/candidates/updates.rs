@@ -88,9 +88,15 @@ impl<'h> FieldValues<'h> {
                 .iter()
                 .all(|kind| values.iter().any(|it| it.is_some_and(applies) == *kind)),
         };
+        let first_line = self.present().map(|(it, _)| it.invoke_line()).min();
         let [writes, reads] = [true, false].map(|is_write| {
             let is_plain = |it: &Operation| !is_conditional(history, it) && counts(it);
-            self.distinct_values(|it| (it.f == OpFunction::Write) == is_write && is_plain(it)).0
+            // That a recorder began to write the field late says nothing about the operations.
+            let is_recorded = |it: &Operation| Some(it.invoke_line()) >= first_line;
+            self.distinct_values(|it| {
+                (it.f == OpFunction::Write) == is_write && is_plain(it) && is_recorded(it)
+            })
+            .0
         });
         let is_shared =
             |values: &ValueSet<'_>| values.iter().any(|it| it.is_some() && results.contains(it));

@@ -155,9 +155,9 @@ fn a_set_that_forgets_invents_and_disagrees() {
 
       the read by process 2 (0.020 s to 0.030 s) is missing 5, although process 1 had finished adding that element at 0.010 s
 
-      invoked  returned  process  node  operation   lines
-      0.000 s  0.010 s   1        -     add 5       1, 2
-      0.020 s  0.030 s   2        -     read -> []  5, 6
+      invoked  returned  process  node  operation    lines
+      0.000 s  0.010 s   1        -     add 5        1, 2
+      0.020 s  0.030 s   2        -     read -> […]  5, 6
     ");
     assert_snapshot!(explain("1 add 5 0 40 5 \n 2 read null 5 15 [5] \n 3 read null 20 30 []"), @"the read by process 3 (0.020 s to 0.030 s) is missing 5, although process 2 had already seen 5 in the set at 0.015 s");
     assert_snapshot!(explain("2 read null 20 30 [6]"), @"the read by process 2 (0.020 s to 0.030 s) contains 6, which no client added");

@@ -1,0 +1,63 @@
+//! Decides which operations belong to one client's session, and in which order.
+//!
+//! A process runs one operation at a time, and ends with an unknown outcome. A reader therefore
+//! gives a named client several process numbers, which are all one session. A run records where a
+//! session outlives its process, or ends before it.
+
+use std::collections::BTreeMap;
+
+use super::History;
+use super::operation::Operation;
+
+/// The `f` of the harness event `{"process": 13, "continues": 3}`: from now on, process 13 is in the
+/// session of process 3. If `continues` is null, it is in a new session.
+pub const SESSION_EVENT: &str = "session";
+
+/// Identifies a session within one history.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) enum SessionId<'a> {
+    Process(u64),
+    Name(&'a str),
+    /// The session that began with the n-th [`SESSION_EVENT`].
+    Recorded(usize),
+}
+
+/// The sessions of a history.
+pub(crate) struct Sessions<'a> {
+    history: &'a History,
+    /// The session that a process is in from a time on.
+    changes: BTreeMap<(u64, u64), SessionId<'a>>,
+}
+
+impl<'a> Sessions<'a> {
+    pub(crate) fn from_history(history: &'a History) -> Sessions<'a> {
+        let mut sessions = Sessions::from_names(history);
+        for (n, event) in history.harness_events(SESSION_EVENT).enumerate() {
+            let earlier = event.value["continues"].as_u64();
+            let session = earlier.map_or(SessionId::Recorded(n), |it| sessions.at(it, event.time));
+            let process = event.value["process"].as_u64();
+            sessions.changes.extend(process.map(|process| ((process, event.time), session)));
+        }
+        sessions
+    }
+
+    /// Ignores the events of a run, which costs nothing for each of many keys.
+    pub(crate) fn from_names(history: &'a History) -> Sessions<'a> {
+        Sessions { history, changes: BTreeMap::new() }
+    }
+
+    pub(crate) fn session(&self, operation: &Operation) -> SessionId<'a> {
+        self.at(operation.process, operation.invoked_ns)
+    }
+
+    fn at(&self, process: u64, time_ns: u64) -> SessionId<'a> {
+        if let Some((_, session)) = self.changes.range((process, 0)..=(process, time_ns)).last() {
+            return *session;
+        }
+        match self.history.process_names.get(&process) {
+            // A client whose name is a number has that number as its first process.
+            Some(name) => name.parse().map_or(SessionId::Name(name), SessionId::Process),
+            None => SessionId::Process(process),
+        }
+    }
+}
