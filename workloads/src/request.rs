@@ -169,6 +169,13 @@ pub trait StoreClient: Send {
     /// Drops the connection, so that a late reply cannot be mistaken for the next request's. Called
     /// after an unknown outcome, a timeout or a dropped future.
     fn abandon(&mut self);
+
+    /// Identifies the running copy of a client program, which keeps its own sessions for as long as
+    /// it lives. Called between `prepare` and `perform`.
+    #[doc(hidden)]
+    fn program_serial(&self) -> Option<u64> {
+        None
+    }
 }
 
 /// The next action that a request generator gives its client.

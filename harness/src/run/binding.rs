@@ -138,6 +138,10 @@ impl StoreClient for NodeSelectingClient {
         self.current.node()
     }
 
+    fn program_serial(&self) -> Option<u64> {
+        self.current.program_serial()
+    }
+
     fn abandon(&mut self) {
         self.choice.record_timeout();
         self.current.abandon();

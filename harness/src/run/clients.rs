@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::json;
+use squall_checker::history::sessions::SESSION_EVENT;
 use squall_workloads::{
     ClientOutcome, OperationError, RequestGenerator, RequestResult, RequestStep, RetryPolicy,
     StoreClient, StoreRequest, TransactionPurpose,
@@ -46,6 +47,8 @@ pub struct ClientDriver {
     retry_state: ClientOperationTracker,
     /// The node at which the last attempt began, shared by the history lines that mention it.
     node: Arc<str>,
+    /// The copy of the client program, and the process ID, of the last attempt.
+    session: Option<(u64, u64)>,
 }
 
 impl ClientDriver {
@@ -66,6 +69,7 @@ impl ClientDriver {
             operation_timeout: settings.operation_timeout,
             retry_state,
             node,
+            session: None,
         }
     }
 
@@ -136,7 +140,23 @@ impl ClientDriver {
         if self.client.node() != &*self.node {
             self.node = Arc::from(self.client.node());
         }
+        self.record_session();
         prepared
+    }
+
+    /// A session lasts as long as its copy of the client program. This records where that differs
+    /// from its process ID: the copy was kept after a write of unknown outcome, or replaced after
+    /// a read.
+    fn record_session(&mut self) {
+        let Some(serial) = self.client.program_serial() else { return };
+        let process = self.retry_state.process();
+        if let Some((last_serial, last_process)) = self.session.replace((serial, process))
+            && (serial == last_serial) != (process == last_process)
+        {
+            let continues = (serial == last_serial).then_some(last_process);
+            let event = json!({ "process": process, "continues": continues });
+            self.history.record_info(SESSION_EVENT.into(), event);
+        }
     }
 
     async fn execute_with_retries(

@@ -493,6 +493,6 @@ impl SandboxedRun {
         live.retain(|member| self.cluster.is_running(&member.id));
         let system = self.cluster.system();
         self.pool.run_final_reads((system, live.clone()), keys, timeout).await?;
-        self.pool.settle_registers((system, live), &self.dir.history(), timeout).await
+        self.pool.settle_objects((system, live), &self.dir.history(), timeout).await
     }
 }

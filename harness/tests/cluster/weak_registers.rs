@@ -84,3 +84,51 @@ fn a_write_that_never_appears_is_lost() {
     let Some(squall) = with_delayed_store() else { return };
     assert_output(&squall.run(&["run", "db.toml", "--set", "keeps=20"]), 1, "lost a write");
 }
+
+/// Gives read-your-writes by remembering its own writes. Now and then a request of the function in
+/// its first argument has an unknown outcome, and it forgets them. The second says if it is kept.
+const CACHING_CLIENT: &str = r#"
+import json, sys, urllib.error, urllib.request
+
+own = {}
+for count, line in enumerate(sys.stdin):
+    request = json.loads(line)
+    f, key = request["f"], request.get("key")
+    url = f"http://{request['node']}:8080/{key}"
+    if request.get("type") != "register" or f not in ("read", "write"):
+        response = {"failed": "not implemented"}
+    elif count % 5 == 4 and count > 20 and f == sys.argv[1]:
+        own, response = {}, {"unknown": "timeout", "keep": sys.argv[2] == "keep"}
+    elif f == "write":
+        urllib.request.urlopen(urllib.request.Request(url, b"%d" % request["value"], method="PUT"))
+        own[key], response = request["value"], {"ok": True}
+    else:
+        try:
+            response = {"ok": own[key] if key in own else int(urllib.request.urlopen(url).read())}
+        except urllib.error.HTTPError:
+            response = {"ok": None}
+    print(json.dumps(response), flush=True)
+"#;
+
+#[test]
+#[ignore = "slow: runs a real cluster"]
+fn a_session_lasts_as_long_as_its_client_program() {
+    let Some(squall) = with_delayed_store() else { return };
+    fs::write(squall.dir().join("client.py"), CACHING_CLIENT).expect("a client");
+    for (arguments, code, expected) in [
+        ("write keep", 1, "continued the session of"),
+        ("write replace", 0, "`read-your-writes`"),
+        ("read replace", 0, "`read-your-writes`"),
+    ] {
+        let file = CLUSTER_FILE[..CLUSTER_FILE.find("[http]").expect("a table")].replace(
+            r#"promises = "durable""#,
+            &format!("client = \"python3 client.py {arguments}\""),
+        );
+        fs::write(squall.dir().join("db.toml"), file).expect("a cluster file");
+        let args = ["run", "db.toml", "--workload", "register", "--promises", "read-your-writes"];
+        let output = squall.run(&args);
+        let report = fs::read_to_string(squall.latest().join("report.txt")).expect("a report");
+        let report = report.split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(exit_code(&output) == code && report.contains(expected), "{arguments}: {report}");
+    }
+}

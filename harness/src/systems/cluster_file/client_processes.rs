@@ -4,7 +4,7 @@
 //! processes let the clients go on while the fault is still active.
 
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
@@ -353,10 +353,12 @@ impl ClientProcessPool {
     }
 
     fn spawn(&self) -> ProcessStartResult {
+        static N_SPAWNED: AtomicU64 = AtomicU64::new(0);
         let shell = self.variables.shell(&self.command, &self.path, &self.files);
         Ok(Box::new(ClientProcess {
             lines: LineProcess::spawn(shell, self.log.as_deref())
                 .map_err(|error| format!("cannot start the program: {error}"))?,
+            serial: N_SPAWNED.fetch_add(1, Ordering::Relaxed),
             n_responses: 0,
             keep_alive: false,
             owes_response: false,
@@ -379,6 +381,8 @@ pub(super) type ProcessStartResult = Result<Box<ClientProcess>, String>;
 /// A running client program.
 pub(super) struct ClientProcess {
     lines: LineProcess,
+    /// A number that no other process has.
+    pub(super) serial: u64,
     /// Number of responses read so far.
     n_responses: u64,
     /// Whether the process asked not to be restarted after an unknown outcome, by setting `keep` in

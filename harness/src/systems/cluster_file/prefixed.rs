@@ -45,6 +45,10 @@ impl StoreClient for KeyPrefixingClient {
         self.client.node()
     }
 
+    fn program_serial(&self) -> Option<u64> {
+        self.client.program_serial()
+    }
+
     fn abandon(&mut self) {
         self.client.abandon();
     }

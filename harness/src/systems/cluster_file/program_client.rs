@@ -335,6 +335,11 @@ impl StoreClient for ProgramClient {
         &self.node
     }
 
+    fn program_serial(&self) -> Option<u64> {
+        let ClientProgramState::Ready(process) = &self.worker else { return None };
+        Some(process.serial)
+    }
+
     fn abandon(&mut self) {
         self.abandon_process();
     }

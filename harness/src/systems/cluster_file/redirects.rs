@@ -188,6 +188,11 @@ impl StoreClient for RedirectFollowingClient {
         &self.current.node
     }
 
+    fn program_serial(&self) -> Option<u64> {
+        let MovableClient::Program(client) = &self.client else { return None };
+        client.program_serial()
+    }
+
     fn abandon(&mut self) {
         self.client.at(&self.current).abandon();
     }
