@@ -1,24 +1,29 @@
 //! Checks a history and builds its report. This is the harness's entry point to the checker.
 
+use std::borrow::Cow;
 use std::io::BufReader;
-use std::panic::resume_unwind;
 use std::path::Path;
-use std::thread;
 use std::time::Instant;
 
 use anyhow::Result;
 
+use squall_checker::check::damage::explain_violation;
 use squall_checker::check::{
-    CheckOptions, CheckResult, NodeTraceAvailability, check_history_with, check_interpretations,
+    CheckOptions, CheckResult, NodeTraceAvailability, check_and_choose_interpretation,
+    check_history_with,
 };
+use squall_checker::formats::interpret::HistoryInterpretations;
 use squall_checker::history::History;
+use squall_checker::parallel;
 use squall_checker::trace::NodeTraces;
+use squall_checker::transactions::IsolationLevel;
 use squall_checker::verdict::Verdict;
 
 use crate::codec;
 use crate::options::checking::CheckerArgs;
 use crate::options::history_file::{self, HistoryArgs};
 use crate::plan::RunPlan;
+use crate::report::cause::ViolationDiagnosis;
 use crate::report::stats::RunStats;
 use crate::report::{HtmlReportInputs, Report, ReportSections};
 use crate::results::{RunDirectory, results_error_to_anyhow};
@@ -45,7 +50,8 @@ impl Report {
         options: &CheckOptions<'_>,
         sections: ReportSections,
     ) -> Report {
-        Report::from_check(history, sections, || check_history_with(history, traces, options))
+        let check = || (check_history_with(history, traces, options), Cow::Borrowed(history));
+        Report::from_chosen_history(history, sections, (options, None, false), check)
     }
 
     /// Builds a report from the result of `run_check` and the history's statistics.
@@ -54,21 +60,51 @@ impl Report {
         sections: ReportSections,
         run_check: impl FnOnce() -> CheckResult,
     ) -> Report {
-        if history.operations.len() < PARALLEL_OPERATIONS_MIN {
-            return Report::from_check_result(
-                history,
-                sections,
-                run_check(),
-                RunStats::from_history(history, sections.latencies),
-            );
-        }
+        let check = || (run_check(), Cow::Borrowed(history));
+        Report::from_chosen_history(
+            history,
+            sections,
+            (&CheckOptions::default(), None, false),
+            check,
+        )
+    }
+
+    /// Checks a history file in each way that it can be read.
+    pub(crate) fn from_file(
+        file: &HistoryInterpretations,
+        traces: NodeTraceAvailability<'_>,
+        (options, level): (&CheckOptions<'_>, Option<IsolationLevel>),
+        sections: ReportSections,
+    ) -> Report {
+        let check = || check_and_choose_interpretation(file, traces, options, level);
+        Report::from_chosen_history(
+            &file.main.history,
+            sections,
+            (options, level, !file.initial_is_known),
+            check,
+        )
+    }
+
+    /// Builds a report from the result of `run_check`, which also says how it read `history`. The
+    /// check had these `options` and this isolation `level`.
+    pub(crate) fn from_chosen_history<'a>(
+        history: &'a History,
+        sections: ReportSections,
+        (options, level, initial_state_unknown): (&CheckOptions<'_>, Option<IsolationLevel>, bool),
+        run_check: impl FnOnce() -> (CheckResult, Cow<'a, History>),
+    ) -> Report {
+        let check = || {
+            let (mut result, chosen) = run_check();
+            let account =
+                explain_violation(&chosen, &mut result, (options, level), initial_state_unknown);
+            let cause = ViolationDiagnosis::find(&chosen, &result, &account);
+            ((result, cause), chosen)
+        };
+        let count = || RunStats::from_history(history, sections.latencies);
         // The check and the statistics are independent full passes, so run them in parallel.
-        let (result, numbers) = thread::scope(|scope| {
-            let numbers = scope.spawn(|| RunStats::from_history(history, sections.latencies));
-            let result = run_check();
-            (result, numbers.join().unwrap_or_else(|panic| resume_unwind(panic)))
-        });
-        Report::from_check_result(history, sections, result, numbers)
+        let threads = if history.operations.len() < PARALLEL_OPERATIONS_MIN { 1 } else { 2 };
+        let ((checked, chosen), numbers) = parallel::join(threads, check, count);
+        Report::from_check_result(&chosen, sections, checked, numbers)
     }
 }
 
@@ -150,9 +186,12 @@ fn check_run_until(
     let deadline = options.start_timer();
     let stop = || deadline.has_passed() || until.is_some_and(|until| Instant::now() >= until);
     let options = options.to_check_options(&stop);
-    let mut report = Report::from_check(history, ReportSections::ALL, || {
-        check_interpretations(&interpretations, NodeTraceAvailability::AtHand(&traces), &options)
-    });
+    let mut report = Report::from_file(
+        &interpretations,
+        NodeTraceAvailability::AtHand(&traces),
+        (&options, None),
+        ReportSections::ALL,
+    );
     report.quote_nodes(history, run_dir);
     report.judgement.notes.extend(note_if_server_is_child_process(run_dir));
     let named = run_dir.display_path().display().to_string();
@@ -165,10 +204,8 @@ fn check_run_until(
 pub(crate) fn check_history_file(path: &Path) -> Result<Report> {
     let interpretations =
         history_file::read_history_interpretations(path, &HistoryArgs::default())?;
-    Ok(Report::from_check(&interpretations.main.history, ReportSections::ALL, || {
-        let options = CheckOptions::default();
-        check_interpretations(&interpretations, NodeTraceAvailability::Missing, &options)
-    }))
+    let (traces, options) = (NodeTraceAvailability::Missing, CheckOptions::default());
+    Ok(Report::from_file(&interpretations, traces, (&options, None), ReportSections::ALL))
 }
 
 /// Reads the traces of the run's nodes; the checker reports any defects. Call this after reading

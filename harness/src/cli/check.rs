@@ -1,13 +1,14 @@
 //! Implements `squall check`, which checks a saved history. Every run ends with the same code, so
 //! that both give the same verdict.
 
+use std::borrow::Cow;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use squall_checker::check::{
-    CheckOptions, ModelChoiceSource, NodeTraceAvailability, check_interpretations_at_level,
-    check_transaction_file, check_with_external_model, uses_isolation_checker,
+    CheckOptions, ModelChoiceSource, NodeTraceAvailability, check_transaction_file,
+    check_with_external_model, uses_isolation_checker,
 };
 use squall_checker::history::History;
 use squall_checker::trace::NodeTraces;
@@ -24,7 +25,6 @@ use crate::model_program::{self, ModelProgram};
 use crate::options::checking::{CheckDeadline, CheckerArgs};
 use crate::options::history_file::{self, HistoryArgs, HistoryFileContents};
 use crate::report::hints::{self, ReportingSubcommand};
-use crate::report::stats::RunStats;
 use crate::report::{Report, ReportSections, WitnessLocation, stdout};
 use crate::results::{CheckInput, RunDirectory};
 
@@ -259,6 +259,10 @@ fn read_input(
     Ok(contents)
 }
 
+/// The longest invalid file of transactions that is read again for its damage, which takes several
+/// times as long as its check.
+const RECOUNTED_TRANSACTIONS_MAX: usize = 100_000;
+
 /// Runs the checker. Also returns the history and the nodes' traces, for the pages and proofs.
 fn check_contents(
     contents: HistoryFileContents,
@@ -268,10 +272,19 @@ fn check_contents(
     extent: ReportSections,
 ) -> (Report, History, Option<NodeTraces>) {
     match contents {
-        HistoryFileContents::Transactions(file) => {
-            let (result, history) = check_transaction_file(*file, check_args, level);
-            let numbers = RunStats::from_history(&history, extent.latencies);
-            (Report::from_check_result(&history, extent, result, numbers), history, None)
+        HistoryFileContents::Transactions(file, source) => {
+            let is_short = file.len() <= RECOUNTED_TRANSACTIONS_MAX;
+            let (result, outline) = check_transaction_file(*file, check_args, level);
+            // The outline has no values, without which the damage cannot be counted.
+            let whole =
+                (result.verdict == Verdict::Invalid && is_short).then(|| source.read_again());
+            let history = whole.flatten().unwrap_or(outline);
+            let check = || (result, Cow::Borrowed(&history));
+            (
+                Report::from_chosen_history(&history, extent, (check_args, level, true), check),
+                history,
+                None,
+            )
         }
         HistoryFileContents::History(interpretations) => {
             let history = &interpretations.main.history;
@@ -279,12 +292,12 @@ fn check_contents(
             let traces = node_traces
                 .as_ref()
                 .map_or(NodeTraceAvailability::Missing, NodeTraceAvailability::AtHand);
-            let report = Report::from_check(history, extent, || match program {
-                Some(model) => {
+            let report = match program {
+                Some(model) => Report::from_check(history, extent, || {
                     check_with_external_model(&interpretations, traces, model, &check_args.options)
-                }
-                None => check_interpretations_at_level(&interpretations, traces, check_args, level),
-            });
+                }),
+                None => Report::from_file(&interpretations, traces, (check_args, level), extent),
+            };
             let report = report.with_ignored_fields(interpretations.ignored_fields());
             (report, interpretations.main.history, node_traces)
         }

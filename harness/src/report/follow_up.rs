@@ -67,6 +67,27 @@ impl<'a> FollowUpCommands<'a> {
         self.check_with(&self.report.objects.check_options.clone().with("--budget", budget))
     }
 
+    /// Checks registers that are not linearizable against weaker guarantees: those that held, or
+    /// else `durable` if reads were stale. Also returns when that is useful, as a clause.
+    pub(super) fn weaker_check(&self) -> Option<(&'static str, SquallCommand)> {
+        let cause = &self.report.objects.evidence.cause;
+        let (why, promises) = match &cause.weaker_guarantees.as_ref()?[..] {
+            [] if !cause.damage.has_stale_reads() => return None,
+            [] => ("if the store allows stale reads, check only for lost writes", "durable".into()),
+            kept => ("if the store promises no more, check only what held", kept.join(",")),
+        };
+        let options = self.report.objects.check_options.clone().without(&["--model", "--level"]);
+        // The check may have guessed it.
+        let options = cause.initial.iter().fold(options, |options, it| options.with("--init", it));
+        Some((why, self.check_with(&options)?.option("--promises", promises)))
+    }
+
+    /// Finds the faults that the violation needs, if none stands out.
+    pub(super) fn shrink(&self) -> Option<SquallCommand> {
+        self.report.objects.evidence.cause.describe_open_cause()?;
+        self.replay().map(|_| SquallCommand::new("shrink").path(self.input))
+    }
+
     /// Prints an operation, once `--op` is added. It reads the history as the check did.
     pub(super) fn show(&self) -> SquallCommand {
         let options = self.report.objects.check_options.clone().without(&CHECKER_OPTIONS);

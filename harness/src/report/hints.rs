@@ -89,6 +89,9 @@ fn collect_hints(
             None => format!("try to reproduce the violation: `{replay}`"),
         });
     }
+    hints.extend(commands.weaker_check().map(|(why, check)| format!("{why}: `{check}`")));
+    let shrink = commands.shrink().filter(|_| run_dir.is_none());
+    hints.extend(shrink.map(|it| format!("find the faults that the violation needs: `{it}`")));
     if report.judgement.verdict == Verdict::Invalid
         && run_dir.is_none()
         && let Some(check) = commands.check()

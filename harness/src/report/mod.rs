@@ -212,15 +212,15 @@ fn isolation_violation_picture(
 }
 
 impl Report {
-    /// Assembles the report from a history's check result and statistics.
+    /// Assembles the report from a history's check result, its explanation and the statistics.
     pub(crate) fn from_check_result(
         history: &History,
         sections: ReportSections,
-        mut result: CheckResult,
+        (mut result, cause): (CheckResult, ViolationDiagnosis),
         stats: RunStats,
     ) -> Report {
         let mut objects = CheckedObjects::new(history, &result.examination, sections);
-        objects.evidence.cause = ViolationDiagnosis::find(history, &result);
+        objects.evidence.cause = cause;
         let listings =
             (result.verdict == Verdict::Invalid).then(|| cause::note_on_listings(history));
         objects.evidence.warnings.extend(listings.flatten().map(str::to_owned));

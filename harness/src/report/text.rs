@@ -5,6 +5,7 @@
 //! escaped, as by [`escape_text`].
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use anstyle::{AnsiColor, Style};
 use squall_checker::check::{NO_REAL_TIME_NOTE, RuleFinding, ViolationClass};
@@ -14,6 +15,7 @@ use squall_checker::linearizability::LinearizabilityWitness;
 use squall_checker::verdict::Verdict;
 
 use super::brief::{ParagraphImportance, ReportParagraph};
+use super::cause::DamageTotal;
 use super::formatting::{
     escape_text, format_count, format_fault_count, percent, plural, truncate_chars, wrap_line,
     wrap_text,
@@ -22,6 +24,7 @@ use super::stats::{FaultStats, RunStats};
 use super::strict_disk_rules::STRICT_DISK_RULES_NOTE;
 use super::witness::files::decisive_transactions;
 use super::{Report, TextReportLimits, WitnessLocation, account, known_bugs, losses, roles};
+use crate::command_line::SquallCommand;
 use crate::systems::program::TestedProgram;
 
 /// Maximum number of lines of a witness to print when it is not minimal, and not saved to a file.
@@ -70,8 +73,11 @@ pub(super) fn verdict_paragraphs(
     };
     let (header, result) = (report.header.as_ref(), &report.judgement);
     let is_valid = result.verdict == Verdict::Valid;
+    let cause = &report.objects.evidence.cause;
+    // The line about weaker guarantees takes the place of this one.
+    let has_weaker = cause.weaker_guarantees.iter().any(|it| !it.is_empty());
     add(
-        ParagraphImportance::Context,
+        if has_weaker { ParagraphImportance::OtherFinding } else { ParagraphImportance::Context },
         &[truncate_chars(&describe_run(header, &report.numbers), limits.line_chars)],
     );
     if let Some(roles) = roles::describe_roles(header) {
@@ -98,13 +104,17 @@ pub(super) fn verdict_paragraphs(
         ParagraphImportance::Background,
         linearizability_explanation(report).map(str::to_owned).as_slice(),
     );
-    let cause = &report.objects.evidence.cause;
-    let damage = cause.damage.describe(limits.findings.saturating_sub(1));
-    for (total, windows) in &damage {
-        let windows = windows.iter().map(|window| wrap_text(window, "    ", "      "));
-        let lines =
-            std::iter::once(format!("  {total}:")).chain(windows.map(|it| it.trim_end().into()));
-        add(ParagraphImportance::Verdict, &lines.collect::<Vec<_>>());
+    let is_brief = *limits != TextReportLimits::FULL;
+    let describe_damage = |total: &DamageTotal, prefix: &str| {
+        let details = cause.damage.details(total, limits.findings.saturating_sub(1), is_brief);
+        let head =
+            format!("  {prefix}{}{}", total.describe(), if details.is_empty() { "" } else { ":" });
+        let details =
+            details.iter().map(|it| wrap_text(it, "    ", "      ").trim_end().to_owned());
+        std::iter::once(head).chain(details).collect::<Vec<_>>()
+    };
+    if let Some(total) = cause.damage.lead() {
+        add(ParagraphImportance::Verdict, &describe_damage(total, ""));
     }
     let transactions = decisive_transactions(result);
     let sql = transactions.filter(|it| it.is_sql());
@@ -130,8 +140,21 @@ pub(super) fn verdict_paragraphs(
         };
         add(importance, std::slice::from_ref(line));
     }
-    for line in cause.lines_beyond(&damage) {
+    for line in cause.lines_beyond_damage(is_brief) {
         add(ParagraphImportance::Cause, &[format!("  {line}")]);
+    }
+    if let Some(open) = cause.describe_open_cause().filter(|_| is_brief) {
+        let line = match witness_at {
+            WitnessLocation::Files { witness, .. } => {
+                let run = Path::new(witness).parent().unwrap_or(Path::new("."));
+                format!(
+                    "  {open}; try `{}`",
+                    escape_text(&SquallCommand::new("shrink").path(run).to_string())
+                )
+            }
+            WitnessLocation::Inline => format!("  {open}; `--report` lists the candidates"),
+        };
+        add(ParagraphImportance::Verdict, &[line]);
     }
     if let Some(witness) = &result.witness {
         add(ParagraphImportance::KeyEvidence, &witness_lines(witness, witness_at, limits));
@@ -144,13 +167,27 @@ pub(super) fn verdict_paragraphs(
             &[format!("  evidence: {}{script}", escape_text(witness))],
         );
     }
+    for total in cause.damage.others() {
+        let example = total.further_witness().filter(|it| it.object_type_and_name().1.is_some());
+        let place = example.map(|it| format!(" (for example in {})", it.key_name()));
+        let line = format!("  also, {}{}", total.describe(), place.unwrap_or_default());
+        add(
+            ParagraphImportance::Verdict,
+            &if is_brief { vec![line] } else { describe_damage(total, "also, ") },
+        );
+    }
+    if let Some(line) = cause.describe_weaker_guarantees() {
+        add(
+            if has_weaker { ParagraphImportance::Verdict } else { ParagraphImportance::Note },
+            &[format!("  {line}")],
+        );
+    }
     if let (Some(_), WitnessLocation::Files { spacetime, .. }) = (&report.spacetime, witness_at) {
         let line =
             format!("  diagram of the messages around the violation: {}", escape_text(spacetime));
         add(ParagraphImportance::Note, &[line]);
     }
     for quotation in &report.objects.evidence.quotations {
-        let is_brief = *limits != TextReportLimits::FULL;
         add(ParagraphImportance::Verdict, &quotation.verdict_lines(is_brief));
     }
     add(ParagraphImportance::Verdict, &known_bugs::report_lines(report));

@@ -7,6 +7,7 @@ mod common;
 mod anomalies;
 mod client_programs;
 mod compose;
+mod damage;
 mod defaults;
 mod documents;
 mod downloads;

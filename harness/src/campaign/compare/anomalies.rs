@@ -59,10 +59,9 @@ fn strengthen_guarantee(workload: &str, fields: &mut Map<String, Value>) {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
-    use squall_checker::check::timeline::Timeline;
+    use squall_checker::check::damage::Damage;
 
     use super::*;
-    use crate::report::cause::misses::MissedWrites;
 
     /// Adds 1 and 2 to a set without a guarantee, reads `early`, and finally reads `last`.
     fn history(early: &[u64], last: &[u64]) -> History {
@@ -91,10 +90,10 @@ mod tests {
     fn stale_reads_and_lost_elements_are_told_apart() {
         let count = |early: &[u64], last: &[u64]| {
             let history = history(early, last);
-            let sets = MissedWrites::find(&history, &Timeline::from_history(&history), |_| false);
+            let sets = Damage::count(&history);
             (
                 sets.collection_reads.1,
-                sets.n_lost(),
+                sets.lost().count(),
                 find_allowed_anomaly(history.clone()).is_some(),
             )
         };

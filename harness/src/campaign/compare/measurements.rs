@@ -6,6 +6,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 use squall_checker::check::assertions::AssertionOutcome;
+use squall_checker::check::damage::Damage;
 use squall_checker::check::evidence::RunEvidence;
 use squall_checker::check::timeline::Timeline;
 use squall_checker::history::History;
@@ -25,7 +26,6 @@ use super::trace_metrics::TraceMetrics;
 use crate::campaign::JobAccount;
 use crate::campaign::compare::load::LatencySummary;
 use crate::codec;
-use crate::report::cause::misses::MissedWrites;
 use crate::report::debug_build;
 use crate::report::outages::{OutageStats, Outages};
 use crate::report::stats::{RunStats, TimeToFirstSuccess};
@@ -229,7 +229,7 @@ pub(crate) struct StaleReadBucket {
 }
 
 impl StalenessMetrics {
-    fn from_history(history: &History, timeline: &Timeline) -> StalenessMetrics {
+    fn from_history(history: &History) -> StalenessMetrics {
         let written = without_ambiguous_keys(history);
         let registers = RegistersByKey::new(written.as_ref().unwrap_or(history));
         let (reads, gaps) = (stale_reads(&registers), delta_gamma(&registers));
@@ -241,14 +241,14 @@ impl StalenessMetrics {
             reads: range.reads,
             stale: range.stale,
         });
-        let missed = MissedWrites::find(history, timeline, |_| false);
+        let missed = Damage::count(history);
         StalenessMetrics {
             violations: gaps.gamma_ns.len() as u64 + gaps.lost_writes + impossible_reads,
             reads: reads.all + missed.collection_reads.0,
             stale_reads: reads.stale + missed.collection_reads.1,
             missed: reads.missed,
             visibility: buckets.collect(),
-            lost_writes: missed.n_lost(),
+            lost_writes: missed.lost().count() as u64,
             unseen_writes: gaps.lost_writes,
             impossible_reads,
             k: match atomicity(&registers) {
@@ -381,7 +381,7 @@ fn measure_history(history: &History, trace_metrics: TraceMetrics) -> RunMeasure
             .filter(|it| is_unverified(it))
             .map(|it| it.kind.clone())
             .collect(),
-        staleness: StalenessMetrics::from_history(history, &timeline),
+        staleness: StalenessMetrics::from_history(history),
         read: load.latency_summary("read"),
         write: load.latency_summary("write"),
         per_second: load.throughput(),

@@ -33,7 +33,12 @@ impl ShrinkHint {
         let verdict: Value = codec::from_json(&read(dir.verdict())).unwrap_or_default();
         let reported_ns =
             verdict["broke_ns"][1].as_u64().filter(|_| plan.system.driver().is_some());
-        let last_ns = last_operation_ns(&read(dir.witness_history())).or(reported_ns);
+        // The proof of a loss ends with a final read, but an earlier one may have revealed it.
+        let lost = &verdict["damage"]["lost_writes"];
+        let is_shown = lost["counterexample"]["sentence"] == verdict["witness"]["sentence"];
+        let found_ns = lost["windows"][0]["found_ns"].as_u64().filter(|_| is_shown);
+        let last_ns =
+            found_ns.or_else(|| last_operation_ns(&read(dir.witness_history()))).or(reported_ns);
         let proved_ms = last_ns.and_then(|last_ns| {
             let history = read(dir.history());
             let phases: Vec<&str> = history.lines().filter(|it| it.contains("\"phase\"")).collect();

@@ -104,6 +104,9 @@ pub(in crate::report) struct SuspectFault {
     pub(super) kind: String,
     target: String,
     from_ns: u64,
+    /// When it was requested, from which on it may have had an effect.
+    #[serde(skip)]
+    asked_ns: u64,
     /// When the heal was requested. As everywhere in a report, the fault is active until then.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) to_ns: Option<u64>,
@@ -115,6 +118,9 @@ pub(in crate::report) struct FaultAttribution {
     /// The fault that the evidence singles out.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(in crate::report) likely_fault: Option<SuspectFault>,
+    /// The fault that kept the lost writes from the node that the likely fault then promoted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    held_back_by: Option<SuspectFault>,
     /// Otherwise the faults that fit, best first. Empty if the violation began before any fault.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(in crate::report) candidate_faults: Vec<SuspectFault>,
@@ -130,6 +136,8 @@ pub(super) struct RunFaults<'a> {
     serving: BTreeSet<&'a str>,
     /// For each node, when it gave its answers.
     answers_ns: BTreeMap<&'a str, Vec<u64>>,
+    /// For each node, when it said whether it leads.
+    claims: BTreeMap<&'a str, Vec<(u64, bool)>>,
     /// Whether the history says which faults there were.
     pub(super) are_recorded: bool,
 }
@@ -155,7 +163,12 @@ impl<'a> RunFaults<'a> {
         let roles: Vec<RecordedRole> = roles.collect();
         let is_peer = |node: &&str| roles.is_empty() || roles.iter().any(|it| it.contains(node));
         serving.extend(claims.iter().map(|it| it.1.node).filter(is_peer));
+        let mut by_node: BTreeMap<&str, Vec<(u64, bool)>> = BTreeMap::new();
+        claims
+            .iter()
+            .for_each(|(ns, it)| by_node.entry(it.node).or_default().push((*ns, it.leads)));
         RunFaults {
+            claims: by_node,
             faults: faults.collect(),
             takeovers: find_takeovers(history),
             serving,
@@ -166,6 +179,11 @@ impl<'a> RunFaults<'a> {
 
     pub(super) fn begun_by(&self, time_ns: u64) -> impl Iterator<Item = &'a InjectionRecord> {
         self.faults.iter().copied().filter(move |fault| start_ns(fault).0 <= time_ns)
+    }
+
+    pub(super) fn claims_to_lead(&self, node: &str, time_ns: u64) -> bool {
+        let claims = self.claims.get(node).map_or(&[][..], Vec::as_slice);
+        claims[..claims.partition_point(|it| it.0 <= time_ns)].last().is_some_and(|it| it.1)
     }
 
     /// Names the fault behind one violation. If it may be a loss or a stale read, it has two `sites`.
@@ -179,18 +197,72 @@ impl<'a> RunFaults<'a> {
         let n_close = weighed.iter().filter(|(weight, _)| weight * MARGIN > best).count();
         let is_recent = site.written_ns <= self.recovery_ns(first).1.saturating_add(LINGER_NS)
             || self.takeovers.iter().any(|it| has_deposed(first, it));
-        let is_clear = n_close == 1 && best >= WEIGHT_MIN && is_recent;
+        // Faults that last long fit no edge of the damage, and may still be what it needs.
+        let is_lasting = |it: &InjectionRecord| {
+            (is_background(it) || is_clock(it))
+                && end_ns(it).1 >= site.written_ns
+                && start_ns(it).0 <= site.affected_ns.1.saturating_add(LAG_NS)
+        };
+        let is_outlasted = end_ns(first).1 < site.written_ns
+            && !self.takeovers.iter().any(|it| has_deposed(first, it))
+            && weighed.iter().any(|(_, it)| {
+                is_clock(it) && is_lasting(it) && start_ns(it).0 >= start_ns(first).0
+            });
+        let is_clear = n_close == 1 && best >= WEIGHT_MIN && is_recent && !is_outlasted;
         // A list must not omit the cause, so it also has the faults that fit less well.
-        let listed =
-            weighed.iter().filter(|(weight, _)| !is_clear && weight * MARGIN * MARGIN > best);
+        let listed = weighed.iter().enumerate().filter(|(rank, (weight, it))| {
+            !is_clear
+                && (*rank < CANDIDATES_MAX && weight * MARGIN * MARGIN > best || is_lasting(it))
+        });
         FaultAttribution {
             likely_fault: is_clear.then(|| SuspectFault::new(first)),
-            candidate_faults: listed
-                .take(CANDIDATES_MAX)
-                .map(|it| SuspectFault::new(it.1))
-                .collect(),
+            held_back_by: None,
+            candidate_faults: listed.map(|(_, it)| SuspectFault::new(it.1)).collect(),
             leader_change: self.find_leader_change(site, is_clear.then_some(first)).cloned(),
         }
+    }
+
+    /// Returns the fault that deposed the leader: the last one that hit it, if possible not merely
+    /// a slow link.
+    pub(super) fn deposer(&self, takeover: &LeaderTakeover) -> Option<&'a InjectionRecord> {
+        let all = self.faults.iter().copied().filter(|it| has_deposed(it, takeover));
+        all.max_by_key(|it| (!is_background(it) && !is_clock(it), start_ns(it)))
+    }
+
+    /// Names the faults behind the writes that `takeover` lost. If they began to vanish before the
+    /// leader was deposed, another fault may have held its successor back.
+    pub(super) fn attribute_failover(
+        &self,
+        site: &ViolationSite<'_>,
+        takeover: &LeaderTakeover,
+    ) -> FaultAttribution {
+        let deposer = self.deposer(takeover);
+        let holders = self.begun_by(site.written_ns.saturating_add(LAG_NS)).filter(|it| {
+            let began_ns = start_ns(it).0.max(site.written_ns).saturating_add(LAG_NS / 3);
+            deposer.is_some_and(|deposer| began_ns < start_ns(deposer).0)
+                && site.written_ns <= self.recovery_ns(it).1
+                && is_on_node(it, &takeover.to)
+                && !is_clock(it)
+        });
+        let holder =
+            holders.min_by_key(|it| (is_background(it), start_ns(it).0.abs_diff(site.written_ns)));
+        let leader_change = Some(takeover.clone());
+        // Of several faults on the leader, the first may already have sealed the loss.
+        let rivals = self
+            .faults
+            .iter()
+            .filter(|it| has_deposed(it, takeover) && !is_background(it) && !is_clock(it));
+        if holder.is_none()
+            && (rivals.count() != 1 || deposer.is_some_and(|it| start_ns(it).0 > site.found_ns))
+        {
+            return FaultAttribution {
+                leader_change,
+                ..self.attribute(std::slice::from_ref(site))
+            };
+        }
+        let (likely_fault, held_back_by) =
+            (deposer.map(SuspectFault::new), holder.map(SuspectFault::new));
+        FaultAttribution { likely_fault, held_back_by, candidate_faults: Vec::new(), leader_change }
     }
 
     /// Returns the first leader change during the violation that involves its nodes or its fault.
@@ -256,12 +328,13 @@ impl<'a> RunFaults<'a> {
             near_if(is_before(end.0, time_ns), end, time_ns) / (1.0 + delay_s)
         };
         let lingers = 1.5 * after(first_ns).max(0.7 * after(site.written_ns));
-        let is_background = BACKGROUND_KINDS.contains(&&*fault.kind);
         // How likely each kind is to destroy, to spoil and to linger. A stopped node spoils nothing.
         let likelihoods = match family {
             // One that is aimed at the leader may have deposed it.
-            _ if is_background && has_failover && targets(fault).len() == 1 => [0.3, 0.3, 0.3],
-            _ if is_background => [0.01, 0.03, 0.01],
+            _ if is_background(fault) && has_failover && targets(fault).len() == 1 => {
+                [0.3, 0.3, 0.3]
+            }
+            _ if is_background(fault) => [0.01, 0.03, 0.01],
             _ if has_failover => [2.0, 2.0, 2.0],
             FaultNeed::Clock => [0.03, 0.1, 0.03],
             FaultNeed::Network => [0.65, 1.0, 0.7],
@@ -270,7 +343,8 @@ impl<'a> RunFaults<'a> {
             _ => [0.75, 1.0, 0.5],
         };
         // Writes that were read and then vanished together were destroyed, unless a lone node kept them.
-        let gradual = if site.is_sudden && site.is_spread { 0.08 } else { 1.0 };
+        let is_not_split = site.is_spread || site.other_nodes == site.nodes;
+        let gradual = if site.is_sudden && is_not_split { 0.08 } else { 1.0 };
         let fits = [if site.is_loss { destroys } else { 0.0 }, gradual * spoils, gradual * lingers];
         let timing: f64 =
             fits.iter().zip(likelihoods).map(|(fit, likelihood)| fit * likelihood).sum();
@@ -303,6 +377,14 @@ impl<'a> RunFaults<'a> {
             false => 0.1,
         }
     }
+}
+
+fn is_background(fault: &InjectionRecord) -> bool {
+    BACKGROUND_KINDS.contains(&&*fault.kind)
+}
+
+fn is_clock(fault: &InjectionRecord) -> bool {
+    FaultNeed::candidates_for(&fault.kind)[0] == FaultNeed::Clock
 }
 
 /// Returns whether the fault hit a leader that was replaced before the fault was long over.
@@ -363,6 +445,7 @@ impl SuspectFault {
                 fault.resolved.as_ref(),
             ),
             from_ns: start_ns(fault).1,
+            asked_ns: start_ns(fault).0,
             to_ns: fault.heal_asked_ns.or(fault.healed_ns),
         }
     }
@@ -385,6 +468,11 @@ impl FaultAttribution {
         both.is_some_and(|(own, other)| own.time_ns > other.time_ns)
     }
 
+    pub(super) fn has_same_failover(&self, other: &FaultAttribution) -> bool {
+        let is_named = self.likely_fault.iter().any(|own| other.suspects().any(|it| it == own));
+        is_named && self.leader_change == other.leader_change
+    }
+
     pub(super) fn has_same_suspects(&self, later: &FaultAttribution) -> bool {
         let ids = |it: &FaultAttribution| BTreeSet::from_iter(it.suspects().map(|fault| fault.id));
         ids(self) == ids(later) && !later.has_later_failover_than(self)
@@ -392,11 +480,30 @@ impl FaultAttribution {
 
     /// Returns the faults that are named, best first.
     pub(in crate::report) fn suspects(&self) -> impl Iterator<Item = &SuspectFault> {
-        self.likely_fault.iter().chain(&self.candidate_faults)
+        self.likely_fault.iter().chain(&self.held_back_by).chain(&self.candidate_faults)
+    }
+
+    /// Returns whether all faults that are named had begun by `time_ns`.
+    pub(super) fn began_by(&self, time_ns: u64) -> bool {
+        self.suspects().all(|fault| fault.asked_ns <= time_ns)
+    }
+
+    /// Returns whether faults may be to blame, but none is singled out.
+    pub(super) fn is_open(&self) -> bool {
+        !self.candidate_faults.is_empty()
     }
 
     pub(super) fn describe(&self) -> String {
         let faults: Vec<String> = self.suspects().map(SuspectFault::describe).collect();
+        if let ([deposer, holder], Some(change), Some(_)) =
+            (&faults[..], &self.leader_change, &self.held_back_by)
+        {
+            let to = printable(&change.to, NAME_CHARS_MAX);
+            return format!(
+                "likely causes: {holder} held {to} back, and {deposer} promoted it; {}",
+                change.describe()
+            );
+        }
         let text = match (&self.likely_fault, faults.join(", ")) {
             (Some(_), fault) => format!("likely cause: {fault}"),
             (None, none) if none.is_empty() => "it began before any fault".to_owned(),

@@ -1,37 +1,32 @@
-//! Explains a violation: how much was lost or stale, what became of the write that the counterexample
-//! misses, and which fault is to blame.
+//! Explains a violation: it puts the checker's account of the damage into words, and finds the
+//! fault that is to blame.
 //!
-//! The counterexample proves the violation; the explanation is read from the whole history. It is
-//! kept apart from the findings, because campaigns group failures by the findings' messages.
+//! The explanation is kept apart from the findings, because campaigns group failures by the
+//! findings' messages.
 
-mod accesses;
 mod damage;
-mod fate;
 mod fault;
-pub(crate) mod misses;
 mod requests;
 mod symptoms;
 mod takeovers;
 #[cfg(test)]
 mod tests;
+mod windows;
 mod wording;
 
-use std::collections::HashSet;
-
 use serde::Serialize;
+use squall_checker::check::damage::{FollowedWrite, MissOutcome, ViolationAccount, WriteFate};
 use squall_checker::check::timeline::Timeline;
 use squall_checker::check::{CheckResult, ViolationClass};
 use squall_checker::history::History;
 use squall_checker::history::operation::{OpFunction, Operation, Outcome};
-use squall_checker::history::parts::PARTS;
-use squall_checker::linearizability::{LinearizabilityWitness, ObjectResult};
+use squall_checker::history::register_effect::attempted_value;
+use squall_checker::linearizability::LinearizabilityWitness;
 use squall_checker::model::{ModelChoice, RegisterGuarantees};
 use squall_checker::verdict::Verdict;
 
-pub(super) use self::damage::HistoryDamage;
-use self::fate::FollowedWrite;
+pub(super) use self::damage::{DamageTotal, HistoryDamage};
 use self::fault::{FaultAttribution, RunFaults, ViolationSite};
-use self::misses::{MissOutcome, MissedWrite, MissedWrites};
 pub(super) use self::requests::note_on_listings;
 pub(crate) use self::requests::{LISTING_EVENT, REDIRECT_EVENT};
 use super::violation_time::violation_span_ns;
@@ -44,7 +39,7 @@ const SAME_WINDOW_NS: u64 = 1_000_000_000;
 /// The explanation of the violation that decided the verdict. The sentences are in lower case,
 /// without a full stop, and with untrusted text escaped.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-pub(super) struct ViolationDiagnosis {
+pub(crate) struct ViolationDiagnosis {
     /// Says which nodes were involved, and whether a write is lost or a value was stale.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) nodes: Option<String>,
@@ -56,6 +51,12 @@ pub(super) struct ViolationDiagnosis {
     pub(super) fault: Option<String>,
     #[serde(flatten)]
     pub(super) attribution: FaultAttribution,
+    /// If registers are not linearizable, the weaker guarantees that they kept.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) weaker_guarantees: Option<Vec<&'static str>>,
+    /// The initial value with which they were checked, as JSON text.
+    #[serde(skip)]
+    pub(super) initial: Option<String>,
     #[serde(skip)]
     pub(super) damage: HistoryDamage,
     /// Whether the history shows that the write of the counterexample was not lost.
@@ -67,47 +68,41 @@ pub(super) struct ViolationDiagnosis {
 }
 
 impl ViolationDiagnosis {
-    /// Explains the violation in `result`. The explanation is empty if there is no violation, or if
-    /// the history says nothing about it.
-    pub(super) fn find(history: &History, result: &CheckResult) -> ViolationDiagnosis {
+    /// Explains the violation in `result`, of which the checker gave `account`. The explanation is
+    /// empty if there is no violation, or if the history says nothing about it.
+    pub(crate) fn find(
+        history: &History,
+        result: &CheckResult,
+        account: &ViolationAccount<'_>,
+    ) -> ViolationDiagnosis {
         if result.verdict != Verdict::Invalid {
             return ViolationDiagnosis::default();
         }
         let timeline = super::roles::report_timeline(history);
-        let (faults, mut misses) =
-            (RunFaults::new(history, &timeline), find_misses(history, &timeline, result));
+        let faults = RunFaults::new(history, &timeline);
         let transactions = decisive_transactions(result);
         let cited = match (&result.witness, transactions) {
-            (Some(witness), _) => cited_operations(history, witness),
+            (Some(witness), _) => witness.cited(history),
             (None, violation) => (violation.iter().flat_map(|it| &it.transactions))
                 .filter_map(|it| {
-                    operation_on_line(
-                        history,
-                        it.transaction.lines[0].into(),
-                        it.transaction.process,
-                    )
+                    history
+                        .operation_on_line(it.transaction.lines[0].into(), it.transaction.process)
                 })
                 .collect(),
         };
-        let objects = result.witness.iter().flat_map(|witness| {
-            accesses::accesses_of_witness(history, &result.examination, witness, &cited)
-        });
-        let objects: Vec<_> = objects.collect();
-        let missed = objects.iter().find_map(|it| fate::find_missed_write(it, &misses, &cited));
-        if let Some(miss) = missed.as_ref().and_then(FollowedWrite::as_stale_read) {
-            misses.include_stale(miss);
-        }
-        let mut damage = HistoryDamage::new(history, &faults, &misses);
+        let (missed, mut damage) =
+            (&account.followed, HistoryDamage::new(history, &faults, account));
         let is_lost_write = missed.as_ref().is_some_and(|missed| missed.fate.is_lost());
         // Weaker guarantees allow stale reads.
-        if missed.is_none() && transactions.is_some_and(|it| it.anomaly != "stale read")
+        if missed.is_none() && transactions.is_some_and(|it| !it.anomaly.starts_with("stale read"))
             || !promises_fresh_reads(result)
                 && (is_lost_write || result.examination.model.register_guarantees().is_some())
         {
             damage.stale_reads = None;
         }
-        let revealing = missed.as_ref().map(|it| it.read.operation);
-        let revealing = revealing.or_else(|| revealing_operation(result.witness.as_ref()?, &cited));
+        let revealing = missed.as_ref().map(|it| it.miss.read);
+        let revealing =
+            revealing.or_else(|| revealing_operation(history, result.witness.as_ref()?, &cited));
         let sites = match &missed {
             Some(missed) => sites_of_missed_write(history, missed),
             None => {
@@ -115,16 +110,23 @@ impl ViolationDiagnosis {
             }
         };
         let site = sites.first();
+        let lost =
+            transactions.and_then(|_| account.damage.lost().find(|it| cited.contains(&it.write)));
         // The window of the counterexample has more evidence than the counterexample alone.
         let window = match &missed {
             Some(it) if is_lost_write => {
-                damage.lost_windows().find(|window| window.is_near(it.write.operation, 0))
+                damage.lost_windows().find(|window| window.is_near(it.miss.write, 0))
             }
-            Some(it) => damage.stale_windows().find(|window| window.is_near(it.read.operation, 0)),
+            Some(it) => damage.stale_windows().find(|window| window.is_near(it.miss.read, 0)),
+            None if lost.is_some() => damage
+                .lost_windows()
+                .find(|window| lost.is_some_and(|it| window.is_near(it.write, 0))),
             None => (damage.lost_updates.iter().chain(damage.stale_windows()))
                 .find(|window| revealing.is_some_and(|it| window.is_near(it, SAME_WINDOW_NS))),
         };
-        let attribution = window.map(|window| window.cause.clone());
+        let found_ns = revealing.map(returned_ns).or(site.map(|it| it.found_ns));
+        let is_in_time = |it: &FaultAttribution| found_ns.is_none_or(|ns| it.began_by(ns));
+        let attribution = window.map(|window| window.cause.clone()).filter(is_in_time);
         let attribution = attribution
             .or_else(|| Some(faults.attribute(Some(&sites).filter(|it| !it.is_empty())?)));
         let is_in_history = result.witness.is_some() || transactions.is_some();
@@ -140,12 +142,15 @@ impl ViolationDiagnosis {
                     sentence: None,
                 }];
             };
-            let shapes = symptoms::shapes_of_witness(result, missed.as_ref(), &cited);
+            let is_unwritten =
+                damage.unwritten_values.as_ref().is_some_and(DamageTotal::is_decisive);
+            let shapes =
+                symptoms::shapes_of_witness(result, missed.as_ref(), (&cited, is_unwritten));
             symptoms::find_symptoms((&faults, &damage), result, Symptom { shapes, needs })
         });
         ViolationDiagnosis {
-            nodes: match &missed {
-                Some(missed) => wording::describe_missed_write(missed),
+            nodes: match missed.as_ref().filter(|it| !it.is_ambiguous) {
+                Some(missed) => wording::describe_missed_write(history, missed),
                 None => revealing.and_then(|it| wording::describe_nodes(history, it, &cited)),
             },
             requests: requests::describe_requests(history, &cited),
@@ -157,13 +162,19 @@ impl ViolationDiagnosis {
             },
             attribution: attribution.unwrap_or_default(),
             symptoms: symptoms.unwrap_or_default(),
+            weaker_guarantees: account
+                .weaker_guarantees
+                .map(|kept| kept.iter().flat_map(|it| it.name().split(' ')).collect()),
+            initial: history.initial.as_deref().map(str::to_owned),
             damage,
-            is_stale_read: missed.is_some_and(|missed| missed.fate == fate::WriteFate::Kept),
+            is_stale_read: missed.as_ref().is_some_and(|missed| {
+                missed.miss.outcome == MissOutcome::Kept && !missed.is_ambiguous
+            }),
         }
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.lines().next().is_none()
+        self.lines().next().is_none() && self.weaker_guarantees.is_none()
     }
 
     /// Returns the sentences about the counterexample, one per line.
@@ -171,13 +182,39 @@ impl ViolationDiagnosis {
         self.nodes.iter().chain(&self.requests).chain(&self.fault).map(String::as_str)
     }
 
-    /// Returns those of the [`ViolationDiagnosis::lines`] that `shown` does not already end with.
-    pub(super) fn lines_beyond<'a>(
-        &'a self,
-        shown: &'a [(String, Vec<String>)],
-    ) -> impl Iterator<Item = &'a str> {
-        self.lines().filter(|line| !shown.iter().flat_map(|it| &it.1).any(|it| it.ends_with(line)))
+    /// Returns those of the [`ViolationDiagnosis::lines`] that the windows of the damage do not
+    /// already have. The `is_brief` ones name no candidates.
+    pub(super) fn lines_beyond_damage(&self, is_brief: bool) -> impl Iterator<Item = &str> {
+        let mut windows = self.damage.lead().into_iter().flat_map(|it| &it.windows);
+        let is_known = windows.any(|it| it.cause == self.attribution) && self.damage.has_faults;
+        let fault = self
+            .fault
+            .iter()
+            .filter(move |_| !is_known && !(is_brief && self.attribution.is_open()));
+        self.nodes.iter().chain(&self.requests).chain(fault).map(String::as_str)
     }
+
+    /// Returns a sentence for a brief report, if it leaves out candidates for the cause.
+    pub(super) fn describe_open_cause(&self) -> Option<&'static str> {
+        let windows = self.damage.lead().into_iter().flat_map(|it| &it.windows);
+        let causes: Vec<_> = windows.map(|it| &it.cause).chain([&self.attribution]).collect();
+        causes.iter().any(|it| it.is_open()).then(|| match causes.iter().all(|it| it.is_open()) {
+            true => "no fault stands out",
+            false => "for the rest, no fault stands out",
+        })
+    }
+
+    /// Says which weaker guarantees held, if registers are not linearizable.
+    pub(super) fn describe_weaker_guarantees(&self) -> Option<String> {
+        Some(match &self.weaker_guarantees.as_ref()?[..] {
+            [] => "none of the weaker guarantees for registers could be confirmed".to_owned(),
+            kept => format!("weaker guarantees held: `--promises {}`", kept.join(",")),
+        })
+    }
+}
+
+fn returned_ns(operation: &Operation) -> u64 {
+    operation.returned_ns().unwrap_or(operation.invoked_ns)
 }
 
 /// Returns false for the models that allow stale reads.
@@ -189,45 +226,16 @@ fn promises_fresh_reads(result: &CheckResult) -> bool {
     }
 }
 
-/// Finds the missed writes, unless the history may not show every change of its objects.
-fn find_misses<'a>(
-    history: &'a History,
-    timeline: &Timeline,
-    result: &CheckResult,
-) -> MissedWrites<'a> {
-    let examination = &result.examination;
-    if examination.uses_external_model() || history.unexportable_field().is_some() {
-        return MissedWrites::default();
-    }
-    // The objects of a mixed workload refer to a part of the history.
-    let is_mixed = history.header.as_ref().is_some_and(|it| it.extra.contains_key(PARTS));
-    let valid = examination.objects.iter().filter_map(|object| match object {
-        ObjectResult::Register(key) if !is_mixed && object.verdict() == Verdict::Valid => {
-            Some(key.key)
-        }
-        _ => None,
-    });
-    let valid: HashSet<_> = valid.collect();
-    // Small histories are examined whole, because the writes that survived delimit the windows.
-    let is_large = history.operations.len() > 200_000;
-    let mut misses =
-        MissedWrites::find(history, timeline, |it| is_large && valid.contains(&it.key));
-    misses.may_hide_losses |= is_large && !valid.is_empty();
-    misses
-}
-
 fn sites_of_missed_write<'a>(
     history: &'a History,
     missed: &FollowedWrite<'_>,
 ) -> Vec<ViolationSite<'a>> {
-    let (write, read) = (missed.write.operation, missed.read.operation);
-    let miss =
-        [MissedWrite { write, intact_ns: write.invoked_ns, read, outcome: MissOutcome::Undecided }];
-    let readings = [(false, !missed.fate.is_lost()), (true, missed.fate != fate::WriteFate::Kept)];
+    let miss = [missed.miss];
+    let readings = [(false, !missed.fate.is_lost()), (true, missed.fate != WriteFate::Kept)];
     readings
         .iter()
         .filter(|it| it.1)
-        .map(|it| damage::site_of_misses(history, &miss, it.0))
+        .map(|it| windows::site_of_misses(history, &miss, it.0))
         .collect()
 }
 
@@ -265,23 +273,9 @@ fn site_of_finding<'a>(
     })
 }
 
-fn operation_on_line(history: &History, line: u64, process: u64) -> Option<&Operation> {
-    let from = history.operations.partition_point(|it| it.invoke_line() < line);
-    let on_line = history.operations[from..].iter().take_while(|it| it.invoke_line() == line);
-    on_line.into_iter().find(|it| it.process == process)
-}
-
-/// Looks up the operations of `witness`.
-fn cited_operations<'a>(
-    history: &'a History,
-    witness: &LinearizabilityWitness,
-) -> Vec<&'a Operation> {
-    let rows = witness.operations.iter().filter(|row| row.folded == 0);
-    rows.filter_map(|row| operation_on_line(history, row.invoke_line, row.process)).collect()
-}
-
 /// Returns the operation of a witness whose result revealed the violation.
 fn revealing_operation<'a>(
+    history: &History,
     witness: &LinearizabilityWitness,
     cited: &[&'a Operation],
 ) -> Option<&'a Operation> {
@@ -289,6 +283,20 @@ fn revealing_operation<'a>(
     if let Some(failing) = &witness.heart {
         return cited.clone().find(|it| it.invoke_line() == failing.line);
     }
-    let with_result = cited.filter(|it| it.f != OpFunction::Write && it.returned_ns().is_some());
+    // A failed compare-and-set whose value another operation found is cited as a write.
+    let is_read = |value| {
+        cited.clone().any(|it| {
+            let expected = history
+                .values
+                .pair(it.argument)
+                .filter(|_| it.f == OpFunction::Cas && it.outcome != Outcome::Fail);
+            expected.map(|it| it.0).or(it.observed()) == Some(value) && it.f != OpFunction::Write
+        })
+    };
+    let is_write = |it: &Operation| {
+        it.f == OpFunction::Write
+            || it.outcome == Outcome::Fail && attempted_value(history, it).is_some_and(is_read)
+    };
+    let with_result = cited.clone().filter(|it| !is_write(it) && it.returned_ns().is_some());
     with_result.max_by_key(|it| (it.outcome == Outcome::Fail, it.returned_ns()))
 }

@@ -1,15 +1,16 @@
 //! Finds the symptoms by which campaigns tell a run's violations apart.
 //!
-//! The report shows only the earliest violation. A frequent bug would thereby hide all others, so the
+//! The verdict has only one counterexample. A frequent bug would thereby hide all others, so the
 //! symptoms come from the whole history.
 
 use squall_checker::check::CheckResult;
+use squall_checker::check::damage::{FollowedWrite, WriteFate};
 use squall_checker::history::operation::{OpFunction, Operation, Outcome};
-use squall_checker::linearizability::{Certificate, ObjectResult, first_object_violation};
+use squall_checker::linearizability::{Certificate, ObjectResult};
 
-use super::damage::{DamageWindow, HistoryDamage};
-use super::fate::{FollowedWrite, WriteFate};
+use super::damage::{DamageTotal, HistoryDamage};
 use super::fault::{FaultAttribution, RunFaults};
+use super::windows::DamageWindow;
 use crate::results::symptom::AnomalyShape::{
     self, AbortedRead, LostUpdate, LostWrite, StaleRead, UnwrittenValue, WrongResult,
 };
@@ -51,10 +52,21 @@ fn shape_of_certificate(object: &ObjectResult) -> Option<AnomalyShape> {
 pub(super) fn shapes_of_witness(
     result: &CheckResult,
     missed: Option<&FollowedWrite<'_>>,
-    cited: &[&Operation],
+    (cited, has_unwritten_value): (&[&Operation], bool),
 ) -> Vec<AnomalyShape> {
-    let certified =
-        first_object_violation(&result.examination.objects).and_then(shape_of_certificate);
+    let key = cited.first().map(|it| it.key);
+    let own = result.examination.objects.iter().find(|it| Some(it.key()) == key);
+    // The certificate is that of the key's earliest violation, which need not be the one shown.
+    let is_shown = |it: &AnomalyShape| *it == LostUpdate || missed.is_none();
+    let certified = match result.witness.as_ref().filter(|_| has_unwritten_value) {
+        Some(_)
+            if cited.iter().any(|it| it.outcome == Outcome::Fail && it.observed().is_none()) =>
+        {
+            Some(AbortedRead)
+        }
+        Some(_) => Some(UnwrittenValue),
+        None => own.and_then(shape_of_certificate).filter(is_shown),
+    };
     let is_update = |it: &&Operation| {
         matches!(it.f, OpFunction::Write | OpFunction::Cas) && it.outcome == Outcome::Ok
     };
@@ -99,14 +111,13 @@ pub(super) fn find_symptoms(
         .copied()
         .find(is_distinct)
         .or_else(|| shown.shapes.iter().find_map(root));
-    let texts = damage.describe(0);
     let mut further = Vec::new();
     for (shape, window) in &distinct {
         let needs = possible_needs(faults, &window.cause, window.found_ns);
         let symptom = Symptom { shapes: vec![*shape], needs };
         let sentence = match shape {
-            LostWrite => texts.first().map(|it| it.0.clone()),
-            StaleRead => texts.last().map(|it| it.0.clone()),
+            LostWrite => damage.lost_writes.as_ref().map(DamageTotal::describe),
+            StaleRead => damage.stale_reads.as_ref().map(DamageTotal::describe),
             _ => Some("two compare-and-sets replaced the same value".into()),
         };
         match own == Some(*shape) {

@@ -19,6 +19,9 @@ pub(super) struct LeaderTakeover {
     /// When the former leader was first seen not to lead, or else `time_ns`.
     #[serde(skip)]
     pub(super) vacant_ns: u64,
+    /// Whether the store has other leaders too, in other roles or groups.
+    #[serde(skip)]
+    pub(super) is_of_group: bool,
 }
 
 impl LeaderTakeover {
@@ -53,6 +56,7 @@ pub(super) fn find_takeovers(history: &History) -> Vec<LeaderTakeover> {
                         to: claim.node.to_owned(),
                         time_ns,
                         vacant_ns: vacant_ns.unwrap_or(time_ns),
+                        is_of_group: leaders.len() > 1,
                     }
                 }));
             }

@@ -129,8 +129,12 @@ fn transaction_table(violation: &IsolationViolation) -> Markup {
     let rows = (1..).zip(&violation.transactions).map(|(number, shown)| {
         let [begin, end] = shown.transaction.lines;
         let lines = if end == 0 { begin.to_string() } else { format!("{begin}, {end}") };
-        let texts =
-            [format!("T{number}"), String::new(), shown.transaction.process.to_string(), lines];
+        let texts = [
+            format!("T{number}"),
+            String::new(),
+            violation.process_name(shown.transaction.process),
+            lines,
+        ];
         let mut cells = text_cells(texts);
         cells[1] = html! {
             @for (index, line) in draw::text_lines(violation, shown).iter().enumerate() {

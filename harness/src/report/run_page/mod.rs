@@ -140,19 +140,23 @@ fn page_header(
     let (symbol, class) = verdict_style(summary.verdict);
     let word = summary.verdict.label().to_uppercase();
     let until = if summary.interrupted { ", interrupted" } else { "" };
-    let damage = summary.cause.damage.describe(WINDOWS_MAX);
-    let headline = damage.first().map_or_else(|| summary.sentence.clone(), |it| to_sentence(&it.0));
+    let damage = &summary.cause.damage;
+    let details = |total| html! { @for it in damage.details(total, WINDOWS_MAX, false) { li { (to_sentence(&it)) } } };
+    let headline =
+        damage.lead().map_or_else(|| summary.sentence.clone(), |it| to_sentence(&it.describe()));
     html! {
         @if let Some(header) = &inputs.history.header { (breadcrumb(header, &[])) }
         h1 { span class=(class) { (symbol) " " (word) (until) } b { (headline) } }
         ul.lead {
-            @for (index, (total, windows)) in damage.iter().enumerate() {
-                @if index > 0 { li { b { (to_sentence(total)) } } }
-                @for window in windows { li { (to_sentence(window)) } }
-            }
-            @if !damage.is_empty() { li { b { (summary.sentence) } } }
+            @if let Some(total) = damage.lead() { (details(total)) li { b { (summary.sentence) } } }
             @if let Some(rule) = &summary.rule { li { "Rule: " (rule) } }
-            @for line in summary.cause.lines_beyond(&damage) { li { (to_sentence(line)) } }
+            @for line in summary.cause.lines_beyond_damage(false) { li { (to_sentence(line)) } }
+            @for total in damage.others() {
+                li { b { "Also, " (total.describe()) "." } } (details(total))
+            }
+            @if let Some(line) = summary.cause.describe_weaker_guarantees() {
+                li { (to_sentence(&line.replace('`', ""))) }
+            }
             @for warning in &report.objects.evidence.warnings { li { (to_sentence(warning)) } }
             @if let Some(meanwhile) = &summary.meanwhile { li { (meanwhile) } }
             @if let Some(roles) = roles::describe_roles(inputs.history.header.as_ref()) {

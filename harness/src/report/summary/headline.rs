@@ -5,6 +5,7 @@ use squall_checker::check::NO_REAL_TIME_NOTE;
 use squall_checker::check::timeline::Timeline;
 use squall_checker::history::History;
 use squall_checker::history::operation::{OpFunction, Operation, Outcome};
+use squall_checker::history::register_effect::attempted_value;
 use squall_checker::linearizability::LinearizabilityWitness;
 use squall_checker::verdict::Verdict;
 
@@ -42,12 +43,8 @@ fn describe_register_anomaly(
     let seen = read.observed().filter(|_| read.f == OpFunction::Read)?;
     let seen = abbreviate(&history.display_value(seen));
     let Some(newer) = against else {
-        let writes = history.operations.iter().filter(|operation| {
-            operation.key == read.key
-                && operation.f == OpFunction::Write
-                && history.value(operation.argument)
-                    == history.value(read.observed().unwrap_or(operation.argument))
-        });
+        let on_key = history.operations.iter().filter(|operation| operation.key == read.key);
+        let writes = on_key.filter(|it| attempted_value(history, it) == read.observed());
         let mut outcomes = writes.map(|write| write.outcome);
         return match (outcomes.next(), outcomes.next()) {
             (None, _) if seen != "null" => {
@@ -63,6 +60,8 @@ fn describe_register_anomaly(
     let is_own = process_label(history, newer) == reader;
     let what = match seen.as_str() {
         "null" => "found no value".to_owned(),
+        // Unless later reads tell, the other read may be the stale one.
+        seen if newer.f == OpFunction::Read && older != "stale" => format!("read {seen}"),
         seen => format!("read the {older} value {seen}"),
     };
     if newer.f == OpFunction::Read {

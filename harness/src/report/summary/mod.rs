@@ -130,19 +130,26 @@ impl<'a> ReportSummary<'a> {
         let plan = inputs.folder.and_then(|folder| codec::read_file(folder.plan()).ok());
         let plan = plan.and_then(|text| RunPlan::from_json(&text).ok());
         let result = &report.judgement;
-        let witnesses = collect_witnesses(history, result);
+        let cause = &report.objects.evidence.cause;
+        let witnesses = collect_witnesses(history, result, &cause.damage);
         let conflicts: Vec<Option<ConflictingOperations<'_>>> =
             witnesses.iter().map(|witness| find_conflicting_operations(history, witness)).collect();
         let first = conflicts.first().copied().flatten();
-        let cause = &report.objects.evidence.cause;
         // A lost write is not a stale read, although the counterexample looks the same.
-        let older = if cause.is_stale_read { "stale" } else { "older" };
+        let older = |at: usize| if cause.is_stale_read && at == 0 { "stale" } else { "older" };
         let violations =
-            witnesses.into_iter().zip(&conflicts).map(|(witness, conflict)| ObjectViolation {
-                object: witness.key_name().replace('`', ""),
-                sentence: Some(headline::describe_witness(history, &witness, *conflict, older)),
-                line: conflict.map(|conflict| conflict.impossible.invoke_line()),
-                witness: Some(witness),
+            witnesses.into_iter().zip(&conflicts).enumerate().map(|(at, (witness, conflict))| {
+                ObjectViolation {
+                    object: witness.key_name().replace('`', ""),
+                    sentence: Some(headline::describe_witness(
+                        history,
+                        &witness,
+                        *conflict,
+                        older(at),
+                    )),
+                    line: conflict.map(|conflict| conflict.impossible.invoke_line()),
+                    witness: Some(witness),
+                }
             });
         let mut violations: Vec<ObjectViolation> = violations.collect();
         let more_violations = list_remaining_violations_by_name(history, result, &mut violations);
@@ -212,9 +219,14 @@ impl<'a> ReportSummary<'a> {
 }
 
 /// Returns one witness per object that has a violation, at most [`WITNESSES_MAX`]. The witness that
-/// the verdict cites comes first.
-fn collect_witnesses(history: &History, result: &CheckResult) -> Vec<LinearizabilityWitness> {
+/// the verdict cites comes first, and those of the other kinds of damage follow it.
+fn collect_witnesses(
+    history: &History,
+    result: &CheckResult,
+    damage: &HistoryDamage,
+) -> Vec<LinearizabilityWitness> {
     let Some(first) = &result.witness else { return Vec::new() };
+    let cited: Vec<_> = std::iter::once(first).chain(damage.further_witnesses()).collect();
     let examination = &result.examination;
     let own = checked_history(history, examination);
     let history = &*own;
@@ -222,8 +234,10 @@ fn collect_witnesses(history: &History, result: &CheckResult) -> Vec<Linearizabi
     let others = invalid
         .take(WITNESSES_MAX)
         .filter_map(|object| object.witness(history, examination.model))
-        .filter(|witness| witness.object_type_and_name() != first.object_type_and_name());
-    std::iter::once(first.clone()).chain(others).take(WITNESSES_MAX).collect()
+        .filter(|witness| {
+            cited.iter().all(|it| witness.object_type_and_name() != it.object_type_and_name())
+        });
+    cited.iter().copied().cloned().chain(others).take(WITNESSES_MAX).collect()
 }
 
 /// Appends, by name only, the invalid objects for which the report has no witness. Returns how many

@@ -41,6 +41,12 @@ pub(super) fn suggest_commands(
     {
         add("give the checker more time and memory", check.to_string());
     }
+    if let Some(shrink) = commands.shrink() {
+        add("find the faults that the violation needs", shrink.to_string());
+    }
+    if let Some((why, check)) = commands.weaker_check() {
+        add(why, check.to_string());
+    }
     if let Some((why, doctor)) = commands.self_test() {
         add(why, doctor.to_string());
     }

@@ -3,6 +3,7 @@
 
 use squall_checker::history::History;
 use squall_checker::history::operation::{Operation, Outcome};
+use squall_checker::history::register_effect::attempted_value;
 use squall_checker::linearizability::FailingOperation;
 use squall_checker::sorting::LightSort as _;
 
@@ -106,7 +107,9 @@ fn explain_register_conflict(
     };
     if observed != "null" && writers.is_empty() {
         let refused = operations.iter().any(|operation| {
-            operation.outcome == Outcome::Fail && history.value(operation.argument) == observed
+            let attempted = attempted_value(history, operation);
+            operation.outcome == Outcome::Fail
+                && attempted.is_some_and(|it| history.value(it) == observed)
         });
         let sentence = if refused {
             format!("write {} failed", abbreviate(observed))

@@ -25,6 +25,7 @@ pub(in crate::report) fn witness_files(
         (None, None) => (format_finding(decisive?), String::new()),
     };
     text += &format_paragraph(cause.lines());
+    text.extend(cause.damage.further_witnesses().map(|it| format!("\n{}", it.text())));
     for finding in violations {
         text += &format!("\n{}", format_finding(finding));
     }

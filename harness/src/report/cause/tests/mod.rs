@@ -1,5 +1,9 @@
 //! Tests the cause of a violation on small histories of a cluster with three nodes.
 
+mod simulated_store;
+mod truth;
+mod windows;
+
 use serde_json::{Value, json};
 use squall_checker::check::NodeTraceAvailability;
 use squall_checker::history::History;
@@ -7,7 +11,8 @@ use squall_checker::history::History;
 use crate::report::{HtmlReportInputs, Report};
 
 /// Builds a history with one row per 100 ms. A row is an operation, such as `n1 write 2`,
-/// `n2 read 1` or `n2 read null fail`, or a fault's start or heal: `+kill n1`, `-kill n1`.
+/// `n2 read 1 ok key` or `n2 read null fail`, or a fault's start or heal: `+kill n1`, `-kill n1`.
+/// `final` begins the final phase, and `end` completes the run.
 fn history(workload: &str, rows: &str) -> History {
     let mut text =
         format!(r#"{{"squall_history":1,"nodes":["n1","n2","n3"],"workload":"{workload}"}}"#);
@@ -28,8 +33,10 @@ fn history(workload: &str, rows: &str) -> History {
             text += &format!("\n{line}");
             continue;
         }
-        let value: Value = serde_json::from_str(words[2]).expect("the value is JSON");
-        let event = match words[1] {
+        let value = serde_json::from_str::<Value>(words.get(2).unwrap_or(&"null")).expect("JSON");
+        let event = match *words.get(1).unwrap_or(&words[0]) {
+            "final" => Some(("phase", json!({"name": "final"}))),
+            "end" => Some(("end", json!({"reason": "complete"}))),
             "leads" => Some(("leader-claim", json!({"node": words[0], "leads": value}))),
             "listing" => Some(("listing", json!({"reads": value}))),
             _ => None,
@@ -43,7 +50,8 @@ fn history(workload: &str, rows: &str) -> History {
         }
         for (time, kind) in [(time, "invoke"), (time + 1_000_000, *words.get(3).unwrap_or(&"ok"))] {
             let mut line = json!({
-                "time": time, "type": kind, "process": index, "f": words[1], "key": "k",
+                "time": time, "type": kind, "process": index, "f": words[1],
+                "key": words.get(4).unwrap_or(&"k"),
                 "value": if words[1] == "read" && kind != "ok" { &Value::Null } else { &value },
                 "node": (words[0] != "?").then_some(words[0]),
             });
@@ -69,21 +77,20 @@ fn after_two_writes(rows: &str) -> String {
 
 #[test]
 fn a_write_that_every_node_misses_is_lost_on_all_nodes() {
-    let expected = "the write of 2 that n1 acknowledged is lost on all nodes: n2 served the older \
+    let expected = "the write of 2 that n1 acknowledged is lost on all nodes: n1 served the older \
                     value, and no node showed it again (read afterwards: n1, n2, n3)";
     assert_eq!(after_two_writes("n2 read 1; n3 read 1; n1 read 1"), expected);
     let overwritten = after_two_writes("n2 read 1; n3 read 1; n1 read 1; n1 write 3");
     assert!(overwritten.ends_with("too soon to tell whether it was lost"), "{overwritten}");
     // The old leader still served the write for a while.
-    assert_eq!(
-        after_two_writes("n2 read 1; n1 read 2; n2 read 1; n3 read 1; n1 read 1"),
-        expected.replace("no node showed it again", "the last reads all missed it")
-    );
+    assert_eq!(after_two_writes("n2 read 1; n1 read 2; n2 read 1; n3 read 1; n1 read 1"), expected);
 }
 
 #[test]
 fn a_loss_is_claimed_only_for_the_nodes_that_were_read() {
-    let some = after_two_writes("n2 read 1; n3 read 1");
+    let open = after_two_writes("n2 read 1; n3 read 1");
+    assert!(open.ends_with("too few reads followed to tell whether it was lost"), "{open}");
+    let some = after_two_writes("final; n2 read 1; n3 read 1; end");
     assert!(some.contains("n1 acknowledged is lost: n2 served"), "{some}");
     assert!(some.ends_with("(read afterwards: only n2, n3)"), "{some}");
 }
@@ -159,7 +166,7 @@ fn a_fault_that_was_long_over_is_not_singled_out_but_a_delay_that_deposed_the_le
 }
 
 #[test]
-fn the_stale_read_of_the_counterexample_is_always_counted() {
+fn no_read_is_blamed_if_either_of_two_may_be_the_stale_one() {
     let lines = [(0, 9, "write", 1), (1, 8, "write", 2), (10, 11, "read", 1), (12, 13, "read", 2)];
     let mut events = lines
         .map(|(start, end, f, value)| {
@@ -172,14 +179,17 @@ fn the_stale_read_of_the_counterexample_is_always_counted() {
     let text = String::from_iter(events.iter().map(|event| format!("{event}\n")));
     let history = History::read(text.as_bytes()).unwrap();
     let report = Report::from_history(&history, NodeTraceAvailability::Missing).files().report;
-    assert!(report.contains("1 of 2 reads was outdated"), "{report}");
+    assert!(
+        report.contains("would have to be the older value") && !report.contains("outdated"),
+        "{report}"
+    );
 }
 
 #[test]
 fn the_damage_comes_first_with_a_window_for_each_failover() {
     let rows = "n1 leads true; n2 leads false; n1 add 1; +partition n1; n1 add 2; n1 add 3; \
         n2 leads true; -partition n1; n1 leads false; n2 add 4; n2 read [1,4]; n2 read [1,4]; n2 add 5; +kill n2; n1 leads true; \
-        -kill n2; n1 add 6; n1 read [1,4,6]; n2 read [1,4,6]";
+        -kill n2; n1 add 6; final; n1 read [1,4,6]; n2 read [1,4,6]; end";
     let history = history("set", rows);
     let report = Report::from_history(&history, NodeTraceAvailability::Missing);
     let inputs = HtmlReportInputs { history: &history, traces: None, folder: None, named: "h" };
@@ -218,7 +228,7 @@ fn every_output_has_the_cause_and_calls_a_delete_a_delete() {
     let witness = files.witness.unwrap().0;
     for text in [&files.report, &witness, &page, &files.verdict] {
         let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
-        let cause = "deleted value came back: n2 served a stale value: n3 later showed the delete";
+        let cause = "deleted value came back: n2 served the older value after the delete that n1 acknowledged; n3 later found none";
         assert!(text.contains(cause) && text.contains("pause (n2) from"), "{text}");
     }
     for text in [&files.report, &witness, &files.picture.unwrap().html] {
@@ -245,14 +255,39 @@ fn a_symptom_has_the_shape_of_the_anomaly_and_the_faults_that_may_have_caused_it
         ("n1 write 1; n1 read 7", &["unwritten value; needs no fault"]),
         ("n1 write 1 fail; n1 read 1", &["aborted read; needs no fault"]),
         (
-            "n1 write 1; +power n1; -power n1; n1 read null; n1 read null",
+            "n1 write 1; +power n1; -power n1; final; n1 read null; n1 read null; end",
             &["lost write; needs a disk fault or a crash or no fault"],
         ),
         (
-            "n1 write 1; n1 read null; n1 read 1; n1 write 2; +kill n1; -kill n1; n1 read 1; n2 read 1",
-            &["stale read; needs no fault", "lost write; needs a crash or no fault"],
+            "n1 write 1; n1 read null; n1 read 1; n1 write 2; +kill n1; -kill n1; final; n1 read 1; n2 read 1; end",
+            &["lost write; needs a crash or no fault", "stale read; needs no fault"],
         ),
     ] {
         assert_eq!(symptoms(&history("register", rows)), expected, "{rows}");
     }
+}
+
+#[test]
+fn the_loss_in_one_workload_is_proved_before_a_stale_read_in_another() {
+    let mut history = history(
+        "mixed",
+        "n1 write 1; n1 read null; n1 read 1; n1 add 1 ok s; n1 add 2 ok s; final; n2 read [1] ok s; end",
+    );
+    let parts = json!([{"workload": "register", "seats": [[0, 4]]}, {"workload": "set", "seats": [[4, 9]]}]);
+    history
+        .header
+        .as_mut()
+        .unwrap()
+        .extra
+        .extend([("parts".into(), parts), ("seats".into(), json!(9))]);
+    let report = Report::from_history(&history, NodeTraceAvailability::Missing);
+    let text = report.files().report.split_whitespace().collect::<Vec<_>>().join(" ");
+    let expected = [
+        "INVALID set: set `s` is not linearizable at least 1 of 3 acknowledged writes was lost",
+        "is missing 2",
+        "also, 1 of 3 reads was stale",
+        "for example, in key `k`",
+        "invalid: register: key `k` is not linearizable",
+    ];
+    assert!(expected.iter().all(|it| text.contains(it)), "{text}");
 }

@@ -1,0 +1,118 @@
+//! Tests how the damage is divided into windows, and which faults each is blamed on.
+
+use serde_json::Value;
+use squall_checker::check::{CheckOptions, NodeTraceAvailability};
+
+use super::history;
+use crate::report::{Report, ReportSections, WitnessLocation};
+
+/// Returns the full report and the terminal's, each on one line, and the damage of `verdict.json`.
+fn reports(workload: &str, rows: &str) -> (String, String, Value) {
+    let report = Report::from_history(&history(workload, rows), NodeTraceAvailability::Missing);
+    let at = WitnessLocation::Files { witness: "run/witness.txt".into(), spacetime: String::new() };
+    let one_line = |text: String| text.split_whitespace().collect::<Vec<_>>().join(" ");
+    let files = report.files();
+    let damage = serde_json::from_str::<Value>(&files.verdict).unwrap()["damage"].clone();
+    (one_line(files.report), one_line(report.verdict_text(&at)), damage)
+}
+
+fn idle(n_rows: usize) -> String {
+    "n3 read 9 fail; ".repeat(n_rows)
+}
+
+#[test]
+fn a_failover_is_one_window_with_the_fault_that_held_the_successor_back() {
+    let rows = format!(
+        "n1 leads true; n2 leads false; n1 add 1; +pause n2; n1 add 2; n1 add 3; {} n3 add 4; -pause n2; \
+         n1 add 5; +kill n1; n2 leads true; -kill n1; n2 add 6; final; n1 read [1,4,6]; n2 read [1,4,6]; end",
+        idle(8)
+    );
+    let (text, _, damage) = reports("set", &rows);
+    let expected = "3 of 6 acknowledged writes were lost: 3 acknowledged by n1 from 0.501 s to 1.701 s; \
+        likely causes: pause (n2) from 0.400 s to 1.600 s held n2 back, and kill (n1) from 1.800 s to \
+        2.000 s promoted it";
+    assert!(text.contains(expected), "{text}");
+    assert_eq!(damage["lost_writes"]["windows"][0]["held_back_by"]["kind"], "pause");
+}
+
+#[test]
+fn a_cause_never_begins_after_its_loss_was_observed() {
+    let rows = "n1 add 1; +kill n1; -kill n1; n1 add 2; n1 read [2]; n1 add 3; n1 add 4; n1 read [2,3,4]; \
+        +wipe n1; -wipe n1; final; n1 read []; end";
+    let (text, _, damage) = reports("set", rows);
+    let windows = damage["lost_writes"]["windows"].as_array().unwrap();
+    let causes = windows
+        .iter()
+        .map(|it| (it["count"].as_u64().unwrap(), it["likely_fault"]["kind"].as_str()));
+    assert_eq!(Vec::from_iter(causes), [(1, Some("kill")), (3, Some("wipe"))], "{text}");
+}
+
+#[test]
+fn usual_staleness_does_not_swallow_what_is_far_worse() {
+    let rows = format!(
+        "n1 write 1; n2 read null; n2 read 1; +partition n2; n1 write 2; n2 read 1; {} n2 read 1; \
+         -partition n2; n2 read 2; n1 write 3; n2 read 2; n2 read 3",
+        "n2 read 1; ".repeat(15)
+    );
+    let (text, ..) = reports("register", &rows);
+    let expected = "in 2 windows: 2 served by n2 from 0.201 s to 2.601 s, up to 99.0 ms old; it began before \
+        any fault 17 served by n2 from 0.601 s to 2.201 s, up to 1.69 s old; likely cause: partition (n2)";
+    assert!(text.contains(expected), "{text}");
+}
+
+#[test]
+fn the_terminal_leaves_the_candidates_to_the_report_where_a_clock_fault_is_among_them() {
+    let rows = "+clock n3; +delay n2; n1 write 1; n1 write 2; +kill n1; +wipe n1; -kill n1; -wipe n1; final; \
+        n1 read 1; n2 read 1; n3 read 1; end";
+    let (text, terminal, _) = reports("register", rows);
+    assert!(
+        ["candidates: kill (n1)", "clock (n3)", "delay (n2)"].iter().all(|it| text.contains(it)),
+        "{text}"
+    );
+    assert!(terminal.contains("no fault stands out; try `squall shrink run`"), "{terminal}");
+    assert!(!terminal.contains("kill (n1)"), "{terminal}");
+}
+
+#[test]
+fn a_final_read_proves_no_loss_if_its_node_lags_that_long_without_faults() {
+    let lost = |before: &str, between: &str| {
+        let rows =
+            format!("{before} +kill n3; -kill n3; {between} n1 add 2; final; n2 read [1]; end");
+        let (text, _, damage) = reports("set", &rows);
+        (damage["lost_writes"]["count"].as_u64(), text.contains("the last reads lack 1 write"))
+    };
+    let lag = "n2 read []; n2 read []; n2 read [1];";
+    assert_eq!(lost("n1 add 1;", ""), (Some(1), false));
+    assert_eq!(lost(&format!("n1 add 1; {lag}"), ""), (None, true));
+    // The store had not recovered yet.
+    assert_eq!(lost("n1 add 1;", lag), (Some(1), false));
+}
+
+#[test]
+fn a_register_that_lost_many_writes_lost_one_value() {
+    let (text, ..) =
+        reports("register", "n1 write 1; n1 write 2; n1 write 3; final; n1 read null; end");
+    assert!(
+        text.contains("at least 3 of 3 acknowledged writes were lost; 1 key lost its value"),
+        "{text}"
+    );
+    assert!(text.contains("finished writing 3"), "{text}");
+}
+
+#[test]
+fn a_figure_that_the_budget_cut_short_says_so() {
+    let rows =
+        "n1 write 1; n1 read null; n1 read 1; n1 write 1 ok j; n1 read null ok j; n1 read 1 ok j";
+    let history = history("register", rows);
+    let report = |is_over: bool| {
+        let (stop, mut options) = (move || is_over, CheckOptions::default());
+        options.options.stop = Some(&stop);
+        let result = squall_checker::check::check_history(&history, NodeTraceAvailability::Missing);
+        let check = || (result, std::borrow::Cow::Borrowed(&history));
+        Report::from_chosen_history(&history, ReportSections::ALL, (&options, None, false), check)
+            .files()
+            .report
+    };
+    assert!(report(false).contains("\n  2 of 4 reads were stale"), "{}", report(false));
+    assert!(report(true).contains("at least 1 of 4 reads was stale"), "{}", report(true));
+}
