@@ -11,7 +11,7 @@ use std::time::Instant;
 const KINDS: [&str; 4] = ["lagging", "frozen", "keys", "set"];
 
 /// Each time is the least of this many checks.
-const ROUNDS: usize = 5;
+const ROUNDS: usize = 3;
 
 /// Writes operations that follow each other.
 struct SequentialHistory {

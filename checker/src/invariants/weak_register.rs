@@ -73,8 +73,10 @@ pub(crate) fn kept_guarantees<'a>(
             return Vec::new();
         };
         kept.retain_mut(|(guarantee, is_tested)| {
-            *is_tested = *is_tested || sessions::is_tested(&register, *guarantee);
-            register.check(*guarantee) == Ok(None)
+            let is_tested_here = sessions::is_tested(&register, *guarantee);
+            *is_tested |= is_tested_here;
+            let is_moot = !is_tested_here && guarantee.session_guarantees().is_some();
+            is_moot && register.doubt.is_none() || register.check(*guarantee) == Ok(None)
         });
     }
     kept.into_iter().filter_map(|(guarantee, is_tested)| is_tested.then_some(guarantee)).collect()

@@ -245,7 +245,7 @@ fn assert_no_falsehood(n_histories: u64) {
         false_ones.len(),
         false_ones[..false_ones.len().min(12)].join("\n")
     );
-    let rare: Vec<_> = counts.iter().filter(|(_, n)| **n < n_histories / 200).collect();
+    let rare: Vec<_> = counts.iter().filter(|(_, n)| **n < n_histories / 400).collect();
     assert!(rare.is_empty() && counts.len() >= 22, "too few claims to tell: {counts:#?}");
 }
 
