@@ -193,7 +193,7 @@ impl HistoryDamage {
                 age.map(|ns| format!(", up to {} old", format_duration(ns))).unwrap_or_default();
             let has_cause = self.has_faults && !(is_brief && window.cause.is_open());
             let why =
-                has_cause.then(|| format!("; {}", window.cause.describe())).unwrap_or_default();
+                if has_cause { format!("; {}", window.cause.describe()) } else { String::new() };
             format!("{} {verb}{by} {}{age}{why}", format_count(window.count), window.when)
         };
         let more = (!rest.is_empty()).then(|| {

@@ -190,7 +190,7 @@ impl ViolationDiagnosis {
         let fault = self
             .fault
             .iter()
-            .filter(move |_| !is_known && !(is_brief && self.attribution.is_open()));
+            .filter(move |_| !(is_known || is_brief && self.attribution.is_open()));
         self.nodes.iter().chain(&self.requests).chain(fault).map(String::as_str)
     }
 
