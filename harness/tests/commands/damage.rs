@@ -15,7 +15,8 @@ fn check(file_and_options: &str) -> (i32, String, Value) {
     let args = file.splitn(2, ' ').chain(options.split_whitespace()).chain(["--report", "r.json"]);
     let output = squall.run(&Vec::from_iter(args));
     let report: Value =
-        serde_json::from_slice(&fs::read(squall.dir().join("r.json")).unwrap()).unwrap();
+        serde_json::from_slice(&fs::read(squall.dir().join("r.json")).expect("a report"))
+            .expect("JSON");
     let text = output.stdout.split_whitespace().collect::<Vec<_>>().join(" ");
     (exit_code(&output), text, report["damage"].clone())
 }

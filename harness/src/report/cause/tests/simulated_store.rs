@@ -169,7 +169,7 @@ impl SimulatedStore {
             self.log[..n_applied].iter().map(|it| &self.writes[*it]).filter(|it| it.key == key);
         match self.is_collection() {
             true => own.filter_map(|it| it.value).collect(),
-            false => own.last().and_then(|it| it.value).into_iter().collect(),
+            false => own.clone().next_back().and_then(|it| it.value).into_iter().collect(),
         }
     }
 
