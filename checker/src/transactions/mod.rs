@@ -497,7 +497,8 @@ impl IsolationReport {
         for violation in &mut self.violations {
             violation.has_file_times = has_real_time && !is_counted;
             let processes = violation.transactions.iter().map(|it| it.transaction.process);
-            violation.process_names = processes.map(|it| history.process_name(it).into()).collect();
+            let named = processes.filter(|_| !history.process_names.is_empty());
+            violation.process_names = named.map(|it| history.process_name(it).into()).collect();
         }
     }
 
