@@ -11,7 +11,7 @@ use squall_checker::history::mark::MODEL;
 use squall_checker::history::parts::workload_parts;
 use squall_checker::invariants::{unsettled_keys, unsettled_sets};
 use squall_checker::model::ModelChoice;
-use squall_workloads::{ClientOperation, StoreRequest};
+use squall_workloads::{ClientFunction, ClientOperation, OperationArgument, StoreRequest};
 use tokio::time::Instant;
 
 use super::client_pool::ClientPool;
@@ -22,8 +22,8 @@ use crate::systems::{Member, System};
 /// The pause between two rounds of reads doubles from the first to the second of these.
 const PAUSES: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(2)];
 
-/// Returns the keys whose final reads should be repeated.
-type UnsettledKeys = fn(&History) -> Vec<&str>;
+/// Finds the keys whose final reads should be repeated, and says how they are read.
+type UnsettledKeys = (fn(&History) -> Vec<&str>, ClientFunction);
 
 impl ClientPool {
     /// Reads the objects that have not settled at every node, until all have or `timeout` ends.
@@ -39,8 +39,10 @@ impl ClientPool {
             let model = fields.get(MODEL).and_then(|it| ModelChoice::from_name(it.as_str()?));
             let guarantees = model.and_then(ModelChoice::register_guarantees);
             let find: UnsettledKeys = match model {
-                Some(ModelChoice::TolerantSet) => unsettled_sets,
-                _ if guarantees.is_some_and(|it| it.relies_on_final_reads()) => unsettled_keys,
+                Some(ModelChoice::TolerantSet) => (unsettled_sets, ClientFunction::ReadSet),
+                _ if guarantees.is_some_and(|it| it.relies_on_final_reads()) => {
+                    (unsettled_keys, ClientFunction::Read)
+                }
                 _ => continue,
             };
             self.settle_workload(nodes.clone(), (history_path, index, find), timeout).await?;
@@ -83,7 +85,7 @@ impl ClientPool {
 fn reads_to_repeat(
     history_path: &Path,
     index: usize,
-    find: UnsettledKeys,
+    (find, read): UnsettledKeys,
 ) -> Option<Vec<StoreRequest>> {
     let history = History::read(File::open(history_path).ok()?).ok()?;
     let history = match history.header.as_ref().and_then(workload_parts) {
@@ -91,5 +93,5 @@ fn reads_to_repeat(
         None => history,
     };
     let keys = find(&history).into_iter();
-    Some(keys.map(|key| ClientOperation::read(Arc::<str>::from(key)).into()).collect())
+    Some(keys.map(|key| ClientOperation::new(read, key, OperationArgument::None).into()).collect())
 }

@@ -132,3 +132,33 @@ fn a_session_lasts_as_long_as_its_client_program() {
         assert!(exit_code(&output) == code && report.contains(expected), "{arguments}: {report}");
     }
 }
+
+/// Keeps sets in a file, and shows an element two seconds after it was added.
+const LAGGING_SET_CLIENT: &str = r#"
+import json, os, sys, time
+
+path = os.environ.get("TMPDIR", "/tmp") + "/elements"
+out = open(path, "a", buffering=1)
+for line in sys.stdin:
+    request = json.loads(line)
+    if request.get("type") != "set":
+        response = {"failed": "not implemented"}
+    elif request["f"] == "add":
+        out.write(json.dumps([request["key"], time.time() + 2, request["value"]]) + "\n")
+        response = {"ok": True}
+    else:
+        rows = (json.loads(row) for row in open(path) if row.endswith("\n"))
+        response = {"ok": [it for key, due, it in rows if key == request["key"] and due < time.time()]}
+    print(json.dumps(response), flush=True)
+"#;
+
+#[test]
+#[ignore = "slow: runs a real cluster"]
+fn final_reads_wait_for_a_lagging_set() {
+    let Some(squall) = with_delayed_store() else { return };
+    fs::write(squall.dir().join("client.py"), LAGGING_SET_CLIENT).expect("a client");
+    let file = CLUSTER_FILE[..CLUSTER_FILE.find("[http]").expect("a table")]
+        .replace("port = 8080", "port = 8080\nclient = 'python3 client.py'");
+    fs::write(squall.dir().join("db.toml"), file).expect("a cluster file");
+    assert_output(&squall.run(&["run", "db.toml", "--workload", "set"]), 0, "VALID");
+}
