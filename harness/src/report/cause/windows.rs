@@ -135,13 +135,19 @@ impl<'a> WindowFinder<'a> {
             }
         }
         let mut by_failover: BTreeMap<Option<usize>, Vec<MissedWrite<'_>>> = BTreeMap::new();
+        let mut latest: BTreeMap<Option<&str>, (u64, Option<usize>)> = BTreeMap::new();
         for miss in self
             .missed
             .vanished
             .iter()
             .filter(|it| it.outcome == MissOutcome::Lost || !is_always_stale)
         {
-            by_failover.entry(self.find_failover(miss, &survivors_ns)).or_default().push(*miss);
+            let (node, written_ns) = (self.history.node(miss.write), returned_ns(miss.write));
+            let previous =
+                latest.get(&node).filter(|it| written_ns <= it.0.saturating_add(LOSS_GAP_NS));
+            let failover = self.find_failover(miss, &survivors_ns, previous.and_then(|it| it.1));
+            latest.insert(node, (written_ns, failover));
+            by_failover.entry(failover).or_default().push(*miss);
         }
         let others = by_failover.remove(&None).unwrap_or_default();
         let mut windows = self.find_windows(&others, true, &[]);
@@ -174,10 +180,12 @@ impl<'a> WindowFinder<'a> {
 
     /// Returns the position of the leader change that lost the write of `miss`. The node that
     /// acknowledged it kept no write between the two, and nobody had noticed the loss before.
+    /// `previous` is the change that lost the node's write just before this one.
     fn find_failover(
         &self,
         miss: &MissedWrite<'_>,
         survivors_ns: &BTreeMap<Option<&str>, Vec<u64>>,
+        previous: Option<usize>,
     ) -> Option<usize> {
         let (node, written_ns) = (self.history.node(miss.write), returned_ns(miss.write));
         let has_survivor = |node: Option<&str>, from_ns: u64, to_ns: u64| {
@@ -191,7 +199,8 @@ impl<'a> WindowFinder<'a> {
         let deposed = (0..n_before).rfind(|at| is_own(at) || Some(&*takeovers[*at].to) == node);
         let deposed = deposed.filter(|at| {
             is_own(at)
-                && self.faults.claims_to_lead(&takeovers[*at].from, miss.write.invoked_ns)
+                && (previous == Some(*at)
+                    || self.faults.claims_to_lead(&takeovers[*at].from, miss.write.invoked_ns))
                 && !has_survivor(node, takeovers[*at].time_ns, written_ns)
         });
         let next = (n_before..takeovers.len()).find(|at| is_own(at) || !takeovers[*at].is_of_group);

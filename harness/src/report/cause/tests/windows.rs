@@ -36,6 +36,14 @@ fn a_failover_is_one_window_with_the_fault_that_held_the_successor_back() {
 }
 
 #[test]
+fn a_deposed_leader_loses_one_window_although_it_stopped_claiming_to_lead() {
+    let rows = "n1 leads true; n2 leads false; n1 add 1; +partition n1; n1 add 2; n2 leads true; n1 add 3; \
+        n1 leads false; n1 add 4; -partition n1; n2 add 5; final; n1 read [1,5]; n2 read [1,5]; end";
+    let (text, _, damage) = reports("set", rows);
+    assert_eq!(damage["lost_writes"]["windows"].as_array().unwrap().len(), 1, "{text}");
+}
+
+#[test]
 fn a_cause_never_begins_after_its_loss_was_observed() {
     let rows = "n1 add 1; +kill n1; -kill n1; n1 add 2; n1 read [2]; n1 add 3; n1 add 4; n1 read [2,3,4]; \
         +wipe n1; -wipe n1; final; n1 read []; end";
@@ -86,6 +94,16 @@ fn a_final_read_proves_no_loss_if_its_node_lags_that_long_without_faults() {
     assert_eq!(lost(&format!("n1 add 1; {lag}"), ""), (None, true));
     // The store had not recovered yet.
     assert_eq!(lost("n1 add 1;", lag), (Some(1), false));
+}
+
+#[test]
+fn a_final_read_of_a_lagging_register_proves_no_loss() {
+    let lost = |before: &str| {
+        let rows = format!("{before} +kill n3; -kill n3; n1 write 2; final; n2 read 1; end");
+        reports("register", &rows).2["lost_writes"]["count"].as_u64()
+    };
+    assert_eq!(lost("n1 write 1; n2 read 1;"), Some(1));
+    assert_eq!(lost("n1 write 1; n2 read null; n2 read null; n2 read null; n2 read 1;"), None);
 }
 
 #[test]
