@@ -4,6 +4,7 @@
 //! The harness decides whether an exit was expected and records that in the history, because only
 //! the harness knows what it has just done to the process.
 
+use super::normalized_message::normalize_message;
 use super::timeline::{NodeExit, NodeReadinessWait, ReadinessWaitReason, Timeline};
 use crate::escape::printable;
 use crate::finding::{RuleFinding, ViolationClass};
@@ -20,20 +21,52 @@ const LOG_TAIL_LINES_MAX: usize = 10;
 /// A node that never became ready at the start was not yet under test. The readiness rule reports
 /// its exit as a harness error, since a wrong flag or a port in use has the same symptom.
 pub(super) fn check_crashes(timeline: &Timeline) -> Vec<RuleFinding> {
+    crashes_with_kinds(timeline).into_iter().map(|(finding, _)| finding).collect()
+}
+
+pub(super) fn crashes_with_kinds(timeline: &Timeline) -> Vec<(RuleFinding, String)> {
     timeline
         .exits
         .iter()
         .filter(|exit| !exit.expected && !node_never_became_ready(&exit.node, timeline))
-        .map(crash_finding)
+        .map(describe_crash)
         .collect()
 }
 
-fn crash_finding(exit: &NodeExit) -> RuleFinding {
+fn describe_crash(exit: &NodeExit) -> (RuleFinding, String) {
     let why = crash_cause(&exit.log_tail).map(|why| format!(", {why}")).unwrap_or_default();
-    let (node, at, status) = (&exit.node, seconds(exit.time_ns), &exit.status);
-    let message = format!("node {node} exited unexpectedly at {at}: {status}{why}");
-    RuleFinding::violation(RULE, ViolationClass::Crash, message)
-        .with_evidence(log_evidence(&exit.node, &exit.log_tail))
+    let (node, at, ending) = (&exit.node, seconds(exit.time_ns), format!("{}{why}", exit.status));
+    let message = format!("node {node} exited unexpectedly at {at}: {ending}");
+    let finding = RuleFinding::violation(RULE, ViolationClass::Crash, message)
+        .with_evidence(log_evidence(&exit.node, &exit.log_tail));
+    let frame = innermost_python_frame(&exit.log_tail).unwrap_or_default();
+    (finding, crash_signature(&normalize_message(&ending)).to_owned() + &frame)
+}
+
+/// Returns the source location in the normalized `ending` of a process, or else its fatal message,
+/// its signal or all of it.
+pub fn crash_signature(ending: &str) -> &str {
+    let mut words = ending.split([' ', ',', ';', '(', ')']);
+    let is_location = |word: &&str| word.contains(['/', '.']) && word.contains(':');
+    let place = words.clone().find(is_location).map(|word| word.trim_end_matches(':'));
+    let fatal = || FATAL_MARKERS.iter().filter_map(|marker| ending.find(marker)).min();
+    // Python exceptions start with their type, as in `ValueError: …`.
+    let is_type = |word: &&str| {
+        ["Error", "Exception"].iter().any(|it| word.trim_end_matches(':').ends_with(it))
+    };
+    let raised = || ending.find(words.clone().find(is_type)?);
+    let message = fatal().or_else(raised).map(|at| &ending[at..]);
+    let signal = || words.find(|word| word.len() > 3 && word.starts_with("SIG"));
+    place.or(message).or_else(signal).unwrap_or(ending)
+}
+
+/// Returns the place of a Python exception, such as ` in store.py:apply`. The line would change with
+/// every edit, and the directory with every checkout.
+fn innermost_python_frame(log_tail: &[String]) -> Option<String> {
+    let frame = log_tail.iter().rev().find_map(|line| line.trim_start().strip_prefix("File \""))?;
+    let (path, function) = (frame.split_once('"')?.0, frame.rsplit_once(", in ")?.1);
+    let file = path.rsplit('/').next()?;
+    Some(printable(&format!(" in {file}:{function}"), CAUSE_CHARS_MAX))
 }
 
 /// Substrings that start the fatal error messages of Go, C and C++ programs.

@@ -7,6 +7,7 @@ use serde::Deserialize;
 
 use super::assertions::{self, AssertionOutcome, describe_faults_before, quote_message};
 use super::ending;
+use super::normalized_message::normalize_message;
 use super::timeline::Timeline;
 use crate::escape::printable;
 use crate::finding::{RuleFinding, ViolationClass};
@@ -138,10 +139,24 @@ fn check_exit(exit: &DriverExit, at_ns: u64, timeline: &Timeline) -> Option<Rule
     Some(found.with_evidence(output))
 }
 
-/// Converts the verdict of `check` to a finding. The first line of `output` has its verdict word.
-fn relay_verdict(verdict: Verdict, output: &[String]) -> Option<RuleFinding> {
+/// Returns each violation that `check` reported, with its reason as its kind.
+pub(super) fn check_verdicts_with_kinds(history: &History) -> Vec<(RuleFinding, String)> {
+    let relayed = exits(history).filter_map(|(_, exit)| {
+        let kind = normalize_message(split_verdict(&exit.output).0);
+        Some((relay_verdict(exit.said?, &exit.output)?, kind))
+    });
+    relayed.filter(|(_, kind)| !kind.is_empty()).collect()
+}
+
+/// Returns what follows the verdict word in the first line of `output`, and the other lines.
+fn split_verdict(output: &[String]) -> (&str, &[String]) {
     let (headline, rest) = output.split_first().map_or(("", output), |(one, rest)| (one, rest));
-    let reason = headline.trim_start_matches(char::is_uppercase).trim_start_matches([' ', ':']);
+    (headline.trim_start_matches(char::is_uppercase).trim_start_matches([' ', ':']), rest)
+}
+
+/// Converts the verdict of `check` to a finding.
+fn relay_verdict(verdict: Verdict, output: &[String]) -> Option<RuleFinding> {
+    let (reason, rest) = split_verdict(output);
     let separator = if reason.is_empty() { "" } else { ": " };
     let message = format!("the check command says {verdict}{separator}{reason}");
     let class = (verdict == Verdict::Invalid).then_some(ViolationClass::Safety);

@@ -122,7 +122,10 @@ impl ModelCheckReport {
         }
     }
 
-    fn objects_with_verdict(&self, verdict: Verdict) -> impl Iterator<Item = &ObjectResult> {
+    pub(super) fn objects_with_verdict(
+        &self,
+        verdict: Verdict,
+    ) -> impl Iterator<Item = &ObjectResult> {
         self.objects.iter().filter(move |object| object.verdict() == verdict)
     }
 

@@ -28,9 +28,9 @@ const GROUP_CHARS_MAX: usize = 40;
 
 const EVIDENCE_LINES_MAX: usize = 10;
 
-/// Returns at most one finding for forbidden messages and one for conflicting leaders.
+/// Returns a finding for each forbidden pattern that a log matched, and one for conflicting leaders.
 pub(super) fn check_logs(history: &History, timeline: &Timeline) -> Vec<RuleFinding> {
-    let forbidden = check_forbidden_messages(history, timeline);
+    let forbidden = forbidden_messages_with_patterns(history, timeline);
     let conflicts = find_leader_conflicts(history);
     let deciding: Vec<&LoggedLeaderConflict> =
         conflicts.iter().filter(|conflict| conflict.affects_verdict).collect();
@@ -40,7 +40,7 @@ pub(super) fn check_logs(history: &History, timeline: &Timeline) -> Vec<RuleFind
         RuleFinding::violation(LEADERS_RULE, ViolationClass::Safety, message)
             .with_evidence(evidence)
     });
-    forbidden.into_iter().chain(conflicts).collect()
+    forbidden.into_iter().map(|(finding, _)| finding).chain(conflicts).collect()
 }
 
 /// Returns a note if the logs show two leaders in one term, but the run is configured not to count
@@ -60,11 +60,15 @@ pub(super) fn leader_conflict_note(history: &History) -> Option<String> {
     ))
 }
 
-/// Reports the forbidden messages that nodes logged.
-fn check_forbidden_messages(history: &History, timeline: &Timeline) -> Option<RuleFinding> {
-    let mut logged = Vec::new();
+/// Reports the forbidden messages that nodes logged, once for each pattern.
+pub(super) fn forbidden_messages_with_patterns(
+    history: &History,
+    timeline: &Timeline,
+) -> Vec<(RuleFinding, String)> {
+    let mut by_pattern: Vec<(String, Vec<_>)> = Vec::new();
     for mark in &history.marks {
-        let Some(MatchedLogLine::LoggedNever { node, line, may_end, .. }) = mark.matched_log_line()
+        let Some(MatchedLogLine::LoggedNever { node, expression, line, may_end }) =
+            mark.matched_log_line()
         else {
             continue;
         };
@@ -85,9 +89,17 @@ fn check_forbidden_messages(history: &History, timeline: &Timeline) -> Option<Ru
         // The message is excused if a fault caused the node to exit, or might have in a longer run.
         let is_explained = may_end && (ended() || was_about_to_end());
         if !is_explained && !node_never_became_ready(&node, timeline) {
-            logged.push((node, at_ns, line));
+            match by_pattern.iter_mut().find(|it| it.0 == expression) {
+                Some((_, logged)) => logged.push((node, at_ns, line)),
+                None => by_pattern.push((expression, vec![(node, at_ns, line)])),
+            }
         }
     }
+    by_pattern.into_iter().filter_map(|(it, logged)| Some((quote_lines(&logged)?, it))).collect()
+}
+
+/// Builds the finding for the lines that were `logged`, each with its node and time.
+fn quote_lines(logged: &[(String, u64, String)]) -> Option<RuleFinding> {
     let (node, at_ns, line) = logged.first()?;
     let line = printable(line.trim(), LINE_CHARS_MAX);
     let message = format!("node {node} logged a forbidden message at {}: {line}", seconds(*at_ns));

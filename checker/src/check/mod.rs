@@ -24,12 +24,15 @@ mod interpretations;
 mod invariant;
 mod isolation;
 mod key_value;
+#[doc(hidden)]
+pub mod kinds;
 mod ledger;
 mod linearizable;
 mod logs;
 mod marks;
 mod mixed;
 mod model_fit;
+mod normalized_message;
 mod operations;
 mod outages;
 mod rare_states;
@@ -278,8 +281,7 @@ fn check_remaining_rules(
     let reads_are_valid = findings.iter().all(|finding| finding.verdict == Verdict::Valid)
         && (levels.as_ref().is_none_or(meets_strict_serializability)
             || mixed::has_multiple_workloads(history));
-    let recovery_findings =
-        [readiness::check_readiness(timeline), heal::check_faults_were_healed(timeline)].concat();
+    let recovery_findings = check_recovery(timeline);
     let slowness_excuse = readiness::excuse_for_slow_recovery(timeline, &recovery_findings);
     let feed_result = feeds::check_feeds(history, reads_are_valid, slowness_excuse.as_deref());
     findings.extend(feed_result.findings);
@@ -341,6 +343,10 @@ fn check_remaining_rules(
         levels,
         notes,
     }
+}
+
+fn check_recovery(timeline: &Timeline) -> Vec<RuleFinding> {
+    [readiness::check_readiness(timeline), heal::check_faults_were_healed(timeline)].concat()
 }
 
 /// Returns whether the history is strictly serializable. Also returns false if the store

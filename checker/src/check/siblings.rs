@@ -1,5 +1,6 @@
 //! Summarises the check of multi-value keys ([`crate::siblings`]) as findings over all keys.
 
+use super::kinds::ViolationKind;
 use crate::finding::{RuleFinding, ViolationClass};
 use crate::history::History;
 use crate::history::operation::{KeyId, Operation};
@@ -8,7 +9,7 @@ use crate::seconds::seconds;
 use crate::siblings::{self, SiblingAnomaly};
 use crate::verdict::Verdict;
 
-const RULE: &str = "siblings";
+pub(super) const RULE: &str = "siblings";
 
 /// Checks a store whose reads return several concurrent values (siblings). The results for all keys
 /// are summarised as at most one finding per verdict.
@@ -42,6 +43,20 @@ pub(super) fn check_siblings(history: &History) -> Vec<RuleFinding> {
         findings.push(RuleFinding::new(RULE, Verdict::Valid, message));
     }
     findings
+}
+
+/// Returns the kinds of the violations in a history that has some.
+pub(super) fn violation_kinds(history: &History) -> Vec<ViolationKind> {
+    let anomalies = siblings::check(history);
+    let has = |is_it: fn(&SiblingAnomaly) -> bool| anomalies.iter().any(|it| is_it(&it.1));
+    let is_phantom = has(|it| matches!(it, SiblingAnomaly::Phantom { .. }));
+    let is_lost = has(|it| matches!(it, SiblingAnomaly::Lost { .. }));
+    let kinds = [
+        ("unwritten value", is_phantom),
+        ("lost write", is_lost),
+        ("stale read", !is_phantom && !is_lost),
+    ];
+    kinds.into_iter().filter(|it| it.1).map(|it| ViolationKind::new(Some(it.0), None)).collect()
 }
 
 /// Builds the finding for a read that still returned an overwritten value. The indices are those of

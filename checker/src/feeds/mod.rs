@@ -90,6 +90,23 @@ enum FeedRule {
 }
 
 impl FeedRule {
+    /// Returns the name by which campaigns tell it from the other violations. It must not change.
+    fn kind(self) -> &'static str {
+        match self {
+            FeedRule::Spurious => "spurious event",
+            FeedRule::Unwatched | FeedRule::UnderWatchedKey => "unwatched event",
+            FeedRule::Uncommitted | FeedRule::UncommittedWhileIdle => "uncommitted event",
+            FeedRule::Duplicate => "duplicate event",
+            FeedRule::OutOfOrder => "reordered events",
+            FeedRule::AfterBookmark => "event after a bookmark",
+            FeedRule::SplitTransaction => "split transaction",
+            FeedRule::Contradiction | FeedRule::Disagreement => "disagreement",
+            FeedRule::Lost => "lost event",
+            FeedRule::Unexplained => "no possible order",
+            FeedRule::NeverDelivered => "undelivered event",
+        }
+    }
+
     /// Returns whether the violation assumes that an idle feed has nothing left to deliver.
     fn assumes_timely_delivery(self) -> bool {
         matches!(self, FeedRule::NeverDelivered | FeedRule::UncommittedWhileIdle)
@@ -102,6 +119,8 @@ pub(crate) struct FeedCheckResult {
     /// One finding for each violated rule. Another is added if too few feed events could be checked
     /// to call the feeds valid.
     pub(crate) findings: Vec<RuleFinding>,
+    /// The findings on violated rules, each with its kind.
+    pub(crate) kinds: Vec<(RuleFinding, String)>,
     /// One-sentence notes on which events were checked and which were not.
     pub(crate) notes: Vec<String>,
 }
@@ -137,7 +156,8 @@ pub(crate) fn check_feeds(
         violations.extend(searched.violation);
         n_unsearched = searched.n_unsearched;
     }
-    let mut findings = one_finding_per_rule(violations, slowness_reason);
+    let kinds = one_finding_per_rule(violations, slowness_reason);
+    let mut findings: Vec<RuleFinding> = kinds.iter().map(|it| it.0.clone()).collect();
     if findings.iter().all(|finding| finding.verdict != Verdict::Invalid) {
         findings.extend(coverage.inconclusive_finding(&context));
     }
@@ -146,7 +166,7 @@ pub(crate) fn check_feeds(
         "the client program or the store ignores `prefix`, so filtering by key was not checked"
             .into()
     }));
-    FeedCheckResult { findings, notes }
+    FeedCheckResult { findings, kinds, notes }
 }
 
 /// Returns whether, in a run of Squall, the feeds that asked for a prefix got the other keys as a
@@ -222,10 +242,10 @@ fn check_cheap_feed_rules(
 fn one_finding_per_rule(
     mut violations: Vec<FeedViolation>,
     slowness_reason: Option<&str>,
-) -> Vec<RuleFinding> {
+) -> Vec<(RuleFinding, String)> {
     // The sort is stable, so the first violation of each rule stays first.
     violations.light_sort_by_key(|violations| violations.rule);
-    let mut findings: Vec<RuleFinding> = Vec::new();
+    let mut findings = Vec::new();
     for same in violations.chunk_by(|one, other| one.rule == other.rule) {
         let FeedViolation { rule, message, evidence } = &same[0];
         let more = (same.len() > 1).then(|| format!("{} more of the same kind", same.len() - 1));
@@ -242,7 +262,10 @@ fn one_finding_per_rule(
             }
             None => RuleFinding::violation(FEEDS, ViolationClass::Safety, message.clone()),
         };
-        findings.push(finding.with_evidence(evidence.iter().cloned().chain(more)));
+        findings.push((
+            finding.with_evidence(evidence.iter().cloned().chain(more)),
+            rule.kind().into(),
+        ));
     }
     findings
 }

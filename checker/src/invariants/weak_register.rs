@@ -15,7 +15,7 @@
 //! | `monotonic-reads` | a session reads an older value after a newer one | [`sessions`] |
 
 mod durable;
-mod sessions;
+pub(super) mod sessions;
 
 use std::ops::Range;
 

@@ -206,6 +206,8 @@ pub struct IsolationReport {
     pub(crate) has_real_time: bool,
     /// Replaces `results` for a history of SQL transactions.
     sql: Option<Box<SqlResults>>,
+    /// The anomalies that need no search for cycles, each with the weakest isolation that forbids it.
+    direct_anomalies: Vec<(Isolation, &'static str)>,
 }
 
 impl IsolationReport {
@@ -301,6 +303,10 @@ impl IsolationReport {
                 counts: false,
             }),
             n_reads: count_reads(history),
+            direct_anomalies: (Isolation::DISTINCT.into_iter())
+                .flat_map(|it| facts.anomalies.examples_violating(it))
+                .map(|(it, _)| (it.weakest_violated_level(), explain_anomaly::anomaly_name(&it)))
+                .collect(),
             asked: is_long_fork_workload(history).then_some(IsolationLevel {
                 isolation: Isolation::Prefix,
                 order: OrderConstraint::Free,
@@ -483,6 +489,7 @@ impl IsolationReport {
             has_ambiguous_reads: false,
             has_real_time: true,
             sql: None,
+            direct_anomalies: Vec::new(),
         }
     }
 
@@ -552,6 +559,34 @@ impl IsolationReport {
             Some(level) => self.violation_of(level),
             None => self.violations.first(),
         }
+    }
+
+    /// Names the anomalies in `history` that the required level forbids, with that of the primary
+    /// violation first. Most have an example, and a name may occur several times.
+    pub(crate) fn anomalies(
+        &self,
+        history: &crate::history::History,
+        options: &crate::linearizability::Options<'_>,
+    ) -> Vec<(&'static str, Option<String>)> {
+        let required = self.promised.or(self.asked).unwrap_or(IsolationLevel::READ_COMMITTED);
+        let others = match &self.sql {
+            Some(sql) => sql.anomalies(history, required, options),
+            None => {
+                self.violations.iter().filter(|it| required.implies(it.level)).cloned().collect()
+            }
+        };
+        let shown = self.violation_of(required).into_iter().chain(&others);
+        let shown = shown.map(|it| {
+            // Indented lines are statements, of which the reasons quote those that matter.
+            let transactions = it.lines().into_iter().filter(|line| !line.starts_with(' '));
+            (it.anomaly, Some(Vec::from_iter(transactions.chain(it.because.clone())).join("; ")))
+        });
+        let is_forbidden = |isolation: Isolation| {
+            let level = IsolationLevel { isolation, order: OrderConstraint::Free };
+            required.implies(level) && self.holds(level) == Some(false)
+        };
+        let direct = self.direct_anomalies.iter().filter(|it| is_forbidden(it.0));
+        shown.chain(direct.map(|it| (it.1, None))).collect()
     }
 
     /// Returns a violation of `level` or of a weaker level.

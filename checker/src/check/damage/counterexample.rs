@@ -60,6 +60,8 @@ pub struct ViolationAccount<'a> {
     pub followed: Option<FollowedWrite<'a>>,
     /// If registers are not linearizable, the weaker guarantees that they kept, if any.
     pub weaker_guarantees: Option<Option<RegisterGuarantees>>,
+    /// The kinds of damage to the objects of each workload.
+    pub(crate) damage_by_workload: Vec<Vec<DamageKind>>,
 }
 
 /// Counts and proves the damage in `history`, which a check with `config` and `level` found to be
@@ -136,6 +138,11 @@ pub fn explain_violation<'a>(
         counterexamples.extend(example.map(|it| explainer.prove(it).0));
     }
     let damage = explainer.damage;
+    let mut damage_by_workload = vec![Vec::new(); workloads.len()];
+    for example in &damage.examples {
+        let kinds = &mut damage_by_workload[objects.all[example.object].workload];
+        kinds.extend((!kinds.contains(&example.kind)).then_some(example.kind));
+    }
     // Unlike these guarantees, the counts allow no write to take effect again after it was read.
     let is_unbroken = |it: &RegisterGuarantees| match *it {
         RegisterGuarantees::REGULAR => {
@@ -146,7 +153,7 @@ pub fn explain_violation<'a>(
     };
     let weaker_guarantees =
         weaker.map(|kept| RegisterGuarantees::all_of(kept.into_iter().filter(is_unbroken)));
-    ViolationAccount { damage, counterexamples, followed, weaker_guarantees }
+    ViolationAccount { damage, counterexamples, followed, weaker_guarantees, damage_by_workload }
 }
 
 /// Returns the weaker guarantees that the registers kept, if they are not linearizable.

@@ -75,6 +75,9 @@ pub(super) fn check_final_reads(register: &WeakRegisterHistory<'_>) -> Invariant
         Some((source, newer)) => {
             let mut lost = register.superseded_value_violation("lost a write", source, newer, last);
             lost.notes.push(match finals.len() {
+                1 if basis == FinalReadBasis::Position => {
+                    "that is the last read, which counts as final because none is marked".to_owned()
+                }
                 1 => "that is the last final read".to_owned(),
                 n => format!("all {n} of the last final reads returned superseded values"),
             });

@@ -12,6 +12,10 @@ use crate::invariants::InvariantViolation;
 use crate::model::RegisterGuarantees;
 
 const WENT_BACK: &str = "went back to an older value";
+const MISSED_OWN_WRITE: &str = "did not return a process's own write";
+
+/// The summaries of the violations of session guarantees.
+pub(crate) const SESSION_VIOLATIONS: [&str; 2] = [WENT_BACK, MISSED_OWN_WRITE];
 
 /// Returns the place of a successful operation among those of its process.
 fn process_order(access: &ValueAccess<'_>) -> (i64, u64) {
@@ -105,8 +109,7 @@ fn find_missed_own_write(register: &WeakRegisterHistory<'_>) -> Option<Invariant
         let source = register.newest_source(read)?;
         let is_missed = precedes(source, &own)
             || register.possible_writes(read).iter().rev().all(|(write, _)| is_older(write));
-        let summary = "did not return a process's own write";
-        is_missed.then(|| register.superseded_value_violation(summary, source, &own, read))
+        is_missed.then(|| register.superseded_value_violation(MISSED_OWN_WRITE, source, &own, read))
     })
 }
 

@@ -41,7 +41,9 @@ use super::level::{Isolation, IsolationLevel, OrderConstraint};
 use super::{IsolationReport, STOPPED_REASON};
 use crate::history::History;
 use crate::history::operation::Outcome;
+use crate::linearizability::Options;
 use crate::parallel;
+use crate::transactions::IsolationViolation;
 
 /// The search budget for one level of one group, in visits to points and views: about 1 ms.
 const QUICK_BUDGET: u64 = 100_000;
@@ -57,6 +59,9 @@ const CANDIDATE_GROUPS: usize = 6;
 
 /// The number of groups whose anomalies a survey names, for each level.
 const SURVEYED_GROUPS: usize = 40;
+
+/// The same for a run. A frequent anomaly can hide another only among more violating groups.
+const NAMED_GROUPS: usize = 500;
 
 /// How an SQL history is checked.
 #[derive(Clone, Copy)]
@@ -217,6 +222,23 @@ impl<'a> CheckedGroups<'a> {
         weakest.iter().filter_map(smallest).collect()
     }
 
+    /// Names the anomalies of up to `n_groups` groups, spread over the history, for each of `models`. An
+    /// anomaly is named by the weakest level that forbids it in its group.
+    fn name_anomalies(&self, models: &[SqlModel], n_groups: usize) -> Vec<IsolationViolation> {
+        let sample = models.iter().flat_map(|&model| {
+            let is_weakest = |index: &usize| {
+                SqlModel::all().all(|it| {
+                    it == model || !model.implies(it) || !self.verdicts[*index].is_violated(it)
+                })
+            };
+            let groups: Vec<usize> = self.violating(model).filter(is_weakest).collect();
+            let step = groups.len().div_ceil(n_groups).max(1);
+            groups.into_iter().step_by(step).map(move |it| (model, it))
+        });
+        let found = self.counterexamples(&sample.collect::<Vec<_>>());
+        found.into_iter().map(|it| it.violation).collect()
+    }
+
     /// Returns why levels are undecided that no group violates.
     fn undecided_reasons(&self) -> Vec<String> {
         let mut reasons = self.problems.clone();
@@ -234,6 +256,30 @@ impl<'a> CheckedGroups<'a> {
 }
 
 impl SqlResults {
+    /// Names the anomalies of the groups of `history` that violate `required`.
+    pub(super) fn anomalies(
+        &self,
+        history: &History,
+        required: IsolationLevel,
+        &Options { threads, stop, .. }: &Options<'_>,
+    ) -> Vec<IsolationViolation> {
+        let options =
+            SqlCheckOptions { level: None, real_time_implies_sessions: false, threads, stop };
+        let reader = GroupReader::new(history);
+        let (groups, verdicts, problems) = (reader.groups(), self.groups.clone(), Vec::new());
+        let checked = CheckedGroups {
+            history,
+            reader,
+            groups,
+            verdicts,
+            n_observations: 0,
+            problems,
+            options,
+        };
+        let is_required = |it: &SqlModel| required.implies_with_predicates(it.level());
+        checked.name_anomalies(&Vec::from_iter(SqlModel::all().filter(is_required)), NAMED_GROUPS)
+    }
+
     /// Returns whether `level` holds, if that follows from the levels that the checker decides.
     pub(super) fn holds(&self, level: IsolationLevel) -> Option<bool> {
         let may_hold = level.order != OrderConstraint::Session || self.real_time_implies_sessions;
@@ -356,23 +402,9 @@ impl SqlIsolationSurvey {
         };
         let mut checked = CheckedGroups::check(history, options);
         checked.search_thoroughly([true; N_MODELS]);
-        // An anomaly is named by the weakest level that forbids it in its group.
-        let sample = SqlModel::all().flat_map(|model| {
-            let verdicts = &checked.verdicts;
-            let is_weakest = move |index: &usize| {
-                SqlModel::all().all(|it| {
-                    it == model || !model.implies(it) || !verdicts[*index].is_violated(it)
-                })
-            };
-            checked
-                .violating(model)
-                .filter(is_weakest)
-                .take(SURVEYED_GROUPS)
-                .map(move |it| (model, it))
-        });
         let mut anomalies = BTreeMap::new();
-        for found in checked.counterexamples(&sample.collect::<Vec<_>>()) {
-            *anomalies.entry(found.violation.anomaly).or_default() += 1;
+        for found in checked.name_anomalies(&Vec::from_iter(SqlModel::all()), SURVEYED_GROUPS) {
+            *anomalies.entry(found.anomaly).or_default() += 1;
         }
         SqlIsolationSurvey {
             levels: SqlModel::all().map(|it| checked.tally(it)).collect(),
