@@ -169,6 +169,9 @@ pub(super) fn check_and_print_verdict(
     };
     let mut program = command.map(|command| ModelProgram::start(command, limits)).transpose()?;
     let level = check_args.level();
+    let is_other_question = level.is_some()
+        || check_args.checked_model().is_some()
+        || *history_args != HistoryArgs::default();
     let check_args = check_args.to_check_options(&stop);
     let is_stored = input.run_dir().is_some();
     let extent = ReportSections {
@@ -192,9 +195,10 @@ pub(super) fn check_and_print_verdict(
     report.judgement.notes.extend(input.run_dir().and_then(note_if_server_is_child_process));
     input.run_dir().inspect(|dir| report.quote_nodes(history, dir));
     report_inferred_model(history, &report);
-    // Keep the stored verdict: it may be more complete, and it depends on no external model
-    // program.
-    let is_read_only = ended_early || command.is_some();
+    // The run keeps its own verdict if this one is less complete, or answers another question.
+    let has_verdict = input.run_dir().is_some_and(|dir| dir.verdict().exists());
+    let is_worse = is_other_question || deadline.timeout_note().is_some();
+    let is_read_only = ended_early || command.is_some() || has_verdict && is_worse;
     let witness_at =
         if is_read_only { WitnessLocation::Inline } else { save_verdict(input, &report)? };
     if let Some(path) = &outputs.picture {
