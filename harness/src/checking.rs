@@ -8,6 +8,7 @@ use std::time::Instant;
 use anyhow::Result;
 
 use squall_checker::check::damage::explain_violation;
+use squall_checker::check::kinds::violation_kinds;
 use squall_checker::check::{
     CheckOptions, CheckResult, NodeTraceAvailability, check_and_choose_interpretation,
     check_history_with,
@@ -23,7 +24,7 @@ use crate::codec;
 use crate::options::checking::CheckerArgs;
 use crate::options::history_file::{self, HistoryArgs};
 use crate::plan::RunPlan;
-use crate::report::cause::ViolationDiagnosis;
+use crate::report::cause::{ViolationDiagnosis, name_violations};
 use crate::report::stats::RunStats;
 use crate::report::{HtmlReportInputs, Report, ReportSections};
 use crate::results::{RunDirectory, results_error_to_anyhow};
@@ -97,7 +98,12 @@ impl Report {
             let (mut result, chosen) = run_check();
             let account =
                 explain_violation(&chosen, &mut result, (options, level), initial_state_unknown);
-            let cause = ViolationDiagnosis::find(&chosen, &result, &account);
+            let mut cause = ViolationDiagnosis::find(&chosen, &result, &account);
+            // No job looks at the violations of another tool's history.
+            if chosen.header.is_some() {
+                let kinds = violation_kinds(&chosen, (&result, &account), (options, level));
+                cause.violations = name_violations((&chosen, &result), &kinds, &cause);
+            }
             ((result, cause), chosen)
         };
         let count = || RunStats::from_history(history, sections.latencies);

@@ -17,6 +17,9 @@ use crate::results::fault_family::{COMMON_FAMILIES, families_of};
 pub(crate) struct JobAccount {
     /// Whether the job has not reached its end. The end of its time budget is a normal end.
     pub(crate) interrupted: bool,
+    /// Whether an error, such as an unhealthy cluster, is why it has not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) halted: bool,
     /// The number of runs that the job needs, unless only a time budget limits it.
     pub(crate) planned: Option<u64>,
     pub(crate) ran: u64,
@@ -36,6 +39,7 @@ impl Default for JobAccount {
     fn default() -> JobAccount {
         JobAccount {
             interrupted: false,
+            halted: false,
             planned: None,
             ran: 0,
             conclusive: 0,
@@ -92,11 +96,12 @@ impl JobAccount {
     /// Returns what every output of an interrupted job begins with, such as `interrupted after 3 of
     /// 24 runs`.
     pub(crate) fn describe_interruption(&self) -> Option<String> {
+        let how = if self.halted { "stopped by an error" } else { "interrupted" };
         self.interrupted.then(|| match self.planned.filter(|planned| *planned > self.ran) {
             Some(all) => {
-                format!("interrupted after {} of {}", format_count(self.ran), plural(all, "run"))
+                format!("{how} after {} of {}", format_count(self.ran), plural(all, "run"))
             }
-            None => format!("interrupted after {}", plural(self.ran, "run")),
+            None => format!("{how} after {}", plural(self.ran, "run")),
         })
     }
 

@@ -1,13 +1,8 @@
 //! Bounds the data that `fuzz` and `gate` leave on a running cluster, and stops them if it is unhealthy.
 
-use std::fs;
 use std::path::Path;
 
-use squall_checker::verdict::Verdict;
-
-use crate::results::saved_verdict::{SavedVerdict, read_last_error_line};
-use crate::results::{LATEST, RunDirectory};
-use crate::run::live::NOT_SERVING;
+use crate::results::run_outcome::{RunEnding, RunOutcome};
 
 /// The option with which a live run removes its tables or keys even after a violation.
 pub(crate) const REMOVE_DATA: &str = "--remove-data";
@@ -22,19 +17,8 @@ pub(crate) fn live_run_args(live_args: &[String], has_violation: bool) -> Vec<St
 /// Returns why a job must stop after the live run in `out`, if the cluster was not healthy before it,
 /// or may not be after it.
 pub(crate) fn reason_to_stop(out: &Path) -> Option<String> {
-    let why = match SavedVerdict::from_latest_run(out) {
-        None => read_last_error_line(out).trim_start_matches("error: ").to_owned(),
-        Some(saved) if saved.verdict == Verdict::Vacuous => {
-            let text =
-                fs::read_to_string(RunDirectory::from_path(out.join(LATEST)).verdict()).ok()?;
-            text.contains(NOT_SERVING).then(|| NOT_SERVING.to_owned())?
-        }
-        Some(saved) => {
-            let error =
-                saved.findings.into_iter().find(|it| it.verdict == Verdict::HarnessError)?;
-            Vec::from_iter(std::iter::once(error.message).chain(error.evidence.into_iter().take(1)))
-                .join(": ")
-        }
-    };
+    let RunOutcome { ending, message: why, .. } = RunOutcome::from_latest_run(out);
+    (!matches!(ending, RunEnding::Complete | RunEnding::Incomplete | RunEnding::StoppedServing))
+        .then_some(())?;
     Some(format!("the running cluster may not be healthy, so no further run starts: {why}"))
 }

@@ -23,7 +23,7 @@ pub(crate) mod replay;
 mod report_files;
 mod reproduce;
 pub(crate) mod shrink;
-mod target_symptom;
+mod target_failure;
 pub(crate) mod trends;
 pub mod zoo;
 
@@ -36,4 +36,4 @@ pub(crate) use self::job_identity::JobIdentity;
 pub(crate) use self::pool::{ExitedRun, RunPool};
 pub(crate) use self::report_files::{ensure_disk_had_room, write_reports};
 pub(crate) use self::reproduce::{AttemptOutcome, FinishedAttempt, Reproducer};
-pub(crate) use self::target_symptom::{SymptomArgs, TargetSymptom};
+pub(crate) use self::target_failure::{TargetArgs, TargetFailure};

@@ -328,7 +328,7 @@ mod tests {
             ended.push((done.tag, done.status.code(), read_last_error_line(&done.out)));
         }
         ended.sort();
-        let why = "error: the run did not finish within 0 s".to_owned();
+        let why = "the run did not finish within 0 s".to_owned();
         assert_eq!(ended, [("ends", Some(3), String::new()), ("hangs", None, why)]);
     }
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, bail};
 
-use crate::results::saved_verdict::{SavedVerdict, read_last_error_line};
+use crate::results::run_outcome::{RunEnding, RunOutcome};
 use crate::run::cluster::is_disk_full;
 
 /// Writes `files`, given by name and contents, to `out`. A job also calls this while it runs, as if
@@ -37,14 +37,7 @@ pub(crate) fn write_reports(out: &Path, files: &[(&str, String)]) -> Result<()> 
 /// # Errors
 /// If the disk is or was full.
 pub(crate) fn ensure_disk_had_room(out: &Path) -> Result<()> {
-    let findings = SavedVerdict::from_latest_run(out).into_iter().flat_map(|saved| saved.findings);
-    let mut messages = findings
-        .filter(|finding| finding.verdict == squall_checker::verdict::Verdict::HarnessError)
-        .map(|finding| finding.message)
-        .chain([read_last_error_line(out)]);
-    let is_about_space =
-        |text: String| text.contains("No space left") || text.contains("run directory is full");
-    if is_disk_full(out) || messages.any(is_about_space) {
+    if is_disk_full(out) || RunOutcome::from_latest_run(out).ending == RunEnding::DiskFull {
         bail!("the disk that holds {} is full", out.display());
     }
     Ok(())

@@ -4,11 +4,11 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 
-use crate::campaign::SymptomArgs;
 use crate::campaign::bisect::{self, BisectOptions, BisectOutcome};
 use crate::campaign::replay::levels;
 use crate::campaign::replay::location::{ClusterDirArgs, ClusterDirNeeds};
-use crate::campaign::replay::original::{RunToReplay, ViolationToReproduce};
+use crate::campaign::replay::original::RunToReplay;
+use crate::campaign::{TargetArgs, TargetFailure};
 use crate::exit::{self, usage};
 use crate::options::history_file::{self, HistoryArgs};
 use crate::options::program::ProgramArgs;
@@ -45,7 +45,7 @@ pub(super) struct BisectArgs {
     cluster_dir: ClusterDirArgs,
 
     #[command(flatten)]
-    symptom: SymptomArgs,
+    target: TargetArgs,
 
     /// Git repository of the store
     #[arg(long, value_name = "DIR", default_value = ".")]
@@ -64,11 +64,10 @@ pub(super) struct BisectArgs {
 }
 
 /// Bisects and prints the first bad revision. Returns 0 if it was found, or 2 if the violation
-/// reproduces too rarely.
+/// reproduces too rarely, or also on the good revision.
 pub(super) fn run_bisect(args: &BisectArgs) -> Result<u8> {
     let input = history_file::resolve_input(&args.input, &args.out)?;
-    let violation =
-        ViolationToReproduce::from_run_or_usage_error(&input, (&args.history, &args.symptom))?;
+    let target = TargetFailure::from_run_or_usage_error(&input, (&args.history, &args.target))?;
     let mut original = RunToReplay::load(&input, &args.history, &[])?;
     if original.plan.system.settings().is_existing_cluster() {
         return Err(usage(
@@ -89,8 +88,7 @@ pub(super) fn run_bisect(args: &BisectArgs) -> Result<u8> {
     let run = input.run_dir().map_or_else(|| args.input.clone(), |dir| dir.display_path());
     let run = run.file_name().unwrap_or_default().display().to_string();
     let options = BisectOptions {
-        target_group: violation.failure_group_name(&original.plan),
-        symptom: args.symptom.target(input.run_dir(), original.plan.system.name()),
+        target,
         plan: original.plan,
         repository: args.repository.clone(),
         good: args.good.clone(),

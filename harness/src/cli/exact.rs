@@ -10,7 +10,7 @@ use anyhow::{Context, Result};
 use serde_json::{Value, json};
 use squall_checker::verdict::Verdict;
 
-use crate::campaign::TargetSymptom;
+use crate::campaign::{AttemptOutcome, TargetFailure};
 use crate::checking;
 use crate::codec;
 use crate::command_line::SquallCommand;
@@ -345,8 +345,7 @@ pub(super) fn extract_node_files_at(run: &RunDirectory, out: &Path, at_ms: u64) 
 /// second attempt on, one node is also paused repeatedly for a few milliseconds.
 pub(super) fn record_until_violation(
     request: RecordRequest<'_>,
-    target_rule: Option<&str>,
-    symptom: &TargetSymptom,
+    target: Option<&TargetFailure>,
     max_attempts: u32,
 ) -> Result<u8> {
     let began = Instant::now();
@@ -359,23 +358,17 @@ pub(super) fn record_until_violation(
         let seed = request.plan.seed.wrapping_add(number.into());
         let Some(dir) = record_run(next, seed)? else { return Ok(exit::INTERRUPTED) };
         checking::check_and_store(&dir)?;
-        let stored = SavedVerdict::from_run_dir(&dir);
-        let rules: Vec<String> = stored
-            .iter()
-            .flat_map(SavedVerdict::violations)
-            .map(|finding| finding.rule.clone())
-            .collect();
-        let is_hit = target_rule
-            .map_or(!rules.is_empty(), |target_rule| rules.iter().any(|it| it == target_rule));
-        let seen = if rules.is_empty() { "no violation".into() } else { rules.join(", ") };
-        let other = symptom.mismatch(Some(&dir));
-        let seen = other.as_ref().map(|other| other.append_to(&seen)).unwrap_or(seen);
+        let run =
+            SavedVerdict::from_run_dir(&dir).map(SavedVerdict::into_outcome).unwrap_or_default();
+        let names: Vec<String> =
+            run.violations.iter().map(|it| it.key.without_needs().to_string()).collect();
+        let seen = if names.is_empty() { "no violation".into() } else { names.join(", ") };
         let took_s = began.elapsed().as_secs();
         stdout::print_note(&format!(
             "attempt {} of {max_attempts}: {seen}, after {took_s} s",
             number + 1
         ));
-        if is_hit && other.is_none() {
+        if AttemptOutcome::new(&run, target) == AttemptOutcome::Hit {
             let run = dir.display_path();
             let code = super::run::check_run_and_print_verdict(dir)?;
             stdout::print(&format!(

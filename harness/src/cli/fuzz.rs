@@ -186,7 +186,7 @@ fn run_fuzz_campaign(args: &FuzzArgs) -> Result<u8> {
     let mut tuning = AdvancedFuzzOptions::default();
     (tuning.simulated, tuning.guided) = (args.sim, args.guided);
     (tuning.corpus, tuning.keep_bytes) = (args.corpus.clone(), args.keep);
-    tuning.live_args = live_args(args, &options)?;
+    (tuning.live_args, tuning.triage) = (live_args(args, &options)?, triage.clone());
     let publish = |result: &CampaignResult| match shard {
         Some(_) => Ok(()),
         None => write_summaries(result, &options.out),
@@ -271,7 +271,7 @@ fn evaluate(
         let root = out.filter(|_| records.known.is_none()).and_then(|out| out.parent());
         records.returns_s =
             root.map(|it| find_returned_failures(&it.join("."))).unwrap_or_default();
-        records.apply_triage(triage);
+        records.apply_triage(&triage);
     }
     CampaignResult::from_campaign(&records)
 }

@@ -149,7 +149,9 @@ fn print_runs(check: &GateCheck, seed: u64) {
         let command = escape_text(&check.command_line(seed, version));
         stdout::print(&format!("{:>4} x {command}\n", check.n_runs()));
     }
-    check.describe_untested_claims(seed, check.n_runs()).inspect(|it| stdout::print_note(it));
+    check
+        .describe_untested_claims(seed, check.n_runs(), &|_| true)
+        .inspect(|it| stdout::print_note(it));
 }
 
 /// Describes how long the release gate's checks will take. If the plan for a run cannot be

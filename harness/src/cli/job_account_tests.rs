@@ -20,12 +20,12 @@ use crate::supervise::SignalReceiver;
 const RUNS: usize = 4;
 
 /// Whether a run had a violation, or `None` if it was inconclusive.
-type RunViolation = Option<bool>;
+type IsViolated = Option<bool>;
 
-const VALID: RunViolation = Some(false);
+const VALID: IsViolated = Some(false);
 
 /// A job: its name, and a function that leaves its reports in `out` and returns its exit code.
-type JobRenderer = (&'static str, fn(&Path, &[RunViolation]) -> u8);
+type JobRenderer = (&'static str, fn(&Path, &[IsViolated]) -> u8);
 
 const JOBS: [JobRenderer; 4] =
     [("merge", merge), ("report", report), ("compare", compare), ("gate", gate)];
@@ -49,8 +49,8 @@ fn faults(number: usize) -> std::collections::BTreeMap<String, u32> {
         .collect()
 }
 
-fn write_campaign(dir: &Path, outcomes: &[RunViolation]) {
-    let record = |(number, outcome): (usize, &RunViolation)| {
+fn write_campaign(dir: &Path, outcomes: &[IsViolated]) {
+    let record = |(number, outcome): (usize, &IsViolated)| {
         let symptoms: &[&str] =
             if *outcome == Some(true) { &["lost write; needs a crash"] } else { &[] };
         let mut run = sample::sample_run(number as u64, "store (1)", symptoms);
@@ -65,13 +65,13 @@ fn write_campaign(dir: &Path, outcomes: &[RunViolation]) {
     fs::write(path, manifest.to_string()).unwrap();
 }
 
-fn merge(out: &Path, outcomes: &[RunViolation]) -> u8 {
+fn merge(out: &Path, outcomes: &[IsViolated]) -> u8 {
     let shard = out.with_file_name("shard");
     write_campaign(&shard, outcomes);
     super::fuzz::run_merge(&parse(&[text(&shard), "--out", text(out)])).unwrap()
 }
 
-fn report(out: &Path, outcomes: &[RunViolation]) -> u8 {
+fn report(out: &Path, outcomes: &[IsViolated]) -> u8 {
     write_campaign(&out.join("night"), outcomes);
     super::page::run_report(&parse(&[text(out)])).unwrap()
 }
@@ -80,7 +80,7 @@ fn report(out: &Path, outcomes: &[RunViolation]) -> u8 {
 /// to resume after `outcomes`.
 fn resume(
     out: &Path,
-    outcomes: &[RunViolation],
+    outcomes: &[IsViolated],
     name: fn(usize) -> String,
     job: impl Fn() -> u8,
 ) -> u8 {
@@ -110,14 +110,14 @@ fn write_cluster_file(out: &Path) -> String {
     text(&path).to_owned()
 }
 
-fn compare(out: &Path, outcomes: &[RunViolation]) -> u8 {
+fn compare(out: &Path, outcomes: &[IsViolated]) -> u8 {
     let file = write_cluster_file(out);
     let args = parse(&[&file, "--profiles=none,kill", "--runs=1", "--out", text(out)]);
     let name = |number| format!("run-{}", number + 1);
     resume(out, outcomes, name, || super::compare::run_compare(&args).unwrap())
 }
 
-fn gate(out: &Path, outcomes: &[RunViolation]) -> u8 {
+fn gate(out: &Path, outcomes: &[IsViolated]) -> u8 {
     let (path, run) = (out.with_file_name("gate.toml"), write_cluster_file(out));
     let check = format!(
         "[[check]]\nname = 'c'\nrun = '{run} --faults kill'\nruns = 2\nmax_read_p99_ms = 9\n"
@@ -129,7 +129,7 @@ fn gate(out: &Path, outcomes: &[RunViolation]) -> u8 {
 }
 
 /// Returns the exit code of a job, and the name and the contents of each of its reports.
-fn outputs(job: JobRenderer, outcomes: &[RunViolation]) -> (u8, Vec<(String, String)>) {
+fn outputs(job: JobRenderer, outcomes: &[IsViolated]) -> (u8, Vec<(String, String)>) {
     let home = tempfile::tempdir().unwrap();
     let out = home.path().join("out");
     let code = job.1(&out, outcomes);
@@ -167,7 +167,7 @@ fn an_unfinished_job_says_so_first_and_keeps_its_violation() {
         for first in
             [VALID, Some(true)].into_iter().take(1 + usize::from((1..RUNS).contains(&n_runs)))
         {
-            let outcomes: Vec<RunViolation> =
+            let outcomes: Vec<IsViolated> =
                 [first].into_iter().chain([VALID; RUNS]).take(n_runs).collect();
             let (code, files) = outputs(job, &outcomes);
             let (context, is_cut) = (format!("{} after {outcomes:?}", job.0), n_runs < RUNS);

@@ -61,7 +61,7 @@ pub(super) fn run_report(args: &ReportArgs) -> Result<u8> {
 /// Prints and saves the failure trends of the campaigns in `root`. Returns `false` if there are
 /// none.
 fn write_failure_trends_report(root: &Path, triage: &TriageFile) -> Result<bool> {
-    let Some(archive) = CampaignArchive::load(root)? else { return Ok(false) };
+    let Some(archive) = CampaignArchive::load_triaged(root, triage)? else { return Ok(false) };
     let trends = trends::FailureTrends::from_triaged(&archive.campaigns, triage);
     stdout::print(&trends::render_text(&archive.campaigns, &trends));
     let path = root.join("nights.html");

@@ -15,9 +15,11 @@ use super::{exact, network};
 use crate::campaign::fuzz::known::{KnownFailure, KnownFailureList};
 use crate::campaign::replay::levels::{self, ReplayLevel};
 use crate::campaign::replay::location::{ClusterDirArgs, ClusterDirNeeds};
-use crate::campaign::replay::original::{RunToReplay, ViolationToReproduce};
+use crate::campaign::replay::original::RunToReplay;
 use crate::campaign::replay::tally::ReplayTally;
-use crate::campaign::{ChildRun, ChildRunSpec, Reproducer, SymptomArgs, TargetSymptom};
+use crate::campaign::{
+    AttemptOutcome, ChildRun, ChildRunSpec, Reproducer, TargetArgs, TargetFailure,
+};
 use crate::command_line::SquallCommand;
 use crate::exact::VmRecording;
 use crate::exit::{self, usage};
@@ -26,7 +28,7 @@ use crate::options::program::ProgramArgs;
 use crate::plan::RunPlan;
 use crate::report::formatting::plural;
 use crate::report::stdout;
-use crate::results::saved_verdict::SavedVerdict;
+use crate::results::run_outcome::RunOutcome;
 use crate::results::{CheckInput, LATEST, RunDirectory, versioned_json};
 use crate::statistics::{runs_needed_to_rule_out_rate, wilson_interval};
 use crate::supervise::SignalReceiver;
@@ -131,7 +133,7 @@ pub(super) struct ReplayArgs {
     cluster_dir: ClusterDirArgs,
 
     #[command(flatten)]
-    symptom: SymptomArgs,
+    target: TargetArgs,
 
     /// Directory to save runs in
     #[arg(long, value_name = "DIR", default_value = "results")]
@@ -218,25 +220,23 @@ pub(super) fn run_replay(args: &ReplayArgs) -> Result<u8> {
     if plan.system.driver().is_some_and(|driver| driver.n_copies() > 0) {
         stdout::print_note("the drivers get the same seeds, but their requests are not replayed");
     }
+    let target = TargetFailure::from_run(&input, (&args.history, &args.target))?;
+    let target = target.or_else(|| {
+        Some(TargetFailure::new(known.as_ref()?.1.key.clone())).filter(|it| !it.key.rule.is_empty())
+    });
     if level == ReplayLevel::Simulator {
-        let target = ViolationToReproduce::from_run(&input, (&args.history, &args.symptom))?;
         return levels::replay_in_simulator(&plan, target.as_ref(), args.runs.unwrap_or(100));
     }
-    let symptom = args.symptom.target(input.run_dir(), plan.system.name());
     if args.exact {
-        return record_exactly(args, &input, &original, plan, &symptom);
+        return record_exactly(args, &original, plan, target.as_ref());
     }
     let mut run_args = original.select_program_under_test(&args.program, &input)?;
     run_args.extend(original.upgrade_args());
     run_args.extend(args.allow.live_run_args(is_live).into_iter().map(Into::into));
-    let mut replay =
-        ReplaySession { args, plan, run_args, level, target_rule: None, symptom, signals: None };
+    let mut replay = ReplaySession { args, plan, run_args, level, target, signals: None };
     if level == ReplayLevel::Best {
-        let violation =
-            ViolationToReproduce::from_run_or_usage_error(&input, (&args.history, &args.symptom))?;
-        let group = violation.failure_group_name(&original.plan);
-        let mut reproducer =
-            Reproducer::new(&args.out, replay.run_args.clone(), group, replay.symptom.clone())?;
+        let target = TargetFailure::from_run_or_usage_error(&input, (&args.history, &args.target))?;
+        let mut reproducer = Reproducer::new(&args.out, replay.run_args.clone(), target)?;
         let best =
             levels::find_best_replay_level(&original.plan, &input, &args.history, &mut reproducer)?;
         let Some((level, plan)) = best else { return Ok(exit::INTERRUPTED) };
@@ -251,10 +251,6 @@ pub(super) fn run_replay(args: &ReplayArgs) -> Result<u8> {
     }
     let is_single = !args.until_fail && args.runs.unwrap_or(1) == 1;
     let is_single = is_single && args.level != Some(ReplayLevel::Best);
-    if !is_single || args.symptom.assertion.is_some() {
-        let target = ViolationToReproduce::from_run(&input, (&args.history, &args.symptom))?;
-        replay.target_rule = target.map(|violation| violation.rule);
-    }
     if is_single {
         return replay.run_once();
     }
@@ -299,10 +295,9 @@ fn replay_exact_recording(
 /// Reruns `plan` in a virtual machine, and records it.
 fn record_exactly(
     args: &ReplayArgs,
-    input: &CheckInput,
     original: &RunToReplay,
     mut plan: RunPlan,
-    symptom: &TargetSymptom,
+    target: Option<&TargetFailure>,
 ) -> Result<u8> {
     let program = original.program_to_test(&args.program)?;
     exact::lower_default_rate(&mut plan);
@@ -317,10 +312,8 @@ fn record_exactly(
         }
         return exact::record_and_check(request);
     }
-    let target = ViolationToReproduce::from_run(input, (&args.history, &args.symptom))?
-        .map(|violation| violation.rule);
     let max_runs = args.runs.unwrap_or(DEFAULT_ATTEMPTS);
-    exact::record_until_violation(request, target.as_deref(), symptom, max_runs)
+    exact::record_until_violation(request, target, max_runs)
 }
 
 /// Reruns until a fix is confirmed or refuted, and tells the corpus of a `known` failure.
@@ -336,7 +329,7 @@ fn verify_fix(
         needed.unwrap_or_else(|| runs_needed_to_rule_out_rate(least)),
     )?;
     if let (exit::VALID, Some((list, known))) = (code, known) {
-        list.mark_fixed(&known.name)?;
+        list.mark_fixed(&known.key)?;
         stdout::print_note("this failure is now marked as fixed in the corpus");
     }
     Ok(code)
@@ -423,9 +416,8 @@ struct ReplaySession<'a> {
     /// Extra arguments passed to every run.
     run_args: Vec<OsString>,
     level: ReplayLevel,
-    /// The rule that the original run violated, if any.
-    target_rule: Option<String>,
-    symptom: TargetSymptom,
+    /// The failure of the original run, if it had one.
+    target: Option<TargetFailure>,
     signals: Option<SignalReceiver>,
 }
 
@@ -435,11 +427,11 @@ impl ReplaySession<'_> {
         let signals = self.take_or_install_signal_receiver()?;
         let ended = self.spawn_child_run(None)?.wait(&signals)?;
         let code = ended.status.code().and_then(|code| u8::try_from(code).ok());
-        if let Some(rule) = self.target_rule.as_ref().filter(|_| code == Some(exit::INVALID)) {
-            let saved = SavedVerdict::from_latest_run(&self.args.out);
-            let is_hit = saved.is_some_and(|it| it.violations().any(|it| it.rule == *rule));
+        let is_named = self.args.target.named().is_some() && code == Some(exit::INVALID);
+        if let Some(target) = self.target.as_ref().filter(|_| is_named) {
+            let is_hit = target.find_in(&RunOutcome::from_latest_run(&self.args.out)).is_some();
             let outcome = if is_hit { "failed again" } else { "did not fail this time" };
-            stdout::print_note(&format!("{rule} {outcome}"));
+            stdout::print_note(&format!("{} {outcome}", target.key));
         }
         // A run that is interrupted before it handles signals has no exit code.
         Ok(code.unwrap_or(if ended.interrupted { exit::INTERRUPTED } else { exit::HARNESS_ERROR }))
@@ -454,27 +446,23 @@ impl ReplaySession<'_> {
     ) -> Result<u8> {
         let default_runs = if self.args.until_fail { DEFAULT_ATTEMPTS } else { DEFAULT_RUNS };
         let max_runs = self.args.runs.unwrap_or(default_runs);
-        let target_rule = self.target_rule.clone();
+        let target_rule = self.target.as_ref().map(|it| it.key.rule.clone());
         let signals = self.take_or_install_signal_receiver()?;
         let mut tally = ReplayTally::default();
         for number in 1..=max_runs {
-            let (is_interrupted, stored) = self.run_quietly(&signals)?;
+            let (is_interrupted, run) = self.run_quietly(&signals)?;
             if is_interrupted {
                 stdout::print(&tally.describe(target_rule.as_deref()));
                 let is_found = tally.hits + tally.n_other_violations > 0;
                 return Ok(if is_found { exit::INVALID } else { exit::INTERRUPTED });
             }
-            let is_hit = if stored.is_some() && self.latest_run_has_other_symptom() {
-                tally.add_other_symptom();
-                false
-            } else {
-                tally.add_verdict(stored, target_rule.as_deref())
-            };
+            let outcome = AttemptOutcome::new(&run, self.target.as_ref());
+            tally.add_run(&outcome);
             stdout::print_note(&format!(
                 "finished run {number} of {max_runs}; runs that reproduced the violation so far: {}",
                 tally.hits
             ));
-            if is_hit && self.args.until_fail {
+            if outcome == AttemptOutcome::Hit && self.args.until_fail {
                 stdout::print(&format!("reproduced the violation in run {number}\n"));
                 return Ok(exit::INVALID);
             }
@@ -517,7 +505,7 @@ impl ReplaySession<'_> {
         let signals = self.take_or_install_signal_receiver()?;
         let (mut valid, mut inconclusive) = (0, 0);
         while valid < n_runs_needed && inconclusive < n_runs_needed + 10 {
-            let (is_interrupted, stored) = self.run_quietly(&signals)?;
+            let (is_interrupted, run) = self.run_quietly(&signals)?;
             if is_interrupted {
                 stdout::print(&format!(
                     "interrupted: no violation in {valid} of the {n_runs_needed} runs needed to confirm \
@@ -525,15 +513,17 @@ impl ReplaySession<'_> {
                 ));
                 return Ok(exit::INTERRUPTED);
             }
-            match stored.as_ref().map(|stored| stored.verdict) {
+            match run.verdict {
                 Some(Verdict::Invalid) => {
-                    let violation = stored.iter().flat_map(SavedVerdict::violations).next();
-                    let message = violation.map_or("", |violation| &violation.message);
                     let number = valid + inconclusive + 1;
-                    let (result, found) = match self.latest_run_has_other_symptom() {
-                        true => ("cannot confirm the fix", "a different violation"),
-                        false => ("not fixed", "a violation"),
-                    };
+                    let (result, found, message) =
+                        match self.target.as_ref().map(|it| it.find_in(&run)) {
+                            Some(None) => {
+                                ("cannot confirm the fix", "a different violation", run.describe())
+                            }
+                            Some(Some(hit)) => ("not fixed", "a violation", hit.message.clone()),
+                            None => ("not fixed", "a violation", run.describe()),
+                        };
                     stdout::print(&format!("{result}: run {number} found {found}: {message}\n"));
                     return Ok(exit::INVALID);
                 }
@@ -559,11 +549,11 @@ impl ReplaySession<'_> {
     }
 
     /// Executes one run without printing its output. Returns whether the user interrupted it, and
-    /// its verdict.
+    /// its outcome.
     ///
     /// # Errors
     /// A usage error if the run refused to start, as all others would.
-    fn run_quietly(&self, signals: &SignalReceiver) -> Result<(bool, Option<SavedVerdict>)> {
+    fn run_quietly(&self, signals: &SignalReceiver) -> Result<(bool, RunOutcome)> {
         let out = &self.args.out;
         fs::create_dir_all(out).with_context(|| format!("cannot create {}", out.display()))?;
         let cannot_redirect = "cannot redirect the run's output";
@@ -583,13 +573,8 @@ impl ReplaySession<'_> {
             return Err(usage(message.trim(), hint.trim().replace("\n  ", " ")));
         }
         // If the run made no directory, `latest` is an earlier run, perhaps the original one.
-        let stored = (latest() != previous).then(|| SavedVerdict::from_latest_run(out));
-        Ok((ended.interrupted, stored.flatten()))
-    }
-
-    fn latest_run_has_other_symptom(&self) -> bool {
-        let latest = RunDirectory::from_path(self.args.out.join(LATEST));
-        self.symptom.mismatch(Some(&latest)).is_some()
+        let run = (latest() != previous).then(|| RunOutcome::from_latest_run(out));
+        Ok((ended.interrupted, run.unwrap_or_default()))
     }
 
     fn spawn_child_run(&self, output: Option<File>) -> Result<ChildRun> {

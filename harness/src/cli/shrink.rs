@@ -5,20 +5,19 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
-use crate::campaign::SymptomArgs;
 use crate::campaign::replay::levels;
 use crate::campaign::replay::location::{ClusterDirArgs, ClusterDirNeeds};
-use crate::campaign::replay::original::{RunToReplay, ViolationToReproduce};
+use crate::campaign::replay::original::{RunToReplay, read_violations};
 use crate::campaign::shrink::report;
 use crate::campaign::shrink::{self, Options, ShrinkHint};
+use crate::campaign::{TargetArgs, TargetFailure};
 use crate::exit::{self, usage};
 use crate::options::history_file::{self, HistoryArgs};
 use crate::options::program::ProgramArgs;
 use crate::parse::duration::parse_time_ms;
 use crate::report::stdout;
 use crate::results::coverage::short_hash;
-use crate::results::group;
-use crate::results::saved_verdict::SavedVerdict;
+use crate::results::run_outcome::{RunOutcome, RunViolation};
 use crate::sandbox::enter::die_with_parent;
 use crate::sim;
 
@@ -73,7 +72,7 @@ pub(super) struct ShrinkArgs {
     cluster_dir: ClusterDirArgs,
 
     #[command(flatten)]
-    symptom: SymptomArgs,
+    target: TargetArgs,
 
     /// Directory that contains the saved runs and `latest`
     #[arg(long, value_name = "DIR", default_value = "results")]
@@ -102,8 +101,7 @@ pub(super) fn run_shrink(args: &ShrinkArgs) -> Result<u8> {
         }
     }
     let input = history_file::resolve_input(&args.input, &args.out)?;
-    let violation =
-        ViolationToReproduce::from_run_or_usage_error(&input, (&args.history, &args.symptom))?;
+    let reported = TargetFailure::from_run_or_usage_error(&input, (&args.history, &args.target))?;
     let mut original = RunToReplay::load(&input, &args.history, &args.with)?;
     if !args.simulator {
         let has_own_program = args.program.program.is_some();
@@ -130,18 +128,23 @@ pub(super) fn run_shrink(args: &ShrinkArgs) -> Result<u8> {
     let run = run.file_name().unwrap_or_default().display().to_string();
     let n_cpus = std::thread::available_parallelism().map_or(1, |all| all.get() as u32);
     // Each failure of a run is shrunk in a directory of its own.
-    let named = args.symptom.named().map(ToString::to_string).or(args.symptom.assertion.clone());
-    let suffix = named.map(|it| format!("-{}", short_hash(&it)));
+    let suffix = args.target.named().map(|it| format!("-{}", short_hash(&it)));
     let name = format!("shrink-{run}{}", suffix.unwrap_or_default());
     let to = args.to.clone().unwrap_or_else(|| args.out.join(name));
-    let choice = args.symptom.or_named(shrink::read_progress(&to).and_then(|it| it.0.symptom));
-    let symptom = choice.target(input.run_dir(), original.plan.system.name());
-    let first_group = violation.failure_group_name(&original.plan);
-    let is_first = args.symptom.assertion.is_none();
-    let stored = input.run_dir().and_then(SavedVerdict::from_run_dir).filter(|_| is_first);
-    let root_group =
-        stored.and_then(|stored| group::classify_failure(original.plan.system.name(), &stored));
-    let root_group = root_group.map_or_else(|| first_group.clone(), |(group, _)| group);
+    let violations = read_violations(&input, &args.history)?;
+    let root = args.target.select(&violations, violations.first())?;
+    let target = match shrink::read_target(&to) {
+        // A shrink resumes with the target that it began with.
+        Some(saved)
+            if !reported.is_named
+                && (saved.is_named
+                    || saved.key.is_of_kind(&reported.key.in_system_of(&saved.key))) =>
+        {
+            if saved.is_named { saved } else { reported }
+        }
+        _ => root.unwrap_or(reported),
+    };
+    let original_run = RunOutcome { violations, ..RunOutcome::default() };
     let mut triggered_variants = match args.simulator || args.live {
         // Neither the simulator nor a running cluster supports event-triggered faults.
         true => Vec::new(),
@@ -152,8 +155,9 @@ pub(super) fn run_shrink(args: &ShrinkArgs) -> Result<u8> {
         std::mem::swap(&mut original.plan, episodes);
     }
     let hint = match input.run_dir() {
-        _ if !is_first => ShrinkHint::default(),
-        Some(dir) if symptom.unreported_violation(dir).is_some() => ShrinkHint::default(),
+        _ if !target.find_in(&original_run).is_some_and(RunViolation::is_in_report) => {
+            ShrinkHint::default()
+        }
         Some(dir) => ShrinkHint::from_run(dir, &original.plan),
         None => {
             let history = history_file::read_history(&input.history_path(), &args.history)?;
@@ -170,16 +174,9 @@ pub(super) fn run_shrink(args: &ShrinkArgs) -> Result<u8> {
         run_args.extend(args.live.then(|| crate::campaign::live::REMOVE_DATA.into()));
     }
     let options = Options {
-        // A shrink that began with the client-visible violation resumes with the same target.
-        target_group: if shrink::read_target_failure_group(&to).as_ref() == Some(&first_group) {
-            first_group
-        } else {
-            root_group
-        },
+        target,
         triggered_variants,
         hint,
-        symptom,
-        named_symptom: choice.named().cloned(),
         run_args,
         simulated: args.simulator,
         plan: original.plan,

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use anyhow::Result;
 use clap::builder::NonEmptyStringValueParser;
 
-use crate::campaign::fuzz::triage::TriageFile;
+use crate::campaign::fuzz::triage::{DEFAULT_PATH, TriageFile};
 use crate::exit;
 use crate::report::formatting::escape_text;
 use crate::report::stdout;
@@ -14,20 +14,20 @@ use crate::report::stdout;
 #[derive(Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("decision").required(true))]
 pub(super) struct TriageArgs {
-    /// Name of the failure as in a campaign's summary, with its symptom in brackets
-    #[arg(value_name = "FAILURE")]
-    failure: String,
+    /// Names of failures as in a campaign's summary, each with its symptom in brackets
+    #[arg(value_name = "FAILURE", required = true)]
+    failures: Vec<String>,
 
-    /// Accept the failure as known, with a note or a ticket URL
+    /// Accept the failures as known, with a note or a ticket URL
     #[arg(long, value_name = "NOTE", group = "decision", value_parser = NonEmptyStringValueParser::new())]
     accept: Option<String>,
 
-    /// Declare the failure to be the same as this one
+    /// Declare the failures to be the same as this one
     #[arg(long, value_name = "FAILURE", group = "decision")]
     same_as: Option<String>,
 
     /// The triage file, which is created if necessary
-    #[arg(long, value_name = "FILE", default_value = "triage.toml")]
+    #[arg(long, value_name = "FILE", default_value = DEFAULT_PATH)]
     triage: PathBuf,
 }
 
@@ -45,12 +45,10 @@ impl TriageFileArgs {
     }
 }
 
-/// Adds one entry to a triage file.
+/// Adds an entry for each failure to a triage file.
 pub(super) fn run_triage(args: &TriageArgs) -> Result<u8> {
-    let entry = match &args.same_as {
-        Some(other) => TriageFile::joining(&args.failure, other),
-        None => TriageFile::accepting(&args.failure, args.accept.as_deref().unwrap_or_default()),
-    };
+    let entry =
+        TriageFile::deciding(&args.failures, args.accept.as_deref(), args.same_as.as_deref())?;
     let text = entry.append_to(&args.triage)?;
     let lines: String = text.lines().map(|line| format!("  {}\n", escape_text(line))).collect();
     stdout::print(&format!(

@@ -49,7 +49,7 @@ The same read with one object per operation:
   {"proc":1,"f":"read","key":"x","arg":null,"res":1,"inv":1500,"ret":2500}"#;
 
 /// How to read a history file.
-#[derive(Debug, Clone, Default, clap::Args)]
+#[derive(Debug, Clone, Default, PartialEq, clap::Args)]
 pub(crate) struct HistoryArgs {
     /// Format of the history file; the end of `squall check --help` describes each format [default:
     /// detected from the file's contents, which also works for other formats, such as CSV]
@@ -76,7 +76,7 @@ pub(crate) struct HistoryArgs {
 }
 
 /// Options for interpreting another tool's history, where the file itself is ambiguous.
-#[derive(Debug, Clone, Default, clap::Args)]
+#[derive(Debug, Clone, Default, PartialEq, clap::Args)]
 pub(crate) struct HistorySemanticsArgs {
     /// Whether each value in the history is a `[key value]` tuple, as with `jepsen.independent`
     #[arg(
@@ -120,7 +120,7 @@ pub(crate) struct HistorySemanticsArgs {
     strict: bool,
 }
 
-#[derive(Debug, Clone, Copy, clap::ValueEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, clap::ValueEnum)]
 enum ValueEqualityArg {
     /// Treat them as different values
     Exact,
@@ -128,7 +128,7 @@ enum ValueEqualityArg {
     Alike,
 }
 
-#[derive(Debug, Clone, Copy, clap::ValueEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, clap::ValueEnum)]
 enum EventOrderArg {
     /// Use the timestamps
     Time,
@@ -136,7 +136,7 @@ enum EventOrderArg {
     Lines,
 }
 
-#[derive(Debug, Clone, Copy, Default, clap::ValueEnum)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, clap::ValueEnum)]
 enum IndependentKeysArg {
     /// Values are tuples, and each key is checked separately
     Yes,

@@ -9,6 +9,7 @@ use squall_checker::check::evidence::{RunEvidence, fault_rejection_message};
 use squall_checker::check::timeline::Timeline;
 use squall_checker::history::History;
 use squall_checker::history::driver_events::DriverCommand;
+use squall_checker::history::mark::EndReason;
 
 use super::cause::ViolationDiagnosis;
 use super::client_limits::client_limit_hints;
@@ -24,6 +25,8 @@ pub(super) struct ReportEvidence {
     /// How much the run tested, such as the numbers of writes and leader changes, and which
     /// evidence it failed to gather.
     pub(super) run_evidence: Option<RunEvidence>,
+    /// Whether the run went through all its phases, with no node crashing.
+    pub(super) has_reached_end: bool,
     pub(super) outages: Outages,
     pub(super) losses: Vec<PowerLoss>,
     /// The store's response to each fault that it refused, by fault number.
@@ -61,6 +64,11 @@ impl ReportEvidence {
             (losses::read_power_losses(history), collect_fault_rejection_messages(&timeline));
         ReportEvidence {
             run_evidence: account,
+            has_reached_end: timeline
+                .end
+                .as_ref()
+                .is_some_and(|it| it.reason == EndReason::Complete)
+                && timeline.exits.iter().all(|it| it.expected),
             outages,
             losses,
             refusals,

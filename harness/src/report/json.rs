@@ -15,6 +15,7 @@ use super::stats::RunStats;
 use super::violation_time::violation_span_ns;
 use super::{Report, isolation, known_bugs};
 use crate::codec;
+use crate::results::run_outcome::RunOutcome;
 use crate::results::symptom::RunSymptom;
 use crate::systems::known::KnownBugMatch;
 
@@ -44,9 +45,9 @@ struct VerdictJson<'a> {
     witness: Option<WitnessSummary<'a>>,
     #[serde(skip_serializing_if = "ViolationDiagnosis::is_empty")]
     cause: &'a ViolationDiagnosis,
-    /// The symptoms by which campaigns tell failures apart.
     #[serde(skip_serializing_if = "<[RunSymptom]>::is_empty")]
     symptoms: &'a [RunSymptom],
+    outcome: RunOutcome,
     notes: &'a [String],
     /// Unrecognised fields in a history from another tool.
     #[serde(skip_serializing_if = "<[String]>::is_empty")]
@@ -109,6 +110,7 @@ pub(super) fn render_verdict_json(report: &Report) -> String {
         }),
         cause: &evidence.cause,
         symptoms: &evidence.cause.symptoms,
+        outcome: report.outcome(),
         notes: &result.notes,
         ignored_fields: &evidence.ignored_fields,
         account: evidence.run_evidence.as_ref(),

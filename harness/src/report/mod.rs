@@ -29,6 +29,7 @@ pub(crate) mod markdown;
 pub(crate) mod markup;
 mod objects;
 pub(crate) mod outages;
+pub(crate) mod outcome;
 pub(crate) mod page;
 mod palette;
 #[doc(hidden)]

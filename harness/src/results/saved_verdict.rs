@@ -7,6 +7,9 @@ use serde::Deserialize;
 use serde_json::Value;
 use squall_checker::verdict::Verdict;
 
+use super::older_names::violations_in_verdict;
+use super::run_outcome::{RunOutcome, put_root_cause_first};
+use super::symptom::RunSymptom;
 use crate::codec;
 use crate::results::{self, LATEST, RunDirectory};
 
@@ -18,6 +21,11 @@ pub(crate) struct SavedVerdict {
     /// Start and end, in nanoseconds, of the violation that made the run fail; `None` if unknown.
     #[serde(default)]
     pub(crate) broke_ns: Option<(u64, u64)>,
+    /// Earlier releases wrote none.
+    #[serde(default)]
+    outcome: Option<RunOutcome>,
+    #[serde(default)]
+    symptoms: Vec<RunSymptom>,
 }
 
 /// The result of one checker rule, as read from `verdict.json`.
@@ -67,19 +75,14 @@ impl SavedVerdict {
         self.findings.iter().filter(|finding| finding.verdict == Verdict::Invalid)
     }
 
-    /// Returns the last log line of a node that never became ready at startup, if there is one.
-    pub(crate) fn startup_failure(&self) -> Option<&str> {
-        self.findings.iter().find_map(SavedFinding::startup_failure)
-    }
-
-    /// Returns the likely root cause: a crash, else the earliest trace violation, else the first
-    /// violation.
-    pub(crate) fn root_cause(&self) -> Option<&SavedFinding> {
-        let crash = self.violations().find(|finding| finding.rule == "crash");
-        let trace_violations = || self.violations().filter(|finding| finding.is_from_traces());
-        crash
-            .or_else(|| trace_violations().min_by_key(|finding| finding.first_violation_ns()))
-            .or_else(|| self.violations().next())
+    pub(crate) fn into_outcome(mut self) -> RunOutcome {
+        let outcome = self.outcome.take().unwrap_or_else(|| {
+            let mut violations = violations_in_verdict(self.violations(), &self.symptoms);
+            let of_rule = |rule: &str| self.violations().find(|it| it.rule == rule);
+            put_root_cause_first(&mut violations, |rule| of_rule(rule)?.first_violation_ns());
+            RunOutcome { violations, ..RunOutcome::default() }
+        });
+        RunOutcome { verdict: Some(self.verdict), ..outcome }
     }
 }
 
@@ -115,9 +118,9 @@ pub(crate) fn read_witness_summary(run_dir: &RunDirectory) -> Option<String> {
 /// Name of the file, beside a run directory, that captures the run's output.
 pub(crate) const OUTPUT_FILE: &str = "says.txt";
 
-/// Returns the last `error:` line in [`OUTPUT_FILE`], which explains why a run has no verdict.
+/// Returns the message of the last `error:` line in [`OUTPUT_FILE`], which explains why a run has no verdict.
 pub(crate) fn read_last_error_line(out_dir: &Path) -> String {
     let output = fs::read_to_string(out_dir.join(OUTPUT_FILE)).unwrap_or_default();
-    let error = output.lines().rev().find(|line| line.starts_with("error:"));
+    let error = output.lines().rev().find_map(|line| line.strip_prefix("error: "));
     error.unwrap_or_default().to_owned()
 }

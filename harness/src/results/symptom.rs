@@ -4,18 +4,12 @@
 //! One violation rarely settles either question. A stale read during a partition may need the
 //! network, or may be a race that needs no fault. The symptom of a run therefore lists every
 //! candidate, the most likely first, and a campaign settles the need by experiment.
-//!
-//! A symptom is stored as the end of a failure's name: `… [lost write; needs a crash]`.
 
 use std::fmt;
-use std::fs;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 use strum::{Display, EnumString};
-
-use super::RunDirectory;
-use crate::codec;
 
 /// What the clients observed. The names are stored, so they must not change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Display, EnumString)]
@@ -82,10 +76,10 @@ impl FaultNeed {
 }
 
 /// The candidates for a violation's shape and need, each with the most likely first.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub(crate) struct Symptom {
-    /// Empty if the rule already names the anomaly, as an isolation level's does.
+    /// Empty if the failure's kind names the anomaly.
     pub(crate) shapes: Vec<AnomalyShape>,
     /// Empty in the name of a failure whose need is not settled.
     pub(crate) needs: Vec<FaultNeed>,
@@ -108,19 +102,8 @@ impl Symptom {
         self.shapes.iter().all(|shape| other.shapes.contains(shape))
     }
 
-    /// Splits a failure's name into the part before its symptom, and the symptom if it has one.
-    pub(crate) fn split_name(name: &str) -> (&str, Option<Symptom>) {
-        let parts = name.strip_suffix(']').and_then(|name| name.rsplit_once(" ["));
-        let parsed = parts.and_then(|(base, symptom)| Some((base, symptom.parse().ok()?)));
-        parsed.map_or((name, None), |(base, symptom)| (base, Some(symptom)))
-    }
-
-    /// Returns the name of a failure with this symptom. `base` has no symptom.
-    pub(crate) fn append_to(&self, base: &str) -> String {
-        match self.shapes.is_empty() && self.needs.is_empty() {
-            true => base.to_owned(),
-            false => format!("{base} [{self}]"),
-        }
+    pub(crate) fn is_empty(&self) -> bool {
+        self.shapes.is_empty() && self.needs.is_empty()
     }
 }
 
@@ -175,44 +158,12 @@ impl TryFrom<String> for Symptom {
     }
 }
 
-/// One of the distinct violations of a run. The first is the one that the run's report shows.
+/// The symptom of one of the distinct anomalies in a history. The first is the one that the run's
+/// report shows.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RunSymptom {
     pub(crate) symptom: Symptom,
     /// Describes a violation that the run's report does not show.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) sentence: Option<String>,
-}
-
-/// Reads the symptoms from a run's `verdict.json`. Earlier releases wrote none.
-pub(crate) fn read_run_symptoms(run_dir: &RunDirectory) -> Vec<RunSymptom> {
-    #[derive(Deserialize)]
-    struct SavedSymptoms {
-        symptoms: Vec<RunSymptom>,
-    }
-    let text = fs::read_to_string(run_dir.verdict()).unwrap_or_default();
-    codec::from_json(&text).map(|saved: SavedSymptoms| saved.symptoms).unwrap_or_default()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_symptom_is_read_back_from_a_name() {
-        for text in [
-            "needs no fault",
-            "stale read",
-            "lost write or stale read; needs a disk fault or a crash",
-        ] {
-            let name = format!("db: rule: a [b] [{text}]");
-            let (base, symptom) = Symptom::split_name(&name);
-            assert_eq!(base, "db: rule: a [b]");
-            assert_eq!(symptom.unwrap().append_to(base), name);
-        }
-        for name in ["db: crash: panic: index [7]", "db: log: x [needs more disk]", "db: [needs ]"]
-        {
-            assert_eq!(Symptom::split_name(name), (name, None));
-        }
-    }
 }

@@ -398,9 +398,8 @@ fn stop_run_on_full_disk(run_dir: &RunDirectory, stop_signal: StopSignal) {
         while !crate::run::cluster::is_disk_full(&root) {
             tokio::time::sleep(DISK_POLL_INTERVAL).await;
         }
-        stop_signal.stop(RunStopReason::RecordingFailed(
-            "the disk that holds the run directory is full".into(),
-        ));
+        stop_signal
+            .stop(RunStopReason::RecordingFailed(crate::results::run_outcome::DISK_FULL.into()));
     });
 }
 

@@ -7,26 +7,28 @@ use std::sync::mpsc;
 use std::thread;
 
 use serde::{Deserialize, Serialize};
-use squall_checker::check::CheckResult;
+use squall_checker::check::damage::ViolationAccount;
+use squall_checker::check::kinds::violation_kinds;
+use squall_checker::check::{CheckOptions, CheckResult};
 use squall_checker::verdict::Verdict;
 
 use super::{Options, SimReport, simulate_plan};
 use crate::plan::RunPlan;
+use crate::report::cause::name_violations;
+use crate::report::outcome::outcome_of;
 use crate::report::violation_time::violation_span_ns;
 use crate::results::coverage::RunCoverage;
-use crate::results::group;
-use crate::results::saved_verdict::{
-    SavedFinding, SavedTraceEvent, SavedTraceExcerpt, SavedVerdict,
-};
+use crate::results::failure_key::FailureKey;
+use crate::results::run_outcome::{RunEnding, RunOutcome};
 
 /// Summary of one simulated run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SimRunSummary {
     /// `None` if the simulation itself failed.
     pub(crate) verdict: Option<Verdict>,
-    /// The failure group that the run belongs to, if it failed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) group: Option<String>,
+    /// The keys of the run's violations, with the root cause first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) keys: Vec<FailureKey>,
     /// The message of the decisive finding, or the reason why there is no verdict.
     pub(crate) message: String,
     /// The coverage that the run achieved.
@@ -45,12 +47,24 @@ fn simulate_and_check(plan: &RunPlan) -> Result<(SimReport, CheckResult), String
     Ok((report, check_result))
 }
 
-/// Simulates a plan and returns its verdict and findings as a run directory would store them.
-///
-/// # Errors
-/// If the simulation fails.
-pub(crate) fn simulate_to_saved_verdict(plan: &RunPlan) -> Result<SavedVerdict, String> {
-    simulate_and_check(plan).map(|(_, check_result)| to_stored_result(&check_result))
+/// Simulates a plan and returns its outcome.
+pub(crate) fn simulate_to_outcome(plan: &RunPlan) -> RunOutcome {
+    simulate_and_check(plan).map_or_else(
+        |message| RunOutcome { ending: RunEnding::NoVerdict, message, ..RunOutcome::default() },
+        |(report, result)| outcome_of_simulation(&report, &result),
+    )
+}
+
+/// Simulations are too many to explain their violations, so these have no symptoms.
+fn outcome_of_simulation(report: &SimReport, result: &CheckResult) -> RunOutcome {
+    let account = ViolationAccount::default();
+    let kinds =
+        violation_kinds(&report.history, (result, &account), (&CheckOptions::default(), None));
+    outcome_of(
+        result,
+        name_violations((&report.history, result), &kinds, &Default::default()),
+        true,
+    )
 }
 
 /// Simulates and checks a plan, and summarises the result.
@@ -59,44 +73,15 @@ pub(crate) fn simulate_and_summarise(plan: &RunPlan) -> SimRunSummary {
         Ok(checked) => checked,
         Err(message) => {
             let coverage = RunCoverage::default();
-            return SimRunSummary { verdict: None, group: None, message, coverage };
+            return SimRunSummary { verdict: None, keys: Vec::new(), message, coverage };
         }
     };
-    let found = group::classify_failure(plan.system.name(), &to_stored_result(&check_result));
-    let decisive = || check_result.most_severe_finding().map(|finding| finding.message.clone());
-    let (group, message) = match found {
-        Some((group, message)) => (Some(group), message),
-        None => (None, decisive().unwrap_or_default()),
-    };
-    let broke_ns = group.is_some().then(|| violation_span_ns(&check_result)).flatten();
+    let outcome = outcome_of_simulation(&report, &check_result);
+    let (verdict, message) = (outcome.verdict, outcome.describe());
+    let keys: Vec<FailureKey> = outcome.violations.into_iter().map(|it| it.key).collect();
+    let broke_ns = keys.first().and_then(|_| violation_span_ns(&check_result));
     let coverage = RunCoverage::from_simulation(&report.history, &report.logs, broke_ns);
-    SimRunSummary { verdict: Some(check_result.verdict), group, message, coverage }
-}
-
-/// Converts a check result to the form in which it is read from a run directory.
-fn to_stored_result(check_result: &CheckResult) -> SavedVerdict {
-    let finding = |finding: &squall_checker::check::RuleFinding| SavedFinding {
-        rule: finding.rule.clone(),
-        verdict: finding.verdict,
-        class: None,
-        message: finding.message.clone(),
-        evidence: finding.evidence.clone(),
-        neighbourhood: finding.neighbourhood.as_ref().map(|around| SavedTraceExcerpt {
-            events: around
-                .events
-                .iter()
-                .map(|event| SavedTraceEvent { time_ns: event.time_ns, breaks: event.breaks })
-                .collect(),
-        }),
-    };
-    // Put the decisive finding first, as in the checker's output file.
-    let decisive = check_result.most_severe_finding();
-    let others = check_result.findings.iter().filter(|one| decisive.is_none_or(|it| *one != it));
-    SavedVerdict {
-        verdict: check_result.verdict,
-        findings: decisive.into_iter().chain(others).map(finding).collect(),
-        broke_ns: None,
-    }
+    SimRunSummary { verdict, keys, message, coverage }
 }
 
 /// Simulates the runs in `run_numbers` on `jobs` threads. `make_plan` generates the plan for a run

@@ -64,7 +64,7 @@ impl SimCampaignSummary {
 
     /// Adds the result of one simulated run to the summary. Runs may be added in any order.
     pub(crate) fn add_run(&mut self, run_number: u64, seed: u64, outcome: SimRunSummary) {
-        let SimRunSummary { verdict, group, message, coverage } = outcome;
+        let SimRunSummary { verdict, keys, message, coverage } = outcome;
         let RunCoverage { faults, rare, .. } = coverage;
         for (kind, count) in faults {
             *self.faults.entry(kind).or_default() += u64::from(count);
@@ -72,8 +72,8 @@ impl SimCampaignSummary {
         for state in rare {
             *self.rare.entry(state).or_default() += 1;
         }
-        match (group, verdict) {
-            (Some(group), _) => self.add_failure(group, run_number, seed, message),
+        match (keys.first(), verdict) {
+            (Some(key), _) => self.add_failure(key.to_string(), run_number, seed, message),
             (None, Some(Verdict::Valid)) => self.valid += 1,
             (None, verdict) => {
                 let verdict = verdict.unwrap_or(Verdict::HarnessError);
@@ -233,8 +233,8 @@ mod tests {
             rare: ["two leaders at once".to_owned()].into(),
             ..RunCoverage::default()
         };
-        let group = (verdict == Verdict::Invalid).then(|| "raft: trace T8: n# did".to_owned());
-        SimRunSummary { verdict: Some(verdict), group, message: "n1 did".into(), coverage }
+        let keys = Vec::from_iter((verdict == Verdict::Invalid).then(|| "raft: trace T8".into()));
+        SimRunSummary { verdict: Some(verdict), keys, message: "n1 did".into(), coverage }
     }
 
     #[test]

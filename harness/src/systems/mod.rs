@@ -7,6 +7,7 @@
 pub mod cluster_file;
 pub mod etcd;
 mod http;
+pub(crate) mod identity;
 pub mod known;
 pub(crate) mod maelstrom;
 pub(crate) mod program;

@@ -63,6 +63,9 @@ pub(crate) struct WrappedProgram {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) script: Option<String>,
     pub(crate) sha256: String,
+    /// The hash of the script when the run was read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    script_sha256: Option<String>,
 }
 
 /// The process that listens on a node's port, as reported by the kernel.
@@ -167,11 +170,26 @@ impl TestedProgram {
         }
         let script = args.into_iter().nth(1).filter(|arg| arg.contains('/') && !arg.contains('='));
         let script = script.filter(|arg| !arg.starts_with('-') && !arg.contains("://"));
-        TestedProgram { starts: Some(WrappedProgram { path, script, sha256 }), ..self }
+        let script_sha256 = script.as_ref().and_then(|it| crate::hash::sha256(Path::new(it)).ok());
+        TestedProgram {
+            starts: Some(WrappedProgram { path, script, sha256, script_sha256 }),
+            ..self
+        }
     }
 }
 
 impl WrappedProgram {
+    /// Returns the program's file or script, if that has other contents by now.
+    pub(crate) fn modified_file(&self) -> Option<&str> {
+        let files = [
+            self.path.to_str().zip(Some(&self.sha256)),
+            self.script.as_deref().zip(self.script_sha256.as_ref()),
+        ];
+        let is_modified =
+            |(file, then): &(&str, &String)| sha256(Path::new(file)).is_ok_and(|now| now != **then);
+        files.into_iter().flatten().find(is_modified).map(|(file, _)| file)
+    }
+
     /// Formats the path, the script and a hash prefix.
     pub(crate) fn describe(&self) -> String {
         let hash = self.sha256.get(..12).unwrap_or(&self.sha256);

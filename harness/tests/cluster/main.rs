@@ -32,6 +32,7 @@ mod link_faults;
 mod live;
 mod manual;
 mod mixed;
+mod nights;
 mod old_kernel;
 mod online;
 mod operations;

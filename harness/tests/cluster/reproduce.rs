@@ -38,6 +38,21 @@ fn a_packed_run_is_replayed_in_another_directory() {
 }
 
 #[test]
+fn another_question_leaves_the_verdict_and_witnesses_of_a_run() {
+    let Some(squall) = sandbox_or_skip() else { return };
+    let run = record_invalid_run(&squall, &UNSOUND_ARGS);
+    let dir = squall.latest();
+    let files =
+        || ["verdict.json", "report.txt", "witness.txt"].map(|it| fs::read(dir.join(it)).ok());
+    let before = files();
+    assert!(before.iter().all(Option::is_some));
+    for question in [["--promises", "eventual"], ["--model", "set"], ["--level", "ser"]] {
+        squall.run(&[&["check", &run], &question[..]].concat());
+        assert!(files() == before, "{question:?}");
+    }
+}
+
+#[test]
 fn a_violation_is_shrunk_and_its_plan_can_be_run() {
     let Some(squall) = sandbox_or_skip() else { return };
     let run = record_invalid_run(&squall, &UNSOUND_ARGS);
@@ -99,4 +114,10 @@ fn bisect_finds_the_revision_that_introduced_a_violation() {
     let found = squall.run(&[&args[..], &["--build", "true", "--program", "store"]].concat());
     assert_eq!(exit_code(&found), 0, "{}", found.text());
     assert!(found.stdout.contains("(wrong)"), "{}", found.text());
+    let name = ["-c", "user.name=a", "-c", "user.email=a@b.c"];
+    let commit = ["commit", "--allow-empty", "-m", "innocent"];
+    assert!(Command::new("git").current_dir(&store).args(name).args(commit).output().is_ok());
+    let refused = squall.run(&[&args[..], &["--build", "true", "--program", "store"]].concat());
+    assert_eq!(exit_code(&refused), 2, "{}", refused.text());
+    assert!(refused.text().contains("an older `--good`"), "{}", refused.text());
 }

@@ -13,7 +13,7 @@ use crate::common::{
 /// With `hides`, a tenth of the commits have an unknown outcome, and half of those roll back. With
 /// `loses`, the acknowledged transactions of some groups roll back. With
 /// `index`, final reads by value miss a row. With `swaps`, an update returns no rows.
-const CLIENT: &str = r#"
+pub(crate) const CLIENT: &str = r#"
 import fcntl, json, random, sqlite3, sys
 random.seed(1)
 flaw, lock = sys.argv[1], open("lock", "a")
@@ -34,7 +34,7 @@ def run(g, s):
     rows = db.execute(sql + " returning k, v, trail" * ("w" in s)).fetchall()
     if s.get("undone"):
         db.execute("rollback to s")
-    if flaw == "index" and s.get("final") and column == "v" or flaw == "swaps" and s["f"] == "update":
+    if "index" in flaw and s.get("final") and column == "v" or flaw == "swaps" and s["f"] == "update":
         rows = rows[1:]
     return rows[0][0] if s["f"] == "count" else [r[0] for r in rows] if s["f"] == "keys" else rows
 
@@ -47,7 +47,7 @@ def execute(request):
     answers = [run(request["key"], s) for s in request["value"]]
     is_load = "trial" not in request["key"] and any("w" in s for s in request["value"])
     hidden = flaw == "hides" and is_load and random.random() < 0.1
-    lost = flaw == "loses" and is_load and request["key"][-1] in "048"
+    lost = "loses" in flaw and is_load and request["key"][-1] in "048"
     db.execute("rollback" if lost or hidden and random.random() < 0.5 else "commit")
     return {"unknown": answers, "keep": True} if hidden else {"ok": answers}
 

@@ -7,7 +7,7 @@ use anyhow::Result;
 use super::{
     BayesianBisection, BisectAction, BuildOutcome, BuildWorktree, GitRevision, list_revisions,
 };
-use crate::campaign::{AttemptOutcome, Reproducer, TargetSymptom};
+use crate::campaign::{AttemptOutcome, Reproducer, TargetFailure};
 use crate::options::program;
 use crate::plan::RunPlan;
 use crate::report::formatting::plural;
@@ -28,10 +28,7 @@ const INCONCLUSIVE_MAX: u32 = 3;
 /// The violation, revision range and build command of a bisection.
 pub(crate) struct BisectOptions {
     pub(crate) plan: RunPlan,
-    /// Identifies the failure to look for. A run reproduces it if the run's failure has the same
-    /// group name, which consists of the system, the violated rule and the normalised message.
-    pub(crate) target_group: String,
-    pub(crate) symptom: TargetSymptom,
+    pub(crate) target: TargetFailure,
     pub(crate) repository: PathBuf,
     pub(crate) good: String,
     pub(crate) bad: String,
@@ -53,8 +50,8 @@ pub(crate) enum BisectOutcome {
         runs: u32,
         skipped: Vec<(GitRevision, String)>,
     },
-    /// The revision given as bad could not be tested, or showed the violation too rarely. The
-    /// string explains which.
+    /// The revision given as bad could not be tested or showed the violation too rarely, or the
+    /// good one may have it too. The string explains which.
     NotReproduced(String),
     /// The user interrupted the bisection.
     Interrupted,
@@ -66,13 +63,8 @@ pub(crate) enum BisectOutcome {
 /// If a revision is unknown, git fails, or runs cannot be started.
 pub(crate) fn run_bisection(options: &BisectOptions) -> Result<BisectOutcome> {
     let revisions = list_revisions(&options.repository, &options.good, &options.bad)?;
-    stdout::print_note(&format!("bisecting {}", plural(revisions.len() as u64, "revision")));
-    let trials = Reproducer::new(
-        &options.out_dir,
-        Vec::new(),
-        options.target_group.clone(),
-        options.symptom.clone(),
-    )?;
+    stdout::print_note(&format!("bisecting {}", plural(revisions.len() as u64 - 1, "revision")));
+    let trials = Reproducer::new(&options.out_dir, Vec::new(), options.target.clone())?;
     let tree = BuildWorktree::create(
         &options.repository,
         &options.out_dir,
@@ -142,6 +134,17 @@ impl BisectDriver<'_> {
         loop {
             let index = match self.search.next_action(self.built_index) {
                 BisectAction::Run(index) => index,
+                BisectAction::Found(first, _) if first.contains(&0) => {
+                    let (good, oldest) = (&self.revisions[0], self.revisions[*first.end()].label());
+                    let why = match self.skipped.iter().find(|(it, _)| it == good) {
+                        Some((_, why)) => format!("cannot be tested ({why}), and {oldest} has"),
+                        None => "has".to_owned(),
+                    };
+                    return Ok(BisectOutcome::NotReproduced(format!(
+                        "the good revision {} {why} the violation too; choose an older `--good`",
+                        good.label()
+                    )));
+                }
                 BisectAction::Found(first, certainty) => {
                     return Ok(BisectOutcome::Found {
                         candidates: self.revisions[first].to_vec(),
@@ -183,7 +186,7 @@ impl BisectDriver<'_> {
                 return Ok(RevisionTestResult::Interrupted);
             };
             if trial.outcome == AttemptOutcome::Inconclusive {
-                last_output = trial.last_error;
+                last_output = trial.run.message;
                 continue;
             }
             self.search.record_run(index, trial.outcome == AttemptOutcome::Hit);

@@ -21,7 +21,7 @@ const BUILT_REVISION_WEIGHT: f64 = 3.0;
 
 /// A search for the first bad revision, when a bad revision fails only in some runs.
 ///
-/// Revisions are numbered from 0, which directly follows the known good one. The last is the known
+/// Revisions are numbered from 0, the one said to be good, which may be bad too. The last is the known
 /// bad one.
 #[derive(Debug, Clone)]
 pub(super) struct BayesianBisection {

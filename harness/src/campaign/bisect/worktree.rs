@@ -229,14 +229,15 @@ pub(crate) fn list_revisions(repository: &Path, good: &str, bad: &str) -> Result
         let (hash, subject) = line.split_once(' ').unwrap_or((line, ""));
         GitRevision { hash: hash.to_owned(), subject: subject.to_owned() }
     };
-    let all: Vec<GitRevision> = log.lines().map(revision).collect();
-    if all.is_empty() {
+    if log.trim().is_empty() {
         return Err(usage(
             format!("there are no revisions between {good} and {bad}"),
             "check the order of the revisions: `--good OLD --bad NEW`",
         ));
     }
-    Ok(all)
+    let args = ["log", "-1", "--format=%H %s", "--end-of-options"].map(OsStr::new);
+    let first = run_git(repository, args, [good, "--"].map(OsStr::new))?;
+    Ok(first.lines().chain(log.lines()).map(revision).collect())
 }
 
 /// Runs git in `dir` with hooks disabled and returns its standard output.
@@ -289,7 +290,7 @@ mod tests {
         create_repository(home.path());
         let all = list_revisions(home.path(), "HEAD~2", "HEAD").unwrap();
         let subjects: Vec<&str> = all.iter().map(|revision| revision.subject.as_str()).collect();
-        assert_eq!(subjects, ["change-1", "change-2"]);
+        assert_eq!(subjects, ["change-0", "change-1", "change-2"]);
         let wrong = list_revisions(home.path(), "HEAD", "HEAD~1").unwrap_err();
         assert!(
             wrong.to_string().contains("there are no revisions between HEAD and HEAD~1"),
@@ -303,11 +304,11 @@ mod tests {
         let tree = BuildWorktree::create(home.path(), out.path(), "sh build", store).unwrap();
         let (system, signals) =
             (SystemPlan::Raft(raft::RaftSettings::default()), SignalReceiver::install().unwrap());
-        let BuildOutcome::Failed(why) = tree.build(&all[0], &system, &signals).unwrap() else {
+        let BuildOutcome::Failed(why) = tree.build(&all[1], &system, &signals).unwrap() else {
             panic!()
         };
         assert_eq!(why, "the build failed: it is broken");
-        let BuildOutcome::Program(program) = tree.build(&all[1], &system, &signals).unwrap() else {
+        let BuildOutcome::Program(program) = tree.build(&all[2], &system, &signals).unwrap() else {
             panic!()
         };
         assert_eq!(program.version, "0.2");

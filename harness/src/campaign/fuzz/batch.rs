@@ -4,9 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use squall_checker::check::kinds::normalize_message;
 use squall_checker::verdict::Verdict;
 
-use crate::results::group::normalize_message;
+use crate::results::failure_key::{self, FailureKey};
 use crate::sim::explore::SimRunSummary;
 
 /// Number of simulated runs per process, which takes a few seconds.
@@ -83,7 +84,11 @@ pub(crate) struct FailedSimulation {
     pub(crate) number: u64,
     /// The command-line arguments that reproduce this run with `squall sim` or `squall run`.
     pub(crate) words: Vec<String>,
-    pub(crate) group: String,
+    #[serde(flatten, with = "failure_key::as_group")]
+    pub(crate) group: FailureKey,
+    /// The run's other violations, which count as failures only if `group` is accepted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) others: Vec<FailureKey>,
     pub(crate) message: String,
     /// The faults that were active when the violation occurred, such as `kill of the leader`.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
@@ -155,15 +160,19 @@ impl BatchRecord {
         for abstract_state in outcome.coverage.sights {
             *counts.sights.entry(abstract_state).or_default() += 1;
         }
-        match (outcome.verdict, outcome.group) {
-            (_, Some(group)) => {
+        match (outcome.verdict, outcome.keys.split_first()) {
+            (_, Some((group, others))) => {
                 counts.invalid += 1;
-                if self.hits.iter().filter(|hit| hit.group == group).count() < LISTED_FAILURES_MAX {
+                let similar = || self.hits.iter().filter(|hit| hit.group == *group);
+                let is_new = |key: &FailureKey| similar().all(|hit| !hit.others.contains(key));
+                if similar().count() < LISTED_FAILURES_MAX || others.iter().any(is_new) {
                     let (message, scene) = (outcome.message, outcome.coverage.scene);
+                    let (words, group, others) = (args.to_vec(), group.clone(), others.to_vec());
                     self.hits.push(FailedSimulation {
                         number,
-                        words: args.to_vec(),
+                        words,
                         group,
+                        others,
                         message,
                         scene,
                     });
@@ -195,7 +204,7 @@ mod tests {
             (0..4).map(|seed| vec!["raft".to_owned(), format!("--seed={seed}")]).collect();
         let outcome = |verdict: Verdict| SimRunSummary {
             verdict: Some(verdict),
-            group: (verdict == Verdict::Invalid).then(|| "raft: rule".into()),
+            keys: Vec::from_iter((verdict == Verdict::Invalid).then(|| "raft: rule".into())),
             message: "it is so".into(),
             coverage: RunCoverage { sights: ["a".to_owned()].into(), ..RunCoverage::default() },
         };

@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 
 use super::batch::{BatchPurpose, BatchRecord};
 use super::manifest::CampaignManifest;
-use super::scheduler::FIRST_FAILURE_RERUNS;
 use super::{RunPurpose, RunRecord};
 use crate::parse::duration::format_time_ms;
 
@@ -17,9 +16,6 @@ use crate::parse::duration::format_time_ms;
 /// fifth of the budget.
 const WRAP_UP_MIN: Duration = Duration::from_secs(5);
 const WRAP_UP_MAX: Duration = Duration::from_secs(60);
-
-/// The time reserved for reruns is at most the budget divided by this number.
-const RERUN_RESERVE_DIVISOR: u32 = 4;
 
 /// Least time that a run gets to stop its cluster in an orderly way.
 const STOP_TIME_MIN: Duration = Duration::from_secs(2);
@@ -55,9 +51,9 @@ impl CampaignBudget {
         self.time_left().is_some_and(|left| left.is_zero())
     }
 
-    /// Returns whether the remaining time is needed for the runs in progress and their reruns.
-    pub(super) fn is_search_over(self, run_duration: Duration, jobs: usize) -> bool {
-        self.time_left().is_some_and(|left| left <= self.rerun_reserve(run_duration, jobs))
+    /// Returns whether a new run would probably be cut off before it has tested anything.
+    pub(super) fn is_search_over(self, run_duration: Duration) -> bool {
+        self.time_left().is_some_and(|left| left <= run_duration / 2)
     }
 
     /// Returns how long a run that is asked to stop may take before its sandbox is killed.
@@ -79,13 +75,6 @@ impl CampaignBudget {
         self.total.map_or(WRAP_UP_MAX, |total| {
             (total / 10).clamp(WRAP_UP_MIN, WRAP_UP_MAX).min(total / 5)
         })
-    }
-
-    /// Returns the time that one more run and the reruns of its failure would take.
-    fn rerun_reserve(self, run_duration: Duration, jobs: usize) -> Duration {
-        let jobs = u32::try_from(jobs).unwrap_or(u32::MAX).max(1);
-        let needed = run_duration.saturating_mul(1 + FIRST_FAILURE_RERUNS.div_ceil(jobs));
-        needed.min(self.total.unwrap_or_default() / RERUN_RESERVE_DIVISOR)
     }
 }
 
@@ -144,16 +133,13 @@ mod tests {
         }
         assert!(budget(0).is_spent());
         let unlimited = CampaignBudget::new(Instant::now(), None);
-        assert!(!unlimited.is_spent() && !unlimited.is_search_over(Duration::MAX, 1));
+        assert!(!unlimited.is_spent() && !unlimited.is_search_over(Duration::MAX));
     }
 
     #[test]
-    fn reruns_get_the_time_that_they_need_but_leave_most_for_the_search() {
-        let reserve = |total, run, jobs| {
-            budget(total).rerun_reserve(Duration::from_secs(run), jobs).as_secs()
-        };
-        assert_eq!([1, 2, 8].map(|jobs| reserve(3_600, 10, jobs)), [60, 40, 20]);
-        assert_eq!((reserve(40, 10, 2), reserve(3_600, 900, 2)), (10, 900));
+    fn the_search_goes_on_while_a_run_may_fit() {
+        let is_over = |run| budget(40).is_search_over(Duration::from_secs(run));
+        assert_eq!([30, 80].map(is_over), [false, true]);
     }
 
     #[test]
@@ -162,7 +148,7 @@ mod tests {
             let mut manifest = sample_manifest(0, 1);
             manifest.systems = systems.iter().map(ToString::to_string).collect();
             (manifest.complete, manifest.began.budget_ms) = (true, Some(25_000));
-            let result = CampaignResult::from_records(&[manifest], (runs, &[]), None);
+            let result = CampaignResult::from_records(&[manifest], (runs, &[]), &[], None);
             (result.verdict, result.reason.unwrap_or_default())
         };
         let canary = RunRecord { why: RunPurpose::Canary, ..sample_record(0, Verdict::Invalid) };

@@ -5,16 +5,20 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use squall_checker::sorting::{self, LightSort as _};
+use squall_checker::sorting::LightSort as _;
 
+use super::EarlierNames;
 use super::known::{KnownFailure, KnownFailureList};
 use super::record::RunRecord;
 use crate::codec;
 use crate::exit::usage;
-use crate::options::plan::{cluster_file_path, is_cluster_file, plan_from_args};
+use crate::options::plan::{is_cluster_file, plan_from_args};
 use crate::plan::RunPlan;
+use crate::results::coverage::short_hash;
+use crate::results::failure_key::FailureKey;
 use crate::systems::SystemPlan;
 use crate::systems::cluster_file::ClusterFileSettings;
+use crate::systems::identity::{DEFAULT_FILE, system_identity};
 
 /// Maximum number of plans kept per failure group.
 const FAILED_MAX: usize = 2;
@@ -27,8 +31,12 @@ const NOVEL_MAX: usize = 200;
 #[derive(Debug)]
 pub(super) struct Corpus {
     dir: PathBuf,
-    /// The saved plans, with the failing ones first.
+    /// The campaign's systems.
+    systems: Vec<String>,
+    /// The saved plans of these systems, with the failing ones first.
     pub(super) plans: Vec<CorpusEntry>,
+    /// See [`EarlierNames::checkouts`].
+    pub(super) checkouts: BTreeSet<String>,
     /// The failures found by earlier campaigns.
     pub(super) known: KnownFailureList,
 }
@@ -39,8 +47,7 @@ pub(super) struct CorpusEntry {
     /// The number that identifies this plan's replay among the campaign's runs. It is a hash of the
     /// file name, so it is the same on every machine and after a restart.
     pub(super) number: u64,
-    /// The system that the plan tests: the name of a built-in system, or the path of a cluster
-    /// file.
+    /// The one of the campaign's systems that the plan tests.
     pub(super) system: String,
     pub(super) path: PathBuf,
 }
@@ -76,37 +83,66 @@ impl Corpus {
                 "choose a writable directory with `--corpus DIR`",
             )
         })?;
-        let mut plans: Vec<CorpusEntry> = list_plan_files(dir)?
-            .iter()
-            .filter_map(|name| load_entry(dir, name, systems))
-            .collect();
-        // Sorting by path puts `failed-…` before `novel-…`.
-        plans.light_sort_by(|one, other| one.path.cmp(&other.path));
-        let corpus =
-            Corpus { dir: dir.to_owned(), plans, known: KnownFailureList::from_corpus_dir(dir) };
-        if !corpus.known.file_exists() {
-            corpus.known.initialise(&corpus.known_failures_from_file_names())?;
+        let mut corpus = Corpus {
+            dir: dir.to_owned(),
+            systems: systems.to_vec(),
+            plans: Vec::new(),
+            checkouts: current_checkout(systems),
+            known: KnownFailureList::from_corpus_dir(dir),
+        };
+        let mut other_systems = BTreeSet::new();
+        // The order of the names puts `failed-…` before `novel-…`.
+        for name in list_plan_files(dir)? {
+            let Some(plan) = read_plan_file(&dir.join(&name)) else { continue };
+            let Some(system) = system_of_plan(&name, &plan, systems) else {
+                other_systems.insert(plan.system.name().to_owned());
+                continue;
+            };
+            let is_default = system_identity(system, systems) == DEFAULT_FILE;
+            corpus.checkouts.extend(is_default.then(|| plan.system.name().to_owned()));
+            let number = u64::from_str_radix(&short_hash(&name), 16).unwrap_or_default() | 1 << 40;
+            corpus.plans.push(CorpusEntry { number, system: system.clone(), path: dir.join(name) });
         }
+        other_systems.extend(systems.iter().map(|it| system_identity(it, systems)));
+        corpus.checkouts.retain(|it| !other_systems.contains(it));
+        if !corpus.known.file_exists() {
+            corpus.known.initialise(corpus.known_failures_from_file_names()?)?;
+        }
+        corpus.known.adopt(&EarlierNames::new(corpus.checkouts.clone(), &[]))?;
         Ok(corpus)
     }
 
-    /// Reconstructs the known failures from the names of the plan files, as pairs of hash and
-    /// placeholder description. This is for corpora from older versions, which have no list of
-    /// failures.
-    fn known_failures_from_file_names(&self) -> Vec<(String, String)> {
-        let names = self.plans.iter().filter_map(|entry| {
-            let name = entry.path.file_name()?.to_str()?;
+    /// Reads the known failures, and marks those of other systems than the campaign's.
+    pub(super) fn read_known_failures(&self) -> Result<Vec<KnownFailure>> {
+        let mut all = self.known.read()?;
+        for known in &mut all {
+            let is_own =
+                |system: &String| system_identity(system, &self.systems) == known.key.system;
+            known.untested = !self.systems.iter().any(is_own) && !self.has_plan_of(known);
+        }
+        Ok(all)
+    }
+
+    pub(super) fn has_plan_of(&self, known: &KnownFailure) -> bool {
+        self.plans.iter().any(|entry| known.has_plan_file(&entry.path))
+    }
+
+    /// Reconstructs the known failures from the hashes in the names of the plan files. This is for
+    /// corpora from older versions, which have no list of failures.
+    fn known_failures_from_file_names(&self) -> Result<Vec<KnownFailure>> {
+        let names = list_plan_files(&self.dir)?;
+        let known = names.iter().filter_map(|name| {
             let hash = name.strip_prefix("failed-")?.split('-').next()?;
-            Some((hash.to_owned(), format!("a failure of {}; its plan is in {name}", entry.system)))
+            let key = FailureKey { system: hash.to_owned(), ..FailureKey::default() };
+            Some((hash, KnownFailure::new(&key, &format!("a failure whose plan is in {name}"))))
         });
-        let all: BTreeMap<String, String> = sorting::collect_map(names);
-        all.into_iter().collect()
+        Ok(BTreeMap::from_iter(known).into_values().collect())
     }
 
     /// Returns the known failures for which the plan that `record` replayed was saved.
-    pub(super) fn replayed_failure_names(&self, record: &RunRecord) -> Vec<String> {
+    pub(super) fn replayed_failures(&self, record: &RunRecord) -> Vec<FailureKey> {
         let known = self.known.read().unwrap_or_default().into_iter();
-        known.filter(|known| known.is_rerun_in(record)).map(|known| known.name).collect()
+        known.filter(|known| known.is_rerun_in(record)).map(|known| known.key).collect()
     }
 
     /// Returns the plans that must be replayed to find out whether a known failure is fixed, each
@@ -126,29 +162,17 @@ impl Corpus {
         })
     }
 
-    /// Returns the unresolved failures that have no readable plan, and so cannot be confirmed as
-    /// fixed.
-    pub(super) fn unreplayable_failures<'a>(
-        &self,
-        known: &'a [KnownFailure],
-    ) -> impl Iterator<Item = &'a KnownFailure> {
-        let has_plan =
-            |known: &KnownFailure| self.plans.iter().any(|entry| known.has_plan_file(&entry.path));
-        known.iter().filter(move |known| known.clean_runs_remaining() > 0 && !has_plan(known))
-    }
-
-    /// Saves a run's plan in the corpus if the run failed or reached new coverage. New coverage is
-    /// a new combination of fault, node role and phase. If saving fails, the error is only logged.
-    pub(super) fn save_if_interesting(&self, record: &RunRecord) {
+    /// Saves a run's plan in the corpus for its `failure`, or else if the run reached new coverage: a new
+    /// combination of fault, node role and phase. If saving fails, the error is only logged.
+    pub(super) fn save_if_interesting(&self, record: &RunRecord, failure: Option<&FailureKey>) {
         let combinations = record.coverage.sights.iter().filter(|state| state.contains(' '));
-        let names: Vec<String> = match &record.group {
-            Some(group) => {
-                (0..FAILED_MAX).map(|k| format!("failed-{}-{k}.json", short_hash(group))).collect()
+        let system = system_tag(record.system(), &self.systems);
+        let names: Vec<String> = match failure.map(|it| short_hash(&it.to_string())) {
+            Some(hash) => {
+                (0..FAILED_MAX).map(|k| format!("failed-{hash}{system}{k}.json")).collect()
             }
             None => combinations
-                .map(|state| {
-                    format!("novel-{}.json", short_hash(&format!("{} {state}", record.system())))
-                })
+                .map(|state| format!("novel{system}{}.json", short_hash(state)))
                 .collect(),
         };
         let Some(name) = names.iter().find(|name| !self.dir.join(name).exists()) else { return };
@@ -183,40 +207,50 @@ fn list_plan_files(dir: &Path) -> Result<BTreeSet<String>> {
     Ok(names.filter(|name| name.ends_with(".json")).collect())
 }
 
-/// Loads a corpus plan. Returns `None` if it is unreadable, for example from a newer version.
-fn load_entry(dir: &Path, name: &str, systems: &[String]) -> Option<CorpusEntry> {
-    let path = dir.join(name);
-    match codec::read_file(&path)
-        .map_err(|error| error.to_string())
-        .and_then(|it| RunPlan::from_json(&it))
-    {
-        Ok(plan) => Some(CorpusEntry {
-            number: u64::from_str_radix(&short_hash(name), 16).unwrap_or_default() | 1 << 40,
-            system: system_name_for_plan(&plan, systems),
-            path,
-        }),
-        Err(error) => {
-            tracing::warn!(%error, name, "skipping an unreadable plan in the corpus");
-            None
-        }
+/// Returns `None` if the plan is unreadable, for example because it is from a newer version.
+fn read_plan_file(path: &Path) -> Option<RunPlan> {
+    let text = codec::read_file(path).map_err(|error| error.to_string());
+    let warn =
+        |error: &String| tracing::warn!(%error, ?path, "skipping an unreadable plan in the corpus");
+    text.and_then(|it| RunPlan::from_json(&it)).inspect_err(warn).ok()
+}
+
+/// Returns the part of a plan file's name that says which system it belongs to. The plan itself cannot
+/// tell `db/squall.toml` from `db/db.toml`.
+fn system_tag(system: &str, systems: &[String]) -> String {
+    format!("-of-{}-", short_hash(&system_identity(system, systems)))
+}
+
+/// Returns the one of `systems` that the `plan` in the file `name` tests.
+fn system_of_plan<'a>(name: &str, plan: &RunPlan, systems: &'a [String]) -> Option<&'a String> {
+    if name.contains("-of-") {
+        return systems.iter().find(|system| name.contains(&system_tag(system, systems)));
     }
-}
-
-/// Returns the `squall run` argument that selects the plan's system. That is the path of its
-/// cluster file if the file still exists, and otherwise the system's name.
-fn system_name_for_plan(plan: &RunPlan, systems: &[String]) -> String {
-    let name = plan.system.name();
-    let uses_cluster_file = matches!(plan.system, SystemPlan::ClusterFile(_));
-    let matches = |system: &&String| {
-        is_cluster_file(system)
-            && ClusterFileSettings::system_name_for_path(system.as_ref()) == name
+    // Earlier releases wrote no tag, and named a default cluster file after its directory.
+    let uses_file = matches!(plan.system, SystemPlan::ClusterFile(_));
+    let find = |identity: &str| {
+        systems
+            .iter()
+            .find(|it| is_cluster_file(it) == uses_file && system_identity(it, systems) == identity)
     };
-    let current = systems.iter().find(matches).filter(|_| uses_cluster_file).cloned();
-    current.or_else(|| cluster_file_path(plan)).unwrap_or_else(|| name.to_owned())
+    find(plan.system.name()).or_else(|| {
+        let (SystemPlan::ClusterFile(saved), default) = (&plan.system, find(DEFAULT_FILE)?) else {
+            return None;
+        };
+        let own = format!("{}.toml", saved.name);
+        let has_own =
+            saved.files.join(&own).exists() || Path::new(default).with_file_name(own).exists();
+        (saved.files.ends_with(&saved.name) && !has_own).then_some(default)
+    })
 }
 
-fn short_hash(text: &str) -> String {
-    crate::results::coverage::short_hash(text)
+/// Returns the name of the directory that has the default cluster file among `systems`, unless another
+/// system has that name.
+pub(super) fn current_checkout(systems: &[String]) -> BTreeSet<String> {
+    let identities: Vec<String> = systems.iter().map(|it| system_identity(it, systems)).collect();
+    let default = systems.iter().zip(&identities).filter(|(_, it)| *it == DEFAULT_FILE);
+    let names = default.map(|(path, _)| ClusterFileSettings::system_name_for_path(path.as_ref()));
+    names.filter(|name| !identities.contains(name)).collect()
 }
 
 #[cfg(test)]
@@ -229,49 +263,73 @@ mod tests {
     #[test]
     fn two_plans_per_failure_and_one_per_new_state_are_kept() {
         let dir = tempfile::tempdir().unwrap();
-        let corpus = Corpus::open(dir.path(), &[]).unwrap();
-        (0..4).for_each(|number| {
-            corpus.save_if_interesting(&sample_record(number, Verdict::Invalid))
+        let open = |system: &str| Corpus::open(dir.path(), &[system.into()]).unwrap();
+        let (corpus, failure) = (open("raft"), "raft: rule".into());
+        (0..4).for_each(|it| {
+            corpus.save_if_interesting(&sample_record(it, Verdict::Invalid), Some(&failure))
         });
         let mut novel = sample_record(9, Verdict::Valid);
         novel.coverage.sights =
             ["kill of the leader during an election".to_owned(), "00ff00ff".to_owned()].into();
-        (0..2).for_each(|_| corpus.save_if_interesting(&novel));
-        let corpus = Corpus::open(dir.path(), &[]).unwrap();
-        assert_eq!(corpus.plans.len(), 3);
-        assert!(
-            corpus.plans[0].path.ends_with(list_plan_files(dir.path()).unwrap().first().unwrap())
-        );
-        assert_eq!(corpus.plans[0].system, "raft");
+        (0..2).for_each(|_| corpus.save_if_interesting(&novel, None));
+        let plans = open("raft").plans;
+        assert_eq!(Vec::from_iter(plans.iter().map(CorpusEntry::has_failed)), [true, true, false]);
+        assert_eq!(plans[0].system, "raft");
         fs::write(dir.path().join("novel-1.json"), "{}").unwrap();
-        assert_eq!(Corpus::open(dir.path(), &[]).unwrap().plans.len(), 3, "it is passed over");
+        assert_eq!(open("raft").plans.len(), 3, "it is passed over");
+        assert!(open("quorum").plans.is_empty());
     }
 
     #[test]
-    fn a_replay_uses_the_current_cluster_file() {
-        let (files, dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let file = files.path().join("store.toml");
-        let write = |run: &str| {
-            let text = format!("port = 1\nrun = '{run}'\nclient = 'ask'\n");
-            fs::write(&file, text).unwrap();
+    fn a_replay_uses_the_campaigns_own_cluster_file_and_no_other_systems_plan() {
+        let root = tempfile::tempdir().unwrap();
+        let (dir, path) = (root.path().join("corpus"), |name: &str| root.path().join(name));
+        let write = |name: &str| {
+            fs::create_dir_all(path(name).parent().unwrap()).unwrap();
+            fs::write(
+                path(name),
+                format!("port = 1\nrun = 'serve {}'\nclient = 'ask'\n", name.replace('/', "-")),
+            )
+            .unwrap();
+            path(name).display().to_string()
         };
-        write("store --broken");
-        let typed = file.display().to_string();
-        let words = vec![typed.clone(), "--seed=7".into()];
-        let corpus = Corpus::open(dir.path(), &[]).unwrap();
-        corpus.save_if_interesting(&RunRecord { words, ..sample_record(0, Verdict::Invalid) });
-        write("store --mended");
-        for systems in [vec![], vec![typed.clone()]] {
-            let corpus = Corpus::open(dir.path(), &systems).unwrap();
-            let [entry] = &corpus.plans[..] else { panic!("one plan: {:?}", corpus.plans) };
-            assert_eq!(entry.system, typed, "a failure has one name, however it is found");
-            let plan = plan_from_args(&entry.run_args()).unwrap();
-            assert!(plan.to_json().contains("store --mended"), "{}", plan.to_json());
+        let run = |file: String| RunRecord {
+            words: vec![file, "--seed=7".into()],
+            ..sample_record(0, Verdict::Invalid)
+        };
+        fs::create_dir(&dir).unwrap();
+        // Earlier releases wrote these.
+        let mut lines = String::new();
+        for (file, system) in [
+            ("monday/squall.toml", "monday"),
+            ("tuesday/squall.toml", "tuesday"),
+            ("monday/db.toml", "db"),
+        ] {
+            let name = format!("{system}: linearizability: key … is not linearizable");
+            let plan = plan_from_args(&run(write(file)).words).unwrap().to_json();
+            fs::write(dir.join(format!("failed-{}-0.json", short_hash(&name))), plan).unwrap();
+            lines += &format!("{{\"name\":\"{name}\",\"hits\":1,\"runs\":2,\"clean\":0}}\n");
         }
-        fs::remove_file(&file).unwrap();
-        let corpus = Corpus::open(dir.path(), &[]).unwrap();
-        let then = plan_from_args(&corpus.plans[0].run_args()).unwrap().to_json();
-        assert!(then.contains("store --broken"), "it is all that is left: {then}");
+        fs::write(dir.join("known.jsonl"), lines).unwrap();
+        let kv = write("kv/kv.toml");
+        Corpus::open(&dir, std::slice::from_ref(&kv))
+            .unwrap()
+            .save_if_interesting(&run(kv), Some(&"kv: rule".into()));
+        ["kv", "tuesday"].into_iter().for_each(|gone| fs::remove_dir_all(path(gone)).unwrap());
+        let corpus = Corpus::open(&dir, &[write("friday/squall.toml")]).unwrap();
+        assert_eq!(corpus.plans.len(), 2, "{:?}", corpus.plans);
+        for entry in &corpus.plans {
+            assert!(
+                plan_from_args(&entry.run_args())
+                    .unwrap()
+                    .to_json()
+                    .contains("serve friday-squall")
+            );
+        }
+        let known = corpus.read_known_failures().unwrap();
+        let names = Vec::from_iter(known.iter().map(|it| (&*it.name, it.untested)));
+        assert_eq!(names, [("db: linearizability", true), ("squall.toml: linearizability", false)]);
+        assert!(corpus.plans.iter().all(|entry| known[1].has_plan_file(&entry.path)));
     }
 
     #[test]

@@ -6,14 +6,16 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
+use super::EarlierNames;
 use super::budget::CampaignBudget;
-use super::corpus::Corpus;
+use super::corpus::{Corpus, current_checkout};
 use super::evaluation::CampaignResult;
 use super::executor::CampaignExecutor;
 use super::manifest::{CampaignManifest, CampaignStartInfo};
 use super::read::read_shards;
 use super::scheduler::JobScheduler;
 use super::store::CampaignStore;
+use super::triage::TriageFile;
 use crate::campaign::JobIdentity;
 use crate::exit::usage;
 use crate::options::run_options::RunOptions;
@@ -62,6 +64,8 @@ pub struct AdvancedFuzzOptions {
     pub keep_bytes: u64,
     /// For a running cluster: `--live` and the options that go with it.
     pub(crate) live_args: Vec<String>,
+    /// The failures that are accepted, and so get little of the time.
+    pub(crate) triage: Option<TriageFile>,
 }
 
 impl Default for AdvancedFuzzOptions {
@@ -72,6 +76,7 @@ impl Default for AdvancedFuzzOptions {
             corpus: None,
             keep_bytes: KEEP_BYTES_DEFAULT,
             live_args: Vec::new(),
+            triage: None,
         }
     }
 }
@@ -171,10 +176,15 @@ pub(crate) fn run_campaign_since(
     store.manifest.began.budget_ms =
         options.budget.and_then(|budget| budget.as_millis().try_into().ok());
     store.manifest.began.runs = options.runs;
+    let checkouts = corpus
+        .as_ref()
+        .map_or_else(|| current_checkout(&options.systems), |it| it.checkouts.clone());
+    store.manifest.began.checkouts.extend(checkouts);
     store.manifest.write(&options.out)?;
     if let Some(corpus) = &corpus {
-        let known = corpus.known.read()?;
-        for lost in corpus.unreplayable_failures(&known) {
+        let known = corpus.read_known_failures()?;
+        let open = known.iter().filter(|it| !it.untested && it.clean_runs_remaining() > 0);
+        for lost in open.filter(|it| !corpus.has_plan_of(it)) {
             stdout::print_note(&format!(
                 "the corpus has no plan that reproduces the known failure `{}`, so Squall cannot \
                  confirm a fix; once the bug is fixed, comment out the failure's line in {} with \
@@ -185,9 +195,12 @@ pub(crate) fn run_campaign_since(
         }
         store.save_known_failures(known)?;
     }
+    let earlier = EarlierNames::new(store.manifest.began.checkouts.clone(), &store.known_failures);
+    store.triage = tuning.triage.clone().unwrap_or_default().adapted_to(&earlier);
     let evaluate = |interrupted: bool| -> Result<CampaignResult> {
         let mut campaign = read_shards(std::slice::from_ref(&options.out))?;
         campaign.expected_shards = interrupted.then_some(0);
+        tuning.triage.iter().for_each(|triage| campaign.apply_triage(triage));
         Ok(CampaignResult::from_campaign(&campaign))
     };
     let publish = || publish(&evaluate(true)?);

@@ -1,9 +1,10 @@
 //! Combines the records of a campaign's shards into failure groups, statistics and a verdict.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use serde::Serialize;
+use squall_checker::check::kinds::normalize_message;
 use squall_checker::sorting::{self, LightSort as _};
 use squall_checker::verdict::Verdict;
 
@@ -16,15 +17,16 @@ use super::manifest::{CampaignManifest, is_interrupted, missing_shards};
 use super::read::CampaignRecords;
 use super::regroup::apply_shrink_results;
 use super::repeats::{RepeatedRuns, StoppedServingRuns, group_repeated_runs};
-use super::systems::{SystemRunStats, system_name, tally_by_release};
+use super::systems::{SystemRunStats, tally_by_release};
 use super::triage::TriageFile;
 use super::{RunPurpose, RunRecord};
 use crate::campaign::JobAccount;
+use crate::options::plan::is_cluster_file;
 use crate::report::RunListEntry;
 use crate::report::formatting::plural;
 use crate::results::RunDirectory;
-use crate::results::group::normalize_message;
-use crate::results::identity::may_be_same_failure;
+use crate::results::failure_key::FailureKey;
+use crate::systems::identity::system_identity;
 
 /// If more than this percentage of runs is inconclusive, the campaign's verdict is unknown.
 const INCONCLUSIVE_PERCENT_MAX: usize = 1;
@@ -33,11 +35,17 @@ const INCONCLUSIVE_PERCENT_MAX: usize = 1;
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) struct CampaignResult {
     pub(crate) squall_fuzz: u32,
-    /// The runs with a new plan: those on real processes, or with `--sim` the simulated ones.
+    /// All runs but the canary: those on real processes, or with `--sim` the simulated ones.
     pub(crate) account: JobAccount,
     /// The number of conclusive replays of the corpus.
     #[serde(skip)]
     pub(crate) replays: u64,
+    /// The number of reruns, replays and experiments, and how many of them had a violation.
+    #[serde(skip)]
+    pub(crate) reruns: (u64, u64),
+    /// Whether `reason` is only that too few runs had a new plan.
+    #[serde(skip)]
+    pub(crate) lacks_new_runs: bool,
     pub(crate) version: String,
     pub(crate) seed: u64,
     pub(crate) verdict: Verdict,
@@ -68,8 +76,17 @@ pub(crate) struct CampaignResult {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) not_seen: Vec<UnresolvedFailure>,
     /// The corpus's failures that did not recur, and are considered fixed.
+    #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "serialize_names")]
+    pub(crate) fixed: Vec<KnownFailure>,
+    /// The entries of the triage file that apply to no failure of this campaign or its corpus.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) fixed: Vec<String>,
+    pub(crate) unused_triage_entries: Vec<String>,
+    #[serde(skip)]
+    pub(crate) triage_file: Option<PathBuf>,
+}
+
+fn serialize_names<S: serde::Serializer>(known: &[KnownFailure], to: S) -> Result<S::Ok, S::Error> {
+    to.collect_seq(known.iter().map(|it| &it.name))
 }
 
 /// A failure from an earlier campaign that did not recur in this one, but needs more passing
@@ -87,6 +104,9 @@ pub(crate) struct UnresolvedFailure {
     /// One of the failure's plans in the corpus, if the campaign replayed it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) plan: Option<PathBuf>,
+    /// The directory of the cluster file with which it was replayed.
+    #[serde(skip)]
+    pub(crate) files: Option<PathBuf>,
     /// The note with which the triage file accepts the failure.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) accepted: Option<String>,
@@ -97,17 +117,19 @@ impl CampaignResult {
     pub(crate) fn from_campaign(campaign: &CampaignRecords) -> CampaignResult {
         let CampaignRecords { manifests, records, batches, .. } = campaign;
         let all = (records.values(), batches.values());
-        let mut result = CampaignResult::from_records(manifests, all, campaign.expected_shards);
+        let known = campaign.known.as_deref().unwrap_or_default();
+        let mut result =
+            CampaignResult::from_records(manifests, all, known, campaign.expected_shards);
         let shrinks: Vec<_> = campaign.shrinks.values().cloned().collect();
         let is_complete = manifests.iter().all(|manifest| manifest.complete);
         apply_shrink_results(&mut result.groups, &shrinks, is_complete);
         if !result.groups.is_empty() {
             result.verdict = Verdict::Invalid;
         }
-        result
+        let mut result = result
             .with_unresolved_failures(
                 (
-                    campaign.known.clone().unwrap_or_default(),
+                    known.iter().filter(|it| !it.untested).cloned().collect(),
                     &campaign.triage.clone().unwrap_or_default(),
                 ),
                 records.values(),
@@ -115,20 +137,24 @@ impl CampaignResult {
             .with_damage(&campaign.damage)
             .fill_missing_failure_summaries()
             .limited_by_account()
-            .with_acceptances(campaign)
+            .with_acceptances(campaign);
+        // A campaign that has found a bug has proved something, whichever run found it.
+        result.reason.take_if(|_| {
+            result.lacks_new_runs && result.groups.iter().any(|it| it.accepted.is_none())
+        });
+        result
     }
 
     /// Returns whether a shard has anything for the verdict of the merged campaign.
     pub(crate) fn has_conclusive_run(&self) -> bool {
-        self.account.conclusive + self.replays > 0 || !self.groups.is_empty()
+        self.account.conclusive > 0 || !self.groups.is_empty()
     }
 
     /// Withholds a valid verdict from a campaign that was interrupted or has tested nothing.
     fn limited_by_account(mut self) -> CampaignResult {
         self.verdict = self.account.limit_verdict(self.verdict);
-        let nothing =
-            (self.account.conclusive == 0).then(|| "no run with a new plan was conclusive".into());
-        self.reason = self.account.describe_interruption().or(self.reason).or(nothing);
+        self.lacks_new_runs &= !self.account.interrupted && self.damage.is_empty();
+        self.reason = self.account.describe_interruption().or(self.reason);
         self
     }
 
@@ -140,6 +166,7 @@ impl CampaignResult {
             impl IntoIterator<Item = &'a RunRecord>,
             impl IntoIterator<Item = &'a BatchRecord>,
         ),
+        known: &[KnownFailure],
         expected_shards: Option<u32>,
     ) -> CampaignResult {
         let attempts: Vec<&RunRecord> = records.into_iter().collect();
@@ -148,36 +175,49 @@ impl CampaignResult {
         let batches: Vec<&BatchRecord> = batches.into_iter().collect();
         let first = manifests.first();
         let version = first.map_or_else(String::new, |manifest| manifest.version.clone());
-        let groups = group_failures(&records, &batches);
+        let groups = group_failures(&records, &batches, known);
         let systems = tally_by_release(&records, bug_search_batches(&batches), &version);
         let canary_found_in = attempts_until_canary_caught(&records, &batches);
         let missing_shards = missing_shards(manifests, expected_shards);
         let inconclusive = count_inconclusive(&records, &batches);
         let stopped = stopped_serving.as_ref().filter(|_| missing_shards.is_empty());
+        let is_simulated = first.is_some_and(|first| first.simulated);
+        let tier = || systems.iter().filter(|it| it.simulated == is_simulated);
+        let has_new_run = tier().any(|it| it.valid + it.invalid > 0);
+        let too_short = explain_short_budget(manifests, &records, &batches);
+        // A missing shard or a store that does not start explains more than the budget does.
+        let is_budget_first =
+            stopped.is_none() && missing_shards.is_empty() && inconclusive.is_empty();
+        let lacks_new_runs = is_budget_first && !has_new_run;
         let reason = stopped.and_then(StoppedServingRuns::reason_for_unknown).or_else(|| {
-            let too_short = explain_short_budget(manifests, &records, &batches);
             let other =
                 inconclusive_reason(&systems, canary_found_in, &missing_shards, &inconclusive);
-            // A missing shard or a store that does not start explains more than the budget does.
-            let is_budget_first = missing_shards.is_empty() && inconclusive.is_empty();
             if is_budget_first { too_short.or(other) } else { other.or(too_short) }
         });
+        let reason =
+            reason.or((!has_new_run).then(|| "no run with a new plan was conclusive".into()));
         let verdict = match (&reason, groups.is_empty()) {
             (_, false) => Verdict::Invalid,
             (Some(_), true) => Verdict::Unknown,
             (None, true) => Verdict::Valid,
         };
-        let tier =
-            systems.iter().filter(|it| it.simulated == first.is_some_and(|first| first.simulated));
-        let mut account =
-            JobAccount::combine(&tier.map(|it| it.account.clone()).collect::<Vec<_>>());
-        account.planned = first.and_then(|manifest| manifest.began.runs);
+        let runs = || records.iter().copied().filter(|it| it.why != RunPurpose::Canary);
+        let reruns = || runs().filter(|it| !it.counts_towards_rates());
+        let reruns =
+            (reruns().count() as u64, reruns().filter(|it| it.has_failed()).count() as u64);
+        let mut account = match is_simulated {
+            true => JobAccount::combine(&tier().map(|it| it.account.clone()).collect::<Vec<_>>()),
+            false => account_of_runs(runs()),
+        };
+        account.planned = first.and_then(|manifest| manifest.began.runs).map(|it| it + reruns.0);
         account.interrupted = is_interrupted(manifests);
         let replays = records.iter().filter(|it| it.why == RunPurpose::Corpus);
         CampaignResult {
             squall_fuzz: 1,
             account,
             replays: replays.filter(|it| !it.is_inconclusive()).count() as u64,
+            reruns,
+            lacks_new_runs,
             version,
             seed: first.map_or(0, |manifest| manifest.seed),
             verdict,
@@ -193,6 +233,8 @@ impl CampaignResult {
             damage: Vec::new(),
             not_seen: Vec::new(),
             fixed: Vec::new(),
+            unused_triage_entries: Vec::new(),
+            triage_file: None,
         }
     }
 
@@ -205,23 +247,29 @@ impl CampaignResult {
         records: impl Iterator<Item = &'a RunRecord> + Clone,
     ) -> CampaignResult {
         let is_seen = |known: &KnownFailure| {
-            let is_same = |name: &str| {
-                triage.same_as(&known.name).is_some_and(|it| may_be_same_failure(it, name))
-            };
-            self.groups.iter().any(|group| known.matches_group(&group.name) || is_same(&group.name))
+            let mut seen =
+                self.groups.iter().flat_map(|it| it.accompanied_by.iter().chain([&it.key]));
+            seen.any(|key| key.is_same(&known.key) || key.is_same(triage.root(&known.key)))
         };
         let absent = known.into_iter().filter(|known| !is_seen(known)).map(|known| {
-            let plan =
-                records.clone().find(|run| known.is_rerun_in(run)).and_then(RunRecord::plan_file);
-            let name = triage.same_as(&known.name).unwrap_or(&known.name);
-            let accepted = triage.acceptance(name, &|_| true, (known.came_back_s, u64::MAX));
-            let accepted = accepted.map(str::to_owned);
+            let replay = records.clone().find(|run| known.is_rerun_in(run));
+            let file = replay.map(RunRecord::system).filter(|it| is_cluster_file(it));
+            let files = file.map(|it| Path::new(it).with_file_name("."));
+            let accepted = triage.acceptance(&known.key, (known.came_back_s, u64::MAX));
+            let (accepted, plan) =
+                (accepted.map(str::to_owned), replay.and_then(RunRecord::plan_file));
             let (known, why) = known.add_passing_reruns(records.clone());
-            UnresolvedFailure { to_go: known.clean_runs_remaining(), known, why, plan, accepted }
+            UnresolvedFailure {
+                to_go: known.clean_runs_remaining(),
+                known,
+                why,
+                plan,
+                files,
+                accepted,
+            }
         });
         let (fixed, not_seen): (Vec<_>, Vec<_>) = absent.partition(|it| it.to_go == 0);
-        (self.fixed, self.not_seen) =
-            (fixed.into_iter().map(|it| it.known.name).collect(), not_seen);
+        (self.fixed, self.not_seen) = (fixed.into_iter().map(|it| it.known).collect(), not_seen);
         let open = || self.not_seen.iter().filter(|it| it.accepted.is_none());
         let to_go: u32 = open().map(|it| it.to_go).sum();
         if !self.not_seen.is_empty() {
@@ -245,7 +293,8 @@ impl CampaignResult {
     /// Gives a one-sentence summary to each failure group that lacks one, by reading its run
     /// directory. Older Squall releases did not store the summary in their records.
     fn fill_missing_failure_summaries(mut self) -> CampaignResult {
-        for group in self.groups.iter_mut().filter(|group| group.sentence.is_none()) {
+        for group in self.groups.iter_mut().filter(|it| it.sentence.is_none() && !it.must_be_named)
+        {
             let run = group.folder.as_ref().map(RunDirectory::from_path);
             group.sentence =
                 run.and_then(|run| RunListEntry::from_run_dir(&run)).map(|card| card.sentence);
@@ -254,13 +303,13 @@ impl CampaignResult {
     }
 
     /// Marks each failure group as new or already known, and moves the new ones to the front.
-    /// `is_known` takes a group's name and returns whether an earlier campaign found it.
+    /// `is_known` takes a group's key and returns whether an earlier campaign found it.
     pub(crate) fn with_new_failures_marked(
         mut self,
-        is_known: impl Fn(&str) -> bool,
+        is_known: impl Fn(&FailureKey) -> bool,
     ) -> CampaignResult {
         for group in &mut self.groups {
-            group.is_new = Some(!is_known(&group.name));
+            group.is_new = Some(!is_known(&group.key));
         }
         self.groups
             .light_sort_by_key(|group| (group.accepted.is_some(), group.is_new != Some(true)));
@@ -281,13 +330,24 @@ impl CampaignResult {
     /// Returns whether any run of `system` had a failure, including the runs that do not count
     /// towards its violation rate.
     pub(super) fn has_failure_of(&self, system: &SystemRunStats) -> bool {
-        let name =
-            super::with_settings(&system_name(&system.system, &system.release), &system.settings);
+        let systems: Vec<String> = self.systems.iter().map(|it| it.system.clone()).collect();
+        let identity = system_identity(&system.system, &systems);
         self.groups.iter().any(|group| {
             let n_hits = if system.simulated { group.simulated_hits } else { group.hits };
-            n_hits > 0 && group.name.split(": ").next() == Some(&name)
+            n_hits > 0 && (&group.key.system, &group.key.settings) == (&identity, &system.settings)
         })
     }
+}
+
+/// Returns the account of real `runs`, in which each system and settings are one part.
+fn account_of_runs<'a>(runs: impl Iterator<Item = &'a RunRecord>) -> JobAccount {
+    let mut parts: BTreeMap<(&str, &str), JobAccount> = BTreeMap::new();
+    for run in runs {
+        let part = parts.entry((run.system(), &run.settings)).or_default();
+        part.add_runs(1, (!run.is_inconclusive()).into(), run.coverage.faults.keys());
+        part.skipped_workloads.extend(run.coverage.skipped_workloads.iter().cloned());
+    }
+    JobAccount::combine(&Vec::from_iter(parts.into_values()))
 }
 
 /// Removes the first attempt of each randomly generated run that was retried after being
@@ -381,7 +441,7 @@ mod tests {
     }
 
     fn evaluate(runs: &[RunRecord]) -> CampaignResult {
-        CampaignResult::from_records(&[complete_shard(0, 1)], (runs, &[]), None)
+        CampaignResult::from_records(&[complete_shard(0, 1)], (runs, &[]), &[], None)
     }
 
     #[test]
@@ -407,11 +467,10 @@ mod tests {
     fn a_campaign_with_an_unresolved_known_failure_is_not_valid() {
         let good = [sample_record(0, Verdict::Valid), canary_record(Verdict::Invalid)];
         let known = |name: &str, clean| KnownFailure {
-            name: name.into(),
             hits: 1,
             runs: 5,
             clean,
-            ..KnownFailure::default()
+            ..KnownFailure::new(&name.into(), "")
         };
         let with = |runs: &[RunRecord], clean| {
             evaluate(runs).with_unresolved_failures(
@@ -439,14 +498,6 @@ mod tests {
         let bad = [sample_record(0, Verdict::Invalid), canary_record(Verdict::Invalid)];
         assert_eq!(with(&bad, 0).verdict, Verdict::Invalid);
         assert!(with(&bad, 0).not_seen.is_empty(), "it was seen");
-        // A corpus from an older version identifies a failure only by the hash of its group.
-        for (name, n_open) in [(hash.as_str(), 0), ("0123456789abcdef", 1)] {
-            let result = evaluate(&bad).with_unresolved_failures(
-                (vec![known(name, 0)], &TriageFile::default()),
-                bad.iter(),
-            );
-            assert_eq!(result.not_seen.len(), n_open, "{name}");
-        }
     }
 
     #[test]
@@ -480,6 +531,7 @@ mod tests {
         assert_eq!(result.verdict, Verdict::Invalid);
         assert_eq!((result.systems[0].valid, result.systems[0].invalid), (1, 0));
         assert_eq!(result.groups[0].hits, 2);
+        assert_eq!((result.account.conclusive, result.reruns), (3, (2, 2)));
     }
 
     #[test]
@@ -498,7 +550,7 @@ mod tests {
     fn a_missing_or_incomplete_shard_makes_the_verdict_unknown() {
         let runs = [sample_record(0, Verdict::Valid), canary_record(Verdict::Invalid)];
         let of = |manifests: &[CampaignManifest]| {
-            CampaignResult::from_records(manifests, (&runs, &[]), Some(2))
+            CampaignResult::from_records(manifests, (&runs, &[]), &[], Some(2))
         };
         assert_eq!(of(&[complete_shard(0, 2), complete_shard(1, 2)]).verdict, Verdict::Valid);
         for manifests in

@@ -1,37 +1,36 @@
 //! Executes a campaign's jobs as concurrent child processes until the time or run budget is spent.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use squall_checker::check::serving::SERVING_RULE;
 
 use super::batch::{BatchId, BatchPurpose, BatchRecord};
 use super::budget::CampaignBudget;
 use super::corpus::Corpus;
 use super::pairs::kinds_to_pair;
 use super::record::{RunId, RunPurpose, RunRecord};
-use super::run_facts::{
-    read_history_facts, read_other_violations, read_run_summary, read_symptoms,
-};
+use super::run_facts::{read_history_facts, read_run_summary};
 use super::scheduler::{ActiveJobs, FuzzJob, JobScheduler, mean_run_duration};
-use super::settings::{settings_of_run, with_settings};
+use super::settings::settings_of_run;
 use super::shrink_record::ShrinkRecord;
 use super::store::CampaignStore;
 use crate::campaign::live::{live_run_args, reason_to_stop};
+use crate::campaign::target_failure::comparable_key;
 use crate::campaign::{
     ChildRun, ChildRunSpec, ExitedRun, RunPool, ensure_disk_had_room, read_batch_outcomes,
 };
 use crate::exit;
-use crate::options::plan::is_cluster_file;
 use crate::options::run_options::RunOptions;
 use crate::report::formatting::plural;
 use crate::report::stdout;
-use crate::results::group;
-use crate::results::identity::may_be_same_failure;
-use crate::results::saved_verdict::{SavedVerdict, read_last_error_line};
-use crate::systems::cluster_file::ClusterFileSettings;
+use crate::results::failure_key::FailureKey;
+use crate::results::run_outcome::{RunEnding, RunOutcome, RunViolation};
+use crate::results::{LATEST, RunDirectory};
+use crate::systems::identity::system_identity;
+use crate::systems::program::TestedProgram;
 
 /// Time without output after which a batch of simulated runs counts as hung.
 const SIMULATOR_TIMEOUT: Duration = Duration::from_secs(60);
@@ -49,10 +48,6 @@ const EARLY_EXITS_MAX: usize = 10;
 
 /// The campaign gives up after this many runs if the nodes have failed to start in every one.
 const FAILED_STARTS_MAX: usize = 4;
-
-/// Prefix of the message of a run whose nodes never became ready. The program's last output
-/// follows.
-const START_FAILURE_PREFIX: &str = "the program did not start: ";
 
 /// A run that ends without a verdict in less than this time counts as an early exit.
 const EARLY_EXIT_MS: u64 = 5_000;
@@ -74,7 +69,7 @@ pub(super) struct CampaignExecutor<'a> {
     /// Whether all runs on real processes have finished. The campaign then ends, because it would
     /// otherwise keep starting simulated runs for ever.
     only_simulations_remain: bool,
-    /// Whether the rest of the budget is reserved for reruns.
+    /// Whether the rest of the budget is too short for a new run.
     is_search_over: bool,
     /// Whether the campaign has stopped because its running cluster may not be healthy.
     pub(super) is_halted: bool,
@@ -108,7 +103,7 @@ impl<'a> CampaignExecutor<'a> {
         let mut pool = RunPool::new()?;
         let jobs = self.scheduler.options.jobs;
         loop {
-            self.is_search_over |= self.budget.is_search_over(mean_run_duration(&self.store), jobs);
+            self.is_search_over |= self.budget.is_search_over(mean_run_duration(&self.store));
             while pool.len() < jobs
                 && !self.budget.is_spent()
                 && let Some(job) = self.next_job(&pool)?
@@ -181,7 +176,7 @@ impl<'a> CampaignExecutor<'a> {
                 // The canary has done its job at the first violation, and the budget may be short.
                 let stop_early = (id.0 == RunPurpose::Canary).then_some("--stop-on-violation");
                 let mut own = self.store.records.values().filter(|it| it.live);
-                let live = live_run_args(self.live_args(*id), own.any(|it| it.group.is_some()));
+                let live = live_run_args(self.live_args(*id), own.any(RunRecord::has_failed));
                 let args = args.iter().chain(&live).map(String::as_str).chain(stop_early);
                 let args = args.map(Into::into).collect();
                 return pool.spawn(job, out, ChildRunSpec { args, ..ChildRunSpec::default() });
@@ -327,8 +322,7 @@ impl<'a> CampaignExecutor<'a> {
                 batch.took_ms = took_ms;
                 batch.died_in = batch.died_in.filter(|_| !is_expired);
                 self.report_batch(&batch);
-                let is_new =
-                    batch.hits.iter().any(|hit| !self.store.has_similar_failure(&hit.group));
+                let is_new = batch.hits.iter().any(|hit| !self.store.has_failure(&hit.group));
                 self.store.record_batch(batch)?;
                 if is_new { (self.publish)() } else { Ok(()) }
             }
@@ -340,7 +334,7 @@ impl<'a> CampaignExecutor<'a> {
     fn startup_failure(&self) -> Option<&str> {
         let non_canary =
             || self.store.records.values().filter(|record| record.why != RunPurpose::Canary);
-        let is_unstarted = |record: &RunRecord| record.message.starts_with(START_FAILURE_PREFIX);
+        let is_unstarted = |record: &RunRecord| record.ending == RunEnding::NotStarted;
         if non_canary().count() >= FAILED_STARTS_MAX && non_canary().all(is_unstarted) {
             return non_canary().next_back().map(|record| record.message.as_str());
         }
@@ -358,35 +352,32 @@ impl<'a> CampaignExecutor<'a> {
         {
             stdout::print_note(&format!("cannot rename a failure in the corpus: {error:#}"));
         }
-        for failure in [&record].into_iter().chain(&record.further_failures()) {
-            self.report_run(failure);
-        }
+        self.report_run(&record);
         if let Some(corpus) = self.scheduler.corpus {
             self.update_corpus(corpus, &record);
         }
-        let has_failed = record.group.is_some();
+        let has_failed = record.has_failed();
         self.store.record_run(record)?;
         if has_failed { (self.publish)() } else { Ok(()) }
     }
 
     /// Saves a run's plan in the corpus if it is of interest, and updates the known failures.
     fn update_corpus(&self, corpus: &Corpus, record: &RunRecord) {
-        let known = corpus.replayed_failure_names(record);
-        let repeated: Vec<&str> = match record.why {
+        let repeated = match record.why {
             RunPurpose::Canary | RunPurpose::FromSimulator => return,
-            RunPurpose::Search | RunPurpose::Experiment => Vec::new(),
-            RunPurpose::Corpus => known.iter().map(String::as_str).collect(),
-            RunPurpose::Again => self.store.failures_of_plan(record.number).into_iter().collect(),
+            RunPurpose::Search => Vec::new(),
+            RunPurpose::Corpus => corpus.replayed_failures(record),
+            RunPurpose::Again | RunPurpose::Experiment => self.store.failures_repeated_by(record),
         };
-        for failure in [record].into_iter().chain(&record.further_failures()) {
-            // The corpus may name the repeated failure in the wording of an earlier release.
-            let is_other = |name: &String| match record.why {
-                RunPurpose::Experiment => !self.store.has_similar_failure(name),
-                _ => !repeated.iter().any(|known| may_be_same_failure(known, name)),
-            };
-            if record.why == RunPurpose::Search || failure.group.as_ref().is_some_and(is_other) {
-                corpus.save_if_interesting(failure);
-            }
+        let is_other = |failure: &&FailureKey| match record.why {
+            RunPurpose::Experiment => !self.store.has_failure(failure),
+            _ => !repeated.iter().any(|known| known.is_same(failure)),
+        };
+        for failure in BTreeSet::from_iter(record.failures().filter(is_other)) {
+            corpus.save_if_interesting(record, Some(failure));
+        }
+        if record.why == RunPurpose::Search && !record.has_failed() {
+            corpus.save_if_interesting(record, None);
         }
         if let Err(error) = corpus.known.record_run((&repeated, &self.store.known_failures), record)
         {
@@ -439,31 +430,25 @@ impl<'a> CampaignExecutor<'a> {
         exceeded_timeout: Option<Duration>,
     ) -> RunRecord {
         let out = self.store.run_scratch_dir(id);
-        let results = SavedVerdict::from_latest_run(&out).filter(|_| exceeded_timeout.is_none());
-        let settings = settings_of_run(&out, &args);
-        let system_name = with_settings(&canonical_system_name(&system), &settings);
-        let found =
-            results.as_ref().and_then(|results| group::classify_failure(&system_name, results));
-        let unstarted = results.as_ref().and_then(SavedVerdict::startup_failure);
-        let unstarted = unstarted.map(|args| format!("{START_FAILURE_PREFIX}{args}"));
-        let (purpose, number, attempt) = id;
-        let findings = || results.iter().flat_map(|results| &results.findings);
-        let stopped = findings().find(|it| it.rule == SERVING_RULE).filter(|_| found.is_none());
-        let decisive = || stopped.or_else(|| findings().next());
-        let message = match (&found, exceeded_timeout) {
-            (Some((_, message)), _) => message.clone(),
-            (None, None) if unstarted.is_some() => unstarted.unwrap_or_default(),
-            (None, Some(limit)) => format!("the run did not finish within {} s", limit.as_secs()),
-            (None, None) => decisive()
-                .map_or_else(|| read_last_error_line(&out), |finding| finding.message.clone()),
+        let mut outcome = match exceeded_timeout {
+            Some(limit) => RunOutcome {
+                ending: RunEnding::NoVerdict,
+                message: format!("the run did not finish within {} s", limit.as_secs()),
+                ..RunOutcome::default()
+            },
+            None => RunOutcome::from_latest_run(&out),
         };
-        let (release, coverage, overloaded) = results
-            .as_ref()
-            .and_then(|results| read_history_facts(&out, results))
-            .unwrap_or_default();
-        let summary = found.as_ref().and_then(|_| read_run_summary(&out));
-        let symptoms = results.as_ref().map(|results| read_symptoms(&out, &system, results));
-        let others = results.as_ref().map(|it| read_other_violations(&out, &system_name, it));
+        let settings = settings_of_run(&out, &args);
+        let identity = system_identity(&system, &self.scheduler.options.systems);
+        for RunViolation { key, .. } in &mut outcome.violations {
+            (key.system, key.settings) = (identity.clone(), settings.clone());
+            *key = comparable_key(key);
+        }
+        let (purpose, number, attempt) = id;
+        let (release, coverage, overloaded) =
+            outcome.verdict.and_then(|_| read_history_facts(&out)).unwrap_or_default();
+        let summary = outcome.violations.first().and_then(|_| read_run_summary(&out));
+        let caveat = String::from_iter(outcome.caveat.iter().map(|it| format!(" {it}")));
         let with_pairs = RunOptions::parse(&args).ok().filter(|it| !it.test.overlap.is_empty());
         RunRecord {
             paired_kinds: with_pairs.as_ref().map(kinds_to_pair).unwrap_or_default(),
@@ -474,16 +459,21 @@ impl<'a> CampaignExecutor<'a> {
             words: args,
             release,
             settings,
+            served_by: TestedProgram::from_run_directory(&RunDirectory::from_path(
+                out.join(LATEST),
+            ))
+            .and_then(|it| it.starts),
             guided: false,
-            verdict: results.as_ref().map(|results| results.verdict),
-            group: found.map(|(group, _)| group),
-            symptoms: symptoms.unwrap_or_default(),
-            further_groups: Vec::new(),
-            other_violations: others.unwrap_or_default(),
-            message,
-            stopped_serving: stopped.is_some(),
+            verdict: outcome.verdict,
+            ending: outcome.ending,
+            message: outcome.describe(),
+            violations: outcome.violations,
+            group: None,
+            symptoms: Vec::new(),
+            other_violations: Vec::new(),
+            stopped_serving: outcome.ending == RunEnding::StoppedServing,
             overloaded,
-            sentence: summary,
+            sentence: summary.map(|it| it + &caveat),
             took_ms: 0,
             coverage,
             n_sights: 0,
@@ -495,18 +485,16 @@ impl<'a> CampaignExecutor<'a> {
 
     /// Prints a run immediately if it found a new failure or ended without a verdict.
     fn report_run(&self, record: &RunRecord) {
-        match (&record.group, record.why.is_search_or_corpus()) {
-            (_, false) => {}
-            (Some(group), _) if !self.store.has_similar_failure(group) => {
-                print_with_command(&format!("found a failure: {group}"), &record.rerun_command());
-            }
-            _ if record.verdict.is_none() => {
-                print_with_command(
-                    &format!("a run ended without a verdict: {}", record.message),
-                    &record.rerun_command(),
-                );
-            }
-            _ => {}
+        let new = record.failures().filter(|it| !self.store.has_failure(it));
+        let new = BTreeSet::from_iter(new.filter(|_| record.why != RunPurpose::Canary));
+        let mut lines = Vec::from_iter(new.iter().map(|it| format!("found a failure: {it}")));
+        if let Some(last) = lines.pop() {
+            lines.iter().for_each(|line| stdout::print_note(line));
+            print_with_command(&last, &record.rerun_command());
+        }
+        if record.verdict.is_none() && record.why.is_search_or_corpus() {
+            let message = format!("a run ended without a verdict: {}", record.message);
+            print_with_command(&message, &record.rerun_command());
         }
     }
 
@@ -514,8 +502,7 @@ impl<'a> CampaignExecutor<'a> {
         if batch.task != BatchPurpose::Search {
             return;
         }
-        if let Some(hit) = batch.hits.iter().find(|hit| !self.store.has_similar_failure(&hit.group))
-        {
+        if let Some(hit) = batch.hits.iter().find(|hit| !self.store.has_failure(&hit.group)) {
             print_with_command(
                 &format!("found a failure in the simulator: {}", hit.group),
                 &hit.command(),
@@ -537,7 +524,7 @@ impl<'a> CampaignExecutor<'a> {
             match record.why {
                 RunPurpose::Search => {
                     all += 1;
-                    failed += u32::from(record.group.is_some());
+                    failed += u32::from(record.has_failed());
                 }
                 RunPurpose::Again | RunPurpose::FromSimulator | RunPurpose::Experiment => {
                     repeated += 1
@@ -566,34 +553,11 @@ fn has_result(run: &ExitedRun<FuzzJob>) -> bool {
 }
 
 fn has_violation(out: &Path) -> bool {
-    SavedVerdict::from_latest_run(out).is_some_and(|saved| saved.violations().next().is_some())
-}
-
-/// Returns the name under which a system's failures are grouped. For a cluster file, different
-/// spellings of its path give the same name.
-fn canonical_system_name(system: &str) -> String {
-    if is_cluster_file(system) {
-        ClusterFileSettings::system_name_for_path(system.as_ref())
-    } else {
-        system.to_owned()
-    }
+    !RunOutcome::from_latest_run(out).violations.is_empty()
 }
 
 /// Prints a message, followed by the command that reproduces the run.
 fn print_with_command(message: &str, command: &str) {
     stdout::print_note(message);
     stdout::print_note(&format!("  {command}"));
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_failure_has_one_name_however_its_cluster_file_is_typed() {
-        for typed in ["store.toml", "./store.toml", "/db/store.toml", "/store/squall.toml"] {
-            assert_eq!(canonical_system_name(typed), "store", "{typed}");
-        }
-        assert_eq!(canonical_system_name("raft"), "raft");
-    }
 }

@@ -5,11 +5,12 @@
 
 use serde_json::{Value, json};
 
-use super::known::clean_runs_to_refute;
+use super::known::{KnownFailure, clean_runs_to_refute};
 use super::record::{RunId, RunPurpose, RunRecord};
 use crate::codec;
 use crate::plan::RunPlan;
-use crate::results::symptom::{FaultNeed, Symptom};
+use crate::results::failure_key::FailureKey;
+use crate::results::symptom::FaultNeed;
 
 /// What an experiment can remove, in the order of [`experiment_id`]. `Nothing` removes all faults.
 const FAMILIES: [FaultNeed; 8] = {
@@ -40,8 +41,10 @@ pub(super) fn removed_family(run: &RunRecord) -> Option<FaultNeed> {
 /// One violation, and the reruns of its plan with and without its faults.
 pub(super) struct NeedExperiments<'a> {
     pub(super) first: &'a RunRecord,
-    pub(super) symptom: &'a Symptom,
+    pub(super) key: &'a FailureKey,
     pub(super) reruns: Vec<&'a RunRecord>,
+    /// The failures of earlier campaigns.
+    pub(super) known: &'a [KnownFailure],
 }
 
 /// How many reruns were made, how many of them had the violation, and how many ruled it out.
@@ -59,23 +62,25 @@ impl NeedExperiments<'_> {
                 .iter()
                 .filter(|run| removed_family(run) == without && run.id() != self.first.id())
         };
-        let rule = self.first.rule_id().unwrap_or_default();
         let is_hit = |run: &&&RunRecord| {
-            run.rule_id().as_ref() == Some(&rule)
-                && run.symptoms.iter().any(|it| it.symptom.has_shapes_within(self.symptom))
+            let mut keys = run.violations.iter().map(|it| &it.key);
+            keys.any(|it| {
+                it.is_of_kind(self.key) && it.symptom.has_shapes_within(&self.key.symptom)
+            })
         };
-        let name = Symptom { needs: Vec::new(), ..self.symptom.clone() }.append_to(&rule);
         RerunTally {
             tried: runs().count() as u32,
             hits: runs().filter(is_hit).count() as u32,
-            passes: runs().filter(|run| run.rules_out(&name)).count() as u32,
+            passes: runs().filter(|run| run.rules_out(self.key)).count() as u32,
         }
     }
 
     /// Returns how many passing runs prove a need, unless the violation is too rare for that.
     fn passes_needed(&self) -> Option<u32> {
         let RerunTally { hits, passes, .. } = self.tally(None);
-        Some(clean_runs_to_refute(hits, hits + passes)).filter(|needed| *needed <= PASSES_MAX)
+        let (earlier_hits, earlier_runs) = KnownFailure::rate_of(self.known, self.key);
+        Some(clean_runs_to_refute(hits + earlier_hits, hits + passes + earlier_runs))
+            .filter(|needed| *needed <= PASSES_MAX)
     }
 
     /// Returns the families of the faults that came before the violation, the likeliest first.
@@ -83,7 +88,8 @@ impl NeedExperiments<'_> {
         let was_injected = |family: &FaultNeed| {
             self.first.coverage.faults.keys().any(|kind| belongs_to(kind, *family))
         };
-        self.symptom
+        self.key
+            .symptom
             .needs
             .iter()
             .copied()
@@ -91,13 +97,20 @@ impl NeedExperiments<'_> {
             .filter(was_injected)
     }
 
-    /// Returns what the violation needs, if its own history or the experiments prove it.
+    /// Returns what the violation needs, if its own history or the experiments prove it, or if
+    /// the fault that an open failure is known to need came before it.
     pub(super) fn settled_need(&self) -> Option<FaultNeed> {
         let is_experiment = self.first.why == RunPurpose::Experiment;
-        if self.symptom.needs == [FaultNeed::Nothing]
+        if self.key.symptom.needs == [FaultNeed::Nothing]
             || !is_experiment && self.tally(Some(FaultNeed::Nothing)).hits > 0
         {
             return Some(FaultNeed::Nothing);
+        }
+        let open = || KnownFailure::open_matches(self.known, self.key);
+        if let Some(need) =
+            self.suspects().find(|need| open().any(|it| it.key.symptom.needs == [*need]))
+        {
+            return Some(need);
         }
         let needed = self.passes_needed().filter(|_| !is_experiment)?;
         let is_needed = |tally: RerunTally| tally.hits == 0 && tally.passes >= needed;

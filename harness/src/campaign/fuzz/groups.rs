@@ -1,26 +1,32 @@
 //! Groups a campaign's failures, with each group's frequency and a command that reproduces it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
-use squall_checker::check::assertions::assertion_rule;
 use squall_checker::sorting::LightSort as _;
 
 use super::batch::{BatchPurpose, BatchRecord, FailedSimulation};
-use super::identify::distinguishing_symptom;
+use super::identify::{failure_of, must_be_named};
+use super::known::KnownFailure;
 use super::shrink_record::MinimisedPlan;
 use super::{RunPurpose, RunRecord};
 use crate::command_line::SquallCommand;
 use crate::report::formatting::plural;
 use crate::report::page::to_sentence;
-use crate::results::group::assertion_rule_of;
-use crate::results::symptom::Symptom;
+use crate::results::failure_key::{self, FailureKey};
 use crate::statistics::wilson_interval;
 
 /// Failures that are assumed to have the same cause.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub(crate) struct FailureGroup {
-    pub(crate) name: String,
+    #[serde(flatten, with = "failure_key::as_name")]
+    pub(crate) key: FailureKey,
+    /// The extent of the damage in the run that `folder` has, such as `14 acknowledged writes lost`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) damage: Option<String>,
+    /// The other violations of its runs, which do not count as failures until this one is accepted.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) accompanied_by: BTreeSet<FailureKey>,
     /// The violation message of the group's first failure.
     pub(crate) message: String,
     /// A plain-language summary of the failure; absent in campaigns from releases before 0.2.
@@ -35,6 +41,9 @@ pub(crate) struct FailureGroup {
     /// The note with which the triage file accepts the failure.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) accepted: Option<String>,
+    /// Why the entries of the triage file for this rule do not apply.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) not_accepted_because: Vec<String>,
     /// Number of real runs that had this failure.
     pub(crate) hits: u32,
     /// How many of `hits` were reruns or replays, which the campaign's number of runs leaves out.
@@ -47,7 +56,7 @@ pub(crate) struct FailureGroup {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) scenes: BTreeMap<String, u32>,
     /// Result of rerunning the first failing run on real processes, as (reruns that failed again,
-    /// total reruns).
+    /// total reruns). It includes the reruns that the corpus has counted.
     pub(crate) again: (u32, u32),
     /// The 95 % confidence interval of the probability that a rerun fails again.
     pub(crate) again_rate: (f64, f64),
@@ -68,22 +77,24 @@ pub(crate) struct FailureGroup {
     /// missing or may not be minimal.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) how_far: Option<String>,
-    /// The failure's symptom, if the campaign has other failures of the same rule.
+    /// Whether commands must name the failure to tell it from others.
     #[serde(skip)]
-    pub(crate) symptom: Option<Symptom>,
-    /// The message of the assertion, if that is what failed.
+    pub(crate) must_be_named: bool,
     #[serde(skip)]
-    pub(crate) assertion: Option<String>,
+    pub(crate) live: bool,
 }
 
 impl FailureGroup {
     /// Returns the command that replays or shrinks this failure, and no other, of the run in `dir`.
     pub(super) fn command_for_run(&self, subcommand: &str, dir: &str) -> SquallCommand {
-        let is_live = self.command.ends_with(" --live");
-        let command = SquallCommand::new(subcommand).path(dir).flag_if("--live", is_live);
-        let command =
-            self.assertion.iter().fold(command, |it, text| it.option("--assertion", text));
-        self.symptom.iter().fold(command, |command, symptom| command.option("--symptom", symptom))
+        let command = SquallCommand::new(subcommand).path(dir).flag_if("--live", self.live);
+        if self.must_be_named { command.option("--failure", &self.key) } else { command }
+    }
+
+    /// Returns the command that replays the failure's run, unless that is the one that reproduces it.
+    pub(super) fn replay_command(&self) -> Option<String> {
+        let dir = self.folder.as_ref().filter(|_| self.reproduce_command().1.is_none())?;
+        Some(self.command_for_run("replay", dir).to_string()).filter(|it| *it != self.command)
     }
 
     /// Returns a one-sentence summary, falling back to the rule's message for older campaigns.
@@ -124,34 +135,36 @@ struct FailureOccurrences<'a> {
 pub(super) fn group_failures(
     records: &[&RunRecord],
     batches: &[&BatchRecord],
+    known: &[KnownFailure],
 ) -> Vec<FailureGroup> {
-    let further: Vec<RunRecord> = records.iter().flat_map(|it| it.further_failures()).collect();
-    let records: &[&RunRecord] = &records.iter().copied().chain(&further).collect::<Vec<_>>();
-    let mut by_name: BTreeMap<&str, FailureOccurrences<'_>> = BTreeMap::new();
-    for record in records.iter().filter(|record| counts_as_separate_failure(record, records)) {
-        if let Some(name) = &record.group {
-            by_name.entry(name).or_default().real.push(record);
+    let mut by_key: BTreeMap<&FailureKey, FailureOccurrences<'_>> = BTreeMap::new();
+    for record in records {
+        for key in BTreeSet::from_iter(record.failures()) {
+            if counts_as_occurrence(record, key, records) {
+                by_key.entry(key).or_default().real.push(record);
+            }
         }
     }
     for batch in batches.iter().filter(|batch| batch.task != BatchPurpose::Canary) {
         for hit in &batch.hits {
-            by_name.entry(&hit.group).or_default().simulated.push(hit);
+            by_key.entry(&hit.group).or_default().simulated.push(hit);
         }
     }
-    let mut groups: Vec<FailureGroup> = by_name
-        .into_iter()
-        .map(|(name, occurrences)| build_group(name, &occurrences, records))
-        .collect();
+    let all: Vec<&FailureKey> = by_key.keys().copied().collect();
+    let groups = by_key
+        .iter()
+        .map(|(key, occurrences)| build_group(key, occurrences, (records, known), &all));
+    let mut groups: Vec<FailureGroup> = groups.collect();
     let hits = |group: &FailureGroup| (group.hits, group.simulated_hits);
     groups.light_sort_by(|one, other| {
-        hits(other).cmp(&hits(one)).then_with(|| one.name.cmp(&other.name))
+        hits(other).cmp(&hits(one)).then_with(|| one.key.cmp(&other.key))
     });
     groups
 }
 
 /// Returns whether a run's failure should be counted when failures are grouped. A rerun that fails
 /// in the same way as its original run is not counted again.
-fn counts_as_separate_failure(record: &RunRecord, all_records: &[&RunRecord]) -> bool {
+fn counts_as_occurrence(record: &RunRecord, key: &FailureKey, all_records: &[&RunRecord]) -> bool {
     match record.why {
         RunPurpose::Canary => false,
         RunPurpose::Search | RunPurpose::Corpus => true,
@@ -159,60 +172,71 @@ fn counts_as_separate_failure(record: &RunRecord, all_records: &[&RunRecord]) ->
             !all_records.iter().any(|first| {
                 first.why.is_search_or_corpus()
                     && first.number == record.number
-                    && first.group == record.group
+                    && first.violation_of(key).is_some()
             })
         }
     }
 }
 
 fn build_group(
-    name: &str,
+    key: &FailureKey,
     occurrences: &FailureOccurrences<'_>,
-    records: &[&RunRecord],
+    (records, known): (&[&RunRecord], &[KnownFailure]),
+    all: &[&FailureKey],
 ) -> FailureGroup {
-    // Choose by run number, so that the result does not depend on the order of the records.
-    let first = occurrences.real.iter().min_by_key(|record| {
-        (!record.why.is_search_or_corpus(), !record.is_in_report(), record.number)
-    });
+    // Choose by ID, so that the result does not depend on the order of the records.
+    let real = || occurrences.real.iter().copied();
+    let first = real().min_by_key(|run| (!run.why.is_search_or_corpus(), run.id()));
+    // The best example has a directory, and a report that is about this failure.
+    let example =
+        real().filter_map(|run| Some((run, run.violation_of(key)?))).min_by_key(|(run, it)| {
+            let is_ambiguous = !it.key.symptom.has_shapes_within(&key.symptom);
+            (
+                run.folder.is_none(),
+                is_ambiguous,
+                !it.is_in_report(),
+                !run.why.is_search_or_corpus(),
+                run.id(),
+            )
+        });
     let simulated = occurrences.simulated.iter().min_by_key(|hit| hit.number);
-    // A rerun has the same number as the run that it repeats.
-    let (purpose, number) = match (first, simulated) {
-        (Some(first), _) if first.why != RunPurpose::FromSimulator => {
-            (RunPurpose::Again, first.number)
+    let reruns = records.iter().filter(|run| match (first, simulated) {
+        (Some(first), _) => run.is_rerun_of(first),
+        (None, hit) => {
+            run.why == RunPurpose::FromSimulator && hit.is_some_and(|it| it.number == run.number)
         }
-        (Some(first), _) => (RunPurpose::FromSimulator, first.number),
-        (None, hit) => (RunPurpose::FromSimulator, hit.map_or(0, |hit| hit.number)),
-    };
-    let repeated = records.iter().filter(|it| it.why == purpose && it.number == number);
-    let repeated: Vec<&&RunRecord> = repeated.collect();
-    let n_hits =
-        saturating_u32(repeated.iter().filter(|it| it.group.as_deref() == Some(name)).count());
-    let n_reruns = saturating_u32(repeated.iter().filter(|it| it.is_in_report()).count());
+    });
+    let (n_hits, n_reruns) =
+        reruns.fold(KnownFailure::rate_of(known, key), |(n_hits, n_reruns), run| {
+            (n_hits + u32::from(run.violation_of(key).is_some()), n_reruns + 1)
+        });
     let mut active_faults = BTreeMap::new();
     let real_faults = occurrences.real.iter().flat_map(|run| &run.coverage.scene);
     for fault in real_faults.chain(occurrences.simulated.iter().flat_map(|hit| &hit.scene)) {
         *active_faults.entry(fault.clone()).or_default() += 1;
     }
-    let assertion = assertion_rule_of(name).and_then(|rule| {
-        let all = records.iter().flat_map(|run| &run.coverage.assertions);
-        let mut failed = all.filter(|it| it.failed).map(|it| &it.message);
-        failed.find(|message| assertion_rule(message) == rule).cloned()
-    });
-    // The report of a run is headed by its first assertion only.
-    let summary = first.into_iter().chain(&occurrences.real).find_map(|run| run.sentence.clone());
-    let summary = summary
-        .or_else(|| assertion.as_ref().map(|it| to_sentence(&format!("assertion failed: {it}"))));
-    let message = first.map(|first| &first.message).or(simulated.map(|hit| &hit.message));
+    let beside = records
+        .iter()
+        .filter(|run| run.why != RunPurpose::Canary && run.violation_of(key).is_some());
+    let beside =
+        beside.flat_map(|run| &run.violations).filter(|it| it.failure.is_none()).map(|it| &it.key);
+    let beside = beside.chain(occurrences.simulated.iter().flat_map(|hit| &hit.others));
+    let message = example.map(|(_, it)| &it.message).or(simulated.map(|hit| &hit.message));
     let sim_command = simulated.map(|hit| hit.command());
     FailureGroup {
-        name: name.to_owned(),
+        key: key.clone(),
+        damage: example.and_then(|(_, it)| it.damage.clone()),
+        accompanied_by: beside.map(failure_of).collect(),
         message: message.cloned().unwrap_or_default(),
-        sentence: summary,
+        sentence: example
+            .filter(|(_, it)| it.is_in_report())
+            .and_then(|(run, _)| run.sentence.clone()),
         is_new: None,
         came_back_s: None,
         accepted: None,
-        symptom: distinguishing_symptom(name, records.iter().filter_map(|it| it.group.as_deref())),
-        assertion,
+        not_accepted_because: Vec::new(),
+        must_be_named: must_be_named(key, example.map(|it| it.0), all.iter().copied()),
+        live: first.is_some_and(|run| run.live),
         hits: saturating_u32(occurrences.real.len()),
         repeat_hits: saturating_u32(
             occurrences.real.iter().filter(|it| !it.counts_towards_rates()).count(),
@@ -227,8 +251,7 @@ fn build_group(
             .unwrap_or_default(),
         took_ms: first.map_or(0, |first| first.took_ms),
         for_ever: sim_command,
-        // The first run's directory may have been deleted, so fall back to any kept one.
-        folder: first.into_iter().chain(&occurrences.real).find_map(|run| run.folder.clone()),
+        folder: example.and_then(|(run, _)| run.folder.clone()),
         small: None,
         how_far: None,
     }
@@ -250,7 +273,7 @@ mod tests {
     }
 
     fn groups_for(runs: &[RunRecord], batches: &[BatchRecord]) -> Vec<FailureGroup> {
-        group_failures(&runs.iter().collect::<Vec<_>>(), &batches.iter().collect::<Vec<_>>())
+        group_failures(&runs.iter().collect::<Vec<_>>(), &batches.iter().collect::<Vec<_>>(), &[])
     }
 
     #[test]
@@ -290,11 +313,23 @@ mod tests {
 
     #[test]
     fn a_repetition_that_fails_in_another_way_opens_a_group() {
-        let other =
-            RunRecord { group: Some("raft: other".into()), ..rerun_record(9, 1, Verdict::Invalid) };
+        let other = rerun_record(9, 1, Verdict::Invalid).with_violations(&["raft: other"]);
         let groups = groups_for(&[sample_record(9, Verdict::Invalid), other], &[]);
-        let names: Vec<&str> = groups.iter().map(|group| group.name.as_str()).collect();
+        let names: Vec<String> = groups.iter().map(|group| group.key.to_string()).collect();
         assert_eq!(names, ["raft: other", "raft: rule"]);
+    }
+
+    #[test]
+    fn the_rate_of_a_failure_that_a_rerun_found_counts_the_later_reruns() {
+        let rerun =
+            |attempt, name| rerun_record(9, attempt, Verdict::Invalid).with_violations(&[name]);
+        let names = ["raft: rule", "raft: other", "raft: rule", "raft: other"];
+        let mut runs = Vec::from_iter((1..).zip(names).map(|(attempt, name)| rerun(attempt, name)));
+        runs.push(sample_record(9, Verdict::Invalid));
+        assert_eq!(
+            Vec::from_iter(groups_for(&runs, &[]).iter().map(|it| it.again)),
+            [(1, 2), (2, 4)]
+        );
     }
 
     #[test]
@@ -303,6 +338,7 @@ mod tests {
             number: 105,
             words: vec!["raft".into(), "--seed=5".into()],
             group: "raft: rule".into(),
+            others: Vec::new(),
             message: "it is broken".into(),
             scene: ["kill of the leader".to_owned()].into(),
         };

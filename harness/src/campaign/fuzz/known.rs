@@ -13,14 +13,15 @@ use anyhow::{Context, Result};
 use nix::fcntl::{Flock, FlockArg};
 use serde::{Deserialize, Serialize};
 
-use super::{RunPurpose, RunRecord};
+use super::identify::failure_of;
+use super::{EarlierNames, RunPurpose, RunRecord};
 use crate::codec;
 use crate::exit::usage;
 use crate::results::coverage;
-use crate::results::group::stable_group_id;
-use crate::results::identity::{common_failure_id, may_be_same_failure};
-use crate::results::symptom::Symptom;
+use crate::results::failure_key::FailureKey;
+use crate::results::older_names;
 use crate::statistics::{runs_needed_to_rule_out_rate, wilson_interval};
+use crate::systems::identity::DEFAULT_FILE;
 
 /// Name of the known-failures file in a corpus directory.
 const LIST_FILE: &str = "known.jsonl";
@@ -39,8 +40,16 @@ pub(super) fn clean_runs_to_refute(hits: u32, runs: u32) -> u32 {
 /// A failure that a campaign found, with its reproduction statistics.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct KnownFailure {
-    /// Name of the failure group.
+    /// Rendered from `key`, which earlier releases did not store.
     pub(crate) name: String,
+    #[serde(default)]
+    pub(crate) key: FailureKey,
+    /// The names under which an earlier release knew the failure.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) earlier_names: Vec<String>,
+    /// In a campaign's copy of the list, whether the campaign does not test the failure's system.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) untested: bool,
     #[serde(default)]
     pub(crate) message: String,
     /// Number of reruns that reproduced the failure, out of `runs`. The run that first found it is
@@ -58,8 +67,34 @@ pub(crate) struct KnownFailure {
 }
 
 impl KnownFailure {
-    fn new(name: &str, message: &str) -> KnownFailure {
-        KnownFailure { name: name.into(), message: message.into(), ..KnownFailure::default() }
+    pub(crate) fn new(key: &FailureKey, message: &str) -> KnownFailure {
+        let (name, key, message) = (key.to_string(), key.clone(), message.into());
+        KnownFailure { name, key, message, ..KnownFailure::default() }
+    }
+
+    /// Gives a line of an earlier release its key.
+    pub(super) fn upgrade(mut self) -> KnownFailure {
+        if self.key == FailureKey::default() {
+            let key = older_names::parse_name(&self.name);
+            self.earlier_names =
+                vec![self.name.clone(), older_names::name_with_message(&key, &self.message)];
+            self.earlier_names.dedup();
+            self.set_key(key);
+        }
+        self
+    }
+
+    /// Returns those of the `known` failures that `key` may be, and that are not considered fixed.
+    pub(super) fn open_matches<'a>(
+        known: &'a [KnownFailure],
+        key: &'a FailureKey,
+    ) -> impl Iterator<Item = &'a KnownFailure> {
+        known.iter().filter(|it| it.clean_runs_remaining() > 0 && it.key.is_same(key))
+    }
+
+    /// Returns the hits and the reruns that earlier campaigns have measured for the failure `key`.
+    pub(super) fn rate_of(known: &[KnownFailure], key: &FailureKey) -> (u32, u32) {
+        KnownFailure::open_matches(known, key).next().map_or((0, 0), |it| (it.hits, it.runs))
     }
 
     /// Returns how many consecutive passing reruns are needed to conclude that the failure is
@@ -85,21 +120,15 @@ impl KnownFailure {
         self.clean = 0;
     }
 
-    /// Returns whether the failure is called exactly `name`. A failure that is known only from its
-    /// plan files stores a hash of its name, which matches too.
-    pub(crate) fn has_name(&self, name: &str) -> bool {
-        self.name == name || self.name == coverage::short_hash(name)
-    }
-
-    /// Returns whether `name` denotes this failure, even in another release's wording.
-    pub(crate) fn matches_group(&self, name: &str) -> bool {
-        self.has_name(name) || may_be_same_failure(&self.name, name)
-    }
-
     /// Renames the failure. It keeps its plan files, which are named after the old name.
-    fn set_name(&mut self, name: String) {
-        let old = std::mem::replace(&mut self.name, name);
-        self.add_alias(coverage::short_hash(&old));
+    pub(super) fn set_key(&mut self, key: FailureKey) {
+        let old = std::mem::replace(&mut self.name, key.to_string());
+        self.add_alias(if self.key.rule.is_empty() && self.key.system == old {
+            old
+        } else {
+            coverage::short_hash(&old)
+        });
+        self.key = key;
     }
 
     fn add_alias(&mut self, hash: String) {
@@ -108,31 +137,34 @@ impl KnownFailure {
         }
     }
 
-    /// Narrows the failure's symptom to what it has in common with that of `name`. A failure that
-    /// is ambiguous, or from a release without symptoms, thereby stops hiding different ones.
-    fn narrow_symptom(&mut self, name: &str) {
-        let common = common_failure_id(&self.name, name).unwrap_or_default();
-        if let (_, Some(symptom)) = Symptom::split_name(&common) {
-            self.set_name(symptom.append_to(Symptom::split_name(&self.name).0));
+    /// Narrows the failure to what it has in common with `key`. A failure that is ambiguous, or from a
+    /// release without symptoms, thereby stops hiding different ones.
+    fn narrow(&mut self, key: &FailureKey) {
+        if let Some(common) = self.key.common(key) {
+            self.set_key(common);
         }
+        self.add_alias(coverage::short_hash(&key.to_string()));
     }
 
-    /// Adds this failure to those of other shards. If their corpora disagree about it, the one that
+    /// Adds this failure to those of other shards or checkouts. If they disagree about it, the one that
     /// is further from confirming a fix is right.
     pub(super) fn merge_into(self, all: &mut Vec<KnownFailure>) {
-        let index = all.partition_point(|other| other.name < self.name);
-        let Some(other) = all.get_mut(index).filter(|other| other.name == self.name) else {
+        let index = all.partition_point(|other| other.key < self.key);
+        let Some(other) = all.get_mut(index).filter(|other| other.key == self.key) else {
             return all.insert(index, self);
         };
-        let mut aliases = [self.aliases.clone(), other.aliases.clone()].concat();
-        aliases.sort();
-        aliases.dedup();
+        let union = |one: &[String], other: &[String]| {
+            Vec::from_iter(BTreeSet::from_iter([one, other].concat()))
+        };
+        let aliases = union(&self.aliases, &other.aliases);
+        let earlier_names = union(&self.earlier_names, &other.earlier_names);
         let came_back_s = self.came_back_s.max(other.came_back_s);
         let rank = |it: &KnownFailure| (it.clean_runs_remaining(), it.runs, it.hits, it.clean);
         if rank(&self) > rank(other) {
             *other = self;
         }
-        (other.aliases, other.came_back_s) = (aliases, came_back_s);
+        (other.aliases, other.earlier_names, other.came_back_s) =
+            (aliases, earlier_names, came_back_s);
     }
 
     /// Returns whether the corpus file `plan` is one of this failure's plans.
@@ -154,31 +186,24 @@ impl KnownFailure {
             && run.plan_file().is_some_and(|plan| self.has_plan_file(&plan))
     }
 
-    /// Replaces a name that is only a hash with the full name, taken from a run that reproduced the
-    /// failure.
-    ///
-    /// The full name can still be matched after a new Squall version rewords the violation message,
-    /// whereas the hash cannot. A name without a symptom gets that of its plan's replay.
-    pub(super) fn recover_name_from_runs<'a>(
+    /// Completes the key of a failure from an old corpus, which may have only a hash of its name or no
+    /// symptom, from a run that replayed its plan.
+    pub(super) fn recover_key_from_runs<'a>(
         &mut self,
-        records: impl Iterator<Item = &'a RunRecord> + Clone,
+        records: impl Iterator<Item = &'a RunRecord>,
     ) {
-        let is_hash = self.name.bytes().all(|byte| byte.is_ascii_hexdigit());
-        if let (_, None) = Symptom::split_name(&self.name) {
-            let replays = records.clone().filter(|record| self.is_rerun_in(record));
-            let mut names = replays.filter_map(|record| record.group.as_deref());
-            if let Some(name) = names.find(|name| may_be_same_failure(&self.name, name)) {
-                return self.narrow_symptom(name);
+        let has_hash = |name: &String| self.has_hash(&coverage::short_hash(name));
+        let mut hits = records.flat_map(|run| run.violations.iter().map(move |it| (run, it)));
+        let found = hits.find_map(|(run, it)| match self.key.rule.is_empty() {
+            true if self.is_rerun_in(run) || it.earlier_name.iter().any(has_hash) => {
+                it.failure.clone()
             }
-        }
-        let mut groups = records.clone().filter_map(|record| record.group.as_deref());
-        if !is_hash || groups.any(|group| self.has_name(group)) {
-            return;
-        }
-        let replays = records.filter(|record| self.is_rerun_in(record));
-        if let Some(group) = replays.filter_map(|record| record.group.clone()).next() {
-            self.aliases.push(std::mem::replace(&mut self.name, group));
-        }
+            false if self.key.symptom.is_empty() && self.is_rerun_in(run) => {
+                self.key.common(it.failure.as_ref()?)
+            }
+            _ => None,
+        });
+        found.into_iter().for_each(|key| self.set_key(key));
     }
 
     /// Adds the passing reruns in `records` to this failure's count, and returns the updated
@@ -189,7 +214,7 @@ impl KnownFailure {
         records: impl Iterator<Item = &'a RunRecord>,
     ) -> (KnownFailure, Option<String>) {
         let runs: Vec<&RunRecord> = records.filter(|record| self.is_rerun_in(record)).collect();
-        let n_clean = runs.iter().filter(|run| run.rules_out(&self.name)).count();
+        let n_clean = runs.iter().filter(|run| run.rules_out(&self.key)).count();
         let reason = match (runs.last(), n_clean) {
             (None, _) => Some("this campaign did not rerun any plan of the known failure".into()),
             (Some(last), 0) if last.is_inconclusive() => Some(format!(
@@ -207,7 +232,7 @@ impl KnownFailure {
 /// A line of the known-failures file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum KnownFailureLine {
-    Known(KnownFailure),
+    Known(Box<KnownFailure>),
     /// A comment or an unparsable line, which is preserved verbatim.
     Verbatim(String),
 }
@@ -215,7 +240,7 @@ enum KnownFailureLine {
 impl KnownFailureLine {
     fn parse(text: &str) -> KnownFailureLine {
         match codec::from_json(text) {
-            Ok(known) => KnownFailureLine::Known(known),
+            Ok(known) => KnownFailureLine::Known(Box::new(KnownFailure::upgrade(known))),
             Err(_) => KnownFailureLine::Verbatim(text.to_owned()),
         }
     }
@@ -228,17 +253,17 @@ impl KnownFailureLine {
     }
 }
 
-/// Finds the known failure called `name`. If there is no exact match, accepts a name that another
-/// version of Squall worded differently.
-fn find_by_name<'a>(lines: &'a mut [KnownFailureLine], name: &str) -> Option<&'a mut KnownFailure> {
-    let find = |predicate: fn(&KnownFailure, &str) -> bool| {
-        lines.iter().position(
-            |line| matches!(line, KnownFailureLine::Known(known) if predicate(known, name)),
-        )
+/// Finds the known failure that has this key, or else one that may be the same.
+fn find_by_key<'a>(
+    lines: &'a mut [KnownFailureLine],
+    key: &FailureKey,
+) -> Option<&'a mut KnownFailure> {
+    let find = |predicate: fn(&FailureKey, &FailureKey) -> bool| {
+        lines
+            .iter()
+            .position(|line| matches!(line, KnownFailureLine::Known(it) if predicate(&it.key, key)))
     };
-    let index = find(KnownFailure::has_name)
-        .or_else(|| find(|known, name| stable_group_id(&known.name) == stable_group_id(name)))
-        .or_else(|| find(KnownFailure::matches_group))?;
+    let index = find(FailureKey::eq).or_else(|| find(FailureKey::is_same))?;
     match &mut lines[index] {
         KnownFailureLine::Known(known) => Some(known),
         KnownFailureLine::Verbatim(_) => None,
@@ -289,7 +314,7 @@ impl KnownFailureList {
         let mut all = Vec::new();
         for (number, line) in (1..).zip(self.read_lines()?) {
             match line {
-                KnownFailureLine::Known(known) => all.push(known),
+                KnownFailureLine::Known(known) => all.push(*known),
                 KnownFailureLine::Verbatim(text)
                     if text.trim().is_empty() || text.starts_with('#') => {}
                 KnownFailureLine::Verbatim(_) => {
@@ -321,56 +346,76 @@ impl KnownFailureList {
             .with_context(|| format!("cannot write {}", self.path().display()))
     }
 
-    /// Creates the list from pairs of name and message.
-    pub(super) fn initialise(&self, names_and_messages: &[(String, String)]) -> Result<()> {
-        let known = |(name, message): &(String, String)| {
-            KnownFailureLine::Known(KnownFailure::new(name, message))
-        };
-        self.update(|lines| lines.extend(names_and_messages.iter().map(known)))
+    /// Creates the list.
+    pub(super) fn initialise(&self, known: Vec<KnownFailure>) -> Result<()> {
+        self.update(|lines| {
+            lines.extend(known.into_iter().map(Box::new).map(KnownFailureLine::Known))
+        })
+    }
+
+    /// Gives the failures of earlier checkouts to the default cluster file, and joins those that are
+    /// then equal.
+    pub(super) fn adopt(&self, earlier: &EarlierNames) -> Result<()> {
+        self.update(|lines| {
+            let mut adopted = Vec::new();
+            lines.retain(|line| match line {
+                KnownFailureLine::Known(it) if earlier.adopt(&it.key).system == DEFAULT_FILE => {
+                    let mut known = (**it).clone();
+                    known.set_key(earlier.adopt(&it.key));
+                    known.merge_into(&mut adopted);
+                    false
+                }
+                _ => true,
+            });
+            lines.extend(adopted.into_iter().map(Box::new).map(KnownFailureLine::Known));
+        })
     }
 
     /// Updates the list with the result of a run, which repeated a plan of the `replayed` failures.
     /// Only those that were known `before` the campaign can have been fixed.
     pub(super) fn record_run(
         &self,
-        (replayed, before): (&[&str], &[KnownFailure]),
+        (replayed, before): (&[FailureKey], &[KnownFailure]),
         record: &RunRecord,
     ) -> Result<()> {
-        if record.group.is_none() && replayed.is_empty() {
+        if !record.has_failed() && replayed.is_empty() {
             return Ok(());
         }
         self.update(|lines| {
-            for name in replayed {
+            let mut replayed = replayed.to_vec();
+            for key in &mut replayed {
                 let is_named =
-                    record.group.as_ref().is_none_or(|it| find_by_name(lines, it).is_some());
-                match find_by_name(lines, name) {
-                    Some(known) if record.rules_out(&known.name) => known.clean += 1,
-                    Some(known) if !is_named => {
-                        known.recover_name_from_runs(std::iter::once(record))
-                    }
-                    _ => {}
+                    record.failures().next().is_none_or(|it| find_by_key(lines, it).is_some());
+                let Some(known) = find_by_key(lines, key) else { continue };
+                if record.rules_out(&known.key) {
+                    known.clean += 1;
+                } else if !is_named {
+                    known.recover_key_from_runs(std::iter::once(record));
                 }
+                key.clone_from(&known.key);
             }
-            for name in BTreeSet::from_iter(record.failure_names()) {
-                let Some(known) = find_by_name(lines, name) else {
-                    lines.push(KnownFailureLine::Known(KnownFailure::new(name, &record.message)));
+            let mut seen = BTreeSet::new();
+            for violation in &record.violations {
+                let key = violation.failure.clone().unwrap_or_else(|| failure_of(&violation.key));
+                let Some(known) = find_by_key(lines, &key) else {
+                    let new = violation
+                        .failure
+                        .as_ref()
+                        .map(|it| KnownFailure::new(it, &violation.message));
+                    lines.extend(new.map(Box::new).map(KnownFailureLine::Known));
+                    seen.insert(key);
                     continue;
                 };
-                let is_rerun =
-                    replayed.iter().any(|it| known.matches_group(it) || known.has_hash(it));
-                let was_fixed =
-                    |it: &KnownFailure| it.matches_group(name) && it.clean_runs_remaining() == 0;
-                known.record_recurrence(
-                    is_rerun,
-                    known.clean_runs_remaining() == 0 && before.iter().any(was_fixed),
-                );
-                known.message.clone_from(&record.message);
-                // A reworded failure keeps its old name, because its plan files are named after it.
-                if known.has_name(name) {
-                    name.clone_into(&mut known.name);
-                } else {
-                    known.narrow_symptom(name);
-                    known.add_alias(coverage::short_hash(name));
+                let is_rerun = replayed.contains(&known.key);
+                known.narrow(&key);
+                if seen.insert(known.key.clone()) {
+                    let was_fixed =
+                        |it: &KnownFailure| it.key.is_same(&key) && it.clean_runs_remaining() == 0;
+                    known.record_recurrence(
+                        is_rerun,
+                        known.clean_runs_remaining() == 0 && before.iter().any(was_fixed),
+                    );
+                    known.message.clone_from(&violation.message);
                 }
             }
         })
@@ -380,27 +425,26 @@ impl KnownFailureList {
     /// Failures that were known `before` the campaign stay as they are.
     pub(super) fn rename(
         &self,
-        renamed: &BTreeMap<String, String>,
+        renamed: &BTreeMap<FailureKey, FailureKey>,
         before: &[KnownFailure],
     ) -> Result<()> {
-        let is_earlier = |name: &str| before.iter().any(|known| known.matches_group(name));
         for (old, new) in renamed {
             self.update(|lines| {
-                if is_earlier(old) {
+                if before.iter().any(|known| known.key.is_same(old)) {
                     let mut added = KnownFailure::new(old, "");
-                    added.set_name(new.clone());
-                    return match find_by_name(lines, new) {
-                        Some(known) => known.narrow_symptom(new),
+                    added.set_key(new.clone());
+                    return match find_by_key(lines, new) {
+                        Some(known) => known.narrow(new),
                         // The experiments have told it apart from the earlier failure.
-                        None => lines.push(KnownFailureLine::Known(added)),
+                        None => lines.push(KnownFailureLine::Known(Box::new(added))),
                     };
                 }
                 let is_old =
-                    |line: &_| matches!(line, KnownFailureLine::Known(known) if known.name == *old);
+                    |line: &_| matches!(line, KnownFailureLine::Known(known) if known.key == *old);
                 let Some(index) = lines.iter().position(is_old) else { return };
                 let KnownFailureLine::Known(mut failure) = lines.remove(index) else { return };
-                failure.set_name(new.clone());
-                match find_by_name(lines, new) {
+                failure.set_key(new.clone());
+                match find_by_key(lines, new) {
                     Some(same) => {
                         (same.hits, same.runs) =
                             (same.hits + failure.hits, same.runs + failure.runs);
@@ -417,10 +461,10 @@ impl KnownFailureList {
     ///
     /// # Errors
     /// If the list cannot be written.
-    pub(crate) fn mark_fixed(&self, name: &str) -> Result<bool> {
+    pub(crate) fn mark_fixed(&self, key: &FailureKey) -> Result<bool> {
         let mut found = false;
         self.update(|lines| {
-            if let Some(known) = find_by_name(lines, name) {
+            if let Some(known) = find_by_key(lines, key) {
                 known.clean += known.clean_runs_remaining();
                 found = true;
             }
@@ -455,7 +499,7 @@ mod tests {
         list.record_run((&[], &[]), &sample_record(0, Verdict::Invalid)).unwrap();
         assert_eq!(only_failure(&list).clean_runs_remaining(), 299, "nothing is known of its rate");
         for verdict in [Verdict::Invalid, Verdict::Valid, Verdict::Invalid, Verdict::Vacuous] {
-            list.record_run((&[NAME], &[]), &sample_record(0, verdict)).unwrap();
+            list.record_run((&[NAME.into()], &[]), &sample_record(0, verdict)).unwrap();
         }
         let known = only_failure(&list);
         assert_eq!(
@@ -466,7 +510,7 @@ mod tests {
         let needed = known.clean_runs_remaining();
         for _ in 0..needed {
             assert!(only_failure(&list).clean_runs_remaining() > 0);
-            list.record_run((&[NAME], &[]), &sample_record(0, Verdict::Valid)).unwrap();
+            list.record_run((&[NAME.into()], &[]), &sample_record(0, Verdict::Valid)).unwrap();
         }
         assert_eq!(only_failure(&list).clean_runs_remaining(), 0);
         // The search finds the failure again, so the clean runs were luck.
@@ -476,40 +520,21 @@ mod tests {
     }
 
     #[test]
-    fn a_reworded_failure_is_still_the_same_failure() {
-        let (_folder, list) = empty_list();
-        let in_words = |words: &str| RunRecord {
-            group: Some(format!("raft: trace T8: {words}")),
-            ..sample_record(0, Verdict::Invalid)
-        };
-        list.record_run((&[], &[]), &in_words("n# committed entry #")).unwrap();
-        let before = only_failure(&list);
-        let anew = in_words("two leaders committed at #");
-        list.record_run((&[&before.name], &[]), &anew).unwrap();
-        let known = only_failure(&list);
-        assert_eq!((known.hits, known.runs), (1, 1));
-        assert_eq!(known.name, before.name, "it still owns its plans");
-        assert!(list.mark_fixed(anew.group.as_deref().unwrap()).unwrap());
-        assert_eq!(only_failure(&list).clean_runs_remaining(), 0);
-    }
-
-    #[test]
     fn a_reworded_failure_owns_the_plans_that_were_stored_under_either_name() {
         let old = "store: crash: node n# ended by itself at # s: signal # (SIGABRT)";
-        let new = "store: crash: node n# exited unexpectedly at # s: signal # (SIGABRT)";
+        let new = "store: crash: SIGABRT";
         let plan = |name| format!("corpus/failed-{}-0.json", coverage::short_hash(name));
         let replay = RunRecord {
             why: RunPurpose::Corpus,
             words: vec![format!("--plan={}", plan(old))],
-            group: Some(new.into()),
-            ..sample_record(0, Verdict::Invalid)
+            ..sample_record(0, Verdict::Invalid).with_violations(&[new])
         };
         // A corpus of release 0.1 has only the hash of the name.
         for stored in [old.to_owned(), coverage::short_hash(old)] {
             let (_folder, list) = empty_list();
             let line = format!(r#"{{"name":"{stored}","hits":15,"runs":16,"clean":3}}"#);
             fs::write(list.path(), line).unwrap();
-            list.record_run((&[&stored], &[]), &replay).unwrap();
+            list.record_run((&[only_failure(&list).key], &[]), &replay).unwrap();
             let known = only_failure(&list);
             assert_eq!((known.hits, known.runs, known.clean), (16, 20, 0), "{stored}");
             assert!(
@@ -524,8 +549,9 @@ mod tests {
     fn a_failure_without_a_symptom_takes_the_first_and_hides_no_other() {
         let (_folder, list) = empty_list();
         let hit = |symptom: &str| {
-            let group = Some(format!("{NAME}: broken{symptom}"));
-            list.record_run((&[], &[]), &RunRecord { group, ..sample_record(0, Verdict::Invalid) })
+            let run =
+                sample_record(0, Verdict::Invalid).with_violations(&[format!("{NAME}{symptom}")]);
+            list.record_run((&[], &[]), &run)
         };
         hit("").unwrap();
         let plan = format!("failed-{}-0.json", coverage::short_hash(&only_failure(&list).name));
@@ -534,7 +560,7 @@ mod tests {
         assert!(earlier[0].name.ends_with("a crash]") && earlier[0].has_plan_file(plan.as_ref()));
         hit(" [stale read; needs a pause or no fault]").unwrap();
         hit(" [unwritten value; needs no fault]").unwrap();
-        let names = || list.read().unwrap().into_iter().map(|it| it.name).collect::<Vec<_>>();
+        let names = || list.read().unwrap().into_iter().map(|it| it.key).collect::<Vec<_>>();
         let [old, ambiguous, other] = &names()[..] else { panic!("{:?}", names()) };
         let renamed = [old, ambiguous].map(|name| (name.clone(), other.clone()));
         list.rename(&renamed.into(), &earlier).unwrap();
@@ -545,13 +571,16 @@ mod tests {
     fn a_confirmed_fix_or_a_commented_line_resolves_a_failure() {
         let (dir, list) = empty_list();
         list.record_run((&[], &[]), &sample_record(0, Verdict::Invalid)).unwrap();
-        assert!(list.mark_fixed(NAME).unwrap() && !list.mark_fixed("raft: other").unwrap());
+        assert!(
+            list.mark_fixed(&NAME.into()).unwrap()
+                && !list.mark_fixed(&"raft: other".into()).unwrap()
+        );
         assert_eq!(only_failure(&list).clean_runs_remaining(), 0);
         let path = dir.path().join(LIST_FILE);
         let line = fs::read_to_string(&path).unwrap();
         fs::write(&path, format!("#{line}")).unwrap();
         assert!(list.read().unwrap().is_empty());
-        list.record_run((&[NAME], &[]), &sample_record(0, Verdict::Valid)).unwrap();
+        list.record_run((&[NAME.into()], &[]), &sample_record(0, Verdict::Valid)).unwrap();
         assert!(fs::read_to_string(&path).unwrap().starts_with('#'), "the line stays");
         list.record_run((&[], &[]), &sample_record(1, Verdict::Invalid)).unwrap();
         assert_eq!(only_failure(&list).clean, 0, "it came again, and is known again");

@@ -133,6 +133,9 @@ pub(crate) struct CampaignStartInfo {
     /// The hashes of the programs and files under test.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) inputs: Option<JobIdentity>,
+    /// See [`EarlierNames::checkouts`](super::EarlierNames::checkouts).
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) checkouts: BTreeSet<String>,
 }
 
 /// Treats any two values as equal, so that the manifests of a campaign's shards match although the

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 
+use super::CampaignStartInfo;
 use super::manifest::{
     CampaignManifest, MergedShards, complete_shards, is_interrupted, missing_shards,
 };
@@ -65,12 +66,16 @@ fn write_campaign(mut campaign: CampaignRecords, out: &Path) -> Result<()> {
         let folder = copier.copy(&shrink.folder, COPIES[1]);
         shrink.point_to_copies(run, folder);
     }
-    let mut n_examples = BTreeMap::new();
+    let (mut n_examples, mut copied) = (BTreeMap::new(), Vec::new());
     for record in campaign.records.values_mut() {
         record.save_plan_in(out);
         let Some(dir) = record.folder.take() else { continue };
         let n_kept: &mut usize = n_examples.entry(record.example_kind()).or_default();
-        if *n_kept < EXAMPLES_MAX || record.has_further_failures() || copier.has_copied(&dir) {
+        if *n_kept < EXAMPLES_MAX
+            || record.has_first_example(copied.iter())
+            || copier.has_copied(&dir)
+        {
+            copied.push(record.clone());
             record.folder = copier.copy(&dir, COPIES[0]);
             *n_kept += usize::from(record.folder.is_some());
             // Without a copy, the summary still says where the shard kept the run.
@@ -102,6 +107,8 @@ fn merged_manifest(campaign: &CampaignRecords) -> Option<CampaignManifest> {
         shards_began_s: manifests.iter().filter_map(|it| it.began.began_s).collect(),
         damage: campaign.damage.clone(),
     };
+    let began =
+        CampaignStartInfo { checkouts: campaign.earlier.checkouts.clone(), ..first.began.clone() };
     // Earlier releases ignore `merged`, and must not take an incomplete campaign for a valid one.
     let complete = missing_shards(manifests, campaign.expected_shards).is_empty()
         && campaign.damage.is_empty();
@@ -110,6 +117,7 @@ fn merged_manifest(campaign: &CampaignRecords) -> Option<CampaignManifest> {
         complete,
         written: None,
         merged: Some(merged),
+        began,
         ..first.clone()
     })
 }

@@ -15,12 +15,14 @@
 //! canary is not caught, the campaign proves nothing.
 
 mod acceptance;
+mod accepted_share;
 mod batch;
 mod budget;
 mod canary;
 mod compress;
 mod corpus;
 mod driver;
+mod earlier_names;
 mod evaluation;
 mod executor;
 mod experiments;
@@ -49,22 +51,24 @@ mod store;
 mod systems;
 pub(crate) mod triage;
 
+pub(crate) use self::acceptance::key_for_triage;
 pub(crate) use self::batch::{BatchPurpose, BatchRecord};
 pub(crate) use self::driver::run_campaign_since;
 pub use self::driver::{
     AdvancedFuzzOptions, CampaignOutcome, CampaignShard, FuzzOptions, run_campaign,
     run_campaign_tuned,
 };
+pub(crate) use self::earlier_names::EarlierNames;
 pub(crate) use self::evaluation::CampaignResult;
 pub(crate) use self::groups::FailureGroup;
 pub(crate) use self::manifest::{CampaignManifest, CampaignStartInfo};
 pub(crate) use self::merged::merge_shards;
 pub(crate) use self::read::{CampaignRecords, read_failed_runs, read_manifest, read_shards};
 pub(crate) use self::record::{RunId, RunPurpose, RunRecord};
-pub(crate) use self::settings::{setting_choices, with_settings};
+pub(crate) use self::settings::setting_choices;
 #[cfg(test)]
 pub(crate) use self::shrink_record::MinimisedPlan;
-pub(crate) use self::systems::{SystemRunStats, system_name};
+pub(crate) use self::systems::SystemRunStats;
 
 // Names from earlier releases.
 #[doc(hidden)]

@@ -7,8 +7,9 @@ use maud::{Markup, html};
 use super::report::is_informative_bound;
 use crate::campaign::AssertionCounts;
 use crate::campaign::fuzz::report::{
-    describe_active_faults, describe_canary_detection, describe_reproduction_rate, describe_triage,
-    describe_unresolved_failure, headline, status_label,
+    count_reruns, describe_active_faults, describe_canary_detection, describe_joint_acceptance,
+    describe_reproduction_rate, describe_triage, describe_unresolved_failure, headline,
+    status_label,
 };
 use crate::campaign::fuzz::{CampaignResult, FailureGroup, SystemRunStats};
 use crate::report::formatting::{escape_text, format_count, format_percent_two_digits, plural};
@@ -80,13 +81,20 @@ fn headline_stats(campaign: &CampaignResult) -> Vec<(&'static str, String, Strin
     let n_inconclusive: u64 = campaign.undecided.values().map(|runs| u64::from(*runs)).sum();
     let failed = campaign.systems.iter().filter(|it| !it.simulated).map(|it| u64::from(it.invalid));
     let out_of = |all: u64| format!("of {}", plural(all, "run"));
-    let n_failures = campaign.groups.len() as u64;
+    let (n_failures, (n_reruns, n_failed_reruns)) = (campaign.groups.len() as u64, campaign.reruns);
     let mut facts = vec![
         ("Failures", format_count(n_failures), if n_failures > 1 { "distinct" } else { "" }.into()),
         (
             "Failed runs",
-            format_count(failed.sum()),
-            format!("{} with a new plan", out_of(runs(false))),
+            format_count(failed.sum::<u64>() + n_failed_reruns),
+            match n_reruns {
+                0 => out_of(runs(false)),
+                _ => format!(
+                    "{}, including {}",
+                    out_of(runs(false) + n_reruns),
+                    count_reruns(n_reruns)
+                ),
+            },
         ),
         ("Inconclusive", format_count(n_inconclusive), out_of(runs(false) + runs(true))),
         (
@@ -106,7 +114,13 @@ fn headline_stats(campaign: &CampaignResult) -> Vec<(&'static str, String, Strin
 }
 
 fn failures_section(campaign: &CampaignResult, out: &Path) -> Markup {
-    html! { @for group in &campaign.groups { (render_failure(campaign, group, out)) } }
+    html! {
+        @for group in &campaign.groups { (render_failure(campaign, group, out)) }
+        @if let Some(hint) = describe_joint_acceptance(campaign) { p.why { (to_sentence(&hint)) } }
+        @for entry in &campaign.unused_triage_entries {
+            p.why { "Unused entry of the triage file: " code { (escape_text(entry)) } }
+        }
+    }
 }
 
 fn damage_section(campaign: &CampaignResult) -> Markup {
@@ -127,7 +141,9 @@ fn render_failure(campaign: &CampaignResult, group: &FailureGroup, out: &Path) -
     let sim_command = group.for_ever.as_ref().filter(|command| **command != group.command);
     let minimised = group.small.as_ref();
     let (repeat, effort) = group.reproduce_command();
+    let replay = group.replay_command();
     let commands = [
+        ("Replay", replay.as_ref()),
         ("Reproduce", Some(&repeat)),
         ("Reproduce deterministically in the simulator", sim_command),
         ("Run the minimized plan", minimised.map(|minimised| &minimised.command)),
@@ -140,14 +156,14 @@ fn render_failure(campaign: &CampaignResult, group: &FailureGroup, out: &Path) -
             @if let Some(status) = status_label(group).strip_suffix(": ") {
                 span class=(if group.accepted.is_some() { "pill unknown" } else { "pill bad" }) { (status) } " "
             }
-            (escape_text(&group.summary()))
+            (group.damage.as_deref().map_or_else(|| escape_text(&group.summary()), to_sentence))
         }
         p.links {
             @if let Some(run) = run { (run_links(out, Path::new(run))) }
             @if let Some(plan) = plan { a href=(plan) { "minimized plan" } }
         }
-        @if let Some(triage) = describe_triage(campaign, group) { p.why { (triage) } }
-        p.why { "Rule: " (escape_text(&group.name)) }
+        p.why { "Failure: " (escape_text(&group.key.to_string())) }
+        @if group.damage.is_some() { p.why { (escape_text(&group.summary())) } }
         @if group.sentence.is_some() { p.why { (to_sentence(&escape_text(&group.message))) } }
         p.why { (to_sentence(&describe_reproduction_rate(group))) }
         @if let Some(scenes) = describe_active_faults(group) {
@@ -174,7 +190,17 @@ fn render_failure(campaign: &CampaignResult, group: &FailureGroup, out: &Path) -
                 div { dt { "Run directory" } dd { code { (folder) } } }
             }
         }
+        @if let Some(url) = group.accepted.as_ref().filter(|it| is_web_address(it)) {
+            p.why { "Note: " a href=(url) { (url) } }
+        } @else {
+            @for line in describe_triage(campaign, group) { p.why { (to_sentence(&line)) } }
+        }
     }
+}
+
+fn is_web_address(note: &str) -> bool {
+    let has_scheme = note.starts_with("https://") || note.starts_with("http://");
+    has_scheme && note.chars().all(|it| it.is_ascii_graphic())
 }
 
 fn system_label(runs: &SystemRunStats) -> String {

@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use serde::de::DeserializeOwned;
-use squall_checker::verdict::Verdict;
 
 use super::batch::{BatchId, BatchRecord};
 use super::identify::{name_failures, rename_shrinks};
@@ -16,10 +15,11 @@ use super::known::KnownFailure;
 use super::manifest::{CampaignManifest, FORMAT, RecordCounts};
 use super::shrink_record::{ShrinkId, ShrinkRecord};
 use super::store::{BATCHES, KNOWN, MANIFEST, RECORDS, SHRINKS, saved_run_path};
-use super::{RunId, RunRecord};
+use super::{EarlierNames, RunId, RunRecord};
 use crate::codec;
 use crate::exit::usage;
 use crate::report::formatting::plural;
+use crate::results::failure_key::FailureKey;
 
 /// The replay of a corpus plan has at least this number, and a generated run a lower one.
 const CORPUS_NUMBERS_MIN: u64 = 1 << 40;
@@ -47,16 +47,18 @@ pub(crate) struct CampaignRecords {
     pub(super) triage: Option<super::triage::TriageFile>,
     /// The failures that earlier campaigns without a corpus had considered fixed, each with the time at
     /// which it last came back.
-    pub(crate) returns_s: Vec<(String, u64)>,
+    pub(crate) returns_s: Vec<(FailureKey, u64)>,
+    pub(crate) earlier: EarlierNames,
 }
 
 impl CampaignRecords {
     /// Names the failures of all runs, and with them the known failures that lack a full name.
     pub(super) fn name_failures(&mut self) {
-        name_failures(self.records.values_mut());
+        self.adopt_earlier_names();
+        name_failures(self.records.values_mut(), self.known.as_deref().unwrap_or_default());
         rename_shrinks(self.shrinks.values_mut(), &self.records);
         for known in self.known.iter_mut().flatten() {
-            known.recover_name_from_runs(self.records.values());
+            known.recover_key_from_runs(self.records.values());
         }
     }
 
@@ -93,8 +95,11 @@ impl CampaignRecords {
             record.folder = record.folder.map(|name| saved_run_path(&dir.join(name)));
             record.plan_copy = record.plan_copy.map(|name| dir.join(name));
             // If a shard was run twice, neither attempt may hide the other's violation.
-            let is_failed = record.group.is_some();
-            if self.records.get(&record.id()).is_none_or(|it| is_failed && it.group.is_none()) {
+            if self
+                .records
+                .get(&record.id())
+                .is_none_or(|it| it.violations.len() < record.violations.len())
+            {
                 self.records.insert(record.id(), record);
             }
         }
@@ -106,6 +111,7 @@ impl CampaignRecords {
         for mut shrink in shard.shrinks.into_values() {
             shrink.number = renumber(shrink.number);
             let run = self.records.get(&(shrink.why, shrink.number, 0));
+            shrink.live |= run.is_some_and(|run| run.live);
             if let Some(run) = run.filter(|run| run.plan_copy.is_some()) {
                 shrink.command = run.rerun_command();
             }
@@ -186,11 +192,12 @@ pub(crate) fn read_failed_runs(dirs: &[PathBuf]) -> CampaignRecords {
         let runs: Vec<RunRecord> = lines_with(&dir.join(RECORDS), "\"group\"");
         let batches: Vec<BatchRecord> = lines_with(&dir.join(BATCHES), "\"group\"");
         let shrinks: Vec<ShrinkRecord> = lines_with(&dir.join(SHRINKS), "\"group\"");
+        let known = lines_with(&dir.join(KNOWN), "\"name\"").into_iter();
         let shard = CampaignRecords {
-            records: runs.into_iter().map(|record| (record.id(), record)).collect(),
+            records: runs.into_iter().map(|record| (record.id(), record.upgrade())).collect(),
             batches: batches.into_iter().map(|batch| (batch.id(), batch)).collect(),
             shrinks: shrinks.into_iter().map(|shrink| (shrink.id(), shrink)).collect(),
-            known: dir.join(KNOWN).exists().then(|| lines_with(&dir.join(KNOWN), "\"name\"")),
+            known: dir.join(KNOWN).exists().then(|| known.map(KnownFailure::upgrade).collect()),
             ..CampaignRecords::default()
         };
         all.add_shard(dir, manifest, shard);
@@ -233,15 +240,13 @@ pub(super) fn read_records(root: &Path, written: Option<RecordCounts>) -> Result
     let batches = JsonLinesFile::<BatchRecord>::read(root.join(BATCHES))?;
     let shrinks = JsonLinesFile::<ShrinkRecord>::read(root.join(SHRINKS))?;
     let known = JsonLinesFile::<KnownFailure>::read(root.join(KNOWN))?;
-    for mut record in runs.lines {
-        if record.verdict == Some(Verdict::Invalid) && record.group.is_none() {
-            record.group = Some(format!("{}: a violation without a name", record.system()));
-        }
-        all.records.insert(record.id(), record);
-    }
+    all.records = runs.lines.into_iter().map(|record| (record.id(), record.upgrade())).collect();
     all.batches = batches.lines.into_iter().map(|batch| (batch.id(), batch)).collect();
     all.shrinks = shrinks.lines.into_iter().map(|shrink| (shrink.id(), shrink)).collect();
-    all.known = root.join(KNOWN).exists().then_some(known.lines);
+    all.known = root
+        .join(KNOWN)
+        .exists()
+        .then(|| known.lines.into_iter().map(KnownFailure::upgrade).collect());
     let (found, written) = (all.counts(), written.unwrap_or_default());
     for (file, n_found, n_written) in [
         (runs.unreadable, found.runs, written.runs),

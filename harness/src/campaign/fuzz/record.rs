@@ -5,17 +5,19 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use squall_checker::check::LOG_RULE;
+use squall_checker::check::assertions::is_assertion_rule;
 use squall_checker::verdict::Verdict;
 
+use super::experiments::removed_family;
 use super::store::PLANS;
 use crate::command_line::SquallCommand;
-use crate::report::page::to_sentence;
 use crate::results::coverage::RunCoverage;
-use crate::results::group::{assertion_rule_of, stable_group_id};
-use crate::results::symptom::{RunSymptom, Symptom};
-
-const FURTHER_FAILURE_MESSAGE: &str =
-    "the run's report shows an earlier violation, of another failure";
+use crate::results::failure_key::FailureKey;
+use crate::results::older_names;
+use crate::results::run_outcome::{RunEnding, RunViolation};
+use crate::results::symptom::{FaultNeed, RunSymptom};
+use crate::systems::program::WrappedProgram;
 
 /// The purpose of a run in a campaign.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -64,25 +66,26 @@ pub(crate) struct RunRecord {
     /// The values of a cluster file's settings, such as `sync=off`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) settings: String,
+    /// The program that served the clients, if the program under test only started it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) served_by: Option<WrappedProgram>,
     /// Whether the faults were chosen by coverage feedback instead of at random, as Squall did
     /// before version 0.2. Such runs are left out of violation rates.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) guided: bool,
     /// The run's verdict; `None` if it ended without one.
     pub(crate) verdict: Option<Verdict>,
-    /// Name of the failure group, if the run had a violation.
+    #[serde(default)]
+    pub(crate) ending: RunEnding,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) violations: Vec<RunViolation>,
+    /// The name of the run's first failure, for other programs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) group: Option<String>,
-    /// The symptoms of the run's distinct violations, from which `group` and `further_groups` are
-    /// derived. Empty if the violated rule identifies the failure, and in earlier releases.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    /// With `group` and `other_violations`, what earlier releases stored instead of `violations`.
+    #[serde(default, skip_serializing)]
     pub(crate) symptoms: Vec<RunSymptom>,
-    /// The failure groups of all symptoms but the first.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) further_groups: Vec<String>,
-    /// The names of the other rules that the run violated. Except for assertions, they count
-    /// as failures only if the run's own are accepted, because one bug often violates several rules.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing)]
     pub(crate) other_violations: Vec<String>,
     /// The message of the finding that determined the verdict or, if there is none, the last output
     /// of the run.
@@ -167,61 +170,75 @@ impl RunRecord {
             sources.any(|from| fs::copy(from, root.join(&name)).is_ok()).then_some(name);
     }
 
-    /// Returns the names of all failures of this run.
-    pub(crate) fn failure_names(&self) -> impl Iterator<Item = &str> {
-        let further = self.further_groups.iter().chain(self.further_assertions());
-        self.group.iter().chain(further).map(String::as_str)
+    /// Gives a record of an earlier release its `violations`.
+    pub(super) fn upgrade(mut self) -> RunRecord {
+        let unnamed = || format!("{}: a violation without a name", self.system());
+        let name = self.group.clone().or((self.verdict == Some(Verdict::Invalid)).then(unnamed));
+        if let Some(name) = name.filter(|_| self.violations.is_empty()) {
+            self.violations = older_names::violations_of(&name, &self.message, &self.symptoms);
+            let others =
+                self.other_violations.iter().flat_map(|it| older_names::violations_of(it, it, &[]));
+            self.violations.extend(others.map(|it| RunViolation { is_reported: false, ..it }));
+            self.count_failures(false);
+        }
+        self
     }
 
-    /// Returns the names of the failed assertions other than `group`. Each is a failure of its own.
-    fn further_assertions(&self) -> impl Iterator<Item = &String> {
-        self.other_violations.iter().filter(|name| assertion_rule_of(name).is_some())
+    /// Decides which violations count as failures. One bug often violates several rules, so these are
+    /// the first violated rule, assertions and log patterns, unless `all` must count.
+    pub(super) fn count_failures(&mut self, all: bool) {
+        let root = self.violations.first().map(|it| it.key.rule.clone()).unwrap_or_default();
+        for RunViolation { key, failure, .. } in &mut self.violations {
+            if all || key.rule == root || key.rule == LOG_RULE || is_assertion_rule(&key.rule) {
+                failure.get_or_insert_with(|| key.clone());
+            }
+        }
+        self.group = self.violations.iter().find_map(|it| Some(it.failure.as_ref()?.to_string()));
     }
 
-    pub(super) fn has_further_failures(&self) -> bool {
-        self.failure_names().nth(1).is_some()
+    /// Returns the failures of this run. Two of its violations may be the same failure.
+    pub(crate) fn failures(&self) -> impl Iterator<Item = &FailureKey> + Clone {
+        self.violations.iter().filter_map(|it| it.failure.as_ref())
     }
 
-    /// Returns the ID of the rule that the run violated, without a symptom.
-    pub(super) fn rule_id(&self) -> Option<String> {
-        Some(stable_group_id(Symptom::split_name(self.group.as_ref()?).0))
+    pub(crate) fn has_failed(&self) -> bool {
+        !self.violations.is_empty()
     }
 
-    /// Returns whether the run shows that the failure `name` did not occur in it. It does if it was
-    /// valid, or if all its violations were examined and have other shapes.
-    pub(crate) fn rules_out(&self, name: &str) -> bool {
-        let (base, symptom) = Symptom::split_name(name);
-        let differs = |wanted: Symptom| {
-            self.symptoms.iter().all(|it| it.symptom.common_shapes(&wanted).is_none())
-        };
-        let is_examined =
-            !self.symptoms.is_empty() && self.rule_id() == Some(stable_group_id(base));
-        self.verdict == Some(Verdict::Valid) || is_examined && symptom.is_some_and(differs)
+    /// Returns the violation that counts as `failure`.
+    pub(crate) fn violation_of(&self, failure: &FailureKey) -> Option<&RunViolation> {
+        self.violations.iter().find(|it| it.failure.as_ref() == Some(failure))
     }
 
-    /// Returns one record for each further failure of this run, as if the run had only that one.
-    pub(crate) fn further_failures(&self) -> Vec<RunRecord> {
-        let mut seen = BTreeSet::from([self.group.as_deref()]);
-        let further = self.further_groups.iter().zip(self.symptoms.iter().skip(1));
-        let further = further.filter(|(group, _)| seen.insert(Some(group.as_str())));
-        let record = |(group, observed): (&String, Option<&RunSymptom>)| RunRecord {
-            group: Some(group.clone()),
-            symptoms: Vec::from_iter(observed.cloned()),
-            further_groups: Vec::new(),
-            other_violations: Vec::new(),
-            sentence: (observed.and_then(|it| it.sentence.as_ref()))
-                .map(|text| to_sentence(&text.replace('`', ""))),
-            message: FURTHER_FAILURE_MESSAGE.into(),
-            coverage: RunCoverage::default(),
-            ..self.clone()
-        };
-        let further = further.map(|(group, observed)| (group, Some(observed)));
-        further.chain(self.further_assertions().map(|name| (name, None))).map(record).collect()
+    /// Returns whether the run shows that `failure` did not occur in it. It does if its rule was
+    /// decided, and all violations are of other kinds or shapes.
+    pub(crate) fn rules_out(&self, failure: &FailureKey) -> bool {
+        let (failure, keys) =
+            (failure.without_needs(), || self.violations.iter().map(|it| &it.key));
+        let is_examined = self.ending == RunEnding::Complete && !failure.rule.is_empty()
+            || keys().any(|it| it.is_of_rule(&failure) && !it.symptom.is_empty());
+        self.verdict == Some(Verdict::Valid)
+            || is_examined && !keys().any(|it| it.is_same(&failure))
     }
 
-    /// Returns `false` for one of the [`RunRecord::further_failures`] of a run.
-    pub(super) fn is_in_report(&self) -> bool {
-        self.message != FURTHER_FAILURE_MESSAGE
+    /// Returns whether the run had the plan of `first`, and was started to repeat that run.
+    pub(super) fn is_rerun_of(&self, first: &RunRecord) -> bool {
+        let (why, after) = first.rerun_series();
+        (self.why, self.plan_id()) == (why, first.plan_id()) && self.attempt > after
+    }
+
+    /// Returns the purpose of the reruns of this run, and the attempt after which they begin.
+    pub(super) fn rerun_series(&self) -> (RunPurpose, u32) {
+        match self.why {
+            RunPurpose::Search | RunPurpose::Corpus => (RunPurpose::Again, 0),
+            RunPurpose::FromSimulator => (self.why, 0),
+            why => (why, self.attempt),
+        }
+    }
+
+    /// Identifies the plan of a run that is no canary and stems from no simulation.
+    pub(super) fn plan_id(&self) -> (u64, Option<FaultNeed>) {
+        (self.number, removed_family(self))
     }
 
     /// Returns the plan file that the run replayed, or `None` if its plan was generated.
@@ -235,12 +252,18 @@ impl RunRecord {
         self.why == RunPurpose::Search && !self.guided
     }
 
-    /// Returns whether the run's output directory may be worth keeping. That is so for runs that
-    /// search for new failures or replay the corpus, and for runs that reproduced a simulator
-    /// failure on real processes.
-    pub(super) fn is_worth_keeping_on_disk(&self) -> bool {
-        self.why.is_search_or_corpus()
-            || (self.why == RunPurpose::FromSimulator && self.group.is_some())
+    /// Returns whether the run had a violation for which none of the `kept` runs can stand. One can if
+    /// every need that experiments might settle would leave the two in the same failure.
+    pub(super) fn has_first_example<'a>(
+        &self,
+        kept: impl Iterator<Item = &'a RunRecord> + Clone,
+    ) -> bool {
+        let stands_for = |other: &RunViolation, own: &RunViolation| {
+            (other.key.without_needs(), &other.failure) == (own.key.without_needs(), &own.failure)
+                && other.key.symptom.needs.iter().all(|need| own.key.symptom.needs.contains(need))
+        };
+        let examples = || kept.clone().flat_map(|it| &it.violations);
+        self.violations.iter().any(|own| !examples().any(|other| stands_for(other, own)))
     }
 
     /// Returns whether this run failed under faults that none of the runs in `others` failed under.
@@ -260,8 +283,8 @@ impl RunRecord {
     }
 
     /// Returns what the run is an example of. A campaign keeps a few directories of each kind.
-    pub(super) fn example_kind(&self) -> (Option<String>, bool) {
-        (self.group.clone(), self.stopped_serving)
+    pub(super) fn example_kind(&self) -> (Option<FailureKey>, bool) {
+        (self.failures().next().cloned(), self.stopped_serving)
     }
 
     /// Returns whether the run is neither valid nor invalid.

@@ -8,7 +8,7 @@ use squall_checker::sorting::LightSort as _;
 
 use super::{RunPurpose, RunRecord};
 use crate::report::formatting::{escape_text, plural};
-use crate::results::group::normalize_message;
+use squall_checker::check::kinds::normalize_message;
 
 /// A campaign is not valid if a node stopped serving in this many runs without overload.
 const STOPPED_SERVING_RUNS_MIN: usize = 2;

@@ -10,6 +10,7 @@ use squall_checker::sorting::LightSort as _;
 use squall_checker::verdict::Verdict;
 
 use super::read::find_all_shards;
+use super::triage::accept_command;
 use crate::campaign::AssertionCounts;
 use crate::campaign::fuzz::evaluation::UnresolvedFailure;
 use crate::campaign::fuzz::known::KnownFailure;
@@ -21,7 +22,8 @@ use crate::report::formatting::{
     wrap_text,
 };
 use crate::report::markdown::{markdown_code, markdown_text};
-use crate::results::group::stable_group_id;
+use crate::report::page::to_sentence;
+use crate::results::failure_key::with_settings;
 use crate::sim::report::format_coverage;
 
 /// Maximum number of active faults listed for a failure.
@@ -33,17 +35,20 @@ pub(crate) fn render_text(campaign: &CampaignResult) -> String {
     let verdict = campaign.outcome_word().to_uppercase();
     text.push_str(&wrap_line(&format!("{verdict}  {}", headline(campaign))));
     for group in &campaign.groups {
-        let _ = writeln!(text, "  {}{}", status_label(group), escape_text(&group.name));
-        text.extend(describe_triage(campaign, group).map(|line| format!("    {line}\n")));
+        let name = escape_text(&group.key.to_string());
+        let _ =
+            writeln!(text, "  {}{}", status_label(group), group.damage.as_ref().unwrap_or(&name));
+        text.extend(group.damage.iter().map(|_| format!("    failure: {name}\n")));
         text.push_str(&wrap_text(&escape_text(&group.summary()), "    ", "    "));
         // The plain-language summary does not name the rule, so print the rule's message too.
-        if group.sentence.is_some() {
+        if group.summary() != to_sentence(&group.message.replace('`', "")) {
             text.push_str(&wrap_text(&escape_text(&group.message), "    ", "    "));
         }
         text.push_str(&wrap_line(&format!("    {}", describe_reproduction_rate(group))));
         if let Some(faults) = describe_active_faults(group) {
             text.push_str(&wrap_line(&format!("    {}", escape_text(&faults))));
         }
+        text.extend(group.replay_command().map(|command| format!("    replay: `{command}`\n")));
         let (command, effort) = group.reproduce_command();
         let _ = writeln!(text, "    reproduce: `{command}`{}", parenthesise(effort));
         if let Some(command) = group.for_ever.as_ref().filter(|it| **it != group.command) {
@@ -55,7 +60,9 @@ pub(crate) fn render_text(campaign: &CampaignResult) -> String {
         for line in describe_minimised_plan(group) {
             text.push_str(&wrap_line(&format!("    {}", escape_text(&line))));
         }
+        text.extend(describe_triage(campaign, group).iter().map(|line| format!("    {line}\n")));
     }
+    text.extend(describe_joint_acceptance(campaign).map(|line| format!("  {line}\n")));
     text.push('\n');
     for (fact, more) in summary_items(campaign) {
         text.push_str(&wrap_line(&fact));
@@ -81,12 +88,27 @@ pub(super) fn status_label(group: &FailureGroup) -> &'static str {
     }
 }
 
-/// Quotes the note that accepts a failure, or says how to accept it if a triage file is in use.
-pub(super) fn describe_triage(campaign: &CampaignResult, group: &FailureGroup) -> Option<String> {
-    let command =
-        SquallCommand::new("triage").arg(stable_group_id(&group.name)).option("--accept", "NOTE");
-    let hint = campaign.verdict_without_accepted.map(|_| format!("to accept it: `{command}`"));
-    group.accepted.as_ref().map(|note| format!("note: {}", escape_text(note))).or(hint)
+/// Quotes the note that accepts a failure, or says why no entry does, and how to accept it.
+pub(super) fn describe_triage(campaign: &CampaignResult, group: &FailureGroup) -> Vec<String> {
+    if let Some(note) = &group.accepted {
+        return vec![format!("note: {}", escape_text(note))];
+    }
+    let beside = group.accompanied_by.iter().map(|it| format!("its runs also have: {it}"));
+    let all = group.accompanied_by.iter().chain([&group.key]);
+    let hint = format!("to accept it: `{}`", accept_command(all, campaign.triage_file.as_deref()));
+    beside
+        .chain(group.not_accepted_because.clone())
+        .map(|it| escape_text(&it))
+        .chain([hint])
+        .collect()
+}
+
+/// Gives the one command that accepts all open failures, if there are several.
+pub(super) fn describe_joint_acceptance(campaign: &CampaignResult) -> Option<String> {
+    let open = || campaign.groups.iter().filter(|it| it.accepted.is_none());
+    let all = open().flat_map(|it| it.accompanied_by.iter().chain([&it.key]));
+    let command = accept_command(all, campaign.triage_file.as_deref());
+    (open().count() > 1).then(|| format!("if they are one bug, to accept them all: `{command}`"))
 }
 
 /// Returns the lines that describe a failure's minimised plan and the status of its shrinking.
@@ -138,11 +160,16 @@ pub(crate) fn render_markdown(campaign: &CampaignResult) -> String {
         for group in &campaign.groups {
             let cells = [
                 format!(
-                    "{}{}<br>{}{}",
+                    "{}{}{}<br>{}{}",
                     status_label(group),
-                    escape_table_cell(&group.name),
+                    String::from_iter(group.damage.iter().map(|it| format!("**{it}**<br>"))),
+                    escape_table_cell(&group.key.to_string()),
                     String::from_iter(
-                        group.accepted.iter().map(|it| escape_table_cell(it) + "<br>")
+                        group
+                            .accepted
+                            .iter()
+                            .chain(&group.not_accepted_because)
+                            .map(|it| escape_table_cell(it) + "<br>")
                     ),
                     escape_table_cell(&group.summary())
                 ),
@@ -200,7 +227,7 @@ pub(crate) fn render_github_annotations(campaign: &CampaignResult) -> String {
     let line = |group: &FailureGroup| {
         let summary =
             format!("{} ({})", escape_text(&group.summary()), group.reproduce_command().0);
-        let name = format!("{}{}", status_label(group), escape_text(&group.name));
+        let name = format!("{}{}", status_label(group), escape_text(&group.key.to_string()));
         let level = if group.accepted.is_some() { "notice" } else { "error" };
         format!("::{level} title={}::{}\n", title(&name), message(&summary))
     };
@@ -242,17 +269,14 @@ pub(crate) fn render_junit(campaign: &CampaignResult) -> Result<String> {
             minimised.map(|it| format!("; {}: {}", it.size, it.command)).unwrap_or_default();
         let message = format!("{} {}{minimised}", group.summary(), group.reproduce_command().0);
         // CI systems track tests by name, so only those who triage get the status in it.
-        let label = status_label(group);
+        let (label, name) = (status_label(group), group.key.to_string());
         match (&group.accepted, campaign.verdict_without_accepted) {
-            (Some(note), _) => add(&group.name, Some((ACCEPTED, format!("{label}{note}")))),
-            (None, None) => add(&group.name, Some(("invalid", format!("{label}{message}")))),
+            (Some(note), _) => add(&name, Some((ACCEPTED, format!("{label}{note}")))),
+            (None, None) => add(&name, Some(("invalid", format!("{label}{message}")))),
             (None, Some(_)) => {
                 let label =
                     if group.is_new.is_none() && label.is_empty() { "new: " } else { label };
-                add(
-                    &format!("{label}{}", group.name),
-                    Some(("invalid", format!("{label}{message}"))),
-                );
+                add(&format!("{label}{name}"), Some(("invalid", format!("{label}{message}"))));
             }
         }
     }
@@ -267,10 +291,7 @@ pub(crate) fn render_junit(campaign: &CampaignResult) -> Result<String> {
     };
     for runs in campaign.systems.iter().filter(is_clean).filter(|_| !campaign.account.interrupted) {
         let tier = if runs.simulated { " in the simulator" } else { "" };
-        add(
-            &format!("{}{tier}: no violation", super::with_settings(&runs.system, &runs.settings)),
-            None,
-        );
+        add(&format!("{}{tier}: no violation", with_settings(&runs.system, &runs.settings)), None);
     }
     let reason = campaign.reason.clone().map(|reason| ("unknown", reason));
     add("the night proves something", reason);
@@ -311,15 +332,19 @@ pub(crate) fn headline(campaign: &CampaignResult) -> String {
                 true => "",
                 false => "; some records are damaged, so there may be more",
             };
-            // Replays from the corpus find failures too, but are not counted as runs.
-            let runs = if total_runs(campaign) > 0 { format!(" in {runs}") } else { String::new() };
+            let runs = match (total_runs(campaign), campaign.reruns.0) {
+                (0, 0) => String::new(),
+                (0, reruns) => format!(" in {}", count_reruns(reruns)),
+                _ => format!(" in {runs}"),
+            };
             let interruption = interruption.map(|it| it + "; ").unwrap_or_default();
             let is_doubtful =
                 campaign.effective_verdict() == Verdict::Unknown && interruption.is_empty();
             let doubt =
                 campaign.reason.iter().filter(|_| is_doubtful).map(|it| format!(", but {it}"));
             let doubt = String::from_iter(doubt);
-            format!("{interruption}{}{runs}{damage}{doubt}", format_failure_count(campaign, groups))
+            let failures = format_failure_count(campaign, groups) + &runs;
+            format!("{interruption}{}{damage}{doubt}", failures.trim_end_matches(','))
         }
     }
 }
@@ -339,6 +364,9 @@ pub(super) fn describe_unresolved_failure(failure: &UnresolvedFailure) -> (Strin
     );
     let replay =
         failure.plan.as_ref().map(|plan| SquallCommand::new("replay").path(plan).arg("--fixed"));
+    // The plan may name an earlier checkout.
+    let replay =
+        replay.map(|it| failure.files.iter().fold(it, |it, dir| it.path_option("--files", dir)));
     let details = [
         failure.accepted.as_ref().map(|note| format!("accepted: {}", escape_text(note))),
         Some(rate),
@@ -393,14 +421,15 @@ fn total_runs(campaign: &CampaignResult) -> u64 {
     campaign.systems.iter().map(|runs| u64::from(runs.total())).sum()
 }
 
+pub(super) fn count_reruns(count: u64) -> String {
+    format!("{} or {}", plural(count, "rerun"), if count == 1 { "replay" } else { "replays" })
+}
+
 /// Describes how often a failure was found and how often it reproduced.
 pub(crate) fn describe_reproduction_rate(group: &FailureGroup) -> String {
     let (hits, runs) = group.again;
     let interval = confidence_interval(group.again_rate);
-    let repeats = match group.repeat_hits {
-        1 => "1 rerun or replay".to_owned(),
-        count => format!("{} or replays", plural(count.into(), "rerun")),
-    };
+    let repeats = count_reruns(group.repeat_hits.into());
     let seen = match (group.hits - group.repeat_hits, group.repeat_hits) {
         (fresh, 0) => plural(fresh.into(), "run"),
         (0, _) => repeats,
@@ -517,8 +546,11 @@ fn summary_items(campaign: &CampaignResult) -> Vec<(String, Vec<String>)> {
         campaign
             .fixed
             .iter()
-            .map(|it| (format!("considered fixed: {}", escape_text(it)), Vec::new())),
+            .map(|it| (format!("considered fixed: {}", escape_text(&it.name)), Vec::new())),
     );
+    let unused = campaign.unused_triage_entries.iter().map(|it| format!("`{}`", escape_text(it)));
+    let unused = Some(Vec::from_iter(unused)).filter(|it| !it.is_empty());
+    facts.extend(unused.map(|names| ("unused entries of the triage file:".to_owned(), names)));
     let damage = campaign.damage.iter().map(|it| format!("warning: {}", escape_text(it)));
     facts.extend(damage.map(|line| (line, Vec::new())));
     if (!campaign.groups.is_empty() || campaign.account.interrupted)
@@ -569,6 +601,10 @@ pub(crate) mod tests {
         account.add_runs(300, 298, &["kill".into(), "partition".into()]);
         CampaignResult {
             replays: 0,
+            reruns: (0, 0),
+            lacks_new_runs: false,
+            unused_triage_entries: Vec::new(),
+            triage_file: None,
             fixed: Vec::new(),
             verdict_without_accepted: None,
             squall_fuzz: 1,
@@ -610,14 +646,8 @@ pub(crate) mod tests {
 
     pub(in crate::campaign::fuzz) fn sample_failure() -> FailureGroup {
         FailureGroup {
-            assertion: None,
-            accepted: None,
-            came_back_s: None,
-            name: "raft: trace T8: n# committed".into(),
+            key: "raft: trace T8".into(),
             message: "n1 committed <b>|entry|</b> 31: 5 %".into(),
-            sentence: None,
-            is_new: None,
-            symptom: None,
             hits: 3,
             repeat_hits: 1,
             simulated_hits: 2,
@@ -640,10 +670,11 @@ pub(crate) mod tests {
                 lasts_ms: 3_000,
                 rate: ReproductionRate { hits: 18, runs: 20 },
                 witness: Some("read 4 by process 2 came after write 5".into()),
-                shapes: ["read # by process # came after write #".to_owned()].into(),
+                simulated: false,
                 example: None,
             }),
             how_far: Some("there may be a smaller plan".into()),
+            ..FailureGroup::default()
         }
     }
 
@@ -661,7 +692,7 @@ pub(crate) mod tests {
         insta::assert_snapshot!(render_markdown(&campaign));
         assert_eq!(
             render_github_annotations(&campaign),
-            "::error title=raft%3A trace T8%3A n# committed::n1 committed <b>|entry|</b> 31: 5 %25. (squall run raft --seed=9)\n"
+            "::error title=raft%3A trace T8::n1 committed <b>|entry|</b> 31: 5 %25. (squall run raft --seed=9)\n"
         );
     }
 

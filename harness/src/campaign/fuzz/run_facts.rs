@@ -8,73 +8,23 @@ use squall_checker::check::timeline::Timeline;
 use squall_checker::history::History;
 use squall_checker::history::mark::HistoryHeader;
 
-use crate::campaign::target_symptom::read_failure_symptoms;
-use crate::codec;
 use crate::report::RunListEntry;
-use crate::report::page::to_sentence;
-use crate::report::strict_disk_rules::STRICT_DISK_RULES_NOTE;
 use crate::results::coverage::{self, RunCoverage};
-use crate::results::group::group_name;
 use crate::results::saved_verdict::SavedVerdict;
-use crate::results::symptom::{RunSymptom, Symptom, read_run_symptoms};
 use crate::results::{self, LATEST};
 
-/// Returns the summary from the report of the latest run in `out`. It includes the note that the
-/// violation may need strict disk rules.
+/// Returns the summary from the report of the latest run in `out`.
 pub(super) fn read_run_summary(out: &Path) -> Option<String> {
     let input = results::open(Path::new(LATEST), out).ok()?;
-    let dir = input.run_dir()?;
-    let sentence = RunListEntry::from_run_dir(dir)?.sentence;
-    if codec::read_file(dir.verdict()).is_ok_and(|text| text.contains(STRICT_DISK_RULES_NOTE)) {
-        return Some(format!(
-            "{sentence} {}",
-            to_sentence(&STRICT_DISK_RULES_NOTE.replace('`', ""))
-        ));
-    }
-    Some(sentence)
-}
-
-/// Returns the symptoms that identify the failures of the latest run in `out`.
-pub(super) fn read_symptoms(out: &Path, system: &str, results: &SavedVerdict) -> Vec<RunSymptom> {
-    let input = results::open(Path::new(LATEST), out).ok();
-    let dir = input.as_ref().and_then(|input| input.run_dir());
-    dir.map(|dir| read_failure_symptoms(dir, system, results)).unwrap_or_default()
-}
-
-/// Names the violations of the latest run in `out` other than its root cause. If the nodes' traces
-/// show that cause, it explains them.
-pub(super) fn read_other_violations(
-    out: &Path,
-    system: &str,
-    results: &SavedVerdict,
-) -> Vec<String> {
-    let Some(root) = results.root_cause().filter(|root| !root.is_from_traces()) else {
-        return Vec::new();
-    };
-    let input = results::open(Path::new(LATEST), out).ok();
-    let symptoms =
-        input.as_ref().and_then(|it| it.run_dir()).map(read_run_symptoms).unwrap_or_default();
-    let mut names = Vec::new();
-    for (index, finding) in results.violations().enumerate().filter(|(_, it)| *it != root) {
-        let name = group_name(system, &finding.rule, &finding.message);
-        // The symptoms are those of the first finding.
-        let shapes = symptoms.iter().map(|it| Symptom { needs: Vec::new(), ..it.symptom.clone() });
-        match index == 0 && !symptoms.is_empty() {
-            true => names.extend(shapes.map(|symptom| symptom.append_to(&name))),
-            false => names.push(name),
-        }
-    }
-    names
+    Some(RunListEntry::from_run_dir(input.run_dir()?)?.sentence)
 }
 
 /// Returns the tested system's release and the coverage of the latest run in `out`, and whether the
 /// harness stalled in that run.
-pub(super) fn read_history_facts(
-    out: &Path,
-    results: &SavedVerdict,
-) -> Option<(String, RunCoverage, bool)> {
+pub(super) fn read_history_facts(out: &Path) -> Option<(String, RunCoverage, bool)> {
     let input = results::open(Path::new(LATEST), out).ok()?;
     let dir = input.run_dir()?;
+    let results = SavedVerdict::from_run_dir(dir)?;
     let history = History::read(File::open(dir.history()).ok()?).ok()?;
     let system = history.header.as_ref().map(|header| header.system.as_str()).unwrap_or_default();
     let has_settings = |header: &HistoryHeader| {

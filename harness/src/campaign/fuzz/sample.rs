@@ -9,26 +9,21 @@ use super::known::KnownFailure;
 use super::store::CampaignStore;
 use super::store::tests::{sample_manifest, sample_record};
 use super::{CampaignManifest, CampaignShard, CampaignStartInfo, RunPurpose, RunRecord};
-use crate::results::symptom::RunSymptom;
 
 /// The name of every sample failure, before its symptom.
-pub(crate) const SAMPLE_FAILURE: &str = "store: linearizability: key … is not linearizable";
+pub(crate) const SAMPLE_FAILURE: &str = "store: linearizability";
 
 /// Returns a run of `store.toml`, which is valid unless it has `symptoms`.
 pub(crate) fn sample_run(number: u64, release: &str, symptoms: &[&str]) -> RunRecord {
     let verdict = if symptoms.is_empty() { Verdict::Valid } else { Verdict::Invalid };
-    let observe = |(index, text): (usize, &&str)| RunSymptom {
-        symptom: text.parse().expect("a symptom"),
-        sentence: (index > 0).then(|| format!("a further violation in run {number}")),
-    };
+    let names = Vec::from_iter(symptoms.iter().map(|it| format!("{SAMPLE_FAILURE} [{it}]")));
     RunRecord {
         words: vec!["store.toml".into(), format!("--seed={number}")],
         release: release.into(),
-        group: (!symptoms.is_empty()).then(|| SAMPLE_FAILURE.into()),
-        symptoms: symptoms.iter().enumerate().map(observe).collect(),
         sentence: Some(format!("Run {number} failed.")),
         ..sample_record(number, verdict)
     }
+    .with_violations(&names)
 }
 
 /// Writes the `runs` that belong to `shard` as a complete shard of the campaign on day `day`.

@@ -3,7 +3,7 @@
 //! The choice depends only on the stored records and running jobs, so an interrupted campaign
 //! resumes where it stopped.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use squall_checker::verdict::Verdict;
 use super::batch::{BATCH_SIZE, BatchId, BatchPurpose};
 use super::corpus::{Corpus, CorpusEntry};
 use super::driver::{AdvancedFuzzOptions, CampaignShard, FuzzOptions};
-use super::experiments::{experiment_id, plan_without};
+use super::experiments::{experiment_id, plan_without, removed_family};
 use super::generate::RunGenerator;
 use super::identify::identify_failures;
 use super::known::KnownFailure;
@@ -23,6 +23,8 @@ use super::store::CampaignStore;
 use super::{RunId, RunPurpose, RunRecord};
 use crate::options::plan::plan_from_args;
 use crate::options::run_options::RunOptions;
+use crate::results::failure_key::FailureKey;
+use crate::results::symptom::FaultNeed;
 use crate::sim::is_supported_system;
 
 /// Number of times the first run with a new kind of failure is rerun, to estimate how often the
@@ -214,8 +216,12 @@ impl<'a> JobScheduler<'a> {
         if self.tuning.simulated {
             return None;
         }
-        let real = failing_runs_by_group(store).into_values().take(GROUPS_MAX).flat_map(|hits| {
-            let first = hits.iter().take(1).map(|hit| (*hit, FIRST_FAILURE_RERUNS));
+        let is_due = self.due_failures(store, active);
+        let failures = failing_runs_by_group(store).into_iter().filter(|it| is_due(it.0));
+        let real = failures.take(GROUPS_MAX).flat_map(|(failure, hits)| {
+            let (_, n_known) = KnownFailure::rate_of(&store.known_failures, failure);
+            let first =
+                hits.iter().take(1).map(|hit| (*hit, FIRST_FAILURE_RERUNS.saturating_sub(n_known)));
             let later = hits.iter().enumerate().skip(1).filter(|(index, hit)| {
                 (index + 1).is_multiple_of(FAILURES_PER_RERUN)
                     || hit.shares_no_fault_with(hits[..*index].iter().copied())
@@ -226,25 +232,37 @@ impl<'a> JobScheduler<'a> {
         let fits = |duration: Duration| active.time_left.is_none_or(|left| duration < left);
         let real = real.filter(|(hit, _)| fits(Duration::from_millis(hit.took_ms)));
         let real = real.flat_map(|(hit, times)| {
-            (1..=times).map(move |attempt| {
-                ((RunPurpose::Again, hit.number, attempt), &hit.words, hit.system())
+            let (why, after) = hit.rerun_series();
+            (1..=times).map(move |turn| {
+                (turn, (why, hit.number, after + turn), Some(hit), &hit.words, hit.system())
             })
         });
-        let mut first_simulated: BTreeMap<&str, _> = BTreeMap::new();
+        let mut first_simulated: BTreeMap<&FailureKey, _> = BTreeMap::new();
         let searches = store.batches.values().filter(|batch| batch.task == BatchPurpose::Search);
         for hit in searches.flat_map(|batch| &batch.hits) {
             first_simulated.entry(&hit.group).or_insert(hit);
         }
-        let simulated = first_simulated.into_values().take(GROUPS_MAX);
+        let simulated =
+            first_simulated.into_values().filter(|hit| is_due(&hit.group)).take(GROUPS_MAX);
         let simulated = simulated.filter(|_| fits(mean_run_duration(store))).flat_map(|hit| {
             let system = hit.words.first().map_or("", String::as_str);
             (1..=FIRST_FAILURE_RERUNS).map(move |attempt| {
-                ((RunPurpose::FromSimulator, hit.number, attempt), &hit.words, system)
+                (
+                    attempt,
+                    (RunPurpose::FromSimulator, hit.number, attempt),
+                    None,
+                    &hit.words,
+                    system,
+                )
             })
         });
-        let due = real.chain(simulated).filter(|(id, ..)| is_run_not_started(store, active, id));
-        let (id, args, system) = due.min_by_key(|((_, _, attempt), ..)| *attempt)?;
-        Some(FuzzJob::Run { id, args: args.clone(), system: system.to_owned() })
+        let due = real.chain(simulated).filter(|(_, id, ..)| is_run_not_started(store, active, id));
+        let (_, id, hit, args, system) = due.min_by_key(|(turn, ..)| *turn)?;
+        let Some(family) = hit.and_then(removed_family) else {
+            return Some(FuzzJob::Run { id, args: args.clone(), system: system.to_owned() });
+        };
+        let mut runs = store.records.values().filter(|it| it.why.is_search_or_corpus());
+        self.experiment_job(store, id, runs.rfind(|it| it.number == id.1)?, family)
     }
 
     /// Returns a rerun of a failure without some of its faults, if one is due. Experiments wait for the
@@ -257,7 +275,9 @@ impl<'a> JobScheduler<'a> {
         if self.options.budget.is_some_and(|budget| spent > budget / EXPERIMENT_BUDGET_DIVISOR) {
             return None;
         }
-        identify_failures(&records).iter().take(GROUPS_MAX).find_map(|failure| {
+        let (failures, is_due) =
+            (identify_failures(&records, &store.known_failures), self.due_failures(store, active));
+        failures.iter().filter(|it| is_due(&it.key)).take(GROUPS_MAX).find_map(|failure| {
             let (first, (family, n_runs)) =
                 (failure.experiments.first, failure.experiments.next_experiment()?);
             let is_measuring =
@@ -267,14 +287,23 @@ impl<'a> JobScheduler<'a> {
             let mut ids = (0..n_runs).map(|attempt| experiment_id(first.number, family, attempt));
             let id =
                 ids.find(|id| fits && !is_measuring && is_run_not_started(store, active, id))?;
-            let plan = plan_without(plan_from_args(&first.words).ok()?, family)?;
-            let path = store.run_scratch_dir(id).with_extension("json");
-            fs::create_dir_all(path.parent()?)
-                .and_then(|()| fs::write(&path, plan.to_json()))
-                .ok()?;
-            let system = first.system().to_owned();
-            Some(self.replay_job(id, &CorpusEntry { number: first.number, system, path }))
+            self.experiment_job(store, id, first, family)
         })
+    }
+
+    /// Builds a job that runs the plan of `first` without the faults of `family`.
+    fn experiment_job(
+        &self,
+        store: &CampaignStore,
+        id: RunId,
+        first: &RunRecord,
+        family: FaultNeed,
+    ) -> Option<FuzzJob> {
+        let plan = plan_without(plan_from_args(&first.words).ok()?, family)?;
+        let path = store.run_scratch_dir(id).with_extension("json");
+        fs::create_dir_all(path.parent()?).and_then(|()| fs::write(&path, plan.to_json())).ok()?;
+        let system = first.system().to_owned();
+        Some(self.replay_job(id, &CorpusEntry { number: first.number, system, path }))
     }
 
     /// Returns a job that tries to reproduce a real failure in the simulator. Its first run uses
@@ -284,8 +313,8 @@ impl<'a> JobScheduler<'a> {
         store: &CampaignStore,
         active: &ActiveJobs,
     ) -> Option<FuzzJob> {
-        let firsts = failing_runs_by_group(store).into_values().take(GROUPS_MAX);
-        let mut firsts = firsts.filter_map(|hits| hits.into_iter().next());
+        let firsts = failing_runs_by_group(store).into_iter().filter(|it| !store.is_accepted(it.0));
+        let mut firsts = firsts.take(GROUPS_MAX).filter_map(|(_, hits)| hits.into_iter().next());
         let first = firsts.find(|hit| {
             let id = (BatchPurpose::Trial, hit.number);
             is_supported_system(hit.system())
@@ -347,7 +376,10 @@ impl<'a> JobScheduler<'a> {
         let corpus = self.corpus?;
         let n_begun = begun(RunPurpose::Corpus);
         let seen = failing_runs_by_group(store);
-        let is_seen = |known: &KnownFailure| seen.keys().any(|name| known.matches_group(name));
+        let is_due = self.due_failures(store, active);
+        let is_seen = |known: &KnownFailure| {
+            !is_due(&known.key) || seen.keys().any(|it| it.is_same(&known.key))
+        };
         let unresolved: Vec<_> = corpus.plans_of_unresolved_failures(is_seen).collect();
         let interval =
             if unresolved.is_empty() { REPLAY_INTERVAL } else { UNRESOLVED_REPLAY_INTERVAL };
@@ -373,6 +405,7 @@ impl<'a> JobScheduler<'a> {
             return Some(job);
         }
         let mut plans: Vec<&CorpusEntry> = corpus.plans.iter().collect();
+        plans.retain(|entry| store.failures_with_plan(&entry.path).all(|it| is_due(&it.key)));
         plans.sort_by_key(|entry| (!entry.has_failed(), turn(entry)));
         // Shards that share a corpus start with different plans. Each goes on to the other plans,
         // because it may have a corpus of its own.
@@ -420,12 +453,20 @@ fn is_run_not_started(store: &CampaignStore, active: &ActiveJobs, id: &RunId) ->
     !store.records.contains_key(id) && !active.runs.contains(id)
 }
 
-/// Groups the failing runs by kind of failure, in id order. Only runs of new or corpus plans count,
-/// not reruns.
-fn failing_runs_by_group(store: &CampaignStore) -> BTreeMap<&str, Vec<&RunRecord>> {
-    let mut groups: BTreeMap<&str, Vec<&RunRecord>> = BTreeMap::new();
-    for record in store.records.values().filter(|record| record.why.is_search_or_corpus()) {
-        record.failure_names().for_each(|name| groups.entry(name).or_default().push(record));
+/// Groups the failing runs by failure, in id order. Of reruns, only one counts, and only if it has found
+/// a failure that no other run had.
+fn failing_runs_by_group(store: &CampaignStore) -> BTreeMap<&FailureKey, Vec<&RunRecord>> {
+    let mut groups: BTreeMap<&FailureKey, Vec<&RunRecord>> = BTreeMap::new();
+    let (new, reruns): (Vec<_>, Vec<_>) =
+        store.records.values().partition(|it| it.why.is_search_or_corpus());
+    let reruns = reruns
+        .into_iter()
+        .filter(|it| matches!(it.why, RunPurpose::Again | RunPurpose::Experiment));
+    for record in new.into_iter().chain(reruns) {
+        for failure in BTreeSet::from_iter(record.failures()) {
+            let hits = groups.entry(failure).or_default();
+            hits.extend((hits.is_empty() || record.why.is_search_or_corpus()).then_some(record));
+        }
     }
     groups
 }

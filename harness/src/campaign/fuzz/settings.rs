@@ -67,11 +67,6 @@ pub(super) fn settings_of_run(out: &Path, args: &[String]) -> String {
     }
 }
 
-/// Appends `settings`, if there are any, to the name of a system or release.
-pub(crate) fn with_settings(name: &str, settings: &str) -> String {
-    if settings.is_empty() { name.to_owned() } else { format!("{name} with {settings}") }
-}
-
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;

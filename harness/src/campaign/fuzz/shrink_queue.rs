@@ -1,5 +1,6 @@
 //! Chooses which failure a campaign shrinks next, and with what budget. The first hit of each
 //! failure group is shrunk, then every tenth hit, in at most a fifth of the campaign's budget.
+//! Accepted failures are not shrunk.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,6 +12,7 @@ use super::scheduler::{ActiveJobs, FIRST_FAILURE_RERUNS, FuzzJob, GROUPS_MAX, Jo
 use super::shrink_record::ShrinkRecord;
 use super::store::{CampaignStore, EXAMPLES_MAX};
 use super::{RunPurpose, RunRecord};
+use crate::results::failure_key::FailureKey;
 
 /// Shrinking may use at most `1 / BUDGET_DIVISOR` of the campaign's budget.
 const BUDGET_DIVISOR: u32 = 5;
@@ -81,13 +83,15 @@ impl JobScheduler<'_> {
     /// also runs real processes, a failure qualifies only after they have failed to reproduce it.
     fn next_simulated_failure_to_shrink(&self, store: &CampaignStore) -> Option<ShrinkRecord> {
         let runs = || store.records.values();
-        let is_real = |group: &str| runs().any(|run| run.group.as_deref() == Some(group));
+        let is_real = |group: &FailureKey| runs().any(|run| run.violation_of(group).is_some());
         let was_tried = |hit: &FailedSimulation| {
             let tries = runs()
                 .filter(|run| run.why == RunPurpose::FromSimulator && run.number == hit.number);
             self.tuning.simulated || tries.count() >= FIRST_FAILURE_RERUNS as usize
         };
-        let known = |group: &str| store.shrinks.values().any(|shrink| shrink.group == group);
+        let known = |group: &FailureKey| {
+            store.is_accepted(group) || store.shrinks.values().any(|shrink| shrink.group == *group)
+        };
         let searches = store.batches.values().filter(|batch| batch.task == BatchPurpose::Search);
         let mut hits = searches.flat_map(|batch| &batch.hits);
         let done = store.shrinks.values().filter(|shrink| shrink.simulated).count();
@@ -128,17 +132,15 @@ impl JobScheduler<'_> {
 /// They are sorted by how often their shrinking has been started, fewest first. The first example
 /// of each kind of failure goes ahead of later examples.
 fn pending_shrinks(store: &CampaignStore) -> Vec<(&RunRecord, ShrinkRecord)> {
-    let mut groups: BTreeMap<&str, Vec<&RunRecord>> = BTreeMap::new();
-    for run in
-        store.records.values().filter(|run| run.is_worth_keeping_on_disk() && run.folder.is_some())
-    {
-        if let Some(group) = &run.group {
+    let mut groups: BTreeMap<&FailureKey, Vec<&RunRecord>> = BTreeMap::new();
+    for run in store.records.values().filter(|run| run.folder.is_some()) {
+        if let Some(group) = run.failures().find(|it| !store.is_accepted(it)) {
             groups.entry(group).or_default().push(run);
         }
     }
     let mut waiting = Vec::new();
     for (group, kept) in groups.into_iter().take(GROUPS_MAX) {
-        let is_first = !store.shrinks.values().any(|it| it.group == group && !it.simulated);
+        let is_first = !store.shrinks.values().any(|it| it.group == *group && !it.simulated);
         for (index, hit) in kept.iter().copied().enumerate() {
             let known = store.shrinks.get(&(hit.why, hit.number));
             // The store keeps a third run directory for every tenth hit.
@@ -149,7 +151,7 @@ fn pending_shrinks(store: &CampaignStore) -> Vec<(&RunRecord, ShrinkRecord)> {
                 Some(known) => {
                     Some(known).filter(|it| it.is_resumable() && it.goes < SESSIONS_MAX).cloned()
                 }
-                None => is_new.then(|| ShrinkRecord::new(hit, shrink_output_dir(hit))),
+                None => is_new.then(|| ShrinkRecord::new(hit, group, shrink_output_dir(hit))),
             };
             waiting.extend(shrink.map(|shrink| (!is_first, hit, shrink)));
         }
@@ -195,7 +197,7 @@ mod tests {
         for (number, group) in (0..).zip(groups) {
             let hit = sample_record(number, Verdict::Invalid);
             fs::create_dir_all(store.run_scratch_dir(hit.id())).unwrap();
-            store.record_run(RunRecord { group: Some((*group).to_owned()), ..hit }).unwrap();
+            store.record_run(hit.with_violations(&[(*group).to_owned()])).unwrap();
         }
         store
     }

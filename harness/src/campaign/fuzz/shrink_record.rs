@@ -1,7 +1,6 @@
 //! Starts `squall shrink` for a failure of a fuzzing campaign and records the result: the minimised
 //! plan, its reproduction rate and its witness.
 
-use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::path::Path;
@@ -12,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::batch::FailedSimulation;
 use super::compress::compress_run;
-use super::identify::distinguishing_symptom;
+use super::identify::{failure_of, must_be_named};
 use super::shrink_queue::ShrinkBudget;
 use super::store::{CampaignStore, saved_run_path};
 use super::{RunPurpose, RunRecord};
@@ -25,6 +24,7 @@ use crate::options::plan::plan_from_args;
 use crate::options::run_options::RunOptions;
 use crate::report::formatting::{escape_text, plural};
 use crate::results::RunDirectory;
+use crate::results::failure_key::{self, FailureKey};
 use crate::results::saved_verdict::{read_last_error_line, read_witness_summary};
 
 /// Identifies the run being shrunk by its purpose and number.
@@ -35,8 +35,12 @@ pub(crate) type ShrinkId = (RunPurpose, u64);
 pub(crate) struct ShrinkRecord {
     pub(crate) why: RunPurpose,
     pub(crate) number: u64,
-    /// Failure group of the original run.
-    pub(crate) group: String,
+    /// The failure that is being shrunk.
+    #[serde(flatten, with = "failure_key::as_group")]
+    pub(crate) group: FailureKey,
+    /// Whether the run tested a running cluster.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) live: bool,
     /// Whether shrinking uses the simulator, because the failure only occurred there.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) simulated: bool,
@@ -90,9 +94,9 @@ pub(crate) struct MinimisedPlan {
     pub(crate) rate: ReproductionRate,
     /// A one-sentence description of the violation in the last failing run.
     pub(crate) witness: Option<String>,
-    /// The distinct descriptions of the violations in the failing runs. Numbers are masked, so
-    /// descriptions that differ only in numbers count as one.
-    pub(crate) shapes: BTreeSet<String>,
+    /// Whether the plan was minimized in the simulator.
+    #[serde(default)]
+    pub(crate) simulated: bool,
     /// Directory of the last failing run.
     pub(crate) example: Option<String>,
 }
@@ -100,7 +104,8 @@ pub(crate) struct MinimisedPlan {
 /// A violation found while shrinking a different one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct OtherViolationFound {
-    pub(crate) group: String,
+    #[serde(flatten, with = "failure_key::as_group")]
+    pub(crate) group: FailureKey,
     pub(crate) seen: u32,
     /// Directory of the first run that had this violation.
     pub(crate) folder: Option<String>,
@@ -108,11 +113,12 @@ pub(crate) struct OtherViolationFound {
 
 impl ShrinkRecord {
     /// Creates the record of a shrink that has not started yet.
-    pub(super) fn new(failing_run: &RunRecord, dir: String) -> ShrinkRecord {
+    pub(super) fn new(failing_run: &RunRecord, failure: &FailureKey, dir: String) -> ShrinkRecord {
         ShrinkRecord {
             why: failing_run.why,
             number: failing_run.number,
-            group: failing_run.group.clone().unwrap_or_default(),
+            group: failure.clone(),
+            live: failing_run.live,
             simulated: false,
             command: SquallCommand::new("run")
                 .args(&failing_run.words)
@@ -136,6 +142,7 @@ impl ShrinkRecord {
             why: RunPurpose::FromSimulator,
             number: failure.number,
             group: failure.group.clone(),
+            live: false,
             simulated: true,
             command: failure.command(),
             run: Some(format!("failures/{name}")),
@@ -176,11 +183,16 @@ impl ShrinkRecord {
         args.extend(budget.to_cli_args().into_iter().map(Into::into));
         args.extend(self.simulated.then(|| "--simulator".into()));
         args.extend(live_args.iter().map(Into::into));
-        // A resumed shrink keeps its symptom, even if the failure has been renamed since.
-        if shrink::read_progress(&store.root().join(&self.folder)).is_none() {
-            let names = store.records.values().flat_map(RunRecord::failure_names);
-            let symptom = distinguishing_symptom(&self.group, names);
-            args.extend(symptom.map(|symptom| format!("--symptom={symptom}").into()));
+        // A resumed shrink keeps its target, even if the failure has been renamed since.
+        let original = store.records.values().find(|it| it.folder == self.run);
+        if shrink::read_progress(&store.root().join(&self.folder)).is_none()
+            && must_be_named(
+                &self.group,
+                original,
+                store.records.values().flat_map(RunRecord::failures),
+            )
+        {
+            args.push(format!("--failure={}", self.group).into());
         }
         ChildRun::spawn_shrink(
             args,
@@ -240,7 +252,6 @@ impl ShrinkRecord {
         let dir = campaign_dir.join(&self.folder);
         let Some((state, plan)) = shrink::read_progress(&dir) else {
             let why = read_last_error_line(output_dir);
-            let why = why.trim_start_matches("error: ").to_owned();
             self.end = match (interrupted, why.is_empty()) {
                 (true, _) => ShrinkStopReason::Interrupted,
                 (false, true) => ShrinkStopReason::Failed("`squall shrink` wrote no result".into()),
@@ -256,14 +267,15 @@ impl ShrinkRecord {
             _ => ShrinkStopReason::Spent,
         };
         let subpath = |name: &str| format!("{}/{name}", self.folder);
-        let others = state.others.into_iter().map(|(group, other)| OtherViolationFound {
-            // Only the campaign's name for the system includes its settings.
-            group: match (self.group.split_once(": "), group.split_once(": ")) {
-                (Some((system, _)), Some((_, failure))) => format!("{system}: {failure}"),
-                _ => group,
-            },
-            seen: other.seen,
-            folder: other.folder.as_deref().map(subpath),
+        let others = state.others.into_iter().map(|(name, other)| {
+            let key = other.key.unwrap_or_else(|| crate::results::older_names::parse_name(&name));
+            // Only the campaign knows the identity of the system, and its settings.
+            let group = failure_of(&key.in_system_of(&self.group));
+            OtherViolationFound {
+                group,
+                seen: other.seen,
+                folder: other.folder.as_deref().map(subpath),
+            }
         });
         self.others = others.collect();
         if state.before.hits == 0 {
@@ -280,7 +292,7 @@ impl ShrinkRecord {
             witness: state
                 .unreported
                 .or_else(|| read_witness_summary(&RunDirectory::from_path(example.as_ref()?))),
-            shapes: state.witnesses.into_keys().filter(|shape| !shape.is_empty()).collect(),
+            simulated: self.simulated,
             example: example.map(|_| subpath(EXAMPLE)),
         });
     }
@@ -309,7 +321,7 @@ impl ShrinkRecord {
                 false => SquallCommand::new("run")
                     .path_option("--plan", &small.plan)
                     .args(program)
-                    .flag_if("--live", self.command.ends_with(" --live"))
+                    .flag_if("--live", self.live)
                     .to_string(),
             };
         }
@@ -348,7 +360,7 @@ impl ShrinkRecord {
         let resume_hint = self.run.as_ref().filter(|_| !self.folder.is_empty()).map(|run| {
             let command =
                 SquallCommand::new("shrink").path(run).flag_if("--simulator", self.simulated);
-            let command = command.flag_if("--live", self.command.ends_with(" --live"));
+            let command = command.flag_if("--live", self.live);
             format!("; to continue, run `{}`", command.path_option("--to", &self.folder))
         });
         let resume_hint = resume_hint.unwrap_or_default();
@@ -403,7 +415,7 @@ mod tests {
         let store = CampaignStore::open(root.path(), sample_manifest(0, 1), 1 << 30).unwrap();
         let mut hit = sample_record(3, Verdict::Invalid);
         hit.words.push("--program=./mine".into());
-        let new = ShrinkRecord::new(&hit, "smaller/search-3".into());
+        let new = ShrinkRecord::new(&hit, &"raft: rule".into(), "smaller/search-3".into());
         let ended =
             |interrupted| new.clone().record_exit(&store, Duration::from_secs(9), interrupted);
         write_shrink_output(&root.path().join("smaller/search-3"), true, 2);
@@ -419,7 +431,7 @@ mod tests {
             small.command,
             "squall run --plan night/smaller/search-3/plan.toml --program=./mine"
         );
-        assert_eq!((small.rate.hits, small.shapes.len()), (2, 1));
+        assert_eq!(small.rate.hits, 2);
         assert!(small.size.starts_with("0 faults, 3 nodes and"), "{}", small.size);
         write_shrink_output(&root.path().join("smaller/search-3"), false, 0);
         assert_eq!(
@@ -432,7 +444,11 @@ mod tests {
     fn a_shrink_without_a_result_reports_its_last_output() {
         let root = tempfile::tempdir().unwrap();
         let store = CampaignStore::open(root.path(), sample_manifest(0, 1), 1 << 30).unwrap();
-        let new = ShrinkRecord::new(&sample_record(3, Verdict::Invalid), "smaller/search-3".into());
+        let new = ShrinkRecord::new(
+            &sample_record(3, Verdict::Invalid),
+            &"raft: rule".into(),
+            "smaller/search-3".into(),
+        );
         fs::create_dir_all(store.shrink_scratch_dir()).unwrap();
         fs::write(store.shrink_scratch_dir().join("says.txt"), "error: no space\n").unwrap();
         let ended = |interrupted| new.clone().record_exit(&store, Duration::ZERO, interrupted);

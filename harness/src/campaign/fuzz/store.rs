@@ -20,9 +20,11 @@ use super::read::{CampaignRecords, read_manifest, read_records};
 use super::scheduler::FAILURES_PER_RERUN;
 use super::shrink_record::{ShrinkId, ShrinkRecord};
 use super::state_counts::StateCounts;
+use super::triage::TriageFile;
 use super::{RunId, RunPurpose, RunRecord, compress};
 use crate::codec;
 use crate::exit::usage;
+use crate::results::failure_key::FailureKey;
 use crate::results::{self, LATEST};
 
 /// File with one JSON line per run.
@@ -53,6 +55,7 @@ pub(crate) struct CampaignStore {
     pub(crate) shrinks: BTreeMap<ShrinkId, ShrinkRecord>,
     /// The failures that were already known when this campaign started.
     pub(super) known_failures: Vec<KnownFailure>,
+    pub(super) triage: TriageFile,
     rarity: StateCounts,
     records_file: File,
     /// Limit on the total size of the campaign directory.
@@ -78,13 +81,7 @@ impl CampaignStore {
             written = existing.written;
             let inputs = manifest.began.inputs.as_ref().zip(existing.began.inputs.as_ref());
             let modified = inputs.map(|(now, then)| now.modified_since(then)).unwrap_or_default();
-            if !modified.is_empty() {
-                let (root, modified) = (root.display(), modified.join(", "));
-                return Err(usage(
-                    format!("{root} contains a campaign that tested another version of {modified}"),
-                    "choose another directory with `--out DIR`, or another `--seed`",
-                ));
-            }
+            refuse_if_modified(root, &modified)?;
             manifest.began.clone_from(&existing.began);
             let other = CampaignManifest { complete: false, written: None, ..existing };
             if other != manifest {
@@ -112,6 +109,13 @@ impl CampaignStore {
                 ),
             ));
         }
+        let served_by =
+            BTreeSet::from_iter(stored.records.values().filter_map(|it| it.served_by.as_ref()));
+        refuse_if_modified(
+            root,
+            &Vec::from_iter(served_by.iter().filter_map(|it| it.modified_file())),
+        )?;
+        stored.manifests = vec![manifest.clone()];
         stored.name_failures();
         let CampaignRecords { records, batches, shrinks, known, .. } = stored;
         let mut rarity = StateCounts::default();
@@ -132,6 +136,7 @@ impl CampaignStore {
             batches,
             shrinks,
             known_failures: known.unwrap_or_default(),
+            triage: TriageFile::default(),
             rarity,
             records_file: lines,
             bytes_max,
@@ -141,36 +146,43 @@ impl CampaignStore {
         Ok(store)
     }
 
-    /// Returns whether the campaign has already found a failure in `failure_group`, a class of
-    /// failures that look alike.
-    pub(crate) fn has_similar_failure(&self, failure_group: &str) -> bool {
-        let mut found = self.records.values().filter(|record| record.why.is_search_or_corpus());
-        found.any(|record| record.failure_names().any(|name| name == failure_group))
-            || self
-                .batches
-                .values()
-                .flat_map(|batch| &batch.hits)
-                .any(|hit| hit.group == failure_group)
+    /// Returns whether the campaign has already found `failure`.
+    pub(crate) fn has_failure(&self, failure: &FailureKey) -> bool {
+        let mut runs = self.records.values().filter(|record| record.why != RunPurpose::Canary);
+        runs.any(|record| record.violation_of(failure).is_some())
+            || self.batches.values().flat_map(|batch| &batch.hits).any(|hit| hit.group == *failure)
     }
 
-    /// Returns the failures that the plan of run `run_number` has had so far.
-    pub(super) fn failures_of_plan(&self, run_number: u64) -> BTreeSet<&str> {
-        let is_of_plan = |it: &&RunRecord| {
-            it.number == run_number && (it.why.is_search_or_corpus() || it.why == RunPurpose::Again)
+    /// Returns the failures whose rate `rerun` measures: those that its plan has had so far.
+    pub(super) fn failures_repeated_by(&self, rerun: &RunRecord) -> Vec<FailureKey> {
+        let failures = |plan| {
+            let runs = self.records.values().filter(move |it| {
+                it.plan_id() == plan
+                    && !matches!(it.why, RunPurpose::Canary | RunPurpose::FromSimulator)
+            });
+            BTreeSet::from_iter(runs.flat_map(RunRecord::failures))
         };
-        self.records.values().filter(is_of_plan).flat_map(RunRecord::failure_names).collect()
+        // An experiment is not meant to repeat the failures of the whole plan.
+        let whole = (rerun.why == RunPurpose::Experiment).then(|| failures((rerun.number, None)));
+        failures(rerun.plan_id()).difference(&whole.unwrap_or_default()).copied().cloned().collect()
     }
 
     /// Names the failures of `record`, a run that is about to be recorded. It may also settle what
-    /// earlier runs left open. Returns the names that it has replaced, with their replacements.
+    /// earlier runs left open. Returns the failures that it has replaced, with their replacements.
     pub(super) fn name_failures_with(
         &mut self,
         record: &mut RunRecord,
-    ) -> BTreeMap<String, String> {
-        if record.symptoms.is_empty() && record.why != RunPurpose::Experiment {
+    ) -> BTreeMap<FailureKey, FailureKey> {
+        record.count_failures(false);
+        record.count_failures(self.triage.may_accept_failures_of(record));
+        if !record.has_failed() && record.why != RunPurpose::Experiment {
             return BTreeMap::new();
         }
-        let renamed = name_failures(self.records.values_mut().chain([record]));
+        let before =
+            BTreeSet::from_iter(self.records.values().flat_map(RunRecord::failures).cloned());
+        let mut renamed =
+            name_failures(self.records.values_mut().chain([record]), &self.known_failures);
+        renamed.retain(|old, _| before.contains(old));
         rename_shrinks(self.shrinks.values_mut(), &self.records);
         renamed
     }
@@ -229,20 +241,20 @@ impl CampaignStore {
         let scratch = self.run_scratch_dir(record.id());
         let same =
             |it: &&RunRecord| it.example_kind() == record.example_kind() && it.folder.is_some();
-        // The canary fails like a buggy store, but must not displace the example of a real failure.
-        let is_example = record.is_worth_keeping_on_disk()
-            && (record.group.is_some()
-                || record.verdict.is_none()
-                || record.shows_node_stopped_serving());
+        let is_example = match record.why {
+            RunPurpose::Search | RunPurpose::Corpus => {
+                record.has_failed()
+                    || record.verdict.is_none()
+                    || record.shows_node_stopped_serving()
+            }
+            why => why == RunPurpose::FromSimulator && record.has_failed(),
+        };
         // Keep one extra directory for a run that is going to be shrunk.
         let examples_max = EXAMPLES_MAX + usize::from(self.may_be_new_bug(&record));
-        let lacks_example = |name: &str| {
-            let mut kept = self.records.values().filter(|it| it.folder.is_some());
-            !kept.any(|it| it.failure_names().any(|other| other == name))
-        };
-        let is_needed = self.records.values().filter(same).count() < examples_max
-            || record.failure_names().skip(1).any(lacks_example);
-        if is_example && is_needed {
+        let kept = self.records.values().filter(|it| it.folder.is_some());
+        // The canary fails like a buggy store, but must not displace the example of a real failure.
+        let is_first = record.why != RunPurpose::Canary && record.has_first_example(kept);
+        if is_first || is_example && self.records.values().filter(same).count() < examples_max {
             compress::compress_latest_run(&scratch, self.compress_until);
             let name = format!("failures/{}", scratch.file_name().unwrap_or_default().display());
             record.folder = self.move_to_failures(&scratch, &name).then_some(name);
@@ -265,11 +277,12 @@ impl CampaignStore {
     /// bug. This applies to every tenth similar failure, and to one that shares no active fault
     /// with any of them.
     fn may_be_new_bug(&self, record: &RunRecord) -> bool {
-        let same =
-            |other: &&RunRecord| other.why.is_search_or_corpus() && other.group == record.group;
+        let same = |other: &&RunRecord| {
+            other.why.is_search_or_corpus() && other.failures().next() == record.failures().next()
+        };
         let before = || self.records.values().filter(same);
         let is_tenth = (before().count() + 1).is_multiple_of(FAILURES_PER_RERUN);
-        record.group.is_some() && (is_tenth || record.shares_no_fault_with(before()))
+        record.has_failed() && (is_tenth || record.shares_no_fault_with(before()))
     }
 
     /// Records the result of shrinking a failure. If the run's directory was kept only for
@@ -281,11 +294,12 @@ impl CampaignStore {
         let path = self.root.join(SHRINKS);
         append(&path, &json_line(&shrink))
             .with_context(|| format!("cannot write {}", path.display()))?;
-        let same =
-            |it: &&mut RunRecord| it.group.as_ref() == Some(&shrink.group) && it.folder.is_some();
-        let third = self.records.values_mut().filter(same).skip(EXAMPLES_MAX);
+        let kept = || self.records.values().filter(|it| it.folder.is_some());
+        let third = kept().filter(|it| it.violation_of(&shrink.group).is_some()).skip(EXAMPLES_MAX);
         let hit = third.filter(|_| !shrink.is_resumable()).find(|it| it.folder == shrink.run);
-        let done = hit.filter(|hit| !hit.has_further_failures()).and_then(|hit| hit.folder.take());
+        let spare =
+            hit.filter(|hit| !hit.has_first_example(kept().filter(|it| it.id() != hit.id())));
+        let done = spare.map(RunRecord::id).and_then(|id| self.records.get_mut(&id)?.folder.take());
         if let Some(name) = done {
             let _ = fs::remove_dir_all(self.root.join(name));
             self.records_file = rewrite_records(&self.root, self.records.values())?;
@@ -306,7 +320,7 @@ impl CampaignStore {
             let name = record.folder.clone()?;
             Some((
                 record.id(),
-                record.example_kind(),
+                (BTreeSet::from_iter(record.failures().cloned()), record.stopped_serving),
                 compress::disk_usage(&self.root.join(&name)),
                 name,
             ))
@@ -373,6 +387,13 @@ impl CampaignStore {
     }
 }
 
+fn refuse_if_modified(root: &Path, modified: &[&str]) -> Result<()> {
+    let (root, names) = (root.display(), modified.join(", "));
+    let message = format!("{root} contains a campaign that tested another version of {names}");
+    let hint = "choose another directory with `--out DIR`, or another `--seed`";
+    if modified.is_empty() { Ok(()) } else { Err(usage(message, hint)) }
+}
+
 /// Returns the path to show the user for a failed run that was saved in `saved_dir`. The path can
 /// be passed to other `squall` commands.
 pub(super) fn saved_run_path(saved_dir: &Path) -> String {
@@ -414,6 +435,7 @@ pub(super) mod tests {
     use super::super::CampaignStartInfo;
     use super::*;
     use crate::results::coverage::RunCoverage;
+    use crate::results::run_outcome::RunViolation;
 
     const SIZE_LIMIT: u64 = 1 << 30;
 
@@ -441,9 +463,11 @@ pub(super) mod tests {
             attempt: 0,
             words: vec!["raft".into(), format!("--seed={number}")],
             verdict: Some(verdict),
-            group: (verdict == Verdict::Invalid).then(|| "raft: rule".into()),
+            ending: Default::default(),
+            violations: Vec::new(),
+            served_by: None,
+            group: None,
             symptoms: Vec::new(),
-            further_groups: Vec::new(),
             other_violations: Vec::new(),
             message: "it is broken".into(),
             settings: String::new(),
@@ -461,6 +485,30 @@ pub(super) mod tests {
             plan_copy: None,
             live: false,
         }
+        .with_violations(if verdict == Verdict::Invalid {
+            &["raft: rule"][..]
+        } else {
+            &[]
+        })
+    }
+
+    impl RunRecord {
+        /// Replaces the violations with those that have these `names`.
+        pub(crate) fn with_violations(mut self, names: &[impl AsRef<str>]) -> RunRecord {
+            let violations = names.iter().enumerate().map(|(index, name)| RunViolation {
+                key: name.as_ref().into(),
+                message: self.message.clone(),
+                is_reported: index == 0,
+                ..RunViolation::default()
+            });
+            self.violations = violations.collect();
+            self.count_failures(false);
+            self
+        }
+    }
+
+    pub(crate) fn sample_failure(number: u64, name: &str) -> RunRecord {
+        sample_record(number, Verdict::Invalid).with_violations(&[name])
     }
 
     #[test]
@@ -501,9 +549,10 @@ pub(super) mod tests {
         let mut store =
             CampaignStore::open(root.path(), sample_manifest(0, 1), SIZE_LIMIT).unwrap();
         store.record_run(sample_record(3, Verdict::Vacuous)).unwrap();
-        assert!(store.failures_of_plan(3).is_empty());
+        let rerun = RunRecord { why: RunPurpose::Again, ..sample_record(3, Verdict::Valid) };
+        assert!(store.failures_repeated_by(&rerun).is_empty());
         store.record_run(RunRecord { attempt: 1, ..sample_record(3, Verdict::Invalid) }).unwrap();
-        assert_eq!(store.failures_of_plan(3), ["raft: rule"].into());
+        assert_eq!(store.failures_repeated_by(&rerun), ["raft: rule".into()]);
     }
 
     #[test]
@@ -518,14 +567,36 @@ pub(super) mod tests {
             store.record_run(canary).unwrap();
         }
         let failure = sample_record(0, Verdict::Invalid);
-        let group = failure.group.clone().unwrap();
-        assert!(!store.has_similar_failure(&group), "only the search finds something");
+        let group = "raft: rule".into();
+        assert!(!store.has_failure(&group), "only the search finds something");
         fs::create_dir_all(store.run_scratch_dir(failure.id())).unwrap();
         store.record_run(failure).unwrap();
-        assert!(store.has_similar_failure(&group));
+        assert!(store.has_failure(&group));
         let kept: Vec<_> =
             store.records.values().filter(|it| it.folder.is_some()).map(|it| it.why).collect();
         assert_eq!(kept, [RunPurpose::Search]);
+    }
+
+    #[test]
+    fn the_first_run_of_every_failure_is_kept_whatever_found_it() {
+        let root = tempfile::tempdir().unwrap();
+        let mut store =
+            CampaignStore::open(root.path(), sample_manifest(0, 1), SIZE_LIMIT).unwrap();
+        let runs: [(_, &[&str]); 6] = [
+            (RunPurpose::Search, &["raft: one"]),
+            (RunPurpose::Again, &["raft: one"]),
+            (RunPurpose::Again, &["raft: other"]),
+            (RunPurpose::Again, &["raft: other"]),
+            (RunPurpose::Experiment, &["raft: third"]),
+            (RunPurpose::Again, &["raft: one", "raft: hidden"]),
+        ];
+        let kept = (0..).zip(runs).map(|(attempt, (why, names))| {
+            let run = RunRecord { why, attempt, ..sample_failure(0, "").with_violations(names) };
+            fs::create_dir_all(store.run_scratch_dir(run.id())).unwrap();
+            store.record_run(run).unwrap();
+            store.records[&(why, 0, attempt)].folder.is_some()
+        });
+        assert_eq!(Vec::from_iter(kept), [true, false, true, false, true, true]);
     }
 
     #[test]
@@ -533,8 +604,7 @@ pub(super) mod tests {
         let root = tempfile::tempdir().unwrap();
         let mut store = CampaignStore::open(root.path(), sample_manifest(0, 1), 500_000).unwrap();
         for (number, group) in [(0, "one"), (1, "one"), (2, "other")] {
-            let record =
-                RunRecord { group: Some(group.into()), ..sample_record(number, Verdict::Invalid) };
+            let record = sample_record(number, Verdict::Invalid).with_violations(&[group]);
             fs::create_dir_all(store.run_scratch_dir(record.id())).unwrap();
             fs::write(store.run_scratch_dir(record.id()).join("large"), vec![7; 200_000]).unwrap();
             store.record_run(record).unwrap();

@@ -13,8 +13,8 @@ use super::pairs::FaultPairCoverage;
 use super::state_counts::unseen_state_probability;
 use crate::campaign::{AssertionCounts, JobAccount};
 use crate::options::plan::is_cluster_file;
+use crate::results::failure_key::with_settings;
 use crate::statistics::rate_upper_bound;
-use crate::systems::cluster_file::ClusterFileSettings;
 
 /// Statistics of the runs of one system release, either all real or all simulated. Coverage-guided
 /// runs are left out, because they would bias the rates.
@@ -36,7 +36,7 @@ pub(crate) struct SystemRunStats {
     pub(crate) rate_at_most_with_undecided: f64,
     /// Faults that took effect, by kind.
     pub(crate) faults: BTreeMap<String, u64>,
-    /// What the runs tested, for the account of the campaign.
+    /// What the simulated runs tested, for the account of the campaign.
     #[serde(skip)]
     pub(crate) account: JobAccount,
     /// The pairs of fault kinds that overlapped. Only real runs record them.
@@ -56,29 +56,12 @@ pub(crate) struct SystemRunStats {
 impl SystemRunStats {
     /// Returns the release and its settings.
     pub(super) fn title(&self) -> String {
-        super::with_settings(&self.release, &self.settings)
+        with_settings(&self.release, &self.settings)
     }
 
     /// Returns the number of runs, whatever their verdict.
     pub(crate) fn total(&self) -> u32 {
         self.valid + self.invalid + self.undecided
-    }
-}
-
-/// Returns the name that a system has in the names of its failures. `argument` selected the system
-/// on the command line, and `release` is what its runs reported, if anything.
-///
-/// A cluster file may be named after its directory, and its path is relative to the directory in
-/// which the campaign ran. The release is therefore the better source.
-pub(crate) fn system_name(argument: &str, release: &str) -> String {
-    if !is_cluster_file(argument) {
-        return argument.to_owned();
-    }
-    // A release looks like `mystore, build 2d051a78` or `mystore (version 7)`.
-    let reported = release.split(", build ").next().and_then(|name| name.split(" (").next());
-    match reported.filter(|name| !name.is_empty() && *name != argument) {
-        Some(name) => name.to_owned(),
-        None => ClusterFileSettings::system_name_for_path(argument.as_ref()),
     }
 }
 
@@ -139,13 +122,6 @@ impl<'a> RunStatsBuilder<'a> {
             _ => self.runs.undecided += 1,
         }
         self.runs.pairs.add_run(record);
-        self.runs.account.add_runs(
-            1,
-            (!record.is_inconclusive()).into(),
-            record.coverage.faults.keys(),
-        );
-        let skipped = record.coverage.skipped_workloads.iter().cloned();
-        self.runs.account.skipped_workloads.extend(skipped);
         let coverage = &record.coverage;
         self.assertions.extend(&coverage.assertions);
         coverage.sights.iter().for_each(|state| *self.state_counts.entry(state).or_default() += 1);

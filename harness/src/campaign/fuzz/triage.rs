@@ -1,34 +1,45 @@
 //! The triage file: the failures that a team has accepted as known, or has declared to be the same.
 
+use std::collections::BTreeSet;
 use std::fs::OpenOptions;
 use std::io::Write;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use chrono::{DateTime, NaiveDate, SecondsFormat, Utc};
 use serde::{Deserialize, Serialize};
 
-use super::known::KnownFailure;
-use super::read::CampaignRecords;
+use super::{EarlierNames, RunRecord};
 use crate::codec;
+use crate::command_line::SquallCommand;
 use crate::exit::usage;
-use crate::results::group::stable_group_id;
-use crate::results::symptom::{FaultNeed, Symptom};
+use crate::results::failure_key::FailureKey;
+use crate::results::older_names::parse_typed_name;
+
+/// The format version that this release reads.
+const FORMAT: u32 = 1;
+
+/// The file that `squall triage` writes by default.
+pub(crate) const DEFAULT_PATH: &str = "triage.toml";
 
 /// The contents of a triage file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct TriageFile {
+    #[serde(default, skip_serializing)]
+    squall_triage: Option<u32>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     accept: Vec<AcceptedFailure>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     same: Vec<SameFailure>,
+    #[serde(skip)]
+    pub(crate) path: Option<PathBuf>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct AcceptedFailure {
-    failure: String,
+    failure: ListedFailure,
     note: String,
     /// When it was accepted. It must be accepted again if it comes back after a fix.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "date_as_text")]
@@ -39,9 +50,45 @@ struct AcceptedFailure {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct SameFailure {
-    failure: String,
+    failure: ListedFailure,
     #[serde(rename = "as")]
-    other: String,
+    other: ListedFailure,
+}
+
+/// A failure as an entry names it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+struct ListedFailure {
+    text: String,
+    /// The key that `text` stands for, followed by one for each kind that an old entry covers.
+    keys: Vec<FailureKey>,
+}
+
+impl TryFrom<String> for ListedFailure {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<ListedFailure, String> {
+        Ok(ListedFailure { keys: vec![parse_typed_name(&text)?], text })
+    }
+}
+
+impl From<ListedFailure> for String {
+    fn from(listed: ListedFailure) -> String {
+        listed.keys[0].to_string()
+    }
+}
+
+impl ListedFailure {
+    fn covers(&self, failure: &FailureKey) -> bool {
+        self.keys.iter().any(|listed| covers(listed, failure))
+    }
+}
+
+/// Returns whether an entry for `listed` applies to `failure`. An entry that has no kind or no shape
+/// does not stand for all of them.
+pub(super) fn covers(listed: &FailureKey, failure: &FailureKey) -> bool {
+    let parts = |key: &FailureKey| (key.kind.is_some(), key.symptom.shapes.is_empty());
+    listed.is_same(failure) && parts(listed) == parts(failure)
 }
 
 /// Reads a date with or without quotes.
@@ -65,37 +112,6 @@ fn parse_time_s(text: &str) -> Option<u64> {
     DateTime::parse_from_rfc3339(text).map(|it| it.timestamp()).ok().or_else(day)?.try_into().ok()
 }
 
-/// Returns whether the entry `listed` covers the failure `name`: it must list every shape that the
-/// failure may have. A need that is not settled fits if it is `possible`.
-fn covers(listed: &str, name: &str, possible: &dyn Fn(FaultNeed) -> bool) -> bool {
-    let ((rule, listed), (base, observed)) =
-        (Symptom::split_name(listed), Symptom::split_name(name));
-    let none = || Symptom { shapes: Vec::new(), needs: Vec::new() };
-    let (listed, observed) = (listed.unwrap_or_else(none), observed.unwrap_or_else(none));
-    let has_need = match &observed.needs[..] {
-        _ if listed.needs.is_empty() => true,
-        [] => listed.needs.iter().any(|need| possible(*need)),
-        needs => needs.iter().any(|need| listed.needs.contains(need)),
-    };
-    stable_group_id(rule) == stable_group_id(base)
-        && observed.has_shapes_within(&listed)
-        && observed.shapes.is_empty() == listed.shapes.is_empty()
-        && has_need
-}
-
-/// Checks that `name` has the form of a failure's name, so that a typing error does not go unnoticed.
-fn validate_name(name: &str) -> Result<(), String> {
-    let has_brackets = |text: &str| text.ends_with(']') || text.rfind('[') > text.rfind(']');
-    match Symptom::split_name(name) {
-        (base, _) if !base.contains(": ") => Err(format!("`{name}` is not the name of a failure")),
-        // The message of a crash may end with brackets.
-        (base, None) if has_brackets(base) && !base.contains(": crash: ") => {
-            Err(format!("`{name}` ends with a symptom that does not exist"))
-        }
-        _ => Ok(()),
-    }
-}
-
 impl TriageFile {
     /// # Errors
     /// A usage error if the file is missing or malformed.
@@ -107,41 +123,61 @@ impl TriageFile {
                 "`squall triage` creates the file, and an empty one accepts nothing",
             )
         })?;
+        // A later format may have other fields.
+        let format =
+            text.parse::<toml::Table>().ok().and_then(|it| it.get("squall_triage")?.as_integer());
+        if let Some(format) = format.filter(|it| *it != i64::from(FORMAT)) {
+            let why = format!(
+                "`squall_triage` is {format}, but this version of Squall reads only format {FORMAT}"
+            );
+            return Err(refuse(why, ""));
+        }
         let file: TriageFile = toml::from_str(&text).map_err(|error| {
             let start = error.span().map_or(0, |span| span.start);
             let line = 1 + text.bytes().take(start).filter(|byte| *byte == b'\n').count();
             refuse(format!("line {line}: {}", error.message().trim().replace('\n', ", ")), "")
         })?;
         file.validate().map_err(|why| refuse(why, NAME_HINT))?;
-        Ok(file)
+        Ok(TriageFile { path: Some(path.to_owned()), ..file })
     }
 
     fn validate(&self) -> Result<(), String> {
-        if let Some(entry) = self.same.iter().find(|it| it.failure == it.other) {
-            return Err(format!("`{}` is declared to be the same as itself", entry.failure));
-        }
-        let accepted = self.accept.iter().map(|it| &it.failure);
-        let same = self.same.iter().flat_map(|it| [&it.failure, &it.other]);
-        accepted.chain(same).try_for_each(|name| validate_name(name))
+        let entry = self.same.iter().find(|it| it.failure.keys == it.other.keys);
+        entry.map_or(Ok(()), |it| {
+            Err(format!("`{}` is declared to be the same as itself", it.failure.text))
+        })
     }
 
-    /// Returns a file whose only entry accepts `failure` from now on.
-    pub(crate) fn accepting(failure: &str, note: &str) -> TriageFile {
+    /// Returns a file whose entries accept `failures` from now on, or declare them to be the same as
+    /// `other`.
+    ///
+    /// # Errors
+    /// A usage error if a name is malformed.
+    pub(crate) fn deciding(
+        failures: &[String],
+        note: Option<&str>,
+        other: Option<&str>,
+    ) -> Result<TriageFile> {
+        let listed = |name: &str| {
+            ListedFailure::try_from(name.to_owned()).map_err(|why| usage(why, NAME_HINT))
+        };
         let since = Some(Utc::now().to_rfc3339_opts(SecondsFormat::Secs, true));
-        let entry = AcceptedFailure { failure: shorten(failure), note: note.to_owned(), since };
-        TriageFile { accept: vec![entry], same: Vec::new() }
-    }
-
-    /// Returns a file whose only entry declares `failure` to be the same as `other`.
-    pub(crate) fn joining(failure: &str, other: &str) -> TriageFile {
-        let entry = SameFailure { failure: shorten(failure), other: shorten(other) };
-        TriageFile { accept: Vec::new(), same: vec![entry] }
+        let mut file = TriageFile::default();
+        for name in failures {
+            let (failure, note, since) =
+                (listed(name)?, note.unwrap_or_default().to_owned(), since.clone());
+            match other {
+                Some(other) => file.same.push(SameFailure { failure, other: listed(other)? }),
+                None => file.accept.push(AcceptedFailure { failure, note, since }),
+            }
+        }
+        Ok(file)
     }
 
     /// Appends the entries to the file at `path`, whose comments stay as they are. Returns their text.
     ///
     /// # Errors
-    /// If a name is malformed, or the file is malformed or cannot be written.
+    /// If an entry joins a failure to itself, or the file is malformed or cannot be written.
     pub(crate) fn append_to(&self, path: &Path) -> Result<String> {
         self.validate().map_err(|why| usage(why, NAME_HINT))?;
         let gap = if path.exists() { TriageFile::read(path).map(|_| "\n")? } else { "" };
@@ -152,31 +188,53 @@ impl TriageFile {
         Ok(text)
     }
 
-    /// Returns the failure that `name` was declared to be the same as, or `None` if it stands alone.
-    pub(crate) fn same_as<'a>(&'a self, name: &'a str) -> Option<&'a str> {
-        let next = |name: &&'a str| {
-            Some(&*self.same.iter().find(|it| covers(&it.failure, name, &|_| true))?.other)
+    pub(super) fn is_empty(&self) -> bool {
+        self.accept.is_empty() && self.same.is_empty()
+    }
+
+    /// Returns the file with its older entries extended to today's systems and kinds.
+    pub(crate) fn adapted_to(&self, earlier: &EarlierNames) -> TriageFile {
+        let mut file = self.clone();
+        let same = file.same.iter_mut().flat_map(|it| [&mut it.failure, &mut it.other]);
+        for listed in file.accept.iter_mut().map(|it| &mut it.failure).chain(same) {
+            listed.keys = earlier.keys_of_entry(&listed.keys[0]);
+        }
+        file
+    }
+
+    /// Returns the failure that `key` was declared to be the same as, or `None` if it stands alone.
+    pub(crate) fn same_as<'a>(&'a self, key: &'a FailureKey) -> Option<&'a FailureKey> {
+        let next = |key: &&'a FailureKey| {
+            self.same.iter().find(|it| it.failure.covers(key))?.other.keys.last()
         };
-        let chain = std::iter::successors(next(&name), next).take(2 * self.same.len() + 2);
-        // Entries that name each other form a cycle, for which the least name stands.
-        let chain: Vec<&str> = chain.collect();
+        let chain = std::iter::successors(next(&key), next).take(2 * self.same.len() + 2);
+        // Entries that name each other form a cycle, for which the least key stands.
+        let chain: Vec<&FailureKey> = chain.collect();
         chain[chain.len().saturating_sub(1).min(self.same.len())..].iter().copied().min()
     }
 
-    /// Returns whether the entries declare the two failures to be the same.
-    pub(crate) fn joins(&self, one: &str, other: &str) -> bool {
-        let is_under =
-            |root: &str, name: &str| covers(root, self.same_as(name).unwrap_or(name), &|_| true);
-        let mut roots = [one, other].into_iter().filter_map(|name| self.same_as(name));
-        roots.any(|root| is_under(root, one) && is_under(root, other))
+    /// Returns the failure that stands for `key` and all that are the same.
+    pub(crate) fn root<'a>(&'a self, key: &'a FailureKey) -> &'a FailureKey {
+        self.same_as(key).unwrap_or(key)
     }
 
-    /// Returns the note that accepts the failure `name`, or one that is the same. An entry does not
-    /// count if the failure `came_back_s` after it, or, if it has no date, since `undated_s`.
+    /// Returns whether the entries declare the two failures to be the same.
+    pub(crate) fn joins(&self, one: &FailureKey, other: &FailureKey) -> bool {
+        let mut roots = [one, other].into_iter().filter_map(|key| self.same_as(key));
+        roots.any(|root| covers(root, self.root(one)) && covers(root, self.root(other)))
+    }
+
+    /// Returns whether `listed` covers `failure`, or a failure that is declared to be the same.
+    fn applies(&self, listed: &ListedFailure, failure: &FailureKey) -> bool {
+        listed.covers(failure)
+            || listed.keys.iter().any(|it| covers(self.root(it), self.root(failure)))
+    }
+
+    /// Returns the note that accepts `failure`. An entry does not count if the failure `came_back_s`
+    /// after it, or, if it has no date, since `undated_s`.
     pub(crate) fn acceptance(
         &self,
-        name: &str,
-        possible: &dyn Fn(FaultNeed) -> bool,
+        failure: &FailureKey,
         (came_back_s, undated_s): (Option<u64>, u64),
     ) -> Option<&str> {
         let is_current =
@@ -184,63 +242,68 @@ impl TriageFile {
                 Some(since_s) => came_back_s.is_none_or(|at_s| at_s <= since_s),
                 None => came_back_s.is_none_or(|at_s| at_s < undated_s),
             };
-        let is_listed = |entry: &&AcceptedFailure| {
-            let names = [Some(&*entry.failure), self.same_as(&entry.failure)];
-            names.into_iter().flatten().any(|listed| covers(listed, name, possible))
-        };
-        self.accept.iter().rev().filter(is_current).find(is_listed).map(|entry| &*entry.note)
+        let mut entries = self.accept.iter().rev().filter(is_current);
+        entries.find(|it| self.applies(&it.failure, failure)).map(|entry| &*entry.note)
     }
+
+    /// Returns whether every failure of `run` may turn out to be accepted.
+    pub(super) fn may_accept_failures_of(&self, run: &RunRecord) -> bool {
+        let mut counted = run.violations.iter().filter(|it| it.failure.is_some());
+        counted.all(|it| self.acceptance(&it.key, (None, 0)).is_some())
+    }
+
+    /// Says why the closest entries do not apply to `failure`, which is not accepted.
+    pub(crate) fn explain_refusal(&self, failure: &FailureKey) -> Vec<String> {
+        let reasons =
+            self.accept.iter().filter_map(|AcceptedFailure { failure: listed, .. }| {
+                let key = &listed.keys[0];
+                let why = match () {
+                    () if self.applies(listed, failure) => (0, "the failure has come back since"),
+                    () if listed.covers(&failure.in_system_of(key)) => {
+                        (2, "it names another system, or other settings")
+                    }
+                    () if !key.is_of_rule(failure) => return None,
+                    () if key.kind.is_none()
+                        && failure.kind.is_some()
+                        && key.symptom.shapes.is_empty()
+                        || listed.keys.len() > 1 =>
+                    {
+                        (1, "it has no kind, and neither its name nor the corpus shows this one")
+                    }
+                    () if key.kind == failure.kind => (3, "it names another symptom"),
+                    () => (4, "it names another kind"),
+                };
+                Some((why.0, format!("the entry `{}` does not apply: {}", listed.text, why.1)))
+            });
+        BTreeSet::from_iter(reasons).into_iter().take(REASONS_MAX).map(|it| it.1).collect()
+    }
+
+    /// Returns the names in the entries that apply to none of the `failures`.
+    pub(crate) fn unused_entries(&self, failures: &[FailureKey]) -> Vec<String> {
+        let accepted = self.accept.iter().map(|it| &it.failure);
+        let unused = accepted.filter(|listed| !failures.iter().any(|it| self.applies(listed, it)));
+        let is_used =
+            |entry: &&SameFailure| failures.iter().any(|it| self.applies(&entry.failure, it));
+        let unused = unused.chain(self.same.iter().filter(|it| !is_used(it)).map(|it| &it.failure));
+        BTreeSet::from_iter(unused.map(|it| it.text.clone())).into_iter().collect()
+    }
+}
+
+/// Returns the command that accepts `failures` in the triage file at `path`.
+pub(crate) fn accept_command<'a>(
+    failures: impl IntoIterator<Item = &'a FailureKey>,
+    path: Option<&Path>,
+) -> String {
+    let names = BTreeSet::from_iter(failures).into_iter().map(ToString::to_string);
+    let command = SquallCommand::new("triage").args(names).option("--accept", "NOTE");
+    let path = path.filter(|it| *it != Path::new(DEFAULT_PATH));
+    path.into_iter().fold(command, |it, path| it.path_option("--triage", path)).to_string()
 }
 
 const NAME_HINT: &str = "copy the name from the campaign's summary, with its symptom in brackets";
 
-/// Removes the wording that a later release may change.
-fn shorten(name: &str) -> String {
-    let name = name.trim().trim_start_matches("new: ").trim_start_matches("accepted: ");
-    let id = stable_group_id(name);
-    if validate_name(name).is_ok() && stable_group_id(&id) == id { id } else { name.to_owned() }
-}
-
-impl CampaignRecords {
-    /// Gives the failures that `triage` declares to be the same one name, and keeps the file for the
-    /// evaluation.
-    pub(crate) fn apply_triage(&mut self, triage: TriageFile) {
-        let runs = self.records.values().flat_map(|it| it.failure_names().map(str::to_owned));
-        let in_use: Vec<String> = runs.collect();
-        let records = self.records.values_mut().filter(|it| it.why != super::RunPurpose::Canary);
-        let names = records.flat_map(|it| {
-            it.group.iter_mut().chain(&mut it.further_groups).chain(&mut it.other_violations)
-        });
-        let hits = self.batches.values_mut().flat_map(|it| &mut it.hits).map(|hit| &mut hit.group);
-        for name in names.chain(hits).chain(self.shrinks.values_mut().map(|it| &mut it.group)) {
-            if let Some(other) = triage.same_as(name) {
-                let own = in_use.iter().find(|it| covers(other, it, &|_| true));
-                *name = own.map_or(other, String::as_str).to_owned();
-            }
-        }
-        self.join_known_failures(&triage);
-        self.triage = Some(triage);
-    }
-
-    /// Of the known failures that are the same, keeps the one that is closest to a confirmed fix: the
-    /// fix of one is the fix of all.
-    fn join_known_failures(&mut self, triage: &TriageFile) {
-        let Some(known) = &mut self.known else { return };
-        known.sort_by_cached_key(|it| {
-            let after = it.clone().add_passing_reruns(self.records.values()).0;
-            (after.clean_runs_remaining(), it.clean_runs_remaining())
-        });
-        let mut kept: Vec<KnownFailure> = Vec::new();
-        for failure in known.drain(..) {
-            match kept.iter_mut().find(|it| triage.joins(&it.name, &failure.name)) {
-                Some(same) => same.came_back_s = same.came_back_s.max(failure.came_back_s),
-                None => kept.push(failure),
-            }
-        }
-        kept.sort_by(|one, other| one.name.cmp(&other.name));
-        *known = kept;
-    }
-}
+/// The most entries of which a failure says why they do not apply.
+const REASONS_MAX: usize = 3;
 
 #[cfg(test)]
 mod tests;

@@ -68,9 +68,16 @@ pub(crate) fn run_checks(
         let result = &mut executor.results[index];
         result.update(check, &runs);
         if runs.is_interrupted {
+            if let Err(error) = &ended {
+                executor.results.iter_mut().for_each(|result| result.halt(error));
+            }
             return (executor.results, ended);
         }
-        result.caveats.splice(..0, check.describe_untested_claims(seed, runs.new.len() as u32));
+        let conclusive = || runs.new.iter().filter(|run| run.violated.is_some());
+        let took_effect =
+            |kind: &str| conclusive().any(|run| run.effective_faults.contains_key(kind));
+        let untested = check.describe_untested_claims(seed, runs.new.len() as u32, &took_effect);
+        result.caveats.splice(..0, untested);
         if purpose == GatePurpose::Release {
             let outcome = format!("{:?}", result.outcome).to_lowercase();
             stdout::print_note(&format!("{outcome}: {}", check.name));

@@ -120,6 +120,14 @@ impl GateCheckResult {
         self.account = account;
     }
 
+    /// Records that `error` has stopped the gate, if this check had not finished.
+    pub(super) fn halt(&mut self, error: &anyhow::Error) {
+        self.account.halted = self.account.interrupted;
+        if let Some(reason) = self.reasons.first_mut().filter(|_| self.account.halted) {
+            *reason = format!("the gate stopped before this check finished: {error:#}");
+        }
+    }
+
     fn add_runs_to(&self, account: &mut JobAccount, with_faults: bool) {
         for (index, run) in self.runs.iter().chain(&self.old).enumerate() {
             let counts = with_faults && index < self.runs.len();
@@ -147,6 +155,7 @@ pub(crate) fn gate_account(checks: &[GateCheckResult]) -> JobAccount {
     others.iter().for_each(|check| check.add_runs_to(&mut account, false));
     account.planned = checks.iter().map(|check| check.account.planned).sum();
     account.interrupted = checks.iter().any(|check| check.account.interrupted);
+    account.halted = checks.iter().any(|check| check.account.halted);
     account
 }
 

@@ -80,12 +80,17 @@ impl GateCheck {
     }
 
     /// Names the entries of `survives` that no run injects, unless the check chooses its faults.
-    pub(crate) fn describe_untested_claims(&self, seed: u64, n_runs: u32) -> Option<String> {
+    pub(crate) fn describe_untested_claims(
+        &self,
+        seed: u64,
+        n_runs: u32,
+        took_effect: &dyn Fn(&str) -> bool,
+    ) -> Option<String> {
         let is_limited = self.needs_single_faults(&self.written_options().ok()?);
         let why = "limits on outages and latency assume single faults; add a check without limits";
         let planner = self.run_options(seed, TestedVersion::New).planner().ok()?;
         let plans = self.plan.is_none().then(|| planner.first_plans(seed, n_runs))?;
-        planner.describe_untested_claims(&plans, is_limited.then_some(why))
+        planner.describe_untested_claims(&plans, is_limited.then_some(why), took_effect)
     }
 
     /// Returns the plan file to repeat. If `plan` is a run directory, that is the plan saved in it.

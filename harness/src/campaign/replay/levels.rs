@@ -5,11 +5,9 @@ use std::fmt;
 
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
-use squall_checker::verdict::Verdict;
 
-use super::original::ViolationToReproduce;
 use crate::campaign::replay::LogAppendTrigger;
-use crate::campaign::{AttemptOutcome, Reproducer};
+use crate::campaign::{AttemptOutcome, Reproducer, TargetFailure};
 use crate::exit::{self, usage};
 use crate::options::history_file::{self, HistoryArgs};
 use crate::options::plan::read_plan;
@@ -201,20 +199,18 @@ pub(crate) fn find_best_replay_level(
 /// violation was reproduced, and the first seed that did so.
 pub(crate) fn replay_in_simulator(
     plan: &RunPlan,
-    target: Option<&ViolationToReproduce>,
+    target: Option<&TargetFailure>,
     runs: u32,
 ) -> Result<u8> {
     let (mut hits, mut first) = (0, None);
     for number in 0..runs {
         let seed = crate::seed::seed_for_run(plan.seed, number.into());
         let seeded = RunPlan { seed, ..plan.clone() };
-        let report = sim::simulate_plan(&seeded, &sim::Options::default())
-            .map_err(|error| usage(error, "use `--level recorded`"))?;
-        let mut findings = report.judgement.iter().flat_map(|result| &result.findings);
-        let is_hit = findings.any(|finding| {
-            let is_wanted = target.is_none_or(|target| finding.rule == target.rule);
-            finding.verdict == Verdict::Invalid && is_wanted
-        });
+        let run = sim::explore::simulate_to_outcome(&seeded);
+        if run.verdict.is_none() {
+            return Err(usage(run.message, "use `--level recorded`"));
+        }
+        let is_hit = AttemptOutcome::new(&run, target) == AttemptOutcome::Hit;
         hits += u32::from(is_hit);
         first = first.or(is_hit.then_some(seed));
     }

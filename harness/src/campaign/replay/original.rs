@@ -4,13 +4,11 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
-use squall_checker::check::assertions::{assertion_rule, quote_message};
-use squall_checker::check::{NodeTraceAvailability, check_history};
-use squall_checker::verdict::Verdict;
+use squall_checker::check::NodeTraceAvailability;
 
-use crate::campaign::SymptomArgs;
 use crate::campaign::replay::from_history::reconstruct_plan;
 use crate::campaign::replay::location::{ClusterDirArgs, ClusterDirNeeds, current_command_with};
+use crate::campaign::{TargetArgs, TargetFailure};
 use crate::codec;
 use crate::exit::usage;
 use crate::options::history_file::{self, HistoryArgs};
@@ -20,8 +18,8 @@ use crate::options::upgrade::upgrade_args_for_replay;
 use crate::pack::{self, HostMachineInfo};
 use crate::plan::RunPlan;
 use crate::plan::upgrade::RollingUpgrade;
-use crate::report::stdout;
-use crate::results::group;
+use crate::report::{Report, stdout};
+use crate::results::run_outcome::RunViolation;
 use crate::results::saved_verdict::SavedVerdict;
 use crate::results::{CheckInput, RunDirectory};
 use crate::systems::SystemPlan;
@@ -40,13 +38,6 @@ pub(crate) struct RunToReplay {
     upgrade: Option<RollingUpgrade>,
     /// The cluster file as it is now, if it still exists.
     cluster_file: Option<PathBuf>,
-}
-
-/// The violation that the original run reported.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct ViolationToReproduce {
-    pub(crate) rule: String,
-    pub(crate) message: String,
 }
 
 impl RunToReplay {
@@ -315,51 +306,26 @@ fn is_plan(path: &Path) -> bool {
     codec::read_file(path).is_ok_and(|text| RunPlan::from_json(&text).is_ok())
 }
 
-impl ViolationToReproduce {
-    /// Returns the violation that `choice` names, or else the first one, if the run had any.
+impl TargetFailure {
+    /// Returns the failure that `choice` names, or else the one in the run's report, if the run had any.
     ///
     /// # Errors
-    /// A usage error if the named assertion did not fail in the run.
+    /// A usage error if the run did not have the named failure.
     pub(crate) fn from_run(
         input: &CheckInput,
-        (history, choice): (&HistoryArgs, &SymptomArgs),
-    ) -> Result<Option<ViolationToReproduce>> {
-        let mut all = ViolationToReproduce::all_from_run(input, history)?.into_iter();
-        let Some(message) = &choice.assertion else { return Ok(all.next()) };
-        let rule = assertion_rule(message);
-        all.find(|violation| violation.rule == rule).map(Some).ok_or_else(|| {
-            let what = format!("--assertion: {} did not fail in this run", quote_message(message));
-            usage(what, "give the whole message, as in the run's report")
-        })
+        (history, choice): (&HistoryArgs, &TargetArgs),
+    ) -> Result<Option<TargetFailure>> {
+        let violations = read_violations(input, history)?;
+        choice.select(&violations, violations.iter().find(|it| it.is_reported))
     }
 
-    fn all_from_run(
-        input: &CheckInput,
-        history: &HistoryArgs,
-    ) -> Result<Vec<ViolationToReproduce>> {
-        let new = |rule: &String, message: &String| ViolationToReproduce {
-            rule: rule.clone(),
-            message: message.clone(),
-        };
-        if let Some(stored) = input.run_dir().and_then(SavedVerdict::from_run_dir) {
-            return Ok(stored.violations().map(|it| new(&it.rule, &it.message)).collect());
-        }
-        if is_plan(&input.history_path()) {
-            return Ok(Vec::new());
-        }
-        let history = history_file::read_history(&input.history_path(), history)?;
-        let findings = check_history(&history, NodeTraceAvailability::Missing).findings;
-        let violations = findings.iter().filter(|it| it.verdict == Verdict::Invalid);
-        Ok(violations.map(|it| new(&it.rule, &it.message)).collect())
-    }
-
-    /// Returns the first violation of the run, or a usage error if it had none.
+    /// Like [`TargetFailure::from_run`], but a run without a violation is a usage error.
     pub(crate) fn from_run_or_usage_error(
         input: &CheckInput,
-        options: (&HistoryArgs, &SymptomArgs),
-    ) -> Result<ViolationToReproduce> {
-        if let Some(violation) = ViolationToReproduce::from_run(input, options)? {
-            return Ok(violation);
+        options: (&HistoryArgs, &TargetArgs),
+    ) -> Result<TargetFailure> {
+        if let Some(target) = TargetFailure::from_run(input, options)? {
+            return Ok(target);
         }
         // `latest` may point to a replay of the intended run, so suggest the newest invalid run.
         let has_violation = |run: &RunDirectory| {
@@ -372,10 +338,19 @@ impl ViolationToReproduce {
         let hint = format!("choose a run whose verdict is invalid{}", such.unwrap_or_default());
         Err(usage("this run has no violation", &hint))
     }
+}
 
-    /// Returns the name under which this violation is grouped with similar failures of the same
-    /// system.
-    pub(crate) fn failure_group_name(&self, plan: &RunPlan) -> String {
-        group::group_name(plan.system.name(), &self.rule, &self.message)
+/// Returns the violations of a run, or of a history, with the likeliest root cause first.
+pub(crate) fn read_violations(
+    input: &CheckInput,
+    history: &HistoryArgs,
+) -> Result<Vec<RunViolation>> {
+    if let Some(stored) = input.run_dir().and_then(SavedVerdict::from_run_dir) {
+        return Ok(stored.into_outcome().violations);
     }
+    if is_plan(&input.history_path()) {
+        return Ok(Vec::new());
+    }
+    let history = history_file::read_history(&input.history_path(), history)?;
+    Ok(Report::from_history(&history, NodeTraceAvailability::Missing).outcome().violations)
 }

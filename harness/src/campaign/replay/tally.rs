@@ -1,9 +1,7 @@
 //! Counts how often the runs of a replay reproduce the original violation.
 
-use squall_checker::verdict::Verdict;
-
+use crate::campaign::AttemptOutcome;
 use crate::report::formatting::{confidence_interval, plural};
-use crate::results::saved_verdict::{SavedFinding, SavedVerdict};
 use crate::statistics::wilson_interval;
 
 /// Counts the outcomes of the replayed runs.
@@ -18,35 +16,12 @@ pub(crate) struct ReplayTally {
 }
 
 impl ReplayTally {
-    /// Counts one run's verdict. Returns whether the run violated `target_rule`; without a target
-    /// rule, any violation counts.
-    pub(crate) fn add_verdict(
-        &mut self,
-        saved: Option<SavedVerdict>,
-        target_rule: Option<&str>,
-    ) -> bool {
-        let rules: Vec<String> = saved
-            .iter()
-            .flat_map(SavedVerdict::violations)
-            .map(|finding: &SavedFinding| finding.rule.clone())
-            .collect();
-        let is_hit = match target_rule {
-            Some(target_rule) => rules.iter().any(|rule| rule == target_rule),
-            None => !rules.is_empty(),
-        };
-        let is_decided =
-            saved.is_some_and(|saved| matches!(saved.verdict, Verdict::Valid | Verdict::Invalid));
-        self.hits += u32::from(is_hit);
-        self.n_other_violations += u32::from(!is_hit && !rules.is_empty());
+    pub(crate) fn add_run(&mut self, outcome: &AttemptOutcome) {
+        let is_decided = *outcome != AttemptOutcome::Inconclusive;
+        self.hits += u32::from(*outcome == AttemptOutcome::Hit);
+        self.n_other_violations += u32::from(matches!(outcome, AttemptOutcome::Other(_)));
         self.n_conclusive += u32::from(is_decided);
         self.undecided += u32::from(!is_decided);
-        is_hit
-    }
-
-    /// Counts a run whose violations all have another symptom than the target.
-    pub(crate) fn add_other_symptom(&mut self) {
-        self.n_other_violations += 1;
-        self.n_conclusive += 1;
     }
 
     pub(crate) fn describe(&self, target_rule: Option<&str>) -> String {
@@ -79,38 +54,13 @@ impl ReplayTally {
 mod tests {
     use super::*;
 
-    fn stored_verdict(verdict: Verdict, rule: &str) -> Option<SavedVerdict> {
-        let finding = SavedFinding {
-            rule: rule.into(),
-            verdict,
-            class: None,
-            message: "it is so".into(),
-            evidence: Vec::new(),
-            neighbourhood: None,
-        };
-        Some(SavedVerdict { verdict, findings: vec![finding], broke_ns: None })
-    }
-
     #[test]
     fn another_violation_is_not_the_one_that_is_looked_for() {
+        use AttemptOutcome::{Clean, Hit, Inconclusive, Other};
         let mut tally = ReplayTally::default();
-        assert!(tally.add_verdict(
-            stored_verdict(Verdict::Invalid, "linearizability"),
-            Some("linearizability")
-        ));
-        assert!(
-            !tally
-                .add_verdict(stored_verdict(Verdict::Invalid, "trace T8"), Some("linearizability"))
-        );
-        assert!(!tally.add_verdict(
-            stored_verdict(Verdict::Valid, "linearizability"),
-            Some("linearizability")
-        ));
-        assert!(
-            !tally
-                .add_verdict(stored_verdict(Verdict::Vacuous, "vacuity"), Some("linearizability"))
-        );
-        assert!(!tally.add_verdict(None, Some("linearizability")));
+        for outcome in [Hit, Other("raft: trace T8".into()), Clean, Inconclusive, Inconclusive] {
+            tally.add_run(&outcome);
+        }
         assert_eq!(
             tally,
             ReplayTally { hits: 1, n_other_violations: 1, n_conclusive: 3, undecided: 2 }
@@ -121,10 +71,6 @@ mod tests {
                 "the violation (linearizability) recurred in 1 of 3 runs (95 % confidence interval: 6 to 79 %)"
             ),
             "{text}"
-        );
-        assert!(
-            ReplayTally::default().add_verdict(stored_verdict(Verdict::Invalid, "trace T8"), None),
-            "any will do"
         );
     }
 

@@ -9,14 +9,13 @@ use anyhow::Result;
 
 use super::store::{ReproductionRate, ShrinkState, ShrinkStore};
 use super::{CandidateResult, PlanReduction, ShrinkHint, ShrinkOracle, shrink_plan};
-use crate::campaign::{AttemptOutcome, FinishedAttempt, Reproducer, TargetSymptom};
+use crate::campaign::{AttemptOutcome, FinishedAttempt, Reproducer, TargetFailure};
 use crate::exit::usage;
 use crate::plan::RunPlan;
 use crate::report::formatting::plural;
 use crate::report::stdout;
 use crate::results::RunDirectory;
 use crate::results::saved_verdict::read_witness_summary;
-use crate::results::symptom::Symptom;
 use crate::systems::SystemPlan;
 
 /// Number of times that the original plan should reproduce the violation before shrinking starts.
@@ -57,11 +56,7 @@ pub(crate) struct Options {
     /// Variants of the plan in which faults wait for an event, such as an election. They are tried
     /// if the original plan rarely reproduces the violation.
     pub(crate) triggered_variants: Vec<RunPlan>,
-    /// Name of the failure group to reproduce.
-    pub(crate) target_group: String,
-    pub(crate) symptom: TargetSymptom,
-    /// The argument of `--symptom`.
-    pub(crate) named_symptom: Option<Symptom>,
+    pub(crate) target: TargetFailure,
     pub(crate) hint: ShrinkHint,
     /// Extra arguments passed to every run.
     pub(crate) run_args: Vec<OsString>,
@@ -99,15 +94,9 @@ pub(crate) struct ShrinkResult {
 /// # Errors
 /// Fails if runs cannot be started or the directory cannot be written.
 pub(crate) fn shrink_run(options: &Options) -> Result<ShrinkResult> {
-    let (mut store, before) =
-        ShrinkStore::open(&options.out_dir, &options.run, &options.target_group)?;
-    store.set_symptom(options.named_symptom.clone())?;
-    let reproducer = Reproducer::new(
-        &options.out_dir,
-        options.run_args.clone(),
-        options.target_group.clone(),
-        options.symptom.clone(),
-    )?;
+    let (store, before) = ShrinkStore::open(&options.out_dir, &options.run, &options.target)?;
+    let reproducer =
+        Reproducer::new(&options.out_dir, options.run_args.clone(), options.target.clone())?;
     let mut reproducer = if options.simulated { reproducer.with_simulator() } else { reproducer };
     let (began, wrap_up) = (options.began, (options.budget / 4).min(WRAP_UP_MAX));
     let budget = options.budget - wrap_up;
@@ -118,7 +107,7 @@ pub(crate) fn shrink_run(options: &Options) -> Result<ShrinkResult> {
     }
     let mut session = ShrinkSession {
         reproducer,
-        symptom: options.symptom.clone(),
+        target: options.target.clone(),
         store,
         budget,
         runs: 0,
@@ -162,7 +151,7 @@ pub(crate) fn shrink_run(options: &Options) -> Result<ShrinkResult> {
 
 struct ShrinkSession {
     reproducer: Reproducer,
-    symptom: TargetSymptom,
+    target: TargetFailure,
     store: ShrinkStore,
     budget: Duration,
     /// Number of runs in this session.
@@ -296,7 +285,7 @@ impl ShrinkSession {
         // If the first runs refuse to start, so will all others.
         if self.runs == 0
             && attempts.iter().all(|attempt| attempt.dir.is_none())
-            && let Some(why) = attempts.iter().find_map(|it| it.last_error.strip_prefix("error: "))
+            && let Some(why) = attempts.iter().map(|it| &it.run.message).find(|it| !it.is_empty())
         {
             self.reproducer.remove_run_dirs();
             return Err(usage(format!("the run cannot be replayed: {why}"), ""));
@@ -320,8 +309,9 @@ impl ShrinkSession {
         attempt: FinishedAttempt,
         plan: &RunPlan,
     ) -> Result<(AttemptOutcome, ShrinkHint)> {
-        let FinishedAttempt { outcome: seen, dir, last_error: last_words } = attempt;
-        let unreported = dir.as_ref().and_then(|dir| self.symptom.unreported_violation(dir));
+        let FinishedAttempt { outcome: seen, dir, run } = attempt;
+        let unreported = self.target.find_in(&run).filter(|it| !it.is_in_report());
+        let unreported = unreported.map(|it| it.message.clone());
         // The witness of another violation says nothing about the parts that the target needs.
         let with_witness = dir.as_ref().filter(|_| unreported.is_none());
         let hint = with_witness.map(|dir| ShrinkHint::from_run(dir, plan)).unwrap_or_default();
@@ -336,8 +326,8 @@ impl ShrinkSession {
             {
                 stdout::print_note(&format!("found a different violation: {group}"));
             }
-            (AttemptOutcome::Inconclusive, None) if !last_words.is_empty() => {
-                stdout::print_note(&last_words)
+            (AttemptOutcome::Inconclusive, None) if !run.message.is_empty() => {
+                stdout::print_note(&format!("error: {}", run.message))
             }
             _ => {}
         }

@@ -21,9 +21,7 @@ pub(crate) use self::cuts::{apply_reductions, candidate_reductions, opening_redu
 pub(crate) use self::execute::{Options, ShrinkResult, shrink_run};
 pub(crate) use self::hint::ShrinkHint;
 use self::search::BayesianShrinker;
-pub(crate) use self::store::{
-    EXAMPLE, OTHERS, PLAN, ReproductionRate, read_progress, read_target_failure_group,
-};
+pub(crate) use self::store::{EXAMPLE, OTHERS, PLAN, ReproductionRate, read_progress, read_target};
 
 use crate::plan::RunPlan;
 

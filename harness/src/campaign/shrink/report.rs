@@ -54,8 +54,7 @@ pub(crate) fn describe_size(plan: &RunPlan) -> String {
 /// Returns the lines that give the minimised plan, its rate and the command that runs it.
 fn result_lines(outcome: &ShrinkResult) -> Vec<String> {
     let ShrinkResult { plan, state, .. } = outcome;
-    let name = state.symptom.as_ref().map(|symptom| symptom.append_to(&state.wanted));
-    let mut lines = vec![name.unwrap_or_else(|| state.wanted.clone())];
+    let mut lines = vec![state.target().key.to_string()];
     lines.extend(plan.schedule.iter().map(describe_fault));
     lines.push(match state.after.runs {
         0 => "the reproduction rate of this plan was not measured".into(),
@@ -80,7 +79,7 @@ fn result_lines(outcome: &ShrinkResult) -> Vec<String> {
     let example = outcome.example.iter();
     lines.extend(example.map(|run| format!("example of a failed run: {}", run.root().display())));
     lines.extend(state.unreported.iter().map(|violation| {
-        format!("the example's report shows an earlier violation, and not this one: {violation}")
+        format!("the example's report shows another violation, and not this one: {violation}")
     }));
     lines
 }

@@ -7,15 +7,17 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow};
 use serde::{Deserialize, Serialize};
+use squall_checker::check::kinds::normalize_message;
 use squall_checker::escape::printable;
 
 use super::{PlanReduction, ShrinkHint};
+use crate::campaign::TargetFailure;
 use crate::codec;
 use crate::exit::usage;
 use crate::plan::RunPlan;
 use crate::report::formatting::{confidence_interval, plural};
 use crate::results::RunDirectory;
-use crate::results::group::{normalize_message, stable_group_id};
+use crate::results::failure_key::{self, FailureKey};
 use crate::results::saved_verdict::read_witness_summary;
 use crate::results::symptom::Symptom;
 use crate::statistics::wilson_interval;
@@ -47,6 +49,9 @@ impl ReproductionRate {
 /// The occurrences of a different violation that was found while shrinking.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct UnrelatedViolationRecord {
+    /// Earlier releases stored only its name.
+    #[serde(default)]
+    pub(crate) key: Option<FailureKey>,
     /// Number of runs that had this violation.
     pub(crate) seen: u32,
     /// Directory of the first such run, relative to the shrink directory.
@@ -59,9 +64,13 @@ pub(crate) struct ShrinkState {
     pub(crate) squall_shrink: u32,
     /// Name of the run being shrunk.
     pub(crate) run: String,
-    /// Name of the failure group to reproduce.
-    pub(crate) wanted: String,
-    /// The argument of `--symptom`, which a resumed shrink keeps.
+    /// The failure to reproduce, without its symptom.
+    #[serde(flatten, with = "failure_key::as_wanted")]
+    pub(crate) wanted: FailureKey,
+    /// Whether the user named the failure.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_named: bool,
+    /// The symptom that the user named.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) symptom: Option<Symptom>,
     /// Describes the target violation in the example run, if its report shows another violation.
@@ -100,11 +109,18 @@ pub(crate) fn read_progress(root: &Path) -> Option<(ShrinkState, RunPlan)> {
     Some((state, plan))
 }
 
-/// Returns the failure group that an earlier shrink in `shrink_dir` tried to reproduce, if any.
-pub(crate) fn read_target_failure_group(shrink_dir: &Path) -> Option<String> {
+/// Returns the failure that an earlier shrink in `shrink_dir` tried to reproduce, if any.
+pub(crate) fn read_target(shrink_dir: &Path) -> Option<TargetFailure> {
     let state: ShrinkState =
         codec::from_json(&codec::read_file(shrink_dir.join(STATE)).ok()?).ok()?;
-    Some(state.wanted)
+    Some(state.target())
+}
+
+impl ShrinkState {
+    pub(crate) fn target(&self) -> TargetFailure {
+        let key = self.wanted.with_symptom(self.symptom.clone().unwrap_or_default());
+        TargetFailure { key, is_named: self.is_named || self.symptom.is_some() }
+    }
 }
 
 impl ShrinkStore {
@@ -112,24 +128,28 @@ impl ShrinkStore {
     /// before.
     ///
     /// # Errors
-    /// Fails if the directory belongs to a different run or cannot be written.
+    /// Fails if the directory belongs to a different run or failure, or cannot be written.
     pub(crate) fn open(
         root: &Path,
         run: &str,
-        target_group: &str,
+        target: &TargetFailure,
     ) -> Result<(ShrinkStore, Option<RunPlan>)> {
         fs::create_dir_all(root).with_context(|| format!("cannot create {}", root.display()))?;
         let new = ShrinkState {
             squall_shrink: 1,
             run: run.to_owned(),
-            wanted: target_group.to_owned(),
+            wanted: target.key.with_symptom(Symptom::default()),
+            is_named: target.is_named,
+            symptom: Some(target.key.symptom.clone())
+                .filter(|it| target.is_named && !it.is_empty()),
             ..ShrinkState::default()
         };
         let mut store = ShrinkStore { root: root.to_owned(), state: new };
         let Ok(text) = codec::read_file(root.join(STATE)) else { return Ok((store, None)) };
         let saved: ShrinkState = codec::from_json(&text)
             .map_err(|error| usage(format!("{}: {error}", root.join(STATE).display()), ""))?;
-        if saved.run != run || stable_group_id(&saved.wanted) != stable_group_id(target_group) {
+        if saved.run != run || !saved.wanted.in_system_of(&target.key).is_same(&store.state.wanted)
+        {
             return Err(usage(
                 format!(
                     "{} already contains the shrinking results of a different run: {}",
@@ -139,27 +159,19 @@ impl ShrinkStore {
                 "choose another directory with `--to DIR`",
             ));
         }
-        let plan = codec::read_file(store.plan_path()).ok();
-        let plan = plan.map(|text| RunPlan::from_toml(&text)).transpose();
-        let plan = plan.map_err(|error| anyhow!("{}: {error}", store.plan_path().display()))?;
-        store.state = saved;
-        Ok((store, plan))
-    }
-
-    /// Records the argument of `--symptom`.
-    ///
-    /// # Errors
-    /// A usage error if the saved progress was made with another argument.
-    pub(crate) fn set_symptom(&mut self, symptom: Option<Symptom>) -> Result<()> {
-        if self.state.before.hits > 0 && self.state.symptom != symptom {
-            let dir = self.root.display();
+        if saved.before.hits > 0 && saved.symptom != store.state.symptom {
+            let dir = root.display();
             return Err(usage(
                 format!("{dir} already contains the shrinking results for a different symptom"),
                 "choose another directory with `--to DIR`",
             ));
         }
-        self.state.symptom = symptom;
-        Ok(())
+        let plan = codec::read_file(store.plan_path()).ok();
+        let plan = plan.map(|text| RunPlan::from_toml(&text)).transpose();
+        let plan = plan.map_err(|error| anyhow!("{}: {error}", store.plan_path().display()))?;
+        store.state =
+            ShrinkState { symptom: store.state.symptom, is_named: target.is_named, ..saved };
+        Ok((store, plan))
     }
 
     /// Returns the path of the smallest plan.
@@ -245,7 +257,7 @@ impl ShrinkStore {
             _ => format!("# Reproduced in {}.\n", after.describe()),
         };
         // Escape the text, since it comes from a run and a newline would end the TOML comment.
-        let wanted = printable(wanted, 300);
+        let wanted = printable(&wanted.to_string(), 300);
         let text = format!("# {wanted}\n{rate}# Minimized from {run}.\n\n{}", plan.to_toml());
         write_atomically(&self.plan_path(), &text)
     }
@@ -254,12 +266,12 @@ impl ShrinkStore {
     /// run. Returns whether this is its first occurrence.
     pub(crate) fn record_unrelated_violation(
         &mut self,
-        failure_group: &str,
+        key: &FailureKey,
         dir: Option<&RunDirectory>,
     ) -> Result<bool> {
         let number = self.state.others.len() + 1;
-        let other = self.state.others.entry(failure_group.to_owned()).or_default();
-        other.seen += 1;
+        let other = self.state.others.entry(key.to_string()).or_default();
+        (other.key, other.seen) = (Some(key.clone()), other.seen + 1);
         let is_new = other.seen == 1;
         if let (true, Some(dir)) = (is_new, dir) {
             let name = format!("{OTHERS}/{number}");

@@ -15,6 +15,7 @@ use super::location::{FileSizeAndMtime, campaign_timestamps_s, file_stamps, find
 use super::summary::CampaignSummaryFile;
 use crate::campaign::JobAccount;
 use crate::campaign::fuzz::read_shards;
+use crate::campaign::fuzz::triage::TriageFile;
 use crate::exit::usage;
 use crate::report::formatting::plural;
 use crate::report::stdout;
@@ -38,6 +39,8 @@ pub(crate) struct CampaignArchive {
     stamps: Vec<Vec<FileSizeAndMtime>>,
     /// Whether the cache file is out of date.
     has_changed: bool,
+    /// Identifies the triage file with which the campaigns were read.
+    triage_hash: String,
 }
 
 /// The contents of `nights.json` as written, including the trends for use by other tools.
@@ -47,6 +50,7 @@ struct TrendCacheOutput<'a> {
     account: Option<&'a JobAccount>,
     version: &'a str,
     root: &'a Path,
+    triage_hash: &'a str,
     history: &'a FailureTrends,
     nights: Vec<CachedDigest<&'a CampaignDigest>>,
 }
@@ -59,6 +63,7 @@ struct LoadedTrendCache {
     /// The directory as the user typed it, which is part of the cached commands. The caches of
     /// earlier releases lack it, and are rebuilt.
     root: PathBuf,
+    triage_hash: String,
     nights: Vec<CachedDigest<CampaignDigest>>,
 }
 
@@ -75,13 +80,24 @@ impl CampaignArchive {
     /// # Errors
     /// Fails if a campaign is unreadable or was written by a later release.
     pub(crate) fn load(root: &Path) -> Result<Option<CampaignArchive>> {
+        CampaignArchive::load_triaged(root, &TriageFile::default())
+    }
+
+    /// Like [`CampaignArchive::load`], with the violations that accompany what `triage` accepts.
+    pub(crate) fn load_triaged(
+        root: &Path,
+        triage: &TriageFile,
+    ) -> Result<Option<CampaignArchive>> {
+        let triage_hash = crate::hash::sha256_hex(crate::codec::to_toml(triage));
         let locations = find_campaigns(root, true)?;
         if locations.is_empty() {
             return Ok(None);
         }
         let cached = read_cache(&root.join(CACHE_FILE))?;
         let cached = cached
-            .filter(|it| it.root == root && it.version == crate::build::ID)
+            .filter(|it| {
+                it.root == root && it.version == crate::build::ID && it.triage_hash == triage_hash
+            })
             .into_iter()
             .flat_map(|it| it.nights);
         let mut cached: BTreeMap<String, CachedDigest<CampaignDigest>> = cached
@@ -93,6 +109,7 @@ impl CampaignArchive {
             campaigns: Vec::new(),
             stamps: Vec::new(),
             has_changed: false,
+            triage_hash: triage_hash.clone(),
         };
         let mut open = Vec::new();
         for (location, at_s) in locations.iter().zip(times) {
@@ -123,7 +140,9 @@ impl CampaignArchive {
                     .map(|summary| summary.into_digest(root, &location.shard_dirs[0])),
                 false => {
                     let dirs = &location.shard_dirs;
-                    CampaignDigest::from_records(root, dirs, &read_shards(dirs)?)
+                    let mut records = read_shards(dirs)?;
+                    records.reveal_violations(triage);
+                    CampaignDigest::from_records(root, dirs, &records)
                 }
             };
             if let Some(digest) = digest {
@@ -163,6 +182,7 @@ impl CampaignArchive {
                 version: crate::build::ID,
                 account: self.campaigns.last().map(|it| &it.account),
                 root: &self.root,
+                triage_hash: &self.triage_hash,
                 history: trends,
                 nights,
             },

@@ -10,15 +10,14 @@ use squall_checker::verdict::Verdict;
 use crate::campaign::JobAccount;
 use crate::campaign::fuzz::triage::TriageFile;
 use crate::campaign::fuzz::{
-    BatchPurpose, BatchRecord, CampaignManifest, CampaignRecords, CampaignResult, FailureGroup,
-    RunPurpose, RunRecord, report, system_name, with_settings,
+    BatchPurpose, BatchRecord, CampaignManifest, CampaignRecords, CampaignResult, EarlierNames,
+    FailureGroup, RunPurpose, RunRecord, key_for_triage, report,
 };
 use crate::options::plan::is_cluster_file;
 use crate::report::formatting::plural;
-use crate::results::coverage;
-use crate::results::group::stable_group_id;
-use crate::results::identity::may_be_same_failure;
+use crate::results::failure_key::{self, FailureKey, with_settings};
 use crate::results::symptom::{FaultNeed, Symptom};
+use crate::systems::identity::system_identity;
 
 /// The summary of a campaign that trend analysis needs.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -43,18 +42,18 @@ pub(crate) struct CampaignDigest {
     /// Run counts by system name.
     pub(crate) tested: BTreeMap<String, SystemRunCounts>,
     pub(crate) found: Vec<ObservedFailure>,
-    /// For each failure, identified by its hash, the number of runs that tried to reproduce it but
-    /// passed.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) clean_again: BTreeMap<String, u32>,
-    /// IDs of failures that may have occurred under another's name, as a missing fsync does while a
+    /// The failure that a run tried to reproduce, for each such run that passed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) clean_again: Vec<FailureKey>,
+    /// The failures that may have occurred under another's name, as a missing fsync does while a
     /// plain crash loses writes too. The campaign is no evidence that they are fixed.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub(crate) masked: BTreeSet<String>,
+    pub(crate) masked: BTreeSet<FailureKey>,
     /// For each failure of the corpus, the clean runs that it still needed to be considered fixed: after
     /// the campaign, or before it if it recurred.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) clean_runs_to_go: Vec<(String, u32)>,
+    pub(crate) clean_runs_to_go: Vec<(FailureKey, u32)>,
+    pub(crate) earlier: EarlierNames,
 }
 
 /// The runs of one system in a campaign.
@@ -75,10 +74,10 @@ pub(crate) struct SystemRunCounts {
 /// A failure observed in one campaign.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct ObservedFailure {
-    /// Identity of the failure, independent of how a release words its message.
-    pub(crate) id: String,
-    /// The names under which this campaign reported the failure.
-    pub(crate) names: BTreeSet<String>,
+    #[serde(flatten, with = "failure_key::as_id")]
+    pub(crate) id: FailureKey,
+    /// The keys by which a triage file judges it: one for each failure that it has absorbed.
+    pub(crate) triage_keys: Vec<FailureKey>,
     /// One-sentence description of the failure.
     pub(crate) sentence: String,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
@@ -124,7 +123,7 @@ impl ObservedFailure {
 
     /// Adds the occurrences of `other`, which turned out to be the same failure.
     pub(super) fn absorb(&mut self, other: &ObservedFailure) {
-        self.names.extend(other.names.iter().cloned());
+        self.triage_keys.extend(other.triage_keys.iter().cloned());
         self.releases.extend(other.releases.iter().cloned());
         self.hits += other.hits;
         self.simulated += other.simulated;
@@ -156,18 +155,15 @@ impl CampaignDigest {
 
     /// Returns the campaign's own count of the clean runs that would confirm a fix of the failure `id`,
     /// if its corpus lists that.
-    pub(super) fn clean_runs_to_go_for(&self, id: &str) -> Option<u32> {
-        self.clean_runs_to_go
-            .iter()
-            .filter(|it| may_be_same_failure(&it.0, id))
-            .map(|it| it.1)
-            .max()
+    pub(super) fn clean_runs_to_go_for(&self, id: &FailureKey) -> Option<u32> {
+        self.clean_runs_to_go.iter().filter(|it| it.0.is_same(id)).map(|it| it.1).max()
     }
 
     /// Joins the failures that `triage` declares to be the same.
     pub(super) fn apply_triage(&mut self, triage: &TriageFile) {
+        let triage = triage.adapted_to(&self.earlier);
         for mut failure in std::mem::take(&mut self.found) {
-            failure.id = stable_group_id(triage.same_as(&failure.id).unwrap_or(&failure.id));
+            failure.id = triage.root(&failure.id).clone();
             match self.found.iter_mut().find(|it| it.id == failure.id) {
                 Some(same) => same.absorb(&failure),
                 None => self.found.push(failure),
@@ -178,7 +174,7 @@ impl CampaignDigest {
             // The fix of one is the fix of all.
             let same = all.iter().filter(|it| triage.joins(&it.0, name));
             *to_go = same.fold(*to_go, |least, it| least.min(it.1));
-            *name = triage.same_as(name).unwrap_or(name).to_owned();
+            *name = triage.root(name).clone();
         }
     }
 
@@ -205,26 +201,27 @@ impl CampaignDigest {
             with: options_without_program(&manifest.with),
             tested: BTreeMap::new(),
             found: Vec::new(),
-            clean_again: BTreeMap::new(),
+            clean_again: Vec::new(),
             masked: BTreeSet::new(),
             clean_runs_to_go: Vec::new(),
+            earlier: lines.earlier.clone(),
         };
-        for known in lines.known.iter().flatten() {
+        for known in lines.known.iter().flatten().filter(|it| !it.untested) {
             let open =
-                result.not_seen.iter().find(|it| it.known.name == known.name).map(|it| it.to_go);
-            let fixed = result.fixed.contains(&known.name).then_some(0);
-            let to_go = open.or(fixed).unwrap_or(known.clean_runs_remaining());
-            digest.clean_runs_to_go.push((known.name.clone(), to_go));
+                result.not_seen.iter().find(|it| it.known.key == known.key).map(|it| it.to_go);
+            let is_fixed = result.fixed.iter().any(|it| it.key == known.key);
+            let to_go = open.or(is_fixed.then_some(0)).unwrap_or(known.clean_runs_remaining());
+            digest.clean_runs_to_go.push((known.key.clone(), to_go));
         }
-        let names = SystemNames::from_records(lines);
         for record in lines.records.values() {
-            digest.add_run(record, manifest, &names, lines);
+            digest.add_run(record, manifest, lines);
         }
         for batch in lines.batches.values().filter(|batch| batch.task != BatchPurpose::Canary) {
             digest.add_batch(batch, manifest);
         }
         for group in &result.groups {
-            let failure = digest.failure_entry(&group.name);
+            let failure = digest.failure_entry(&group.key);
+            failure.triage_keys = vec![key_for_triage(&group.key, lines.records.values())];
             failure.sentence = group.summary();
             let example = FailureExample::from_group(root, group);
             if example.usefulness_sort_key() > failure.example.usefulness_sort_key() {
@@ -234,22 +231,19 @@ impl CampaignDigest {
         Some(digest)
     }
 
-    pub(super) fn failure_entry(&mut self, name: &str) -> &mut ObservedFailure {
-        let id = stable_group_id(name);
-        let index = self.found.iter().position(|failure| failure.id == id).unwrap_or_else(|| {
-            self.found.push(ObservedFailure { id, ..ObservedFailure::default() });
+    pub(super) fn failure_entry(&mut self, id: &FailureKey) -> &mut ObservedFailure {
+        let index = self.found.iter().position(|failure| failure.id == *id).unwrap_or_else(|| {
+            let (id, triage_keys) = (id.clone(), vec![id.clone()]);
+            self.found.push(ObservedFailure { id, triage_keys, ..ObservedFailure::default() });
             self.found.len() - 1
         });
-        let failure = &mut self.found[index];
-        failure.names.insert(name.to_owned());
-        failure
+        &mut self.found[index]
     }
 
     fn add_run(
         &mut self,
         record: &RunRecord,
         manifest: &CampaignManifest,
-        names: &SystemNames<'_>,
         records: &CampaignRecords,
     ) {
         if record.why == RunPurpose::Canary {
@@ -258,26 +252,25 @@ impl CampaignDigest {
         let release = describe_tested_version(record, manifest);
         let is_valid = record.verdict == Some(Verdict::Valid);
         if record.why == RunPurpose::Search {
-            let tested = self.tested.entry(names.name_for_run(record)).or_default();
+            let system = system_identity(record.system(), &manifest.systems);
+            let tested = self.tested.entry(with_settings(&system, &record.settings)).or_default();
             tested.releases.extend(release.clone());
             tested.valid += u32::from(is_valid && record.counts_towards_rates());
         }
-        let further = record.further_failures();
-        for failure in further.iter().chain([record]) {
-            self.add_failure(failure, release.as_ref());
+        for key in BTreeSet::from_iter(record.failures()) {
+            self.add_failure(record, key, release.as_ref());
         }
-        if is_valid && let Some(hash) = hash_of_failure_to_reproduce(record, records) {
-            *self.clean_again.entry(hash).or_default() += 1;
-        }
+        self.clean_again.extend(is_valid.then(|| failure_to_reproduce(record, records)).flatten());
     }
 
-    fn add_failure(&mut self, record: &RunRecord, release: Option<&String>) {
-        let Some(name) = &record.group else { return };
-        let failure = self.failure_entry(name);
+    fn add_failure(&mut self, record: &RunRecord, key: &FailureKey, release: Option<&String>) {
+        let failure = self.failure_entry(key);
         failure.releases.extend(release.cloned());
         failure.hits += u32::from(record.counts_towards_rates());
         failure.again += u32::from(!record.counts_towards_rates());
-        let Some(observed) = record.symptoms.first().map(|it| &it.symptom) else {
+        let Some(observed) =
+            record.violation_of(key).map(|it| &it.key.symptom).filter(|it| !it.is_empty())
+        else {
             let had_faults = !record.coverage.faults.is_empty();
             failure.add_preceding_faults(record.coverage.scene.iter());
             if record.coverage.scene.is_empty() {
@@ -289,7 +282,7 @@ impl CampaignDigest {
         };
         if observed.needs.first().is_some_and(|need| *need != FaultNeed::Nothing) {
             let likely = Symptom { needs: observed.needs[..1].to_vec(), ..observed.clone() };
-            self.masked.insert(stable_group_id(&likely.append_to(Symptom::split_name(name).0)));
+            self.masked.insert(key.with_symptom(likely));
         }
     }
 
@@ -300,11 +293,9 @@ impl CampaignDigest {
             tested.releases.insert(format!("{system} {}", manifest.version));
             tested.simulated += u32::from(counts.valid * 2 > counts.n_runs());
         }
-        let names: BTreeSet<&str> = batch.hits.iter().map(|hit| hit.group.as_str()).collect();
-        for name in names {
-            let system = name.split(": ").next().unwrap_or_default().to_owned();
-            let failure = self.failure_entry(name);
-            failure.releases.insert(format!("{system} {}", manifest.version));
+        for key in BTreeSet::from_iter(batch.hits.iter().map(|hit| &hit.group)) {
+            let failure = self.failure_entry(key);
+            failure.releases.insert(format!("{} {}", key.system, manifest.version));
             failure.simulated += u32::from(is_sample);
         }
     }
@@ -330,32 +321,6 @@ impl FailureExample {
         let (came, tried) = self.came;
         let percent = (came * 100).checked_div(tried).unwrap_or(0);
         (self.plan.is_some(), self.run.is_some(), percent, !self.command.is_empty())
-    }
-}
-
-/// Maps a system's command-line argument, such as a cluster file's path, to the system's name in
-/// failure reports. The cluster file cannot always be opened to find the name, since its path may
-/// be relative to another directory.
-struct SystemNames<'a>(BTreeMap<&'a str, String>);
-
-impl<'a> SystemNames<'a> {
-    fn from_records(records: &'a CampaignRecords) -> SystemNames<'a> {
-        let runs = || records.records.values();
-        let by_release = runs().filter(|run| !run.release.is_empty());
-        let by_release =
-            by_release.map(|run| (run.system(), system_name(run.system(), &run.release)));
-        let by_failure = runs().filter_map(|run| {
-            let name = run.group.as_deref()?.split(": ").next()?;
-            Some((run.system(), name.strip_suffix(&with_settings("", &run.settings))?.to_owned()))
-        });
-        // The name in a failure is certain, so it replaces the other.
-        SystemNames(by_release.chain(by_failure).collect())
-    }
-
-    fn name_for_run(&self, record: &RunRecord) -> String {
-        let system = record.system();
-        let name = self.0.get(system).cloned().unwrap_or_else(|| system_name(system, ""));
-        with_settings(&name, &record.settings)
     }
 }
 
@@ -391,24 +356,27 @@ fn describe_tested_version(record: &RunRecord, manifest: &CampaignManifest) -> O
     }
 }
 
-/// Returns the hash of the failure that a run tried to reproduce, if any.
-fn hash_of_failure_to_reproduce(record: &RunRecord, records: &CampaignRecords) -> Option<String> {
+/// Returns the failure that a run tried to reproduce, if any.
+fn failure_to_reproduce(record: &RunRecord, records: &CampaignRecords) -> Option<FailureKey> {
     match record.why {
         RunPurpose::Corpus => {
             let plan = record.plan_file()?;
-            // A failure may have got its symptom after its plan was saved.
-            let known = records.known.iter().flatten().find(|known| known.has_plan_file(&plan));
-            if let Some(known) = known.filter(|it| Symptom::split_name(&it.name).1.is_some()) {
-                return Some(coverage::short_hash(&known.name));
-            }
-            let file = plan.file_name()?.to_str()?;
-            file.strip_prefix("failed-")?.split('-').next().map(str::to_owned)
+            Some(
+                records
+                    .known
+                    .iter()
+                    .flatten()
+                    .find(|known| known.has_plan_file(&plan))?
+                    .key
+                    .clone(),
+            )
         }
         RunPurpose::Again => {
-            let mut all = records.records.values().filter(|first| first.number == record.number);
-            let first =
-                all.find(|first| first.why.is_search_or_corpus() && first.group.is_some())?;
-            first.group.as_deref().map(coverage::short_hash)
+            let all = records.records.values().filter(|first| first.number == record.number);
+            all.filter(|first| first.why.is_search_or_corpus())
+                .flat_map(RunRecord::failures)
+                .next()
+                .cloned()
         }
         _ => None,
     }

@@ -10,8 +10,7 @@ use super::absence::FailureEpisode;
 use super::digest::{CampaignDigest, FailureExample, ObservedFailure, SystemRunCounts};
 use super::registry::FailureRegistry;
 use crate::campaign::fuzz::triage::TriageFile;
-use crate::results::coverage;
-use crate::results::identity::may_be_same_failure;
+use crate::results::failure_key::{self, FailureKey};
 use crate::statistics::wilson_interval;
 
 /// The status of a failure after the latest campaign, ordered from most to least urgent.
@@ -73,7 +72,8 @@ pub(crate) struct CampaignHitRate {
 /// The history of one failure over all campaigns.
 #[derive(Debug, Clone, Serialize)]
 pub(crate) struct FailureTrend {
-    pub(crate) id: String,
+    #[serde(flatten, with = "failure_key::as_id")]
+    pub(crate) id: FailureKey,
     pub(crate) state: FailureStatus,
     /// One-sentence description of the failure.
     pub(crate) sentence: String,
@@ -106,9 +106,12 @@ pub(crate) struct FailureTrend {
     /// The extra `squall run` options of each campaign that hit the failure.
     #[serde(skip)]
     with: BTreeSet<Option<String>>,
-    /// Hashes that identify the failure in the file names of corpus plans.
+    /// See [`ObservedFailure::triage_keys`]; those of its latest occurrence.
     #[serde(skip)]
-    hashes: BTreeSet<String>,
+    triage_keys: Vec<FailureKey>,
+    /// Why the entries of the triage file for its rule do not apply.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) not_accepted_because: Vec<String>,
 }
 
 /// The trends of all failures in a campaign archive.
@@ -116,6 +119,9 @@ pub(crate) struct FailureTrend {
 pub(crate) struct FailureTrends {
     /// Failures sorted by status, with new ones first.
     pub(crate) failures: Vec<FailureTrend>,
+    /// The entries of the triage file that apply to none of the failures that are left.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) unused_triage_entries: Vec<String>,
 }
 
 impl FailureTrends {
@@ -152,7 +158,7 @@ impl FailureTrends {
                 |it: &FailureTrend| (it.state, std::cmp::Reverse((it.last.night, it.rate.0)));
             rank(one).cmp(&rank(other)).then_with(|| one.id.cmp(&other.id))
         });
-        FailureTrends { failures }
+        FailureTrends { failures, unused_triage_entries: Vec::new() }
     }
 
     /// Computes the trends with the decisions of a `triage` file.
@@ -161,11 +167,23 @@ impl FailureTrends {
         campaigns.iter_mut().for_each(|campaign| campaign.apply_triage(triage));
         let mut trends = FailureTrends::from_campaigns(&campaigns);
         let latest_s = campaigns.last().map_or(0, |latest| latest.at_s);
+        let mut unused = triage.unused_entries(&[]);
         for failure in trends.failures.iter_mut().filter(|it| it.state != FailureStatus::Gone) {
-            let times_s = (failure.came_back_s(&campaigns), latest_s);
-            failure.accepted =
-                triage.acceptance(&failure.id, &|_| true, times_s).map(str::to_owned);
+            // The failure is judged as the campaign that last had it judged it.
+            let triage = triage.adapted_to(&campaigns[failure.last.night].earlier);
+            let (times_s, keys) =
+                ((failure.came_back_s(&campaigns), latest_s), &failure.triage_keys);
+            match keys.iter().find(|key| triage.acceptance(key, times_s).is_none()) {
+                Some(open) => failure.not_accepted_because = triage.explain_refusal(open),
+                None => {
+                    failure.accepted =
+                        keys.iter().find_map(|it| triage.acceptance(it, times_s)).map(str::to_owned)
+                }
+            }
+            let still_unused = triage.unused_entries(keys);
+            unused.retain(|it| still_unused.contains(it));
         }
+        trends.unused_triage_entries = unused;
         trends
     }
 
@@ -183,7 +201,7 @@ impl FailureTrend {
             ..AffectedCampaign::default()
         };
         FailureTrend {
-            id: String::new(),
+            id: FailureKey::default(),
             state: FailureStatus::New,
             sentence: String::new(),
             first: occurrence.clone(),
@@ -199,7 +217,8 @@ impl FailureTrend {
             accepted: None,
             life: FailureEpisode::default(),
             with: BTreeSet::new(),
-            hashes: BTreeSet::new(),
+            triage_keys: Vec::new(),
+            not_accepted_because: Vec::new(),
         }
     }
 
@@ -209,8 +228,8 @@ impl FailureTrend {
     }
 
     /// Returns the name of the system in which the failure occurs.
-    pub(crate) fn system(&self) -> &str {
-        self.id.split(": ").next().unwrap_or_default()
+    pub(crate) fn system(&self) -> String {
+        self.id.system_with_settings()
     }
 
     fn record_occurrence(
@@ -239,7 +258,7 @@ impl FailureTrend {
         self.life
             .simulated
             .record_campaign_with_failure(observed.simulated, simulated.max(observed.simulated));
-        self.hashes.extend(observed.names.iter().map(|name| coverage::short_hash(name)));
+        self.triage_keys.clone_from(&observed.triage_keys);
         self.life.repeated.record_campaign_with_failure(
             observed.again,
             observed.again + self.n_passing_reruns(campaign),
@@ -274,7 +293,7 @@ impl FailureTrend {
         let is_like_before = campaign.with.is_none()
             || self.with.contains(&None)
             || self.with.contains(&campaign.options());
-        let is_masked = campaign.masked.iter().any(|id| may_be_same_failure(id, &self.id));
+        let is_masked = campaign.masked.iter().any(|id| id.is_same(&self.id));
         if is_like_before && !is_masked {
             let SystemRunCounts { valid, simulated, .. } =
                 self.run_counts_of_affected_system(campaign);
@@ -294,16 +313,16 @@ impl FailureTrend {
     }
 
     fn run_counts_of_affected_system(&self, campaign: &CampaignDigest) -> SystemRunCounts {
-        campaign.tested.get(self.system()).cloned().unwrap_or_default()
+        campaign.tested.get(&self.system()).cloned().unwrap_or_default()
     }
 
     fn n_passing_reruns(&self, campaign: &CampaignDigest) -> u32 {
-        self.hashes.iter().filter_map(|hash| campaign.clean_again.get(hash)).sum()
+        campaign.clean_again.iter().filter(|it| it.is_same(&self.id)).count() as u32
     }
 
     /// Sets the status, remaining clean runs and rate interval as of the latest campaign.
     fn classify(&mut self, campaigns: &[CampaignDigest]) {
-        let tests = |campaign: &CampaignDigest| campaign.tested.contains_key(self.system());
+        let tests = |campaign: &CampaignDigest| campaign.tested.contains_key(&self.system());
         let last = campaigns.iter().rposition(tests).unwrap_or(campaigns.len() - 1);
         let is_seen = self.last.night >= last;
         self.campaigns_since =

@@ -221,7 +221,7 @@ fn a_failure_of_an_earlier_release_continues_with_a_symptom_and_hides_no_other()
     assert_eq!(news(3, &runs_with(Some(LOST))), [Some(false)]);
     assert_eq!(news(4, &runs_with(Some("lost update; needs a crash"))), [Some(true)]);
     let failures = trends(root.path()).failures;
-    let lost = failures.iter().find(|it| it.id.ends_with("[lost write]")).unwrap();
+    let lost = failures.iter().find(|it| it.id.to_string().ends_with("[lost write]")).unwrap();
     assert_eq!((failures.len(), lost.first.night, lost.last.night), (3, 0, 2));
 }
 

@@ -8,6 +8,8 @@ use std::path::Path;
 
 use anyhow::Result;
 
+use crate::results::failure_key::FailureKey;
+
 mod absence;
 mod archive;
 mod digest;
@@ -32,7 +34,7 @@ pub(crate) use self::prior_failures::PriorFailures;
 pub(crate) use self::text::render_text;
 
 /// Returns the failures of the campaigns in `root` that came back after a fix, with the time.
-pub(crate) fn find_returned_failures(root: &Path) -> Vec<(String, u64)> {
+pub(crate) fn find_returned_failures(root: &Path) -> Vec<(FailureKey, u64)> {
     let Ok(Some(archive)) = CampaignArchive::load(root) else { return Vec::new() };
     let failures = FailureTrends::from_campaigns(&archive.campaigns).failures.into_iter();
     failures.filter_map(|it| Some((it.id.clone(), it.came_back_s(&archive.campaigns)?))).collect()

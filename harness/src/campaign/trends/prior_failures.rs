@@ -1,6 +1,6 @@
 //! Finds out which failures of a campaign are new, so that its report can list them first.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -12,14 +12,14 @@ use super::registry::FailureRegistry;
 use super::summary::CampaignSummaryFile;
 use crate::campaign::fuzz::known::KnownFailure;
 use crate::campaign::fuzz::{read_failed_runs, read_manifest};
-use crate::results::group::stable_group_id;
+use crate::results::failure_key::FailureKey;
 
 /// The failures of a campaign that the corpus listed, or that earlier campaigns in sibling
 /// directories had found.
 #[derive(Debug, Default)]
 pub(crate) struct PriorFailures {
-    ids: BTreeSet<String>,
-    /// The corpus's failures, of which the oldest releases stored only a hash.
+    /// For each failure of the campaign, whether it was known.
+    is_known: BTreeMap<FailureKey, bool>,
     known: Vec<KnownFailure>,
     /// Whether a sibling directory holds an earlier campaign.
     pub(crate) has_earlier_campaigns: bool,
@@ -41,18 +41,21 @@ impl PriorFailures {
         for digest in earlier.iter().filter(|_| !found.is_empty()).filter_map(read_failures) {
             registry.add_campaign(&digest.found);
         }
-        known.iter().for_each(|known| registry.add_unless_covered(stable_group_id(&known.name)));
+        known.iter().for_each(|known| registry.add_unless_covered(known.key.clone()));
         let n_prior = registry.len();
         let indices = registry.add_campaign(&found);
-        let prior = found.into_iter().zip(indices).filter(|(_, index)| *index < n_prior);
-        let ids = prior.map(|(failure, _)| failure.id).collect();
-        Some(PriorFailures { ids, known, has_earlier_campaigns })
+        let is_known =
+            found.into_iter().zip(indices).map(|(it, index)| (it.id, index < n_prior)).collect();
+        Some(PriorFailures { is_known, known, has_earlier_campaigns })
     }
 
-    /// Returns whether the campaign's failure `name` was already known, even in other words.
-    pub(crate) fn contains(&self, name: &str) -> bool {
-        self.ids.contains(&stable_group_id(name))
-            || self.known.iter().any(|known| known.has_name(name))
+    /// Returns whether the campaign's failure `key` was already known.
+    pub(crate) fn contains(&self, key: &FailureKey) -> bool {
+        // A triage file may have joined or revealed it.
+        self.is_known
+            .get(key)
+            .copied()
+            .unwrap_or_else(|| self.known.iter().any(|it| it.key.is_same(key)))
     }
 }
 

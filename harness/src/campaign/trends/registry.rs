@@ -7,8 +7,8 @@
 use std::collections::BTreeSet;
 
 use super::digest::ObservedFailure;
-use crate::results::identity::common_failure_id;
-use crate::results::symptom::{FaultNeed, Symptom};
+use crate::results::failure_key::FailureKey;
+use crate::results::symptom::FaultNeed;
 
 /// The distinct failures of the campaigns so far, in order of first appearance.
 #[derive(Debug, Clone, Default)]
@@ -18,7 +18,7 @@ pub(super) struct FailureRegistry {
 
 #[derive(Debug, Clone)]
 struct RegisteredFailure {
-    id: String,
+    id: FailureKey,
     /// See [`ObservedFailure::preceding_faults`]; the union over all campaigns.
     preceding_faults: Option<BTreeSet<FaultNeed>>,
 }
@@ -28,7 +28,7 @@ impl FailureRegistry {
         self.entries.len()
     }
 
-    pub(super) fn id(&self, index: usize) -> &str {
+    pub(super) fn id(&self, index: usize) -> &FailureKey {
         &self.entries[index].id
     }
 
@@ -62,22 +62,19 @@ impl FailureRegistry {
     }
 
     /// Adds a failure that a corpus lists, unless a campaign has described it already.
-    pub(super) fn add_unless_covered(&mut self, id: String) {
-        if self.entries.iter().all(|known| common_failure_id(&known.id, &id).is_none()) {
+    pub(super) fn add_unless_covered(&mut self, id: FailureKey) {
+        if self.entries.iter().all(|known| !known.id.is_same(&id)) {
             self.entries.push(RegisteredFailure { id, preceding_faults: None });
         }
     }
 
     fn narrow_fitting_entry(&mut self, observed: &ObservedFailure, limit: usize) -> Option<usize> {
-        let needs = Symptom::split_name(&observed.id)
-            .1
-            .map(|symptom| symptom.needs)
-            .filter(|it| !it.is_empty());
+        let needs = Some(&observed.id.symptom.needs).filter(|it| !it.is_empty());
         let fit = |(index, known): (usize, &RegisteredFailure)| {
-            let faults = known.preceding_faults.as_ref().zip(needs.as_ref());
+            let faults = known.preceding_faults.as_ref().zip(needs);
             let is_plausible =
                 faults.is_none_or(|(faults, needs)| needs.iter().any(|it| faults.contains(it)));
-            Some((index, common_failure_id(&known.id, &observed.id).filter(|_| is_plausible)?))
+            Some((index, known.id.common(&observed.id).filter(|_| is_plausible)?))
         };
         let (index, id) = self.entries[..limit].iter().enumerate().find_map(fit)?;
         self.entries[index].id = id;

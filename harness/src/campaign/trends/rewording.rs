@@ -21,9 +21,9 @@ fn current_failure_name() -> String {
     let run = "quorum --r 1 --w 1 --no-write-back --nodes 3 --time 2s --rate 200 --seed";
     let found = (1..10).find_map(|seed| {
         let args: Vec<String> = format!("{run} {seed}").split(' ').map(str::to_owned).collect();
-        explore::simulate_and_summarise(&plan_from_args(&args).unwrap()).group
+        explore::simulate_and_summarise(&plan_from_args(&args).unwrap()).keys.into_iter().next()
     });
-    found.expect("R=1 and W=1 are not linearizable")
+    found.expect("R=1 and W=1 are not linearizable").to_string()
 }
 
 /// Returns pairs of a stored name and a later name of the same failure.
@@ -106,7 +106,10 @@ fn a_failure_that_recurs_in_new_words_is_ongoing() {
         let root = tempfile::tempdir().unwrap();
         write_campaign(root.path(), 1, ("search", "--seed=1"), stored);
         let latest = write_campaign(root.path(), 2, ("search", "--seed=2"), &now);
-        assert!(PriorFailures::load(&[latest], None).unwrap().contains(&now), "{now}");
+        assert!(
+            PriorFailures::load(&[latest], None).unwrap().contains(&now.as_str().into()),
+            "{now}"
+        );
         let history = FailureTrends::from_campaigns(
             &CampaignArchive::load(root.path()).unwrap().unwrap().campaigns,
         );

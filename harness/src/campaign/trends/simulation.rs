@@ -27,9 +27,13 @@ impl SyntheticFailure {
         let names = match number % 3 {
             0 => ["n# committed entry #", "two leaders committed at #", "entry # differs"]
                 .map(|message| format!("store: trace T{number}: {message}")),
-            1 => ["ended by itself: panicked at", "panicked at", "was gone after a panic at"]
-                .map(|message| format!("store: crash: n# {message} src/log.rs:{number}:5")),
-            _ => ["SI is broken: lost update", "a lost update breaks SI", "lost update (P4)"]
+            1 => [
+                "node n# ended by itself at # s: exit status #, panicked at ",
+                "node n# exited unexpectedly at # s: exit status #, panicked at ",
+                "",
+            ]
+            .map(|message| format!("store: crash: {message}src/log.rs:{number}:5")),
+            _ => ["SI is broken: lost update", "SI is violated: lost update (P4)", "lost update"]
                 .map(|message| format!("store {number}: isolation: {message}")),
         };
         let mut is_there = [number < 4; N_CAMPAIGNS];
@@ -69,18 +73,13 @@ fn generate_campaign(
         };
         tested.entry(truth.system().to_owned()).or_default().valid = runs;
         if hits > 0 {
-            let name = &truth.names[number * 3 / N_CAMPAIGNS];
-            let id = crate::results::group::stable_group_id(name);
-            found.push(ObservedFailure {
-                id,
-                names: [name.clone()].into(),
-                hits,
-                ..ObservedFailure::default()
-            });
+            let id = truth.names[number * 3 / N_CAMPAIGNS].as_str().into();
+            found.push(ObservedFailure { id, hits, ..ObservedFailure::default() });
         }
     }
     CampaignDigest {
         clean_runs_to_go: Vec::new(),
+        earlier: Default::default(),
         account: Default::default(),
         doubt: None,
         folder: number.to_string(),
@@ -91,7 +90,7 @@ fn generate_campaign(
         with: None,
         tested,
         found,
-        clean_again: BTreeMap::new(),
+        clean_again: Vec::new(),
         masked: BTreeSet::new(),
     }
 }
@@ -131,16 +130,13 @@ fn simulate_plan(histories: u32, seed: u64) -> TrendAccuracy {
         let nights: Vec<CampaignDigest> =
             (0..N_CAMPAIGNS).map(|number| generate_campaign(number, &truths, rng)).collect();
         let history = FailureTrends::from_campaigns(&nights);
-        let ids: BTreeSet<&str> = history.failures.iter().map(|it| it.id.as_str()).collect();
+        let ids: BTreeSet<_> = history.failures.iter().map(|it| &it.id).collect();
         assert_eq!(ids.len(), history.failures.len());
         assert!(ids.len() <= N_FAILURES, "other words make no other failure: {ids:?}");
         let mut is_history_wrong = false;
         for failure in &history.failures {
             let is_it = |truth: &&SyntheticFailure| {
-                truth
-                    .names
-                    .iter()
-                    .any(|name| crate::results::group::stable_group_id(name) == failure.id)
+                truth.names.iter().any(|name| failure.id == name.as_str().into())
             };
             let truth = truths.iter().find(is_it).expect("each failure was made up");
             is_history_wrong |= was_wrongly_declared_gone(failure, truth);

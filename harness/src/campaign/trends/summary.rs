@@ -13,10 +13,12 @@ use squall_checker::verdict::Verdict;
 
 use super::digest::{CampaignDigest, FailureExample, relative_path};
 use crate::campaign::JobAccount;
-use crate::campaign::fuzz::{system_name, with_settings};
+use crate::campaign::fuzz::EarlierNames;
 use crate::codec;
 use crate::exit::usage;
 use crate::report::formatting::plural;
+use crate::results::failure_key::{self, FailureKey, with_settings};
+use crate::systems::identity::{DEFAULT_FILE, system_identity};
 
 /// File name of a campaign summary.
 pub(super) const SUMMARY: &str = "summary.json";
@@ -45,7 +47,8 @@ pub(super) struct CampaignSummaryFile {
 
 #[derive(Debug, Deserialize)]
 struct SummaryFailureEntry {
-    name: String,
+    #[serde(flatten, with = "failure_key::as_name")]
+    key: FailureKey,
     message: String,
     #[serde(default)]
     sentence: Option<String>,
@@ -132,7 +135,17 @@ impl CampaignSummaryFile {
         };
         let parts: Vec<JobAccount> = self.systems.iter().map(account_of).collect();
         let account = self.account.clone().unwrap_or_else(|| JobAccount::combine(&parts));
+        let systems: Vec<String> = self.systems.iter().map(|it| it.system.clone()).collect();
+        let identities: Vec<String> =
+            systems.iter().map(|it| system_identity(it, &systems)).collect();
+        let others = self
+            .groups
+            .iter()
+            .map(|it| it.key.system.clone())
+            .filter(|it| !identities.contains(it));
+        let checkouts = others.filter(|_| identities.iter().any(|it| it == DEFAULT_FILE)).collect();
         let mut digest = CampaignDigest {
+            earlier: EarlierNames { checkouts, ..EarlierNames::default() },
             doubt: self
                 .reason
                 .clone()
@@ -151,7 +164,7 @@ impl CampaignSummaryFile {
             clean_runs_to_go: Vec::new(),
         };
         for system in self.systems {
-            let name = system_name(&system.system, &system.release);
+            let name = system_identity(&system.system, &systems);
             let tested = digest.tested.entry(with_settings(&name, &system.settings));
             let tested = tested.or_default();
             // The path of a cluster file stands in for a release that is unknown.
@@ -162,9 +175,10 @@ impl CampaignSummaryFile {
             }
         }
         for group in self.groups {
-            let system = group.name.split(": ").next().unwrap_or_default();
-            let releases = digest.tested.get(system).map(|it| it.releases.clone());
-            let found = digest.failure_entry(&group.name);
+            let key = digest.earlier.adopt(&group.key);
+            let releases =
+                digest.tested.get(&key.system_with_settings()).map(|it| it.releases.clone());
+            let found = digest.failure_entry(&key);
             found.releases.extend(releases.unwrap_or_default());
             found.sentence = group.sentence.unwrap_or(group.message);
             found.hits += group.hits;

@@ -18,7 +18,7 @@ pub(crate) fn render_text(campaigns: &[CampaignDigest], trends: &FailureTrends) 
             text,
             "\n{:<10}  {}",
             failure.state.label().to_uppercase(),
-            escape_text(&failure.id)
+            escape_text(&failure.id.to_string())
         );
         let mut lines = vec![escape_text(&failure.sentence)];
         lines.extend(describe_trend(failure));
@@ -29,6 +29,9 @@ pub(crate) fn render_text(campaigns: &[CampaignDigest], trends: &FailureTrends) 
         if !failure.example.command.is_empty() {
             let _ = writeln!(text, "  reproduce: `{}`", escape_text(&failure.example.command));
         }
+    }
+    for entry in &trends.unused_triage_entries {
+        let _ = writeln!(text, "\nunused entry of the triage file: `{}`", escape_text(entry));
     }
     text
 }
@@ -76,6 +79,7 @@ pub(super) fn describe_doubt(campaigns: &[CampaignDigest]) -> Option<String> {
 pub(super) fn describe_trend(failure: &FailureTrend) -> Vec<String> {
     let mut facts =
         Vec::from_iter(failure.accepted.iter().map(|it| format!("accepted: {}", escape_text(it))));
+    facts.extend(failure.not_accepted_because.iter().map(|it| escape_text(it)));
     let (first, last) = (format_occurrence(&failure.first), format_occurrence(&failure.last));
     facts.push(match failure.first.night == failure.last.night {
         true => format!("seen on {first}"),

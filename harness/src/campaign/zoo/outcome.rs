@@ -134,6 +134,6 @@ mod tests {
     #[test]
     fn a_run_without_a_verdict_is_none() {
         let none = outcome_from_json("half a fi");
-        assert_eq!((none.verdict, none.last_error.as_str()), (None, "error: no namespace"));
+        assert_eq!((none.verdict, none.last_error.as_str()), (None, "no namespace"));
     }
 }

@@ -196,19 +196,25 @@ impl Planner {
         squall_nemeses::FAULTS.iter().filter(|it| file.cluster.claims_to_survive(it.name)).collect()
     }
 
-    /// Names the entries of `survives` that none of `plans` tests. `why` replaces the usual reason.
+    /// Names the entries of `survives` that none of `plans` tests, or that never `took_effect`. `why`
+    /// replaces the usual reason.
     pub(crate) fn describe_untested_claims(
         &self,
         plans: &[RunPlan],
         why: Option<&str>,
+        took_effect: &dyn Fn(&str) -> bool,
     ) -> Option<String> {
         let SystemPlan::ClusterFile(file) = &self.store else { return None };
         let has_episodes = plans.iter().any(RunPlan::has_episodes);
         let lists_kills =
             file.cluster.extensions().survives.iter().any(|it| it == CONCURRENT_KILLS);
-        let mut missing = self.survived_kinds();
-        missing.retain(|it| plans.iter().all(|plan| !plan.fault_kinds().contains(it.name)));
-        let (mut kinds, mut parts) = (Vec::new(), Vec::new());
+        let is_planned =
+            |it: &&FaultInfo| plans.iter().any(|plan| plan.fault_kinds().contains(it.name));
+        let (planned, missing): (Vec<&FaultInfo>, Vec<_>) =
+            self.survived_kinds().into_iter().partition(is_planned);
+        let idle = planned.iter().filter(|it| !took_effect(it.name));
+        let idle = idle.map(|it| format!("{} (took effect in no conclusive run)", it.name));
+        let (mut kinds, mut parts) = (Vec::new(), Vec::from_iter(idle));
         for info in missing {
             match omission_reason(info, &self.store, plans.first()?.deployment_features()) {
                 Some(why) => parts.push(format!("{} ({why})", info.name)),
@@ -241,7 +247,8 @@ impl Planner {
             self.warn_about_limited_rate();
             self.warn_about_short_faults(plan);
             let plans = self.first_plans(plan.seed, self.options.mode.runs.unwrap_or(1));
-            self.describe_untested_claims(&plans, None).inspect(|it| stdout::print_note(it));
+            self.describe_untested_claims(&plans, None, &|_| true)
+                .inspect(|it| stdout::print_note(it));
         }
     }
 

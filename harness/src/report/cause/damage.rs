@@ -142,12 +142,12 @@ impl HistoryDamage {
             .chain(self.stale_reads.iter().filter(is_news))
     }
 
-    /// Returns the total with which a report opens: that of the verdict's counterexample, unless
-    /// writes were lost. Stale reads do not introduce the proof of another anomaly.
+    /// Returns the total with which a report opens: that of the verdict's counterexample, or else
+    /// the worst. Stale reads do not introduce the proof of another anomaly.
     pub(in crate::report) fn lead(&self) -> Option<&DamageTotal> {
         let decisive = self.totals().find(|it| it.is_decisive());
         let is_worse = |it: &&DamageTotal| it.kind != DamageKind::StaleRead;
-        decisive.filter(is_worse).or(self.totals().find(is_worse)).or(decisive)
+        decisive.or(self.totals().find(is_worse))
     }
 
     /// Returns the totals other than the [lead](HistoryDamage::lead).
@@ -215,6 +215,18 @@ impl DamageTotal {
 
     pub(in crate::report) fn further_witness(&self) -> Option<&LinearizabilityWitness> {
         self.counterexample.as_ref()?.further.as_ref()
+    }
+
+    /// Describes the damage in a few words, such as `14 acknowledged writes lost`.
+    pub(super) fn headline(&self) -> String {
+        let least = if self.at_least { "at least " } else { "" };
+        let (noun, what) = match self.kind {
+            DamageKind::UnwrittenValue => ("read", " returned a value that no write had stored"),
+            DamageKind::LostWrite => ("acknowledged write", " lost"),
+            _ if self.windows.iter().any(DamageWindow::has_stale_read) => ("stale read", ""),
+            _ => ("outdated read", ", perhaps of lost writes"),
+        };
+        format!("{least}{}{what}", plural(self.count, noun))
     }
 
     pub(in crate::report) fn describe(&self) -> String {

@@ -1,11 +1,9 @@
 //! Explains a violation: it puts the checker's account of the damage into words, and finds the
 //! fault that is to blame.
-//!
-//! The explanation is kept apart from the findings, because campaigns group failures by the
-//! findings' messages.
 
 mod damage;
 mod fault;
+mod keys;
 mod requests;
 mod symptoms;
 mod takeovers;
@@ -27,10 +25,12 @@ use squall_checker::verdict::Verdict;
 
 pub(super) use self::damage::{DamageTotal, HistoryDamage};
 use self::fault::{FaultAttribution, RunFaults, ViolationSite};
+pub(crate) use self::keys::name_violations;
 pub(super) use self::requests::note_on_listings;
 pub(crate) use self::requests::{LISTING_EVENT, REDIRECT_EVENT};
 use super::violation_time::violation_span_ns;
 use super::witness::files::decisive_transactions;
+use crate::results::run_outcome::RunViolation;
 use crate::results::symptom::{RunSymptom, Symptom};
 
 /// A counterexample that is no missed write belongs to a window of wrong results that is this near.
@@ -65,6 +65,9 @@ pub(crate) struct ViolationDiagnosis {
     /// The symptoms by which campaigns tell failures apart.
     #[serde(skip)]
     pub(super) symptoms: Vec<RunSymptom>,
+    /// The distinct violations of a run.
+    #[serde(skip)]
+    pub(crate) violations: Vec<RunViolation>,
 }
 
 impl ViolationDiagnosis {
@@ -136,16 +139,11 @@ impl ViolationDiagnosis {
             .filter(|_| faults.are_recorded && is_in_history);
         let symptoms = symptoms.map(|(site, cause)| {
             let needs = symptoms::possible_needs(&faults, cause, site.found_ns);
-            let Some(_) = &result.witness else {
-                return vec![RunSymptom {
-                    symptom: Symptom { shapes: Vec::new(), needs },
-                    sentence: None,
-                }];
-            };
             let is_unwritten =
                 damage.unwritten_values.as_ref().is_some_and(DamageTotal::is_decisive);
-            let shapes =
-                symptoms::shapes_of_witness(result, missed.as_ref(), (&cited, is_unwritten));
+            let shapes = result.witness.as_ref().map_or_else(Vec::new, |_| {
+                symptoms::shapes_of_witness(result, missed.as_ref(), (&cited, is_unwritten))
+            });
             symptoms::find_symptoms((&faults, &damage), result, Symptom { shapes, needs })
         });
         ViolationDiagnosis {
@@ -162,6 +160,7 @@ impl ViolationDiagnosis {
             },
             attribution: attribution.unwrap_or_default(),
             symptoms: symptoms.unwrap_or_default(),
+            violations: Vec::new(),
             weaker_guarantees: account
                 .weaker_guarantees
                 .map(|kept| kept.iter().flat_map(|it| it.name().split(' ')).collect()),

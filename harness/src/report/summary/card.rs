@@ -12,11 +12,9 @@ use squall_checker::history::History;
 use squall_checker::verdict::Verdict;
 
 use crate::codec;
-use crate::exit;
 use crate::report::Report;
 use crate::report::formatting::truncate_chars;
 use crate::results::RunDirectory;
-use crate::results::group::group_name;
 
 /// Maximum number of characters in each string of a [`RunListEntry`]; longer ones are truncated.
 const CHARS_MAX: usize = 200;
@@ -72,9 +70,7 @@ impl RunListEntry {
     ) -> RunListEntry {
         let header = history.header.as_ref();
         let text = |text: &str| truncate_chars(text, CHARS_MAX);
-        let system = header.and_then(|header| header.system.split([',', ' ']).next());
         let decisive = report.judgement.most_severe_finding();
-        let violation = decisive.filter(|_| report.exit_code() == exit::INVALID);
         // Most rows are valid runs, so use the finding's shorter message for them.
         let valid = decisive.filter(|found| found.verdict == Verdict::Valid);
         let explanation = valid.map_or(explanation, |found| found.message.as_str());
@@ -88,9 +84,11 @@ impl RunListEntry {
             faults: injected.take(100).map(|fault| text(&fault.kind)).collect(),
             operations: report.numbers.outcomes.total(),
             seed: header.map_or(0, |header| header.seed),
-            group: violation.map(|found| {
-                text(&group_name(system.unwrap_or_default(), &found.rule, &found.message))
-            }),
+            group: report
+                .outcome()
+                .violations
+                .first()
+                .map(|it| text(&it.key.without_needs().to_string())),
         }
     }
 }

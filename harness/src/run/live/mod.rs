@@ -37,14 +37,12 @@ use crate::plan::{FaultInjection, RunPlan};
 use crate::report::formatting::plural;
 use crate::report::stdout;
 use crate::results::RunDirectory;
+use crate::results::run_outcome::NOT_SERVING;
 use crate::systems::cluster_file::{ClusterFileSettings, CustomFaultRunner, CustomFaultStep};
 use crate::systems::{Member, System, SystemPlan};
 
 /// Timeout for the nodes to become ready at the start of the run.
 const INITIAL_READY_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Why a run injects no fault into a cluster that is down already. Jobs stop when they find it.
-pub(crate) const NOT_SERVING: &str = "the cluster served no request before the first fault";
 
 const READY_POLL_INTERVAL: Duration = Duration::from_millis(200);
 

@@ -17,9 +17,9 @@ fn run(id: RunId, shape: Option<&str>, needs: &str) -> RunRecord {
 }
 
 fn symptoms(mut records: Vec<RunRecord>) -> Vec<String> {
-    name_failures(&mut records);
-    let names = records.iter().flat_map(RunRecord::failure_names);
-    let symptoms = names.filter_map(|name| Some(Symptom::split_name(name).1?.to_string()));
+    name_failures(&mut records, &[]);
+    let names = records.iter().flat_map(RunRecord::failures);
+    let symptoms = names.map(|key| key.symptom.to_string());
     symptoms.collect::<std::collections::BTreeSet<_>>().into_iter().collect()
 }
 
@@ -32,7 +32,8 @@ fn follow_up(need: FaultNeed, rate: f64, seed: u64) -> Vec<RunRecord> {
     records.extend((1..=5).map(|attempt| strike((RunPurpose::Again, 0, attempt), true)));
     loop {
         let all: Vec<&RunRecord> = records.iter().collect();
-        let Some((family, _)) = identify_failures(&all)[0].experiments.next_experiment() else {
+        let Some((family, _)) = identify_failures(&all, &[])[0].experiments.next_experiment()
+        else {
             return records;
         };
         let n_tried = records.iter().filter(|it| removed_family(it) == Some(family)).count();
@@ -68,6 +69,20 @@ fn a_violation_joins_a_failure_only_if_that_explains_it() {
     assert_eq!(with("lost write", "needs a pause or no fault"), ["lost write", crash]);
     assert_eq!(with("stale read", ALL), [crash, "stale read"]);
     assert_eq!(with("lost write", "needs no fault"), [crash, "lost write; needs no fault"]);
+}
+
+#[test]
+fn a_need_that_the_corpus_knows_is_searched_for_again_only_if_it_did_not_precede_the_damage() {
+    let key = "store: linearizability [lost write; needs a network fault]".into();
+    let known = [KnownFailure { hits: 5, runs: 5, ..KnownFailure::new(&key, "") }];
+    for (needs, is_known) in [(ALL, true), ("needs a disk fault or a crash or no fault", false)] {
+        let first = run((RunPurpose::Search, 0, 0), Some("lost write"), needs);
+        let [failure] = &identify_failures(&[&first], &known)[..] else { panic!("one failure") };
+        assert_eq!(
+            (failure.key == key, failure.experiments.next_experiment().is_none()),
+            (is_known, is_known)
+        );
+    }
 }
 
 #[test]

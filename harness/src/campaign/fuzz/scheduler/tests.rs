@@ -22,9 +22,20 @@ fn run_scheduler(
     tuning: &AdvancedFuzzOptions,
     steps: usize,
     fails: impl Fn(u64) -> bool,
-) -> Vec<(RunPurpose, u64, u32)> {
+) -> Vec<RunId> {
+    run_scheduler_with(tuning, steps, &[], |id| id.0 != RunPurpose::Again && fails(id.1))
+}
+
+fn run_scheduler_with(
+    tuning: &AdvancedFuzzOptions,
+    steps: usize,
+    known: &[KnownFailure],
+    fails: impl Fn(RunId) -> bool,
+) -> Vec<RunId> {
     let (root, options) = (tempfile::tempdir().unwrap(), options());
     let mut store = CampaignStore::open(root.path(), sample_manifest(0, 1), 1 << 30).unwrap();
+    (store.known_failures, store.triage) =
+        (known.to_vec(), tuning.triage.clone().unwrap_or_default());
     let scheduler = JobScheduler::new(&options, tuning, None);
     let mut order = Vec::new();
     for _ in 0..steps {
@@ -34,8 +45,7 @@ fn run_scheduler(
         match next {
             FuzzJob::Run { id, args, .. } => {
                 order.push(id);
-                let fails =
-                    id.0 == RunPurpose::Canary || (id.0 != RunPurpose::Again && fails(id.1));
+                let fails = id.0 == RunPurpose::Canary || fails(id);
                 let verdict = if fails { Verdict::Invalid } else { Verdict::Valid };
                 let run = RunRecord {
                     why: id.0,
@@ -74,6 +84,27 @@ fn a_failure_is_repeated_at_once_and_each_tenth_hit_later() {
 }
 
 #[test]
+fn an_accepted_failure_gets_at_most_a_fifth_of_the_runs_at_any_time() {
+    let triage =
+        super::super::triage::TriageFile::deciding(&["raft: rule".into()], Some("known"), None)
+            .ok();
+    let tuning = AdvancedFuzzOptions { triage, ..AdvancedFuzzOptions::default() };
+    let order = run_scheduler_with(&tuning, 40, &[], |_| true);
+    let n_reruns = |runs: &[RunId]| runs.iter().filter(|id| id.0 == RunPurpose::Again).count();
+    assert!((1..order.len()).all(|end| 5 * n_reruns(&order[1..end]) < end), "{order:?}");
+    assert!(n_reruns(&order) >= 5, "{order:?}");
+}
+
+#[test]
+fn a_rate_that_the_corpus_knows_is_not_measured_again() {
+    for (runs, expected) in [(5, 0), (3, 2)] {
+        let known = [KnownFailure { hits: 2, runs, ..KnownFailure::new(&"raft: rule".into(), "") }];
+        let order = run_scheduler_with(&AdvancedFuzzOptions::default(), 9, &known, |id| id.1 == 0);
+        assert_eq!(order.iter().filter(|id| id.0 == RunPurpose::Again).count(), expected);
+    }
+}
+
+#[test]
 fn a_hit_under_other_faults_than_all_before_is_repeated_as_well() {
     let fault_sets =
         [&["kill of the leader"][..], &["pause of a follower"], &[], &["kill of the leader"]];
@@ -97,7 +128,7 @@ fn failures_take_turns_at_the_reruns_that_can_still_finish() {
     let mut store = CampaignStore::open(root.path(), sample_manifest(0, 1), 1 << 30).unwrap();
     for (number, group) in [(0, "one"), (1, "other")] {
         let hit = sample_record(number, Verdict::Invalid);
-        store.record_run(RunRecord { group: Some(group.into()), ..hit }).unwrap();
+        store.record_run(hit.with_violations(&[group])).unwrap();
     }
     let next = |seconds_left| {
         let active = ActiveJobs {
@@ -119,8 +150,8 @@ fn every_shard_replays_its_own_corpus_under_an_id_of_its_own() {
     let (root, dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let mut novel = sample_record(9, Verdict::Valid);
     novel.coverage.sights = ["kill of the leader during an election".to_owned()].into();
-    Corpus::open(dir.path(), &[]).unwrap().save_if_interesting(&novel);
-    let corpus = Corpus::open(dir.path(), &[]).unwrap();
+    Corpus::open(dir.path(), &options().systems).unwrap().save_if_interesting(&novel, None);
+    let corpus = Corpus::open(dir.path(), &options().systems).unwrap();
     let store = CampaignStore::open(root.path(), sample_manifest(0, 1), 1 << 30).unwrap();
     let tuning = AdvancedFuzzOptions::default();
     for index in 0..3 {

@@ -2,10 +2,12 @@
 
 use squall_checker::verdict::Verdict;
 
+use super::super::known::KnownFailure;
 use super::super::report::{render_junit, render_markdown, render_text};
 use super::super::sample::{SAMPLE_FAILURE, sample_run, write_sample_shard};
 use super::super::{CampaignResult, CampaignShard, RunRecord, page, read_shards};
 use super::*;
+use crate::campaign::trends::{CampaignArchive, FailureTrends};
 
 const STALE: &str = "stale read; needs no fault";
 const LOST: &str = "lost write; needs a crash or no fault";
@@ -30,9 +32,33 @@ fn night(triage: &str, first: RunRecord, known: Option<&[KnownFailure]>) -> Camp
         &[first, sample_run(1, "store (1)", &[])],
         known,
     );
-    let mut records = read_shards(&[out]).unwrap();
-    records.apply_triage(TriageFile::read(&path).unwrap());
-    CampaignResult::from_campaign(&records)
+    let (mut records, triage) = (read_shards(&[out]).unwrap(), TriageFile::read(&path).unwrap());
+    records.apply_triage(&triage);
+    let result = CampaignResult::from_campaign(&records);
+    // `squall report` must agree, unless only the corpus knows of a fix.
+    let archive = CampaignArchive::load_triaged(dir.path(), &triage).unwrap().unwrap();
+    let trends = FailureTrends::from_triaged(&archive.campaigns, &triage).failures;
+    if result.groups.iter().all(|it| it.came_back_s.is_none()) {
+        let mut own = Vec::from_iter(result.groups.iter().map(|it| &it.accepted));
+        let mut reported = Vec::from_iter(trends.iter().map(|it| &it.accepted));
+        own.sort();
+        reported.sort();
+        assert_eq!(own, reported);
+    }
+    result
+}
+
+/// Returns a line of a corpus from release 0.2.1.
+fn old_line(name: &str) -> KnownFailure {
+    KnownFailure { name: name.into(), ..KnownFailure::default() }.upgrade()
+}
+
+fn same(one: &str, other: &str) -> String {
+    codec::to_toml(&TriageFile::deciding(&[one.into()], None, Some(other)).unwrap())
+}
+
+fn accept_all(names: &[&str]) -> String {
+    String::from_iter(names.iter().map(|it| format!("[[accept]]\nfailure = '{it}'\nnote = ''\n")))
 }
 
 #[test]
@@ -40,7 +66,9 @@ fn an_acceptance_covers_only_the_symptoms_that_it_lists() {
     for (listed, symptoms, is_covered) in [
         (STALE, &[STALE][..], true),
         (STALE, &[STALE, LOST], false),
-        (STALE, &["lost write or stale read; needs no fault"], false),
+        (STALE, &["lost write or stale read; needs no fault"], true),
+        ("lost write", &["lost write or stale read; needs no fault"], true),
+        ("stale read", &[LOST], false),
         ("lost write or stale read", &[STALE, LOST], true),
         ("lost write; needs a crash", &[LOST], true),
         ("lost write; needs a crash", &["lost write; needs a pause or no fault"], false),
@@ -56,15 +84,70 @@ fn an_acceptance_covers_only_the_symptoms_that_it_lists() {
     }
     let bare = "[[accept]]\nfailure = 'store: linearizability'\nnote = ''";
     assert_eq!(night(bare, run(&[STALE]), None).effective_verdict(), Verdict::Invalid);
-    let crash =
-        RunRecord { other_violations: vec!["store: crash: SIGSEGV".into()], ..run(&[STALE]) };
-    assert_eq!(night(&accept(STALE, ""), crash, None).groups[0].name, "store: crash: SIGSEGV");
+}
+
+#[test]
+fn a_run_is_accepted_only_if_all_its_violations_are() {
+    let names = [
+        "store: isolation: phantom",
+        "store: isolation: lost row",
+        "store: log: corrupt",
+        "store: readiness",
+    ];
+    for missing in names.into_iter().chain([""]) {
+        let entries = accept_all(&Vec::from_iter(names.into_iter().filter(|it| *it != missing)));
+        let result = night(&entries, run(&[STALE]).with_violations(&names), None);
+        let open = result.groups.iter().filter(|it| it.accepted.is_none());
+        assert_eq!(String::from_iter(open.map(|it| it.key.to_string())), missing);
+        assert!(result.unused_triage_entries.is_empty(), "{missing}");
+    }
+    let text = render_text(&night("", run(&[STALE]).with_violations(&names), None));
+    let command = text.lines().find(|it| it.contains("to accept them all")).unwrap();
+    assert!(names.iter().all(|name| command.contains(name)), "{text}");
+}
+
+#[test]
+fn an_old_entry_without_a_kind_covers_only_what_its_name_or_the_corpus_shows() {
+    let old = "store: isolation: serializability (ser) is violated: phantom [needs no fault]";
+    let (short, corpus) = ("store: isolation [needs no fault]", [old_line(old)]);
+    // A later release has recorded the new bug, and the old one did not apply the entry to write skew.
+    let later = [
+        KnownFailure::new(&"store: isolation: lost row".into(), ""),
+        old_line("store: isolation: serializability (ser) is violated: write skew (G#-item)"),
+    ];
+    for (entry, known, kind, is_covered) in [
+        (old, &[][..], "phantom", true),
+        (old, &[], "lost row", false),
+        (short, &corpus, "phantom", true),
+        (short, &corpus, "lost row", false),
+        (short, &[], "phantom", false),
+        (short, &later, "lost row", false),
+        (short, &later, "write skew", false),
+    ] {
+        let name = format!("store: isolation: {kind} [needs no fault]");
+        let result =
+            night(&accept_all(&[entry]), run(&[STALE]).with_violations(&[&name]), Some(known));
+        assert_eq!(result.groups[0].accepted.is_some(), is_covered, "{entry}, {kind}");
+        let text = render_text(&result);
+        let is_explained =
+            text.contains("does not apply") && text.contains(&format!("triage '{name}'"));
+        assert_eq!(is_explained, !is_covered, "{text}");
+    }
+}
+
+#[test]
+fn entries_that_apply_to_nothing_are_reported() {
+    let entries =
+        accept(STALE, "") + &accept_all(&["store: crash: SIGSEGV"]) + &same("a: b", "a: c");
+    assert_eq!(
+        night(&entries, run(&[STALE]), None).unused_triage_entries,
+        ["a: b", "store: crash: SIGSEGV"]
+    );
 }
 
 #[test]
 fn no_report_calls_a_store_with_an_accepted_failure_valid() {
-    let open =
-        [KnownFailure { name: format!("{SAMPLE_FAILURE} [{STALE}]"), ..KnownFailure::default() }];
+    let open = [old_line(&format!("{SAMPLE_FAILURE} [{STALE}]"))];
     for symptoms in [&[STALE][..], &[]] {
         let result = night(&accept(STALE, ""), run(symptoms), Some(&open));
         assert!(result.effective_verdict() == Verdict::Valid && result.verdict != Verdict::Valid);
@@ -84,7 +167,7 @@ fn no_report_calls_a_store_with_an_accepted_failure_valid() {
 #[test]
 fn a_failure_that_comes_back_after_its_fix_must_be_accepted_again() {
     let name = format!("{SAMPLE_FAILURE} [{STALE}]");
-    let fixed = KnownFailure { name, hits: 5, runs: 5, clean: 9, ..KnownFailure::default() };
+    let fixed = KnownFailure { hits: 5, runs: 5, clean: 9, ..old_line(&name) };
     let returned = KnownFailure { clean: 0, came_back_s: Some(5 * 86_400), ..fixed.clone() };
     for (known, since, expected) in [
         (&fixed, "", Verdict::Invalid),
@@ -100,7 +183,6 @@ fn a_failure_that_comes_back_after_its_fix_must_be_accepted_again() {
 #[test]
 fn failures_that_are_the_same_have_one_name_and_one_acceptance() {
     let [stale, lost] = [STALE, "lost write"].map(|it| format!("store: linearizability [{it}]"));
-    let same = |one: &str, other: &str| codec::to_toml(&TriageFile::joining(one, other));
     for entries in
         [same(&lost, &stale), same(&stale, &lost), same(&lost, &stale) + &same(&stale, &lost)]
     {
@@ -119,13 +201,13 @@ fn the_command_keeps_comments_and_refuses_what_names_no_failure() {
     let path = dir.path().join("triage.toml");
     std::fs::write(&path, "# ours").unwrap();
     let name = format!("new: {SAMPLE_FAILURE} [{STALE}]");
-    TriageFile::accepting(&name, "a \"b\"").append_to(&path).unwrap();
+    TriageFile::deciding(&[name], Some("a \"b\""), None).unwrap().append_to(&path).unwrap();
     for wrong in ["stale", "store: linearizability [stale reed]", "store: rule [stale read"] {
-        assert!(TriageFile::accepting(wrong, "x").append_to(&path).is_err(), "{wrong}");
+        assert!(TriageFile::deciding(&[wrong.into()], Some("x"), None).is_err(), "{wrong}");
     }
     assert!(std::fs::read_to_string(&path).unwrap().starts_with("# ours\n[[accept]]"));
     assert_eq!(
-        TriageFile::read(&path).unwrap().accept[0].failure,
+        TriageFile::read(&path).unwrap().accept[0].failure.text,
         format!("store: linearizability [{STALE}]")
     );
 }
@@ -133,11 +215,8 @@ fn the_command_keeps_comments_and_refuses_what_names_no_failure() {
 #[test]
 fn failures_that_are_the_same_are_fixed_together_and_come_back_together() {
     let [stale, lost] = [STALE, "lost write"].map(|it| format!("{SAMPLE_FAILURE} [{it}]"));
-    let file = accept(STALE, "") + &codec::to_toml(&TriageFile::joining(&lost, &stale));
-    let known = [
-        KnownFailure { name: lost, ..KnownFailure::default() },
-        KnownFailure { name: stale, hits: 5, runs: 5, clean: 9, ..KnownFailure::default() },
-    ];
+    let file = accept(STALE, "") + &same(&lost, &stale);
+    let known = [old_line(&lost), KnownFailure { hits: 5, runs: 5, clean: 9, ..old_line(&stale) }];
     assert_eq!(night(&file, run(&[]), Some(&known)).verdict, Verdict::Valid);
     for symptom in [STALE, LOST] {
         let result = night(&file, run(&[symptom]), Some(&known));
@@ -151,6 +230,7 @@ fn a_malformed_file_is_refused_in_one_line() {
     let path = dir.path().join("triage.toml");
     for (text, expected) in [
         ("\n[[acept]]".to_owned(), "line 2: unknown field `acept`"),
+        ("squall_triage = 2\n[[ignore]]".to_owned(), "`squall_triage` is 2, but"),
         (accept(STALE, "since = 2962-12-29"), "line 4: the date is in the future"),
     ] {
         std::fs::write(&path, text).unwrap();

@@ -1,0 +1,125 @@
+//! Gives each violation of a run its key, from the kinds of its rule and the symptoms of its history.
+
+use squall_checker::check::CheckResult;
+use squall_checker::check::damage::DamageKind;
+use squall_checker::check::kinds::FindingKinds;
+use squall_checker::history::History;
+
+use super::damage::{DamageTotal, HistoryDamage};
+use crate::plan::PLAN_FIELD;
+use crate::results::failure_key::FailureKey;
+use crate::results::run_outcome::{RunViolation, put_root_cause_first};
+use crate::results::symptom::AnomalyShape::{
+    self, AbortedRead, LostUpdate, LostWrite, StaleRead, UnwrittenValue, WrongResult,
+};
+use crate::results::symptom::{RunSymptom, Symptom};
+use crate::systems::identity::DEFAULT_FILE;
+
+/// Returns the distinct violations in `result`, whose findings have these `kinds`.
+pub(crate) fn name_violations(
+    (history, result): (&History, &CheckResult),
+    kinds: &[FindingKinds],
+    cause: &super::ViolationDiagnosis,
+) -> Vec<RunViolation> {
+    let needs = cause.symptoms.first().map(|it| it.symptom.needs.clone()).unwrap_or_default();
+    let mut all: Vec<RunViolation> = Vec::new();
+    for own in kinds {
+        let finding = &result.findings[own.finding];
+        let key = FailureKey {
+            system: system_of(history),
+            rule: finding.rule.clone(),
+            ..FailureKey::default()
+        };
+        let needs = own.damage.as_ref().map(|_| needs.clone()).unwrap_or_default();
+        let symptom = Symptom { shapes: Vec::new(), needs };
+        let mut shaped = own_symptoms(own, &cause.symptoms).into_iter().map(|it| {
+            let damage = cause.damage.total_for(&it.symptom.shapes).map(DamageTotal::headline);
+            (key.with_symptom(it.symptom), it.sentence, damage)
+        });
+        // The report shows the worst damage, unless a kind names its anomaly.
+        let shown = shaped.clone().next().is_some_and(|it| it.1.is_none()).then(|| shaped.next());
+        let shown = shown.flatten();
+        let named =
+            own.kinds.iter().filter(|it| it.name.is_some() || shown.is_none() && shaped.len() == 0);
+        let named = Vec::from_iter(named.map(|it| {
+            let example = it.example.iter().map(|it| format!("; an example: {it}"));
+            let text = format!("the run also shows `{}`", it.name.as_deref().unwrap_or(&key.rule));
+            let key = FailureKey { kind: it.name.clone(), ..key.with_symptom(symptom.clone()) };
+            (key, Some(text + &String::from_iter(example)), None)
+        }));
+        for (index, (key, sentence, damage)) in
+            shown.into_iter().chain(named).chain(shaped).enumerate()
+        {
+            let message = sentence.filter(|_| index > 0).unwrap_or_else(|| finding.message.clone());
+            if all.iter().all(|it| it.key != key) {
+                let is_reported = all.is_empty();
+                all.push(RunViolation {
+                    key,
+                    message,
+                    damage,
+                    is_reported,
+                    ..RunViolation::default()
+                });
+            }
+        }
+    }
+    put_root_cause_first(&mut all, |rule| {
+        let around = result.findings.iter().find(|it| it.rule == rule)?.neighbourhood.as_ref()?;
+        around.events.iter().filter(|it| it.breaks).map(|it| it.time_ns).min()
+    });
+    all
+}
+
+/// Returns those of the history's `symptoms` that belong to the workload of one finding.
+fn own_symptoms(own: &FindingKinds, symptoms: &[RunSymptom]) -> Vec<RunSymptom> {
+    let (Some(damage), Some(first)) = (&own.damage, symptoms.first()) else { return Vec::new() };
+    let is_unnamed = own.kinds.iter().any(|it| it.name.is_none());
+    let is_own = |shape: &AnomalyShape| match shape {
+        UnwrittenValue => damage.contains(&DamageKind::UnwrittenValue),
+        LostWrite => damage.contains(&DamageKind::LostWrite),
+        StaleRead => is_unnamed && damage.contains(&DamageKind::StaleRead),
+        LostUpdate | AbortedRead | WrongResult => is_unnamed && own.finding == 0,
+    };
+    let is_shown = |index: usize| index == 0 && own.finding == 0 && is_unnamed;
+    let found = symptoms
+        .iter()
+        .enumerate()
+        .filter(|(index, it)| is_shown(*index) || it.symptom.shapes.first().is_some_and(is_own));
+    let mut found: Vec<RunSymptom> = found.map(|(_, it)| it.clone()).collect();
+    if found.is_empty() && is_unnamed {
+        // Other workloads show what is wrong, or nothing does.
+        let shapes = match damage.is_empty() {
+            true => vec![WrongResult, LostUpdate, StaleRead, LostWrite],
+            false => vec![LostWrite, StaleRead],
+        };
+        found.push(RunSymptom {
+            symptom: Symptom { shapes, ..first.symptom.clone() },
+            sentence: None,
+        });
+    }
+    found
+}
+
+/// Returns the identity of the run's system, as far as its plan tells. A cluster file that is named
+/// after its directory is taken for the default file; a campaign knows better.
+fn system_of(history: &History) -> String {
+    let Some(header) = &history.header else { return String::new() };
+    let file = header.extra.get(PLAN_FIELD).and_then(|it| it.pointer("/system/cluster-file"));
+    let field = |name: &str| file?.get(name)?.as_str();
+    match field("name").zip(field("files")) {
+        Some((name, dir)) if std::path::Path::new(dir).ends_with(name) => DEFAULT_FILE.to_owned(),
+        Some((name, _)) => name.to_owned(),
+        None => String::from_iter(header.system.split([',', ' ']).next()),
+    }
+}
+
+impl HistoryDamage {
+    fn total_for(&self, shapes: &[AnomalyShape]) -> Option<&DamageTotal> {
+        match shapes {
+            [UnwrittenValue] => self.unwritten_values.as_ref(),
+            [LostWrite] => self.lost_writes.as_ref(),
+            [StaleRead] | [LostWrite, StaleRead] => self.stale_reads.as_ref(),
+            _ => None,
+        }
+    }
+}

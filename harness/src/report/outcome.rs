@@ -1,0 +1,60 @@
+//! Builds the outcome that a run reports to its job.
+
+use squall_checker::check::serving::SERVING_RULE;
+use squall_checker::check::{CheckResult, RuleFinding};
+use squall_checker::verdict::Verdict;
+
+use super::Report;
+use super::page::to_sentence;
+use super::strict_disk_rules::STRICT_DISK_RULES_NOTE;
+use crate::results::run_outcome::{
+    NOT_SERVING, RunEnding, RunOutcome, RunViolation, is_about_space,
+};
+
+impl Report {
+    pub(crate) fn outcome(&self) -> RunOutcome {
+        let violations = self.objects.evidence.cause.violations.clone();
+        let mut outcome =
+            outcome_of(&self.judgement, violations, self.objects.evidence.has_reached_end);
+        let has_no_faults =
+            self.numbers.faults.iter().any(|it| it.skipped.as_deref() == Some(NOT_SERVING));
+        if has_no_faults && outcome.verdict == Some(Verdict::Vacuous) {
+            (outcome.ending, outcome.message) = (RunEnding::ClusterUnhealthy, NOT_SERVING.into());
+        }
+        let caveat = self.judgement.notes.iter().find(|it| *it == STRICT_DISK_RULES_NOTE);
+        RunOutcome { caveat: caveat.map(|it| to_sentence(&it.replace('`', ""))), ..outcome }
+    }
+}
+
+/// Returns the outcome of a run with this `result` and its `violations`.
+pub(crate) fn outcome_of(
+    result: &CheckResult,
+    violations: Vec<RunViolation>,
+    has_reached_end: bool,
+) -> RunOutcome {
+    let error = result.findings.iter().find(|it| it.verdict == Verdict::HarnessError);
+    let stopped = result.findings.iter().find(|it| it.rule == SERVING_RULE);
+    let (ending, message) = match (error, stopped.filter(|_| violations.is_empty())) {
+        (Some(error), _) => describe_harness_error(error),
+        (None, Some(stopped)) => (RunEnding::StoppedServing, stopped.message.clone()),
+        (None, None) => {
+            let is_decided =
+                |it: &RuleFinding| matches!(it.verdict, Verdict::Valid | Verdict::Invalid);
+            let is_complete = has_reached_end && result.findings.iter().all(is_decided);
+            let ending = if is_complete { RunEnding::Complete } else { RunEnding::Incomplete };
+            (ending, String::from_iter(result.most_severe_finding().map(|it| &*it.message)))
+        }
+    };
+    RunOutcome { verdict: Some(result.verdict), ending, message, violations, caveat: None }
+}
+
+fn describe_harness_error(error: &RuleFinding) -> (RunEnding, String) {
+    if let Some(line) = error.evidence.last().filter(|_| error.rule == "readiness") {
+        // The node's last line follows its name.
+        let output = line.split_once(": ").map_or(&**line, |(_, output)| output);
+        return (RunEnding::NotStarted, format!("the program did not start: {output}"));
+    }
+    let detail = String::from_iter(error.evidence.first().map(|it| format!(": {it}")));
+    let message = error.message.clone() + &detail;
+    (if is_about_space(&message) { RunEnding::DiskFull } else { RunEnding::HarnessFailed }, message)
+}
