@@ -156,6 +156,10 @@ pub(super) struct CompareArgs {
     #[arg(long)]
     keep_runs: bool,
 
+    /// Print all tables, as `compare.txt` has them
+    #[arg(long)]
+    verbose: bool,
+
     /// Directory for the HTML report and the tables; an unfinished comparison in this directory is
     /// resumed if nothing has changed [default: results/compare-SEED]
     #[arg(long, visible_alias = "to", value_name = "DIR")]
@@ -195,24 +199,25 @@ pub(super) fn run_compare(args: &CompareArgs) -> Result<u8> {
     let key_movement = measure_quorum_key_movement(&options.variants);
     let write = |results: &ComparisonResults, with_theory: bool| {
         let report = ComparisonReport::new(results, &goal, &options, with_theory, key_movement);
-        (report::render_text(&report), write_reports(&options.out, &report::render_files(&report)))
+        let render = if args.verbose { report::render_text } else { report::render_brief };
+        (render(&report), write_reports(&options.out, &report::render_files(&report)))
     };
     let queue = compare::schedule_runs(&options, &results, &goal);
     let ended = compare::run_comparison(&options, queue, &mut runner, &mut results, |it| {
         write(it, false).1
     });
     let (text, written) = write(&results, true);
-    stdout::print(&text);
     super::clean::mention_kept_data(&options.out);
     let account = results.account();
-    job::finish(
+    let finished = job::finish(
         runner,
         &account,
         written,
         (!args.live).then_some(seed),
         &options.out.join("compare.html"),
-    )?;
-    ended?;
+    );
+    stdout::print(&text);
+    finished.and(ended)?;
     Ok(exit::code_for_verdict(account.limit_verdict(Verdict::Valid), account.interrupted))
 }
 
@@ -314,7 +319,9 @@ pub(super) fn options_from_args(args: &CompareArgs, seed: u64) -> Result<Compare
                 .map(|_| "all configurations get the same faults; `--faults` chooses them");
             let why = why.filter(|_| planner.usual.test.named_faults().is_none());
             let plans = planner.first_plans(seed, options.repetitions);
-            planner.describe_untested_claims(&plans, why).inspect(|it| stdout::print_note_once(it));
+            planner
+                .describe_untested_claims(&plans, why, &|_| true)
+                .inspect(|it| stdout::print_note_once(it));
         }
     }
     Ok(options)

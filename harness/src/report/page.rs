@@ -19,7 +19,7 @@ pub(crate) static STYLE: LazyLock<String> =
     LazyLock::new(|| expand_css(&format!("{DIAGRAM_CSS}{PAGE_CSS}{AXIS_CSS}")));
 
 /// Base64 SHA-256 of [`STYLE`]. A test checks it and prints the correct value on a mismatch.
-pub(crate) const STYLE_HASH: &str = "Har20EWaj7fILQvYyukuUbrKkaADUTJFpJf07A1++c4=";
+pub(crate) const STYLE_HASH: &str = "asERiFdBB8RjwsDO6rE4wog6a5TH+WqH2OfTQd+7nQ4=";
 
 /// What a page may do, such as run a script or submit forms. It determines the page's Content
 /// Security Policy.

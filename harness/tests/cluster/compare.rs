@@ -24,7 +24,9 @@ fn a_comparison_recommends_the_setting_that_loses_no_writes() {
     let output =
         squall.run(&[&args[..], &["--repetitions", "1", "--seed", "3", "--out", "c"]].concat());
     assert_eq!(exit_code(&output), 0, "{}", output.text());
-    assert!(output.stdout.starts_with("Use quorum: "), "{}", output.text());
+    let last = output.stdout.trim_end().rsplit("\n\n").next().unwrap_or_default();
+    assert!(last.starts_with("Use quorum: "), "{}", output.text());
+    assert!(output.stdout.lines().count() <= 24, "{}", output.text());
     assert_eq!(output.stdout.contains("debug build"), cfg!(debug_assertions), "{}", output.text());
     let compared = read_json(&squall, "c/compare.json");
     let (wrong, good) = (&compared["cells"][0], &compared["cells"][1]);
@@ -40,7 +42,7 @@ fn a_comparison_recommends_the_setting_that_loses_no_writes() {
 fn a_planted_bug_where_theory_allows_no_violation_is_marked() {
     let Some(squall) = disks_or_skip() else { return };
     // The store never syncs its log.
-    let options = ["--profiles=all-down", "--time=6s", "--repetitions=1", "--out=c"];
+    let options = ["--profiles=all-down", "--time=6s", "--repetitions=1", "--out=c", "--verbose"];
     let output = squall.run(&[&["compare", "quorum --bug Q21", "quorum"], &options[..]].concat());
     assert!(output.stdout.contains("≠ quorum --bug Q21 with "), "{}", output.text());
     assert_eq!(read_json(&squall, "c/compare.json")["cells"][0]["beside"][0]["parts"], true);

@@ -92,8 +92,11 @@ impl ComparisonCell {
         self.power != Some(PowerClaim::Unclaimed)
     }
 
+    /// Returns the lost writes. The row of power failures counts only those that they may have lost.
     pub(super) fn lost_writes(&self) -> u64 {
-        self.sum_over_runs(|run| run.staleness.lost_writes)
+        let others =
+            self.sum_over_runs(|run| if self.power.is_some() { run.lost_without_fault } else { 0 });
+        self.sum_over_runs(|run| run.staleness.lost_writes).saturating_sub(others)
     }
 
     /// Returns how often each assertion was reached and failed in the runs of this cell.

@@ -21,7 +21,7 @@ pub(crate) enum ComparisonGoal {
 pub(super) enum PowerOutcome {
     Survived,
     Untested,
-    /// The checker rejected a run, but the final reads prove no loss.
+    /// The checker rejected a run, but the final reads prove no loss, and runs without faults passed.
     Anomaly,
     LostWrites,
 }
@@ -29,16 +29,14 @@ pub(super) enum PowerOutcome {
 impl PowerOutcome {
     /// Returns the outcome of the power row among `cells`.
     pub(super) fn from_cells(cells: &[ComparisonCell]) -> PowerOutcome {
+        let is_rejected = |cell: &ComparisonCell| {
+            cell.runs.iter().any(|run| run.unclaimed_violation || run.violated == Some(true))
+        };
+        let is_rejected_anyway =
+            cells.iter().any(|cell| cell.faults == "none" && is_rejected(cell));
         match cells.iter().find(|cell| cell.power.is_some()) {
             Some(cell) if cell.lost_writes() > 0 => PowerOutcome::LostWrites,
-            Some(cell)
-                if cell
-                    .runs
-                    .iter()
-                    .any(|run| run.unclaimed_violation || run.violated == Some(true)) =>
-            {
-                PowerOutcome::Anomaly
-            }
+            Some(cell) if is_rejected(cell) && !is_rejected_anyway => PowerOutcome::Anomaly,
             Some(cell) if cell.n_conclusive_runs() > 0 => PowerOutcome::Survived,
             _ => PowerOutcome::Untested,
         }

@@ -4,7 +4,7 @@ use anyhow::Result;
 
 use super::measurements::{RunMeasurements, anomaly_of_latest_run};
 use super::options::CompareOptions;
-use super::results::ComparisonResults;
+use super::results::{ComparisonResults, POWER_PROFILE};
 use super::runner::MeasuringRunner;
 use super::schedule::{RunTarget, ScheduledRun, describe_expected_duration};
 use crate::campaign::ChildRunSpec;
@@ -57,7 +57,9 @@ pub(crate) fn run_comparison(
         let complete = |name: &str, measured: &mut RunMeasurements| {
             let Some(run) = active.iter().find(|run| run.name == name) else { return };
             let out = options.out.join(name);
-            measured.untimed |= run.is_shared;
+            // While Squall keeps all nodes off, no store can serve.
+            let is_dark = matches!(run.target, RunTarget::Cell(at) if results.cells[at].faults == POWER_PROFILE);
+            measured.untimed |= run.is_shared || is_dark;
             measured.folder = options.keep_runs.then(|| out.join(LATEST).display().to_string());
             let has_anomalies = match run.target {
                 RunTarget::Cell(index) => {

@@ -3,6 +3,7 @@
 //! The first line of the file identifies the job, and each further line has one run. A finished job
 //! deletes the file.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -71,8 +72,16 @@ impl JobJournal {
             hide_secrets_of_killed_runs(out);
             let mut changes = identity.changes_since(&earlier.identity);
             changes.extend((earlier.seed != seed).then_some("the seed"));
+            let recorded: Vec<_> = text.lines().skip(1).filter_map(parse_run).collect();
+            // Only its runs show which program a script starts.
+            let served_by = recorded
+                .iter()
+                .filter_map(|(_, run)| run.details.program.as_ref()?.starts.as_ref());
+            changes.extend(
+                BTreeSet::from_iter(served_by).into_iter().filter_map(|it| it.modified_file()),
+            );
             if changes.is_empty() {
-                journal.recorded = text.lines().skip(1).filter_map(parse_run).collect();
+                journal.recorded.clone_from(&recorded);
                 let runs = plural(journal.recorded.len() as u64, "run");
                 stdout::print_note(&format!("resuming after {runs} in {}", out.display()));
                 journal.file.set_len(length as u64).context("cannot resume the job")?;

@@ -73,6 +73,8 @@ pub(crate) struct RunMeasurements {
     /// Number of writes that were acknowledged between the first fault and the last heal.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) writes_during_faults: Option<u64>,
+    /// Number of lost writes that no fault can have caused.
+    pub(crate) lost_without_fault: u64,
     /// Number of faults that took effect, by kind.
     pub(crate) effective_faults: BTreeMap<String, u32>,
     /// The workloads that the store did not serve.
@@ -287,6 +289,18 @@ struct VerdictFileFields {
     witness: Option<SavedWitnessSummary>,
     #[serde(default)]
     findings: Vec<SavedFinding>,
+    #[serde(default)]
+    damage: serde_json::Value,
+}
+
+impl VerdictFileFields {
+    /// Counts the lost writes in the windows for which no fault is even a candidate.
+    fn lost_without_fault(&self) -> u64 {
+        let windows = self.damage["lost_writes"]["windows"].as_array().into_iter().flatten();
+        let calm =
+            windows.filter(|it| it["likely_fault"].is_null() && it["candidate_faults"].is_null());
+        calm.filter_map(|it| it["count"].as_u64()).sum()
+    }
 }
 
 /// Computes the metrics of the latest run in the output directory `out`. A run without readable
@@ -296,7 +310,7 @@ pub(super) fn measure_latest_run(out: &Path) -> RunMeasurements {
     let measured = run.as_ref().and_then(|run| run.run_dir()).and_then(measure_run_dir);
     measured.unwrap_or_else(|| {
         let output = read_last_error_line(out);
-        let reason = output.strip_prefix("error: ").map(str::to_owned);
+        let reason = Some(output).filter(|it| !it.is_empty());
         RunMeasurements { reason, ..RunMeasurements::default() }
     })
 }
@@ -346,7 +360,7 @@ fn measure_run_dir(dir: &RunDirectory) -> Option<RunMeasurements> {
             None => finding.message.clone(),
         }
     });
-    let witness = file.witness;
+    let (lost_without_fault, witness) = (file.lost_without_fault(), file.witness);
     let mut measured = measure_history(&history, trace_metrics);
     measured.details.program = TestedProgram::from_run_directory(dir);
     Some(RunMeasurements {
@@ -354,6 +368,7 @@ fn measure_run_dir(dir: &RunDirectory) -> Option<RunMeasurements> {
         violated,
         reason,
         unstarted,
+        lost_without_fault,
         witness,
         ..measured
     })

@@ -190,6 +190,8 @@ fn record_in_cell(
         }
         (Some(false), _) => "valid".to_owned(),
         (None, Some(reason)) if !reason.is_empty() => {
+            let output = measured.unstarted.iter().map(|it| format!("; its last output: {it}"));
+            let reason = reason.clone() + &String::from_iter(output);
             cell.trouble.get_or_insert(reason.clone());
             format!("inconclusive: {reason}")
         }

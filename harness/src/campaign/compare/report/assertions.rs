@@ -29,7 +29,11 @@ pub(super) fn assertions_table(cells: &[ComparisonCell]) -> Option<ComparisonTab
             setting: cell.setting.clone(),
             faults: Some(cell.faults_label().to_owned()),
             values: failed.iter().map(share).collect(),
-            is_wrong: own.iter().any(|it| it.failed > 0),
+            wrong_columns: (1..)
+                .zip(&failed)
+                .filter(|it| n_failed(it.1) > 0)
+                .map(|it| format!("A{}", it.0))
+                .collect(),
             deviates: false,
         }
     });

@@ -24,7 +24,7 @@ fn format_median(
 
 const COLUMNS: [CsvColumn; 48] = [
     ("setting", |cell| cell.setting.clone()),
-    ("faults", |cell| cell.faults.clone()),
+    ("faults", |cell| cell.faults_label().to_owned()),
     ("runs", |cell| cell.count_violating_and_conclusive_runs().1.to_string()),
     ("violations", |cell| cell.count_violating_and_conclusive_runs().0.to_string()),
     ("rate_from", |cell| format_float(Some(cell.violation_rate_interval().0))),
@@ -49,7 +49,7 @@ const COLUMNS: [CsvColumn; 48] = [
     ("k", |cell| cell.worst_k_atomicity().unwrap_or_default().to_owned()),
     ("delta_ms", |cell| format_max(cell, |run| run.staleness.delta_ms)),
     ("gamma_ms", |cell| format_max(cell, |run| run.staleness.gamma_ms)),
-    ("lost_writes", |cell| cell.sum_over_runs(|run| run.staleness.lost_writes).to_string()),
+    ("lost_writes", |cell| cell.lost_writes().to_string()),
     ("impossible_reads", |cell| {
         cell.sum_over_runs(|run| run.staleness.impossible_reads).to_string()
     }),

@@ -88,18 +88,22 @@ impl<'a> ComparisonReport<'a> {
 
     /// Returns the tables that have a row for each fault profile, with their titles.
     fn detail_tables(&self) -> Vec<(&'static str, ComparisonTable)> {
-        let table = |columns: &[CellColumn],
-                     is_shown: fn(&ComparisonCell) -> bool,
-                     is_marked: bool| {
-            let cells =
-                self.results.cells.iter().zip(&self.comparisons).filter(|it| is_shown(it.0));
-            let cells = cells.map(|(cell, comparisons)| {
-                let is_wrong =
-                    cell.violates_predicted_linearizability() || n_anomalous_runs(cell) > 0;
-                (cell, is_marked && is_wrong, is_marked && comparisons.iter().any(|it| it.parts))
-            });
-            ComparisonTable::from_cells(cells, columns)
-        };
+        let table =
+            |columns: &[CellColumn], is_shown: fn(&ComparisonCell) -> bool, is_marked: bool| {
+                let cells =
+                    self.results.cells.iter().zip(&self.comparisons).filter(|it| is_shown(it.0));
+                let cells = cells.map(|(cell, comparisons)| {
+                    let counts = [
+                        ("failed", cell.count_violating_and_conclusive_runs().0.into()),
+                        ("anomalies", n_anomalous_runs(cell)),
+                        ("lost", cell.lost_writes()),
+                    ];
+                    let wrong =
+                        counts.iter().filter(|it| is_marked && it.1 > 0).map(|it| it.0.to_owned());
+                    (cell, wrong.collect(), is_marked && comparisons.iter().any(|it| it.parts))
+                });
+                ComparisonTable::from_cells(cells, columns)
+            };
         let has_run = |cell: &ComparisonCell| !cell.runs.is_empty();
         let has_violations =
             |cell: &ComparisonCell| cell.sum_over_runs(|run| run.staleness.violations) > 0;
@@ -185,15 +189,30 @@ fn render_json(report: &ComparisonReport<'_>) -> String {
     format!("{value:#}\n")
 }
 
-/// Renders the recommendation, the tables and the deviations from theory for a terminal.
+/// Renders what a terminal shows by default: the overview, and then the recommendation.
+pub(crate) fn render_brief(report: &ComparisonReport<'_>) -> String {
+    let mut text = String::new();
+    isolation::append_text(&mut text, report);
+    text += &overview::overview_table(&report.results.cells).to_text();
+    let trouble = report.results.cells.iter().find_map(describe_trouble);
+    text.extend(trouble.into_iter().chain(report.warnings()).map(|it| wrap_text(&it, "", "  ")));
+    text + "\n"
+        + &describe_limits(report, "")
+        + &wrap_text(&recommendation_sentence(&report.recommendation), "", "")
+}
+
+/// Says what the recommendation does not rest on.
+fn describe_limits(report: &ComparisonReport<'_>, indent: &str) -> String {
+    let notes = report.recommendation.notes.iter().map(|note| escape_text(note));
+    let notes = notes.chain([report.account.describe_coverage()]);
+    notes.map(|it| wrap_text(&it, indent, &format!("{indent}  "))).collect()
+}
+
+/// Renders the recommendation, all tables and the deviations from theory.
 pub(crate) fn render_text(report: &ComparisonReport<'_>) -> String {
     let cells = &report.results.cells;
     let mut text = wrap_text(&recommendation_sentence(&report.recommendation), "", "");
-    let notes = report.recommendation.notes.iter().map(|note| escape_text(note));
-    text.extend(
-        notes.chain([report.account.describe_coverage()]).map(|it| wrap_text(&it, "  ", "    ")),
-    );
-    text.push('\n');
+    text += &(describe_limits(report, "  ") + "\n");
     isolation::append_text(&mut text, report);
     text += &overview::overview_table(cells).to_text();
     for (title, table) in report.detail_tables() {

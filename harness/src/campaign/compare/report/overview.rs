@@ -49,8 +49,11 @@ fn overview_row(cells: &[ComparisonCell], labels: &[&str]) -> ComparisonRow {
     let (n_failed, n_runs) = counts.fold((0, 0), |sum, it| (sum.0 + it.0, sum.1 + it.1));
     let power = PowerOutcome::from_cells(cells);
     let lost = |label: &&str| match cells.iter().find(|cell| cell.faults_label() == *label) {
-        Some(cell) if cell.power.is_some() && power == PowerOutcome::Anomaly => "anomaly".into(),
-        Some(cell) => format_count(&[cell], |run| run.staleness.lost_writes),
+        Some(cell) => match format_count(&[cell], |run| run.staleness.lost_writes) {
+            count if count != MISSING => cell.lost_writes().to_string(),
+            _ if cell.power.is_some() && power == PowerOutcome::Anomaly => "anomaly".into(),
+            missing => missing,
+        },
         None => MISSING.into(),
     };
     let calm = cells.iter().find(|cell| cell.faults == "none" && cell.n_conclusive_runs() > 0);
@@ -58,7 +61,10 @@ fn overview_row(cells: &[ComparisonCell], labels: &[&str]) -> ComparisonRow {
         format_number(calm.and_then(|cell| cell.metric_range(metric)).map(|range| range.median))
     };
     let outage = |metric: fn(&RunMeasurements) -> Option<f64>| {
-        let ranges = cells.iter().filter_map(|cell| cell.metric_range(metric));
+        let ranges = cells
+            .iter()
+            .filter(|cell| cell.power.is_none())
+            .filter_map(|cell| cell.metric_range(metric));
         ranges.map(|range: MetricRange| range.most).reduce(f64::max).map(|ms| format!("{ms:.0}"))
     };
     let mut values = vec![format!("{n_failed} of {n_runs}")];
@@ -72,14 +78,16 @@ fn overview_row(cells: &[ComparisonCell], labels: &[&str]) -> ComparisonRow {
             both => both.map(|ms| ms.unwrap_or(MISSING.into())).join("/"),
         },
     ]);
-    let is_wrong = n_failed > 0
-        || power >= PowerOutcome::Anomaly
-        || cells.iter().any(|it| it.lost_writes() > 0);
+    let is_lossy = |it: &&ComparisonCell| {
+        it.lost_writes() > 0 || it.power.is_some() && power == PowerOutcome::Anomaly
+    };
+    let lossy = cells.iter().filter(is_lossy).map(|it| format!("lost:{}", it.faults_label()));
+    let wrong_columns = lossy.chain((n_failed > 0).then(|| "failed".to_owned())).collect();
     ComparisonRow {
         setting: cells[0].setting.clone(),
         faults: None,
         values,
-        is_wrong,
+        wrong_columns,
         deviates: false,
     }
 }

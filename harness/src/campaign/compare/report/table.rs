@@ -24,8 +24,8 @@ pub(super) struct ComparisonRow {
     /// `None` in a table with one row per setting.
     pub(super) faults: Option<String>,
     pub(super) values: Vec<String>,
-    /// Whether the page highlights the row.
-    pub(super) is_wrong: bool,
+    /// The headings of the values that the page highlights.
+    pub(super) wrong_columns: Vec<String>,
     /// Whether the row ends in `≠`.
     pub(super) deviates: bool,
 }
@@ -45,17 +45,17 @@ impl ComparisonTable {
         ComparisonTable { columns, rows }
     }
 
-    /// Creates a table with a row for each of `cells` that has a value. Each comes with whether it is
-    /// wrong and whether it deviates from theory. Returns `None` if the table is empty or constant.
+    /// Creates a table with a row for each of `cells` that has a value. Each comes with its wrong
+    /// columns and whether it deviates from theory. Returns `None` if the table is empty or constant.
     pub(super) fn from_cells<'a>(
-        cells: impl Iterator<Item = (&'a ComparisonCell, bool, bool)>,
+        cells: impl Iterator<Item = (&'a ComparisonCell, Vec<String>, bool)>,
         columns: &[CellColumn],
     ) -> Option<ComparisonTable> {
-        let rows = cells.map(|(cell, is_wrong, deviates)| ComparisonRow {
+        let rows = cells.map(|(cell, wrong_columns, deviates)| ComparisonRow {
             setting: cell.setting.clone(),
             faults: Some(cell.faults_label().to_owned()),
             values: columns.iter().map(|(.., value)| value(cell)).collect(),
-            is_wrong,
+            wrong_columns,
             deviates,
         });
         let rows: Vec<ComparisonRow> =
@@ -121,9 +121,13 @@ impl ComparisonTable {
                 } }
                 tbody { @for row in &self.rows {
                     @let name = escape_text(&row.setting);
-                    tr.wrong[row.is_wrong] {
+                    tr {
                         td { @if chosen == Some(&row.setting) { b { "✓ " (name) } } @else { (name) } }
-                        @for value in row.faults.iter().chain(&row.values) { td { (escape_text(value)) } }
+                        @if let Some(faults) = &row.faults { td { (escape_text(faults)) } }
+                        @for (value, (title, _)) in row.values.iter().zip(&self.columns) {
+                            @if row.wrong_columns.contains(title) { td.wrong { (escape_text(value)) } }
+                            @else { td { (escape_text(value)) } }
+                        }
                     }
                 } }
             } }
