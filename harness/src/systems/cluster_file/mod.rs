@@ -4,69 +4,12 @@
 //! Commands are shell lines, and a client is any program that reads and writes lines. This keeps
 //! the cost of trying Squall low: users need not write a Rust adapter first.
 
-mod argv;
-mod built_in_client;
-mod certificates;
-mod choices;
-mod claims;
-mod client_processes;
-mod commands;
-mod config_files;
-mod connection_table;
-mod container;
-mod custom_faults;
-mod defaults;
-mod driver_table;
-mod exchange;
-mod existing;
-mod fault_runner;
-mod feeds;
-mod fields;
-mod format;
-mod from_url;
-mod guarantee;
-mod hold;
-mod leaders;
-mod line_process;
-mod log_table;
-mod members;
-mod misplaced;
-mod node_checks;
-mod node_command;
+mod clients;
+mod faults;
+mod file;
+mod nodes;
 mod open;
-mod peer_lists;
-mod prefixed;
-mod probe;
-mod program_client;
-mod program_table;
-mod program_under_test;
-mod protocol;
-mod range_requests;
-mod readiness;
-mod redirect_targets;
-mod redirects;
-pub(crate) mod relative_paths;
-mod requests;
-mod response;
-mod role_table;
-pub(crate) mod secret_table;
-mod server_setup;
-mod service_checks;
-mod service_commands;
-mod service_mounts;
-pub(crate) mod service_table;
-mod services;
-mod session_guard;
-pub(crate) mod setting_guarantee;
-pub(crate) mod setting_table;
 mod settings;
-mod single_server;
-mod span;
-mod sql_requests;
-mod sql_setup;
-mod transactions;
-mod version;
-mod warnings;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -82,6 +25,10 @@ use self::certificates::CertificateAuthority;
 pub use self::certificates::CertificateStatus;
 pub(crate) use self::claims::{CONCURRENT_KILLS, OptionalOperation};
 use self::client_processes::ClientProcessPool;
+use self::clients::{
+    client_processes, exchange, feeds, prefixed, program_client, protocol, redirect_targets,
+    redirects, requests, server_setup,
+};
 pub(crate) use self::container::conflicting_image_variables;
 pub use self::custom_faults::CustomFault;
 pub(crate) use self::custom_faults::HOST_FAULTS;
@@ -93,7 +40,13 @@ use self::existing::ExistingNode;
 pub(crate) use self::fault_runner::{
     CheckExpectation, CustomFaultRunner, CustomFaultStep, FaultCheck, command_evidence,
 };
+use self::faults::{custom_faults, fault_runner, hold};
 pub(crate) use self::feeds::{ChangeFeedCommand, ChangeFeedProcess};
+use self::file::{
+    claims, commands, connection_table, defaults, driver_table, existing, format, guarantee,
+    log_table, node_checks, service_checks, span,
+};
+pub(crate) use self::file::{secret_table, service_table, setting_guarantee, setting_table};
 use self::format::CommandVariables;
 pub use self::format::{ClusterFile, HttpFailure, HttpTable};
 pub use self::guarantee::{LockLease, StoreGuarantee};
@@ -103,6 +56,11 @@ use self::leaders::LeaderTracker;
 pub(crate) use self::log_table::LogRules;
 pub use self::log_table::{LeaderLogPattern, LogPattern, LogSection};
 use self::members::JoiningNodes;
+pub(crate) use self::nodes::relative_paths;
+use self::nodes::{
+    certificates, container, leaders, members, probe, program_under_test, readiness,
+    service_mounts, services,
+};
 use self::prefixed::KeyPrefixingClient;
 use self::probe::NodeProber;
 pub(crate) use self::program_client::{

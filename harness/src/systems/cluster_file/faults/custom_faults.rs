@@ -1,0 +1,246 @@
+//! User-defined faults. A `[fault.NAME]` table in a cluster file gives the commands that start the
+//! fault, heal it, and check the cluster's health.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Deserializer, Serialize};
+use squall_nemeses::fault::command;
+use squall_nemeses::{FAULTS, FaultInfo};
+
+use crate::systems::cluster_file::format::{ClusterFile, CommandVariables};
+
+/// The built-in faults that a `hold` command can carry out on a running cluster.
+pub(crate) const HOST_FAULTS: [&str; 3] = ["partition", "kill", "pause"];
+
+/// Per-node variables. A fault whose commands use none of them targets the whole cluster.
+pub(in crate::systems::cluster_file) const NODE_VARIABLES: [&str; 5] =
+    ["NODE", "ID", "IP", "HOST", "PORT"];
+
+/// A custom fault that is injected by running commands.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(rename = "OwnFault")]
+pub struct CustomFault {
+    /// The command that starts the fault.
+    pub start: String,
+    /// The command that heals the fault. It must also work if the fault never started. If omitted,
+    /// the fault is assumed to end on its own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub end: Option<String>,
+    /// A health check that exits with 0 while the fault is not in effect. Squall uses it to verify
+    /// that the fault took effect and that it was healed. If omitted, Squall trusts the exit status
+    /// of `start` and `end`, and reports the fault as not verified.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub check: Option<String>,
+}
+
+/// A custom fault that is injected by running commands.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, expecting = "struct CustomFault")]
+#[schemars(rename = "OwnFault")]
+pub(in crate::systems::cluster_file) struct FaultTable {
+    /// The command that starts the fault.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    start: Option<String>,
+    /// The command that heals the fault. It must also work if the fault never started. If omitted,
+    /// the fault is assumed to end on its own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    end: Option<String>,
+    /// Instead of `start` and `end`: a command that begins the fault, prints a line, and heals the
+    /// fault when its input ends. Squall writes a newline to it twice a second.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    hold: Option<String>,
+    /// A health check that exits with 0 while the fault is not in effect. Squall uses it to verify
+    /// that the fault took effect and that it was healed. If omitted, Squall trusts the other
+    /// commands, and reports the fault as not verified.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    check: Option<String>,
+}
+
+type FaultTables = BTreeMap<String, FaultTable>;
+
+/// The faults of a file, and the names of those whose `start` stands for `hold`.
+type FaultsAndHolds = (BTreeMap<String, CustomFault>, BTreeSet<String>);
+
+impl FaultTable {
+    pub(in crate::systems::cluster_file) fn deserialize_all<'de, D: Deserializer<'de>>(
+        input: D,
+    ) -> Result<FaultTables, D::Error> {
+        let tables = FaultTables::deserialize(input)?;
+        for (name, FaultTable { start, end, hold, .. }) in &tables {
+            let wrong = match (start.as_ref().or(end.as_ref()), hold) {
+                (Some(_), Some(_)) => "has `hold`, which replaces `start` and `end`",
+                (_, None) if start.is_none() => "needs `start` or `hold`",
+                _ => continue,
+            };
+            return Err(serde::de::Error::custom(format!("`fault.{name}` {wrong}")));
+        }
+        Ok(tables)
+    }
+
+    pub(in crate::systems::cluster_file) fn into_parts(tables: FaultTables) -> FaultsAndHolds {
+        let held = tables.iter().filter(|it| it.1.hold.is_some()).map(|it| it.0.clone()).collect();
+        let faults = tables.into_iter().map(|(name, FaultTable { start, end, hold, check })| {
+            (name, CustomFault { start: start.or(hold).unwrap_or_default(), end, check })
+        });
+        (faults.collect(), held)
+    }
+
+    pub(in crate::systems::cluster_file) fn from_parts(
+        (faults, held): FaultsAndHolds,
+    ) -> FaultTables {
+        let tables = faults.into_iter().map(|(name, CustomFault { start, end, check })| {
+            let (start, hold) =
+                if held.contains(&name) { (None, Some(start)) } else { (Some(start), None) };
+            (name, FaultTable { start, end, hold, check })
+        });
+        tables.collect()
+    }
+}
+
+impl CustomFault {
+    fn commands(&self) -> impl Iterator<Item = &String> {
+        std::iter::once(&self.start).chain(&self.end).chain(&self.check)
+    }
+
+    /// Returns whether the fault targets single nodes, i.e. a command uses a per-node variable.
+    pub(crate) fn targets_nodes(&self) -> bool {
+        self.commands().any(|line| NODE_VARIABLES.iter().any(|name| uses_variable(line, name)))
+    }
+}
+
+fn uses_variable(line: &str, name: &str) -> bool {
+    CommandVariables::with_one_empty_variable(name).expand(line) != line
+}
+
+impl ClusterFile {
+    /// Validates the file's custom faults and registers them under their names.
+    pub(in crate::systems::cluster_file) fn register_custom_faults(&self) -> Result<(), String> {
+        for (name, fault) in &self.fault {
+            let is_invalid = |c: char| !c.is_ascii_alphanumeric() && c != '-';
+            if name.is_empty() || name.contains(is_invalid) {
+                return Err(format!(
+                    "`fault.{name}`: a fault name may contain only letters, digits and `-`"
+                ));
+            }
+            if fault.commands().any(|line| line.trim().is_empty()) {
+                return Err(format!("`fault.{name}` has an empty command"));
+            }
+            if self.has_host_fault(name) {
+                self.validate_host_fault(name, fault)?;
+                continue;
+            }
+            // Cluster files could use the name `wipe` before it was that of a built-in fault.
+            let is_taken = (name != "wipe" && FAULTS.iter().any(|info| info.name == name))
+                || ["all", "none", "swarm", "command"].contains(&name.as_str());
+            if is_taken {
+                let or_hold = match HOST_FAULTS.contains(&name.as_str()) {
+                    true => ", or use `hold` and list a running cluster in `nodes`",
+                    false => "",
+                };
+                return Err(format!(
+                    "`fault.{name}`: this name is reserved for a built-in fault; choose another \
+                     name{or_hold}"
+                ));
+            }
+            command::register_user_fault(name, fault.targets_nodes());
+        }
+        Ok(())
+    }
+
+    /// Returns whether the fault `name` has a `hold` command.
+    pub(crate) fn is_held(&self, name: &str) -> bool {
+        self.extensions().held_faults.contains(name)
+    }
+
+    /// Returns whether the file's commands carry out the built-in fault `kind` on a running cluster.
+    pub(crate) fn has_host_fault(&self, kind: &str) -> bool {
+        self.describes_existing_cluster() && HOST_FAULTS.contains(&kind) && self.is_held(kind)
+    }
+
+    fn validate_host_fault(&self, name: &str, fault: &CustomFault) -> Result<(), String> {
+        let Some(check) = &fault.check else {
+            return Err(format!("`fault.{name}` needs `check`, because it is a built-in fault"));
+        };
+        let uses = |line: &str, names: &[&str]| names.iter().any(|it| uses_variable(line, it));
+        let hosts: BTreeSet<&str> = self.parse_hosts()?.into_iter().map(|it| it.0).collect();
+        let wrong = match name {
+            _ if !uses(&fault.start, &NODE_VARIABLES) || !uses(check, &NODE_VARIABLES) => {
+                "`hold` and `check` must name their node, as with `$HOST`"
+            }
+            "partition" if !uses(&fault.start, &["BLOCK"]) || !uses(check, &["OTHER"]) => {
+                "`hold` must use `$BLOCK`, and `check` must use `$OTHER`"
+            }
+            "partition" if hosts.len() < self.nodes.len() => "each node needs a host of its own",
+            _ => return Ok(()),
+        };
+        Err(format!("`fault.{name}`: {wrong}"))
+    }
+
+    /// Returns the registered descriptions of the file's custom faults.
+    pub(in crate::systems::cluster_file) fn custom_fault_kinds(&self) -> Vec<&'static FaultInfo> {
+        self.fault.keys().filter_map(|name| command::find_user_fault(name)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse_with_faults(faults: &str) -> Result<ClusterFile, String> {
+        ClusterFile::from_toml(&format!("run = 'x'\nport = 1\nclient = 'c'\n{faults}"))
+    }
+
+    #[test]
+    fn a_fault_whose_commands_name_a_node_hits_nodes() {
+        let fault = |start: &str| CustomFault { start: start.into(), end: None, check: None };
+        assert!(fault("ssh $NODE reboot").targets_nodes() && fault("db ${ID}").targets_nodes());
+        assert!(!fault("ssh db1 reboot $NODES $PEERS").targets_nodes());
+        let end = CustomFault { end: Some("start $IP".into()), ..fault("stop") };
+        assert!(end.targets_nodes());
+    }
+
+    #[test]
+    fn a_hold_survives_a_round_trip_and_can_be_a_built_in_fault_of_a_running_cluster() {
+        let parse = |nodes: &str, table: &str| {
+            ClusterFile::from_toml(&format!("nodes = [{nodes}]\nclient = 'c'\n{table}"))
+        };
+        let cut = "[fault.partition]\nhold = 'cut $HOST $BLOCK'\ncheck = 'ping $OTHER $IP'\n";
+        let file = parse("'a:1', 'b:1'", cut).unwrap();
+        assert!(file.has_host_fault("partition") && file.custom_fault_kinds().is_empty());
+        let json = serde_json::to_value(&file).unwrap();
+        assert_eq!(json["fault"]["partition"]["hold"], "cut $HOST $BLOCK");
+        assert_eq!(serde_json::from_value::<ClusterFile>(json).unwrap(), file);
+        assert!(parse("'a:1', 'a:2'", cut).unwrap_err().contains("a host of its own"));
+        assert!(parse_with_faults(cut).unwrap_err().contains("running cluster in `nodes`"));
+        for (table, expected) in [
+            (&*cut.replace(" $BLOCK", ""), "must use `$BLOCK`"),
+            ("[fault.kill]\nhold = 'stop $HOST'", "needs `check`"),
+            ("[fault.kill]\nhold = 'stop'\ncheck = 'up $HOST'", "must name their node"),
+            ("[fault.x]\nhold = 'a'\nend = 'b'", "replaces `start` and `end`"),
+        ] {
+            let error = parse("'a:1', 'b:1'", table).unwrap_err();
+            assert!(error.contains(expected), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_name_that_is_taken_or_odd_is_refused() {
+        for (name, expected) in [
+            ("kill", "name is reserved"),
+            ("swarm", "name is reserved"),
+            ("'a b'", "letters, digits and `-`"),
+        ] {
+            let error = parse_with_faults(&format!("[fault.{name}]\nstart = 'x'\n")).unwrap_err();
+            assert!(error.contains(expected), "{error}");
+        }
+        assert!(
+            parse_with_faults("[fault.x]\nstart = ' '\n").unwrap_err().contains("empty command")
+        );
+        assert!(parse_with_faults("[fault.x]\nend = 'y'\n").unwrap_err().contains("start"));
+        let kinds =
+            parse_with_faults("[fault.fail-over]\nstart = 'x'\n").unwrap().custom_fault_kinds();
+        assert_eq!(kinds[0].name, "fail-over");
+    }
+}
