@@ -3,54 +3,22 @@
 //! The exit codes are listed in docs/verdicts.md. A usage error exits with 254 instead of clap's
 //! default of 2, which means `unknown` in Squall.
 
-mod bisect;
-mod check;
-mod clean;
-mod compare;
 mod deferred;
-mod demo;
-mod exact;
-mod export;
-mod fuzz;
-mod gate;
-mod hold;
+mod help;
+mod histories;
 mod init;
-mod interrupt;
-mod job;
-#[cfg(test)]
-mod job_account_tests;
-#[cfg(test)]
-mod job_tests;
+mod jobs;
 mod kv;
-mod list;
-mod live;
 mod maelstrom;
-mod man;
-mod network;
-mod overview;
-mod pack;
-pub(crate) mod page;
-mod plan;
-mod proof;
-mod proof_gaps;
-#[cfg(test)]
-mod readme_tests;
-mod replay;
-mod run;
-mod self_test;
-mod serve;
-mod short_help;
-mod show;
-mod shrink;
-mod sim;
+mod runs;
 mod store_client;
-mod tally;
-mod triage;
-mod unsupported_faults;
-mod usage_tips;
-mod zoo;
 
 use self::deferred::DeferredArgs;
+use self::help::{list, man, overview, short_help, usage_tips};
+pub(crate) use self::histories::page;
+use self::histories::{check, export, interrupt, pack, proof, serve, show};
+use self::jobs::{bisect, compare, demo, fuzz, gate, replay, shrink, triage, zoo};
+use self::runs::{clean, exact, hold, live, network, plan, run, self_test, sim};
 
 use std::path::PathBuf;
 use std::process::ExitCode;

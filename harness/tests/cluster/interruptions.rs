@@ -1,5 +1,5 @@
 //! Sends real signals to jobs, reads what they leave, and resumes them.
-//! `src/cli/job_account_tests.rs` cuts their records after every run.
+//! `src/cli/jobs/job_account_tests.rs` cuts their records after every run.
 
 use std::fs;
 

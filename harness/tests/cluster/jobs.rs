@@ -1,5 +1,5 @@
 //! Runs a sample of the jobs on each kind of cluster file, in a directory whose name needs quotes.
-//! `src/cli/job_tests.rs` checks the plans of all combinations.
+//! `src/cli/jobs/job_tests.rs` checks the plans of all combinations.
 
 use std::fs;
 use std::path::Path;

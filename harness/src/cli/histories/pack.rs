@@ -1,0 +1,296 @@
+//! Implements `squall pack`, which archives a run in one file for replay on another machine.
+
+use std::fmt::Write;
+use std::path::{Path, PathBuf};
+
+use anyhow::Result;
+
+use crate::campaign::replay::location::{ClusterDirArgs, ClusterDirNeeds};
+use crate::campaign::replay::original::RunToReplay;
+use crate::codec;
+use crate::command_line::SquallCommand;
+use crate::exact::{self, VmRecording};
+use crate::exit::{self, UsageError, usage};
+use crate::hash::sha256;
+use crate::image::CachedImage;
+use crate::options::checking::parse_byte_size;
+use crate::options::history_file::{self, HistoryArgs};
+use crate::pack::{
+    self, ClusterFilesToPack, ImportedClusterFiles, OmittedFile, WrittenPack, format_size,
+};
+use crate::report::formatting::{escape_text, plural};
+use crate::report::stdout;
+use crate::results::{CheckInput, RunDirectory};
+use crate::systems::SystemPlan;
+use crate::systems::cluster_file::{ClusterFile, ClusterFileSettings};
+use crate::systems::program::TestedProgram;
+
+/// Arguments of `squall pack`.
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct PackArgs {
+    /// Run directory; `latest` is the most recent run
+    #[arg(value_name = "RUN")]
+    run: PathBuf,
+
+    /// Archive to write [default: the name of the run, followed by `.tar.gz`]
+    #[arg(long, value_name = "FILE")]
+    to: Option<PathBuf>,
+
+    /// Also pack this file or subdirectory of the cluster file's directory; can be repeated
+    #[arg(long, value_name = "PATH")]
+    include: Vec<PathBuf>,
+
+    /// Limit for the total size of the files from the cluster file's directory
+    #[arg(long, value_name = "SIZE", default_value = "10MB", value_parser = parse_size)]
+    max_size: u64,
+
+    #[command(flatten)]
+    cluster_dir: ClusterDirArgs,
+
+    /// Directory that contains the saved runs and `latest`
+    #[arg(long, value_name = "DIR", default_value = "results")]
+    out: PathBuf,
+}
+
+fn parse_size(text: &str) -> Result<u64, String> {
+    parse_byte_size(text).unwrap_or_else(|| Err("expected a size such as 200MB".into()))
+}
+
+/// Archives a run directory, except for the nodes' data and the packet captures, together with the
+/// cluster file and the files that its commands use.
+pub(in crate::cli) fn run_pack(args: &PackArgs) -> Result<u8> {
+    let input = history_file::resolve_input(&args.run, &args.out)?;
+    let CheckInput::Folder(dir) = &input else {
+        let message = format!("{} is not a run directory", args.run.display());
+        let replay = SquallCommand::new("replay").path(&args.run);
+        return Err(usage(message, format!("a history file needs no packing: `{replay}`")));
+    };
+    for (path, what) in [(dir.plan(), "plan.json"), (dir.verdict(), "verdict.json")] {
+        if !path.is_file() {
+            stdout::print_note(&format!("this run has no {what}; packing the remaining files"));
+        }
+    }
+    // A run that cannot be replayed is still worth sending.
+    let mut original = RunToReplay::load(&input, &HistoryArgs::default(), &[]).ok();
+    let cluster = original.as_mut().map(|original| choose_cluster_files(args, original, &input));
+    let cluster = cluster.transpose()?.flatten();
+    if cluster.is_none() && !args.include.is_empty() {
+        return Err(usage("`--include` requires a run of a cluster file", "remove `--include`"));
+    }
+    let run = dir.display_path();
+    let name = run.file_name().unwrap_or("run".as_ref()).display().to_string();
+    let to = args.to.clone().unwrap_or_else(|| format!("{name}.tar.gz").into());
+    let (written, has_vm) = exact::with_snapshot_in_run_dir(dir, &args.out, |has_vm| {
+        Ok((pack::pack(dir, cluster.as_ref(), &to)?, has_vm))
+    })?;
+    let elsewhere = original.as_ref().map(|it| external_needs(it, dir, cluster.as_ref()));
+    stdout::print(&describe(&to, &written, cluster.as_ref(), &elsewhere.unwrap_or_default()));
+    if let Some(cluster) = cluster.as_ref().filter(|_| has_vm) {
+        report_files_in_vm(VmRecording::load(dir)?.and_then(|it| it.cluster_files), cluster);
+    }
+    let url = original.as_ref().and_then(|it| it.plan.system.server_url());
+    let is_live = original.is_some_and(|it| it.plan.system.settings().is_existing_cluster());
+    let replay = SquallCommand::new("replay").path(&to);
+    let replay = url.into_iter().fold(replay, |replay, url| replay.option("--server", url));
+    stdout::print_note(&format!(
+        "to replay the run on another machine, copy the archive there and run `{}`",
+        replay.flag_if("--exact", has_vm).flag_if("--live", is_live)
+    ));
+    Ok(exit::VALID)
+}
+
+/// Lists the files from the cluster file's directory that are packed only as part of the VM.
+fn report_files_in_vm(in_vm: Option<Vec<String>>, cluster: &ClusterFilesToPack) {
+    let Some(mut names) = in_vm else {
+        return stdout::print_note(
+            "the archive includes the recorded VM, which holds a copy of the cluster file's whole \
+             directory, except for hidden files, `results` and `target`",
+        );
+    };
+    let is_listed =
+        |name: &Path| name == cluster.cluster_file.0 || cluster.selection.files.contains_key(name);
+    names.retain(|name| !is_listed(name.as_ref()));
+    if !names.is_empty() {
+        let lines: Vec<String> = names.iter().map(|name| escape_text(name)).collect();
+        stdout::print(&format!("packed inside the recorded VM:\n  {}\n", lines.join("\n  ")));
+    }
+}
+
+/// Returns the cluster file and the files that it uses, or `None` for a built-in system.
+fn choose_cluster_files(
+    args: &PackArgs,
+    original: &mut RunToReplay,
+    input: &CheckInput,
+) -> Result<Option<ClusterFilesToPack>> {
+    let SystemPlan::ClusterFile(recorded) = original.plan.system.clone() else { return Ok(None) };
+    let needs = ClusterDirNeeds { runs_nothing: true, ..ClusterDirNeeds::default() };
+    original.locate_cluster_dir(&args.cluster_dir, input, needs)?;
+    let SystemPlan::ClusterFile(settings) = &original.plan.system else { return Ok(None) };
+    if let Err(error) = args.cluster_dir.find_dir(settings, input, ClusterDirNeeds::default())
+        && !settings.files.is_dir()
+    {
+        let hint = error.downcast_ref::<UsageError>().map(UsageError::hint).unwrap_or_default();
+        stdout::print_note(&format!("packing no scripts, because {error}; {hint}"));
+    }
+    let cluster_file = cluster_file_to_pack(&recorded, &settings.files);
+    let mut includes: Vec<PathBuf> =
+        args.include.iter().map(|path| relative_to_dir(path, &settings.files)).collect();
+    // Packing an unpacked run again keeps the files that the first user added.
+    let imported = input.run_dir().and_then(ImportedClusterFiles::from_run_dir);
+    let imported = imported.filter(|imported| imported.dir == settings.files);
+    includes.extend(imported.iter().flat_map(ImportedClusterFiles::names));
+    let programs = original.named_programs();
+    let mut selection =
+        pack::select_files(settings, &cluster_file.0, (&programs, &includes), args.max_size)?;
+    // The run needed the scripts that it hashed, even if they are gone now.
+    let hashed = recorded.programs.keys().filter_map(|it| it.strip_prefix(&recorded.files).ok());
+    let gone = hashed.filter(|name| !settings.files.join(name).exists()).map(|name| OmittedFile {
+        name: name.to_owned(),
+        reason: "it no longer existed when the run was packed".into(),
+        is_required: true,
+    });
+    for earlier in gone.chain(imported.into_iter().flat_map(|imported| imported.omitted)) {
+        if !selection.files.contains_key(&earlier.name) {
+            selection.omitted.retain(|file| file.name != earlier.name);
+            selection.omitted.push(earlier);
+        }
+    }
+    let more = recorded.cluster.extensions();
+    if !more.from_environment.is_empty() {
+        stdout::print_note(&format!(
+            "the archive has the values that `squall init` took from the environment: {}",
+            more.from_environment.join(", ")
+        ));
+    }
+    let has_env = recorded.cluster.services().iter().any(|service| !service.table.env.is_empty());
+    if has_env || more.connection.credentials().password.is_some() {
+        stdout::print_note(
+            "the archive has the literal values of `env` and `[connection]`, even passwords",
+        );
+    }
+    if let names @ [_, ..] = &recorded.cluster.outside_secrets()[..] {
+        stdout::print_note(&format!("a replay needs the secrets {}", names.join(", ")));
+    }
+    for name in selection.files.keys() {
+        let path = settings.files.join(name);
+        if settings.programs.get(&path).is_some_and(|it| sha256(&path).ok().as_ref() != Some(it)) {
+            let name = name.display();
+            stdout::print_note(&format!(
+                "{name} has changed since the run; packing it as it is now"
+            ));
+        }
+    }
+    Ok(Some(ClusterFilesToPack {
+        dir: settings.files.clone(),
+        dir_name: recorded.files.file_name().unwrap_or("cluster".as_ref()).into(),
+        cluster_file,
+        selection,
+    }))
+}
+
+/// Returns the name and the text of the cluster file as the run used it.
+fn cluster_file_to_pack(recorded: &ClusterFileSettings, dir: &Path) -> (PathBuf, String) {
+    let found = pack::find_cluster_file(recorded, dir);
+    let name = found.as_ref().and_then(|(path, _)| path.file_name());
+    let default = || format!("{}.toml", recorded.name.replace('/', "-")).into();
+    let name = name.map_or_else(default, PathBuf::from);
+    let text = match found {
+        // The run's copy has no credentials.
+        Some((path, true)) => codec::read_file(path).ok().filter(|text| {
+            ClusterFile::from_toml(text).is_ok_and(|mut file| !file.move_credentials_to_memory())
+        }),
+        Some((path, false)) => {
+            let path = path.display();
+            stdout::print_note(&format!(
+                "{path} has changed since the run; packing the run's copy"
+            ));
+            None
+        }
+        None => None,
+    };
+    (name, text.unwrap_or_else(|| codec::to_toml(&recorded.cluster)))
+}
+
+/// Converts a path that the user typed to one relative to `dir`. A relative path starts at `dir`,
+/// unless it exists only from the current directory.
+fn relative_to_dir(path: &Path, dir: &Path) -> PathBuf {
+    if path.is_relative() && dir.join(path).exists() && !path.starts_with("..") {
+        return path.to_owned();
+    }
+    let resolve = || {
+        let absolute = std::path::absolute(path).ok()?;
+        let real = absolute.parent()?.canonicalize().ok()?.join(absolute.file_name()?);
+        Some(real.strip_prefix(dir.canonicalize().ok()?).ok()?.to_owned())
+    };
+    resolve().unwrap_or_else(|| path.to_owned())
+}
+
+/// Names the programs and images from outside the cluster file's directory that the run used.
+fn external_needs(
+    original: &RunToReplay,
+    run: &RunDirectory,
+    cluster: Option<&ClusterFilesToPack>,
+) -> Vec<String> {
+    let is_outside = |path: &PathBuf| cluster.is_none_or(|it| !path.starts_with(&it.dir));
+    let mut programs = original.named_programs();
+    let mut needs = Vec::new();
+    if let SystemPlan::ClusterFile(settings) = &original.plan.system {
+        let images = settings.cluster.images();
+        // `--program` replaces the first image.
+        let image = images.iter().skip(usize::from(!programs.is_empty()));
+        let is_elsewhere = |name: &&String| {
+            let path = settings.files.join(name);
+            !path.exists() || is_outside(&path)
+        };
+        needs.extend(image.filter(is_elsewhere).map(|name| format!("the image {name}")));
+        let others = settings.programs.keys().filter(|path| !programs.contains(path));
+        programs.extend(others.cloned().collect::<Vec<_>>());
+        // A script may have started the server.
+        let server = TestedProgram::from_run_directory(run).and_then(|program| program.starts);
+        let server = server.map(|server| server.path).filter(|path| !programs.contains(path));
+        programs.extend(server);
+    }
+    needs.extend(programs.into_iter().filter(is_outside).map(|path| {
+        match CachedImage::from_dir(&path) {
+            Some(cached) => format!("the image {}", cached.image.name),
+            None => path.display().to_string(),
+        }
+    }));
+    needs
+}
+
+/// Lists what is in the archive, and what is not.
+fn describe(
+    to: &Path,
+    written: &WrittenPack,
+    cluster: Option<&ClusterFilesToPack>,
+    external_needs: &[String],
+) -> String {
+    let mut packed = vec![format!("the run: {}", plural(written.n_run_files as u64, "file"))];
+    let unreadable = written.unreadable.iter();
+    let mut omitted: Vec<String> = unreadable
+        .map(|(name, error)| format!("{} of the run: it cannot be read: {error}", name.display()))
+        .collect();
+    if let Some(ClusterFilesToPack { cluster_file: (name, _), selection, .. }) = cluster {
+        packed.push(format!("{} (the cluster file)", name.display()));
+        let files = selection.files.iter();
+        packed.extend(files.map(|(name, it)| format!("{} ({})", name.display(), format_size(*it))));
+        omitted.extend(selection.omitted.iter().map(|file| match file.name.to_str() {
+            Some("") => format!("the rest of $FILES: {}", file.reason),
+            _ => format!("{}: {}", file.name.display(), file.reason),
+        }));
+    }
+    let mut text = format!("{}: {} kB\n", to.display(), written.bytes.div_ceil(1_000));
+    let sections = [
+        ("packed", &packed[..]),
+        ("left out", &omitted[..]),
+        ("not packed, but used by the run", external_needs),
+    ];
+    for (heading, lines) in sections.into_iter().filter(|(_, lines)| !lines.is_empty()) {
+        let _ = writeln!(text, "{heading}:");
+        for line in lines {
+            let _ = writeln!(text, "  {}", escape_text(line));
+        }
+    }
+    text
+}

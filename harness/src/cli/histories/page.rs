@@ -1,0 +1,121 @@
+//! Writes `report.html` after every check, and implements `squall report`, which regenerates it.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::Result;
+use squall_checker::history::History;
+use squall_checker::trace::NodeTraces;
+
+use crate::campaign::fuzz::triage::TriageFile;
+use crate::campaign::trends::{self, CampaignArchive};
+use crate::checking::check_run_then;
+use crate::command_line::SquallCommand;
+use crate::exit::{self, usage};
+use crate::options::history_file::{self};
+use crate::report::formatting::escape_text;
+use crate::report::{HtmlReportInputs, Report, stdout};
+use crate::results::RenderedReport;
+use crate::results::RunDirectory;
+use crate::results::results_error_to_anyhow;
+
+/// Arguments of `squall report`.
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct ReportArgs {
+    /// Run directory, or a directory that contains fuzzing campaigns; `latest` is the most recent
+    /// run
+    #[arg(value_name = "RUN", default_value = "latest")]
+    run: PathBuf,
+
+    /// Directory that contains the saved runs and `latest`
+    #[arg(long, value_name = "DIR", default_value = "results")]
+    out: PathBuf,
+
+    #[command(flatten)]
+    triage: crate::cli::triage::TriageFileArgs,
+}
+
+/// Rechecks a run to regenerate its HTML report, or reports the failure trends of many campaigns.
+pub(in crate::cli) fn run_report(args: &ReportArgs) -> Result<u8> {
+    let is_run = RunDirectory::from_path(&args.run).history().exists();
+    if args.run.is_dir()
+        && !is_run
+        && write_failure_trends_report(&args.run, &args.triage.read()?.unwrap_or_default())?
+    {
+        return Ok(exit::VALID);
+    }
+    let input = history_file::resolve_input(&args.run, &args.out)?;
+    let Some(dir) = input.run_dir() else {
+        let check = SquallCommand::new("check").path(&args.run);
+        return Err(usage(
+            format!("`{}` is not a run directory", args.run.display()),
+            format!("for a history file, use `{}`", check.option("--report", "report.html")),
+        ));
+    };
+    check_run_then(dir, |report, material| {
+        dir.write_html_and_json_report(&report.page(material)).map_err(results_error_to_anyhow)
+    })?;
+    stdout::print(&report_link_line(&dir.display_path_of(&dir.report_page())));
+    Ok(exit::VALID)
+}
+
+/// Prints and saves the failure trends of the campaigns in `root`. Returns `false` if there are
+/// none.
+fn write_failure_trends_report(root: &Path, triage: &TriageFile) -> Result<bool> {
+    let Some(archive) = CampaignArchive::load_triaged(root, triage)? else { return Ok(false) };
+    let trends = trends::FailureTrends::from_triaged(&archive.campaigns, triage);
+    stdout::print(&trends::render_text(&archive.campaigns, &trends));
+    let path = root.join("nights.html");
+    let html = trends::render_html(root, &archive.campaigns, &trends);
+    let written = std::fs::write(&path, html).map_err(anyhow::Error::from);
+    match written.and_then(|()| archive.save_cache(&trends)) {
+        Ok(()) => stdout::print(&report_link_line(&path).replace("#why", "")),
+        Err(error) => stdout::print_note(&format!(
+            "cannot save the HTML report of the fuzzing campaigns: {error:#}"
+        )),
+    }
+    Ok(true)
+}
+
+/// Writes the HTML report to the run directory and to `output`, where given. Returns the line that
+/// links to it, or an empty string if nothing was written.
+pub(in crate::cli) fn save_report(
+    report: &Report,
+    history: &History,
+    traces: Option<&NodeTraces>,
+    dir: Option<&RunDirectory>,
+    display_path: &Path,
+    output: &Option<PathBuf>,
+) -> Result<String> {
+    if dir.is_none() && output.is_none() {
+        return Ok(String::new());
+    }
+    let named = dir.map_or_else(|| display_path.to_path_buf(), RunDirectory::display_path);
+    let named = named.display().to_string();
+    let page = report.page(&HtmlReportInputs { history, traces, folder: dir, named: &named });
+    let mut written = None;
+    if let Some(dir) = dir {
+        match dir.write_html_and_json_report(&page) {
+            Ok(()) => written = Some(dir.display_path_of(&dir.report_page())),
+            Err(error) => stdout::print_note(&format!("cannot save the HTML report: {error}")),
+        }
+    }
+    if let Some(path) = output {
+        write_report_file(path, &page)?;
+        written = Some(path.clone());
+    }
+    Ok(written.map_or_else(String::new, |path| report_link_line(&path)))
+}
+
+fn write_report_file(path: &Path, page: &RenderedReport) -> Result<()> {
+    let is_json = path.extension().is_some_and(|extension| extension == "json");
+    std::fs::write(path, if is_json { &page.json } else { &page.html }).map_err(|error| {
+        usage(format!("cannot write `{}`: {error}", path.display()), "choose a writable path")
+    })
+}
+
+/// Formats the final line of output, which links to the report.
+fn report_link_line(path: &Path) -> String {
+    let fragment =
+        if path.extension().is_some_and(|extension| extension == "html") { "#why" } else { "" };
+    format!("\nreport: {}{fragment}\n", escape_text(&path.display().to_string()))
+}

@@ -1,0 +1,128 @@
+//! Implements `squall bisect`, which finds the revision that introduced a violation.
+
+use std::path::PathBuf;
+
+use anyhow::Result;
+
+use crate::campaign::bisect::{self, BisectOptions, BisectOutcome};
+use crate::campaign::replay::levels;
+use crate::campaign::replay::location::{ClusterDirArgs, ClusterDirNeeds};
+use crate::campaign::replay::original::RunToReplay;
+use crate::campaign::{TargetArgs, TargetFailure};
+use crate::exit::{self, usage};
+use crate::options::history_file::{self, HistoryArgs};
+use crate::options::program::ProgramArgs;
+use crate::report::formatting::escape_text;
+use crate::report::stdout;
+
+/// Arguments of `squall bisect`.
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct BisectArgs {
+    /// Run directory, run archive or history file that shows the violation; `latest` is the most
+    /// recent run
+    #[arg(value_name = "RUN|FILE")]
+    input: PathBuf,
+
+    /// A revision that does not have the bug
+    #[arg(long, value_name = "REV")]
+    good: String,
+
+    /// A later revision that has the bug
+    #[arg(long, value_name = "REV", default_value = "HEAD")]
+    bad: String,
+
+    /// Shell command that builds the store; it runs in a separate Git worktree. A script needs none
+    #[arg(long, value_name = "COMMAND")]
+    build: Option<String>,
+
+    /// Path of the built binary, relative to the worktree [default: the newest of bin/etcd,
+    /// target/release/squall and target/debug/squall; otherwise the files that the cluster file starts
+    /// from its own directory]
+    #[arg(long, value_name = "PATH")]
+    program: Option<PathBuf>,
+
+    #[command(flatten)]
+    cluster_dir: ClusterDirArgs,
+
+    #[command(flatten)]
+    target: TargetArgs,
+
+    /// Git repository of the store
+    #[arg(long, value_name = "DIR", default_value = ".")]
+    repository: PathBuf,
+
+    /// Directory for the worktree and the test runs [default: results/bisect-RUN]
+    #[arg(long, value_name = "DIR")]
+    to: Option<PathBuf>,
+
+    /// Directory that contains the saved runs and `latest`
+    #[arg(long, value_name = "DIR", default_value = "results")]
+    out: PathBuf,
+
+    #[command(flatten)]
+    history: HistoryArgs,
+}
+
+/// Bisects and prints the first bad revision. Returns 0 if it was found, or 2 if the violation
+/// reproduces too rarely, or also on the good revision.
+pub(in crate::cli) fn run_bisect(args: &BisectArgs) -> Result<u8> {
+    let input = history_file::resolve_input(&args.input, &args.out)?;
+    let target = TargetFailure::from_run_or_usage_error(&input, (&args.history, &args.target))?;
+    let mut original = RunToReplay::load(&input, &args.history, &[])?;
+    if original.plan.system.settings().is_existing_cluster() {
+        return Err(usage(
+            "this run tested an already running cluster, whose program Squall cannot replace",
+            "bisect a run of a cluster file that starts its nodes",
+        ));
+    }
+    let needs = ClusterDirNeeds { has_own_program: true, ..ClusterDirNeeds::default() };
+    original.locate_cluster_dir(&args.cluster_dir, &input, needs)?;
+    original.show_commands(&input, &ProgramArgs::default());
+    crate::cli::network::adapt_replay_to_host(&mut original.plan);
+    if let Some(episodes) = levels::episode_plan(&original.plan, &input, &args.history) {
+        original.plan = episodes;
+    }
+    original.omissions.iter().for_each(|what| {
+        stdout::print_note(&format!("the replay differs from the original run: {what}"))
+    });
+    let run = input.run_dir().map_or_else(|| args.input.clone(), |dir| dir.display_path());
+    let run = run.file_name().unwrap_or_default().display().to_string();
+    let options = BisectOptions {
+        target,
+        plan: original.plan,
+        repository: args.repository.clone(),
+        good: args.good.clone(),
+        bad: args.bad.clone(),
+        build: args.build.clone().unwrap_or_default(),
+        program: args.program.clone(),
+        out_dir: args.to.clone().unwrap_or_else(|| args.out.join(format!("bisect-{run}"))),
+    };
+    let (text, code) = match bisect::run_bisection(&options)? {
+        BisectOutcome::Interrupted => return Ok(exit::INTERRUPTED),
+        BisectOutcome::NotReproduced(why) => {
+            (format!("UNKNOWN  {}\n", escape_text(&why)), exit::UNKNOWN)
+        }
+        BisectOutcome::Found { candidates: first, certainty, runs, skipped } => {
+            let mut text = match &first[..] {
+                [one] => format!("The violation was introduced by {}\n", escape_text(&one.label())),
+                several => {
+                    let names =
+                        several.iter().map(|one| format!("  {}\n", escape_text(&one.label())));
+                    format!(
+                        "The violation was introduced by one of these commits:\n{}",
+                        names.collect::<String>()
+                    )
+                }
+            };
+            let percent = (certainty * 1_000.0).floor() / 10.0;
+            text.push_str(&format!("  confidence {percent} %, after {runs} runs\n"));
+            for (revision, why) in skipped {
+                let line = format!("skipped {}: {why}", revision.label());
+                text.push_str(&format!("  {}\n", escape_text(&line)));
+            }
+            (text, exit::VALID)
+        }
+    };
+    stdout::print(&text);
+    Ok(code)
+}

@@ -1,0 +1,198 @@
+//! Implements `squall gate`, which runs the checks that a version must pass before it ships.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::Result;
+use squall_checker::verdict::Verdict;
+
+use super::job;
+use crate::campaign::compare::{JobJournal, MeasuringRunner};
+use crate::campaign::gate::report;
+use crate::campaign::gate::{
+    GateCheck, GateCheckResult, GateFile, GateOutcome, GatePurpose, TestedVersion, gate_account,
+    needs_download, run_checks,
+};
+use crate::campaign::{expected_duration, write_reports};
+use crate::cli::live::LiveJobArgs;
+use crate::codec;
+use crate::exit::{self, usage};
+use crate::options::program::ProgramArgs;
+use crate::report::formatting::{escape_text, plural};
+use crate::report::stdout;
+use crate::results::versioned_json;
+
+/// Arguments of `squall gate`.
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct GateArgs {
+    /// TOML file that defines the checks; see docs/release.md
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+
+    #[command(flatten)]
+    program: ProgramArgs,
+
+    /// Seed for all random choices [default: a random seed, printed first]
+    #[arg(long, value_name = "NUM")]
+    seed: Option<u64>,
+
+    /// Validate the file and print the runs that it defines, without running them
+    #[arg(long)]
+    dry_run: bool,
+
+    #[command(flatten)]
+    live: LiveJobArgs,
+
+    /// Directory for the summary and for the runs that violated a guarantee; an unfinished gate in
+    /// this directory is resumed if nothing has changed [default: results/gate-SEED]
+    #[arg(long, visible_alias = "to", value_name = "DIR")]
+    out: Option<PathBuf>,
+}
+
+/// Runs the gate's checks. Returns 1 if any failed, 2 if any was inconclusive, and 0 otherwise.
+pub(in crate::cli) fn run_release_gate(args: &GateArgs) -> Result<u8> {
+    let named = args.file.display();
+    let text = GateFile::read_source(&args.file)
+        .map_err(|error| usage(format!("{named}: {error}"), ""))?;
+    let mut gate = GateFile::from_toml(&text)
+        .map_err(|error| usage(format!("{named}: {error}"), "see docs/release.md"))?;
+    assign_programs(&mut gate, args)?;
+    assign_live_args(&mut gate, args)?;
+    let seed = job::choose_seed(args.seed, args.out.as_deref())?;
+    if args.dry_run {
+        gate.checks.iter().for_each(|check| print_runs(check, seed));
+        return Ok(exit::VALID);
+    }
+    gate.checks.iter().try_for_each(GateCheck::fetch_releases)?;
+    // Saved plans have their own seeds.
+    if gate.checks.iter().any(|check| check.plan.is_none()) {
+        stdout::print_note(&format!("seed {seed}"));
+    }
+    stdout::print_note(&describe_expected_duration(&gate, seed));
+    let out = args.out.clone().unwrap_or_else(|| format!("results/gate-{seed}").into());
+    let journal = JobJournal::open(&out, seed, gate.identity())?;
+    let mut runner = MeasuringRunner::new(&out, Some(journal))?;
+    let write = |checks: &[GateCheckResult]| {
+        let today = chrono::Utc::now().format("%Y-%m-%d %H:%M");
+        write_gate_reports(checks, &out, &format!("{named}, seed {seed}, {today} UTC"))
+    };
+    let (checks, ended) = run_checks(&gate, seed, GatePurpose::Release, &mut runner, &write);
+    let (written, account) = (write(&checks), gate_account(&checks));
+    stdout::print(&report::render_text(&checks));
+    let ended =
+        ended.and(job::finish(runner, &account, written, Some(seed), &out.join("gate.html")));
+    if args.live.live {
+        crate::cli::clean::mention_kept_data(&out);
+    }
+    let verdict = match checks.iter().map(|check| check.outcome).max() {
+        Some(GateOutcome::Failed) => Verdict::Invalid,
+        Some(GateOutcome::Passed) => Verdict::Valid,
+        Some(GateOutcome::Unknown) | None => Verdict::Unknown,
+    };
+    match ended {
+        Err(error) if verdict == Verdict::Invalid => {
+            stdout::print_note(&format!("error: {error:#}"))
+        }
+        ended => ended?,
+    }
+    Ok(exit::code_for_verdict(account.limit_verdict(verdict), account.interrupted))
+}
+
+/// Validates the programs of the checks, and gives `--program` to the checks that can test it. A
+/// dry run takes releases and images on trust, because validating them would download them.
+fn assign_programs(gate: &mut GateFile, args: &GateArgs) -> Result<()> {
+    // `--program` does not apply to saved plans, which name their system, or to other Squall
+    // builds.
+    let is_generated = |check: &&mut GateCheck| check.plan.is_none() && check.squall.is_none();
+    let mut generated: Vec<&mut GateCheck> = gate.checks.iter_mut().filter(is_generated).collect();
+    let run_args = |check: &&mut GateCheck| match args.dry_run {
+        true => check.run_options_without_downloads(1),
+        false => check.run_options(1, TestedVersion::New),
+    };
+    let runs: Vec<_> = generated.iter().map(run_args).collect();
+    let programs = match &args.program.program {
+        Some(program) if args.dry_run && needs_download(program) => {
+            ProgramArgs::default().programs_for_runs(&runs)?;
+            vec![Some(program.clone()); runs.len()]
+        }
+        _ => args.program.programs_for_runs(&runs)?,
+    };
+    for (check, program) in generated.iter_mut().zip(programs) {
+        if !check.names_program() {
+            check.program = program;
+        }
+    }
+    Ok(())
+}
+
+/// Gives `--live` to the checks that test a running cluster, and fails if a secret is missing. A dry
+/// run needs neither.
+fn assign_live_args(gate: &mut GateFile, args: &GateArgs) -> Result<()> {
+    let mut live = args.live.clone();
+    live.live |= args.dry_run;
+    for check in &mut gate.checks {
+        let plan = check.run_options_without_downloads(1).to_plan().ok();
+        plan.as_ref().filter(|_| !args.dry_run).map(|it| it.system.read_secrets()).transpose()?;
+        if let Some(plan) = plan.filter(|it| it.system.settings().is_existing_cluster()) {
+            check.live_args = live.run_args(&plan)?;
+        }
+    }
+    match args.live.live && gate.checks.iter().all(|check| check.live_args.is_empty()) {
+        true => Err(usage("--live: no check tests a running cluster", "remove the option")),
+        false => Ok(()),
+    }
+}
+
+/// Prints the number of runs of `check`, and the command of the first one, for each version.
+fn print_runs(check: &GateCheck, seed: u64) {
+    let old = check.old_version_program().map(|_| TestedVersion::Old);
+    for version in std::iter::once(TestedVersion::New).chain(old) {
+        let command = escape_text(&check.command_line(seed, version));
+        stdout::print(&format!("{:>4} x {command}\n", check.n_runs()));
+    }
+    check
+        .describe_untested_claims(seed, check.n_runs(), &|_| true)
+        .inspect(|it| stdout::print_note(it));
+}
+
+/// Describes how long the release gate's checks will take. If the plan for a run cannot be
+/// generated, the default run duration is assumed.
+fn describe_expected_duration(gate: &GateFile, seed: u64) -> String {
+    let (mut n_runs, mut load_ms) = (0, 0);
+    for check in &gate.checks {
+        let runs =
+            u64::from(check.n_runs()) * (1 + u64::from(check.old_version_program().is_some()));
+        let plan = check.run_options(seed, TestedVersion::New).to_plan();
+        n_runs += runs;
+        load_ms += runs * plan.map(|plan| plan.timing).unwrap_or_default().total_ms();
+    }
+    format!(
+        "expected duration: {} for {}",
+        expected_duration(n_runs, load_ms),
+        plural(n_runs, "run")
+    )
+}
+
+/// Name of the JSON field that gives the format version of each entry in `gate.json`.
+const CHECK_FORMAT_FIELD: &str = "squall_check";
+
+/// Writes the results to `out_dir` in every output format. `description` identifies this gate run
+/// in the HTML report, including its seed and date.
+fn write_gate_reports(checks: &[GateCheckResult], out_dir: &Path, description: &str) -> Result<()> {
+    // The top level stays a list for compatibility, so each check carries its own format version, and
+    // the account of the whole gate.
+    let account = codec::to_value(&gate_account(checks));
+    let entry = |check| {
+        let mut fields = versioned_json::versioned_fields(CHECK_FORMAT_FIELD, check);
+        fields.insert("gate".into(), account.clone());
+        fields
+    };
+    let entries: Vec<_> = checks.iter().map(entry).collect();
+    let files = [
+        ("gate.txt", report::render_text(checks)),
+        ("gate.md", report::render_markdown(checks)),
+        ("gate.html", report::render_html(checks, description, out_dir)),
+        ("gate.json", codec::to_pretty_json(&entries) + "\n"),
+        ("junit.xml", report::render_junit(checks)?),
+    ];
+    write_reports(out_dir, &files)
+}

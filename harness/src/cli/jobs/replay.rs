@@ -1,0 +1,605 @@
+//! Implements `squall replay`, which repeats a saved run or history and measures how often its
+//! violation reproduces.
+
+use std::ffi::OsString;
+use std::fs::{self, File};
+use std::io::{Read, Seek};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result};
+use rustix::fs::{MemfdFlags, memfd_create};
+use serde::{Deserialize, Serialize};
+use squall_checker::verdict::Verdict;
+
+use crate::campaign::fuzz::known::{KnownFailure, KnownFailureList};
+use crate::campaign::replay::levels::{self, ReplayLevel};
+use crate::campaign::replay::location::{ClusterDirArgs, ClusterDirNeeds};
+use crate::campaign::replay::original::RunToReplay;
+use crate::campaign::replay::tally::ReplayTally;
+use crate::campaign::{
+    AttemptOutcome, ChildRun, ChildRunSpec, Reproducer, TargetArgs, TargetFailure,
+};
+use crate::cli::{exact, network};
+use crate::command_line::SquallCommand;
+use crate::exact::VmRecording;
+use crate::exit::{self, usage};
+use crate::options::history_file::{self, HistoryArgs};
+use crate::options::program::ProgramArgs;
+use crate::plan::RunPlan;
+use crate::report::formatting::plural;
+use crate::report::stdout;
+use crate::results::run_outcome::RunOutcome;
+use crate::results::{CheckInput, LATEST, RunDirectory, versioned_json};
+use crate::statistics::{runs_needed_to_rule_out_rate, wilson_interval};
+use crate::supervise::SignalReceiver;
+
+/// Default maximum number of attempts with `--until-fail`.
+const DEFAULT_ATTEMPTS: u32 = 1_000;
+
+/// Default number of runs for measuring a reproduction rate.
+const DEFAULT_RUNS: u32 = 20;
+
+/// Arguments of `squall replay`.
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct ReplayArgs {
+    /// Run directory, run archive, history file, or plan from a fuzzing corpus; `latest` is the
+    /// most recent run
+    #[arg(value_name = "RUN|FILE")]
+    input: PathBuf,
+
+    /// Number of runs; with more than one, the summary reports how often the violation recurred
+    /// [default: 1; 20 with `--level best`; 100 with `--level simulator`; at most 1000 with
+    /// `--until-fail`]
+    #[arg(long, value_name = "NUM", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    runs: Option<u32>,
+
+    /// Stop at the first run that reproduces the violation
+    #[arg(long)]
+    until_fail: bool,
+
+    /// How to replay the original run's faults: when each fault starts, and which nodes it targets
+    /// [default: `events` for a run with episodes, otherwise `recorded`; with `--fixed`, the level
+    /// at which the failure rate was measured]
+    #[arg(long, value_name = "LEVEL", value_enum, default_value_if("sim", "true", "simulator"))]
+    level: Option<ReplayLevel>,
+
+    /// The same as `--level simulator`
+    #[arg(long, conflicts_with_all = ["level", "exact"])]
+    sim: bool,
+
+    /// Verify a fix: rerun until enough runs have passed to show, with 95 % confidence, that the
+    /// failure rate is lower than before the fix. RATE is the rate before the fix as FAILURES/RUNS,
+    /// such as 9/20 [default: the rate that `squall replay --runs` last measured for this run]
+    #[arg(
+        long,
+        value_name = "RATE",
+        num_args = 0..=1,
+        require_equals = true,
+        conflicts_with_all = ["runs", "until_fail"]
+    )]
+    fixed: Option<Option<MeasuredRate>>,
+
+    /// Replay a run recorded with `squall run --exact`, byte for byte. If the run was not recorded
+    /// that way, rerun its plan in a QEMU virtual machine and record the new run; add
+    /// `--until-fail` to try new seeds until the violation recurs
+    #[arg(long, conflicts_with_all = ["level", "fixed", "print_plan"])]
+    exact: bool,
+
+    /// With `--exact`: start the replay at this time on the report's timeline, such as `12.4s`
+    #[arg(long, value_name = "TIME", value_parser = exact::parse_moment_ms, requires = "exact")]
+    at: Option<u64>,
+
+    /// With `--at`: continue the run from that time this many times, each with slightly different
+    /// timing, and record and check each continuation
+    #[
+        arg(
+            long, value_name = "NUM", requires = "at",
+            value_parser = clap::value_parser!(u32).range(1..=10_000)
+        )
+    ]
+    branch: Option<u32>,
+
+    /// With `--at`: pause the virtual machine at that time, and wait for a debugger on this port of
+    /// 127.0.0.1
+    #[
+        arg(
+            long, value_name = "PORT", requires = "at", conflicts_with = "branch",
+            value_parser = clap::value_parser!(u16).range(1024..)
+        )
+    ]
+    gdb: Option<u16>,
+
+    /// Replay a run against the already running cluster that it tested: write keys that start with
+    /// `squall-`, and inject the faults of its cluster file
+    #[arg(long, conflicts_with_all = ["exact", "program"])]
+    live: bool,
+
+    #[command(flatten)]
+    allow: crate::cli::live::AllowArgs,
+
+    /// With `--live` and a built-in client: name the run's servers, so that they get the password
+    /// in this URL or in an environment variable such as `PGPASSWORD`
+    #[arg(long, value_name = "URL", requires = "live")]
+    server: Option<String>,
+
+    /// Print the plan instead of running it
+    #[arg(long, conflicts_with_all = ["runs", "until_fail", "fixed"])]
+    print_plan: bool,
+
+    #[command(flatten)]
+    program: ProgramArgs,
+
+    #[command(flatten)]
+    cluster_dir: ClusterDirArgs,
+
+    #[command(flatten)]
+    target: TargetArgs,
+
+    /// Directory to save runs in
+    #[arg(long, value_name = "DIR", default_value = "results")]
+    out: PathBuf,
+
+    #[command(flatten)]
+    history: HistoryArgs,
+
+    /// `squall run` arguments that add to or override the settings recorded in the history: `squall
+    /// replay FILE -- etcd --serializable`
+    #[arg(last = true, value_name = "OPTIONS")]
+    with: Vec<String>,
+}
+
+/// Name of the field that holds the format version of `rate.json`.
+const RATE_FORMAT_FIELD: &str = "squall_rate";
+
+/// A measured reproduction rate, stored as `rate.json` in the run directory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+struct MeasuredRate {
+    hits: u32,
+    runs: u32,
+    /// How the faults were replayed for this measurement: for example, at their recorded times or
+    /// regenerated from the seed.
+    level: Option<ReplayLevel>,
+}
+
+impl std::str::FromStr for MeasuredRate {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<MeasuredRate, String> {
+        let rate = text
+            .split_once('/')
+            .and_then(|(hits, runs)| Some((hits.parse::<u32>().ok()?, runs.parse::<u32>().ok()?)));
+        let rate = rate.filter(|(hits, runs)| (1..=*runs).contains(hits));
+        let (hits, runs) =
+            rate.ok_or("expected FAILURES/RUNS with at least one failure, such as 9/20")?;
+        Ok(MeasuredRate { hits, runs, level: None })
+    }
+}
+
+/// Replays a run. Returns 1 if any violation occurred, or 2 if none did but parts of the run could
+/// not be replayed.
+pub(in crate::cli) fn run_replay(args: &ReplayArgs) -> Result<u8> {
+    let input = history_file::resolve_input(&args.input, &args.out)?;
+    if args.exact
+        && !args.until_fail
+        && let Some(dir) = input.run_dir()
+        && let Some(recording) = VmRecording::load(dir)?
+    {
+        return replay_exact_recording(args, &input, dir, &recording);
+    }
+    if args.at.is_some() {
+        let record = exact::exact_replay_command(&args.input, &args.out);
+        return Err(usage(
+            "`--at` requires a run that was recorded with `--exact`",
+            format!("record the run with `{record}`, then use `--at` on the new run"),
+        ));
+    }
+    let (original, is_live) = load_original_run(args, &input)?;
+    // A corpus plan belongs to a known failure from an earlier campaign.
+    let known = KnownFailureList::find_for_plan(&input.history_path());
+    let corpus_rate = || {
+        let (_, KnownFailure { hits, runs, .. }) = known.as_ref()?;
+        Some(MeasuredRate { hits: *hits, runs: *runs, level: None })
+    };
+    let before = match args.fixed {
+        Some(None) if known.is_some() => corpus_rate(),
+        rate => rate.map(|rate| failure_rate_before_fix(rate, &input, args)).transpose()?,
+    };
+    let level = args.level.or(before.and_then(|rate| rate.level));
+    let level = level.unwrap_or_else(|| {
+        let has_episodes = levels::episode_plan(&original.plan, &input, &args.history).is_some();
+        if has_episodes { ReplayLevel::Events } else { ReplayLevel::Recorded }
+    });
+    let plan = levels::plan_for_replay_level(level, &original.plan, &input, &args.history)?;
+    if args.print_plan {
+        stdout::print(&plan.to_json());
+        return Ok(exit::VALID);
+    }
+    original.omissions.iter().for_each(|what| {
+        stdout::print_note(&format!("the replay differs from the original run: {what}"))
+    });
+    if plan.system.driver().is_some_and(|driver| driver.n_copies() > 0) {
+        stdout::print_note("the drivers get the same seeds, but their requests are not replayed");
+    }
+    let target = TargetFailure::from_run(&input, (&args.history, &args.target))?;
+    let target = target.or_else(|| {
+        Some(TargetFailure::new(known.as_ref()?.1.key.clone())).filter(|it| !it.key.rule.is_empty())
+    });
+    if level == ReplayLevel::Simulator {
+        return levels::replay_in_simulator(&plan, target.as_ref(), args.runs.unwrap_or(100));
+    }
+    if args.exact {
+        return record_exactly(args, &original, plan, target.as_ref());
+    }
+    let mut run_args = original.select_program_under_test(&args.program, &input)?;
+    run_args.extend(original.upgrade_args());
+    run_args.extend(args.allow.live_run_args(is_live).into_iter().map(Into::into));
+    let mut replay = ReplaySession { args, plan, run_args, level, target, signals: None };
+    if level == ReplayLevel::Best {
+        let target = TargetFailure::from_run_or_usage_error(&input, (&args.history, &args.target))?;
+        let mut reproducer = Reproducer::new(&args.out, replay.run_args.clone(), target)?;
+        let best =
+            levels::find_best_replay_level(&original.plan, &input, &args.history, &mut reproducer)?;
+        let Some((level, plan)) = best else { return Ok(exit::INTERRUPTED) };
+        stdout::print_note(&format!(
+            "selected `--level {level}`; starting new runs to measure how often it reproduces the \
+             violation"
+        ));
+        replay = ReplaySession { level, plan, signals: Some(reproducer.into_signals()), ..replay };
+    }
+    if let Some(before) = before {
+        return verify_fix(&mut replay, before, known.as_ref());
+    }
+    let is_single = !args.until_fail && args.runs.unwrap_or(1) == 1;
+    let is_single = is_single && args.level != Some(ReplayLevel::Best);
+    if is_single {
+        return replay.run_once();
+    }
+    let code = replay.measure_reproduction_rate(&input, original.omissions.is_empty());
+    if is_live {
+        crate::cli::clean::mention_kept_data(&args.out);
+    }
+    code
+}
+
+/// Replays a run that was recorded with `--exact`.
+fn replay_exact_recording(
+    args: &ReplayArgs,
+    input: &CheckInput,
+    dir: &RunDirectory,
+    recording: &VmRecording,
+) -> Result<u8> {
+    if !args.with.is_empty() || args.program.program.is_some() || args.cluster_dir.files.is_some() {
+        return Err(usage(
+            "an exact recording cannot be replayed with different options or a different \
+                 program",
+            "remove `--exact` to start a new run with these options",
+        ));
+    }
+    if let Ok(original) = RunToReplay::load(input, &args.history, &[]) {
+        original.show_commands(input, &args.program);
+    }
+    let out = &args.out;
+    match (args.at, args.branch, args.gdb) {
+        (Some(at_ms), Some(count), _) => {
+            exact::run_alternative_continuations(dir, recording, out, at_ms, count)
+        }
+        (Some(at_ms), _, Some(port)) => {
+            exact::pause_replay_for_debugger(dir, recording, out, at_ms, port)
+        }
+        (at_ms, _, _) => {
+            exact::replay_recording(dir.clone(), recording, out, args.runs.unwrap_or(1), at_ms)
+        }
+    }
+}
+
+/// Reruns `plan` in a virtual machine, and records it.
+fn record_exactly(
+    args: &ReplayArgs,
+    original: &RunToReplay,
+    mut plan: RunPlan,
+    target: Option<&TargetFailure>,
+) -> Result<u8> {
+    let program = original.program_to_test(&args.program)?;
+    exact::lower_default_rate(&mut plan);
+    let request = exact::RecordRequest { plan, program, faults: None, out: &args.out };
+    if !args.until_fail {
+        if args.runs.is_some() {
+            let record = exact::exact_replay_command(&args.input, &args.out);
+            return Err(usage(
+                "`--exact --runs` requires a run that was recorded with `--exact`",
+                format!("record the run with `{record}`, or add `--until-fail`"),
+            ));
+        }
+        return exact::record_and_check(request);
+    }
+    let max_runs = args.runs.unwrap_or(DEFAULT_ATTEMPTS);
+    exact::record_until_violation(request, target, max_runs)
+}
+
+/// Reruns until a fix is confirmed or refuted, and tells the corpus of a `known` failure.
+fn verify_fix(
+    replay: &mut ReplaySession<'_>,
+    before: MeasuredRate,
+    known: Option<&(KnownFailureList, KnownFailure)>,
+) -> Result<u8> {
+    let (least, _) = wilson_interval(before.hits, before.runs);
+    let needed = known.map(|(_, known)| known.clean_runs_needed());
+    let code = replay.confirm_bug_is_fixed(
+        before,
+        needed.unwrap_or_else(|| runs_needed_to_rule_out_rate(least)),
+    )?;
+    if let (exit::VALID, Some((list, known))) = (code, known) {
+        list.mark_fixed(&known.key)?;
+        stdout::print_note("this failure is now marked as fixed in the corpus");
+    }
+    Ok(code)
+}
+
+/// Loads the run and finds its files. Also returns whether it is replayed against a running cluster.
+fn load_original_run(args: &ReplayArgs, input: &CheckInput) -> Result<(RunToReplay, bool)> {
+    // `--live` is also an option of `squall run`, so it may come after `--`.
+    let with: Vec<String> = args.with.iter().filter(|arg| *arg != "--live").cloned().collect();
+    let is_live = args.live || with.len() < args.with.len();
+    let mut original = RunToReplay::load(input, &args.history, &with)?;
+    let runs_nothing = args.print_plan || args.level == Some(ReplayLevel::Simulator);
+    let needs = ClusterDirNeeds {
+        has_own_program: args.program.program.is_some(),
+        prefers_original: args.fixed.is_some(),
+        runs_nothing,
+    };
+    original.locate_cluster_dir(&args.cluster_dir, input, needs)?;
+    original.choose_cluster_file_version(args.fixed.is_some())?;
+    original.show_commands(input, &args.program);
+    if args.exact && original.plan.system.settings().is_existing_cluster() {
+        let message = "`--exact` cannot record a cluster that is already running";
+        return Err(usage(message, "use `--live` instead of `--exact`"));
+    }
+    if !runs_nothing {
+        original.check_live_flag(is_live)?;
+        crate::cli::live::confirm_servers(&original.plan, args.server.as_deref())?;
+    }
+    if !runs_nothing && !args.exact {
+        network::adapt_replay_to_host(&mut original.plan);
+    }
+    Ok((original, is_live))
+}
+
+/// Returns the failure rate before a fix: the one given, or else the last one measured.
+fn failure_rate_before_fix(
+    user_rate: Option<MeasuredRate>,
+    input: &CheckInput,
+    args: &ReplayArgs,
+) -> Result<MeasuredRate> {
+    let saved_rate = |run: &RunDirectory| {
+        versioned_json::read::<MeasuredRate>(&run.reproduction_rate_file(), RATE_FORMAT_FIELD)
+            .ok()?
+    };
+    let rate = user_rate.or_else(|| saved_rate(input.run_dir()?));
+    rate.filter(|rate| rate.hits > 0).ok_or_else(|| {
+        // `latest` changes with every replay, so suggest the newest run that has a rate.
+        let is_measured = |run: &RunDirectory| saved_rate(run).is_some_and(|rate| rate.hits > 0);
+        let replay = |run: &Path| {
+            let mut command = SquallCommand::new("replay").path(run).flag_if("--live", args.live);
+            command = args.server.iter().fold(command, |it, url| it.option("--server", url));
+            if args.out != Path::new("results") {
+                command = command.path_option("--out", &args.out);
+            }
+            args.cluster_dir.files.iter().fold(command, |it, dir| it.path_option("--files", dir))
+        };
+        let hint = match RunDirectory::find_newest(&args.out, is_measured) {
+            Some(run) => format!(
+                "a failure rate was measured for a different run; if you meant that run, use `{}`",
+                (args.program.program.iter())
+                    .fold(replay(run.root()).arg("--fixed"), |it, path| it
+                        .path_option("--program", path))
+            ),
+            None => format!(
+                "measure the rate on the unfixed version with `{}`, or specify it, such as \
+                 `--fixed=9/20`",
+                replay(
+                    &input.run_dir().map_or_else(|| args.input.clone(), RunDirectory::display_path)
+                )
+                .option("--runs", DEFAULT_RUNS)
+            ),
+        };
+        usage(
+            "`--fixed` needs the failure rate before the fix, but none is known for this run",
+            hint,
+        )
+    })
+}
+
+/// The plan and settings for the repeated runs of one replay.
+struct ReplaySession<'a> {
+    args: &'a ReplayArgs,
+    plan: RunPlan,
+    /// Extra arguments passed to every run.
+    run_args: Vec<OsString>,
+    level: ReplayLevel,
+    /// The failure of the original run, if it had one.
+    target: Option<TargetFailure>,
+    signals: Option<SignalReceiver>,
+}
+
+impl ReplaySession<'_> {
+    /// Executes one run, which prints its own verdict, and returns its exit code.
+    fn run_once(&mut self) -> Result<u8> {
+        let signals = self.take_or_install_signal_receiver()?;
+        let ended = self.spawn_child_run(None)?.wait(&signals)?;
+        let code = ended.status.code().and_then(|code| u8::try_from(code).ok());
+        let is_named = self.args.target.named().is_some() && code == Some(exit::INVALID);
+        if let Some(target) = self.target.as_ref().filter(|_| is_named) {
+            let is_hit = target.find_in(&RunOutcome::from_latest_run(&self.args.out)).is_some();
+            let outcome = if is_hit { "failed again" } else { "did not fail this time" };
+            stdout::print_note(&format!("{} {outcome}", target.key));
+        }
+        // A run that is interrupted before it handles signals has no exit code.
+        Ok(code.unwrap_or(if ended.interrupted { exit::INTERRUPTED } else { exit::HARNESS_ERROR }))
+    }
+
+    /// Replays the run many times, prints how often the violation recurred, and returns the exit
+    /// code. Finding no violation counts as a pass only if `can_replay_whole_run` is set.
+    fn measure_reproduction_rate(
+        &mut self,
+        input: &CheckInput,
+        can_replay_whole_run: bool,
+    ) -> Result<u8> {
+        let default_runs = if self.args.until_fail { DEFAULT_ATTEMPTS } else { DEFAULT_RUNS };
+        let max_runs = self.args.runs.unwrap_or(default_runs);
+        let target_rule = self.target.as_ref().map(|it| it.key.rule.clone());
+        let signals = self.take_or_install_signal_receiver()?;
+        let mut tally = ReplayTally::default();
+        for number in 1..=max_runs {
+            let (is_interrupted, run) = self.run_quietly(&signals)?;
+            if is_interrupted {
+                stdout::print(&tally.describe(target_rule.as_deref()));
+                let is_found = tally.hits + tally.n_other_violations > 0;
+                return Ok(if is_found { exit::INVALID } else { exit::INTERRUPTED });
+            }
+            let outcome = AttemptOutcome::new(&run, self.target.as_ref());
+            tally.add_run(&outcome);
+            stdout::print_note(&format!(
+                "finished run {number} of {max_runs}; runs that reproduced the violation so far: {}",
+                tally.hits
+            ));
+            if outcome == AttemptOutcome::Hit && self.args.until_fail {
+                stdout::print(&format!("reproduced the violation in run {number}\n"));
+                return Ok(exit::INVALID);
+            }
+        }
+        stdout::print(&tally.describe(target_rule.as_deref()));
+        if !self.args.until_fail {
+            self.save_reproduction_rate(input, &tally);
+        }
+        Ok(
+            match (
+                tally.hits + tally.n_other_violations,
+                can_replay_whole_run && tally.n_conclusive > 0,
+            ) {
+                (0, true) => exit::VALID,
+                (0, false) => exit::UNKNOWN,
+                _ => exit::INVALID,
+            },
+        )
+    }
+
+    /// Saves the measured rate for a later `--fixed`.
+    fn save_reproduction_rate(&self, input: &CheckInput, tally: &ReplayTally) {
+        let Some(dir) = input.run_dir() else { return };
+        let rate =
+            MeasuredRate { hits: tally.hits, runs: tally.n_conclusive, level: Some(self.level) };
+        if let Err(error) =
+            versioned_json::write(&dir.reproduction_rate_file(), RATE_FORMAT_FIELD, &rate)
+        {
+            stdout::print_note(&format!("cannot save the failure rate: {error}"));
+        }
+    }
+
+    /// Replays the run until it finds a violation or `n_runs_needed` runs have passed, which is
+    /// enough to rule out the old failure rate. A run counts only if its faults took effect.
+    fn confirm_bug_is_fixed(
+        &mut self,
+        rate_before_fix: MeasuredRate,
+        n_runs_needed: u32,
+    ) -> Result<u8> {
+        let signals = self.take_or_install_signal_receiver()?;
+        let (mut valid, mut inconclusive) = (0, 0);
+        while valid < n_runs_needed && inconclusive < n_runs_needed + 10 {
+            let (is_interrupted, run) = self.run_quietly(&signals)?;
+            if is_interrupted {
+                stdout::print(&format!(
+                    "interrupted: no violation in {valid} of the {n_runs_needed} runs needed to confirm \
+                     the fix\n"
+                ));
+                return Ok(exit::INTERRUPTED);
+            }
+            match run.verdict {
+                Some(Verdict::Invalid) => {
+                    let number = valid + inconclusive + 1;
+                    let (result, found, message) =
+                        match self.target.as_ref().map(|it| it.find_in(&run)) {
+                            Some(None) => {
+                                ("cannot confirm the fix", "a different violation", run.describe())
+                            }
+                            Some(Some(hit)) => ("not fixed", "a violation", hit.message.clone()),
+                            None => ("not fixed", "a violation", run.describe()),
+                        };
+                    stdout::print(&format!("{result}: run {number} found {found}: {message}\n"));
+                    return Ok(exit::INVALID);
+                }
+                Some(Verdict::Valid) => valid += 1,
+                _ => inconclusive += 1,
+            }
+            stdout::print_note(&format!("{valid} of {n_runs_needed} valid runs"));
+        }
+        let MeasuredRate { hits, runs, .. } = rate_before_fix;
+        if valid < n_runs_needed {
+            stdout::print(&format!(
+                "cannot confirm the fix: {inconclusive} runs were inconclusive, and only {valid} were \
+                 valid\n"
+            ));
+            return Ok(exit::UNKNOWN);
+        }
+        let (valid, runs) = (plural(valid.into(), "valid run"), plural(runs.into(), "run"));
+        stdout::print(&format!(
+            "no violation in {valid}: the old failure rate ({hits} of {runs}) is ruled out with \
+             95 % confidence\n"
+        ));
+        Ok(exit::VALID)
+    }
+
+    /// Executes one run without printing its output. Returns whether the user interrupted it, and
+    /// its outcome.
+    ///
+    /// # Errors
+    /// A usage error if the run refused to start, as all others would.
+    fn run_quietly(&self, signals: &SignalReceiver) -> Result<(bool, RunOutcome)> {
+        let out = &self.args.out;
+        fs::create_dir_all(out).with_context(|| format!("cannot create {}", out.display()))?;
+        let cannot_redirect = "cannot redirect the run's output";
+        let mut log =
+            File::from(memfd_create("run", MemfdFlags::CLOEXEC).context(cannot_redirect)?);
+        let latest = || fs::read_link(out.join(LATEST)).ok();
+        let previous = latest();
+        let output = log.try_clone().context(cannot_redirect)?;
+        let ended = self.spawn_child_run(Some(output))?.wait(signals)?;
+        if ended.status.code() == Some(exit::USAGE.into()) && !ended.interrupted {
+            let mut text = String::new();
+            log.rewind()
+                .and_then(|()| log.read_to_string(&mut text))
+                .context("cannot read the run's output")?;
+            let error = text.split_once("error: ").map_or(&*text, |(_, error)| error);
+            let (message, hint) = error.split_once("\nhint: ").unwrap_or((error, ""));
+            return Err(usage(message.trim(), hint.trim().replace("\n  ", " ")));
+        }
+        // If the run made no directory, `latest` is an earlier run, perhaps the original one.
+        let run = (latest() != previous).then(|| RunOutcome::from_latest_run(out));
+        Ok((ended.interrupted, run.unwrap_or_default()))
+    }
+
+    fn spawn_child_run(&self, output: Option<File>) -> Result<ChildRun> {
+        let (plan, run_args) = (Some(self.plan.to_json()), self.run_args.clone());
+        ChildRun::spawn(
+            &self.args.out,
+            ChildRunSpec { plan, args: run_args, log_file: output, ..ChildRunSpec::default() },
+        )
+    }
+
+    fn take_or_install_signal_receiver(&mut self) -> Result<SignalReceiver> {
+        self.signals.take().map_or_else(SignalReceiver::install, Ok)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_old_rate_has_hits() {
+        let rate = |text: &str| text.parse::<MeasuredRate>();
+        assert_eq!(rate("9/20"), Ok(MeasuredRate { hits: 9, runs: 20, level: None }));
+        for wrong in ["", "9", "0/20", "21/20", "a/b"] {
+            assert!(rate(wrong).is_err(), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! Tallies the verdicts of `squall run --runs N` and renders the final summary.
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+use std::path::{Path, PathBuf};
+
+use squall_checker::verdict::Verdict;
+
+use crate::report::formatting::{confidence_interval, plural};
+use crate::results::LATEST;
+use crate::statistics::wilson_interval;
+
+/// Maximum number of runs listed individually in the summary.
+const LISTED_MAX: usize = 10;
+
+/// The verdicts of the runs finished so far.
+#[derive(Debug, Default)]
+pub(in crate::cli) struct VerdictTally {
+    counts: BTreeMap<Verdict, usize>,
+    /// Verdict, seed and directory of each run that was not valid.
+    not_valid: Vec<(Verdict, u64, Option<PathBuf>)>,
+}
+
+impl VerdictTally {
+    /// Records the verdict of a finished run. The `latest` link in `results_dir` must point to that
+    /// run.
+    pub(in crate::cli) fn record_run(&mut self, verdict: Verdict, seed: u64, results_dir: &Path) {
+        *self.counts.entry(verdict).or_default() += 1;
+        if verdict != Verdict::Valid {
+            let name = std::fs::read_link(results_dir.join(LATEST)).ok();
+            self.not_valid.push((verdict, seed, name.map(|name| results_dir.join(name))));
+        }
+    }
+
+    /// Returns the combined verdict of all runs.
+    pub(in crate::cli) fn overall_verdict(&self) -> Verdict {
+        Verdict::merge(self.counts.keys().copied())
+    }
+
+    fn count(&self, verdict: Verdict) -> u32 {
+        self.counts.get(&verdict).map_or(0, |count| u32::try_from(*count).unwrap_or(u32::MAX))
+    }
+
+    /// Describes the violation rate among the conclusive runs.
+    pub(in crate::cli) fn describe_rate(&self) -> String {
+        let hits = self.count(Verdict::Invalid);
+        let decided = hits + self.count(Verdict::Valid);
+        let interval = confidence_interval(wilson_interval(hits, decided));
+        let decided = plural(decided.into(), "conclusive run");
+        format!("violations in {hits} of {decided} ({interval})\n")
+    }
+
+    /// Renders the overall verdict, the count of each verdict, and the runs that were not valid.
+    pub(in crate::cli) fn summary(&self) -> String {
+        let total = plural(self.counts.values().sum::<usize>() as u64, "run");
+        let found = match self.count(Verdict::Invalid) {
+            0 => "no violation".to_owned(),
+            count => format!("{count} with a violation"),
+        };
+        let mut text = format!("{total}, {found}: {}\n", self.overall_verdict());
+        if self.not_valid.is_empty() {
+            return text;
+        }
+        let counts: Vec<String> =
+            self.counts.iter().map(|(verdict, count)| format!("{count} {verdict}")).collect();
+        let _ = writeln!(text, "  {}", counts.join(", "));
+        for (verdict, seed, dir) in self.not_valid.iter().take(LISTED_MAX) {
+            let dir = dir.as_ref().map_or_else(String::new, |path| path.display().to_string());
+            let _ = writeln!(text, "  {verdict:<13} seed {seed:<17} {dir}");
+        }
+        let more = self.not_valid.len().saturating_sub(LISTED_MAX);
+        if more > 0 {
+            let _ = writeln!(text, "  and {more} more");
+        }
+        text
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_rate_counts_the_runs_that_proved_something() {
+        let (mut runs, out) = (VerdictTally::default(), tempfile::tempdir().unwrap());
+        for verdict in [Verdict::Invalid; 9].into_iter().chain([Verdict::Valid, Verdict::Vacuous]) {
+            runs.record_run(verdict, 1, out.path());
+        }
+        assert!(runs.summary().starts_with("11 runs, 9 with a violation: invalid\n"));
+        assert!(
+            runs.describe_rate()
+                .contains("9 of 10 conclusive runs (95 % confidence interval: 60 to 98 %)")
+        );
+    }
+
+    #[test]
+    fn runs_that_were_not_valid_are_named() {
+        let mut runs = VerdictTally::default();
+        let out = tempfile::tempdir().unwrap();
+        runs.record_run(Verdict::Valid, 1, out.path());
+        assert_eq!(runs.summary(), "1 run, no violation: valid\n");
+        std::os::unix::fs::symlink("a-run", out.path().join(LATEST)).unwrap();
+        runs.record_run(Verdict::Vacuous, 2, out.path());
+        let text = runs.summary();
+        assert!(text.starts_with("2 runs, no violation: vacuous\n"), "{text}");
+        for expected in ["1 valid", "1 vacuous", "seed 2 ", "/a-run"] {
+            assert!(text.contains(expected), "{expected}: {text}");
+        }
+    }
+}
