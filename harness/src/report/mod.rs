@@ -5,58 +5,28 @@
 //! `json` for programs. A report depends only on the files of the run, so
 //! `squall check` prints the same as `squall run` did.
 
-mod account;
 mod axis;
-mod brief;
 pub(crate) mod cause;
-mod client_limits;
-mod compressed_axis;
-mod crash_points;
-pub(crate) mod debug_build;
 mod evidence;
-mod follow_up;
 #[doc(hidden)]
 pub mod formatting;
-#[doc(hidden)]
-pub mod hints;
+mod html;
 mod isolation;
 mod json;
-mod known_bugs;
-pub(crate) mod links;
-mod live_run;
-pub(crate) mod losses;
 pub(crate) mod markdown;
-pub(crate) mod markup;
+mod notes;
 mod objects;
 pub(crate) mod outages;
 pub(crate) mod outcome;
-pub(crate) mod page;
-mod palette;
-#[doc(hidden)]
-pub mod progress;
 mod quotes;
-pub(crate) mod refusals;
-pub(crate) mod rerun;
-pub(crate) mod roles;
 pub(crate) mod run_page;
-pub(crate) mod runs_page;
-mod sandbox_notes;
 pub(crate) mod serve;
-mod service_notes;
-mod shown_plan;
 mod spacetime;
 pub mod stats;
-mod stats_text;
-#[doc(hidden)]
-pub mod stdout;
-pub(crate) mod strict_disk_rules;
 mod summary;
-pub(crate) mod svg;
-pub(crate) mod table;
+mod terminal;
 #[cfg(test)]
 mod tests;
-mod text;
-mod untested;
 pub(crate) mod violation_time;
 #[doc(hidden)]
 pub mod witness;
@@ -73,9 +43,20 @@ use squall_checker::verdict::Verdict;
 
 use self::cause::ViolationDiagnosis;
 use self::evidence::ReportEvidence;
+use self::html::{compressed_axis, shown_plan};
+pub(crate) use self::html::{links, markup, page, runs_page, svg};
+use self::notes::{
+    account, client_limits, crash_points, known_bugs, live_run, sandbox_notes, service_notes,
+    untested,
+};
+pub(crate) use self::notes::{debug_build, losses, refusals, roles, strict_disk_rules};
 use self::objects::CheckedObjects;
 use self::stats::RunStats;
 pub use self::summary::RunListEntry;
+use self::terminal::{brief, follow_up, stats_text, text};
+#[doc(hidden)]
+pub use self::terminal::{hints, progress, stdout};
+pub(crate) use self::terminal::{rerun, table};
 use crate::exit;
 use crate::results::DiagramFiles;
 use crate::results::RenderedReport;

@@ -15,16 +15,18 @@ use squall_checker::linearizability::LinearizabilityWitness;
 use squall_checker::verdict::Verdict;
 
 use super::brief::{ParagraphImportance, ReportParagraph};
-use super::cause::DamageTotal;
-use super::formatting::{
+use crate::command_line::SquallCommand;
+use crate::report::cause::DamageTotal;
+use crate::report::formatting::{
     escape_text, format_count, format_fault_count, percent, plural, truncate_chars, wrap_line,
     wrap_text,
 };
-use super::stats::{FaultStats, RunStats};
-use super::strict_disk_rules::STRICT_DISK_RULES_NOTE;
-use super::witness::files::decisive_transactions;
-use super::{Report, TextReportLimits, WitnessLocation, account, known_bugs, losses, roles};
-use crate::command_line::SquallCommand;
+use crate::report::stats::{FaultStats, RunStats};
+use crate::report::strict_disk_rules::STRICT_DISK_RULES_NOTE;
+use crate::report::witness::files::decisive_transactions;
+use crate::report::{
+    Report, TextReportLimits, WitnessLocation, account, known_bugs, losses, roles,
+};
 use crate::systems::program::TestedProgram;
 
 /// Maximum number of lines of a witness to print when it is not minimal, and not saved to a file.
@@ -44,7 +46,7 @@ const MESSAGE_LIMITS: TextReportLimits =
     TextReportLimits { evidence: 30, line_chars: LAST_LINE_CHARS, ..TextReportLimits::COMPACT };
 
 /// Formats the run's description, its outcome counts and the verdict with its evidence.
-pub(super) fn format_verdict(
+pub(in crate::report) fn format_verdict(
     report: &Report,
     witness_at: &WitnessLocation,
     limits: &TextReportLimits,
@@ -57,7 +59,7 @@ pub(super) fn format_verdict(
 
 /// Formats the run's description, outcome counts and verdict as paragraphs, each rated by
 /// importance so that brief output can omit some.
-pub(super) fn verdict_paragraphs(
+pub(in crate::report) fn verdict_paragraphs(
     report: &Report,
     witness_at: &WitnessLocation,
     limits: &TextReportLimits,
@@ -209,7 +211,7 @@ pub(super) fn verdict_paragraphs(
         add(importance, &[format!("  observed: {}", account::summarize_run_evidence(account))]);
     }
     for note in &result.notes {
-        if note == super::live_run::CONCURRENCY_ALONE {
+        if note == crate::report::live_run::CONCURRENCY_ALONE {
             // It limits the verdict, so the short output must not leave it out.
             add(ParagraphImportance::Verdict, &[format!("  {note}")]);
             continue;
@@ -231,12 +233,12 @@ fn wrap_unless_table_row(line: impl AsRef<str>) -> String {
 }
 
 /// Joins `lines`, ending each with a newline.
-pub(super) fn join_lines(lines: &[String]) -> String {
+pub(in crate::report) fn join_lines(lines: &[String]) -> String {
     lines.iter().map(|line| format!("{line}\n")).collect()
 }
 
 /// Joins `lines` after a blank line. Returns an empty string if there are no lines.
-pub(super) fn join_after_blank_line(lines: &[String]) -> String {
+pub(in crate::report) fn join_after_blank_line(lines: &[String]) -> String {
     if lines.is_empty() { String::new() } else { format!("\n{}", join_lines(lines)) }
 }
 
@@ -266,7 +268,7 @@ fn describe_run(header: Option<&HistoryHeader>, stats: &RunStats) -> String {
     named.chain(counted).collect::<Vec<_>>().join(", ")
 }
 
-pub(super) fn describe_outcomes(stats: &RunStats) -> String {
+pub(in crate::report) fn describe_outcomes(stats: &RunStats) -> String {
     let outcomes = &stats.outcomes;
     let total = outcomes.total();
     // Omit the percentage for a count of zero.
@@ -280,7 +282,10 @@ pub(super) fn describe_outcomes(stats: &RunStats) -> String {
 }
 
 /// Summarises the faults, such as `14 faults: 9 partitions, 5 kills; all took effect, all healed`.
-pub(super) fn describe_faults(rows: &[FaultStats], refusals: &BTreeMap<u64, String>) -> String {
+pub(in crate::report) fn describe_faults(
+    rows: &[FaultStats],
+    refusals: &BTreeMap<u64, String>,
+) -> String {
     let is_refused = |row: &FaultStats| refusals.contains_key(&row.id);
     let injected: Vec<&FaultStats> = rows.iter().filter(|row| row.skipped.is_none()).collect();
     let n_skipped = rows.iter().filter(|row| row.skipped.is_some() && !is_refused(row)).count();

@@ -10,7 +10,7 @@ use squall_checker::history::mark::HistoryHeader;
 
 /// Builds a timeline whose faults have their scopes. A fault that was not aimed at a group gets the
 /// groups that its targets led when it began.
-pub(super) fn report_timeline(history: &History) -> Timeline {
+pub(in crate::report) fn report_timeline(history: &History) -> Timeline {
     const LISTED_MAX: usize = 3;
     let (mut timeline, claims) = (timeline_with_scopes(history), leader_claims(history));
     for fault in &mut timeline.injections {
@@ -37,13 +37,13 @@ pub(super) fn report_timeline(history: &History) -> Timeline {
 }
 
 /// Returns the roles in `header`; empty if the cluster has none.
-pub(super) fn named_roles(header: Option<&HistoryHeader>) -> Vec<RecordedRole> {
+pub(in crate::report) fn named_roles(header: Option<&HistoryHeader>) -> Vec<RecordedRole> {
     let roles = header.into_iter().flat_map(RecordedRole::from_header);
     roles.filter(|role| !role.name.is_empty()).collect()
 }
 
 /// Returns text such as `master n1–n3; filer n4 (serves clients)`, or `None` without roles.
-pub(super) fn describe_roles(header: Option<&HistoryHeader>) -> Option<String> {
+pub(in crate::report) fn describe_roles(header: Option<&HistoryHeader>) -> Option<String> {
     let describe = |role: &RecordedRole| {
         let nodes = match &role.nodes[..] {
             [first, _, .., last] => format!("{first}–{last}"),
@@ -62,7 +62,7 @@ pub(crate) fn node_with_role(header: Option<&HistoryHeader>, node: &str) -> Stri
 }
 
 /// Adds a fault's scope to the description of its `targets`: `db n1/etcd, group 3`.
-pub(super) fn targets_with_scope(targets: &str, scope: &RecordedFaultScope) -> String {
+pub(in crate::report) fn targets_with_scope(targets: &str, scope: &RecordedFaultScope) -> String {
     let targets = match &scope.program {
         Some(program) if !targets.contains('/') => {
             format!("{}/{program}", targets.replace(", ", &format!("/{program}, ")))

@@ -3,14 +3,14 @@
 use squall_checker::history::mark::HistoryHeader;
 use squall_checker::verdict::Verdict;
 
-use super::rerun::cluster_file_settings;
-use super::stats::FaultStats;
+use crate::report::rerun::cluster_file_settings;
+use crate::report::stats::FaultStats;
 
-pub(super) const CONCURRENCY_ALONE: &str =
+pub(in crate::report) const CONCURRENCY_ALONE: &str =
     "without faults, this run tests concurrency alone, not crashes or partitions";
 
 /// Returns [`CONCURRENCY_ALONE`] for a valid run without faults against a running cluster.
-pub(super) fn note_for_verdict(
+pub(in crate::report) fn note_for_verdict(
     header: Option<&HistoryHeader>,
     faults: &[FaultStats],
     verdict: Verdict,

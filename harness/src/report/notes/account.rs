@@ -4,11 +4,11 @@ use squall_checker::check::evidence::{
     FailoverCount, ObjectKind, RunEvidence, WorkloadWriteCoverage,
 };
 
-use super::formatting::{escape_text, format_count, percent, plural};
+use crate::report::formatting::{escape_text, format_count, percent, plural};
 
 /// Returns a summary such as `4 812 acknowledged writes on 126 keys, all keys covered by the final
 /// reads; 3 leader changes; 61 % of operations were concurrent`.
-pub(super) fn summarize_run_evidence(evidence: &RunEvidence) -> String {
+pub(in crate::report) fn summarize_run_evidence(evidence: &RunEvidence) -> String {
     let mut facts = vec![describe_writes(&evidence.workloads)];
     let after = evidence.writes_after_last_heal.map(format_count);
     let after = after.map(|count| format!(" and {count} after the last heal")).unwrap_or_default();

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use squall_checker::history::History;
 use squall_checker::sorting::LightSort as _;
 
-use super::formatting::{escape_text, format_ms_as_seconds, plural};
 use crate::codec;
+use crate::report::formatting::{escape_text, format_ms_as_seconds, plural};
 
 /// The `f` field of the history line that holds a [`PowerLoss`].
 pub(crate) const POWER_LOSS: &str = "power-loss";
@@ -47,7 +47,7 @@ pub(crate) struct FileLoss {
 }
 
 /// Returns the power losses recorded in `history`, in chronological order.
-pub(super) fn read_power_losses(history: &History) -> Vec<PowerLoss> {
+pub(in crate::report) fn read_power_losses(history: &History) -> Vec<PowerLoss> {
     let lines = history.marks.iter().filter(|mark| mark.event.f == POWER_LOSS);
     lines.filter_map(|mark| codec::from_value(&mark.event.value).ok()).collect()
 }
@@ -55,7 +55,10 @@ pub(super) fn read_power_losses(history: &History) -> Vec<PowerLoss> {
 /// Returns a message for each of up to `max_files` files that lost data in a power failure. Files
 /// that lost the oldest changes come first: they are the most suspicious, because a store that
 /// syncs correctly loses only its latest writes.
-pub(super) fn describe_disk_losses(losses: &[PowerLoss], max_files: usize) -> Vec<String> {
+pub(in crate::report) fn describe_disk_losses(
+    losses: &[PowerLoss],
+    max_files: usize,
+) -> Vec<String> {
     let suspicion = |file: &FileLoss| (!file.sync_thwarted, file.age_ms);
     let mut oldest: BTreeMap<(&str, &str), &FileLoss> = BTreeMap::new();
     for PowerLoss { node, files, .. } in losses {
@@ -95,7 +98,7 @@ pub(super) fn describe_disk_losses(losses: &[PowerLoss], max_files: usize) -> Ve
 }
 
 /// Returns one message per node that had files in `/tmp` or `/dev/shm` when its power failed.
-pub(super) fn describe_lost_temporary_files(losses: &[PowerLoss]) -> Vec<String> {
+pub(in crate::report) fn describe_lost_temporary_files(losses: &[PowerLoss]) -> Vec<String> {
     let mut by_node: BTreeMap<&str, BTreeMap<&str, u64>> = BTreeMap::new();
     for loss in losses.iter().filter(|loss| !loss.scratch.is_empty()) {
         let files = by_node.entry(&loss.node).or_default();

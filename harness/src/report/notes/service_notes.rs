@@ -13,7 +13,7 @@ fn why_out_of_reach(mount: &ContainerMount) -> Option<&'static str> {
     }
 }
 
-pub(super) fn describe_services(settings: &ClusterFileSettings) -> Vec<String> {
+pub(in crate::report) fn describe_services(settings: &ClusterFileSettings) -> Vec<String> {
     let mut nodes = settings.cluster.services();
     nodes.retain(|service| !service.is_auxiliary());
     let named = nodes.iter().filter(|it| it.id != it.name);

@@ -5,9 +5,9 @@ use squall_checker::check::NodeTraceAvailability;
 use squall_checker::history::History;
 use squall_checker::trace::NodeTraces;
 
-use super::super::tests::fixture::RunFixture;
 use super::*;
 use crate::plan::PLAN_FIELD;
+use crate::report::tests::fixture::RunFixture;
 
 /// A valid run with a partition and a kill, and the directory of its cluster file.
 struct ClusterRunFixture {

@@ -10,16 +10,16 @@ use squall_checker::sorting::LightSort as _;
 
 /// A time interval that needs a minimum width, for example to fit its label.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) struct MinWidthSpan {
-    pub(super) from_ns: u64,
-    pub(super) to_ns: u64,
+pub(in crate::report) struct MinWidthSpan {
+    pub(in crate::report) from_ns: u64,
+    pub(in crate::report) to_ns: u64,
     /// Minimum width in pixels.
-    pub(super) width: f64,
+    pub(in crate::report) width: f64,
 }
 
 /// A mapping from times to x coordinates.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct CompressedAxis {
+pub(in crate::report) struct CompressedAxis {
     times_ns: Vec<u64>,
     /// X coordinate of each entry in `times_ns`, starting at 0.
     xs: Vec<f64>,
@@ -39,7 +39,7 @@ const CONTEXT_STEP_PX: (f64, f64) = (9.0, 36.0);
 /// The distance between neighbouring times grows logarithmically, within bounds: 18 px, plus 22 px
 /// for each factor of ten above 0.1 ms. Each of `spans` is then stretched evenly to its minimum
 /// width, starting with the span that covers the fewest times.
-pub(super) fn compress_times(
+pub(in crate::report) fn compress_times(
     times_ns: &BTreeMap<u64, bool>,
     spans: &[MinWidthSpan],
 ) -> CompressedAxis {
@@ -92,7 +92,7 @@ fn distance_between_times_px(
 impl CompressedAxis {
     /// Returns the x coordinate of a time, interpolated between known times and clamped to the
     /// axis.
-    pub(super) fn time_to_x(&self, time_ns: u64) -> f64 {
+    pub(in crate::report) fn time_to_x(&self, time_ns: u64) -> f64 {
         let after = self.times_ns.partition_point(|other_ns| *other_ns < time_ns);
         match (after.checked_sub(1), self.times_ns.get(after)) {
             (_, Some(&at_ns)) if at_ns == time_ns => self.xs[after],
@@ -107,7 +107,7 @@ impl CompressedAxis {
     }
 
     /// Returns the total width in pixels.
-    pub(super) fn width(&self) -> f64 {
+    pub(in crate::report) fn width(&self) -> f64 {
         self.xs.last().copied().unwrap_or(0.0)
     }
 }

@@ -29,7 +29,7 @@ pub(crate) fn relative_url(from: &Path, to: &Path) -> Option<String> {
 }
 
 /// Returns the URL path at which `squall serve` shows the directory `name`, such as `/nights/7/`.
-pub(super) fn served_dir_url(name: &str) -> String {
+pub(in crate::report) fn served_dir_url(name: &str) -> String {
     let parts = Path::new(name).iter().map(|part| percent_encode(part) + "/");
     format!("/{}", parts.collect::<String>())
 }
@@ -49,7 +49,10 @@ fn percent_encode(name: &std::ffi::OsStr) -> String {
 }
 
 /// Returns the programs of `node` that have a log, each with the log's URL in the run directory.
-pub(super) fn program_logs(run_dir: &RunDirectory, node: &str) -> BTreeMap<String, String> {
+pub(in crate::report) fn program_logs(
+    run_dir: &RunDirectory,
+    node: &str,
+) -> BTreeMap<String, String> {
     let files = ProgramFiles::in_node_dir(run_dir.node(node).root());
     let logs = fs::read_dir(files.dir()).into_iter().flatten().flatten().filter_map(|entry| {
         let program = entry.file_name().to_str()?.strip_suffix(".log")?.to_owned();

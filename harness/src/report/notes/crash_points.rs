@@ -9,9 +9,9 @@ use serde::Serialize;
 use serde_json::Value;
 use squall_checker::sorting::LightSort as _;
 
-use super::formatting::{escape_text, format_count, truncate_chars};
-use super::stats::FaultStats;
-use super::table::TextTable;
+use crate::report::formatting::{escape_text, format_count, truncate_chars};
+use crate::report::stats::FaultStats;
+use crate::report::table::TextTable;
 
 /// How the description of a file operation begins. A fault that was triggered by such an operation
 /// is listed as a crash point.
@@ -20,7 +20,7 @@ const FILE_EVENT_PREFIXES: [&str; 4] = ["sync of ", "write of ", "rename to ", "
 /// Maximum length of a crash point's name, in characters.
 const POINT_CHARS_MAX: usize = 90;
 
-pub(super) const COLUMN_TITLES: [&str; 4] =
+pub(in crate::report) const COLUMN_TITLES: [&str; 4] =
     ["crashed before", "tries", "sectors lost", "directory entries lost"];
 
 /// Returns the crash point at which `fault` was injected, if any.
@@ -41,7 +41,7 @@ fn took_effect_at_trigger(fault: &FaultStats) -> bool {
 
 /// Returns one table row per crash point that was tried, largest loss first. Kills count as tries
 /// only in a run without power failures at crash points, because a kill loses no data.
-pub(super) fn table_rows(faults: &[FaultStats]) -> Vec<[String; 4]> {
+pub(in crate::report) fn table_rows(faults: &[FaultStats]) -> Vec<[String; 4]> {
     let cuts_power = |fault: &FaultStats| matches!(fault.kind.as_str(), "power" | "torn");
     let needs_power = faults.iter().any(|fault| cuts_power(fault) && crash_point(fault).is_some());
     let is_try =
@@ -68,7 +68,7 @@ pub(super) fn table_rows(faults: &[FaultStats]) -> Vec<[String; 4]> {
 }
 
 /// Returns the table as lines of text, or no lines if the run had no crash points.
-pub(super) fn table_lines(faults: &[FaultStats]) -> Vec<String> {
+pub(in crate::report) fn table_lines(faults: &[FaultStats]) -> Vec<String> {
     let rows = table_rows(faults);
     if rows.is_empty() {
         return Vec::new();
@@ -89,14 +89,14 @@ pub struct UnsyncedDataLoss {
 }
 
 impl UnsyncedDataLoss {
-    pub(super) fn is_zero(&self) -> bool {
+    pub(in crate::report) fn is_zero(&self) -> bool {
         *self == UnsyncedDataLoss::default()
     }
 
     /// Adds up the data that one power failure destroyed on all affected nodes. `probe` is the JSON
     /// report that confirmed the fault; every object named `lost` in it is counted, however deeply
     /// nested.
-    pub(super) fn from_probe(probe: &Value) -> UnsyncedDataLoss {
+    pub(in crate::report) fn from_probe(probe: &Value) -> UnsyncedDataLoss {
         let number = |lost: &Value, name: &str| lost[name].as_u64().unwrap_or(0);
         let mut total = match probe.get("lost") {
             Some(lost) => {

@@ -5,9 +5,9 @@ use squall_checker::history::mark::HistoryHeader;
 use squall_checker::verdict::Verdict;
 use squall_nemeses::disk::DurabilityRules;
 
-use super::stats::FaultStats;
 use crate::codec;
 use crate::plan::PLAN_FIELD;
+use crate::report::stats::FaultStats;
 
 /// The note on such a violation.
 pub(crate) const STRICT_DISK_RULES_NOTE: &str = "this violation was found with `--disk-rules \
@@ -19,7 +19,7 @@ const POWER_FAILURES: [&str; 3] = ["power", "torn", "lying-fsync"];
 
 /// Returns the note if a run with power failures found a violation under `posix-strict`, and the
 /// store does not declare those rules.
-pub(super) fn note_for_verdict(
+pub(in crate::report) fn note_for_verdict(
     header: Option<&HistoryHeader>,
     faults: &[FaultStats],
     verdict: Verdict,
@@ -43,9 +43,9 @@ mod tests {
     use squall_checker::history::History;
     use squall_checker::trace::NodeTraces;
 
-    use super::super::tests::fixture::RunFixture;
-    use super::super::{Report, WitnessLocation};
     use super::*;
+    use crate::report::tests::fixture::RunFixture;
+    use crate::report::{Report, WitnessLocation};
 
     #[test]
     fn a_violation_says_that_it_may_need_rules_that_the_store_does_not_declare() {

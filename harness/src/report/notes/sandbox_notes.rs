@@ -3,13 +3,13 @@
 use squall_checker::history::History;
 use squall_checker::verdict::Verdict;
 
-use super::evidence::ReportEvidence;
-use super::rerun::cluster_file_settings;
-use super::{losses, service_notes};
+use crate::report::evidence::ReportEvidence;
+use crate::report::rerun::cluster_file_settings;
+use crate::report::{losses, service_notes};
 
 /// Returns notes on how the sandbox may have caused `verdict`, for example that a node lost its
 /// temporary files.
-pub(super) fn notes_for_verdict(
+pub(in crate::report) fn notes_for_verdict(
     history: &History,
     evidence: &ReportEvidence,
     verdict: Verdict,

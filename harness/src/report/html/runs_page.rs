@@ -5,16 +5,16 @@ use chrono::{DateTime, Utc};
 use maud::{Markup, html};
 use squall_checker::history::History;
 
-use super::axis::{AxisSources, TimeAxis};
-use super::evidence::collect_fault_rejection_messages;
-use super::formatting::{format_count, plural, truncate_chars};
 use super::links::served_dir_url;
 use super::page::{PageKind, breadcrumb, html_table, render_document};
-use super::run_page::verdict_badge;
-use super::stats::RunStats;
-use super::summary::RunListEntry;
-use super::text;
 use crate::command_line::SquallCommand;
+use crate::report::axis::{AxisSources, TimeAxis};
+use crate::report::evidence::collect_fault_rejection_messages;
+use crate::report::formatting::{format_count, plural, truncate_chars};
+use crate::report::run_page::verdict_badge;
+use crate::report::stats::RunStats;
+use crate::report::summary::RunListEntry;
+use crate::report::text;
 use squall_checker::check::timeline::Timeline;
 
 /// The data for one page of the run list.

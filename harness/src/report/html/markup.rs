@@ -6,22 +6,22 @@ use std::borrow::Cow;
 use maud::{Markup, PreEscaped, html};
 use squall_checker::escape::printable;
 
-use super::formatting::is_inside_number;
+use crate::report::formatting::is_inside_number;
 
 /// Returns a `<style>` element. `css` is not escaped and must be trusted.
-pub(super) fn style_element(css: &str) -> Markup {
+pub(in crate::report) fn style_element(css: &str) -> Markup {
     debug_assert!(!css.contains('<'), "a style sheet of ours holds no markup");
     html! { style { (PreEscaped(css)) } }
 }
 
 /// Returns a `<script>` element. `text` is not escaped and must be trusted.
-pub(super) fn script_element(text: &str) -> Markup {
+pub(in crate::report) fn script_element(text: &str) -> Markup {
     debug_assert!(!text.contains("</"), "a script of ours ends no element");
     html! { script { (PreEscaped(text)) } }
 }
 
 /// Returns a non-executable `<script>` element that carries data. `text` must be JSON or ASCII.
-pub(super) fn data_element(id: &str, mime_type: &str, text: &str) -> Markup {
+pub(in crate::report) fn data_element(id: &str, mime_type: &str, text: &str) -> Markup {
     // HTML escapes do not work inside a script and `<` could end it, so use JSON's `\u` escapes.
     let is_plain = |c: char| c.is_ascii() && c != '<' && c != '\u{7f}';
     let text: Cow<'_, str> = if text.chars().all(is_plain) {
@@ -46,7 +46,7 @@ const TEXT_ONLY_ELEMENTS: [&str; 2] = ["svg", "title"];
 
 /// Turns each `` `quotation` `` in the text of `markup` into a `<code>` element, so that a message
 /// written for the terminal can appear on a page. In SVG and titles, the backticks are dropped.
-pub(super) fn backticks_to_code(markup: &Markup) -> Markup {
+pub(in crate::report) fn backticks_to_code(markup: &Markup) -> Markup {
     let mut out = String::with_capacity(markup.0.len());
     let (mut verbatim_depth, mut text_only_depth) = (0_u32, 0_u32);
     // `<` and `>` occur only in tags, because they are escaped in text and attributes.
@@ -70,7 +70,7 @@ pub(super) fn backticks_to_code(markup: &Markup) -> Markup {
 }
 
 /// Returns `text` without the backticks around its quotations, for attributes and for scripts.
-pub(super) fn strip_backticks(text: &str) -> String {
+pub(in crate::report) fn strip_backticks(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     push_with_quotations(&mut out, text, ("", ""), str::to_owned);
     out
@@ -107,7 +107,7 @@ fn push_with_quotations(
 
 /// Splits the text after an opening backtick at the closing one. In a command, the backticks inside
 /// single quotes are data.
-pub(super) fn split_quotation(text: &str) -> Option<(&str, &str)> {
+pub(in crate::report) fn split_quotation(text: &str) -> Option<(&str, &str)> {
     let is_outside_quotes =
         |at: &usize| text[..*at].replace("\\'", "").matches('\'').count().is_multiple_of(2);
     let mut ends = text.match_indices('`').map(|(at, _)| at);
@@ -143,7 +143,7 @@ fn join_numbers(text: &str) -> String {
 const SVG_SHAPES: [&str; 6] = ["circle", "line", "path", "polygon", "polyline", "rect"];
 
 /// Serialises `markup` with one element per line and invisible characters escaped as in `\u{202e}`.
-pub(super) fn serialize_markup(markup: &Markup) -> String {
+pub(in crate::report) fn serialize_markup(markup: &Markup) -> String {
     let mut out = String::with_capacity(markup.0.len() + markup.0.len() / 16);
     let mut rest = markup.0.as_str();
     // `><` occurs only between tags, because `>` is escaped in text.

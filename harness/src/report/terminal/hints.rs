@@ -7,11 +7,11 @@ use anstyle::AnsiColor;
 use squall_checker::check::evidence::UNREACHED_REMEDY;
 use squall_checker::verdict::Verdict;
 
-use super::Report;
 use super::follow_up::FollowUpCommands;
-use super::formatting::{escape_text, wrap_text};
 use super::text::join_after_blank_line;
-use super::untested;
+use crate::report::Report;
+use crate::report::formatting::{escape_text, wrap_text};
+use crate::report::untested;
 use crate::results::RunDirectory;
 
 /// The command that produced the report.
@@ -47,7 +47,10 @@ pub fn format_hints(
 
 /// Formats at most two suggested follow-up commands for the short output of `squall run`. If there
 /// is no other suggestion, it suggests `squall check --numbers`.
-pub(super) fn format_brief_hints(report: &Report, run_dir: &RunDirectory) -> Vec<String> {
+pub(in crate::report) fn format_brief_hints(
+    report: &Report,
+    run_dir: &RunDirectory,
+) -> Vec<String> {
     let input = run_dir.display_path();
     let mut hints = collect_hints(report, ReportingSubcommand::Run, &input, Some(run_dir));
     hints.pop();

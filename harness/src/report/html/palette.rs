@@ -30,17 +30,17 @@ const PALETTE: &[(&str, &str, &str)] = &[
 ];
 
 /// Style rules for diagrams, both stand-alone and embedded in a page.
-pub(super) const DIAGRAM_CSS: &str = include_str!("assets/picture.css");
+pub(in crate::report) const DIAGRAM_CSS: &str = include_str!("../assets/picture.css");
 
 /// Style rules for the HTML pages.
-pub(super) const PAGE_CSS: &str = include_str!("assets/page.css");
+pub(in crate::report) const PAGE_CSS: &str = include_str!("../assets/page.css");
 
 /// Style rules for the time-axis chart.
-pub(super) const AXIS_CSS: &str = include_str!("assets/axis.css");
+pub(in crate::report) const AXIS_CSS: &str = include_str!("../assets/axis.css");
 
 /// Builds a style sheet with light and dark colour schemes from a template with `$` colour
 /// placeholders. Each line with a placeholder is repeated, with the dark colour, in a media query.
-pub(super) fn expand_css(template: &str) -> String {
+pub(in crate::report) fn expand_css(template: &str) -> String {
     let colored: String = template
         .lines()
         .filter(|line| line.contains('$'))

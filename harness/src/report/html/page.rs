@@ -11,7 +11,7 @@ use squall_checker::history::mark::HistoryHeader;
 use super::markup::{backticks_to_code, serialize_markup, style_element};
 use super::palette::{AXIS_CSS, DIAGRAM_CSS, PAGE_CSS, expand_css};
 use super::svg::SvgDrawing;
-use super::witness::short_text::truncate_long;
+use crate::report::witness::short_text::truncate_long;
 use crate::results::DiagramFiles;
 
 /// The style sheet of every page.

@@ -10,8 +10,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use anstyle::{AnsiColor, Style};
 
-use super::formatting::{escape_text, wrap_text};
 use crate::exit::UsageError;
+use crate::report::formatting::{escape_text, wrap_text};
 use crate::server_url::connection_strings::hide_typed_passwords;
 
 /// The style of `error:`. It matches clap's, so that all errors look alike.

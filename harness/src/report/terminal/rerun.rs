@@ -19,16 +19,16 @@ const NOT_REPEATED: [&str; 4] = [TypedArguments::POSITIONAL, "--seed", "--runs",
 
 /// A finished run of a cluster file that still exists.
 pub(crate) struct ClusterFileRun {
-    pub(super) settings: ClusterFileSettings,
-    pub(super) workload: RunWorkload,
+    pub(in crate::report) settings: ClusterFileSettings,
+    pub(in crate::report) workload: RunWorkload,
     /// The options of `squall run` that give the same cluster, load and faults with a new seed.
-    pub(super) options: TypedArguments,
+    pub(in crate::report) options: TypedArguments,
     file: PathBuf,
 }
 
 impl ClusterFileRun {
     /// Returns the run whose history has `header`.
-    pub(super) fn from_header(
+    pub(in crate::report) fn from_header(
         header: &HistoryHeader,
         run_dir: Option<&RunDirectory>,
     ) -> Option<ClusterFileRun> {
@@ -65,7 +65,7 @@ impl ClusterFileRun {
     }
 
     /// Returns the command that runs the same cluster file with `options`.
-    pub(super) fn run_command(&self, options: &TypedArguments) -> SquallCommand {
+    pub(in crate::report) fn run_command(&self, options: &TypedArguments) -> SquallCommand {
         SquallCommand::new("run").path(&self.file).typed(options)
     }
 
@@ -78,7 +78,9 @@ impl ClusterFileRun {
 }
 
 /// Returns the settings of the cluster file that the run with `header` tested, if it tested one.
-pub(super) fn cluster_file_settings(header: &HistoryHeader) -> Option<ClusterFileSettings> {
+pub(in crate::report) fn cluster_file_settings(
+    header: &HistoryHeader,
+) -> Option<ClusterFileSettings> {
     codec::from_value(header.extra.get(PLAN_FIELD)?["system"].get("cluster-file")?).ok()
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-use super::formatting::{format_count, plural};
+use crate::report::formatting::{format_count, plural};
 
 /// Interval between progress lines when stderr is not a terminal: short enough that a CI log looks
 /// alive, long enough that a 15 s run prints fewer than five lines.

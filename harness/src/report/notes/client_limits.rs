@@ -4,17 +4,17 @@ use squall_checker::check::timeline::{InjectionRecord, Timeline};
 use squall_checker::history::History;
 use squall_checker::history::parts::skipped_workloads;
 
-use super::formatting::{format_count, plural};
-use super::rerun::cluster_file_settings;
 use crate::parse::duration::format_time_ms;
 use crate::plan::PLAN_FIELD;
+use crate::report::formatting::{format_count, plural};
+use crate::report::rerun::cluster_file_settings;
 use crate::systems::cluster_file::{CLIENT_CRASH_EVENT, CLIENT_SHORTAGE_EVENT};
 
 /// Timeouts without a fault get a hint from this number, if they are also one operation in 100.
 const TIMEOUTS_MIN: u64 = 5;
 
 /// Returns hints on operations that timed out without a fault, and on clients without a process.
-pub(super) fn client_limit_hints(history: &History, timeline: &Timeline) -> Vec<String> {
+pub(in crate::report) fn client_limit_hints(history: &History, timeline: &Timeline) -> Vec<String> {
     let n_waits = history.harness_events(CLIENT_SHORTAGE_EVENT).count() as u64;
     let settings = history.header.as_ref().and_then(cluster_file_settings);
     let runs_commands = settings.is_some_and(|it| it.cluster.extensions().command.is_some());
@@ -38,7 +38,7 @@ pub(super) fn client_limit_hints(history: &History, timeline: &Timeline) -> Vec<
 }
 
 /// Returns a warning if the client program ended in the middle of an operation.
-pub(super) fn describe_client_crashes(history: &History) -> Option<String> {
+pub(in crate::report) fn describe_client_crashes(history: &History) -> Option<String> {
     let n_crashes = history.harness_events(CLIENT_CRASH_EVENT).count() as u64;
     (n_crashes > 0).then(|| {
         format!(
@@ -49,7 +49,7 @@ pub(super) fn describe_client_crashes(history: &History) -> Option<String> {
 }
 
 /// Returns a warning that names the workloads that the opening exchange left out.
-pub(super) fn describe_skipped_workloads(history: &History) -> Option<String> {
+pub(in crate::report) fn describe_skipped_workloads(history: &History) -> Option<String> {
     let names = Vec::from_iter(skipped_workloads(history).into_iter().map(|it| it.workload));
     (!names.is_empty())
         .then(|| format!("not tested, as the store did not serve them: {}", names.join(", ")))

@@ -9,7 +9,7 @@ use crate::secrets::SecretMask;
 use crate::systems::SystemPlan;
 
 /// Returns the mask for what a page quotes from the files of a run.
-pub(super) fn page_mask(run_dir: &RunDirectory) -> SecretMask {
+pub(in crate::report) fn page_mask(run_dir: &RunDirectory) -> SecretMask {
     match RunPlan::from_json(&codec::read_file(run_dir.plan()).unwrap_or_default())
         .map(|it| it.system)
     {
@@ -19,7 +19,7 @@ pub(super) fn page_mask(run_dir: &RunDirectory) -> SecretMask {
 }
 
 /// Returns the JSON `plan` with only the names in `env`, and without the values in `mask`.
-pub(super) fn shown_plan(plan: String, mask: &SecretMask) -> String {
+pub(in crate::report) fn shown_plan(plan: String, mask: &SecretMask) -> String {
     let original: Value = codec::from_json(&plan).unwrap_or_default();
     let mut shown = original.clone();
     shown

@@ -2,7 +2,7 @@
 
 /// The most lines that `squall run` prints to stdout without `--verbose`. The seed, the expected
 /// duration and the progress go to stderr, and take up to five more.
-pub(super) const LINES_MAX: usize = 15;
+pub(in crate::report) const LINES_MAX: usize = 15;
 
 const OMITTED: &str = "  … more in report.txt, or with `--verbose`\n";
 
@@ -11,7 +11,7 @@ const CUT: &str = "  … evidence cut here; more in report.txt, or with `--verbo
 
 /// How much a reader needs a paragraph of the verdict, from least to most.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum ParagraphImportance {
+pub(in crate::report) enum ParagraphImportance {
     /// Never shown in the brief output.
     VerboseOnly,
     Background,
@@ -33,13 +33,16 @@ pub(super) enum ParagraphImportance {
 
 /// One or more printed lines, which are kept or omitted together.
 #[derive(Debug)]
-pub(super) struct ReportParagraph {
-    pub(super) importance: ParagraphImportance,
-    pub(super) text: String,
+pub(in crate::report) struct ReportParagraph {
+    pub(in crate::report) importance: ParagraphImportance,
+    pub(in crate::report) text: String,
 }
 
 /// Counts the lines of at least this importance, and the one that says that there is more.
-pub(super) fn lines_from(least: ParagraphImportance, paragraphs: &[ReportParagraph]) -> usize {
+pub(in crate::report) fn lines_from(
+    least: ParagraphImportance,
+    paragraphs: &[ReportParagraph],
+) -> usize {
     let essential = paragraphs.iter().filter(|it| it.importance >= least);
     1 + essential.map(|paragraph| paragraph.text.lines().count()).sum::<usize>()
 }
@@ -47,7 +50,10 @@ pub(super) fn lines_from(least: ParagraphImportance, paragraphs: &[ReportParagra
 /// Joins the paragraphs, omitting the least important ones until at most `lines_max` lines remain.
 /// One line says so if anything was omitted for lack of room. That line stands where evidence was
 /// cut, or else at the end.
-pub(super) fn fit_to_lines(mut paragraphs: Vec<ReportParagraph>, lines_max: usize) -> String {
+pub(in crate::report) fn fit_to_lines(
+    mut paragraphs: Vec<ReportParagraph>,
+    lines_max: usize,
+) -> String {
     paragraphs.retain(|paragraph| paragraph.importance != ParagraphImportance::VerboseOnly);
     let (mut footer, mut is_cut) = ("", false);
     loop {

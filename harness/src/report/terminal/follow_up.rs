@@ -8,9 +8,9 @@ use serde_json::Value;
 use squall_checker::verdict::Verdict;
 use squall_workloads::MISMATCH;
 
-use super::Report;
 use super::rerun::{ClusterFileRun, cluster_file_settings};
 use crate::command_line::{SquallCommand, TypedArguments, shell_quote_path};
+use crate::report::Report;
 use crate::results::{RunDirectory, STANDARD_INPUT};
 use crate::systems::cluster_file::{ClusterFileSettings, PROPOSAL_HEAD};
 
@@ -26,7 +26,7 @@ const SELF_TEST: &str = "client self-test";
 
 /// The commands that work on one checked run or history. Each method returns `None` if its command
 /// would fail or mislead.
-pub(super) struct FollowUpCommands<'a> {
+pub(in crate::report) struct FollowUpCommands<'a> {
     report: &'a Report,
     input: &'a Path,
     run_dir: Option<&'a RunDirectory>,
@@ -35,7 +35,7 @@ pub(super) struct FollowUpCommands<'a> {
 
 impl<'a> FollowUpCommands<'a> {
     /// `input` is the path by which commands name the run or history.
-    pub(super) fn new(
+    pub(in crate::report) fn new(
         report: &'a Report,
         input: &'a Path,
         run_dir: Option<&'a RunDirectory>,
@@ -58,18 +58,18 @@ impl<'a> FollowUpCommands<'a> {
     }
 
     /// Repeats the check, with all options that affect its verdict.
-    pub(super) fn check(&self) -> Option<SquallCommand> {
+    pub(in crate::report) fn check(&self) -> Option<SquallCommand> {
         self.check_with(&self.report.objects.check_options)
     }
 
     /// Repeats the check with the limits `budget`.
-    pub(super) fn check_with_budget(&self, budget: &str) -> Option<SquallCommand> {
+    pub(in crate::report) fn check_with_budget(&self, budget: &str) -> Option<SquallCommand> {
         self.check_with(&self.report.objects.check_options.clone().with("--budget", budget))
     }
 
     /// Checks registers that are not linearizable against weaker guarantees: those that held, or
     /// else `durable` if reads were stale. Also returns when that is useful, as a clause.
-    pub(super) fn weaker_check(&self) -> Option<(&'static str, SquallCommand)> {
+    pub(in crate::report) fn weaker_check(&self) -> Option<(&'static str, SquallCommand)> {
         let cause = &self.report.objects.evidence.cause;
         let (why, promises) = match &cause.weaker_guarantees.as_ref()?[..] {
             [] if !cause.damage.has_stale_reads() => return None,
@@ -83,25 +83,25 @@ impl<'a> FollowUpCommands<'a> {
     }
 
     /// Finds the faults that the violation needs, if none stands out.
-    pub(super) fn shrink(&self) -> Option<SquallCommand> {
+    pub(in crate::report) fn shrink(&self) -> Option<SquallCommand> {
         self.report.objects.evidence.cause.describe_open_cause()?;
         self.replay().map(|_| SquallCommand::new("shrink").path(self.input))
     }
 
     /// Prints an operation, once `--op` is added. It reads the history as the check did.
-    pub(super) fn show(&self) -> SquallCommand {
+    pub(in crate::report) fn show(&self) -> SquallCommand {
         let options = self.report.objects.check_options.clone().without(&CHECKER_OPTIONS);
         SquallCommand::new("show").path(self.input).typed(&options)
     }
 
     /// Replays the recording of a run in the emulator.
-    pub(super) fn exact_replay(&self) -> Option<SquallCommand> {
+    pub(in crate::report) fn exact_replay(&self) -> Option<SquallCommand> {
         self.run_dir.filter(|run_dir| run_dir.replay_recording_dir().is_dir())?;
         Some(SquallCommand::new("replay").path(self.input).arg("--exact"))
     }
 
     /// Measures how often the violation reproduces.
-    pub(super) fn replay(&self) -> Option<SquallCommand> {
+    pub(in crate::report) fn replay(&self) -> Option<SquallCommand> {
         // A replay is checked with the default options, under which it may never be invalid.
         let has_default_rules =
             self.report.objects.check_options.clone().without(&["--budget", "--format"]).is_empty();
@@ -128,7 +128,7 @@ impl<'a> FollowUpCommands<'a> {
 
     /// Runs the client self-test, if the result casts doubt on the client or a remedy asks for it.
     /// Also returns the reason, as a clause.
-    pub(super) fn self_test(&self) -> Option<(&'static str, SquallCommand)> {
+    pub(in crate::report) fn self_test(&self) -> Option<(&'static str, SquallCommand)> {
         let account = self.report.objects.evidence.run_evidence.as_ref();
         let why = if has_failed_write(self.report) {
             "a read returned a value whose write was reported as failed; see whether the store or \
@@ -144,7 +144,7 @@ impl<'a> FollowUpCommands<'a> {
     }
 
     /// Looks for the cause of a harness error. Also returns what the shell command does.
-    pub(super) fn diagnosis(&self) -> Option<(&'static str, String)> {
+    pub(in crate::report) fn diagnosis(&self) -> Option<(&'static str, String)> {
         let result = &self.report.judgement;
         if result.verdict != Verdict::HarnessError || self.report.header.is_none() {
             return None;

@@ -4,16 +4,16 @@ use squall_checker::check::ViolationClass;
 use squall_checker::history::mark::HistoryHeader;
 use squall_checker::verdict::Verdict;
 
-use super::Report;
-use super::formatting::wrap_text;
 use crate::codec;
 use crate::plan::PLAN_FIELD;
+use crate::report::Report;
+use crate::report::formatting::wrap_text;
 use crate::systems::cluster_file::ClusterFile;
 use crate::systems::etcd;
 use crate::systems::known::{FailedRunSummary, KnownBug, KnownBugMatch, find_matching_known_bugs};
 
 /// Returns the known bugs that could explain the verdict. Only safety violations have any.
-pub(super) fn matching_known_bugs(report: &Report) -> Vec<KnownBugMatch> {
+pub(in crate::report) fn matching_known_bugs(report: &Report) -> Vec<KnownBugMatch> {
     let result = &report.judgement;
     let violations =
         result.findings.iter().filter(|finding| finding.class == Some(ViolationClass::Safety));
@@ -44,8 +44,8 @@ fn known_bugs_of_tested_system(header: &HistoryHeader) -> Vec<KnownBug> {
         Some(listed) => codec::from_value(listed).unwrap_or_default(),
         None => {
             let template = match ["PostgreSQL", "MariaDB"].map(|it| header.system.contains(it)) {
-                [true, _] => include_str!("../systems/templates/postgres.toml"),
-                [_, true] => include_str!("../systems/templates/mysql.toml"),
+                [true, _] => include_str!("../../systems/templates/postgres.toml"),
+                [_, true] => include_str!("../../systems/templates/mysql.toml"),
                 _ => return etcd::known_bugs(&header.system),
             };
             ClusterFile::from_toml(template).map(|file| file.known).unwrap_or_default()
@@ -54,7 +54,7 @@ fn known_bugs_of_tested_system(header: &HistoryHeader) -> Vec<KnownBug> {
 }
 
 /// Returns the report lines that list the matching known bugs.
-pub(super) fn report_lines(report: &Report) -> Vec<String> {
+pub(in crate::report) fn report_lines(report: &Report) -> Vec<String> {
     let bugs = matching_known_bugs(report);
     let head = (!bugs.is_empty())
         .then(|| "  known bugs in this release that could explain the violation:".to_owned());

@@ -5,14 +5,14 @@ use serde_json::Value;
 use squall_checker::verdict::Verdict;
 use squall_workloads::TransactionWorkloadKind;
 
-use super::Report;
-use super::rerun::ClusterFileRun;
-use super::stats::FaultStats;
 use crate::command_line::{SquallCommand, TypedArguments};
 use crate::parse::duration::{format_time_ms, parse_time_ms};
 use crate::plan::schedule::episode::EPISODES;
 use crate::plan::schedule::{self, ScheduleRecipe};
 use crate::plan::{RunTiming, RunWorkload};
+use crate::report::Report;
+use crate::report::rerun::ClusterFileRun;
+use crate::report::stats::FaultStats;
 use crate::results::RunDirectory;
 use crate::results::fault_family::{
     CLOCK_FAULTS, NODE_CRASHES, PARTITIONS, POWER_FAILURES, families_of,
@@ -34,20 +34,20 @@ const DEFAULT_CLAIMS: [&str; 2] = ["partition", "kill"];
 
 /// The features that a run did not test, and how to test them.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct UntestedFeatures {
+pub(in crate::report) struct UntestedFeatures {
     /// Comma-separated names, such as `power failures, transactions`.
-    pub(super) names: String,
+    pub(in crate::report) names: String,
     /// A command that tests some of the features. It tests only what the cluster file declares.
-    pub(super) command: SquallCommand,
+    pub(in crate::report) command: SquallCommand,
     /// What to add to the cluster file or the command line to test the others, as a clause.
-    pub(super) advice: Option<String>,
+    pub(in crate::report) advice: Option<String>,
     /// Whether the command tests nothing new until the advice is followed.
     needs_advice: bool,
 }
 
 impl UntestedFeatures {
     /// Returns the names, the command and the advice, in the order in which the user acts on them.
-    pub(super) fn to_sentence(&self) -> String {
+    pub(in crate::report) fn to_sentence(&self) -> String {
         let UntestedFeatures { names, command, .. } = self;
         match &self.advice {
             Some(advice) if self.needs_advice => format!("{names}; {advice}, and run `{command}`"),
@@ -59,7 +59,7 @@ impl UntestedFeatures {
 
 /// Returns what a run did not test, or `None` if there is nothing. This applies only to runs with a
 /// valid verdict, of a cluster file that still exists; any other run gives `None`.
-pub(super) fn find_untested(
+pub(in crate::report) fn find_untested(
     report: &Report,
     run_dir: Option<&RunDirectory>,
 ) -> Option<UntestedFeatures> {

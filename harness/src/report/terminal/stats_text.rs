@@ -4,13 +4,13 @@ use serde_json::Value;
 use squall_checker::check::roles::RecordedFaultScope;
 use squall_checker::sorting::LightSort as _;
 
-use super::evidence::ReportEvidence;
-use super::formatting::{
+use super::table::TextTable;
+use crate::report::evidence::ReportEvidence;
+use crate::report::formatting::{
     escape_text, format_count, format_ms_as_seconds, percent, plural, truncate_chars, us_as_millis,
 };
-use super::stats::{FaultImpact, FaultStats, LatencyRow, RunStats, TimeToFirstSuccess};
-use super::table::TextTable;
-use super::{TextReportLimits, crash_points, roles};
+use crate::report::stats::{FaultImpact, FaultStats, LatencyRow, RunStats, TimeToFirstSuccess};
+use crate::report::{TextReportLimits, crash_points, roles};
 
 /// Maximum length of an operation kind, phase or error name, which may come from another tool.
 const NAME_CHARS_MAX: usize = 20;
@@ -19,7 +19,7 @@ const NAME_CHARS_MAX: usize = 20;
 const SCOPE_CHARS: usize = 20;
 
 /// Formats the statistics, returning one string per output line.
-pub(super) fn format_stats(
+pub(in crate::report) fn format_stats(
     stats: &RunStats,
     evidence: &ReportEvidence,
     limits: &TextReportLimits,
@@ -146,7 +146,10 @@ fn format_fault_target(fault: &FaultStats, limits: &TextReportLimits) -> String 
 
 /// Formats a fault's target and any problem with it, such as `n1, not healed`. For a skipped fault,
 /// gives only the reason for skipping it.
-pub(super) fn format_target_and_status(fault: &FaultStats, limits: &TextReportLimits) -> String {
+pub(in crate::report) fn format_target_and_status(
+    fault: &FaultStats,
+    limits: &TextReportLimits,
+) -> String {
     match (&fault.skipped, describe_fault_problem(fault)) {
         (None, Some(remark)) => format!("{}, {remark}", format_fault_target(fault, limits)),
         (None, None) => format_fault_target(fault, limits),
@@ -184,7 +187,7 @@ fn describe_fault_problem(fault: &FaultStats) -> Option<String> {
 /// - all of `resolved`, flattened to text.
 ///
 /// The label also names the role, program and group in the `scope` of `resolved`.
-pub(super) fn describe_fault_target(
+pub(in crate::report) fn describe_fault_target(
     kind: &str,
     request: Option<&Value>,
     resolved: Option<&Value>,

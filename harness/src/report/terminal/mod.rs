@@ -1,0 +1,14 @@
+//! Text for the terminal, and the commands that it suggests.
+
+pub(super) mod brief;
+pub(super) mod follow_up;
+#[doc(hidden)]
+pub mod hints;
+#[doc(hidden)]
+pub mod progress;
+pub(crate) mod rerun;
+pub(super) mod stats_text;
+#[doc(hidden)]
+pub mod stdout;
+pub(crate) mod table;
+pub(super) mod text;
