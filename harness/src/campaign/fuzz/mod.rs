@@ -14,42 +14,11 @@
 //! A campaign also tests itself with a *canary*, a setting that is known to be broken. If the
 //! canary is not caught, the campaign proves nothing.
 
-mod acceptance;
-mod accepted_share;
-mod batch;
-mod budget;
-mod canary;
-mod compress;
-mod corpus;
 mod driver;
-mod earlier_names;
-mod evaluation;
-mod executor;
-mod experiments;
-pub(crate) mod generate;
-mod groups;
-mod identify;
-pub(crate) mod known;
-mod manifest;
-mod merged;
-pub(crate) mod page;
-mod pairs;
-mod read;
-mod record;
-mod regroup;
-mod repeats;
-pub(crate) mod report;
-mod run_facts;
-#[cfg(test)]
-pub(crate) mod sample;
-mod scheduler;
-mod settings;
-mod shrink_queue;
-mod shrink_record;
-mod state_counts;
-mod store;
-mod systems;
-pub(crate) mod triage;
+mod execution;
+mod failures;
+mod records;
+mod summary;
 
 pub(crate) use self::acceptance::key_for_triage;
 pub(crate) use self::batch::{BatchPurpose, BatchRecord};
@@ -60,14 +29,26 @@ pub use self::driver::{
 };
 pub(crate) use self::earlier_names::EarlierNames;
 pub(crate) use self::evaluation::CampaignResult;
+#[cfg(test)]
+pub(crate) use self::execution::generate;
+use self::execution::{budget, executor, pairs, scheduler, settings, shrink_queue};
+use self::failures::{acceptance, corpus, earlier_names, experiments, groups, identify, regroup};
+pub(crate) use self::failures::{known, triage};
 pub(crate) use self::groups::FailureGroup;
 pub(crate) use self::manifest::{CampaignManifest, CampaignStartInfo};
 pub(crate) use self::merged::merge_shards;
 pub(crate) use self::read::{CampaignRecords, read_failed_runs, read_manifest, read_shards};
 pub(crate) use self::record::{RunId, RunPurpose, RunRecord};
+#[cfg(test)]
+pub(crate) use self::records::sample;
+use self::records::{
+    batch, compress, manifest, merged, read, record, shrink_record, state_counts, store,
+};
 pub(crate) use self::settings::setting_choices;
 #[cfg(test)]
 pub(crate) use self::shrink_record::MinimisedPlan;
+use self::summary::{evaluation, repeats, systems};
+pub(crate) use self::summary::{page, report};
 pub(crate) use self::systems::SystemRunStats;
 
 // Names from earlier releases.

@@ -1,0 +1,11 @@
+//! Chooses and executes the runs of a campaign.
+
+pub(super) mod accepted_share;
+pub(super) mod budget;
+pub(super) mod executor;
+pub(crate) mod generate;
+pub(super) mod pairs;
+pub(super) mod run_facts;
+pub(super) mod scheduler;
+pub(super) mod settings;
+pub(super) mod shrink_queue;

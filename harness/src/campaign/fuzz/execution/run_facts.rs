@@ -1,0 +1,70 @@
+//! Reads from the directory of a finished run what a campaign records about the run.
+
+use std::fs::File;
+use std::path::Path;
+
+use squall_checker::check::STALL_MS;
+use squall_checker::check::timeline::Timeline;
+use squall_checker::history::History;
+use squall_checker::history::mark::HistoryHeader;
+
+use crate::report::RunListEntry;
+use crate::results::coverage::{self, RunCoverage};
+use crate::results::saved_verdict::SavedVerdict;
+use crate::results::{self, LATEST};
+
+/// Returns the summary from the report of the latest run in `out`.
+pub(in crate::campaign::fuzz) fn read_run_summary(out: &Path) -> Option<String> {
+    let input = results::open(Path::new(LATEST), out).ok()?;
+    Some(RunListEntry::from_run_dir(input.run_dir()?)?.sentence)
+}
+
+/// Returns the tested system's release and the coverage of the latest run in `out`, and whether the
+/// harness stalled in that run.
+pub(in crate::campaign::fuzz) fn read_history_facts(
+    out: &Path,
+) -> Option<(String, RunCoverage, bool)> {
+    let input = results::open(Path::new(LATEST), out).ok()?;
+    let dir = input.run_dir()?;
+    let results = SavedVerdict::from_run_dir(dir)?;
+    let history = History::read(File::open(dir.history()).ok()?).ok()?;
+    let system = history.header.as_ref().map(|header| header.system.as_str()).unwrap_or_default();
+    let has_settings = |header: &HistoryHeader| {
+        let plan = header.extra.get("plan");
+        plan.is_some_and(|plan| plan.pointer("/system/cluster-file/cluster/settings").is_some())
+    };
+    // The settings follow the version, and are recorded separately.
+    let system = match system.find(") with ") {
+        Some(end) if history.header.as_ref().is_some_and(has_settings) => &system[..=end],
+        _ => system,
+    };
+    let name = system.split(',').next().unwrap_or_default();
+    // For example `etcd 3.5.0` or `mystore (version 7)`. Built-in stores have Squall's version.
+    let is_release = name
+        .split(' ')
+        .nth(1)
+        .is_some_and(|word| word.starts_with(is_digit) || word.starts_with('('));
+    let release = match is_release {
+        true => name.to_owned(),
+        false => history.header.as_ref().and_then(format_build_id).unwrap_or_default(),
+    };
+    let has_stalled = Timeline::from_history(&history).worst_stall_ms >= STALL_MS;
+    Some((release, RunCoverage::from_run(dir, &history, results.broke_ns), has_stalled))
+}
+
+/// Returns a label for the version of the store under test, such as `mystore, build 2d051a78`. The
+/// hash covers the store's own programs, which are those in the cluster file's directory.
+fn format_build_id(header: &HistoryHeader) -> Option<String> {
+    let cluster_file = header.extra.get("plan")?.pointer("/system/cluster-file")?;
+    let (name, files) = (cluster_file.get("name")?.as_str()?, cluster_file.get("files")?.as_str()?);
+    let programs = cluster_file.get("programs")?.as_object()?;
+    // Hash only the store's own files: an interpreter does not change when its script does.
+    let own = programs.iter().filter(|(path, _)| Path::new(path).starts_with(files));
+    let hashes: Vec<&str> = own.filter_map(|(_, hash)| hash.as_str()).collect();
+    (!hashes.is_empty())
+        .then(|| format!("{name}, build {}", coverage::short_hash(&hashes.concat())))
+}
+
+fn is_digit(char: char) -> bool {
+    char.is_ascii_digit()
+}

@@ -1,0 +1,72 @@
+//! The names under which a campaign's system and failures were known before, so that older entries
+//! of corpora and triage files still apply.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use super::known::KnownFailure;
+use crate::campaign::fuzz::read::CampaignRecords;
+use crate::results::failure_key::FailureKey;
+use crate::results::older_names::entry_with_kind_of;
+use crate::systems::identity::{DEFAULT_FILE, system_identity};
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct EarlierNames {
+    /// The directories that the campaign's `squall.toml` has been in. Earlier releases named the system
+    /// after them.
+    pub(crate) checkouts: BTreeSet<String>,
+    /// The names of the failures that earlier releases recorded.
+    pub(crate) failures: BTreeSet<String>,
+}
+
+impl EarlierNames {
+    pub(in crate::campaign::fuzz) fn new(
+        checkouts: BTreeSet<String>,
+        known: &[KnownFailure],
+    ) -> EarlierNames {
+        let failures = known.iter().flat_map(|it| it.earlier_names.iter().cloned()).collect();
+        EarlierNames { checkouts, failures }
+    }
+
+    /// Returns `key` with today's identity of its system.
+    pub(crate) fn adopt(&self, key: &FailureKey) -> FailureKey {
+        match self.checkouts.contains(&key.system) {
+            true => FailureKey { system: DEFAULT_FILE.to_owned(), ..key.clone() },
+            false => key.clone(),
+        }
+    }
+
+    /// Returns the key of a triage `entry`, followed by one for each kind that it covered before.
+    pub(in crate::campaign::fuzz) fn keys_of_entry(&self, entry: &FailureKey) -> Vec<FailureKey> {
+        let entry = self.adopt(entry);
+        let shown = self.failures.iter().filter_map(|name| entry_with_kind_of(&entry, name));
+        let shown = shown.map(|it| self.adopt(&it)).filter(|it| it.is_of_rule(&entry));
+        std::iter::once(entry.clone()).chain(shown).collect()
+    }
+}
+
+impl CampaignRecords {
+    /// Collects the earlier names, and gives all failures today's identity of their system.
+    pub(in crate::campaign::fuzz) fn adopt_earlier_names(&mut self) {
+        let checkouts = self.manifests.iter().flat_map(|it| it.began.checkouts.iter().cloned());
+        let mut earlier =
+            EarlierNames::new(checkouts.collect(), self.known.as_deref().unwrap_or_default());
+        let systems = self.manifests.first().map(|it| &it.systems[..]).unwrap_or_default();
+        for run in self.records.values() {
+            let is_default = system_identity(run.system(), systems) == DEFAULT_FILE;
+            earlier
+                .checkouts
+                .extend(run.failures().filter(|_| is_default).map(|it| it.system.clone()));
+            earlier.failures.extend(run.violations.iter().filter_map(|it| it.earlier_name.clone()));
+        }
+        let violations = self.records.values_mut().flat_map(|it| &mut it.violations);
+        let keys = violations.flat_map(|it| it.failure.iter_mut().chain([&mut it.key]));
+        let shrunk = self.shrinks.values_mut().flat_map(|it| {
+            it.others.iter_mut().map(|other| &mut other.group).chain([&mut it.group])
+        });
+        keys.chain(shrunk).for_each(|key| *key = earlier.adopt(key));
+        self.known.iter_mut().flatten().for_each(|it| it.set_key(earlier.adopt(&it.key)));
+        self.earlier = earlier;
+    }
+}

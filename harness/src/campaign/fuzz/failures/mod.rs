@@ -1,0 +1,11 @@
+//! Tells the failures of a campaign apart, and relates them to its corpus and triage file.
+
+pub(super) mod acceptance;
+pub(super) mod corpus;
+pub(super) mod earlier_names;
+pub(super) mod experiments;
+pub(super) mod groups;
+pub(super) mod identify;
+pub(crate) mod known;
+pub(super) mod regroup;
+pub(crate) mod triage;

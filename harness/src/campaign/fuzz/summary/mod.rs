@@ -1,0 +1,8 @@
+//! Evaluates a campaign's records, and renders the result.
+
+pub(super) mod canary;
+pub(super) mod evaluation;
+pub(crate) mod page;
+pub(super) mod repeats;
+pub(crate) mod report;
+pub(super) mod systems;
