@@ -191,18 +191,14 @@ fn build_group(
     // Choose by ID, so that the result does not depend on the order of the records.
     let real = || occurrences.real.iter().copied();
     let first = real().min_by_key(|run| (!run.why.is_search_or_corpus(), run.id()));
-    // The best example has a directory, and a report that is about this failure.
-    let example =
-        real().filter_map(|run| Some((run, run.violation_of(key)?))).min_by_key(|(run, it)| {
-            let is_ambiguous = !it.key.symptom.has_shapes_within(&key.symptom);
-            (
-                run.folder.is_none(),
-                is_ambiguous,
-                !it.is_in_report(),
-                !run.why.is_search_or_corpus(),
-                run.id(),
-            )
-        });
+    // The best example has a report that is about this failure. Shards differ in what they keep.
+    let mut examples = Vec::from_iter(real().filter_map(|run| Some((run, run.violation_of(key)?))));
+    examples.sort_by_key(|(run, it)| {
+        let is_ambiguous = !it.key.symptom.has_shapes_within(&key.symptom);
+        (is_ambiguous, !it.is_in_report(), !run.why.is_search_or_corpus(), run.id())
+    });
+    let example = examples.first().copied();
+    let kept = examples.iter().map(|it| it.0).find(|run| run.folder.is_some());
     let simulated = occurrences.simulated.iter().min_by_key(|hit| hit.number);
     let reruns = records.iter().filter(|run| match (first, simulated) {
         (Some(first), _) => run.is_rerun_of(first),
@@ -239,7 +235,7 @@ fn build_group(
         came_back_s: None,
         accepted: None,
         not_accepted_because: Vec::new(),
-        must_be_named: must_be_named(key, example.map(|it| it.0), all.iter().copied()),
+        must_be_named: must_be_named(key, kept.or(example.map(|it| it.0)), all.iter().copied()),
         live: first.is_some_and(|run| run.live),
         hits: saturating_u32(occurrences.real.len()),
         repeat_hits: saturating_u32(
@@ -255,7 +251,7 @@ fn build_group(
             .unwrap_or_default(),
         took_ms: first.map_or(0, |first| first.took_ms),
         for_ever: sim_command,
-        folder: example.and_then(|(run, _)| run.folder.clone()),
+        folder: kept.and_then(|run| run.folder.clone()),
         small: None,
         how_far: None,
     }
