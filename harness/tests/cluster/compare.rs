@@ -24,7 +24,8 @@ fn a_comparison_recommends_the_setting_that_loses_no_writes() {
     let output =
         squall.run(&[&args[..], &["--repetitions", "1", "--seed", "3", "--out", "c"]].concat());
     assert_eq!(exit_code(&output), 0, "{}", output.text());
-    let last = output.stdout.trim_end().rsplit("\n\n").next().unwrap_or_default();
+    let last =
+        output.stdout.trim_end().lines().rfind(|it| !it.starts_with(' ')).unwrap_or_default();
     assert!(last.starts_with("Use quorum: "), "{}", output.text());
     assert!(output.stdout.lines().count() <= 24, "{}", output.text());
     assert_eq!(output.stdout.contains("debug build"), cfg!(debug_assertions), "{}", output.text());

@@ -67,7 +67,7 @@ fn an_accepted_anomaly_does_not_hide_lost_commits() {
     assert_night(&night(2, "index"), 0, "ACCEPTED");
     assert_night(&night(3, "index,loses"), 1, "new: squall.toml: isolation: ");
     // The plans of the corpus must run today's client, which is correct.
-    assert_night(&night(4, "none"), 0, "VALID");
+    assert_night(&night(4, "none"), 2, "no violation in 1 run, but ");
 }
 
 fn logging_night(squall: &Squall, number: u32, line: &str) -> CapturedOutput {
@@ -144,7 +144,8 @@ fn log_patterns_are_different_failures_and_no_message_decides() {
         let history = read_json(&squall.dir().join("nights/nights.json"));
         let failures = history["history"]["failures"].as_array().expect("failures").iter();
         let states = Vec::from_iter(failures.map(|it| [it["id"].clone(), it["state"].clone()]));
-        let replay = "replay nights/3/failures/search-0-0/latest --until-fail --runs 1";
+        let replay =
+            "replay nights/3/failures/search-0-0/latest --until-fail --runs 1 --files corpus";
         (merged, trend, states, code(replay))
     };
     let before = decisions();

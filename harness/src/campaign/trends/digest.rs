@@ -16,6 +16,7 @@ use crate::campaign::fuzz::{
 use crate::options::plan::is_cluster_file;
 use crate::report::formatting::plural;
 use crate::results::failure_key::{self, FailureKey, with_settings};
+use crate::results::run_outcome::RunEnding;
 use crate::results::symptom::{FaultNeed, Symptom};
 use crate::systems::identity::system_identity;
 
@@ -62,9 +63,12 @@ pub(crate) struct SystemRunCounts {
     /// Tested releases, such as `etcd 3.5.0`.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) releases: BTreeSet<String>,
-    /// Number of runs with random faults that passed. Only these count as evidence that a failure
-    /// is fixed, because in a failed run one violation may mask another.
+    /// Number of runs with random faults that passed.
     pub(crate) valid: u32,
+    /// The violations of each other such run that decided every rule. It counts as passed for the
+    /// failures that it does not have.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) invalid: Vec<Vec<FailureKey>>,
     /// Number of simulation batches that mostly passed. A batch is a hundred simulated runs, and
     /// counts if over half of them passed.
     #[serde(default)]
@@ -256,6 +260,14 @@ impl CampaignDigest {
             let tested = self.tested.entry(with_settings(&system, &record.settings)).or_default();
             tested.releases.extend(release.clone());
             tested.valid += u32::from(is_valid && record.counts_towards_rates());
+            if record.has_failed()
+                && record.ending == RunEnding::Complete
+                && record.counts_towards_rates()
+            {
+                tested
+                    .invalid
+                    .push(record.violations.iter().map(|it| it.key.without_needs()).collect());
+            }
         }
         for key in BTreeSet::from_iter(record.failures()) {
             self.add_failure(record, key, release.as_ref());

@@ -18,7 +18,7 @@ use crate::common::{Squall, is_long};
 const PASTE_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// Placeholders for what Squall cannot know.
-const UNKNOWN_VALUES: [&str; 2] = ["HISTORY", "CONTAINER"];
+const UNKNOWN_VALUES: [&str; 3] = ["HISTORY", "CONTAINER", "NOTE"];
 
 /// Output that shows that a command did not work, whatever its exit code.
 const FAILURE_TEXTS: [&str; 4] = ["error: ", "sh: ", "No such file", "panicked"];

@@ -225,6 +225,10 @@ impl KnownFailure {
                  inconclusive: {}",
                 last.message
             )),
+            (Some(last), 0) if last.has_failed() => Some(format!(
+                "its reruns do not count, because another failure may have hidden it: {}",
+                last.message
+            )),
             _ => None,
         };
         self.clean += u32::try_from(n_clean).unwrap_or(u32::MAX);

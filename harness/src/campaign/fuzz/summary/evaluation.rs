@@ -256,8 +256,9 @@ impl CampaignResult {
             let file = replay.map(RunRecord::system).filter(|it| is_cluster_file(it));
             let files = file.map(|it| Path::new(it).with_file_name("."));
             let accepted = triage.acceptance(&known.key, (known.came_back_s, u64::MAX));
-            let (accepted, plan) =
-                (accepted.map(str::to_owned), replay.and_then(RunRecord::plan_file));
+            // `replay --fixed` stops at any other violation.
+            let plan = replay.filter(|it| !it.has_failed()).and_then(RunRecord::plan_file);
+            let accepted = accepted.map(str::to_owned);
             let (known, why) = known.add_passing_reruns(records.clone());
             UnresolvedFailure {
                 to_go: known.clean_runs_remaining(),
