@@ -143,11 +143,9 @@ impl DirectoryTree {
         std::mem::take(&mut self.journal)
     }
 
-    /// Commits and returns the journal entries that edit only names which `accepts` accepts.
-    pub(super) fn commit_names(&mut self, accepts: fn(&OsStr) -> bool) -> Vec<FsJournalEntry> {
-        let is_accepted =
-            |entry: &mut FsJournalEntry| entry.edits.iter().all(|edit| accepts(&edit.slot.name));
-        self.journal.extract_if(.., is_accepted).collect()
+    /// Commits and returns the newest journal entry, which must not depend on any other.
+    pub(super) fn commit_last(&mut self) -> Option<FsJournalEntry> {
+        self.journal.pop()
     }
 
     /// Commits and returns the journal entries that modify `dir`, with those that they depend on.

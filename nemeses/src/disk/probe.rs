@@ -333,7 +333,7 @@ impl DiskProbe {
     pub fn prepare_power_cut(self) -> Result<PowerCutProbe> {
         self.prepare()?;
         let write = self.open_for_write().and_then(|file| {
-            file.set_len(UNSYNCED_OFFSET)?;
+            file.write_all_at(&self.record_to_write(), UNSYNCED_OFFSET)?;
             file.sync_all()?;
             file.write_all_at(&build_probe_record(!self.stamp), UNSYNCED_OFFSET)
         });

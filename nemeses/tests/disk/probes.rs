@@ -205,10 +205,10 @@ fn a_power_cut_can_be_verified_unless_the_fault_state_hides_it() {
             let proved = markers.is_ok_and(|markers| {
                 markers.cut_power(PowerCut::Clean, faults.ignores_syncs()).unwrap().ok
             });
-            // The probe's marker bytes may still get written if only reads or directory operations
-            // fail, or
-            // if a misdirected write lands correctly by chance. Nothing relies on that.
-            let may_be_written = !faults.broken.is_empty() || faults.misdirects.is_some();
+            // The probe may still overwrite its markers on a full disk, if only reads or directory
+            // operations fail, or if a misdirected write lands correctly by chance. Nothing relies on that.
+            let may_be_written =
+                faults.full || !faults.broken.is_empty() || faults.misdirects.is_some();
             assert!(
                 proved != faults.prevents_power_cut_verification() || (proved && may_be_written),
                 "{faults:?}: {proved}"

@@ -142,7 +142,7 @@ impl CrashSimulatingFs {
         inode.truncated |= to == 0;
         inode.modified = now();
         inode.changed = inode.modified;
-        self.journal_metadata_change(sequence);
+        self.journal_metadata_change(ino, sequence);
         Ok(())
     }
 
@@ -190,7 +190,7 @@ impl CrashSimulatingFs {
             let mode = inode.mode;
             self.store.set_mode(ino, mode)?;
         }
-        self.journal_metadata_change(sequence);
+        self.journal_metadata_change(ino, sequence);
         Ok(())
     }
 

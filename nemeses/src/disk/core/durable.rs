@@ -5,9 +5,9 @@ use std::ffi::OsStr;
 use std::io;
 
 use super::{CrashSimulatingFs, files_to_flush_before};
-use crate::disk::hidden::is_probe_file;
 use crate::disk::inode::Inode;
 use crate::disk::names::{FsJournalEntry, Ino, ROOT};
+use crate::disk::probe;
 use crate::disk::rules::DurabilityRules;
 use crate::disk::unsynced::FileUndoLog;
 
@@ -38,19 +38,22 @@ impl CrashSimulatingFs {
         self.commit_data(ino)
     }
 
-    /// Performs a sync by Squall's probe, which runs before every power cut. Under strict rules, its
-    /// sync of the root directory must not stand in for one that the node has left out.
+    /// Performs a sync by Squall's probe, which must make nothing of the node durable. The probe's
+    /// names and sizes bypass the journal, so only the data of its file is left to sync.
     pub(in crate::disk) fn sync_for_probe(
         &mut self,
         ino: Ino,
         is_fdatasync: bool,
     ) -> io::Result<()> {
-        if ino != ROOT || self.rules != DurabilityRules::PosixStrict || self.ignores_syncs {
-            return self.sync(ino, is_fdatasync);
+        match self.is_probe_inode(ino) {
+            true if !self.ignores_syncs => self.commit_data(ino),
+            _ if ino == ROOT => Ok(()),
+            _ => self.sync(ino, is_fdatasync),
         }
-        let done = self.names.commit_names(is_probe_file);
-        self.delete_inodes_unlinked_by(&done);
-        Ok(())
+    }
+
+    fn is_probe_inode(&self, ino: Ino) -> bool {
+        self.names.get(ROOT, OsStr::new(probe::FILE)) == Some(ino)
     }
 
     /// Performs `sync` or `syncfs`, which makes all directory changes and file data durable. POSIX
@@ -154,8 +157,8 @@ impl CrashSimulatingFs {
 
     /// Adds an empty journal entry that stands for a resize or metadata change, to order it among
     /// the directory changes. Only ext4's ordered mode needs this; otherwise it does nothing.
-    pub(super) fn journal_metadata_change(&mut self, sequence: u64) {
-        if self.rules == DurabilityRules::Ext4Ordered {
+    pub(super) fn journal_metadata_change(&mut self, ino: Ino, sequence: u64) {
+        if self.rules == DurabilityRules::Ext4Ordered && !self.is_probe_inode(ino) {
             self.names.apply(FsJournalEntry::new(sequence, Vec::new()));
         }
     }

@@ -27,6 +27,7 @@ use std::io;
 use std::os::unix::fs::{DirEntryExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use crate::disk::hidden::is_probe_file;
 use crate::disk::inode::{Inode, InodeKind, now};
 use crate::disk::names::{DirEdit, DirSlot, DirectoryTree, FsJournalEntry, Ino, ROOT};
 use crate::disk::rules::DurabilityRules;
@@ -251,12 +252,18 @@ impl CrashSimulatingFs {
         file_to_flush_first: Option<Ino>,
     ) -> io::Result<()> {
         let sequence = self.next_sequence();
+        let is_of_probe = edits.iter().all(|edit| is_probe_file(&edit.slot.name));
         self.names.apply(FsJournalEntry {
             sequence,
             edits,
             moves_directory,
             data_dependency: file_to_flush_first,
         });
+        // In the journal, the probe's names would change what the node's syncs and a power cut do.
+        if is_of_probe {
+            let done = self.names.commit_last();
+            self.delete_inodes_unlinked_by(done.as_slice());
+        }
         if self.names.journal().len() <= JOURNAL_STEPS_MAX {
             return Ok(());
         }
@@ -268,8 +275,9 @@ impl CrashSimulatingFs {
         self.sequence
     }
 
-    fn set_mtime_and_ctime_to_now(&mut self, dir: Ino) {
-        if let Some(inode) = self.inodes.get_mut(&dir) {
+    /// Records that the entry `name` of `dir` has changed, unless it is hidden from the node.
+    fn set_mtime_and_ctime_to_now(&mut self, dir: Ino, name: &OsStr) {
+        if let Some(inode) = self.inodes.get_mut(&dir).filter(|_| !is_probe_file(name)) {
             inode.modified = now();
             inode.changed = inode.modified;
         }

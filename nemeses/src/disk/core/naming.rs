@@ -45,7 +45,7 @@ impl CrashSimulatingFs {
             false,
             None,
         )?;
-        self.set_mtime_and_ctime_to_now(dir);
+        self.set_mtime_and_ctime_to_now(dir, name);
         Ok(ino)
     }
 
@@ -71,7 +71,7 @@ impl CrashSimulatingFs {
         )?;
         let inode = self.inode_mut(ino)?;
         (inode.links, inode.linked_at) = (inode.links + 1, Instant::now());
-        self.set_mtime_and_ctime_to_now(dir);
+        self.set_mtime_and_ctime_to_now(dir, name);
         Ok(())
     }
 
@@ -95,7 +95,7 @@ impl CrashSimulatingFs {
             None,
         )?;
         self.inode_mut(ino)?.links -= 1;
-        self.set_mtime_and_ctime_to_now(dir);
+        self.set_mtime_and_ctime_to_now(dir, name);
         self.delete_if_unused(ino);
         Ok(())
     }
@@ -145,8 +145,8 @@ impl CrashSimulatingFs {
             self.inode_mut(old)?.links -= 1;
             self.delete_if_unused(old);
         }
-        self.set_mtime_and_ctime_to_now(from.dir);
-        self.set_mtime_and_ctime_to_now(to.dir);
+        self.set_mtime_and_ctime_to_now(from.dir, &from.name);
+        self.set_mtime_and_ctime_to_now(to.dir, &to.name);
         Ok(())
     }
 

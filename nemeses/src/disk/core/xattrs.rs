@@ -43,7 +43,7 @@ impl CrashSimulatingFs {
             Some(value) => inode.xattrs.insert(name.to_owned(), value),
             None => inode.xattrs.remove(name),
         };
-        self.journal_metadata_change(sequence);
+        self.journal_metadata_change(ino, sequence);
         Ok(())
     }
 }

@@ -55,15 +55,20 @@ fn a_lost_directory_is_reported_instead_of_its_synced_files() {
 }
 
 #[test]
-fn the_probe_does_not_sync_the_names_of_the_node() {
-    let mut pair = DiskAndModel::new(DurabilityRules::PosixStrict);
-    let probe_file = crate::disk::probe::FILE;
-    for name in ["log", probe_file] {
-        pair.create((ROOT, name));
+fn the_probe_makes_nothing_of_the_node_durable() {
+    for rules in [DurabilityRules::PosixStrict, DurabilityRules::Ext4Ordered] {
+        let disk = &mut DiskAndModel::new(rules).disk;
+        let (probe_file, kind) = (crate::disk::probe::FILE, crate::disk::inode::InodeKind::File);
+        disk.create(ROOT, "log".as_ref(), kind.clone(), 0o644).unwrap();
+        let modified = disk.inode(ROOT).unwrap().modified;
+        let probe = disk.create(ROOT, probe_file.as_ref(), kind, 0o644).unwrap();
+        for ino in [probe, ROOT] {
+            disk.sync_for_probe(ino, false).unwrap();
+        }
+        assert!(disk.durable_bytes(probe_file.as_ref()).unwrap().is_some());
+        assert_eq!(disk.durable_bytes("log".as_ref()).unwrap(), None, "{rules:?}");
+        assert_eq!(disk.inode(ROOT).unwrap().modified, modified);
     }
-    pair.disk.sync_for_probe(ROOT, false).unwrap();
-    assert!(pair.disk.durable_bytes(probe_file.as_ref()).unwrap().is_some());
-    assert_eq!(pair.disk.durable_bytes("log".as_ref()).unwrap(), None);
 }
 
 /// ext4 waits only for the transaction that last changed the inode (`ext4_fsync_journal`).
