@@ -7,7 +7,6 @@
 
 #[doc(hidden)]
 pub mod assertions;
-mod balances;
 mod crash;
 #[doc(hidden)]
 pub mod damage;
@@ -18,6 +17,8 @@ mod ending;
 pub mod evidence;
 mod external;
 mod fault_notes;
+#[doc(hidden)]
+pub mod final_state;
 mod heal;
 mod idle;
 mod interpretations;
@@ -37,6 +38,8 @@ mod operations;
 mod outages;
 mod rare_states;
 mod readiness;
+#[doc(hidden)]
+pub mod recovery;
 #[doc(hidden)]
 pub mod roles;
 #[doc(hidden)]
@@ -176,9 +179,15 @@ fn check_with_assumptions(
     let timeline = Timeline::from_history(history);
     let dropped_keys = DroppedKeys::from_history(history);
     let assumptions = CheckAssumptions { dropped_keys, ..assumptions };
-    let checked = mixed::check_mixed_workloads(history, config, assumptions, &timeline)
+    let mut checked = mixed::check_mixed_workloads(history, config, assumptions, &timeline)
         .unwrap_or_else(|| check_client_operations(history, config, assumptions, &timeline));
-    check_remaining_rules(history, &timeline, traces, checked)
+    let notes = match config.model {
+        None => final_state::audit_final_state((history, &timeline), assumptions, &mut checked),
+        Some(_) => Vec::new(),
+    };
+    let mut result = check_remaining_rules(history, &timeline, traces, checked);
+    result.notes.splice(..0, notes);
+    result
 }
 
 /// Checks the client operations of one workload, allowing for keys that the store dropped.
@@ -237,7 +246,7 @@ fn check_consistency(
     if checked.report.model == ModelChoice::Bank
         && checked.verdict() == Verdict::Valid
         && let Some(lost) =
-            level.and_then(|level| balances::check_final_balances(history, timeline, level))
+            level.and_then(|level| final_state::check_final_balances(history, timeline, level))
     {
         checked.findings = vec![lost];
     }

@@ -55,7 +55,6 @@ use self::object::{ObjectHistory, TimedOperation};
 pub(crate) use self::owned_lock::{has_fencing_tokens, has_stale_fencing_token};
 pub(crate) use self::semaphore::max_permits_held;
 #[doc(hidden)]
-pub use self::tolerant_set::unsettled_sets;
 pub(crate) use self::violation::{InvariantViolation, OperationFormatter, WitnessOperation};
 pub(crate) use self::weak_register::sessions::SESSION_VIOLATIONS;
 #[doc(hidden)]

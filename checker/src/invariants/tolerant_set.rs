@@ -17,8 +17,6 @@ use super::violation::{OperationFormatter, display_value, pluralise};
 use super::{
     InvariantResult, InvariantRule, InvariantViolation, WitnessOperation, first_violation,
 };
-use crate::history::History;
-use crate::history::by_key::OperationsByKey;
 use crate::history::final_reads::{FinalReadBasis, FinalReads};
 use crate::history::values::ValueId;
 use crate::model::ModelValue;
@@ -44,16 +42,6 @@ const ADDS: [&str; 2] = ["add", "broadcast"];
 
 fn is_add(op: &TimedOperation<'_>) -> bool {
     ADDS.contains(&op.f)
-}
-
-/// Returns the keys of the sets whose final reads should be repeated, because the nodes disagree.
-pub fn unsettled_sets(history: &History) -> Vec<&str> {
-    let by_key = OperationsByKey::new(history);
-    let unsettled = by_key.keys().flatten().filter(|key| {
-        let object = ObjectHistory { history, indices: by_key.indices(Some(*key)) };
-        find_disagreement(&object, &final_reads_of_nodes(&object).reads).is_some()
-    });
-    unsettled.filter_map(|key| history.keys.get(key.index())).collect()
 }
 
 fn final_reads_of_nodes<'a>(object: &ObjectHistory<'a>) -> FinalReads<TimedOperation<'a>> {

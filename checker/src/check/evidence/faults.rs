@@ -93,13 +93,13 @@ pub(super) fn check_opening_was_reached(
             let why = tries.find_map(|it| it.skipped.as_deref()).unwrap_or("the run ended first");
             let why = crate::escape::printable(why, RESPONSE_CHARS_MAX);
             let message = format!("the fault {name} was not tested: {why}");
-            evidence.record_missing_minor_evidence(message, UNREACHED_REMEDY);
+            evidence.record_untested(format!("{name} ({why})"), message, UNREACHED_REMEDY);
         }
     }
     let has_none = evidence.leader_faults.as_ref().is_some_and(|it| it.isolations == 0);
     if opening["isolates_leader"] == true && has_none {
         let message = "no leader was cut off from all other nodes";
-        evidence.record_missing_minor_evidence(message, UNREACHED_REMEDY);
+        evidence.record_untested("an isolated leader".into(), message, UNREACHED_REMEDY);
     }
 }
 
@@ -126,11 +126,23 @@ pub(super) fn check_faults_reach_roles(
         spared.iter().map(|role| crate::escape::printable(&role.name, NAME_CHARS_MAX)).collect();
     if let Some(first) = spared.first().filter(|_| !reached.is_empty()) {
         let noun = if spared.len() == 1 { "role" } else { "roles" };
-        evidence.record_missing_minor_evidence(
+        evidence.record_untested(
+            format!("faults on the {noun} {}", spared.join(" and ")),
             format!("no fault reached the {noun} {}", spared.join(", ")),
             format!("use a longer `--time`, or aim a fault, as in `--faults kill@{first}`"),
         );
     }
+}
+
+pub(super) fn find_spared_nodes(context: &EvidenceCheckInputs<'_>, evidence: &mut RunEvidence) {
+    let effective = context.timeline.injected().filter(|it| it.bit == Some(true));
+    let receipts = Vec::from_iter(effective.filter_map(|it| it.resolved.as_ref()?.get("resolved")));
+    let is_hit = |node: &str| {
+        receipts.iter().any(|it| mentions(&it["nodes"], node) || mentions(&it["state"], node))
+    };
+    let (hit, spared): (Vec<_>, Vec<_>) =
+        context.header.nodes.iter().cloned().partition(|it| is_hit(it));
+    evidence.spared_nodes = if hit.is_empty() { Vec::new() } else { spared };
 }
 
 /// Returns the store's error message (`n1 refused: …`) if it refused to carry out a fault. This

@@ -99,7 +99,8 @@ pub(super) fn check_final_reads_cover_writes(
             evidence.record_missing_essential_evidence(message, SLOW_RECOVERY_REMEDY);
         }
         if any_writes && tally.attempted_writes > 0 && tally.acknowledged_writes == 0 {
-            evidence.record_missing_minor_evidence(
+            evidence.record_untested(
+                format!("writes of {workload} (none was acknowledged)"),
                 format!("no write of the workload {workload} was acknowledged"),
                 format!("to see its errors, run with `--workload {workload}`"),
             );

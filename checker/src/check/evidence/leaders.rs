@@ -175,7 +175,11 @@ fn note_untested_failover(
         ("the leader never changed", remedy)
     };
     let message = format!("no failover was tested{}: {reason}", describe_scope(role, None));
-    evidence.record_missing_minor_evidence(message, remedy);
+    evidence.record_untested(
+        format!("failover{} ({reason})", describe_scope(role, None)),
+        message,
+        remedy,
+    );
 }
 
 /// Returns text such as ` in group 3 of the role store`, or nothing for the whole cluster.

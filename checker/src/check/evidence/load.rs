@@ -148,7 +148,8 @@ pub(super) fn check_concurrency(context: &EvidenceCheckInputs<'_>, evidence: &mu
     evidence.overlapping_operations = count_overlapping(&intervals);
     let clients = context.header.clients;
     if clients > 1 && intervals.len() > 1 && evidence.overlapping_operations == 0 {
-        evidence.record_missing_minor_evidence(
+        evidence.record_untested(
+            "concurrent operations".into(),
             format!("no two operations overlapped, although there were {clients} clients"),
             "to test concurrency, use a higher `--rate`",
         );

@@ -79,6 +79,9 @@ pub struct RunEvidence {
     pub overlapping_operations: u64,
     /// The missing evidence. Gaps that are likely to have caused others come first.
     pub gaps: Vec<EvidenceGap>,
+    /// The nodes that no effective fault hit, if there was any such fault.
+    #[serde(skip)]
+    pub spared_nodes: Vec<String>,
 }
 
 /// A piece of evidence that a run lacks.
@@ -92,6 +95,10 @@ pub struct EvidenceGap {
     /// Whether this gap rules out a `VALID` verdict. If true, the run tested too little and is
     /// `VACUOUS`. If false, the gap is only reported as a note.
     pub withholds_valid: bool,
+    /// What the run did not test because of this gap, in a few words. Reports print that instead of
+    /// the note.
+    #[serde(skip)]
+    pub untested: Option<String>,
 }
 
 /// The inputs shared by all evidence checks.
@@ -127,6 +134,7 @@ impl RunEvidence {
         leaders::check_failover(&context, &mut evidence);
         faults::check_opening_was_reached(&context, &mut evidence);
         faults::check_faults_reach_roles(&context, &mut evidence);
+        faults::find_spared_nodes(&context, &mut evidence);
         load::check_concurrency(&context, &mut evidence);
         if fault_notes::clock_fault_limitation_note(history).is_some() {
             for gap in
@@ -162,7 +170,7 @@ impl RunEvidence {
         remedy: impl Into<String>,
     ) {
         let (message, remedy) = (message.into(), remedy.into());
-        self.gaps.push(EvidenceGap { message, remedy, withholds_valid: true });
+        self.gaps.push(EvidenceGap { message, remedy, withholds_valid: true, untested: None });
     }
 
     /// Records something that the run did not test. It is reported as a note, and the verdict can
@@ -173,7 +181,23 @@ impl RunEvidence {
         remedy: impl Into<String>,
     ) {
         let (message, remedy) = (message.into(), remedy.into());
-        self.gaps.push(EvidenceGap { message, remedy, withholds_valid: false });
+        self.gaps.push(EvidenceGap { message, remedy, withholds_valid: false, untested: None });
+    }
+
+    /// Records minor evidence whose absence leaves `what` untested.
+    fn record_untested(
+        &mut self,
+        what: String,
+        message: impl Into<String>,
+        remedy: impl Into<String>,
+    ) {
+        let (message, remedy) = (message.into(), remedy.into());
+        self.gaps.push(EvidenceGap {
+            message,
+            remedy,
+            withholds_valid: false,
+            untested: Some(what),
+        });
     }
 }
 

@@ -5,18 +5,19 @@
 //! proves the outage ([`window`]). Otherwise the run is vacuous. Both findings have the rule
 //! [`SERVING_RULE`], by which campaigns recognise them.
 
-mod last_fault;
 mod requests;
 mod window;
+mod writes;
 
 use serde_json::Value;
 
 use self::requests::RequestToNode;
-pub use self::requests::{ReplyClass, SERVICE_PROBE, ServiceProbe};
+pub use self::requests::{ReplyClass, SERVICE_PROBE, ServiceProbe, WRITE_PROBE};
 use self::window::RecoveryWindow;
 use super::ending;
 use super::evidence::{WITHOUT_CLIENTS, final_reads_start_ns, redirecting_nodes};
 use super::readiness::STALL_MS;
+use super::recovery::describe_last_fault;
 use super::roles::nodes_with_clients;
 use super::timeline::{InjectionRecord, ReadinessWaitReason, Timeline};
 use crate::escape::printable;
@@ -32,7 +33,7 @@ pub const SERVING_RULE: &str = "serving";
 /// Header field that is true if the store declares that every node serves clients.
 pub const EVERY_NODE_SERVES: &str = "every_node_serves";
 
-/// Header field with the recovery bound in milliseconds. It accompanies [`EVERY_NODE_SERVES`].
+/// Header field with the recovery bound in milliseconds.
 pub const RECOVERY_BOUND_MS: &str = "recovery_bound_ms";
 
 /// The `f` of the harness event that lists the nodes that need not serve after the faults, because
@@ -56,7 +57,7 @@ pub(super) fn check_nodes_serve(
              before the faults, so refusals do not count against any node"
         )
     });
-    (findings.collect(), note.into_iter().collect())
+    (run.check_writes_resume().into_iter().chain(findings).collect(), note.into_iter().collect())
 }
 
 /// The requests to each node of a complete run whose faults were all healed. Nodes are identified
@@ -113,16 +114,18 @@ impl<'a> ServiceHistory<'a> {
     /// and kept running. Other rules report a node that is not ready or has crashed.
     fn must_serve(&self, node: usize) -> bool {
         let name = self.nodes[node].as_str();
-        let is_listed = |f: &str| {
-            let lists = self.history.harness_events(f).filter_map(|event| event.value.as_array());
-            lists.flatten().any(|listed| listed.as_str() == Some(name))
-        };
         let mut exits = self.timeline.exits.iter().filter(|exit| exit.node == name);
         let has_exited = exits.any(|exit| exit.time_ns >= self.recovery_ns);
         self.ready_ns(node).is_some()
             && !has_exited
-            && !is_listed(NEED_NOT_SERVE)
-            && !is_listed(WITHOUT_CLIENTS)
+            && !self.is_listed(node, NEED_NOT_SERVE)
+            && !self.is_listed(node, WITHOUT_CLIENTS)
+    }
+
+    /// Returns whether a harness event `f` lists the node.
+    fn is_listed(&self, node: usize, f: &str) -> bool {
+        let lists = self.history.harness_events(f).filter_map(|event| event.value.as_array());
+        lists.flatten().any(|listed| *listed == self.nodes[node])
     }
 
     /// Returns when the node became ready in the recovery phase.
@@ -183,8 +186,8 @@ impl<'a> ServiceHistory<'a> {
         {
             return None;
         }
-        let n_requests =
-            window.prove_outage(&self.requests[node], self.requests_to_others(node))?;
+        let n_requests = window
+            .prove_outage(&self.requests[node], Some(self.requests_to_others(node).collect()))?;
         let message = self.describe_outage(node, self.recovery_ns);
         let finding = match self.timeline.worst_stall_ms {
             ..STALL_MS => RuleFinding::violation(SERVING_RULE, ViolationClass::Liveness, message),
@@ -200,7 +203,8 @@ impl<'a> ServiceHistory<'a> {
              after the last heal, while other nodes served",
             seconds(window.bound_ns)
         );
-        let probes = requests::probes(self.history).filter(|(probe, _)| probe.node == *name);
+        let probes =
+            requests::probes(self.history, SERVICE_PROBE).filter(|(probe, _)| probe.node == *name);
         let error = probes.filter_map(|(probe, _)| probe.error).last();
         let error = error.map(|it| format!("last error: {}", printable(&it, ERROR_CHARS_MAX)));
         Some(finding.with_evidence([proof].into_iter().chain(error)))
@@ -246,16 +250,7 @@ impl<'a> ServiceHistory<'a> {
         };
         let since_ns = last_ns(ReplyClass::Served).or_else(|| last_ns(ReplyClass::Refused));
         let since_ns = since_ns.unwrap_or_default();
-        // Campaigns ignore quoted text when they group failures, so all kinds form one group.
-        let fault = match last_fault::last_fault_on(self.timeline, name, since_ns) {
-            Some(fault) => format!(
-                "the last fault on {name} was fault {} (`{}`) at {}",
-                fault.id,
-                fault.kind,
-                seconds(fault.began_ns().unwrap_or_default())
-            ),
-            None => format!("no fault targeted {name}"),
-        };
+        let fault = describe_last_fault(self.timeline, Some(name), since_ns);
         format!("node {name} stopped serving clients after {}; {fault}", seconds(since_ns))
     }
 

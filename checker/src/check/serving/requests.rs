@@ -9,6 +9,9 @@ use crate::history::operation::{MISMATCH, Operation, Outcome};
 /// The `f` of the harness event that records a [`ServiceProbe`].
 pub const SERVICE_PROBE: &str = "service-probe";
 
+/// The same for a probe that writes to a fresh key. Only an acknowledged one counts as served.
+pub const WRITE_PROBE: &str = "write-probe";
+
 /// What the outcome of a request says about the node that it was meant for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -104,17 +107,21 @@ pub(super) fn requests_by_node(
         }
     }
     // A probe that no node ever serves may be a request that the store does not support.
-    if probes(history).any(|(probe, _)| probe.reply == ReplyClass::Served) {
-        for (ServiceProbe { node, began_ns, reply, .. }, ended_ns) in probes(history) {
+    if probes(history, SERVICE_PROBE).any(|(probe, _)| probe.reply == ReplyClass::Served) {
+        for (ServiceProbe { node, began_ns, reply, .. }, ended_ns) in probes(history, SERVICE_PROBE)
+        {
             add(&node, RequestToNode { began_ns, ended_ns, reply, is_follower_refusal: false });
         }
     }
     requests
 }
 
-/// Returns the service probes with their completion times, in history order.
-pub(super) fn probes(history: &History) -> impl Iterator<Item = (ServiceProbe, u64)> {
-    let events = history.harness_events(SERVICE_PROBE);
+/// Returns the probes that are recorded as `f`, with their completion times, in history order.
+pub(super) fn probes<'a>(
+    history: &'a History,
+    f: &'a str,
+) -> impl Iterator<Item = (ServiceProbe, u64)> {
+    let events = history.harness_events(f);
     events.filter_map(|event| Some((ServiceProbe::deserialize(&event.value).ok()?, event.time)))
 }
 

@@ -23,14 +23,15 @@ impl RecoveryWindow {
     }
 
     /// Returns the number of unserved requests if `own`, the requests to one node, prove that the
-    /// node was out of service throughout the window while it was asked and `others` were served.
+    /// node was out of service throughout the window while it was asked and `others`, if given, were
+    /// served.
     ///
     /// The proof ends with a request that was sent after the window, since the node could otherwise
     /// have recovered just in time.
-    pub(super) fn prove_outage<'a>(
+    pub(super) fn prove_outage(
         self,
         own: &[RequestToNode],
-        others: impl Iterator<Item = &'a RequestToNode>,
+        others: Option<Vec<&RequestToNode>>,
     ) -> Option<usize> {
         let in_vain = || own.iter().filter(|it| it.was_in_vain());
         let last =
@@ -43,12 +44,14 @@ impl RecoveryWindow {
         let pause_ns = (self.bound_ns / PAUSES_PER_BOUND).max(PAUSE_ALLOWED_NS);
         let spans = |it: &RequestToNode| (it.began_ns, it.ended_ns);
         let asked: Vec<_> = in_vain().filter(is_inside).map(spans).collect();
-        let served = others.filter(|it| it.was_served()).filter(is_inside).map(spans).collect();
+        let served = others
+            .map(|all| all.into_iter().filter(|it| it.was_served()).filter(is_inside).map(spans));
         let n_asked = asked.len();
         // The other nodes get one more pause at the start, in which they can elect a leader.
         let others_from_ns = self.start_ns.saturating_add(pause_ns);
         (covers(asked, (self.start_ns, self.end_ns()), pause_ns)
-            && covers(served, (others_from_ns, self.end_ns()), pause_ns))
+            && served
+                .is_none_or(|it| covers(it.collect(), (others_from_ns, self.end_ns()), pause_ns)))
         .then_some(n_asked)
     }
 }
@@ -91,7 +94,7 @@ mod tests {
             };
             (0..).zip(replies).filter_map(request).collect()
         };
-        WINDOW.prove_outage(&requests(own), requests(others).iter()).is_some()
+        WINDOW.prove_outage(&requests(own), Some(requests(others).iter().collect())).is_some()
     }
 
     /// States the rule second by second: a pause of over 2 s is two empty seconds in a row.

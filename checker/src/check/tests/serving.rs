@@ -89,16 +89,20 @@ impl RestartStory {
         lines
     }
 
-    /// Returns the finding about n2, if there is one.
-    fn finding(&self) -> Option<RuleFinding> {
+    fn findings(&self, lines: impl IntoIterator<Item = Value>) -> Vec<RuleFinding> {
         let fields = self.header.to_string();
         let mut text = format!(r#"{{"squall_history":1,"nodes":["n1","n2","n3"],{}"#, &fields[1..]);
-        for (index, mut line) in self.lines().into_iter().enumerate() {
+        for (index, mut line) in lines.into_iter().enumerate() {
             line["index"] = json!(index);
             text += &format!("\n{line}");
         }
         let history = History::read((text + "\n").as_bytes()).expect("a well-formed history");
-        let findings = check_history(&history, NodeTraceAvailability::Missing).findings;
+        check_history(&history, NodeTraceAvailability::Missing).findings
+    }
+
+    /// Returns the finding about n2, if there is one.
+    fn finding(&self) -> Option<RuleFinding> {
+        let findings = self.findings(self.lines());
         findings.into_iter().find(|it| it.rule == SERVING_RULE && it.message.contains("node n2"))
     }
 
@@ -200,4 +204,41 @@ fn a_follower_that_refuses_or_a_broken_client_is_not_a_node_that_stopped_serving
         let run = RestartStory { before, after: ["", kind, ""], ..RestartStory::undeclared() };
         assert_eq!(run.verdict(), None, "{run:?}");
     }
+}
+
+/// Returns the verdict on writes for a store that serves reads, and refuses writes after the kill.
+fn verdict_on_writes(changes: &[fn(&mut RestartStory)]) -> Option<Verdict> {
+    let mut run = RestartStory { after: [""; 3], ..RestartStory::new() };
+    run.header["accepts_writes_again"] = true.into();
+    for (second, node) in
+        [1].into_iter().chain(4..26_u64).flat_map(|it| ["n1", "n2", "n3"].map(|node| (it, node)))
+    {
+        let reply = if second == 1 { "served" } else { "refused" };
+        let probe = json!({"node": node, "began_ns": second * 1_000_000_000, "reply": reply});
+        run.events.push((second, crate::check::serving::WRITE_PROBE, probe));
+    }
+    changes.iter().for_each(|change| change(&mut run));
+    let write =
+        |kind| json!({"time": 0, "type": kind, "process": 9, "f": "write", "key": "w", "value": 1});
+    let findings = run.findings([write("invoke"), write("ok")].into_iter().chain(run.lines()));
+    findings.into_iter().find(|it| it.rule == "recovery").map(|it| it.verdict)
+}
+
+#[test]
+fn a_store_that_accepts_no_writes_again_is_invalid_only_with_the_promise_and_the_whole_proof() {
+    assert_eq!(verdict_on_writes(&[]), Some(Verdict::Invalid));
+    let doubts: [fn(&mut RestartStory); 7] = [
+        |run| run.header["accepts_writes_again"] = false.into(),
+        |run| run.header[crate::history::mark::OUTSIDE_THE_FAULT_MODEL] = json!(["kill"]),
+        |run| run.events.retain(|it| it.0 > 1),
+        |run| run.events.retain(|it| it.2["node"] != "n3" || !(10..17).contains(&it.0)),
+        |run| run.events.retain(|it| it.0 < 24),
+        |run| run.events.push((1, "stall", json!({"worst_ms": 200}))),
+        |run| run.events.push((4, NEED_NOT_SERVE, json!(["n2"]))),
+    ];
+    for (index, doubt) in doubts.into_iter().enumerate() {
+        assert_eq!(verdict_on_writes(&[doubt]), Some(Verdict::Vacuous), "{index}");
+    }
+    assert_eq!(verdict_on_writes(&[|run| run.is_healed = false]), None);
+    assert_eq!(verdict_on_writes(&[|run| run.events[60].2["reply"] = "served".into()]), None);
 }

@@ -1,6 +1,7 @@
 //! Checks that the final reads of a register return a value that is not superseded.
 
 use super::{ValueAccess, WeakRegisterHistory};
+use crate::escape::printable;
 use crate::history::History;
 use crate::history::by_key::OperationsByKey;
 use crate::history::final_reads::{FinalReadBasis, FinalReads};
@@ -58,7 +59,16 @@ pub(super) fn check_final_reads(register: &WeakRegisterHistory<'_>) -> Invariant
         ));
     };
     let describe = |read: &ValueAccess<'_>| {
-        format!("{} on line {}", register.display(read), read.op.result_line_number())
+        let node = register
+            .history()
+            .node(read.op.operation)
+            .map(|it| format!(" from {}", printable(it, 40)));
+        format!(
+            "{}{} on line {}",
+            register.display(read),
+            node.unwrap_or_default(),
+            read.op.result_line_number()
+        )
     };
     let is_settled = |read: &&ValueAccess<'_>| {
         read.value == last.value && superseded(read).is_some() == superseded(last).is_some()

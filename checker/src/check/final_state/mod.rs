@@ -1,0 +1,261 @@
+//! Audits the state that a run's store ends in.
+//!
+//! An isolation level allows old snapshots, and a replica may lag. A run therefore repeats the final
+//! reads of [`unsettled_keys`] until the recovery bound. What is still wrong by then is a violation:
+//! a commit that every node lacks, or replicas that disagree although they promise to converge.
+
+mod balances;
+mod commits;
+mod convergence;
+mod readings;
+#[cfg(test)]
+mod tests;
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+
+use self::balances::TransferLedger;
+pub(super) use self::balances::check_final_balances;
+use self::commits::CommittedWrites;
+use self::readings::{KeyReadings, Reading};
+use super::recovery::{REPLICAS_CONVERGE, recovery_bound_ns};
+use super::timeline::Timeline;
+use super::{CheckAssumptions, ClientCheckResult, isolation};
+use crate::finding::{RuleFinding, ViolationClass};
+use crate::history::History;
+use crate::history::final_reads::{FINAL_FIELD, RunExtent};
+use crate::history::mark::HistoryHeader;
+use crate::history::parts::workload_parts;
+use crate::invariants;
+use crate::model::ModelChoice;
+use crate::seconds::seconds;
+use crate::transactions::{Isolation, IsolationLevel, OrderConstraint};
+use crate::verdict::Verdict;
+
+/// Header field that is false if the store does not promise to keep acknowledged commits.
+pub const DURABLE: &str = "durable";
+
+/// The rule that an acknowledged commit shows in the end.
+const DURABILITY_RULE: &str = "durability";
+
+/// The rule that a transaction shows entirely or not at all in the end.
+const ATOMICITY_RULE: &str = "atomicity";
+
+/// What the final reads of a workload must show, beyond what its model checks at once.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum FinalStateDuty {
+    /// The commits, at a level that allows old snapshots.
+    Commits(IsolationLevel),
+    /// The last writes to registers, or all elements of sets. Their models report what is missing.
+    RegisterWrites,
+    SetElements,
+    /// Only the agreement of the replicas.
+    Agreement,
+    /// Nothing, because every read must be up to date. A few more reads tell whether a write that one
+    /// misses was lost.
+    Current {
+        is_set: bool,
+    },
+}
+
+impl FinalStateDuty {
+    /// Returns the duty of the single workload of `history`.
+    fn from_history(history: &History, level: Option<IsolationLevel>) -> Option<FinalStateDuty> {
+        let model = ModelChoice::from_header(history);
+        if history.has_sql_transactions()
+            || crate::siblings::has_sibling_reads(history.header.as_ref())
+        {
+            return None;
+        }
+        match (model.and_then(ModelChoice::register_guarantees), model) {
+            (Some(it), _) if it.relies_on_final_reads() => Some(FinalStateDuty::RegisterWrites),
+            (Some(_), _) => Some(FinalStateDuty::Agreement),
+            (_, Some(ModelChoice::TolerantSet)) => Some(FinalStateDuty::SetElements),
+            (_, Some(ModelChoice::Set)) => Some(FinalStateDuty::Current { is_set: true }),
+            (_, Some(model)) if model.is_register() => {
+                Some(FinalStateDuty::Current { is_set: false })
+            }
+            _ => (level.or_else(|| isolation::declared_level(history)))
+                .filter(|it| it.order != OrderConstraint::RealTime)
+                .map(FinalStateDuty::Commits),
+        }
+    }
+}
+
+/// The final reads of one workload, with the writes that they should show.
+struct WorkloadAudit<'a> {
+    history: &'a History,
+    keys: Vec<KeyReadings<'a>>,
+    writes: CommittedWrites<'a>,
+    ledger: Option<TransferLedger>,
+}
+
+/// Returns the workloads that have a duty, each with the prefix of its messages. Those whose reads
+/// must be up to date are left out unless `with_current`.
+fn audited_workloads(
+    history: &History,
+    level: Option<IsolationLevel>,
+    with_current: bool,
+) -> Vec<(String, Cow<'_, History>, FinalStateDuty)> {
+    let duty_of = |it: &History| {
+        FinalStateDuty::from_history(it, level)
+            .filter(|it| with_current || !matches!(it, FinalStateDuty::Current { .. }))
+    };
+    let Some(parts) = history.header.as_ref().and_then(workload_parts) else {
+        let duty = duty_of(history);
+        return Vec::from_iter(duty.map(|duty| (String::new(), Cow::Borrowed(history), duty)));
+    };
+    let bare = History { header: history.header.clone(), ..History::default() };
+    let audited = parts.iter().filter(|it| !it.unpromised).filter_map(|part| {
+        let duty = duty_of(&part.extract_history(&bare))?;
+        Some((format!("{}: ", part.workload), Cow::Owned(part.extract_history(history)), duty))
+    });
+    audited.collect()
+}
+
+/// Returns whether a run with this header may have [`unsettled_keys`].
+pub fn may_have_unsettled_keys(header: &HistoryHeader, with_current: bool) -> bool {
+    let bare = History { header: Some(header.clone()), ..History::default() };
+    !audited_workloads(&bare, None, with_current).is_empty()
+}
+
+/// Returns the keys whose final reads should be repeated, because some node's last one misses a write
+/// or breaks the promise to converge. `with_current` adds those whose reads must be up to date, and
+/// which are invalid already.
+pub fn unsettled_keys(history: &History, with_current: bool) -> BTreeSet<String> {
+    let mut unsettled = BTreeSet::new();
+    for (_, own, duty) in audited_workloads(history, None, with_current) {
+        if matches!(
+            duty,
+            FinalStateDuty::RegisterWrites | FinalStateDuty::Current { is_set: false }
+        ) {
+            unsettled.extend(invariants::unsettled_keys(&own).into_iter().map(Into::into));
+        }
+        let must_show_writes = match duty {
+            FinalStateDuty::Commits(_) => flag(history, DURABLE) != Some(false),
+            _ => matches!(
+                duty,
+                FinalStateDuty::SetElements | FinalStateDuty::Current { is_set: true }
+            ),
+        };
+        let (audit, must_converge) =
+            (WorkloadAudit::new(&own), flag(history, REPLICAS_CONVERGE) == Some(true));
+        for key in &audit.keys {
+            let misses = |last: &Reading<'_>| audit.misses_something(&key.name, last);
+            if must_show_writes && key.last().any(misses) || must_converge && key.is_disputed() {
+                // A read of a bank has no key.
+                let accounts = audit.ledger.iter().flat_map(TransferLedger::accounts);
+                unsettled.extend(accounts.map(str::to_owned).chain([key.name.clone()]));
+            }
+        }
+    }
+    unsettled.remove("");
+    unsettled
+}
+
+fn flag(history: &History, field: &str) -> Option<bool> {
+    history.header.as_ref()?.extra.get(field)?.as_bool()
+}
+
+/// Adds the findings on the final state to `checked`, and returns notes on what is not proved.
+pub(super) fn audit_final_state(
+    (history, timeline): (&History, &Timeline),
+    assumptions: CheckAssumptions,
+    checked: &mut ClientCheckResult,
+) -> Vec<String> {
+    let mut notes = Vec::new();
+    let has_marks = history.extra_field_names().any(|name| name.starts_with(FINAL_FIELD));
+    if !RunExtent::from_history(history).map_or(has_marks, |run| run.is_complete) {
+        return notes;
+    }
+    for (workload, own, duty) in audited_workloads(history, assumptions.level, false) {
+        let audit = WorkloadAudit::new(&own);
+        let named =
+            |it: RuleFinding| RuleFinding { message: format!("{workload}{}", it.message), ..it };
+        if let FinalStateDuty::Commits(level) = duty {
+            let forbids_lost_updates = level.implies(IsolationLevel {
+                isolation: Isolation::SnapshotIsolation,
+                order: OrderConstraint::Free,
+            });
+            let excuse = match () {
+                () if !forbids_lost_updates => Some(format!("`{level}` allows lost updates")),
+                () if flag(history, DURABLE) == Some(false) => {
+                    Some("the store disclaims durability".into())
+                }
+                () => assumptions.dropped_keys.map(super::DroppedKeys::describe),
+            };
+            let bound_ns = recovery_bound_ns(history).filter(|_| excuse.is_none());
+            let proved = bound_ns.map(|it| audit.find_losses(it)).unwrap_or_default();
+            let why =
+                excuse.unwrap_or_else(|| "they were not repeated for the recovery bound".into());
+            if proved.is_empty() {
+                let seen = audit.find_losses(0).into_iter();
+                notes.extend(
+                    seen.map(|it| {
+                        format!("{workload}{}; this is no violation, as {why}", it.message)
+                    }),
+                );
+            }
+            let waited = bound_ns.map(seconds).unwrap_or_default();
+            checked.findings.extend(proved.into_iter().map(|it| {
+                named(RuleFinding {
+                    message: format!("{}, even after {waited} of retries", it.message),
+                    ..it
+                })
+            }));
+            checked.findings.extend(
+                audit.ledger.as_ref().and_then(|it| it.doubt_about_total(audit.history)).map(named),
+            );
+        }
+        if let Some(diverged) = convergence::find_divergence(audit.history, &audit.keys) {
+            let finding = named(diverged.into_finding((history, timeline), checked.verdict()));
+            let at = if checked.verdict() == Verdict::Invalid { checked.findings.len() } else { 0 };
+            checked.findings.insert(at, finding);
+        }
+    }
+    notes
+}
+
+impl<'a> WorkloadAudit<'a> {
+    fn new(history: &'a History) -> WorkloadAudit<'a> {
+        let keys = readings::final_readings(history);
+        let (writes, ledger) =
+            (CommittedWrites::new(history, &keys), TransferLedger::from_history(history));
+        WorkloadAudit { history, keys, writes, ledger }
+    }
+
+    fn misses_something(&self, key: &str, reading: &Reading<'_>) -> bool {
+        match &self.ledger {
+            Some(ledger) => ledger.contradiction(&reading.value).is_some(),
+            None => !self.writes.missing_from(key, &reading.value).is_empty(),
+        }
+    }
+
+    /// Reports what the last reads of all nodes lack, in keys that were read for `bound_ns`.
+    fn find_losses(&self, bound_ns: u64) -> Vec<RuleFinding> {
+        let mut keys = self.keys.iter().filter(|it| it.was_read_for(bound_ns));
+        let Some(ledger) = &self.ledger else { return self.writes.find_losses(keys) };
+        let found = keys.find_map(|key| {
+            let each = key.last().map(|it| Some((it, ledger.contradiction(&it.value)?)));
+            each.collect::<Option<Vec<_>>>()?.pop()
+        });
+        let finding = found.map(|(reading, (_, evidence))| {
+            let message = "the last balances of every node contradict the acknowledged transfers";
+            let read = [reading.describe(self.history)];
+            RuleFinding::violation(DURABILITY_RULE, ViolationClass::Safety, message)
+                .with_evidence(evidence)
+                .with_evidence(read)
+        });
+        Vec::from_iter(finding)
+    }
+}
+
+/// Returns whether a run that violates `rule` first repeats its final reads for the recovery bound.
+pub fn is_proved_by_waiting(rule: &str) -> bool {
+    let model = ModelChoice::from_name(rule);
+    [DURABILITY_RULE, ATOMICITY_RULE, convergence::RULE].contains(&rule)
+        || model == Some(ModelChoice::TolerantSet)
+        || model
+            .and_then(ModelChoice::register_guarantees)
+            .is_some_and(|it| it.relies_on_final_reads())
+}

@@ -1,0 +1,220 @@
+//! Tests the audit on hand-written endings, and against searches of all orders and subsets.
+
+use rand::{RngExt, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+use serde_json::{Value, json};
+
+use super::*;
+use crate::check::{CheckResult, NodeTraceAvailability, check_history};
+
+/// An operation: its start and end in seconds, its node, function, argument and outcome.
+type Row = (u64, u64, &'static str, &'static str, Value, &'static str);
+
+/// Builds a complete run whose final phase begins at 50 s, with a recovery bound of 20 s.
+fn run(fields: Value, rows: &[Row]) -> History {
+    let mut header =
+        json!({"squall_history": 1, "nodes": ["n1", "n2"], "recovery_bound_ms": 20_000});
+    header.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
+    let info = |second: u64, f: &str, value: Value| json!({"time": second * 1_000_000_000, "type": "info", "process": "harness", "f": f, "value": value});
+    let mut lines = vec![
+        info(50, "phase", json!({"name": "final"})),
+        info(99, "end", json!({"reason": "complete"})),
+    ];
+    for (process, (start, end, node, f, value, outcome)) in rows.iter().enumerate() {
+        let mut asked = if *f == "read" { Value::Null } else { value.clone() };
+        asked
+            .as_array_mut()
+            .into_iter()
+            .flatten()
+            .filter(|it| it[0] == "r")
+            .for_each(|it| it[2] = Value::Null);
+        let answered = if *outcome == "ok" { value } else { &asked };
+        for (time, kind, value) in [
+            (start * 1_000_000_000, "invoke", &asked),
+            (end * 1_000_000_000 + 1, outcome, answered),
+        ] {
+            lines.push(json!({"time": time, "type": kind, "process": process, "f": f, "value": value, "node": node}));
+        }
+    }
+    lines.sort_by_key(|it| it["time"].as_u64());
+    let fields = header
+        .to_string()
+        .replace(r#","squall_history":1"#, "")
+        .replace(r#""squall_history":1,"#, "");
+    let text =
+        lines.iter().fold(format!(r#"{{"squall_history":1,{}"#, &fields[1..]), |text, it| {
+            format!("{text}\n{it}")
+        });
+    History::read((text + "\n").as_bytes()).unwrap()
+}
+
+fn txn(start: u64, node: &'static str, steps: Value, outcome: &'static str) -> Row {
+    (start, start, node, "txn", steps, outcome)
+}
+
+/// Both nodes read `x` and `y` at 51 s and again at `last`.
+fn endings(writes: &[Row], [one, other]: [[Value; 2]; 2], last: u64) -> Vec<Row> {
+    let read =
+        |at, node, [x, y]: &[Value; 2]| txn(at, node, json!([["r", "x", x], ["r", "y", y]]), "ok");
+    let reads =
+        [51, last].into_iter().flat_map(|at| [read(at, "n1", &one), read(at, "n2", &other)]);
+    writes.iter().cloned().chain(reads).collect()
+}
+
+fn check(fields: Value, rows: &[Row]) -> CheckResult {
+    check_history(&run(fields, rows), NodeTraceAvailability::Missing)
+}
+
+fn violated(result: &CheckResult) -> Vec<&str> {
+    result.findings.iter().filter(|it| it.verdict == Verdict::Invalid).map(|it| &*it.rule).collect()
+}
+
+#[test]
+fn a_commit_is_lost_only_if_every_node_lacks_it_for_the_bound_and_the_store_must_keep_it() {
+    let writes = [txn(1, "n1", json!([["append", "x", 1]]), "ok")];
+    let (empty, full) = ([json!(null), json!([])], [json!([1]), json!(null)]);
+    let lost = endings(&writes, [empty.clone(), empty.clone()], 72);
+    for level in ["si", "rr", "ser"] {
+        assert_eq!(violated(&check(json!({"promises": level}), &lost)), ["durability"], "{level}");
+    }
+    let hasty = endings(&writes, [empty.clone(), empty.clone()], 70);
+    for (fields, rows) in [
+        (json!({"promises": "rc"}), &lost),
+        (json!({"promises": "prefix"}), &lost),
+        (json!({"promises": "si", "durable": false}), &lost),
+        (json!({"promises": "si"}), &hasty),
+    ] {
+        let result = check(fields, rows);
+        assert_eq!(violated(&result), [""; 0]);
+        assert!(
+            result.notes[0].contains("the writes of 1 acknowledged transaction;"),
+            "{:?}",
+            result.notes
+        );
+    }
+    assert_eq!(
+        unsettled_keys(&run(json!({"promises": "si"}), &hasty), false),
+        ["x".to_owned()].into()
+    );
+    let behind = endings(&writes, [full.clone(), empty], 72);
+    assert_eq!(violated(&check(json!({"promises": "si"}), &behind)), [""; 0]);
+    let promised = json!({"promises": "si", "replicas_converge": true});
+    assert_eq!(violated(&check(promised.clone(), &behind)), ["convergence"]);
+    let outside = json!({"promises": "si", "replicas_converge": true, crate::history::mark::OUTSIDE_THE_FAULT_MODEL: ["power"]});
+    assert_eq!(violated(&check(outside, &behind)), [""; 0]);
+    let settled = endings(&writes, [full.clone(), full], 72);
+    assert_eq!(violated(&check(promised.clone(), &settled)), [""; 0]);
+    assert!(unsettled_keys(&run(promised, &settled), false).is_empty());
+}
+
+#[test]
+fn half_a_transaction_is_a_violation_even_if_its_outcome_is_unknown() {
+    let writes = [txn(1, "n1", json!([["append", "x", 1], ["append", "y", 2]]), "info")];
+    let rules = |x: Value, y: Value| {
+        let reads = [51, 72].into_iter().flat_map(|at| {
+            [("x", &x), ("y", &y)]
+                .map(|(key, value)| txn(at, "n1", json!([["r", key, value]]), "ok"))
+        });
+        violated(&check(
+            json!({"promises": "si"}),
+            &Vec::from_iter(writes.iter().cloned().chain(reads)),
+        ))
+        .join(" ")
+    };
+    assert_eq!(rules(json!([1]), json!(null)), "atomicity");
+    assert_eq!(rules(json!([1]), json!([2])) + &rules(json!(null), json!(null)), "");
+}
+
+/// Returns whether the writes that took effect have an order that respects real time and ends with `last`.
+fn can_end_with(writes: &[Row], last: Option<usize>) -> bool {
+    fn search(left: &[(usize, &Row)], latest: Option<usize>, last: Option<usize>) -> bool {
+        let is_done = latest == last && left.iter().all(|it| it.1.5 != "ok");
+        is_done
+            || left.iter().any(|(index, write)| {
+                let rest = Vec::from_iter(left.iter().copied().filter(|it| it.0 != *index));
+                let is_next = rest.iter().all(|it| it.1.5 != "ok" || it.1.1 >= write.0);
+                write.5 != "fail" && is_next && search(&rest, Some(*index), last)
+            })
+    }
+    search(&Vec::from_iter(writes.iter().enumerate()), None, last)
+}
+
+#[test]
+fn a_register_lacks_a_commit_exactly_if_no_order_of_its_writes_ends_with_its_value() {
+    let (rng, mut n_lost) = (&mut ChaCha8Rng::seed_from_u64(89), 0);
+    for _ in 0..400 {
+        let write = |value: usize| {
+            let (start, outcome) =
+                (rng.random_range(1..9), ["ok", "ok", "info", "fail"][rng.random_range(0..4)]);
+            (
+                start,
+                start + rng.random_range(0..3),
+                "n1",
+                "txn",
+                json!([["w", "x", value]]),
+                outcome,
+            )
+        };
+        let writes = Vec::from_iter((0..4).map(write));
+        let last = Some(rng.random_range(0..5))
+            .filter(|it| writes.get(*it).is_some_and(|write| write.5 != "fail"));
+        let values = [json!(last), json!(null)];
+        let result =
+            check(json!({"promises": "si"}), &endings(&writes, [values.clone(), values], 72));
+        let is_lost = violated(&result).contains(&"durability");
+        assert_eq!(is_lost, !can_end_with(&writes, last), "{writes:?} {last:?}");
+        n_lost += u32::from(is_lost);
+    }
+    assert!((100..300).contains(&n_lost), "{n_lost}");
+}
+
+#[test]
+fn final_balances_are_wrong_exactly_if_no_subset_of_the_unknown_transfers_explains_them() {
+    let (rng, mut n_wrong) = (&mut ChaCha8Rng::seed_from_u64(11), 0);
+    for _ in 0..400 {
+        let transfers = Vec::from_iter((0..6).map(|index| {
+            let from = rng.random_range(0..4_usize);
+            (from, (from + rng.random_range(1..4)) % 4, rng.random_range(1..3_i64), index < 2)
+        }));
+        let balances = |subset: u32| {
+            let mut all = [100; 4];
+            for (_, (from, to, amount, _)) in
+                transfers.iter().enumerate().filter(|it| subset >> it.0 & 1 == 1)
+            {
+                (all[*from], all[*to]) = (all[*from] - amount, all[*to] + amount);
+            }
+            json!({"a0": all[0], "a1": all[1], "a2": all[2], "a3": all[3]})
+        };
+        let found = balances(rng.random_range(0..64));
+        let rows = transfers.iter().map(|(from, to, amount, is_ok)| {
+            let transfer =
+                json!({"from": format!("a{from}"), "to": format!("a{to}"), "amount": amount});
+            (1, 2, "n1", "transfer", transfer, if *is_ok { "ok" } else { "info" })
+        });
+        let rows = Vec::from_iter(
+            rows.chain([51, 72].map(|at| (at, at, "n1", "read", found.clone(), "ok"))),
+        );
+        let is_wrong = (0..16).all(|unknown| balances(unknown << 2 | 3) != found);
+        for (level, rule) in [("si", "durability"), ("strong-ser", "bank")] {
+            let result = check(json!({"workload": "bank", "total": 400, "promises": level}), &rows);
+            assert_eq!(violated(&result), Vec::from_iter(is_wrong.then_some(rule)), "{rows:?}");
+        }
+        n_wrong += u32::from(is_wrong);
+    }
+    assert!((100..350).contains(&n_wrong), "{n_wrong}");
+}
+
+#[test]
+fn a_total_that_no_read_saw_change_is_not_trusted() {
+    let read = |at, second: i64| (at, at, "n1", "read", json!({"a": 100, "b": second}), "ok");
+    let transfer = (5, 5, "n1", "transfer", json!({"from": "b", "to": "a", "amount": 44}), "info");
+    let findings = |rows: &[Row]| {
+        let result = check(json!({"workload": "bank", "total": 200, "promises": "si"}), rows);
+        Vec::from_iter(
+            result.findings.into_iter().filter(|it| it.rule == "bank").map(|it| it.verdict),
+        )
+    };
+    assert!(findings(&[transfer.clone(), read(51, 56)]).contains(&Verdict::Unknown));
+    assert_eq!(findings(&[read(1, 100), transfer.clone(), read(51, 56)]), [Verdict::Invalid]);
+    assert_eq!(findings(&[read(1, 56), transfer, read(51, 56)]), [Verdict::Valid]);
+}

@@ -1,0 +1,110 @@
+//! Decides what it means that a store never recovered from its faults (docs/verdicts.md).
+//!
+//! That is a liveness violation if the store promises to recover, and nothing but the store can have
+//! kept it from doing so.
+
+use super::readiness::STALL_MS;
+use super::roles::mentions;
+use super::serving::{NEED_NOT_SERVE, RECOVERY_BOUND_MS};
+use super::timeline::{InjectionRecord, Timeline};
+use crate::finding::{REMEDY_PREFIX, RuleFinding, ViolationClass};
+use crate::history::History;
+use crate::history::mark::OUTSIDE_THE_FAULT_MODEL;
+use crate::seconds::seconds;
+use crate::verdict::Verdict;
+
+/// The field of cluster files and headers that promises that writes succeed again after the faults.
+pub const ACCEPTS_WRITES_AGAIN: &str = "accepts_writes_again";
+
+/// The field of cluster files and headers that promises that all nodes end with the same data.
+pub const REPLICAS_CONVERGE: &str = "replicas_converge";
+
+pub(super) fn recovery_bound_ns(history: &History) -> Option<u64> {
+    Some(history.header.as_ref()?.extra.get(RECOVERY_BOUND_MS)?.as_u64()?.saturating_mul(1_000_000))
+}
+
+/// One way in which a store can promise to recover.
+pub(super) struct RecoveryPromise {
+    pub(super) field: &'static str,
+    pub(super) rule: &'static str,
+}
+
+impl RecoveryPromise {
+    /// Returns the finding for a store that did not recover, as `what` describes. It has the verdict
+    /// `otherwise` unless the promise was made, and `is_proved` that the store was asked throughout.
+    pub(super) fn judge(
+        &self,
+        (history, timeline): (&History, &Timeline),
+        what: &str,
+        (is_proved, otherwise): (bool, Verdict),
+    ) -> RuleFinding {
+        let message = format!("the store never recovered: {what}");
+        let field = |name: &str| history.header.as_ref()?.extra.get(name);
+        let is_healed = |it: &InjectionRecord| it.healed == Some(true) || !it.was_applied();
+        let obstacle = match () {
+            () if field(self.field).is_none_or(|it| *it != true) => {
+                let remedy = format!(
+                    "{REMEDY_PREFIX}to make this a violation, add `{} = true` to the cluster file",
+                    self.field
+                );
+                return RuleFinding::new(self.rule, otherwise, message).with_evidence([remedy]);
+            }
+            () if field(OUTSIDE_THE_FAULT_MODEL).is_some_and(|it| it.get(0).is_some()) => {
+                "the store does not claim to survive these faults".to_owned()
+            }
+            () if !timeline.injected().all(is_healed) => {
+                "a fault was not verified as healed".to_owned()
+            }
+            () if history.harness_events(NEED_NOT_SERVE).next().is_some() => {
+                "a fault may have damaged or removed a node for good".to_owned()
+            }
+            () if !is_proved => "fresh clients could not ask every node throughout".to_owned(),
+            () if timeline.worst_stall_ms >= STALL_MS => {
+                format!("the harness itself stalled for {} ms", timeline.worst_stall_ms)
+            }
+            () => return RuleFinding::violation(self.rule, ViolationClass::Liveness, message),
+        };
+        let verdict = if otherwise == Verdict::Valid { Verdict::Unknown } else { otherwise };
+        RuleFinding::new(self.rule, verdict, message)
+            .with_evidence([format!("liveness cannot be checked: {obstacle}")])
+    }
+}
+
+/// Names the last fault on a `node` that was last well at `well_ns`, or else the last fault of all.
+pub(super) fn describe_last_fault(timeline: &Timeline, node: Option<&str>, well_ns: u64) -> String {
+    let fault = match node {
+        Some(node) => last_fault_on(timeline, node, well_ns),
+        None => timeline.injected().max_by_key(|it| it.began_ns()),
+    };
+    let Some(fault) = fault else {
+        return node.map_or_else(
+            || "there was no fault".to_owned(),
+            |it| format!("no fault targeted {it}"),
+        );
+    };
+    let (place, began) = (
+        String::from_iter(node.map(|it| format!(" on {it}"))),
+        fault.began_ns().unwrap_or_default(),
+    );
+    format!("the last fault{place} was fault {} (`{}`) at {}", fault.id, fault.kind, seconds(began))
+}
+
+/// Returns the last fault on `node`. A fault that targeted the node and was not over when the node
+/// last served, at `served_ns`, takes precedence over later faults that only affected its links.
+fn last_fault_on<'a>(
+    timeline: &'a Timeline,
+    node: &str,
+    served_ns: u64,
+) -> Option<&'a InjectionRecord> {
+    let names_node = |fault: &InjectionRecord, pointer: &str| {
+        let part = fault.resolved.as_ref().and_then(|receipt| receipt.pointer(pointer));
+        part.is_some_and(|part| mentions(part, node))
+    };
+    let is_target = |fault: &InjectionRecord| names_node(fault, "/resolved/nodes");
+    let on_node =
+        timeline.injected().filter(|it| is_target(it) || names_node(it, "/resolved/state"));
+    on_node.max_by_key(|fault| {
+        let was_over = fault.healed_ns.is_some_and(|healed_ns| healed_ns < served_ns);
+        (is_target(fault) && !was_over, fault.began_ns())
+    })
+}

@@ -1,0 +1,80 @@
+//! Reports a store that accepted writes before the faults, and none after the last heal.
+
+use super::requests::{RequestToNode, WRITE_PROBE, probes};
+use super::window::RecoveryWindow;
+use super::{ERROR_CHARS_MAX, ReplyClass, ServiceHistory};
+use crate::check::evidence::WorkloadTable;
+use crate::check::recovery::{
+    ACCEPTS_WRITES_AGAIN, RecoveryPromise, describe_last_fault, recovery_bound_ns,
+};
+use crate::escape::printable;
+use crate::finding::RuleFinding;
+use crate::history::operation::{Operation, Outcome};
+use crate::seconds::seconds;
+use crate::verdict::Verdict;
+
+const PROMISE: RecoveryPromise = RecoveryPromise { field: ACCEPTS_WRITES_AGAIN, rule: "recovery" };
+
+impl ServiceHistory<'_> {
+    pub(super) fn check_writes_resume(&self) -> Option<RuleFinding> {
+        let window = RecoveryWindow {
+            start_ns: self.recovery_ns,
+            bound_ns: recovery_bound_ns(self.history)?,
+        };
+        let workloads = WorkloadTable::from_history(self.history);
+        let is_write = |it: &&Operation| workloads.object_access(it).is_write();
+        let mut acknowledged =
+            self.history.operations.iter().rev().filter(|it| it.outcome == Outcome::Ok);
+        let last = acknowledged.find(is_write).filter(|it| it.invoked_ns < window.start_ns)?;
+        let late = self.history.operations.iter().filter(|it| it.invoked_ns >= window.start_ns);
+        let late = Vec::from_iter(late.filter(is_write).map(|it| it.invoked_ns));
+        let probes = Vec::from_iter(probes(self.history, WRITE_PROBE));
+        let served_ns =
+            || probes.iter().filter(|it| it.0.reply == ReplyClass::Served).map(|it| it.1);
+        let late_probes = probes.iter().map(|it| it.0.began_ns).filter(|it| *it >= window.start_ns);
+        let waited_ns = late.iter().copied().chain(late_probes.clone()).max()? - window.start_ns;
+        if served_ns().any(|it| it >= window.start_ns) || waited_ns < window.bound_ns / 2 {
+            return None;
+        }
+        let was_asked = |node: usize| {
+            let own = probes.iter().filter(|it| it.0.node == self.nodes[node]).map(
+                |(probe, ended_ns)| RequestToNode {
+                    began_ns: probe.began_ns,
+                    ended_ns: *ended_ns,
+                    reply: probe.reply,
+                    is_follower_refusal: false,
+                },
+            );
+            self.must_serve(node)
+                && self.ready_ns(node) <= Some(window.end_ns())
+                && window.prove_outage(&Vec::from_iter(own), None).is_some()
+        };
+        let mut with_clients =
+            (0..self.nodes.len()).filter(|node| !self.is_listed(*node, super::WITHOUT_CLIENTS));
+        let is_proved = served_ns().any(|it| it <= self.faults_ns) && with_clients.all(was_asked);
+        let what = format!(
+            "it acknowledged no write after the one at {} on {}, and none of {} in the {} after the last heal; {}",
+            seconds(last.returned_ns),
+            printable(self.history.node(last).unwrap_or("some node"), ERROR_CHARS_MAX),
+            late.len() + late_probes.count(),
+            seconds(waited_ns),
+            describe_last_fault(self.timeline, None, 0)
+        );
+        let errors = self.nodes.iter().filter_map(|node| {
+            let error = probes
+                .iter()
+                .rev()
+                .filter(|it| it.0.node == *node)
+                .find_map(|it| it.0.error.as_ref())?;
+            Some(format!(
+                "last write to a fresh key on {node}: {}",
+                printable(error, ERROR_CHARS_MAX)
+            ))
+        });
+        Some(
+            PROMISE
+                .judge((self.history, self.timeline), &what, (is_proved, Verdict::Vacuous))
+                .with_evidence(errors),
+        )
+    }
+}
