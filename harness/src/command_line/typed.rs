@@ -142,11 +142,6 @@ impl TypedArguments {
         self
     }
 
-    /// Sets the flag `name`.
-    pub(crate) fn with_flag(self, name: &str) -> TypedArguments {
-        self.with_argument(name, None)
-    }
-
     fn with_argument(self, name: &str, value: Option<String>) -> TypedArguments {
         let mut typed = self.without(&[name]);
         typed.arguments.push(TypedArgument { name: name.to_owned(), value, path: None });

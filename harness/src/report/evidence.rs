@@ -25,6 +25,8 @@ pub(super) struct ReportEvidence {
     /// How much the run tested, such as the numbers of writes and leader changes, and which
     /// evidence it failed to gather.
     pub(super) run_evidence: Option<RunEvidence>,
+    /// What the run did not test; `None` if the history is not that of a run.
+    pub(super) untested: Option<Vec<String>>,
     /// Whether the run went through all its phases, with no node crashing.
     pub(super) has_reached_end: bool,
     pub(super) outages: Outages,
@@ -64,6 +66,7 @@ impl ReportEvidence {
             (losses::read_power_losses(history), collect_fault_rejection_messages(&timeline));
         ReportEvidence {
             run_evidence: account,
+            untested: None,
             has_reached_end: timeline
                 .end
                 .as_ref()

@@ -49,6 +49,9 @@ struct VerdictJson<'a> {
     symptoms: &'a [RunSymptom],
     outcome: RunOutcome,
     notes: &'a [String],
+    /// What a valid run did not test.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    not_tested: Option<&'a [String]>,
     /// Unrecognised fields in a history from another tool.
     #[serde(skip_serializing_if = "<[String]>::is_empty")]
     ignored_fields: &'a [String],
@@ -112,6 +115,7 @@ pub(super) fn render_verdict_json(report: &Report) -> String {
         symptoms: &evidence.cause.symptoms,
         outcome: report.outcome(),
         notes: &result.notes,
+        not_tested: report.untested(),
         ignored_fields: &evidence.ignored_fields,
         account: evidence.run_evidence.as_ref(),
         outages: evidence.outages,

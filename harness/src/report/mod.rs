@@ -34,6 +34,7 @@ pub mod witness;
 use std::path::Path;
 
 use squall_checker::check::CheckResult;
+use squall_checker::check::evidence::RunEvidence;
 use squall_checker::history::History;
 use squall_checker::history::mark::HistoryHeader;
 use squall_checker::history::operation::Operation;
@@ -46,8 +47,7 @@ use self::evidence::ReportEvidence;
 use self::html::{compressed_axis, shown_plan};
 pub(crate) use self::html::{links, markup, page, runs_page, svg};
 use self::notes::{
-    account, client_limits, crash_points, known_bugs, live_run, sandbox_notes, service_notes,
-    untested,
+    account, client_limits, crash_points, known_bugs, sandbox_notes, scope, service_notes,
 };
 pub(crate) use self::notes::{debug_build, losses, refusals, roles, strict_disk_rules};
 use self::objects::CheckedObjects;
@@ -219,8 +219,12 @@ impl Report {
             &stats.faults,
             result.verdict,
         ));
-        let header = history.header.as_ref();
-        result.notes.extend(live_run::note_for_verdict(header, &stats.faults, result.verdict));
+        let (evidence, without_clients) =
+            (objects.evidence.run_evidence.as_ref(), RunEvidence::default());
+        let has_only_drivers = history.header.as_ref().is_some_and(HistoryHeader::has_only_drivers);
+        let evidence = evidence.or(has_only_drivers.then_some(&without_clients));
+        objects.evidence.untested =
+            evidence.map(|it| scope::find_untested(history, it, &stats.faults));
         Report {
             header: history.header.clone(),
             objects,

@@ -12,8 +12,10 @@ use squall_checker::check::evidence::WorkloadTable;
 use squall_checker::check::is_conclusive;
 use squall_checker::check::timeline::Timeline;
 use squall_checker::history::History;
+use squall_checker::history::mark::LEASE_MS;
 use squall_checker::history::operation::{KeyId, Operation, Outcome};
 use squall_checker::history::parts::SEATS;
+use squall_checker::history::parts::workload_parts;
 use squall_checker::sorting::LightSort as _;
 
 use super::formatting::{format_count, format_ms_as_seconds, percent};
@@ -214,9 +216,15 @@ struct HeldLocks(BTreeMap<Option<KeyId>, Vec<(u64, u64)>>);
 
 impl HeldLocks {
     /// Finds the intervals during which each lock was held, from the invocation of a successful
-    /// acquire to the completion of that client's release.
+    /// acquire to the completion of that client's release, or else to the end of its lease.
     fn from_history(history: &History) -> HeldLocks {
         let mut held: BTreeMap<Option<KeyId>, Vec<(u64, u64)>> = BTreeMap::new();
+        let header = history.header.iter().flat_map(|it| {
+            let parts = workload_parts(it).unwrap_or_default().into_iter().map(|part| part.says);
+            parts.chain([it.extra.clone()])
+        });
+        let lease_ms = header.filter_map(|it| it.get(LEASE_MS)?.as_u64()).next();
+        let lease_ns = lease_ms.unwrap_or(u64::MAX).saturating_mul(1_000_000);
         let mut holders: BTreeMap<(Option<KeyId>, u64), usize> = BTreeMap::new();
         for operation in &history.operations {
             let holder = (operation.key, operation.process);
@@ -224,7 +232,10 @@ impl HeldLocks {
                 ("acquire", Outcome::Ok) => {
                     let intervals = held.entry(operation.key).or_default();
                     holders.insert(holder, intervals.len());
-                    intervals.push((operation.invoked_ns, u64::MAX));
+                    intervals.push((
+                        operation.invoked_ns,
+                        operation.returned_ns().unwrap_or(u64::MAX).saturating_add(lease_ns),
+                    ));
                 }
                 ("release", _) => {
                     if let Some((index, all)) = holders.remove(&holder).zip(held.get_mut(&holder.0))

@@ -164,7 +164,7 @@ fn a_client_may_support_only_transactions() {
     let text = "port = 8080\nrun = 'exec python3 $FILES/lists.py'\nclient = 'python3 client.py'\n";
     let output = run_cluster_file(&squall, text, &["--workload", "list-append"]);
     assert_eq!(exit_code(&output), 0, "{}", output.text());
-    assert!(output.stdout.contains("did not test partitions, node crashes"), "{}", output.text());
+    assert!(output.stdout.contains("not tested: partitions, kills"), "{}", output.text());
 }
 
 #[test]

@@ -55,7 +55,8 @@ fn a_leader_that_is_never_replaced_is_vacuous_only_if_the_file_says_that_it_is()
     write_cluster_file(&squall, &primary_only_command(), "leader = '[ $ID = 1 ]'");
     let output = run_modified_plan(&squall, options, 0, kill_leader);
     assert!(
-        output.contains("0 leader changes") && output.contains("no failover was tested"),
+        output.contains("0 leader changes")
+            && output.contains("failover (the leader never changed)"),
         "{output}"
     );
     write_cluster_file(

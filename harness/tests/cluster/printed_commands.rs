@@ -93,7 +93,6 @@ fn commands_after_a_valid_or_failed_run_work_as_printed() {
     let exited = shell.run(&format!("squall run '{file}' --nodes 1 --out 'my runs'"), &[255]);
     assert!(!exited.contains("not ready within"), "{exited}");
     shell.assert_suggestions_work(&[
-        "^squall run .* --clients 4 --rate 300 --bind any --nodes 1 --out 'my runs' --faults kill",
         r"^squall doctor 'my store/it'\\''s.toml' --nodes 1$",
         "^tail 'my runs/",
     ]);
@@ -124,7 +123,7 @@ fn commands_after_a_run_on_a_running_cluster_work_as_printed() {
         shell.write(&format!("my store/{name}.toml"), file);
         shell.run(&format!("squall run 'my store/{name}.toml' --live --time 2s"), &[code]);
     }
-    shell.assert_suggestions_work(&["^squall replay .* --live", "^squall run .*sound.* --live"]);
+    shell.assert_suggestions_work(&["^squall replay .* --live"]);
 }
 
 #[test]

@@ -49,7 +49,7 @@ fn test_url(server: &TestServer, squall: &Squall, foreign: &str, n_workloads: &s
 
     let run = run_url(squall, &url, &[]);
     assert_eq!(exit_code(&run), 0, "{}", run.text());
-    for expected in [n_workloads, "tests concurrency alone", "using the "] {
+    for expected in [n_workloads, "not tested: ", "using the "] {
         assert!(run.text().contains(expected), "{expected}: {}", run.text());
     }
     assert!(!run.text().contains(PASSWORD) && !run.text().contains("skipped"), "{}", run.text());

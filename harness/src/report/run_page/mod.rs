@@ -76,7 +76,7 @@ pub(crate) fn render_run_page(report: &Report, inputs: &HtmlReportInputs<'_>) ->
         ("Faults", "faults", tables::faults_table(&summary)),
         ("Leader changes", "leaders", tables::failovers_table(&summary)),
         ("Latency by phase", "latency", tables::latency_table(&summary)),
-        ("Configuration and files", "everything", tables::files_section(report, inputs, &summary)),
+        ("Configuration and files", "everything", tables::files_section(report, inputs)),
     ];
     let sections: Vec<_> = sections.into_iter().filter(|(.., body)| !body.0.is_empty()).collect();
     let body = html! {
@@ -148,6 +148,7 @@ fn page_header(
         @if let Some(header) = &inputs.history.header { (breadcrumb(header, &[])) }
         h1 { span class=(class) { (symbol) " " (word) (until) } b { (headline) } }
         ul.lead {
+            @if let Some(scope) = report.describe_scope() { li { (to_sentence(&scope.replace('`', ""))) } }
             @if let Some(total) = damage.lead() { (details(total)) li { b { (summary.sentence) } } }
             @if let Some(rule) = &summary.rule { li { "Rule: " (rule) } }
             @for line in summary.cause.lines_beyond_damage(false) { li { (to_sentence(line)) } }
@@ -164,7 +165,7 @@ fn page_header(
             }
             @if let Some(account) = summary.account {
                 li { "Observed: " (account::summarize_run_evidence(account)) "." }
-                @for gap in account.gaps.iter().filter(|gap| !gap.withholds_valid) {
+                @for gap in account.gaps.iter().filter(|gap| !gap.withholds_valid && gap.untested.is_none()) {
                     li { (to_sentence(&gap.message)) }
                 }
             }

@@ -11,7 +11,6 @@ use squall_checker::verdict::Verdict;
 
 use crate::report::Report;
 use crate::report::formatting::plural;
-use crate::report::live_run::CONCURRENCY_ALONE;
 use crate::report::page::to_sentence;
 use crate::report::witness::ConflictingOperations;
 use crate::report::witness::short_text::{self as names, abbreviate, format_duration};
@@ -110,8 +109,7 @@ pub(super) fn describe_verdict(report: &Report, timeline: &Timeline) -> String {
         0 => "no faults".to_owned(),
         count => plural(count, "fault"),
     };
-    let is_limit = |note: &&String| *note == CONCURRENCY_ALONE || *note == NO_REAL_TIME_NOTE;
-    let limit = result.notes.iter().find(is_limit);
+    let limit = result.notes.iter().find(|note| *note == NO_REAL_TIME_NOTE);
     let limit = limit.map(|note| format!(" {}", to_sentence(note))).unwrap_or_default();
     if report.has_only_drivers() {
         format!("{message} The run had {faults}.{limit}")

@@ -79,7 +79,10 @@ pub(super) struct ReportSummary<'a> {
     pub(super) assertions: &'a [AssertionOutcome],
     /// Suggested follow-up commands.
     pub(super) next: Vec<SuggestedCommand>,
-    pub(super) notes: &'a [String],
+    notes: &'a [String],
+    /// What a valid run did not test.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    not_tested: Option<&'a [String]>,
     /// Unrecognised fields in a history from another tool.
     #[serde(skip_serializing_if = "<[String]>::is_empty")]
     ignored_fields: &'a [String],
@@ -199,6 +202,7 @@ impl<'a> ReportSummary<'a> {
             assertions: &report.objects.evidence.assertions,
             next: suggestions::suggest_commands(report, inputs.named, inputs.folder),
             notes: &result.notes,
+            not_tested: report.untested(),
             ignored_fields: &report.objects.evidence.ignored_fields,
             account: report.objects.evidence.run_evidence.as_ref(),
             outages: report.objects.evidence.outages,

@@ -8,7 +8,6 @@ use squall_checker::verdict::Verdict;
 use crate::report::Report;
 use crate::report::follow_up::FollowUpCommands;
 use crate::report::page::to_sentence;
-use crate::report::untested::{self, UntestedFeatures};
 use crate::results::RunDirectory;
 
 /// A suggested shell command and its purpose.
@@ -55,12 +54,6 @@ pub(super) fn suggest_commands(
     }
     if let Some(check) = commands.check() {
         add("check the saved history again", check.to_string());
-    }
-    if let Some(UntestedFeatures { names, command, advice, .. }) =
-        untested::find_untested(report, run_dir)
-    {
-        let advice = advice.map(|it| format!("; {}", it.replace('`', ""))).unwrap_or_default();
-        add(&format!("not tested: {names}{advice}"), command.to_string());
     }
     next
 }

@@ -4,14 +4,12 @@
 use std::path::Path;
 
 use anstyle::AnsiColor;
-use squall_checker::check::evidence::UNREACHED_REMEDY;
 use squall_checker::verdict::Verdict;
 
 use super::follow_up::FollowUpCommands;
 use super::text::join_after_blank_line;
 use crate::report::Report;
 use crate::report::formatting::{escape_text, wrap_text};
-use crate::report::untested;
 use crate::results::RunDirectory;
 
 /// The command that produced the report.
@@ -103,11 +101,7 @@ fn collect_hints(
     }
     hints.extend(commands.self_test().map(|(why, doctor)| format!("{why}: `{doctor}`")));
     hints.extend(commands.diagnosis().map(|(what, command)| format!("{what}: `{command}`")));
-    hints.extend(unreached_faults_hint(report));
     hints.extend(report.objects.evidence.client_hints.iter().cloned());
-    if let Some(untested) = untested::find_untested(report, run_dir) {
-        hints.push(format!("this run did not test {}", untested.to_sentence()));
-    }
     match command {
         ReportingSubcommand::Run => hints
             .extend(commands.check().map(|it| format!("check the saved history again: `{it}`"))),
@@ -116,15 +110,6 @@ fn collect_hints(
         ReportingSubcommand::Check { numbers: true } => {}
     }
     hints
-}
-
-/// Repeats the notes on faults that a valid run did not get to, which its brief output may omit.
-fn unreached_faults_hint(report: &Report) -> Option<String> {
-    let gaps = report.objects.evidence.run_evidence.iter().flat_map(|it| &it.gaps);
-    let unreached = gaps.filter(|gap| gap.remedy == UNREACHED_REMEDY);
-    let messages: Vec<&str> = unreached.map(|gap| gap.message.as_str()).collect();
-    (report.judgement.verdict == Verdict::Valid && !messages.is_empty())
-        .then(|| format!("{}; {UNREACHED_REMEDY}", messages.join("; ")))
 }
 
 // Names from earlier releases.

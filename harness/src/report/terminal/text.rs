@@ -106,6 +106,8 @@ pub(in crate::report) fn verdict_paragraphs(
         ParagraphImportance::Background,
         linearizability_explanation(report).map(str::to_owned).as_slice(),
     );
+    let scope = report.describe_scope().map(|it| format!("  {}", escape_text(&it)));
+    add(ParagraphImportance::Verdict, scope.as_slice());
     let is_brief = *limits != TextReportLimits::FULL;
     let describe_damage = |total: &DamageTotal, prefix: &str| {
         let details = cause.damage.details(total, limits.findings.saturating_sub(1), is_brief);
@@ -210,12 +212,7 @@ pub(in crate::report) fn verdict_paragraphs(
         };
         add(importance, &[format!("  observed: {}", account::summarize_run_evidence(account))]);
     }
-    for note in &result.notes {
-        if note == crate::report::live_run::CONCURRENCY_ALONE {
-            // It limits the verdict, so the short output must not leave it out.
-            add(ParagraphImportance::Verdict, &[format!("  {note}")]);
-            continue;
-        }
+    for note in report.notes_beyond_scope() {
         let importance = match note == STRICT_DISK_RULES_NOTE {
             _ if report.objects.evidence.warnings.contains(note) => ParagraphImportance::Verdict,
             true => ParagraphImportance::KeyEvidence,

@@ -1,0 +1,112 @@
+//! Says what a valid run did not test. A verdict covers only what happened in the run.
+
+use squall_checker::check::evidence::RunEvidence;
+use squall_checker::history::History;
+use squall_checker::history::operation::{OpFunction, Operation, Outcome};
+use squall_checker::history::values::ValueId;
+use squall_checker::verdict::Verdict;
+
+use crate::report::Report;
+use crate::report::cause::LISTING_EVENT;
+use crate::report::rerun::cluster_file_settings;
+use crate::report::stats::FaultStats;
+use crate::results::fault_family::{
+    CLOCK_FAULTS, NODE_CRASHES, PARTITIONS, POWER_FAILURES, families_of,
+};
+
+/// A workload with fewer acknowledged writes has hardly been tested.
+const WRITES_MIN: u64 = 20;
+
+/// The most nodes that the line names.
+const NODES_MAX: usize = 5;
+
+/// Lists what the run with this `evidence` and these `faults` did not test.
+pub(in crate::report) fn find_untested(
+    history: &History,
+    evidence: &RunEvidence,
+    faults: &[FaultStats],
+) -> Vec<String> {
+    let n_nodes = history.header.as_ref().map_or(0, |it| it.nodes.len());
+    let lacks =
+        |family: &str| !faults.iter().any(|it| it.bit && families_of(&it.kind).contains(&family));
+    let is_file = history.header.as_ref().and_then(cluster_file_settings).is_some();
+    let succeeded = |is_wanted: &dyn Fn(&Operation) -> bool| {
+        history.operations.iter().any(|it| it.outcome == Outcome::Ok && is_wanted(it))
+    };
+    let has_registers = is_file && succeeded(&|it| it.f == OpFunction::Write);
+    let common = [
+        (PARTITIONS, n_nodes > 1 && lacks(PARTITIONS)),
+        ("kills", lacks(NODE_CRASHES)),
+        (
+            "failover (no `leader` to watch)",
+            is_file && n_nodes > 1 && evidence.leader_changes.is_none(),
+        ),
+        (POWER_FAILURES, lacks(POWER_FAILURES)),
+        (CLOCK_FAULTS, lacks(CLOCK_FAULTS)),
+        ("compare-and-set", has_registers && !succeeded(&|it| it.f == OpFunction::Cas)),
+        (
+            "deletes",
+            has_registers
+                && !succeeded(&|it| it.f == OpFunction::Write && it.argument == ValueId::NULL),
+        ),
+        ("listings (all failed)", have_all_listings_failed(history)),
+    ];
+    let mut all = Vec::from_iter(common.into_iter().filter(|it| it.1).map(|it| it.0.to_owned()));
+    all.extend(evidence.gaps.iter().filter_map(|it| it.untested.clone()));
+    all.extend(match &evidence.spared_nodes[..] {
+        [] => None,
+        nodes if nodes.len() > NODES_MAX => {
+            Some(format!("faults on {} of {n_nodes} nodes", nodes.len()))
+        }
+        nodes => Some(format!("faults on {}", nodes.join(" and "))),
+    });
+    let idle =
+        evidence.workloads.iter().filter(|it| (1..WRITES_MIN).contains(&it.acknowledged_writes));
+    all.extend(idle.map(|it| {
+        format!("writes of {} (only {} acknowledged)", it.workload, it.acknowledged_writes)
+    }));
+    all
+}
+
+fn have_all_listings_failed(history: &History) -> bool {
+    let first_reads = history.harness_events(LISTING_EVENT).map(|it| &it.value["reads"][0]);
+    let first_reads = std::collections::BTreeSet::from_iter(
+        first_reads.map(|it| (it[0].as_u64(), it[1].as_u64())),
+    );
+    let is_served = |it: &Operation| {
+        it.outcome == Outcome::Ok && first_reads.contains(&(Some(it.process), Some(it.invoked_ns)))
+    };
+    !first_reads.is_empty() && !history.operations.iter().any(is_served)
+}
+
+impl Report {
+    /// Returns what the run did not test, if it is a valid run.
+    pub(in crate::report) fn untested(&self) -> Option<&[String]> {
+        self.objects
+            .evidence
+            .untested
+            .as_deref()
+            .filter(|_| self.judgement.verdict == Verdict::Valid)
+    }
+
+    /// Returns the line that follows the verdict of a valid run.
+    pub(in crate::report) fn describe_scope(&self) -> Option<String> {
+        self.untested().map(|untested| match untested {
+            [] => "tested: kills, power failures and clock faults, with faults on every node"
+                .to_owned(),
+            _ => format!("not tested: {}", untested.join(", ")),
+        })
+    }
+
+    /// Returns the notes that the line about the scope does not replace.
+    pub(in crate::report) fn notes_beyond_scope(&self) -> impl Iterator<Item = &String> {
+        let gaps = self
+            .untested()
+            .and(self.objects.evidence.run_evidence.as_ref())
+            .map_or(&[][..], |it| &it.gaps);
+        let is_replaced = move |note: &str| {
+            gaps.iter().any(|it| it.untested.is_some() && note.starts_with(&it.message))
+        };
+        self.judgement.notes.iter().filter(move |note| !is_replaced(note))
+    }
+}
