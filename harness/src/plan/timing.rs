@@ -74,12 +74,12 @@ impl RunTiming {
     }
 
     /// Returns the run's duration if it reaches every time limit: start-up, `setup`, extended
-    /// warm-up, recovery and final reads.
+    /// warm-up, recovery, final reads and their repetition.
     pub(super) fn worst_case_ms(&self) -> u64 {
         let bounds = [
             self.start_bound_ms.saturating_mul(2),
             self.extra_warm_up_max_ms(),
-            self.recovery_bound_ms.saturating_mul(2),
+            self.recovery_bound_ms.saturating_mul(3),
             self.operation_timeout_ms.saturating_mul(4),
         ];
         bounds.into_iter().fold(self.total_ms(), u64::saturating_add)

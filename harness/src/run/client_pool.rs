@@ -2,6 +2,7 @@
 //! whether or not Squall started the cluster.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use squall_checker::history::mark::HarnessObservation;
 use squall_checker::history::parts::{LEFT_OUT_WORKLOAD, SkippedWorkload};
 use squall_nemeses::Capability;
 use squall_workloads::StoreRequest;
+use squall_workloads::TransactionWorkloadKind;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -32,6 +34,7 @@ use super::stall::StallMeter;
 use crate::client::NodeSelector;
 use crate::client::final_reads::NodeFinalReads;
 use crate::codec;
+use crate::plan::FinalReadGenerator;
 use crate::plan::listings::ListingGenerator;
 use crate::plan::{FINAL_PHASE, QuietPeriodWriteFilter, RunPlan, RunWorkload, WorkloadInstance};
 use crate::report::progress::{ProgressTick, RunProgress};
@@ -306,32 +309,64 @@ impl ClientPool {
         total.written
     }
 
-    /// Performs the final reads of every workload on `live_nodes`, within about `timeout`.
+    /// Returns the generators of the workloads that are not skipped.
+    pub(super) fn final_read_generators(
+        &self,
+        keys: &BTreeSet<Arc<str>>,
+    ) -> Vec<FinalReadGenerator<'_>> {
+        self.workload
+            .final_read_generators(keys, self.skipped_workloads.get().unwrap_or(&BTreeSet::new()))
+    }
+
+    /// Reads the balances of each bank before its first transfer, so that later reads have a total to
+    /// be compared with.
+    pub(super) async fn read_opening_balances(
+        &self,
+        (system, nodes): (&Arc<dyn System>, &[Member]),
+    ) -> Result<(), RunStopReason> {
+        let parts = self.final_read_generators(&BTreeSet::new());
+        let banks =
+            parts.iter().filter(|it| it.transaction_kind() == Some(TransactionWorkloadKind::Bank));
+        for bank in banks.filter(|_| self.plan.script.is_empty()) {
+            let reads = (
+                |live: &[String]| bank.final_reads(&live[..live.len().min(1)]),
+                bank.probe_requests(),
+            );
+            let limits = (
+                self.operation_timeout(),
+                Duration::from_millis(self.plan.timing.extra_warm_up_max_ms()),
+            );
+            self.send_final_reads(bank.index, (system, nodes.to_vec()), reads, limits).await?;
+        }
+        Ok(())
+    }
+
+    /// Performs the final reads of every workload on `live_nodes`, within about `timeout`. Those
+    /// that miss something, according to the history at `history_path`, are repeated as long again.
     pub(super) async fn run_final_reads(
         &self,
         (system, live_nodes): (&Arc<dyn System>, Vec<Member>),
-        keys: &BTreeSet<Arc<str>>,
+        (keys, history_path): (&BTreeSet<Arc<str>>, &Path),
         timeout: Duration,
     ) -> Result<(), RunStopReason> {
         self.enter_phase(FINAL_PHASE);
         if self.plan.workload.sql_shape().is_some() && self.plan.system.nodes() > 1 {
             tokio::time::sleep(PRIMARIES_CATCH_UP).await;
         }
-        let (none, began) = (BTreeSet::new(), Instant::now());
-        for part in
-            self.workload.final_read_generators(keys, self.skipped_workloads.get().unwrap_or(&none))
-        {
+        let began = Instant::now();
+        for part in self.final_read_generators(keys) {
             // The workloads share the timeout, so that an unresponsive cluster is not waited for
             // repeatedly.
             let remaining = timeout.saturating_sub(began.elapsed()).max(timeout / 10);
             // A drain needs more time: it dequeues everything, and cutting it short would hide lost
             // elements.
-            let limit = if part.drains_queues() { remaining / 2 } else { self.operation_timeout() };
+            let drains = part.transaction_kind() == Some(TransactionWorkloadKind::Queue);
+            let limit = if drains { remaining / 2 } else { self.operation_timeout() };
             let reads = (|live: &[String]| part.final_reads(live), part.probe_requests());
             let nodes = (system, live_nodes.clone());
             self.send_final_reads(part.index, nodes, reads, (limit, remaining)).await?;
         }
-        Ok(())
+        self.settle_keys((system, live_nodes), history_path, timeout).await
     }
 
     /// Performs final reads for the workload with this index. `probes` find the nodes that refuse

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
+use squall_checker::check::final_state::DURABLE;
+use squall_checker::check::recovery::{ACCEPTS_WRITES_AGAIN, REPLICAS_CONVERGE};
 use squall_checker::check::roles::ROLES_FIELD;
 use squall_checker::check::serving::{EVERY_NODE_SERVES, RECOVERY_BOUND_MS};
 use squall_checker::history::mark::{HistoryHeader, LEFT_OUT};
@@ -14,9 +16,9 @@ use crate::report::debug_build;
 use crate::report::formatting::inflect;
 use crate::results::RunDirectory;
 use crate::run::faults::network::RunNetwork;
-use crate::systems::System;
 use crate::systems::program::PROGRAM_FIELD;
 use crate::systems::roles::NodeRole;
+use crate::systems::{System, SystemPlan};
 
 /// Builds the history header. `description` describes the system for humans, and
 /// `unsupported_faults` maps each fault kind that this machine cannot inject to the reason.
@@ -34,9 +36,16 @@ pub(super) fn build_header(
     if let Ok(Some(upgrade)) = RollingUpgrade::from_run_dir(run_dir) {
         extra.insert(UPGRADE_FIELD.into(), codec::to_value(&upgrade));
     }
-    if plan.system.declares_that_every_node_serves() {
-        extra.insert(EVERY_NODE_SERVES.into(), true.into());
-        extra.insert(RECOVERY_BOUND_MS.into(), plan.timing.recovery_bound_ms.into());
+    extra.insert(RECOVERY_BOUND_MS.into(), plan.timing.recovery_bound_ms.into());
+    if let SystemPlan::ClusterFile(file) = &plan.system {
+        let file = file.cluster.extensions();
+        let promises = [
+            (EVERY_NODE_SERVES, file.every_node_serves),
+            (ACCEPTS_WRITES_AGAIN, plan.system.promises_writes_again()),
+            (REPLICAS_CONVERGE, file.replicas_converge),
+        ];
+        extra.extend(promises.into_iter().filter(|it| it.1).map(|it| (it.0.into(), true.into())));
+        extra.extend(file.durable.map(|it| (DURABLE.into(), it.into())));
     }
     if plan.system.has_roles() {
         extra.insert(ROLES_FIELD.into(), plan.system.roles().iter().map(describe_role).collect());

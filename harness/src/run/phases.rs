@@ -120,10 +120,10 @@ impl SandboxedRun {
         let leaders = self.start_leader_polling();
         let dropped_keys =
             DroppedKeyWatch::start(&self.pool, self.cluster.system(), &serving).await;
+        self.pool.read_opening_balances((self.cluster.system(), &serving)).await?;
         let load = self.start_load(&activity);
         let drivers = drivers.start()?;
-        let service =
-            ServiceWatch::start(&self.pool, (self.cluster.system(), &serving), &activity.replies);
+        let service = ServiceWatch::start(&self.pool, (self.cluster.system(), &serving), &activity);
         let metrics = MetricsCollector::start(Arc::clone(&self.cluster));
         let health = health::spawn_health_checks(&self.cluster, &self.network);
         let custom_faults = load_custom_faults(&self.pool.plan, &self.dir, self.cluster.nodes())?;
@@ -492,7 +492,6 @@ impl SandboxedRun {
         }
         live.retain(|member| self.cluster.is_running(&member.id));
         let system = self.cluster.system();
-        self.pool.run_final_reads((system, live.clone()), keys, timeout).await?;
-        self.pool.settle_objects((system, live), &self.dir.history(), timeout).await
+        self.pool.run_final_reads((system, live), (keys, &self.dir.history()), timeout).await
     }
 }

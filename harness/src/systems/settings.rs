@@ -313,6 +313,15 @@ impl SystemPlan {
         self.settings().has_multi_value_reads()
     }
 
+    /// Returns whether the system promises to accept writes again after its faults.
+    pub(crate) fn promises_writes_again(&self) -> bool {
+        let SystemPlan::ClusterFile(file) = self else { return false };
+        file.cluster
+            .extensions()
+            .accepts_writes_again
+            .unwrap_or(self.declares_that_every_node_serves())
+    }
+
     /// Returns whether the system is a cluster file that sets `every_node_serves`.
     pub(crate) fn declares_that_every_node_serves(&self) -> bool {
         matches!(self, SystemPlan::ClusterFile(it) if it.cluster.extensions().every_node_serves)

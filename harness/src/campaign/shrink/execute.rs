@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use squall_checker::check::final_state::is_proved_by_waiting;
 
 use super::store::{ReproductionRate, ShrinkState, ShrinkStore};
 use super::{CandidateResult, PlanReduction, ShrinkHint, ShrinkOracle, shrink_plan};
@@ -44,6 +45,9 @@ const WRAP_UP_MAX: Duration = Duration::from_secs(2);
 
 /// Time that a run against a running cluster gets to stop at the end of the budget.
 const LIVE_STOP_GRACE: Duration = Duration::from_secs(15);
+
+/// A trial waits for missing writes for the recovery bound divided by this.
+const TRIAL_WAIT_DIVISOR: u64 = 5;
 
 /// Interval between progress messages.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
@@ -230,8 +234,11 @@ impl ShrinkSession {
             let rate = self.measure_rate(&plan, u32::MAX, last)?;
             self.store.state.after = rate;
             // If the budget ran out after a few runs, their misses are not evidence against the
-            // plan.
-            if rate.hits > 0 || rate.runs < last || self.interrupted {
+            // plan, unless only trials that waited less have seen it fail.
+            if rate.hits > 0
+                || rate.runs < last && self.saved_wait_ms(&plan) == 0
+                || self.interrupted
+            {
                 break;
             }
             // This plan failed once but hardly reproduces, so the previous step is more useful.
@@ -257,7 +264,7 @@ impl ShrinkSession {
                 break;
             }
             let jobs = self.jobs.min(runs - rate.runs).min(left);
-            let Some(all) = self.run_batch(plan, jobs)? else { break };
+            let Some(all) = self.run_batch(plan, jobs, false)? else { break };
             let count =
                 |is: fn(&AttemptOutcome) -> bool| all.iter().filter(|(seen, _)| is(seen)).count();
             rate.runs += count(|seen| *seen != AttemptOutcome::Inconclusive) as u32;
@@ -272,6 +279,7 @@ impl ShrinkSession {
         &mut self,
         plan: &RunPlan,
         jobs: u32,
+        has_waited_less: bool,
     ) -> Result<Option<Vec<(AttemptOutcome, ShrinkHint)>>> {
         let began = Instant::now();
         let Some(attempts) = self.reproducer.run_concurrently(plan, jobs)? else {
@@ -296,7 +304,7 @@ impl ShrinkSession {
         self.recent_durations.truncate(5);
         let seen = attempts
             .into_iter()
-            .map(|attempt| self.record_finished_run(attempt, plan))
+            .map(|attempt| self.record_finished_run(attempt, plan, has_waited_less))
             .collect::<Result<_>>()?;
         self.report_progress();
         Ok(Some(seen))
@@ -308,6 +316,7 @@ impl ShrinkSession {
         &mut self,
         attempt: FinishedAttempt,
         plan: &RunPlan,
+        has_waited_less: bool,
     ) -> Result<(AttemptOutcome, ShrinkHint)> {
         let FinishedAttempt { outcome: seen, dir, run } = attempt;
         let unreported = self.target.find_in(&run).filter(|it| !it.is_in_report());
@@ -316,6 +325,8 @@ impl ShrinkSession {
         let with_witness = dir.as_ref().filter(|_| unreported.is_none());
         let hint = with_witness.map(|dir| ShrinkHint::from_run(dir, plan)).unwrap_or_default();
         match (&seen, &dir) {
+            // Its verdict is good enough for the search, but not for the user.
+            _ if has_waited_less => {}
             (AttemptOutcome::Hit, Some(dir)) => {
                 self.store.count_violation_description(read_witness_summary(dir).as_deref());
                 self.store.save_example(dir);
@@ -334,6 +345,18 @@ impl ShrinkSession {
         Ok((seen, hint))
     }
 
+    /// Returns how much less than the recovery bound a trial of `plan` waits for missing writes.
+    fn saved_wait_ms(&self, plan: &RunPlan) -> u64 {
+        let recovery = plan
+            .system
+            .settings()
+            .recovery_times()
+            .map_or(0, |it| 2 * (it.restart_ms + it.failover_ms));
+        let (bound_ms, waits) =
+            (plan.timing.recovery_bound_ms, is_proved_by_waiting(&self.target.key.rule));
+        if waits { bound_ms.saturating_sub(recovery.max(bound_ms / TRIAL_WAIT_DIVISOR)) } else { 0 }
+    }
+
     fn report_progress(&mut self) {
         let elapsed = self.started.elapsed();
         if elapsed >= self.next_progress_at {
@@ -344,24 +367,26 @@ impl ShrinkSession {
     }
 
     /// Returns whether the budget allows another shrinking run and still leaves enough to measure
-    /// the final plan's reproduction rate.
-    fn has_budget(&self) -> bool {
+    /// the final plan's reproduction rate. Such a run takes `longer` than a trial.
+    fn has_budget(&self, longer: Duration) -> bool {
         let total: Duration = self.recent_durations.iter().sum();
         let average = total / u32::try_from(self.recent_durations.len().max(1)).unwrap_or(1);
         let in_budget = self.budget.as_millis() / average.as_millis().max(1);
         let in_budget = u32::try_from(in_budget).unwrap_or(u32::MAX).min(self.runs_max);
         let last = (in_budget / 3).clamp(FINAL_RUNS_MIN, FINAL_RUNS * self.run_limit_factor);
-        self.started.elapsed() + average * (last + 1) < self.budget
+        self.started.elapsed() + average * (last + 1) + longer * FINAL_RUNS_MIN < self.budget
             && self.runs.saturating_add(self.jobs + last) <= self.runs_max
     }
 }
 
 impl ShrinkOracle for ShrinkSession {
     fn test_plan(&mut self, plan: &RunPlan) -> Result<Option<CandidateResult>> {
-        if !self.has_budget() {
+        if !self.has_budget(Duration::from_millis(self.saved_wait_ms(plan))) {
             return Ok(None);
         }
-        let Some(all) = self.run_batch(plan, self.jobs)? else { return Ok(None) };
+        let (saved_ms, mut plan) = (self.saved_wait_ms(plan), plan.clone());
+        plan.timing.recovery_bound_ms -= saved_ms;
+        let Some(all) = self.run_batch(&plan, self.jobs, saved_ms > 0)? else { return Ok(None) };
         let hit = all.into_iter().find(|(seen, _)| *seen == AttemptOutcome::Hit);
         Ok(Some(
             hit.map_or(CandidateResult::Miss(self.jobs), |(_, hint)| CandidateResult::Hit(hint)),

@@ -131,13 +131,16 @@ impl FinalReadGenerator<'_> {
         }
     }
 
-    /// Returns true if the final reads drain queues, which takes longer than a plain read.
-    pub(crate) fn drains_queues(&self) -> bool {
-        let workload = self.part.map_or(self.workload, |part| &part.workload);
-        matches!(
-            workload,
-            WorkloadInstance::Transactions(it) if it.kind() == TransactionWorkloadKind::Queue
-        )
+    pub(crate) fn has_keys(&self) -> bool {
+        !self.keys.is_empty()
+    }
+
+    /// Returns the workload's kind, if it is transactional.
+    pub(crate) fn transaction_kind(&self) -> Option<TransactionWorkloadKind> {
+        match self.part.map_or(self.workload, |part| &part.workload) {
+            WorkloadInstance::Transactions(workload) => Some(workload.kind()),
+            _ => None,
+        }
     }
 }
 

@@ -19,6 +19,7 @@ impl ClientSelfTest<'_> {
             ("the operations that the client implements", Some(operations)),
             ("the faults that the store survives", Some(survives)),
             ("that every node serves clients", propose_every_node_serves(file, reads)),
+            ("how the store recovers", propose_recovery(file, self.cluster.members().len())),
         ];
         let to_step = |(what, result): (&str, Option<_>)| {
             Some(SelfTestStep {
@@ -57,6 +58,18 @@ fn propose_every_node_serves(
     let purpose = "if every node must serve clients, so that runs report a node that stops";
     (*reads == SelfTestOutcome::Fine && !file.extensions().every_node_serves)
         .then(|| SelfTestOutcome::Note(format_proposal(purpose, "every_node_serves = true")))
+}
+
+/// Proposes the promises to recover, unless the file has decided on one of them.
+fn propose_recovery(file: &ClusterFile, n_nodes: usize) -> Option<SelfTestOutcome> {
+    let (more, purpose) = (
+        file.extensions(),
+        "if the store must recover from faults unaided, so that runs report it if it does not",
+    );
+    let lines = ["accepts_writes_again = true", "replicas_converge = true"];
+    let lines = &lines[usize::from(more.every_node_serves)..if n_nodes > 1 { 2 } else { 1 }];
+    (more.accepts_writes_again.is_none() && !more.replicas_converge && !lines.is_empty())
+        .then(|| SelfTestOutcome::Note(format_proposal(purpose, &lines.join("\n               "))))
 }
 
 #[cfg(test)]

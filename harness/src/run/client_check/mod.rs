@@ -60,7 +60,8 @@ fn describe_outcome(outcome: &ClientOutcome) -> String {
 
 /// Formats the advice to add `line` to the cluster file.
 fn format_proposal(purpose: &str, line: &str) -> String {
-    format!("add this line above the first `[table]`, {purpose}:\n               {line}")
+    let lines = if line.contains('\n') { "these lines" } else { "this line" };
+    format!("add {lines} above the first `[table]`, {purpose}:\n               {line}")
 }
 
 impl SelfTestStep {

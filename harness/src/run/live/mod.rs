@@ -205,8 +205,9 @@ impl LiveRun {
         let is_running = move |node: &str| cluster.is_running(node);
         let leaders = LeaderWatch::start(plan, &self.system, &nodes, is_running, history);
         let dropped_keys = DroppedKeyWatch::start(&self.pool, &self.system, &nodes).await;
+        self.pool.read_opening_balances((&self.system, &nodes)).await?;
         let load = self.pool.start_clients((&self.system, &nodes), nodes.len(), &activity);
-        let service = ServiceWatch::start(&self.pool, (&self.system, &nodes), &activity.replies);
+        let service = ServiceWatch::start(&self.pool, (&self.system, &nodes), &activity);
         let drivers = RunDrivers::new(&self.pool, (&*self.system, &nodes), run_dir)?.start()?;
         let (runner, ledger) = (Some(Arc::clone(&self.runner)), Some(Arc::clone(&self.ledger)));
         let (commands, history) = (CommandInjector { runner, ledger }, history.clone());
@@ -237,7 +238,7 @@ impl LiveRun {
             Ok(()) => {
                 let bound = Duration::from_millis(timing.recovery_bound_ms);
                 let nodes = (&self.system, self.members.clone());
-                self.pool.run_final_reads(nodes, &written, bound).await
+                self.pool.run_final_reads(nodes, (&written, &run_dir.history()), bound).await
             }
             stopped => stopped,
         };

@@ -1,5 +1,5 @@
-//! Gathers the evidence for the rule that every node serves clients, if the cluster file sets
-//! `every_node_serves` (docs/verdicts.md).
+//! Gathers the evidence for the rules that every node serves clients and that the store accepts
+//! writes again, if the cluster file promises that (docs/verdicts.md).
 //!
 //! The workload alone may never ask a node: its clients may follow the leader, go through a load
 //! balancer or wait for a client program to start. A node that the workload does not show to be
@@ -7,6 +7,7 @@
 
 mod probe;
 mod replies;
+mod writes;
 
 use std::future::pending;
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use tokio::time::{Instant, sleep};
 use self::probe::ServiceProber;
 pub(crate) use self::replies::NodeReplyLog;
 use super::client_pool::ClientPool;
+use super::faults::activity::ClientActivity;
 use crate::plan::RunTiming;
 use crate::systems::{Member, System};
 
@@ -40,7 +42,7 @@ const HEAD_START_MAX: Duration = Duration::from_millis(250);
 const START_PATIENCE: Duration = Duration::from_secs(1);
 
 /// Finds out which nodes serve before the faults, and waits for them to serve afterwards. It does
-/// nothing unless the store declares that every node serves.
+/// nothing unless the store promises to recover.
 pub(super) struct ServiceWatch {
     shared: Option<Arc<ServiceWatchState>>,
     timing: RunTiming,
@@ -52,6 +54,10 @@ pub(super) struct ServiceWatch {
 struct ServiceWatchState {
     prober: ServiceProber,
     nodes: Vec<Member>,
+    activity: Arc<ClientActivity>,
+    must_all_serve: bool,
+    /// Whether a write probe succeeded in the warm-up, and none since the faults.
+    awaits_write: AtomicBool,
     replies: Arc<NodeReplyLog>,
     n_probes: AtomicU64,
     is_warm_up_over: AtomicBool,
@@ -61,15 +67,19 @@ struct ServiceWatchState {
 }
 
 impl ServiceWatch {
-    /// Starts to watch `nodes` at the beginning of the warm-up. The workload fills `replies`.
+    /// Starts to watch `nodes` at the beginning of the warm-up. The workload fills `activity`.
     pub(super) fn start(
         pool: &ClientPool,
         (system, nodes): (&Arc<dyn System>, &[Member]),
-        replies: &Arc<NodeReplyLog>,
+        activity: &Arc<ClientActivity>,
     ) -> ServiceWatch {
         let timing = pool.plan.timing;
         let mut watch = ServiceWatch { shared: None, timing, warm_up_tasks: JoinSet::new() };
-        if !pool.plan.system.declares_that_every_node_serves() {
+        let (must_all_serve, must_write) = (
+            pool.plan.system.declares_that_every_node_serves(),
+            pool.plan.system.promises_writes_again(),
+        );
+        if !must_all_serve && !must_write {
             return watch;
         }
         // The history does not show all nodes that a retried operation tried.
@@ -83,13 +93,19 @@ impl ServiceWatch {
                 operation_timeout: Duration::from_millis(timing.operation_timeout_ms),
             },
             nodes: nodes.to_vec(),
-            replies: if has_retries { Arc::default() } else { Arc::clone(replies) },
+            replies: if has_retries { Arc::default() } else { Arc::clone(&activity.replies) },
+            activity: Arc::clone(activity),
+            must_all_serve,
+            awaits_write: AtomicBool::new(false),
             n_probes: AtomicU64::new(0),
             is_warm_up_over: AtomicBool::new(false),
             are_refusals_normal: AtomicBool::new(false),
         });
         let delay = head_start(timing.warm_up_ms);
-        for node in nodes {
+        if must_write {
+            watch.warm_up_tasks.spawn(Arc::clone(&shared).write_in_warm_up());
+        }
+        for node in nodes.iter().filter(|_| must_all_serve) {
             watch.warm_up_tasks.spawn(Arc::clone(&shared).probe_in_warm_up(node.clone(), delay));
         }
         watch.shared = Some(shared);
@@ -107,14 +123,18 @@ impl ServiceWatch {
 
     /// Starts to probe the nodes that have ever served and satisfy `must_serve`. Call it at the
     /// start of the recovery phase. The returned future completes when each of them has served
-    /// again, or has been asked for the whole recovery bound.
+    /// again, or has been asked for the whole recovery bound, and likewise for a write.
     pub(super) fn start_recovery(
         &self,
         must_serve: &dyn Fn(&str) -> bool,
     ) -> impl Future<Output = ()> + use<> {
         let (began, mut tasks, mut awaited) = (Instant::now(), JoinSet::new(), Vec::new());
+        let mut writes = None;
         if let Some(shared) = &self.shared {
-            let has_served = |node: &Member| shared.replies.latest(&node.id).served.is_some();
+            writes = Some(shared.await_write(began, self.timing));
+            let has_served = |node: &Member| {
+                shared.must_all_serve && shared.replies.latest(&node.id).served.is_some()
+            };
             for node in shared.nodes.iter().filter(|it| has_served(it) && must_serve(&it.id)) {
                 tasks.spawn(Arc::clone(shared).probe_in_recovery(node.clone(), began, self.timing));
                 awaited.push((Arc::clone(shared), node.clone()));
@@ -125,6 +145,9 @@ impl ServiceWatch {
             while !tasks.is_empty() && !awaited.iter().all(|(it, node)| it.is_back(node, began)) {
                 sleep(POLL_INTERVAL).await;
                 while tasks.try_join_next().is_some() {}
+            }
+            if let Some(writes) = writes {
+                writes.await;
             }
         }
     }
@@ -183,7 +206,7 @@ impl ServiceWatchState {
     ) -> ReplyClass {
         let name = format!("probe-{}", watched.id);
         let number = self.n_probes.fetch_add(1, Ordering::Relaxed) + 1;
-        let reply = self.prober.probe((node, &name), number, give_up).await;
+        let reply = self.prober.probe((node, &name), (number, false), give_up).await;
         self.replies.record(&node.id, reply);
         reply
     }

@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use squall_checker::check::serving::{ReplyClass, SERVICE_PROBE, ServiceProbe};
+use squall_checker::check::serving::{ReplyClass, SERVICE_PROBE, ServiceProbe, WRITE_PROBE};
 use squall_workloads::{
-    ClientMicroOp, ClientOutcome, ClientTransaction, IdempotencyKey, StoreClient, StoreRequest,
+    ClientMicroOp, ClientOutcome, ClientTransaction, IdempotencyKey, OperationArgument, SqlColumn,
+    SqlStatement, SqlStatementKind, StoreClient, StoreRequest, TransactionPurpose,
     TransactionWorkloadKind,
 };
 use tokio::time::timeout;
@@ -20,6 +21,12 @@ use crate::systems::{Member, System};
 
 /// Time for a client to get ready, which may include the start of a client program.
 const PREPARE_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// How many of a workload's requests are searched for a write.
+const WRITE_SEARCH_MAX: u64 = 1_000;
+
+/// The probes of the `sql` workload insert into the groups below this one, which nothing else uses.
+const FIRST_SQL_GROUP: i64 = -1_000;
 
 /// Sends the service probes of a run and records them in its history.
 pub(super) struct ServiceProber {
@@ -36,12 +43,14 @@ impl ServiceProber {
     pub(super) async fn probe(
         &self,
         (node, name): (&Member, &str),
-        number: u64,
+        (number, is_write): (u64, bool),
         give_up: impl Future<Output = ()>,
     ) -> ReplyClass {
-        let Some(request) = probe_request(&self.workload, number) else {
-            return ReplyClass::Unsent;
+        let (request, event) = match is_write {
+            true => (write_request(&self.workload, number), WRITE_PROBE),
+            false => (probe_request(&self.workload, number), SERVICE_PROBE),
         };
+        let Some(request) = request else { return ReplyClass::Unsent };
         let mut client = self.system.client(node, name);
         let mut began_ns = self.history.clock().now_ns();
         let prepare = client.prepare(&request, IdempotencyKey(number), self.operation_timeout);
@@ -61,11 +70,17 @@ impl ServiceProber {
                 let (reply, error) = self.send(&mut *client, &request).await;
                 // A node is not to blame if the target of its redirect does not serve.
                 let is_elsewhere = reply != ReplyClass::Served && client.node() != node.id;
-                (if is_elsewhere { ReplyClass::Unsent } else { reply }, error)
+                // Nobody else uses the key of a write, so a conflict is a refusal.
+                let is_conflict = is_write && reply == ReplyClass::Served && error.is_some();
+                match () {
+                    () if is_conflict => (ReplyClass::Refused, error),
+                    () if is_elsewhere && !is_write => (ReplyClass::Unsent, error),
+                    () => (reply, error),
+                }
             }
         };
         let probe = ServiceProbe::new(&node.id, began_ns, reply, error);
-        self.history.record_info(SERVICE_PROBE.into(), codec::to_value(&probe));
+        self.history.record_info(event.into(), codec::to_value(&probe));
         reply
     }
 
@@ -87,14 +102,48 @@ impl ServiceProber {
     }
 }
 
+/// A mix is probed with its first workload, which is never skipped.
+fn first_workload(workload: &WorkloadInstance) -> Option<&WorkloadInstance> {
+    match workload {
+        WorkloadInstance::Mixed(parts) => parts.first().map(|it| &it.workload),
+        single => Some(single),
+    }
+}
+
+/// Returns one of the workload's unconditional writes, moved to fresh keys.
+fn write_request(workload: &WorkloadInstance, number: u64) -> Option<StoreRequest> {
+    use ClientMicroOp::{Acquire, Add, Append, Enqueue, Write};
+    let (first, prefix) = (first_workload(workload)?, format!("squall-probe-{number}-"));
+    (0..WRITE_SEARCH_MAX).find_map(|index| match first {
+        WorkloadInstance::Objects(workload) => {
+            let operation = workload.operation(0, index);
+            matches!(operation.argument, OperationArgument::Value(_))
+                .then(|| StoreRequest::from(operation).prefixed(&prefix))
+        }
+        WorkloadInstance::Transactions(workload) => {
+            let transaction = workload.transaction(0, index);
+            if let TransactionPurpose::Sql(shape) = transaction.purpose() {
+                let insert =
+                    SqlStatement::write(SqlStatementKind::Insert, (SqlColumn::Key, 0, 0), 0, 1);
+                let group = FIRST_SQL_GROUP - i64::try_from(number).ok()?;
+                return Some(ClientTransaction::sql(shape, (&prefix, group), [insert]).into());
+            }
+            let writes = |it: &ClientMicroOp| {
+                matches!(
+                    it,
+                    Write { .. } | Append { .. } | Add { .. } | Enqueue { .. } | Acquire { .. }
+                )
+            };
+            transaction.micro_ops().iter().any(writes).then(|| transaction.prefixed(&prefix).into())
+        }
+        WorkloadInstance::Mixed(_) => None,
+    })
+}
+
 /// Returns a request that the workload's client supports. It reads a key that no workload uses,
-/// reads the bank's balances, or acquires an unused lock. A mix is probed with its first workload,
-/// which is never skipped.
+/// reads the bank's balances, or acquires an unused lock.
 fn probe_request(workload: &WorkloadInstance, number: u64) -> Option<StoreRequest> {
-    let first = match workload {
-        WorkloadInstance::Mixed(parts) => &parts.first()?.workload,
-        single => single,
-    };
+    let first = first_workload(workload)?;
     let kind = match first {
         WorkloadInstance::Transactions(transactions) => Some(transactions.kind()),
         _ => None,
@@ -138,6 +187,9 @@ mod tests {
             let request = probe_request(&workload, 3).unwrap_or_else(|| panic!("{name}"));
             let is_unused = |key: &&Arc<str>| key.starts_with("squall-probe-");
             assert!(request.written_keys().into_iter().all(|key| is_unused(&key)), "{name}");
+            let write = write_request(&workload, 3).unwrap_or_else(|| panic!("{name}"));
+            assert!(!write.is_read_only(), "{name}");
+            assert!(write.written_keys().into_iter().all(|key| is_unused(&key)), "{name}");
         }
     }
 }

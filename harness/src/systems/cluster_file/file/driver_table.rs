@@ -131,6 +131,8 @@ impl ClusterFile {
         }
         let for_clients = [
             ("every_node_serves", more.every_node_serves),
+            ("accepts_writes_again", more.accepts_writes_again == Some(true)),
+            ("replicas_converge", more.replicas_converge),
             ("operations", !more.operations.is_empty()),
             ("rate", self.rate.is_some()),
         ];

@@ -267,6 +267,18 @@ cluster_file_fields! { released {
     /// for good then violates liveness.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     every_node_serves: bool,
+    /// Whether the store accepts writes again after its faults are healed. A store that does not
+    /// then violates liveness. Defaults to the value of `every_node_serves`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    accepts_writes_again: Option<bool>,
+    /// Whether all nodes return the same data once the faults and the writes have ended. A replica
+    /// that stays behind then violates liveness.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    replicas_converge: bool,
+    /// Set this to `false` if the store may lose acknowledged transactions that its isolation level
+    /// lets reads miss. Such a loss is then only a note.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    durable: Option<bool>,
     /// Whether an environment variable of the `image` keeps its value if Squall has a variable of
     /// the same name, such as `ID` or `PEERS`. Squall's values remain available to `run` as
     /// `$SQUALL_ID`, `$SQUALL_PEERS` and so on. If omitted, Squall's values win, with a warning.
@@ -330,6 +342,7 @@ impl ClusterFile {
         extensions.operations.retain(|it| it.as_update().is_none());
         extensions.survives.clear();
         extensions.every_node_serves = false;
+        (extensions.accepts_writes_again, extensions.replicas_converge) = (None, false);
         for role in extensions.role.values_mut() {
             (role.returns, role.takes_over) = (None, None);
         }

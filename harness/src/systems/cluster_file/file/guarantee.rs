@@ -204,7 +204,8 @@ impl StoreGuarantee {
     ) -> Option<&str> {
         match self {
             StoreGuarantee::Each(_) => {
-                self.guarantee_for(workload).filter(|word| *word != NO_GUARANTEE)
+                let has_levels = workload != TransactionWorkloadKind::Queue.name();
+                self.guarantee_for(workload).filter(|word| has_levels && *word != NO_GUARANTEE)
             }
             one => one.isolation(),
         }
