@@ -10,6 +10,7 @@ mod browser;
 mod clock;
 mod compare;
 mod compose;
+mod controls;
 mod crash_points;
 mod custom_faults;
 mod disk;

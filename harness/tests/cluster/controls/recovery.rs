@@ -1,0 +1,54 @@
+//! The controls of the promises to keep commits and to recover.
+
+use super::{expect, run_control, try_all};
+use crate::common::{Squall, sandbox_or_skip};
+
+const APPENDS: &str = "--workload list-append --faults none --nodes 1";
+const KILLS: &str = "--faults kill --nodes 1";
+
+/// The switches of a store, fields of its cluster file, options, the exit code, and a part of the output.
+const CONTROLS: [(&str, &str, &str, i32, &str); 12] = [
+    ("drop frozen", "", "--faults none --nodes 1", 1, "acknowledged writes were lost"),
+    ("drop blind", "promises = 'si'", APPENDS, 1, "of retries"),
+    ("drop blind", "promises = 'si'\ndurable = false", APPENDS, 0, "disclaims durability"),
+    (
+        "drop blind",
+        "promises = 'rc'",
+        APPENDS,
+        0,
+        "acknowledged transactions; this is no violation",
+    ),
+    ("lag", "promises = 'si'\nreplicas_converge = true", APPENDS, 0, "not tested: kills"),
+    ("read-only", "accepts_writes_again = true", KILLS, 1, "liveness: the store never recovered"),
+    ("read-only", "every_node_serves = true", KILLS, 1, "last fault was fault"),
+    ("read-only", "", KILLS, 3, "add `accepts_writes_again = true`"),
+    ("", "accepts_writes_again = true\nreplicas_converge = true", "--faults kill", 0, "VALID"),
+    (
+        "stuck",
+        "promises.register = 'durable'\nreplicas_converge = true",
+        "--faults none",
+        1,
+        "node n3 has disagreed",
+    ),
+    (
+        "stuck",
+        "promises.register = 'durable'",
+        "--faults none",
+        2,
+        "add `replicas_converge = true`",
+    ),
+    ("lag", "promises.register = 'durable'\nreplicas_converge = true", "--faults none", 0, "VALID"),
+];
+
+#[test]
+#[ignore = "nightly: runs 12 clusters"]
+fn a_store_that_never_recovers_breaks_only_what_it_promised() {
+    if sandbox_or_skip().is_none() {
+        return;
+    }
+    let named = CONTROLS.map(|it| (format!("{} with {:?}", it.0, it.1), it));
+    try_all(named.into(), |(switches, fields, options, code, text)| {
+        let output = run_control(&Squall::new(), switches, fields, &format!("{options} --time 6s"));
+        expect(&output, code, text)
+    });
+}
