@@ -207,6 +207,7 @@ impl Report {
             (result.verdict == Verdict::Invalid).then(|| cause::note_on_listings(history));
         objects.evidence.warnings.extend(listings.flatten().map(str::to_owned));
         objects.evidence.warnings.extend(client_limits::describe_client_crashes(history));
+        objects.evidence.warnings.extend(client_limits::describe_unknown_rows(history));
         objects.evidence.warnings.extend(client_limits::describe_skipped_workloads(history));
         result.notes.extend(objects.evidence.warnings.iter().cloned());
         result.notes.extend(sandbox_notes::notes_for_verdict(

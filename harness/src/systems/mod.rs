@@ -35,6 +35,7 @@ use anyhow::Result;
 use squall_node::bugs::{Bug, BugStore, PlantedBug};
 use squall_workloads::{ClientFunction, StoreClient, TransactionWorkloadKind};
 
+pub(crate) use self::protocols::UNKNOWN_ROWS;
 pub(crate) use self::protocols::{DroppedKeyCount, LiveTerms, RowStatements, SideEffect};
 use tokio::time::Instant;
 

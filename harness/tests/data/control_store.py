@@ -256,6 +256,8 @@ class Node:
         # A transaction that reads its own lost write would give the flaw away at every level.
         if "r" in steps.lstrip("r") or "r" in steps and "blind" in switches:
             flaws = ()
+        if request["f"] == "release":
+            flaws = ()
         if "half" in flaws:
             changes = dict([next(iter(changes.items()))])
         for peer in self.others if "mirror" in switches else ():

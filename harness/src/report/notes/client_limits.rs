@@ -8,6 +8,7 @@ use crate::parse::duration::format_time_ms;
 use crate::plan::PLAN_FIELD;
 use crate::report::formatting::{format_count, plural};
 use crate::report::rerun::cluster_file_settings;
+use crate::systems::UNKNOWN_ROWS;
 use crate::systems::cluster_file::{CLIENT_CRASH_EVENT, CLIENT_SHORTAGE_EVENT};
 
 /// Timeouts without a fault get a hint from this number, if they are also one operation in 100.
@@ -44,6 +45,19 @@ pub(in crate::report) fn describe_client_crashes(history: &History) -> Option<St
         format!(
             "the client program crashed {}; its output is in clients.log",
             plural(n_crashes, "time")
+        )
+    })
+}
+
+/// Returns a warning if SQL writes were rolled back because the rows that they changed are unclear.
+pub(in crate::report) fn describe_unknown_rows(history: &History) -> Option<String> {
+    let n_writes =
+        history.operations.iter().filter(|it| history.error_kind(it) == Some(UNKNOWN_ROWS)).count()
+            as u64;
+    (n_writes > 0).then(|| {
+        format!(
+            "in {}, MySQL affected other rows than the statement found, which may be an anomaly; Squall rolled back, so see the errors `{UNKNOWN_ROWS}`",
+            plural(n_writes, "transaction")
         )
     })
 }

@@ -41,6 +41,9 @@ use crate::server_url::credentials::ServerCredentials;
 /// The error kind of a redirect. The message is the target.
 pub(super) const REDIRECT: &str = "redirect";
 
+/// The error kind of an SQL write that affected other rows than it found.
+pub(crate) const UNKNOWN_ROWS: &str = "unknown-rows";
+
 /// The pauses before the retries of a clean-up, in milliseconds.
 const CLEAN_UP_PAUSES_MS: [u64; 5] = [100, 400, 1_000, 2_000, 4_000];
 

@@ -9,6 +9,7 @@ use super::super::{ObservedValues, RequestAttempt};
 use super::row_statements::RowStatements;
 use super::statements::row_table_name;
 use super::{SqlReply, SqlSession};
+use crate::systems::UNKNOWN_ROWS;
 use crate::systems::transaction_steps::pause_between_steps;
 
 const SAVEPOINT: &str = "savepoint squall";
@@ -122,7 +123,7 @@ impl SqlSession {
             _ => {
                 let message =
                     format!("`{statement}` affected {n_affected} rows, but found `{captured}`");
-                return Err(ProtocolError::rejected("unknown-rows", message));
+                return Err(ProtocolError::rejected(UNKNOWN_ROWS, message));
             }
         }
         Ok(SqlAnswer::Rows(rows))
