@@ -238,6 +238,12 @@ fn check_consistency(
             let is_valid = |checked: &ClientCheckResult| checked.verdict() == Verdict::Valid;
             is_undecided.then(quick_search).flatten().filter(is_valid).unwrap_or(checked)
         }),
+        // These levels imply the invariant of a bank, whose transfers no level can check.
+        None if model == Some(ModelChoice::Bank)
+            && assumptions.level.is_some_and(final_state::forbids_lost_updates) =>
+        {
+            None
+        }
         _ => quick_search().or_else(by_level),
     };
     let mut checked =

@@ -32,7 +32,7 @@ pub(super) struct RecoveryPromise {
 impl RecoveryPromise {
     /// Returns the finding for a store that did not recover, as `what` describes. It has the verdict
     /// `otherwise` unless the promise was made, and `is_proved` that the store was asked throughout.
-    pub(super) fn judge(
+    pub(super) fn check(
         &self,
         (history, timeline): (&History, &Timeline),
         what: &str,

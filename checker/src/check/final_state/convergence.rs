@@ -81,7 +81,7 @@ impl Divergence {
         );
         let unproved = if verdict == Verdict::Invalid { Verdict::Valid } else { verdict };
         let promise = RecoveryPromise { field: REPLICAS_CONVERGE, rule: RULE };
-        let mut finding = promise.judge((history, timeline), &message, (true, unproved));
+        let mut finding = promise.check((history, timeline), &message, (true, unproved));
         finding.evidence.splice(..0, evidence);
         finding
     }

@@ -153,6 +153,13 @@ pub fn unsettled_keys(history: &History, with_current: bool) -> BTreeSet<String>
     unsettled
 }
 
+pub(super) fn forbids_lost_updates(level: IsolationLevel) -> bool {
+    level.implies(IsolationLevel {
+        isolation: Isolation::SnapshotIsolation,
+        order: OrderConstraint::Free,
+    })
+}
+
 fn flag(history: &History, field: &str) -> Option<bool> {
     history.header.as_ref()?.extra.get(field)?.as_bool()
 }
@@ -173,12 +180,10 @@ pub(super) fn audit_final_state(
         let named =
             |it: RuleFinding| RuleFinding { message: format!("{workload}{}", it.message), ..it };
         if let FinalStateDuty::Commits(level) = duty {
-            let forbids_lost_updates = level.implies(IsolationLevel {
-                isolation: Isolation::SnapshotIsolation,
-                order: OrderConstraint::Free,
-            });
             let excuse = match () {
-                () if !forbids_lost_updates => Some(format!("`{level}` allows lost updates")),
+                () if !forbids_lost_updates(level) => {
+                    Some(format!("`{level}` allows lost updates"))
+                }
                 () if flag(history, DURABLE) == Some(false) => {
                     Some("the store disclaims durability".into())
                 }

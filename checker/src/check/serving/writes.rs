@@ -73,7 +73,7 @@ impl ServiceHistory<'_> {
         });
         Some(
             PROMISE
-                .judge((self.history, self.timeline), &what, (is_proved, Verdict::Vacuous))
+                .check((self.history, self.timeline), &what, (is_proved, Verdict::Vacuous))
                 .with_evidence(errors),
         )
     }

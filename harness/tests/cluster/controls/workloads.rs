@@ -112,7 +112,9 @@ fn expectations(rows: &[GuaranteeRow], flaw: &str) -> Vec<(String, bool)> {
             rows.iter().any(|it| lists(it.1) && level(it).is_some_and(|row| checked.implies(row)));
         let allows =
             rows.iter().any(|it| lists(it.2) && level(it).is_some_and(|row| row.implies(checked)));
-        (forbids || allows || flaw == "none").then(|| (checked.to_string(), forbids))
+        // A workload says nothing about levels below its first row.
+        let is_known = rows.iter().any(|it| level(it).is_some_and(|row| checked.implies(row)));
+        (forbids || allows || flaw == "none" && is_known).then(|| (checked.to_string(), forbids))
     };
     IsolationLevel::all().filter_map(decide).collect()
 }
