@@ -8,7 +8,7 @@ pub(crate) const PARTITIONS: &str = "partitions";
 pub(crate) const NODE_CRASHES: &str = "node crashes";
 pub(crate) const POWER_FAILURES: &str = "power failures";
 pub(crate) const CLOCK_FAULTS: &str = "clock faults";
-const PAUSES: &str = "pauses";
+pub(crate) const PAUSES: &str = "pauses";
 const LINK_FAULTS: &str = "link faults";
 const DISK_FAULTS: &str = "other disk faults";
 

@@ -24,7 +24,11 @@ fn a_store_that_stays_read_only_after_a_restart_is_vacuous() {
     let output = run_modified_plan(&squall, ONE_KILL, 3, |plan| {
         plan["timing"]["recovery_bound_ms"] = 5_000.into()
     });
-    assert!(output.contains("VACUOUS the store no longer accepts writes"), "{output}");
+    assert!(
+        output.contains("VACUOUS the store never recovered: it acknowledged no write"),
+        "{output}"
+    );
+    assert!(output.contains("add `accepts_writes_again = true`"), "{output}");
     assert_eq!(read_verdict(&squall)["outages"]["writes"]["longest_never_ended"], true);
 }
 

@@ -154,5 +154,7 @@ fn log_patterns_are_different_failures_and_no_message_decides() {
     scramble_records(squall.dir(), &mut count);
     assert!(count > 50, "{count}");
     assert_eq!(decisions(), before);
-    assert_night(&logging_night(&squall, 4, "deprecated option"), 0, "ACCEPTED");
+    // The corpus still knows both failures, and the second is not yet proved fixed.
+    let expected = "only 1 accepted failure in 1 run, but 1 known failure did not recur";
+    assert_night(&logging_night(&squall, 4, "deprecated option"), 2, expected);
 }

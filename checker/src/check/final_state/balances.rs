@@ -124,15 +124,23 @@ impl TransferLedger {
             ),
             _ => "the final balances contradict the acknowledged transfers".to_owned(),
         };
-        let each = wrong.iter().filter(|it| it.1 != 0).map(|(account, _)| {
-            let (found, expected) = (balances[*account], expected(account));
-            format!("account `{account}` has {found}, but the acknowledged transfers leave it {expected}")
+        let each = wrong.iter().filter(|it| it.1 != 0).map(|(account, surplus)| {
+            let side = if *surplus > 0 { "more" } else { "less" };
+            format!(
+                "`{account}` has {}, which is {} {side}",
+                balances[*account],
+                surplus.unsigned_abs()
+            )
         });
-        let n_unknown = self.unknown.len();
-        let unexplained = format!(
-            "no subset of the {n_unknown} transfers with an unknown outcome explains the difference"
-        );
-        Some((message, each.chain((n_unknown > 0).then_some(unexplained)).collect()))
+        let unknown = match self.unknown.len() {
+            0 => String::new(),
+            n => format!(", and no subset of the {n} with an unknown outcome explains that"),
+        };
+        let each = Vec::from_iter(each).join("; ");
+        Some((
+            message,
+            vec![format!("account {each} than the acknowledged transfers leave it{unknown}")],
+        ))
     }
 
     /// Returns whether some subset of the indeterminate transfers may add the `surplus` to its accounts.

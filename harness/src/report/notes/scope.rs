@@ -11,7 +11,7 @@ use crate::report::cause::LISTING_EVENT;
 use crate::report::rerun::cluster_file_settings;
 use crate::report::stats::FaultStats;
 use crate::results::fault_family::{
-    CLOCK_FAULTS, NODE_CRASHES, PARTITIONS, POWER_FAILURES, families_of,
+    CLOCK_FAULTS, NODE_CRASHES, PARTITIONS, PAUSES, POWER_FAILURES, families_of,
 };
 
 /// A workload with fewer acknowledged writes has hardly been tested.
@@ -29,7 +29,9 @@ pub(in crate::report) fn find_untested(
     let n_nodes = history.header.as_ref().map_or(0, |it| it.nodes.len());
     let lacks =
         |family: &str| !faults.iter().any(|it| it.bit && families_of(&it.kind).contains(&family));
-    let is_file = history.header.as_ref().and_then(cluster_file_settings).is_some();
+    let file = history.header.as_ref().and_then(cluster_file_settings);
+    let (is_file, promises_level) =
+        (file.is_some(), file.is_some_and(|it| it.cluster.promises.isolation().is_some()));
     let succeeded = |is_wanted: &dyn Fn(&Operation) -> bool| {
         history.operations.iter().any(|it| it.outcome == Outcome::Ok && is_wanted(it))
     };
@@ -41,6 +43,7 @@ pub(in crate::report) fn find_untested(
             "failover (no `leader` to watch)",
             is_file && n_nodes > 1 && evidence.leader_changes.is_none(),
         ),
+        (PAUSES, lacks(PAUSES)),
         (POWER_FAILURES, lacks(POWER_FAILURES)),
         (CLOCK_FAULTS, lacks(CLOCK_FAULTS)),
         ("compare-and-set", has_registers && !succeeded(&|it| it.f == OpFunction::Cas)),
@@ -48,6 +51,11 @@ pub(in crate::report) fn find_untested(
             "deletes",
             has_registers
                 && !succeeded(&|it| it.f == OpFunction::Write && it.argument == ValueId::NULL),
+        ),
+        (
+            "transactions",
+            promises_level
+                && !succeeded(&|it| ["txn", "transfer", "sql"].contains(&history.function(it))),
         ),
         ("listings (all failed)", have_all_listings_failed(history)),
     ];
@@ -92,8 +100,10 @@ impl Report {
     /// Returns the line that follows the verdict of a valid run.
     pub(in crate::report) fn describe_scope(&self) -> Option<String> {
         self.untested().map(|untested| match untested {
-            [] => "tested: kills, power failures and clock faults, with faults on every node"
-                .to_owned(),
+            [] => {
+                "tested: kills, pauses, power failures and clock faults, with faults on every node"
+                    .to_owned()
+            }
             _ => format!("not tested: {}", untested.join(", ")),
         })
     }
