@@ -88,7 +88,11 @@ impl RunListEntry {
                 .outcome()
                 .violations
                 .first()
-                .map(|it| text(&it.key.without_needs().to_string())),
+                .map(|it| text(&it.key.without_needs().to_string()))
+                // Another tool's history has no keys.
+                .or_else(|| {
+                    decisive.filter(|it| it.verdict == Verdict::Invalid).map(|it| text(&it.rule))
+                }),
         }
     }
 }

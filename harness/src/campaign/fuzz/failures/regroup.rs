@@ -100,6 +100,7 @@ mod tests {
             lasts_ms,
             rate: ReproductionRate { hits: 5, runs: 5 },
             witness: Some("read 4".into()),
+            shapes: Default::default(),
             simulated: false,
             example: None,
         };

@@ -1,6 +1,7 @@
 //! Starts `squall shrink` for a failure of a fuzzing campaign and records the result: the minimised
 //! plan, its reproduction rate and its witness.
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::path::Path;
@@ -94,6 +95,9 @@ pub(crate) struct MinimisedPlan {
     pub(crate) rate: ReproductionRate,
     /// A one-sentence description of the violation in the last failing run.
     pub(crate) witness: Option<String>,
+    /// The distinct descriptions of the violations in the failing runs, with their numbers masked.
+    #[serde(default)]
+    pub(crate) shapes: BTreeSet<String>,
     /// Whether the plan was minimized in the simulator.
     #[serde(default)]
     pub(crate) simulated: bool,
@@ -298,6 +302,7 @@ impl ShrinkRecord {
             witness: state
                 .unreported
                 .or_else(|| read_witness_summary(&RunDirectory::from_path(example.as_ref()?))),
+            shapes: state.witnesses.into_keys().filter(|shape| !shape.is_empty()).collect(),
             simulated: self.simulated,
             example: example.map(|_| subpath(EXAMPLE)),
         });

@@ -677,6 +677,7 @@ pub(crate) mod tests {
                 lasts_ms: 3_000,
                 rate: ReproductionRate { hits: 18, runs: 20 },
                 witness: Some("read 4 by process 2 came after write 5".into()),
+                shapes: Default::default(),
                 simulated: false,
                 example: None,
             }),
