@@ -121,7 +121,9 @@ class Files:
             if name.endswith(".json"):
                 with open(name) as file:
                     text = file.read()
-                self.data.update(json.loads(text) if text.endswith("}") and "\0" not in text else {})
+                self.data.update(
+                    json.loads(text) if text.endswith("}") and "\0" not in text else {}
+                )
 
     def save(self, changes):
         name = "all" if "rename" in switches else next(iter(changes)).encode().hex()
@@ -139,7 +141,9 @@ class Sqlite:
         while True:
             self.db = sqlite3.connect("db", isolation_level=None, check_same_thread=False)
             try:
-                self.db.execute("pragma synchronous = " + ("off" if "no-sync" in switches else "extra"))
+                self.db.execute(
+                    "pragma synchronous = " + ("off" if "no-sync" in switches else "extra")
+                )
                 self.db.execute("create table if not exists kv (k primary key, v)")
                 self.data = {key: json.loads(it) for key, it in self.db.execute("select * from kv")}
                 return
@@ -194,14 +198,26 @@ def execute(data, request):
 
 class Node:
     def __init__(self, address, peers):
-        self.address, self.peers, self.others = address, peers, [it for it in peers if it != address]
+        self.address, self.peers, self.others = (
+            address,
+            peers,
+            [it for it in peers if it != address],
+        )
         self.has_restarted = os.path.exists("started")
-        self.disk = (Sqlite if "sqlite" in switches else Files if switches & {"rename", "files"} else Log)()
+        self.disk = (
+            Sqlite if "sqlite" in switches else Files if switches & {"rename", "files"} else Log
+        )()
         self.data = self.disk.data
         if "amnesia" in switches:
             self.data.clear()
         self.lock, self.disk_lock = threading.Lock(), threading.Lock()
-        self.buffer, self.cache, self.snapshots, self.n_writes, self.repeats = {}, {}, [(0, {})], 0, {}
+        self.buffer, self.cache, self.snapshots, self.n_writes, self.repeats = (
+            {},
+            {},
+            [(0, {})],
+            0,
+            {},
+        )
         if "mirror" in switches and "no-refill" not in switches and not self.has_restarted:
             for peer in self.others:
                 self.store(call(peer, {"f": "dump"}, 5).get("ok", {}))
@@ -236,7 +252,11 @@ class Node:
         response = call(owner, request, 0.25)
         if "ok" in response and request["f"] == "read":
             self.cache[key] = response
-        return self.cache[key] if is_cached and "unknown" in response and "fallback" in switches else response
+        return (
+            self.cache[key]
+            if is_cached and "unknown" in response and "fallback" in switches
+            else response
+        )
 
     def serve(self, request):
         response, changes = execute(self.data, request)
@@ -247,7 +267,11 @@ class Node:
             self.snapshots = [(0, dict(self.data))]
         if not changes:
             is_old = switches & {"lag", "frozen"} and self.n_writes > HEALTHY_WRITES
-            return execute(self.snapshots[0][1], request)[0] if is_old and "ok" in response else response
+            return (
+                execute(self.snapshots[0][1], request)[0]
+                if is_old and "ok" in response
+                else response
+            )
         if "read-only" in switches and self.has_restarted:
             return {"failed": "read-only"}
         self.n_writes += 1
