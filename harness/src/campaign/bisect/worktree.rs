@@ -210,7 +210,7 @@ fn use_files_in(dir: &Path, settings: &ClusterFileSettings) -> Result<BuildOutco
     Ok(BuildOutcome::Files(Box::new(SystemPlan::ClusterFile(Box::new(moved)))))
 }
 
-/// Lists the revisions after `good` up to `bad`, oldest first. Only first parents are followed.
+/// Lists the revisions from `good` to `bad`, oldest first. Only first parents are followed.
 ///
 /// # Errors
 /// A usage error if a revision is unknown or `bad` does not come after `good`.

@@ -165,7 +165,7 @@ fn bisect(file: &Path) -> Vec<RunPlan> {
     let script = format!("git init -q && {commit} empty && git add store.sh && {commit} store");
     assert!(Command::new("sh").args(["-c", &script]).current_dir(dir).status().unwrap().success());
     let tree = BuildWorktree::create(dir, &dir.with_file_name("bisect"), "", None).unwrap();
-    let revision = &list_revisions(dir, "HEAD~", "HEAD").unwrap()[0];
+    let revision = &list_revisions(dir, "HEAD~", "HEAD").unwrap()[1];
     match tree.build(revision, &plan.system, &SignalReceiver::install().unwrap()).unwrap() {
         BuildOutcome::Files(system) => plan.system = *system,
         // An image has to be built, and named with `--program`.
