@@ -58,7 +58,7 @@ fn find_doubt(
     let (is_valid, is_invalid) =
         (result.verdict == Verdict::Valid, result.verdict == Verdict::Invalid);
     let could_overturn = |candidate: &&RoleCandidate| match candidate.effect {
-        CandidateEffect::Reveals | CandidateEffect::Orders => is_valid,
+        CandidateEffect::Reveals | CandidateEffect::Orders | CandidateEffect::Refuses => is_valid,
         CandidateEffect::Excuses => is_invalid,
         CandidateEffect::Either | CandidateEffect::Likely => is_valid || is_invalid,
     };
@@ -115,7 +115,8 @@ fn describe_doubt(candidates: &[&RoleCandidate]) -> String {
     let mut roles: Vec<&str> = candidates.iter().map(|candidate| candidate.role).collect();
     roles.dedup();
     let noun = if fields.len() == 1 { "field" } else { "fields" };
-    format!("the ignored {noun} {} could be {}", format_name_list(fields), roles.join(" or "))
+    let ignored = if candidates[0].effect == CandidateEffect::Refuses { "" } else { "ignored " };
+    format!("the {ignored}{noun} {} could be {}", format_name_list(fields), roles.join(" or "))
 }
 
 /// Returns whether a quarter of the completed operations precede another operation. Real times do

@@ -278,8 +278,22 @@ impl RoleCandidate {
 
     /// Returns the `--fields` items that deny the role.
     pub(crate) fn ignoring_items(&self) -> Vec<String> {
-        self.fields.iter().map(|name| format!("ignore={name}")).collect()
+        match self.effect {
+            CandidateEffect::Refuses => vec!["info=false".to_owned()],
+            _ => self.fields.iter().map(|name| format!("ignore={name}")).collect(),
+        }
     }
+}
+
+/// Returns the option that opens the unrecognised objects of a file, if reads then return values
+/// that were written.
+fn find_wrapper_option(sample: &RecordSample, saved: &SavedFile) -> Option<String> {
+    let mapping = &saved.options.fields;
+    let fits = sample.ways_to_open_wrappers(mapping).into_iter().rev().filter_map(|items| {
+        let file = saved.read_with(mapping.with_items(&items)).ok()?;
+        Some((count_reads_of_written_values(&file.interpretations.main.history), items))
+    });
+    Some(mapping.to_fields_option(fits.filter(|it| it.0 > 0).max_by_key(|it| it.0)?.1))
 }
 
 /// Adds to a refusal the options with which the file can be read, unless it already names one.
@@ -288,11 +302,18 @@ fn add_repairs(error: HistoryReadError, saved: &SavedFile) -> HistoryReadError {
     let is_about_syntax =
         matches!(error.kind, ReadErrorKind::Io(_) | ReadErrorKind::Json(_) | ReadErrorKind::Edn(_))
             || matches!(error.kind, ReadErrorKind::Binary(_) | ReadErrorKind::Foreign(_));
-    if is_about_syntax || message.contains("type `") && !message.contains("=…") {
+    if is_about_syntax {
         return error;
     }
-    let names = (saved.open)().ok().and_then(|it| route::unrecognized_names(it, mapping));
-    let names = names.unwrap_or_default();
+    let sample = (saved.open)().ok().and_then(|it| route::sample_start(it, mapping));
+    if let Some(option) = sample.as_ref().and_then(|it| find_wrapper_option(it, saved)) {
+        let message = format!("the operations' fields are in nested objects; type `{option}`");
+        return HistoryReadError { kind: ReadErrorKind::Meaning(message), ..error };
+    }
+    if message.contains("type `") && !message.contains("=…") {
+        return error;
+    }
+    let names = sample.map(|it| it.unrecognized_names(mapping)).unwrap_or_default();
     // As the named result, the value may be left out when it is empty.
     let value = ("value", &REPAIR_ROLES[..1]);
     let fields = names.iter().take(REPAIR_FIELDS_MAX).map(|name| (&**name, &REPAIR_ROLES[..]));

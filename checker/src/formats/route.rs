@@ -121,13 +121,10 @@ fn has_fixed_names(head: &[u8], notation: FileSyntax) -> bool {
     has_squall_header(head) || matches!(notation, FileSyntax::Binary | FileSyntax::JepsenLog)
 }
 
-/// Returns the names of the fields without a role at the start of `file`.
-pub(super) fn unrecognized_names(
-    file: impl Read + Send,
-    mapping: &FieldMapping,
-) -> Option<Vec<String>> {
+/// Samples the first records of `file`.
+pub(super) fn sample_start(file: impl Read + Send, mapping: &FieldMapping) -> Option<RecordSample> {
     let (syntax, text) = open_records(file, mapping)?;
-    Some(sample_records(&syntax, &text.head, mapping).ok()?.unrecognized_names(mapping))
+    sample_records(&syntax, &text.head, mapping).ok()
 }
 
 /// Samples all of `file`. Returns `None` if it has no records, or if the usual sample has them all.

@@ -52,6 +52,7 @@ fn a_field_that_could_say_whether_an_update_applied_is_decided_by_an_option() {
         (r#""cas":"ok""#, r#""cas":"mismatch""#, "applied=cas"),
         (r#""cas":"hit""#, r#""cas":"miss""#, "applied=cas,fail=miss"),
         (r#""rows":1"#, r#""rows":0"#, "applied=rows"),
+        (r#""succeeded":1"#, r#""succeeded":0"#, "applied=succeeded"),
         (r#""rc":0"#, r#""rc":22"#, "refused=rc"),
         (r#""http":200"#, r#""http":409"#, "applied=http"),
         (r#""conflict":false"#, r#""conflict":true"#, "refused=conflict"),
@@ -82,6 +83,10 @@ fn a_field_that_could_say_whether_an_update_applied_is_decided_by_an_option() {
 fn a_single_refusal_and_other_conditions_count_too() {
     let single = sequence(&["write 1", r#"cas [1,2] "swapped":false"#, "read 2"]);
     assert_decided_by(&single, "applied=swapped", Invalid);
+    for name in ["conflict", "rejected"] {
+        let single = sequence(&["write 1", &format!(r#"cas [1,2] "{name}":true"#), "read 2"]);
+        assert_decided_by(&single, &format!("refused={name}"), Invalid);
+    }
     let created =
         [r#"write 1 "nx":true,"made":true"#, r#"write 2 "nx":true,"made":false"#, "read 1"];
     assert_decided_by(&sequence(&created), "applied=made", Valid);
@@ -207,4 +212,51 @@ fn a_tag_that_is_not_checked_stays_listed_and_may_not_have_two_values() {
     assert_eq!(verdict(&file(1), "tag=version"), Unknown);
     let result = check_file(file(2).as_bytes(), "tag=version").unwrap();
     assert!(result.verdict == Valid && result.notes.iter().any(|it| it.contains("`version`")));
+}
+
+#[test]
+fn an_outcome_that_is_false_only_for_conditions_may_be_their_result() {
+    let file = |update: &str, seen: &str| {
+        let lines =
+            [r#"write 1 "succeeded":true"#, update, &format!(r#"read {seen} "succeeded":true"#)];
+        sequence(&lines).replace(r#""outcome":"ok","#, "")
+    };
+    let refused = r#"cas [1,2] "succeeded":false"#;
+    assert_decided_by(&file(refused, "2"), "applied=succeeded", Invalid);
+    assert_decided_by(&file(refused, "2"), "info=false", Valid);
+    assert_eq!(verdict(&file(refused, "1"), ""), Valid);
+    assert_eq!(verdict(&file(&format!(r#"{refused},"error":"timeout""#), "2"), ""), Valid);
+    assert_eq!(verdict(&file(r#"write 2 "succeeded":false"#, "2"), ""), Valid);
+}
+
+#[test]
+fn the_hint_for_renamed_wrappers_leads_to_the_verdict() {
+    for (request, response) in [("req", "resp"), ("request", "answer"), ("asked", "response")] {
+        for (last, expected) in [(2, Valid), (1, Invalid), (3, Invalid)] {
+            let write =
+                |value, status| (format!(r#""write","value":{value}"#), format!(r#""{status}""#));
+            let read = |value| (r#""read""#.to_owned(), format!(r#""ok","value":{value}"#));
+            let calls = [write(1, "ok"), read(1), write(2, "ok"), write(3, "fail"), read(last)];
+            let text = String::from_iter(calls.iter().zip(1..).map(|((asked, answer), n)| {
+                format!(
+                    "{{\"start\":{n}0,\"end\":{n}5,\"client\":1,\"{request}\":{{\"key\":\"k\",\
+                     \"op\":{asked}}},\"{response}\":{{\"status\":{answer}}}}}\n"
+                )
+            }));
+            let error = check_file(text.as_bytes(), "").unwrap_err().to_string();
+            let fields = error.split_once("`--fields ").unwrap().1.split('`').next().unwrap();
+            assert_eq!(verdict(&text, fields), expected, "{error}\n{text}");
+        }
+    }
+}
+
+#[test]
+fn a_status_in_unknown_words_inside_a_response_is_decided_by_an_option() {
+    let file = |seen: u8| {
+        let read = format!(r#"read null "response":{{"rc":0,"value":{seen}}}"#);
+        let write = |value, rc| format!(r#"write {value} "response":{{"rc":{rc},"value":null}}"#);
+        sequence(&[&write(1, 0), &write(2, 7), &read]).replace(r#""outcome":"ok","#, "")
+    };
+    assert_decided_by(&file(1), "outcome=response.rc,ok=0,fail=7", Valid);
+    assert_decided_by(&file(2), "outcome=response.rc,ok=0,fail=7", Invalid);
 }

@@ -52,6 +52,8 @@ pub(crate) enum CandidateEffect {
     Orders,
     /// It may do either, and is more likely to have the role than not.
     Likely,
+    /// It may reveal a violation. The field is not ignored, but its `false` was read as unknown.
+    Refuses,
 }
 
 /// A role that ignored fields could have.
@@ -107,6 +109,9 @@ pub(in crate::formats) fn find_role_candidates(
         }
         let mut outcomes = field.as_outcome(file);
         let is_status = |it: &RoleCandidate| it.role == FieldRole::Outcome.description();
+        if outcomes.is_empty() && is_interpreted {
+            outcomes.extend(field.as_response_status(file));
+        }
         // A user's model gets all fields, and most texts are its own arguments.
         outcomes.retain(|it| is_status(it) || !mapping.keeps_operations_verbatim());
         let is_status = outcomes.iter().any(is_status);
@@ -131,6 +136,8 @@ pub(in crate::formats) fn find_role_candidates(
             timestamps.extend(parts.filter_map(|field| field.timestamps().map(|it| (field, it))));
         }
     }
+    candidates
+        .extend(updates::outcome_as_condition_result(history, file).filter(|_| is_interpreted));
     candidates.splice(..0, time_candidates(&timestamps, file));
     candidates
 }

@@ -9,7 +9,7 @@ use super::mapping::FieldMapping;
 use super::proposal::requires_argument;
 use super::question::{FieldMappingAmbiguity, quote_name};
 use super::record::{RawRecord, unquote};
-use super::roles::FieldRole;
+use super::roles::{FieldRole, normalize_name};
 use super::source::error_at_line;
 use super::synonyms::{EventPhase, RESULT_FUNCTIONS, is_ambiguous_status, means_no_error};
 use crate::formats::normalize::functions::IGNORED_PREFIX;
@@ -241,7 +241,7 @@ impl<'a> EventCollector<'a> {
                             function,
                             Some("cas" | "acquire" | "write" | "put" | "delete") | None
                         )
-                        && value != "0"
+                        && (value != "0" || !is_status_code(name))
                         && self.mapping.flag_outcome(value) != Outcome::Ok;
                     value == "null"
                         || is_overruled
@@ -508,4 +508,9 @@ impl<'a> EventCollector<'a> {
         };
         Ok((intern(invoked)?, intern(returned)?))
     }
+}
+
+/// Returns whether 0 in this outcome field means success, as it does not in a flag.
+fn is_status_code(field_name: &str) -> bool {
+    ["code", "status", "outcome"].iter().any(|it| normalize_name(field_name).ends_with(it))
 }

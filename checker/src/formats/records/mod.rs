@@ -227,6 +227,22 @@ impl RecordSample {
         FieldLayout::from_names(&self.records, mapping).unmapped_fields(mapping)
     }
 
+    /// Returns alternative `--fields` items that name an inner field of each unrecognised object,
+    /// which makes its other fields visible too.
+    pub(super) fn ways_to_open_wrappers(&self, mapping: &FieldMapping) -> Vec<Vec<String>> {
+        let names = self.unrecognized_names(mapping);
+        let wrappers = names.iter().filter_map(|name| proposal::opening_items(name, &self.records));
+        let mut ways: Vec<Vec<String>> = vec![Vec::new()];
+        for items in wrappers.take(3) {
+            let extend = |way: Vec<String>| {
+                items.iter().map(move |it| [way.clone(), vec![it.clone()]].concat())
+            };
+            ways = ways.into_iter().flat_map(extend).collect();
+        }
+        ways.retain(|way| !way.is_empty());
+        ways
+    }
+
     /// Makes a 0 in transactions as text an ordinary value, instead of the initial one.
     pub(super) fn keep_zeros(&mut self) {
         if let RecordSyntax::Calls { keeps_zeros } = &mut self.syntax {

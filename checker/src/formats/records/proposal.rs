@@ -426,6 +426,21 @@ impl RoleGuesser<'_> {
     }
 }
 
+/// Returns alternative `--fields` items for one recognised field inside the objects `name`.
+pub(super) fn opening_items(name: &str, sample: &[RawRecord]) -> Option<Vec<String>> {
+    let objects =
+        sample.iter().filter_map(|it| RawRecord::from_json(it.get(name)?.as_bytes(), 0).ok());
+    let inner = objects.flat_map(|it| it.fields);
+    let known = inner.filter_map(|(inner, _)| Some((FieldRole::from_field_name(&inner)?, inner)));
+    let (role, inner) = known.min_by_key(|(role, _)| *role != FieldRole::Value)?;
+    let roles = match role {
+        FieldRole::Value => vec![FieldRole::Argument, FieldRole::Result, role],
+        _ => vec![role],
+    };
+    let inner = inner.trim_start_matches(':');
+    Some(roles.iter().map(|role| format!("{}={name}.{inner}", role.option_name())).collect())
+}
+
 /// Returns whether `function` needs an argument to be checked, as `write` and `cas` do.
 pub(super) fn requires_argument(function: &str) -> bool {
     let meaning = FunctionMeaning::from_name(function);

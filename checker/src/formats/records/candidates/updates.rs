@@ -7,21 +7,49 @@ use super::super::mapping::FieldMapping;
 use super::super::record::unquote;
 use super::super::synonyms::EventPhase;
 use super::CandidateEffect::{Either, Excuses, Reveals};
-use super::{CandidateEffect, FEW_OPERATIONS, FieldValues, RoleCandidate, written_value};
+use super::{
+    CandidateEffect, FEW_OPERATIONS, FieldRole, FieldValues, RoleCandidate, candidate,
+    written_value,
+};
+use crate::formats::text::ImportAmbiguities;
 use crate::history::History;
-use crate::history::operation::{OpFunction, Operation, Outcome};
+use crate::history::operation::{OpFunction, Operation, Outcome, UNSPECIFIED_ERROR};
 use crate::history::values::ValueId;
 use crate::history::vocabulary::FieldMeaning;
-use crate::sorting::LightSort as _;
+use crate::sorting::{LightSort as _, collect_set};
 
 /// The most values that a field with the result of a condition has.
 const RESULTS_MAX: usize = 4;
+
+const CONDITION_RESULT: &str = "the result of an update's condition";
 
 /// Returns whether the store may answer an operation and yet not apply it.
 pub(super) fn is_conditional(history: &History, operation: &Operation) -> bool {
     let details = history.annotations().and_then(|it| it.metadata(operation));
     matches!(history.function(operation), "cas" | "acquire")
         || details.is_some_and(|it| it.requires_presence || it.requires_tag.is_some())
+}
+
+/// Considers the outcome field as the result of conditions, if only conditional updates have it
+/// false without an error, as with etcd's `"succeeded":false`.
+pub(super) fn outcome_as_condition_result(
+    history: &History,
+    file: &ImportAmbiguities,
+) -> Option<RoleCandidate> {
+    file.ambiguous_status.as_ref().filter(|word| *word == "false")?;
+    let field = file.fields_with_role("outcome").next()?;
+    let unknown = history.operations.iter().filter(|it| it.outcome == Outcome::Unknown);
+    let mut unexplained = unknown.filter(|it| {
+        it.complete_line().is_some()
+            && history.error_kind(it).is_none_or(|it| it == UNSPECIFIED_ERROR)
+    });
+    unexplained.clone().next()?;
+    unexplained.all(|it| is_conditional(history, it)).then(|| RoleCandidate {
+        fields: vec![field.to_owned()],
+        role: CONDITION_RESULT,
+        items: vec![format!("applied={field}")],
+        effect: CandidateEffect::Refuses,
+    })
 }
 
 fn is_delete(history: &History, operation: &Operation) -> bool {
@@ -37,7 +65,7 @@ type ValueSet<'h> = FxHashSet<Option<&'h str>>;
 impl<'h> FieldValues<'h> {
     fn candidate_for(&self, meaning: FieldMeaning, effect: CandidateEffect) -> RoleCandidate {
         let role = match meaning {
-            FieldMeaning::Applied | FieldMeaning::Refused => "the result of an update's condition",
+            FieldMeaning::Applied | FieldMeaning::Refused => CONDITION_RESULT,
             FieldMeaning::Lease => "an expiry",
             _ => "a condition",
         };
@@ -103,6 +131,13 @@ impl<'h> FieldValues<'h> {
         let effect = match (varies(&results), successes.is_empty()) {
             _ if names_refusal => Either,
             _ if self.is_metadata() || varies(&writes) => return Vec::new(),
+            // Where all have the same value, only the name tells `conflict` from `swapped`.
+            (false, false)
+                if self.plain_name() == "conflict"
+                    || mapping.flag_outcome(&self.plain_name()) == Outcome::Fail =>
+            {
+                return vec![self.candidate_for(FieldMeaning::Refused, Either)];
+            }
             (false, false) => return Vec::new(),
             (false, true) if is_shared(&writes) || is_shared(&reads) => Excuses,
             (false, true) if n > FEW_OPERATIONS && !results.contains(&None) => Excuses,
@@ -127,6 +162,25 @@ impl<'h> FieldValues<'h> {
             || successes.iter().map(with_success).collect(),
             |it| vec![with_success(it)],
         )
+    }
+
+    /// Considers a field beside the result, in the same response object, as a status in unknown
+    /// words. The word of all reads that returned a value would mean success.
+    pub(super) fn as_response_status(&self, file: &ImportAmbiguities) -> Option<RoleCandidate> {
+        let wrapper = |name: &str| Some(name.rsplit_once('.')?.0.to_owned());
+        let is_in_response =
+            wrapper(file.fields_with_role("result").next()?)? == wrapper(&self.name)?;
+        (is_in_response && file.has_implicit_outcomes && !self.is_metadata()).then_some(())?;
+        let has_value = |it: &Operation| it.observed().is_some_and(|seen| seen != ValueId::NULL);
+        let reads = self.distinct_values(|it| it.f == OpFunction::Read && has_value(it)).0;
+        let [Some(success)] = Vec::from_iter(reads)[..] else { return None };
+        let mut words = self.distinct_values(|it| it.f != OpFunction::Read).0;
+        (words.remove(&Some(success)) && (1..RESULTS_MAX).contains(&words.len())).then_some(())?;
+        let failures = words.into_iter().map(|it| Some(format!("fail={}", unquote(it?))));
+        let mut status = candidate(&[(FieldRole::Outcome, &self.name)], Either);
+        status.items.push(format!("ok={}", unquote(success)));
+        status.items.extend(collect_set(failures.collect::<Option<Vec<_>>>()?));
+        Some(status)
     }
 
     /// Considers a field that only writes have as their expiry or condition.
