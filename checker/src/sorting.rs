@@ -29,6 +29,9 @@ pub trait LightSort<T> {
 
 impl<T> LightSort<T> for [T] {
     fn light_sort_by(&mut self, mut compare: impl FnMut(&T, &T) -> Ordering) {
+        if (1..self.len()).all(|at| compare(&self[at - 1], &self[at]).is_le()) {
+            return;
+        }
         let mut from =
             sorted_indices(self.len(), &mut |one, other| compare(&self[one], &self[other]));
         // Apply the permutation by walking each of its cycles once.

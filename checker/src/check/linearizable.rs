@@ -7,8 +7,9 @@ use super::invariant;
 use crate::finding::{RuleFinding, ViolationClass};
 use crate::formats::json_to_edn_text;
 use crate::history::History;
-use crate::invariants::InvariantRule;
+use crate::invariants::{DURABLE_SET, InvariantRule};
 use crate::linearizability::general::EXTERNAL_ALGORITHM;
+use crate::linearizability::general::invariant::check_rule;
 use crate::linearizability::{
     LinearizabilityWitness, ObjectResult, Options, check_objects, first_object_violation,
     has_multi_key_transactions,
@@ -66,7 +67,13 @@ impl ModelCheckReport {
     /// Selects a model and checks every object of `history` against it.
     pub fn check_history(history: &History, config: &CheckOptions<'_>) -> ModelCheckReport {
         let (model, source) = select_model(history, config.model);
-        let objects = check_objects(history, model, &config.options);
+        let objects = match (model, config.model) {
+            (ModelChoice::TolerantSet, Some(ModelChoice::WeakRegister(_))) => {
+                let results = check_rule(history, &DURABLE_SET, model, &config.options);
+                results.into_iter().map(ObjectResult::Other).collect()
+            }
+            _ => check_objects(history, model, &config.options),
+        };
         ModelCheckReport::from_objects(history, model, source, objects)
     }
 

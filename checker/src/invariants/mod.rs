@@ -54,6 +54,7 @@ pub(crate) use self::log::{SEEK_TO_BEGINNING, count_unpolled_messages, is_log_tr
 use self::object::{ObjectHistory, TimedOperation};
 pub(crate) use self::owned_lock::{has_fencing_tokens, has_stale_fencing_token};
 pub(crate) use self::semaphore::max_permits_held;
+pub(crate) use self::tolerant_set::DURABLE_SET;
 #[doc(hidden)]
 pub(crate) use self::violation::{InvariantViolation, OperationFormatter, WitnessOperation};
 pub(crate) use self::weak_register::sessions::SESSION_VIOLATIONS;

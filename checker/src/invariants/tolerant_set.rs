@@ -24,12 +24,16 @@ use crate::sorting::LightSort as _;
 
 pub(super) static RULE: InvariantRule = InvariantRule {
     functions: &["add", "broadcast", "read"],
-    check: |object, _| check_replicas(object),
+    check: |object, _| check_replicas(object, false),
     is_observation: |act| act.f == "read" && act.is_ok() && act.result_id() != ValueId::NULL,
     valid_message: "contained every acknowledged element at the last read, and no unexpected element",
     vacuous_message: "the set was never read",
     count_duplicates: None,
 };
+
+/// The guarantee `durable`. Where no nodes are named, each session may read from its own replica.
+pub(crate) static DURABLE_SET: InvariantRule =
+    InvariantRule { check: |object, _| check_replicas(object, true), ..RULE };
 
 pub(super) static FULL: InvariantRule = InvariantRule {
     check: |object, _| check_all_set_reads(object),
@@ -44,10 +48,12 @@ fn is_add(op: &TimedOperation<'_>) -> bool {
     ADDS.contains(&op.f)
 }
 
-fn final_reads_of_nodes<'a>(object: &ObjectHistory<'a>) -> FinalReads<TimedOperation<'a>> {
+/// Returns the final reads of the named nodes, or else those of the sessions that name none.
+fn final_reads<'a>(object: &ObjectHistory<'a>, of_nodes: bool) -> FinalReads<TimedOperation<'a>> {
     let reads = object.non_failed_ops().filter(RULE.is_observation);
     let added_ns = object.non_failed_ops().filter(|it| is_add(it) && it.is_ok());
-    let reads = reads.filter(|it| it.operation.node.is_some()).map(|it| (it.operation, it));
+    let reads = reads.filter(|it| it.operation.node.is_some() == of_nodes);
+    let reads = reads.map(|it| (it.operation, it));
     FinalReads::select(object.history, reads, added_ns.map(|it| it.end_ns).max())
 }
 
@@ -69,16 +75,37 @@ fn find_disagreement<'a>(
     disagreement
 }
 
-/// Checks the final reads, with the same verdict in whichever order the nodes were read.
-fn check_replicas(object: &ObjectHistory<'_>) -> InvariantResult {
-    let FinalReads { reads, basis, .. } = final_reads_of_nodes(object);
-    let Some([add, lacking, having]) = find_disagreement(object, &reads) else {
+/// Finds an element that nobody added in the last reads of several replicas. No lag explains it.
+fn find_unexpected_element(object: &ObjectHistory<'_>) -> Option<InvariantViolation> {
+    let finals = [true, false].map(|of_nodes| final_reads(object, of_nodes).reads).concat();
+    finals.get(1)?;
+    object.non_failed_ops().find(|it| is_add(it) && it.is_ok())?;
+    let added =
+        FxHashSet::from_iter(object.non_failed_ops().filter(is_add).map(|it| it.argument()));
+    finals.iter().rev().filter(|_| !added.contains(&ModelValue::Null)).find_map(|read| {
+        let element =
+            read.result().members()?.into_iter().filter(|it| !added.contains(it)).min()?;
+        Some(unexpected_element_violation(object, read, "", &element))
+    })
+}
+
+/// Checks the final reads, with the same verdict in whichever order the nodes were read. If
+/// `compares_sessions`, sessions stand for the nodes of a history that has neither names nor marks.
+fn check_replicas(object: &ObjectHistory<'_>, compares_sessions: bool) -> InvariantResult {
+    if let Some(violation) = find_unexpected_element(object) {
+        return Ok(Some(violation));
+    }
+    let of_nodes = !compares_sessions || !object.history.nodes.is_empty();
+    let FinalReads { reads, basis, .. } = final_reads(object, of_nodes);
+    let is_marked = matches!(basis, FinalReadBasis::Phase | FinalReadBasis::Marks);
+    let disagreement = find_disagreement(object, &reads).filter(|_| of_nodes || !is_marked);
+    let Some([add, lacking, having]) = disagreement else {
         return check_final_set_reads(object);
     };
     let phrases = OperationFormatter::new(object.history, &[lacking.index, having.index]);
     let other = format!("{} returned it", phrases.describe_read(having.index));
     let mut violation = lost_add_violation(object, (&lacking, "which is a final read"), &add, 0);
-    if matches!(basis, FinalReadBasis::Phase | FinalReadBasis::Marks) {
+    if is_marked {
         violation.notes.push(format!("the element is not lost: {other}"));
         return Ok(Some(InvariantViolation { summary: "did not converge", ..violation }));
     }
@@ -203,7 +230,13 @@ fn check_final_read(
     let lost: Vec<TimedOperation<'_>> =
         adds().filter(|add| is_acknowledged(add) && !members.contains(&add.argument())).collect();
     let may_be_stale = !lost.is_empty() && object.precedes_unfinished_final_reads(read.index);
-    let first_lost = lost.iter().min_by_key(|add| (add.end_ns, add.index));
+    // The best example is an element that no other replica has either.
+    let others = [true, false].into_iter().filter(|_| lost.len() > 1);
+    let others =
+        others.flat_map(|it| final_reads(object, it).reads).filter(|it| it.index != read.index);
+    let kept = FxHashSet::from_iter(others.filter_map(|it| it.result().members()).flatten());
+    let first_lost =
+        lost.iter().min_by_key(|add| (kept.contains(&add.argument()), add.end_ns, add.index));
     if let Some(first) = first_lost.filter(|_| !may_be_stale) {
         return Ok(Some(lost_add_violation(object, (&read, why_final), first, lost.len() - 1)));
     }

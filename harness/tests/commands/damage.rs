@@ -124,3 +124,29 @@ fn a_plain_check_of_transactions_counts_their_lost_appends() {
     let output = squall.run(&["check", "h.jsonl", "--level", "strong-ser"]);
     assert!(output.stdout.contains("1 of 3 acknowledged writes was lost"), "{}", output.text());
 }
+
+#[test]
+fn a_durable_set_has_one_verdict_in_whichever_order_it_is_read() {
+    let squall = Squall::new();
+    for (reads, expected, text) in [
+        (["[1,2]", "[1,2]"], 0, ""),
+        (["[1,2]", "[1]"], 2, "disagree"),
+        (["[2]", "[1]"], 2, "disagree"),
+        (["[]", "[1]"], 1, "1 of 2 acknowledged writes was lost"),
+        (["[1,2,9]", "[1,2]"], 1, "returned 9"),
+    ] {
+        for (first, has_nodes) in [(0, false), (1, false), (0, true), (1, true)] {
+            let calls =
+                [("add", "1"), ("add", "2"), ("read", reads[first]), ("read", reads[1 - first])];
+            let lines = (1..).zip(calls).map(|(n, (f, value))| {
+                let node = if has_nodes { format!(r#","node":"n{n}""#) } else { String::new() };
+                format!("{{\"start\":{n}0,\"end\":{n}5,\"process\":{n},\"f\":\"{f}\",\"value\":{value}{node}}}\n")
+            });
+            fs::write(squall.dir().join("h.jsonl"), String::from_iter(lines)).unwrap();
+            let output = squall.run(&["check", "h.jsonl", "--promises", "durable"]);
+            let printed = Vec::from_iter(output.stdout.split_whitespace()).join(" ");
+            assert!(printed.contains(text), "{calls:?}: {printed}");
+            assert_eq!(exit_code(&output), expected, "{calls:?}: {}", output.text());
+        }
+    }
+}

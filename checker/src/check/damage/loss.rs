@@ -81,6 +81,7 @@ impl<'o, 'a> FinalState<'o, 'a> {
         if object.is_collection
             && is_relied_on
             && history.nodes.is_empty()
+            && !objects.compares_sessions
             && finals.basis == FinalReadBasis::Position
         {
             finals.reads.drain(..finals.reads.len().saturating_sub(1));

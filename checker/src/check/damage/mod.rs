@@ -192,11 +192,11 @@ impl<'a> Damage<'a> {
         }
         damage.may_hide_losses |=
             damage.is_cut_short || damage.n_lacking > damage.lost().count() as u64;
-        sort_by_time(&mut damage.unwritten, |it| it.invoked_ns);
-        sort_by_time(&mut damage.vanished, |it| it.write.invoked_ns);
-        sort_by_time(&mut damage.stale, |it| it.read.invoked_ns);
-        sort_by_time(&mut damage.lost_updates, |it| it.read.invoked_ns);
-        sort_by_time(&mut damage.survivors, |it| it.invoked_ns);
+        damage.unwritten.light_sort_by_key(|it| it.invoked_ns);
+        damage.vanished.light_sort_by_key(|it| it.write.invoked_ns);
+        damage.stale.light_sort_by_key(|it| it.read.invoked_ns);
+        damage.lost_updates.light_sort_by_key(|it| it.read.invoked_ns);
+        damage.survivors.light_sort_by_key(|it| it.invoked_ns);
         damage
     }
 
@@ -262,12 +262,6 @@ fn written_value(write: &ObjectAccess<'_>) -> ValueId {
     match write.effect {
         Effect::Add(element) => element,
         _ => write.wrote().unwrap_or(ValueId::NULL),
-    }
-}
-
-fn sort_by_time<T>(items: &mut [T], time_ns: fn(&T) -> u64) {
-    if !items.is_sorted_by_key(time_ns) {
-        items.light_sort_by_key(time_ns);
     }
 }
 

@@ -89,6 +89,8 @@ pub(super) struct DataObjects<'a> {
     pub(super) has_others: bool,
     /// Whether all successful reads follow all other operations, as in Jepsen's `set` workload.
     pub(super) reads_come_last: bool,
+    /// Whether sets are checked as `durable`, which takes the last read of each session.
+    pub(super) compares_sessions: bool,
     /// The history's tables, with the keys and values inside transactions.
     keys: Cow<'a, NameTable>,
     values: Cow<'a, ValueTable>,
@@ -103,6 +105,9 @@ impl<'a> DataObjects<'a> {
             history.operations.iter().skip_while(|it| !is_read(it) || it.outcome != Outcome::Ok);
         let mut objects = DataObjects {
             reads_come_last: rest.all(|it| is_read(&it)),
+            compares_sessions: workloads
+                .iter()
+                .any(|it| matches!(it.options.model, Some(ModelChoice::WeakRegister(_)))),
             history,
             all: Vec::new(),
             has_others: false,

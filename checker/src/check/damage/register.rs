@@ -192,9 +192,7 @@ impl<'a> Damage<'a> {
             }
         }
         let mut by_end: Vec<usize> = (0..writes.len()).collect();
-        if !writes.is_sorted_by_key(|it| it.0.end_ns) {
-            by_end.light_sort_by_key(|at| writes[*at].0.end_ns);
-        }
+        by_end.light_sort_by_key(|at| writes[*at].0.end_ns);
         let mut by_end = by_end.into_iter().peekable();
         // The negated times at which the writes that are acknowledged so far were last seen.
         let mut sightings = MinTree::new(writes.iter().map(|_| i64::MAX));

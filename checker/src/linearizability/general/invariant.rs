@@ -24,6 +24,16 @@ pub fn check(history: &History, choice: ModelChoice, options: &Options<'_>) -> V
         return check_model(history, ModelChoice::Counter, options);
     }
     let Some(rule) = InvariantRule::for_model(choice) else { return Vec::new() };
+    check_rule(history, rule, choice, options)
+}
+
+/// Like [`check`], with a `rule` whose violations are also those of the model's own invariant.
+pub(crate) fn check_rule(
+    history: &History,
+    rule: &InvariantRule,
+    choice: ModelChoice,
+    options: &Options<'_>,
+) -> Vec<ModelResult> {
     let by_key = OperationsByKey::new(history);
     let keys: Vec<Option<KeyId>> = by_key.keys().collect();
     // An unsupported operation without a key may have changed any object.
