@@ -84,7 +84,7 @@ pub(super) fn describe_last_fault(timeline: &Timeline, node: Option<&str>, well_
     };
     let (place, began) = (
         String::from_iter(node.map(|it| format!(" on {it}"))),
-        fault.began_ns().unwrap_or_default(),
+        fault.applied_ns.or(fault.began_ns()).unwrap_or_default(),
     );
     format!("the last fault{place} was fault {} (`{}`) at {}", fault.id, fault.kind, seconds(began))
 }

@@ -470,11 +470,20 @@ fn key_version_of_dependency(
             Some(DependencyKeyVersion { key: read.key, version: read.version })
         }
         DependencyKind::WriteWrite | DependencyKind::InferredWriteWrite => {
-            let versions = facts.versions_of(from);
-            let key = versions
-                .map(|version| facts.versions[version as usize].key)
-                .find(|&key| facts.version_of(to, key).is_some())?;
-            Some(DependencyKeyVersion { key, version: facts.version_of(from, key)? })
+            let shared = facts.versions_of(from).filter_map(|version| {
+                let key = facts.versions[version as usize].key;
+                Some((key, facts.version_of(from, key)?, facts.version_of(to, key)?))
+            });
+            // Of several shared keys, others may show the opposite order.
+            let rank = |version: u32| facts.versions[version as usize].rank;
+            let has_read =
+                |txn, version| facts.reads_of(txn).iter().any(|it| it.version == version);
+            let shows_order = |older, newer| match kind {
+                DependencyKind::WriteWrite => rank(older) < rank(newer) || has_read(to, older),
+                _ => (0..facts.history.len() as u32).any(|txn| has_read(txn, newer)),
+            };
+            let (key, version, _) = shared.min_by_key(|it| !shows_order(it.1, it.2))?;
+            Some(DependencyKeyVersion { key, version })
         }
         DependencyKind::SnapshotToCommit | DependencyKind::Session | DependencyKind::RealTime => {
             None

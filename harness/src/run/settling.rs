@@ -26,7 +26,7 @@ const ROUNDS_OF_CURRENT_KEYS: u32 = 4;
 
 impl ClientPool {
     /// Reads the keys that have not settled at every node, until all have. The last round begins
-    /// `bound` after the first has ended, which is the checker's proof that waiting does not help.
+    /// `bound` after the first ones have ended, which is the checker's proof that waiting does not help.
     pub(super) async fn settle_keys(
         &self,
         (system, live_nodes): (&Arc<dyn System>, Vec<Member>),
@@ -60,7 +60,8 @@ impl ClientPool {
             if is_last {
                 break;
             }
-            deadline.get_or_insert_with(|| Instant::now() + bound);
+            // The first rounds may read a key on a node for the first time.
+            deadline = deadline.filter(|_| !with_current).or(Some(Instant::now() + bound));
         }
         Ok(())
     }
@@ -85,4 +86,13 @@ fn read_unsettled_keys(
     }
     let history = History::read(File::open(history_path).context(WHY)?).context(WHY)?;
     Ok(unsettled_keys(&history, with_current).into_iter().map(Arc::from).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_history_that_cannot_be_read_does_not_count_as_settled() {
+        let dir = tempfile::tempdir().unwrap();
+        assert!(super::read_unsettled_keys(&dir.path().join("history.jsonl"), true).is_err());
+    }
 }

@@ -43,7 +43,7 @@ pub(super) fn find_divergence(history: &History, keys: &[KeyReadings<'_>]) -> Op
     let n_alike = |value: &str| steady.iter().filter(|it| it.1[0].value == value).count();
     tails.sort_by_key(|(_, tail)| (n_alike(&tail[0].value), tail[0].operation.invoked_ns));
     let (stuck, other) = (tails[0], *tails.iter().find(|it| it.1[0].value != tails[0].1[0].value)?);
-    let ends = [stuck.1.first(), stuck.1.last(), other.1.first(), other.1.last()];
+    let ends = [stuck.1.last(), other.1.last(), stuck.1.first(), other.1.first()];
     Some(Divergence {
         key: key.name.clone(),
         nodes: [stuck.0, other.0].map(|it| printable(it, VALUE_CHARS_MAX)),

@@ -121,7 +121,7 @@ pub fn may_have_unsettled_keys(header: &HistoryHeader, with_current: bool) -> bo
 
 /// Returns the keys whose final reads should be repeated, because some node's last one misses a write
 /// or breaks the promise to converge. `with_current` adds those whose reads must be up to date, and
-/// which are invalid already.
+/// which are invalid already, and those that must converge but were not read on every node.
 pub fn unsettled_keys(history: &History, with_current: bool) -> BTreeSet<String> {
     let mut unsettled = BTreeSet::new();
     for (_, own, duty) in audited_workloads(history, None, with_current) {
@@ -140,9 +140,11 @@ pub fn unsettled_keys(history: &History, with_current: bool) -> BTreeSet<String>
         };
         let (audit, must_converge) =
             (WorkloadAudit::new(&own), flag(history, REPLICAS_CONVERGE) == Some(true));
+        let n_nodes = BTreeSet::from_iter(audit.keys.iter().flat_map(|it| it.by_node.keys())).len();
         for key in &audit.keys {
+            let may_differ = key.is_disputed() || with_current && key.by_node.len() < n_nodes;
             let misses = |last: &Reading<'_>| audit.misses_something(&key.name, last);
-            if must_show_writes && key.last().any(misses) || must_converge && key.is_disputed() {
+            if must_show_writes && key.last().any(misses) || must_converge && may_differ {
                 // A read of a bank has no key.
                 let accounts = audit.ledger.iter().flat_map(TransferLedger::accounts);
                 unsettled.extend(accounts.map(str::to_owned).chain([key.name.clone()]));
@@ -200,6 +202,13 @@ pub(super) fn audit_final_state(
                         format!("{workload}{}; this is no violation, as {why}", it.message)
                     }),
                 );
+            } else {
+                // The levels hold only because they let a read miss a commit for any time.
+                checked.findings.retain(|it| {
+                    it.rule != "isolation"
+                        || it.verdict != Verdict::Valid
+                        || !it.message.starts_with(&workload)
+                });
             }
             let waited = bound_ns.map(seconds).unwrap_or_default();
             checked.findings.extend(proved.into_iter().map(|it| {

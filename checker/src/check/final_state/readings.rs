@@ -27,8 +27,8 @@ impl Reading<'_> {
             "{} returned {} at {} (line {})",
             printable(history.node(self.operation).unwrap_or("the store"), VALUE_CHARS_MAX),
             printable(&self.value, VALUE_CHARS_MAX),
-            seconds(self.operation.invoked_ns),
-            self.operation.invoke_line()
+            seconds(self.operation.returned_ns),
+            self.operation.complete_line().unwrap_or_default()
         )
     }
 }

@@ -218,3 +218,37 @@ fn a_total_that_no_read_saw_change_is_not_trusted() {
     assert_eq!(findings(&[read(1, 100), transfer.clone(), read(51, 56)]), [Verdict::Invalid]);
     assert_eq!(findings(&[read(1, 56), transfer, read(51, 56)]), [Verdict::Valid]);
 }
+
+#[test]
+fn replicas_that_must_converge_are_compared_on_every_key() {
+    let rows = [
+        txn(1, "n1", json!([["append", "x", 1], ["append", "y", 2]]), "ok"),
+        txn(51, "n1", json!([["r", "x", [1]], ["r", "y", [2]]]), "ok"),
+        txn(51, "n2", json!([["r", "x", [1]]]), "ok"),
+    ];
+    for (converges, expected) in [(true, "y"), (false, "")] {
+        let history = run(json!({"promises": "si", "replicas_converge": converges}), &rows);
+        assert_eq!(String::from_iter(unsettled_keys(&history, true)), expected);
+    }
+}
+
+#[test]
+fn a_store_that_lost_a_commit_is_not_called_serializable() {
+    let writes = [txn(1, "n1", json!([["append", "x", 1]]), "ok")];
+    let result = check(json!({"promises": "si"}), &endings(&writes, Default::default(), 72));
+    assert_eq!(violated(&result), ["durability"]);
+    assert!(!format!("{:?}", result.findings).contains("serializable"), "{:?}", result.findings);
+}
+
+#[test]
+fn each_edge_of_a_write_cycle_names_the_key_that_shows_it() {
+    let write = |n| txn(n, "n1", json!([["append", "x", n], ["append", "y", n]]), "ok");
+    for y in [json!([2, 1]), json!([2])] {
+        let read = txn(3, "n1", json!([["r", "x", [1, 2]], ["r", "y", y]]), "ok");
+        let text =
+            format!("{:?}", check(json!({"promises": "si"}), &[write(1), write(2), read]).findings);
+        for edge in ["wrote x, and reads show that T1's", "wrote y, and reads show that T2's"] {
+            assert!(text.contains(edge), "{text}");
+        }
+    }
+}
