@@ -97,7 +97,7 @@ pub(super) fn find_symptoms(
     let (mut distinct, mut explained): (Vec<(AnomalyShape, &DamageWindow)>, _) =
         (Vec::new(), Vec::new());
     for (shape, window) in all {
-        match distinct.iter().find(|(other, it)| *other != shape && it.shares_cause_with(window)) {
+        match distinct.iter().find(|(other, it)| *other != shape && it.explains(window)) {
             Some((root, _)) => explained.push((shape, *root)),
             None => distinct.push((shape, window)),
         }

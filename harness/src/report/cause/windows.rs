@@ -48,6 +48,9 @@ pub(in crate::report) struct DamageWindow {
     /// When the writes that were missed had been invoked.
     #[serde(skip)]
     written_ns: std::ops::RangeInclusive<u64>,
+    /// When the last write that a read missed, and a later read returned, had been invoked.
+    #[serde(skip)]
+    last_kept_ns: u64,
     #[serde(skip)]
     pub(super) when: String,
     #[serde(skip)]
@@ -218,7 +221,11 @@ impl<'a> WindowFinder<'a> {
     fn loss_site(&self, misses: &[MissedWrite<'_>]) -> ViolationSite<'a> {
         let site = site_of_misses(self.history, misses, true);
         let lost = misses.iter().filter(|it| it.outcome == MissOutcome::Lost);
-        let known_ns = lost.map(|it| returned_ns(it.read).max(self.overdue_ns(it))).min();
+        let (calm, later): (Vec<u64>, Vec<u64>) = lost
+            .map(|it| returned_ns(it.read).max(self.overdue_ns(it)))
+            .partition(|ns| self.faults.begun_by(*ns).next().is_none());
+        // A few stale reads before the first fault do not date the loss of all other writes.
+        let known_ns = if later.len() > 2 * calm.len() { later } else { calm }.into_iter().min();
         ViolationSite { found_ns: site.found_ns.max(known_ns.unwrap_or(0)), ..site }
     }
 
@@ -443,6 +450,7 @@ impl<'a> WindowFinder<'a> {
         let is_timed =
             |it: &&MissedWrite<'_>| self.history.format_time(it.read.invoked_ns, 0).ends_with(" s");
         let oldest = counted().filter(|_| !is_loss).max_by_key(|it| age_ns(it));
+        let kept = counted().filter(|it| it.outcome == MissOutcome::Kept);
         Some(DamageWindow {
             when,
             max_age_ns: oldest.filter(is_timed).map(age_ns).filter(|ns| *ns > 0),
@@ -454,6 +462,7 @@ impl<'a> WindowFinder<'a> {
             nodes: nodes.into_iter().map(str::to_owned).collect(),
             cause,
             found_ns,
+            last_kept_ns: kept.map(|it| it.write.invoked_ns).max().unwrap_or(0),
             written_ns: misses.first()?.write.invoked_ns..=misses.last()?.write.invoked_ns,
         })
     }
@@ -470,8 +479,12 @@ impl DamageWindow {
             .contains(&returned_ns(operation))
     }
 
-    /// Returns whether both windows have the same likely fault.
-    pub(super) fn shares_cause_with(&self, other: &DamageWindow) -> bool {
-        self.cause.likely_fault.is_some() && self.cause.likely_fault == other.cause.likely_fault
+    /// Returns whether `other` may be a side effect of this damage: it has the same likely fault, and
+    /// no stale read of a write from well after that fault's heal.
+    pub(super) fn explains(&self, other: &DamageWindow) -> bool {
+        let fault = self.cause.likely_fault.as_ref();
+        let written_ns = other.last_kept_ns.saturating_sub(AFTERMATH_NS);
+        fault == other.cause.likely_fault.as_ref()
+            && fault.is_some_and(|it| it.to_ns.is_none_or(|ns| written_ns <= ns))
     }
 }

@@ -134,3 +134,25 @@ fn a_figure_that_the_budget_cut_short_says_so() {
     assert!(report(false).contains("\n  2 of 4 reads were stale"), "{}", report(false));
     assert!(report(true).contains("at least 1 of 4 reads was stale"), "{}", report(true));
 }
+
+#[test]
+fn a_loss_does_not_explain_stale_reads_of_writes_from_after_the_recovery() {
+    let rows = format!(
+        "n1 write 1; n1 read 1; +kill n1; -kill n1; n1 read null; {} n1 write 2 ok j; n1 read null ok j; \
+         n1 read 2 ok j; final; n1 read null; n1 read null; n1 read null; end",
+        idle(5)
+    );
+    let expected =
+        ["lost write; needs a crash or no fault", "stale read; needs a crash or no fault"];
+    assert_eq!(super::symptoms(&history("register", &rows)), expected);
+}
+
+#[test]
+fn one_stale_read_before_a_crash_does_not_date_the_writes_that_the_crash_lost() {
+    let rows = "n1 write 1; n1 write 2; n1 write 3; n1 write 4; n1 read 3; +kill n1; -kill n1; final; \
+        n1 read null; end";
+    assert_eq!(
+        super::symptoms(&history("register", rows)),
+        ["lost write; needs a crash or no fault"]
+    );
+}
