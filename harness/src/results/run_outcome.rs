@@ -126,3 +126,27 @@ pub(crate) fn is_about_space(error: &str) -> bool {
     error.contains(DISK_FULL)
         || error.contains(&io::Error::from_raw_os_error(libc::ENOSPC).to_string())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_crash_or_else_the_earliest_trace_violation_is_the_root_cause() {
+        let describe = |rules: &[&str]| {
+            let mut violations = Vec::from_iter(rules.iter().map(|&rule| RunViolation {
+                key: FailureKey { rule: rule.into(), ..FailureKey::default() },
+                message: rule.into(),
+                is_reported: rule == rules[0],
+                ..RunViolation::default()
+            }));
+            put_root_cause_first(&mut violations, |rule| {
+                Some(if rule == "trace T6" { 4 } else { 9 })
+            });
+            RunOutcome { violations, ..RunOutcome::default() }.describe()
+        };
+        assert_eq!(describe(&["isolation", "trace T4", "trace T6"]), "trace T6; isolation");
+        assert_eq!(describe(&["isolation", "trace T6", "crash"]), "crash; isolation");
+        assert_eq!(describe(&["isolation", "log"]), "isolation");
+    }
+}

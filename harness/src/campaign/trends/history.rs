@@ -314,10 +314,7 @@ impl FailureTrend {
 
     fn run_counts_of_affected_system(&self, campaign: &CampaignDigest) -> SystemRunCounts {
         let mut counts = campaign.tested.get(&self.system()).cloned().unwrap_or_default();
-        let lacks_it = |keys: &&Vec<FailureKey>| {
-            keys.iter()
-                .all(|it| !it.is_of_rule(&self.id) || it.kind.is_some() && !it.is_same(&self.id))
-        };
+        let lacks_it = |keys: &&Vec<FailureKey>| keys.iter().all(|it| !it.is_same(&self.id));
         counts.valid += counts.invalid.iter().filter(lacks_it).count() as u32;
         counts
     }

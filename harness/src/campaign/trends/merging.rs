@@ -265,3 +265,17 @@ fn a_merged_campaign_holds_the_corpus_plan_that_its_command_names() {
     let seen = crate::campaign::fuzz::report::describe_reproduction_rate(failure);
     assert!(seen.starts_with("seen in 1 rerun or replay"), "{seen}");
 }
+
+#[test]
+fn runs_with_only_another_failure_lower_the_rate_of_a_failure() {
+    let (root, names) = (scratch_dir(), ["store: log: frequent", "store: log: rare"]);
+    let runs = Vec::from_iter((0..12).map(|number| {
+        let ending = crate::results::run_outcome::RunEnding::Complete;
+        RunRecord { ending, ..sample_run(number, "store, build 1", &[RACE]) }
+            .with_violations(&names[..if number < 3 { 2 } else { 1 }])
+    }));
+    write_night(&root.path().join("night-1"), 1, 2, &runs, None);
+    let failures = trends(root.path()).failures;
+    let rate = |name| failures.iter().find(|it| it.id.to_string() == name).unwrap().rate;
+    assert_eq!(names.map(rate), [(12, 12), (3, 12)]);
+}

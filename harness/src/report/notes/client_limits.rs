@@ -88,3 +88,20 @@ fn timeout_hint(history: &History, timeline: &Timeline) -> Option<String> {
         )
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_write_that_affected_other_rows_gets_a_warning() {
+        for (kind, expected) in [(UNKNOWN_ROWS, true), ("conflict", false)] {
+            let text = format!(
+                r#"{{"time":5,"type":"invoke","process":3,"f":"write","value":1}}
+{{"time":6,"type":"fail","process":3,"f":"write","value":1,"error":{{"kind":"{kind}"}}}}"#
+            );
+            let history = History::read(text.as_bytes()).unwrap();
+            assert_eq!(describe_unknown_rows(&history).is_some(), expected);
+        }
+    }
+}

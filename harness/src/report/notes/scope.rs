@@ -120,3 +120,23 @@ impl Report {
         self.judgement.notes.iter().filter(move |note| !is_replaced(note))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn listings_are_untested_only_if_none_was_served() {
+        for (outcome, expected) in [("ok", false), ("fail", true)] {
+            let text = format!(
+                r#"{{"time":5,"type":"invoke","process":3,"f":"read","key":"a"}}
+{{"time":6,"type":"{outcome}","process":3,"f":"read","key":"a","value":null}}
+{{"time":7,"type":"info","process":"harness","f":"listing","value":{{"reads":[[3,5]]}}}}"#
+            );
+            assert_eq!(
+                have_all_listings_failed(&History::read(text.as_bytes()).unwrap()),
+                expected
+            );
+        }
+    }
+}

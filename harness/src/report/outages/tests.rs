@@ -9,7 +9,11 @@ use super::*;
 type OutageTestOperation = (&'static str, &'static str, u64, u64);
 
 fn find_outages(rows: &[OutageTestOperation]) -> Outages {
-    let mut lines = Vec::new();
+    find_outages_after(None, rows)
+}
+
+fn find_outages_after(header: Option<serde_json::Value>, rows: &[OutageTestOperation]) -> Outages {
+    let mut lines = Vec::from_iter(header.map(|it| (0, it)));
     for (index, &(f, outcome, from_ms, to_ms)) in rows.iter().enumerate() {
         // Process 0 acquires the lock, so it must also be the process that releases it.
         let process = if f == "release" { 0 } else { index };
@@ -95,4 +99,14 @@ fn an_outage_without_an_end_lasts_until_the_last_attempt() {
         find_outages(&rows).report_lines()[0],
         "longest outage: writes 100 ms from 0.0 s to the end"
     );
+}
+
+#[test]
+fn a_lock_that_is_never_released_hides_no_outage_after_its_lease() {
+    let rows =
+        [("acquire", "ok", 0, 1), ("acquire", "refused", 100, 101), ("acquire", "ok", 900, 901)];
+    for (lease_ms, expected) in [(500, 0), (50, 801)] {
+        let header = json!({"squall_history": 1, "lease_ms": lease_ms});
+        assert_eq!(find_outages_after(Some(header), &rows).writes.unwrap().longest_ms, expected);
+    }
 }

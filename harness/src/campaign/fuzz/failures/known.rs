@@ -527,6 +527,23 @@ mod tests {
     }
 
     #[test]
+    fn a_rerun_with_another_failure_passes_only_if_it_decided_every_rule() {
+        use crate::results::run_outcome::RunEnding::{Complete, Incomplete};
+        for (ending, n_clean) in [(Complete, 1), (Incomplete, 0)] {
+            let rerun = RunRecord {
+                why: RunPurpose::Corpus,
+                words: vec![format!("--plan=failed-{}-0.json", coverage::short_hash(NAME))],
+                ending,
+                ..sample_record(0, Verdict::Invalid).with_violations(&["raft: crash: SIGABRT"])
+            };
+            let known = KnownFailure::new(&NAME.into(), "");
+            let (known, why) = known.add_passing_reruns([&rerun].into_iter());
+            assert_eq!(known.clean, n_clean);
+            assert_eq!(why.is_some_and(|it| it.contains("may have hidden it")), n_clean == 0);
+        }
+    }
+
+    #[test]
     fn a_reworded_failure_owns_the_plans_that_were_stored_under_either_name() {
         let old = "store: crash: node n# ended by itself at # s: signal # (SIGABRT)";
         let new = "store: crash: SIGABRT";
