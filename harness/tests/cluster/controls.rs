@@ -15,7 +15,7 @@ use std::sync::Mutex;
 use crate::common::{CapturedOutput, Squall, exit_code, is_long, require_python};
 
 /// How many controls run at once. Many spend most of their time waiting for the recovery bound.
-const JOBS: usize = 2;
+const JOBS: usize = 3;
 
 /// Runs the store with these `switches`, and with `fields` in its cluster file.
 fn run_control(squall: &Squall, switches: &str, fields: &str, options: &str) -> CapturedOutput {

@@ -47,6 +47,7 @@ RECORD_BYTES = 2048
 FILE_BYTES = 32 << 20
 # Flaws spare the first writes, which Squall uses to try the client.
 HEALTHY_WRITES = 30
+LEASE_S = 2
 switches = set(sys.argv[4:])
 
 
@@ -179,7 +180,7 @@ def execute(data, request):
     if f == "write" and "timestamps" in switches:
         is_latest = request["time"] > data.get("time " + key, 0)
         return {"ok": True}, {key: value, "time " + key: request["time"]} if is_latest else {}
-    if f in ("write", "release"):
+    if f == "write":
         return {"ok": True}, {key: value}
     if f == "add" and kind == "counter":
         return {"ok": True}, {key: (old or 0) + value}
@@ -192,7 +193,12 @@ def execute(data, request):
     if f == "drain":
         return {"ok": old or []}, {key: []}
     if f == "acquire":
-        return ({"failed": "held"}, {}) if old else ({"ok": True}, {key: True})
+        if old and old[1] > time.time():
+            return {"failed": "held"}, {}
+        return {"ok": True}, {key: [request["holder"], time.time() + LEASE_S]}
+    if f == "release":
+        is_own = old and old[0] == request["holder"]
+        return ({"ok": True}, {key: None}) if is_own else ({"failed": "expired"}, {})
     return {"failed": "not implemented"}, {}
 
 
@@ -310,8 +316,10 @@ class Handler(socketserver.StreamRequestHandler):
 
 
 if sys.argv[1] == "client":
+    holder = None
     for line in sys.stdin:
         request = json.loads(line)
+        request["holder"] = holder = os.urandom(8).hex() if request["f"] == "acquire" else holder
         print(json.dumps(call(request["node"], request, request["timeout"])), flush=True)
 else:
     node = Node(sys.argv[2], sys.argv[3].split(","))

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::{expect, run_control, try_all};
-use crate::common::{Squall, disks_or_skip};
+use crate::common::{Squall, disks_or_skip, sandbox_or_skip};
 
 /// A fault, the switches of a store that survives it, and a flaw that only the fault exposes.
 const FLAWS: [(&str, &str, &str); 9] = [
@@ -20,11 +20,20 @@ const FLAWS: [(&str, &str, &str); 9] = [
 
 const WAYS_TO_WRITE: [&str; 6] = ["append", "overwrite", "rename", "files", "mmap", "sqlite"];
 
+/// A fault, the options that it needs, and what `observing_node.py` then notices.
+const NOTICED: [(&str, &str, &str); 6] = [
+    ("stutter", "", "repeated stops"),
+    ("swizzle", "", "lost packets"),
+    ("slow-receiver", "", "late packets"),
+    ("region-slow", "--topology 3x1x1", "late packets"),
+    ("read-only", "", "Read-only file system"),
+    ("disk-rate", "", "slow writes"),
+];
+
 /// The other faults, each with a test in which a program or the store sees the effect.
-const OBSERVED: [(&str, &str); 38] = [
-    ("transfer", "a_strict_quorum_is_valid_under_every_fault_and_when_rechecked"),
+const OBSERVED: [(&str, &str); 32] = [
+    ("transfer", "the_nodes_own_traces_show_a_transfer"),
     ("membership", "a_removed_member_exits_and_rejoins_as_a_new_member"),
-    ("stutter", "a_paused_node_does_nothing_until_it_is_continued"),
     ("cpu", "redis_is_throttled_to_its_cpu_quota_until_the_heal"),
     ("memory", "redis_is_oom_killed_above_its_memory_limit_but_not_after_the_heal"),
     ("fd", "a_redis_without_descriptors_takes_no_connection_until_it_has_some_again"),
@@ -41,19 +50,14 @@ const OBSERVED: [(&str, &str); 38] = [
     ("rate", "iperf3_measures_the_configured_rate_limit"),
     ("reset", "redis_and_redis_cli_see_connection_resets_and_can_reconnect"),
     ("mtu", "a_black_hole_swallows_large_pings_in_silence"),
-    ("slow-receiver", "blocked_connections_are_confirmed_and_healed"),
     ("flapping", "a_flapping_link_alternately_drops_and_delivers"),
-    ("swizzle", "a_cut_in_either_direction_loses_every_reply"),
     ("client-cut", "clients_are_cut_from_a_node_that_the_others_reach"),
     ("disk-full", "a_full_disk_accepts_writes_again_after_a_file_is_removed"),
-    ("read-only", "full_read_only_and_throttled_disks_are_confirmed_and_survived"),
-    ("disk-rate", "full_read_only_and_throttled_disks_are_confirmed_and_survived"),
     ("bit-rot", "a_log_with_bit_rot_is_rejected_and_never_served"),
     ("misdirected-write", "a_log_with_misdirected_writes_is_rejected"),
     ("shrink", "a_cluster_shrinks_to_one_member_and_grows_back"),
     ("rack-down", "a_lost_rack_or_spine_cuts_exactly_its_links_until_the_heal"),
     ("spine-cut", "a_lost_rack_or_spine_cuts_exactly_its_links_until_the_heal"),
-    ("region-slow", "a_healed_slow_region_keeps_the_configured_latency_between_zones"),
     ("lb-flush", "a_flush_resets_established_connections_and_admits_new_ones"),
     ("lb-ports", "port_exhaustion_blocks_only_new_connections_until_the_heal"),
     ("grow", "a_cluster_grows_by_spare_nodes_and_shrinks_back"),
@@ -81,7 +85,11 @@ fn every_fault_kind_has_a_control() {
     for fault in squall_nemeses::FAULTS {
         let cited = OBSERVED.iter().find(|it| it.0 == fault.name);
         let is_cited = cited.is_some_and(|it| tests.contains(&format!("fn {}(", it.1)));
-        assert!(is_cited || FLAWS.iter().any(|it| it.0 == fault.name), "{}", fault.name);
+        assert!(
+            is_cited || FLAWS.iter().chain(&NOTICED).any(|it| it.0 == fault.name),
+            "{}",
+            fault.name
+        );
     }
 }
 
@@ -119,4 +127,45 @@ fn a_power_failure_loses_what_was_not_synced_however_it_was_written() {
         [(format!("{way} no-sync"), 1), (way.to_owned(), 0)]
             .map(|(switches, code)| (switches, "power", format!("--disk-rules {rules}"), code))
     }));
+}
+
+#[test]
+#[ignore = "nightly: runs 7 clusters"]
+fn a_node_notices_each_fault_by_itself() {
+    if disks_or_skip().is_none() {
+        return;
+    }
+    let rows = NOTICED.into_iter().chain([("none", "", "")]);
+    try_all(
+        rows.map(|it| (format!("notices {}", it.0), it)).collect(),
+        |(fault, options, seen)| {
+            let squall = Squall::new();
+            let file = format!(
+                "port = 7000\nrun = 'exec python3 -S $FILES/node.py $IP $OTHER_PEERS'\n\
+             driver.finally = 'true'\nlog.never = ['noticed {seen}']"
+            );
+            for (name, text) in
+                [("node.py", include_str!("../../data/observing_node.py")), ("squall.toml", &file)]
+            {
+                std::fs::write(squall.dir().join(name), text).expect("a test file");
+            }
+            let args = format!("run --seed {} --faults {fault} {options}", rand::random::<u32>());
+            let output = squall.run(&Vec::from_iter(args.split_whitespace()));
+            expect(&output, i32::from(fault != "none"), seen)
+        },
+    );
+}
+
+#[test]
+#[ignore = "nightly: runs a real cluster"]
+fn the_nodes_own_traces_show_a_transfer() {
+    let Some(squall) = sandbox_or_skip() else { return };
+    expect(&squall.run(&["run", "raft", "--faults", "transfer"]), 0, "").unwrap();
+    let nodes = std::fs::read_dir(squall.latest().join("nodes")).unwrap().flatten();
+    let traces = nodes.map(|it| std::fs::read_to_string(it.path().join("trace.jsonl")).unwrap());
+    let n_terms: usize =
+        traces.map(|it| it.matches(r#""kind":"role","role":"leader""#).count()).sum();
+    let history = std::fs::read_to_string(squall.latest().join("history.jsonl")).unwrap();
+    let n_transfers = history.matches(r#""stage":"probed""#).count();
+    assert!((2..n_terms).contains(&n_transfers), "{n_transfers} transfers, {n_terms} terms");
 }

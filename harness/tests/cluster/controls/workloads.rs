@@ -145,10 +145,15 @@ fn each_guarantee_rejects_the_flaws_that_it_forbids_and_no_others() {
         .into_iter()
         .flat_map(|row| FLAWS.map(|flaw| (format!("{} {flaw}", row.0), (row, flaw))));
     try_all(controls.collect(), |((workload, guarantee, rows), flaw)| {
-        let (squall, faults) = (Squall::new(), if flaw == "amnesia" { "kill" } else { "none" });
-        let options = format!("--workload {workload} --nodes 1 --faults {faults} --time 5s");
-        let run =
-            run_control(&squall, flaw, &format!("promises.{workload} = '{guarantee}'"), &options);
+        // Only a restart of the node that owns the data shows amnesia.
+        let restart = if flaw == "amnesia" { "--faults kill --nodes 1" } else { "" };
+        let (squall, options) = (Squall::new(), format!("--workload {workload} {restart}"));
+        let run = run_control(
+            &squall,
+            flaw,
+            &format!("lease = '2s'\npromises.{workload} = '{guarantee}'"),
+            &options,
+        );
         let wrong = expectations(rows, flaw).into_iter().filter_map(|(guarantee, is_forbidden)| {
             let is_level = guarantee.parse::<IsolationLevel>().is_ok() && workload != "register";
             let option = if is_level || workload == "register" { "--promises" } else { "--model" };
