@@ -20,8 +20,10 @@ pub(crate) const COMMON_FAMILIES: [&str; 7] =
 /// a family of its own.
 pub(crate) fn families_of(kind: &str) -> Vec<&str> {
     match (kind, fault_info(kind).map(|info| info.mechanism)) {
-        ("partition" | "flapping" | "swizzle" | "spine-cut" | "secede", _) => vec![PARTITIONS],
-        ("kill" | "restart-storm" | "rack-down", _) => vec![NODE_CRASHES],
+        ("partition" | "flapping" | "swizzle" | "spine-cut" | "rack-down" | "secede", _) => {
+            vec![PARTITIONS]
+        }
+        ("kill" | "restart-storm", _) => vec![NODE_CRASHES],
         ("power" | "torn", _) => vec![NODE_CRASHES, POWER_FAILURES],
         ("wipe", _) => vec![kind],
         (_, Ok(FaultMechanism::Motion)) => vec![PAUSES],

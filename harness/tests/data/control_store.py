@@ -224,6 +224,8 @@ class Node:
             0,
             {},
         )
+        if "frozen" in switches and self.has_restarted:
+            self.n_writes = HEALTHY_WRITES + 1
         if "mirror" in switches and "no-refill" not in switches and not self.has_restarted:
             for peer in self.others:
                 self.store(call(peer, {"f": "dump"}, 5).get("ok", {}))

@@ -17,6 +17,9 @@ use crate::results::fault_family::{
 /// A workload with fewer acknowledged writes has hardly been tested.
 const WRITES_MIN: u64 = 20;
 
+/// Up to this many, the checker tries every subset against the final balances of a bank.
+const UNKNOWN_TRANSFERS_MAX: usize = 14;
+
 /// The most nodes that the line names.
 const NODES_MAX: usize = 5;
 
@@ -60,6 +63,7 @@ pub(in crate::report) fn find_untested(
         ("listings (all failed)", have_all_listings_failed(history)),
     ];
     let mut all = Vec::from_iter(common.into_iter().filter(|it| it.1).map(|it| it.0.to_owned()));
+    all.extend(describe_hidden_transfers(history));
     all.extend(evidence.gaps.iter().filter_map(|it| it.untested.clone()));
     all.extend(match &evidence.spared_nodes[..] {
         [] => None,
@@ -74,6 +78,14 @@ pub(in crate::report) fn find_untested(
         format!("writes of {} (only {} acknowledged)", it.workload, it.acknowledged_writes)
     }));
     all
+}
+
+/// Balances do not show which transfers applied, so enough unknown ones can make up for lost ones.
+fn describe_hidden_transfers(history: &History) -> Option<String> {
+    let unknown = history.operations.iter().filter(|it| it.outcome == Outcome::Unknown);
+    let n = unknown.filter(|it| history.function(it) == "transfer").count();
+    (n > UNKNOWN_TRANSFERS_MAX)
+        .then(|| format!("lost transfers ({n} with unknown outcomes can hide them)"))
 }
 
 fn have_all_listings_failed(history: &History) -> bool {
@@ -124,6 +136,19 @@ impl Report {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn many_unknown_transfers_leave_lost_ones_untested() {
+        let line = |n| {
+            format!(
+                "{{\"time\":{n},\"type\":\"invoke\",\"process\":{n},\"f\":\"transfer\",\"value\":1}}\n"
+            )
+        };
+        for (n, expected) in [(14, false), (15, true)] {
+            let history = History::read(String::from_iter((0..n).map(line)).as_bytes()).unwrap();
+            assert_eq!(describe_hidden_transfers(&history).is_some(), expected);
+        }
+    }
 
     #[test]
     fn listings_are_untested_only_if_none_was_served() {
