@@ -18,6 +18,7 @@ use super::{
     InvariantResult, InvariantRule, InvariantViolation, WitnessOperation, first_violation,
 };
 use crate::history::final_reads::{FinalReadBasis, FinalReads};
+use crate::history::operation::OpFunction;
 use crate::history::values::ValueId;
 use crate::model::ModelValue;
 use crate::sorting::LightSort as _;
@@ -50,11 +51,16 @@ fn is_add(op: &TimedOperation<'_>) -> bool {
 
 /// Returns the final reads of the named nodes, or else those of the sessions that name none.
 fn final_reads<'a>(object: &ObjectHistory<'a>, of_nodes: bool) -> FinalReads<TimedOperation<'a>> {
-    let reads = object.non_failed_ops().filter(RULE.is_observation);
-    let added_ns = object.non_failed_ops().filter(|it| is_add(it) && it.is_ok());
-    let reads = reads.filter(|it| it.operation.node.is_some() == of_nodes);
-    let reads = reads.map(|it| (it.operation, it));
-    FinalReads::select(object.history, reads, added_ns.map(|it| it.end_ns).max())
+    let (history, indices) = (object.history, object.indices.iter().map(|it| *it as usize));
+    let reads = indices.filter(|at| history.operations[*at].f == OpFunction::Read);
+    let reads = reads.map(|at| TimedOperation::new(history, at)).filter(RULE.is_observation);
+    let reads = Vec::from_iter(reads.filter(|it| it.operation.node.is_some() == of_nodes));
+    // A single read has no other to be compared with, which saves a pass over the adds.
+    let is_compared = reads.len() > 1;
+    let adds =
+        object.non_failed_ops().take_while(|_| is_compared).filter(|it| is_add(it) && it.is_ok());
+    let reads = reads.into_iter().filter(|_| is_compared).map(|it| (it.operation, it));
+    FinalReads::select(history, reads, adds.map(|it| it.end_ns).max())
 }
 
 /// Returns an acknowledged add, a read that lacks its element, and a read that has it.
