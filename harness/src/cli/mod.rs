@@ -14,7 +14,7 @@ mod runs;
 mod store_client;
 
 use self::deferred::DeferredArgs;
-use self::help::{list, man, overview, short_help, usage_tips};
+use self::help::{list, man, screens, usage_tips};
 pub(crate) use self::histories::page;
 use self::histories::{check, export, interrupt, pack, proof, serve, show};
 use self::jobs::{bisect, compare, demo, fuzz, gate, replay, shrink, triage, zoo};
@@ -51,6 +51,9 @@ use crate::sandbox::groups;
 struct Cli {
     #[command(subcommand)]
     verb: CliCommand,
+    /// Print all options in full
+    #[arg(long, global = true, action = clap::ArgAction::HelpLong, display_order = 999)]
+    help_all: Option<bool>,
 }
 
 // Only the flags of the verb that was typed are made: those of all verbs take a millisecond.
@@ -278,16 +281,16 @@ pub fn main() -> ExitCode {
     if let Some(args) = check::CheckArgs::parse_fast_path(&argv) {
         return run_and_report(|| check::run_check(&args));
     }
-    let parsed = self::overview::with_grouped_help(Cli::command()).try_get_matches_from(&argv);
+    let parsed = Cli::command().override_help(screens::OVERVIEW).try_get_matches_from(&argv);
     let argv: Vec<String> = argv.iter().map(|word| word.to_string_lossy().into_owned()).collect();
     let cli = match parsed.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => cli,
         Err(error) => {
             let code = if error.use_stderr() { exit::USAGE } else { exit::VALID };
             // If even the error cannot be printed, there is nothing left to do.
-            let _ = match short_help::short_help_if_requested(&error, &argv) {
-                Some(mut command) => command.print_help(),
-                None => stdout::print_clap_error(&usage_tips::with_tip(error, &argv)),
+            let _ = match error.kind() {
+                clap::error::ErrorKind::DisplayHelp => screens::print_help(&argv),
+                _ => stdout::print_clap_error(&usage_tips::with_tip(error, &argv)),
             };
             return ExitCode::from(code);
         }

@@ -39,7 +39,7 @@ JSON objects may also be in one array, span several lines, or follow the timesta
 In this example, "time" is in nanoseconds. "type" is "invoke" when an operation starts, and then
 "ok" (it took effect), "fail" (it did not and never will) or "info" (the outcome is unknown). A
 process is identified by a number or a name, and runs one operation at a time. After an "info", the
-client must continue under a new process number.
+client may continue under a new process number, which begins a new session.
   {"time":1000,"type":"invoke","process":0,"f":"write","key":"x","value":1}
   {"time":1500,"type":"invoke","process":1,"f":"read","key":"x","value":null}
   {"time":2000,"type":"ok","process":0,"f":"write","key":"x","value":1}

@@ -280,7 +280,7 @@ pub(crate) struct PlanArgs {
     snapshot_every: Option<u32>,
 
     /// For the `quorum` and `raft` stores: enable a planted bug; see `squall list bugs`. Requires a
-    /// build with the Cargo feature `bugs`
+    /// debug build, or the Cargo feature `bugs`
     #[arg(long, value_name = "ID", help_heading = BUILT_IN_HEADING)]
     pub(crate) bug: Option<String>,
 

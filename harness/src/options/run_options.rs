@@ -2,7 +2,7 @@
 //!
 //! An option that is not given is `None`, `false` or empty, even if it has a default. Reading and
 //! writing go through clap's and serde's descriptions of the fields, and `plan/merge.rs` lists them
-//! for merging. docs/settings.md has the order in which the sources are merged.
+//! for merging. docs/cluster-file.md has the order in which the sources are merged.
 
 use std::path::{Path, PathBuf};
 use std::sync::{LazyLock, Mutex, MutexGuard};
@@ -88,7 +88,7 @@ impl RunOptions {
             let lines = text.trim_start_matches("error: ").lines().take_while(|it| !it.is_empty());
             let message = lines.map(str::trim).collect::<Vec<_>>().join(" ");
             let tip = intended_argument(&error, &command).as_deref().map(did_you_mean);
-            usage(message + &tip.unwrap_or_default(), "see `squall run --help`")
+            usage(message + &tip.unwrap_or_default(), "see `squall run --help-all`")
         })
     }
 

@@ -22,7 +22,7 @@ pub(crate) struct UpgradeArgs {
     pub(crate) upgrade_from: Option<PathBuf>,
 
     /// For the `quorum` store: enable a planted upgrade bug in which the new version writes values
-    /// to a field that the old version drops. Requires a build with the Cargo feature `bugs`
+    /// to a field that the old version drops. Requires a debug build, or the Cargo feature `bugs`
     #[arg(long, help_heading = crate::systems::BUILT_IN_HEADING)]
     pub(crate) schema_bug: bool,
 }

@@ -115,7 +115,7 @@ fn explain_unknown_field(field: &str, known: &[String]) -> String {
     let respelt = field.replace('-', "_");
     let names = || known.iter().map(String::as_str);
     let meant = names().find(|name| *name == respelt).or_else(|| near_miss(field, names()));
-    let advice = "; expected one of the options in `squall run --help`, with `_` for `-`";
+    let advice = "; expected one of the options in `squall run --help-all`, with `_` for `-`";
     format!("unknown field `{field}`{}", meant.map_or_else(|| advice.into(), did_you_mean))
 }
 

@@ -1,5 +1,5 @@
 //! Tests everything that is derived from the help text: `docs/commands.md`, the man pages and
-//! `squall run -h`.
+//! the shorter help.
 
 use std::fmt::Write;
 use std::fs;
@@ -44,13 +44,13 @@ fn listed_commands(section: &str) -> impl Iterator<Item = (&str, &str)> {
 /// Returns every visible command with its long help, including subcommands such as `kv get`.
 fn visible_commands(squall: &Squall) -> Vec<(String, String)> {
     let mut all = Vec::new();
-    for (name, _) in listed_commands(&help(squall, "", "--help", 100)) {
-        let text = help(squall, name, "--help", 100);
+    for (name, _) in listed_commands(&help(squall, "", "--help-all", 100)) {
+        let text = help(squall, name, "--help-all", 100);
         all.push((name.to_owned(), text.clone()));
         for section in sections(&text).iter().filter(|section| heading(section) == "Commands") {
             for (inner, _) in listed_commands(section) {
                 let name = format!("{name} {inner}");
-                let text = help(squall, &name, "--help", 100);
+                let text = help(squall, &name, "--help-all", 100);
                 all.push((name, text));
             }
         }
@@ -67,10 +67,10 @@ fn render_reference(squall: &Squall) -> String {
     let mut page = format!(
         "<!-- Generated from `squall --help`; do not edit. To update it, run:\n     {UPDATE_COMMAND} -->\n\n\
          # Command reference\n\n\
-         This page lists every command with its options. `squall COMMAND --help` and\n\
+         This page lists every command with its options. `squall COMMAND --help-all` and\n\
          `man squall-COMMAND` show the same text.\n"
     );
-    let overview = sections(&help(squall, "", "--help", 100));
+    let overview = sections(&help(squall, "", "--help-all", 100));
     for group in overview.iter().filter(|section| listed_commands(section).next().is_some()) {
         let _ = write!(page, "\n**{}**\n\n| Command | Description |\n|---|---|\n", heading(group));
         for (name, about) in listed_commands(group) {
@@ -83,10 +83,10 @@ fn render_reference(squall: &Squall) -> String {
     let mut printed: Vec<(String, String)> = Vec::new();
     for (name, text) in visible_commands(squall) {
         let level = if name.contains(' ') { "###" } else { "##" };
-        let (about, rest) = text.split_once("\n\nUsage:").expect("help has a usage line");
+        let (about, rest) = text.split_once("\n\nExamples:").expect("help has examples");
         let (mut own, mut shared) = (Vec::new(), String::new());
-        for section in sections(&format!("Usage:{rest}")) {
-            let is_group = !["Arguments", "Options"].contains(&heading(&section));
+        for section in sections(&format!("Examples:{rest}")) {
+            let is_group = !["Examples", "Arguments", "Options"].contains(&heading(&section));
             match printed.iter().find(|(_, earlier)| is_group && *earlier == section) {
                 Some((first, _)) => {
                     let _ =
@@ -151,14 +151,33 @@ fn man_rejects_a_directory_that_cannot_be_created() {
 }
 
 #[test]
-fn the_short_help_of_run_fits_on_one_screen() {
+fn the_help_fits_the_screen_and_begins_with_examples() {
     let squall = Squall::new();
-    for columns in [80, 100] {
-        let short = help(&squall, "run raft", "-h", columns);
-        assert!(short.lines().count() <= 24, "{short}");
-        assert!(short.lines().all(|line| line.chars().count() <= columns), "{short}");
-        assert!(short.contains("--faults") && short.contains("squall run --help"), "{short}");
-        assert!(!short.contains("--fault-intensity"), "{short}");
+    let check = |command: &str, flag, lines_max| {
+        let text = help(&squall, command, flag, 80);
+        assert!(text.lines().count() <= lines_max, "{text}");
+        assert!(
+            text.lines().all(|it| it.starts_with("Usage") || it.chars().count() <= 80),
+            "{text}"
+        );
+        assert_eq!(heading(&sections(&text)[1]), "Examples", "{text}");
+        text
+    };
+    check("", "--help", 23);
+    for (name, _) in visible_commands(&squall) {
+        check(&name, "-h", 42);
     }
-    assert!(help(&squall, "run", "--help", 100).contains("--fault-intensity"));
+    for text in [check("run raft", "-h", 42), check("run", "--help", 105)] {
+        assert!(
+            ["--faults", "--set", "--live", "--help-all"].iter().all(|it| text.contains(it)),
+            "{text}"
+        );
+        assert!(!text.contains("--fault-intensity"), "{text}");
+    }
+    assert!(check("check", "-h", 42).contains("--model-program"));
+    for text in
+        [help(&squall, "run", "--help-all", 80), squall.run(&["completions", "bash"]).stdout]
+    {
+        assert!(text.contains("--fault-intensity") && text.contains("--spines"));
+    }
 }

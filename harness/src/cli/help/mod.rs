@@ -2,8 +2,5 @@
 
 pub(super) mod list;
 pub(super) mod man;
-pub(super) mod overview;
-#[cfg(test)]
-mod readme_tests;
-pub(super) mod short_help;
+pub(super) mod screens;
 pub(super) mod usage_tips;

@@ -35,7 +35,7 @@ use crate::systems::SYSTEMS;
 /// Arguments of `squall fuzz`.
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct FuzzArgs {
-    /// Systems to test; see `squall list systems` [default: quorum raft]
+    /// Cluster files, or names from `squall list systems` [default: quorum raft]
     #[arg(value_name = "SYSTEM")]
     systems: Vec<String>,
 

@@ -80,7 +80,7 @@ pub(super) fn read_cluster_file(path: &Path) -> Result<ClusterFileSettings> {
         let what = format!("`usual.{field}`: {why}");
         let document = SourceDocument::from_toml(&text);
         let located = document.map(|it| it.prefix_error_with_field_location(&what));
-        file_error(&located.unwrap_or(what), "see docs/settings.md")
+        file_error(&located.unwrap_or(what), "see docs/cluster-file.md")
     };
     let usual = usual_options(&settings.cluster, &settings.files).map_err(usual_error)?;
     apply_usual_nodes(&mut settings, &usual.test.nodes)

@@ -85,7 +85,9 @@ impl Planner {
         let usual = file.as_ref().and_then(|it| usual_options(&it.cluster, &it.files).ok());
         let usual = usual.unwrap_or_default();
         let options = given.or(&given.applicable_defaults(&usual, scope));
-        given.check_requirements(&options).map_err(|why| usage(why, "see `squall run --help`"))?;
+        given
+            .check_requirements(&options)
+            .map_err(|why| usage(why, "see `squall run --help-all`"))?;
         let saved =
             given.plan.as_deref().map(|path| given.test.override_cluster_file(read_plan(path)?));
         let (saved, layout) = (saved.transpose()?, options.test.topology.load_topology());
@@ -177,7 +179,7 @@ impl Planner {
             bind: self.bind.unwrap_or_else(|| NodeBinding::default_for(system)),
             timing,
         })
-        .map_err(|error| usage(error, "see the \"Faults\" section of `squall run --help`"))?;
+        .map_err(|error| usage(error, "see the \"Faults\" section of `squall run --help-all`"))?;
         if let Some(profile) = profiles::FaultProfile::named(self.faults_spec()) {
             profile.align_fault_pairs(seed, &mut plan.schedule);
         }
@@ -202,7 +204,7 @@ impl Planner {
             }
             _ => {}
         }
-        plan.validate().map_err(|error| usage(error, "see `squall run --help`"))?;
+        plan.validate().map_err(|error| usage(error, "see `squall run --help-all`"))?;
         let node_reason = self.fixed_node_count().unwrap_or("the default");
         Ok((plan, [node_reason, workload_reason, self.fault_choice.reason, duration_reason]))
     }

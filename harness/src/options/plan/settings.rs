@@ -32,7 +32,7 @@ impl PlanArgs {
     pub(super) fn choose_settings(&self, system: &mut SystemPlan) -> Result<()> {
         let SystemPlan::ClusterFile(file) = system else {
             let hint =
-                "see the section \"Built-in systems\" of `squall run --help` for its options";
+                "see the section \"Built-in systems\" of `squall run --help-all` for its options";
             let option = match (self.set.is_empty(), &self.promises) {
                 (true, None) => return Ok(()),
                 (true, Some(_)) => "--promises",

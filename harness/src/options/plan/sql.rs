@@ -15,7 +15,7 @@ const SHAPE: &str = "shape";
 pub(super) fn choose_shape(seed: u64, pinned: &[(String, String)]) -> Result<SqlShape> {
     let (bases, fields): (Vec<_>, Vec<_>) = pinned.iter().partition(|(name, _)| name == SHAPE);
     let wrong = |name: &str, value: &str, why: &str| {
-        usage(format!("--sql {name}={value}: {why}"), "see `squall run --help`")
+        usage(format!("--sql {name}={value}: {why}"), "see `squall run --help-all`")
     };
     let mut shape = match bases.last().map(|(_, value)| value.as_str()) {
         None | Some("random") => SqlShape::draw(seed),

@@ -127,6 +127,6 @@ impl PlanArgs {
 }
 
 fn inapplicable(flag: &str, system: &str) -> anyhow::Error {
-    let hint = "see the section \"Built-in systems\" of `squall run --help`";
+    let hint = "see the section \"Built-in systems\" of `squall run --help-all`";
     usage(format!("{flag} does not apply to {system}"), hint)
 }

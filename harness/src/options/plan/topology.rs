@@ -94,7 +94,7 @@ impl TopologyArgs {
         let to_usage_error = |error: String| {
             usage(
                 format!("--topology {text}: {error}"),
-                "see the \"Topology\" section of `squall run --help`",
+                "see the \"Topology\" section of `squall run --help-all`",
             )
         };
         let read = if is_file_path(text) {
