@@ -32,6 +32,7 @@ mod limits;
 mod link_faults;
 mod live;
 mod manual;
+mod manual_commands;
 mod mixed;
 mod nights;
 mod old_kernel;

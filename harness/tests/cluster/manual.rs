@@ -9,7 +9,8 @@ use serde_json::Value;
 
 use crate::common::{Squall, check_installed, exit_code, require_python, sandbox_or_skip};
 
-const FEEDS_PAGE: &str = include_str!("../../../docs/feeds.md");
+const FEED_CLIENT: &str = include_str!("../../../docs/examples/etcd-feed-client.py");
+const RECORDER: &str = include_str!("../../../docs/examples/recorder.py");
 const CHECKING_PAGE: &str = include_str!("../../../docs/checking.md");
 
 /// Extracts the Python code blocks from a Markdown page.
@@ -24,9 +25,8 @@ fn python_blocks(page: &str) -> Vec<&str> {
 fn no_other_page_has_a_python_program_that_would_go_untested() {
     let docs = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs")).unwrap().flatten();
     let pages = docs.filter_map(|entry| fs::read_to_string(entry.path()).ok());
-    // The programs in models.md are run by tests/commands/model_programs.rs.
-    // The client in shards.md is run by tests/cluster/shards.rs.
-    assert_eq!(pages.map(|page| python_blocks(&page).len()).sum::<usize>(), 6);
+    // The program in models.md is run by tests/commands/model_programs.rs.
+    assert_eq!(pages.map(|page| python_blocks(&page).len()).sum::<usize>(), 2);
 }
 
 #[test]
@@ -34,7 +34,7 @@ fn the_recorder_writes_a_history_that_can_be_checked() {
     require_python();
     let squall = Squall::new();
     let store = "class Store(dict): set = dict.__setitem__\nstore = Store()\n";
-    let program = format!("{store}{}", python_blocks(CHECKING_PAGE).join("\n"));
+    let program = format!("{RECORDER}{store}{}", python_blocks(CHECKING_PAGE).join("\n"));
     let status = Command::new("python3").args(["-c", &program]).current_dir(squall.dir()).status();
     assert!(status.unwrap().success());
     let checked = squall.run(&["check", "history.jsonl"]);
@@ -49,8 +49,7 @@ fn the_recorder_writes_a_history_that_can_be_checked() {
 fn the_etcd_client_does_not_take_an_error_for_an_empty_key() {
     require_python();
     let server = TcpListener::bind("127.0.0.1:0").unwrap();
-    let program = python_blocks(FEEDS_PAGE)[0]
-        .replace("2379", &server.local_addr().unwrap().port().to_string());
+    let program = FEED_CLIENT.replace("2379", &server.local_addr().unwrap().port().to_string());
     let mut client = Command::new("python3");
     let mut client =
         client.args(["-c", &program]).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
@@ -93,7 +92,7 @@ fn the_etcd_client_causes_no_false_positive_on_a_healthy_etcd() {
     };
     require_python();
     assert_eq!(exit_code(&squall.run(&["init", "etcd"])), 0);
-    fs::write(squall.dir().join("etcd-client.py"), python_blocks(FEEDS_PAGE)[0]).unwrap();
+    fs::write(squall.dir().join("etcd-client.py"), FEED_CLIENT).unwrap();
     let options = "--workload feed --faults partition,kill --operation-timeout 3s --rate 200 --clients 6 --time 16s --seed 1";
     let args: Vec<&str> = ["run", "etcd.toml"].into_iter().chain(options.split(' ')).collect();
     let run = squall.run(&args);

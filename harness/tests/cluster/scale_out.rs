@@ -1,4 +1,4 @@
-//! Runs the scheduler recipes of `docs/scale-out.md` as they are printed, each for two nights.
+//! Runs the scheduler recipes of `docs/examples` unchanged, each for two nights.
 
 use std::fs;
 use std::path::Path;
@@ -11,15 +11,6 @@ use crate::common::{
     report_missing_package, wait_for_output,
 };
 use crate::quirky_store::{STORE_COMMAND, write_cluster_file};
-
-const PAGE: &str = include_str!("../../../docs/scale-out.md");
-
-/// Returns the first code block in the section with `heading`.
-fn recipe(heading: &str) -> &'static str {
-    let (_, section) = PAGE.split_once(&format!("\n## {heading}\n")).expect("the section");
-    let block = section.split("```").nth(1).expect("a code block");
-    block.split_once('\n').expect("the name of a language").1
-}
 
 /// Installs a shell script as the program `name`. Uses `install`, because a descriptor open for
 /// writing in this process would be inherited by other tests' children and make `exec` fail.
@@ -86,7 +77,8 @@ fn check_two_nights(squall: &Squall, run_night: impl Fn() -> CapturedOutput) {
 fn the_slurm_recipe_runs_on_a_real_slurm() {
     let is_installed = || check_installed("sbatch", "slurm-client");
     let Some(squall) = exclusive_sandbox_or_skip().filter(|_| is_installed()) else { return };
-    fs::write(squall.dir().join("night.sh"), recipe("Slurm")).expect("the recipe");
+    fs::write(squall.dir().join("night.sh"), include_str!("../../../docs/examples/slurm.sh"))
+        .expect("the recipe");
     let with_slurm = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/with-slurm.sh");
     check_two_nights(&squall, || {
         let state = tempfile::tempdir().expect("a directory for Slurm");
@@ -100,7 +92,9 @@ fn the_slurm_recipe_runs_on_a_real_slurm() {
 fn the_gnu_parallel_recipe_runs_all_shards() {
     let is_installed = || check_installed("parallel", "parallel");
     let Some(squall) = exclusive_sandbox_or_skip().filter(|_| is_installed()) else { return };
-    check_two_nights(&squall, || run_shell(&squall, &["-c", recipe("GNU parallel")], &[]));
+    check_two_nights(&squall, || {
+        run_shell(&squall, &["-c", include_str!("../../../docs/examples/parallel.sh")], &[])
+    });
 }
 
 /// Parses YAML documents with Debian's Python, or returns `None` if it lacks PyYAML.
@@ -119,7 +113,9 @@ fn parse_yaml(text: &str) -> Option<Value> {
 #[test]
 #[ignore = "nightly: needs PyYAML"]
 fn the_commands_of_the_kubernetes_recipe_run_all_shards() {
-    let Some(cron_jobs) = parse_yaml(recipe("Kubernetes")) else { return };
+    let Some(cron_jobs) = parse_yaml(include_str!("../../../docs/examples/kubernetes.yml")) else {
+        return;
+    };
     let Some(squall) = exclusive_sandbox_or_skip() else { return };
     // The test's directory stands in for both the volume and the image's `/store`.
     let run_pod = |job: &Value, index: u64| {

@@ -58,11 +58,9 @@ fn http_redirects_are_followed_if_the_file_has_leads() {
 #[ignore = "nightly: needs redis-server, and waits for three failovers"]
 fn the_manuals_redis_cluster_passes_the_self_test_for_each_group() {
     let Some(squall) = sandbox_or_skip() else { return };
-    let page =
-        fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/shards.md")).unwrap();
-    for (language, name) in [("toml\n", "squall.toml"), ("python\n", "client.py")] {
-        let block = page.split("```").find_map(|block| block.strip_prefix(language)).unwrap();
-        fs::write(squall.dir().join(name), block).unwrap();
+    let examples = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/examples/redis-cluster");
+    for (end, name) in [(".toml", "squall.toml"), ("-client.py", "client.py")] {
+        fs::copy(format!("{examples}{end}"), squall.dir().join(name)).unwrap();
     }
     let report = expect_exit_code(&squall.run(&["doctor", "squall.toml"]), 0);
     assert!(report.contains("ok redirects lead to the node"), "{report}");

@@ -29,7 +29,11 @@ fn parse_steps() -> Vec<TutorialStep> {
 
 /// Runs a command in a shell that has `squall` on its path, with stderr merged into stdout. Updates
 /// `directory` if the command changes it.
-fn run_in_shell(command: &str, directory: &mut PathBuf, squall: &Squall) -> CapturedOutput {
+pub(crate) fn run_in_shell(
+    command: &str,
+    directory: &mut PathBuf,
+    squall: &Squall,
+) -> CapturedOutput {
     let programs = Path::new(env!("CARGO_BIN_EXE_squall")).parent().expect("a directory");
     let path = format!("{}:{}", programs.display(), crate::common::search_path());
     let last_directory = squall.dir().join("pwd");

@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 
 use crate::common::{Squall, exit_code};
 
-fn workspace_root() -> PathBuf {
+pub(super) fn workspace_root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
-fn read(path: &Path) -> String {
+pub(super) fn read(path: &Path) -> String {
     fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
@@ -62,7 +62,7 @@ fn the_page_on_faults_has_every_fault_and_profile() {
 
 #[test]
 fn the_page_on_systems_has_every_system() {
-    assert_page_matches_list("systems", "docs/systems.md");
+    assert_page_matches_list("systems", "node/docs/systems.md");
 }
 
 #[test]
@@ -80,7 +80,7 @@ fn link_targets(text: &str) -> Vec<&str> {
         .collect()
 }
 
-fn markdown_files(dir: &Path) -> Vec<PathBuf> {
+pub(super) fn markdown_files(dir: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in fs::read_dir(dir).expect("the folder can be read") {
         let path = entry.expect("entries can be read").path();
@@ -108,4 +108,17 @@ fn links_between_documents_lead_to_files() {
         }
     }
     assert!(wrong.is_empty(), "links that lead nowhere: {wrong:#?}");
+}
+
+#[test]
+fn pages_that_released_messages_name_are_on_the_site() {
+    let docs = workspace_root().join("docs");
+    let book: serde_json::Value = toml::from_str(&read(&docs.join("book.toml"))).unwrap();
+    let released = "client-program cluster-file compose demos drivers feeds formats hosts models protocols \
+                    release roles secrets settings sql test-commands your-database";
+    for name in released.split(' ') {
+        let target = book["output"]["html"]["redirect"][format!("/{name}.html")].as_str();
+        let page = target.and_then(|it| it.split('.').next()).unwrap_or(name);
+        assert!(read(&docs.join("SUMMARY.md")).contains(&format!("({page}.md)")), "{name}");
+    }
 }

@@ -18,6 +18,7 @@ mod fields;
 mod formats;
 mod interrupt;
 mod invariants;
+mod manual_files;
 mod memory;
 mod model_programs;
 mod models;

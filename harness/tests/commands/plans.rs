@@ -1,13 +1,10 @@
-//! Tests the loading of realistic plans and topologies: files as editors save them, the examples in
-//! the documentation, and 24-hour schedules.
+//! Tests the loading of realistic plans and topologies: files as editors save them, and
+//! 24-hour schedules.
 
 use std::fs;
 
 use crate::common::{CapturedOutput, Squall, exit_code};
 use serde_json::{Value, json};
-
-const README: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../README.md");
-const PAGES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs");
 
 /// A minimal hand-written plan.
 const MINIMAL_PLAN: &str = r#"squall_plan = 1
@@ -24,7 +21,7 @@ fault = { kill = { target = "majority" } }
 
 /// Loads a plan without running it, by passing an output directory that cannot be created. Returns
 /// stderr as the error if the plan itself is rejected.
-fn load_plan(squall: &Squall, name: &str, bytes: &[u8]) -> Result<(), String> {
+pub(super) fn load_plan(squall: &Squall, name: &str, bytes: &[u8]) -> Result<(), String> {
     fs::write(squall.dir().join(name), bytes).expect("the plan can be saved");
     let output = squall.run(&["run", "--plan", name, "--out", "/dev/null/none"]);
     assert_eq!(exit_code(&output), 254, "{}", output.text());
@@ -34,7 +31,7 @@ fn load_plan(squall: &Squall, name: &str, bytes: &[u8]) -> Result<(), String> {
     }
 }
 
-fn plan_with_topology(squall: &Squall, name: &str, bytes: &[u8]) -> CapturedOutput {
+pub(super) fn plan_with_topology(squall: &Squall, name: &str, bytes: &[u8]) -> CapturedOutput {
     fs::write(squall.dir().join(name), bytes).expect("the topology can be saved");
     squall.run(&["plan", "--seed", "7", "--topology", name])
 }
@@ -47,112 +44,13 @@ fn encode_utf16(text: &str) -> Vec<u8> {
     format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect()
 }
 
-/// Returns the TOML examples in the README and in the pages under `docs/`.
-fn toml_examples() -> Vec<String> {
-    let mut documents = fs::read_to_string(README).expect("the README can be read");
-    for entry in fs::read_dir(PAGES).expect("the pages can be listed") {
-        let path = entry.expect("entries can be read").path();
-        if path.extension().is_some_and(|extension| extension == "md") {
-            documents += &fs::read_to_string(&path).expect("a page can be read");
-        }
-    }
-    let blocks = documents.split("```toml\n").skip(1);
-    blocks
-        .filter_map(|block| block.split_once("```"))
-        .map(|(example, _)| example.to_owned())
-        // Skip cluster files and demos, which need other stores and define their own faults.
-        .filter(|example| {
-            let parts = [
-                "$IP",
-                "$FILES",
-                "$HOST",
-                "command =",
-                "[log]",
-                "takes_over",
-                "[[known]]",
-                "[[accept]]",
-                "[demo]",
-                "[promises]",
-                "[usual]",
-                "[settings]",
-                "protocol =",
-                "[connection]",
-                // These injections are tested with the cluster file of their page.
-                "cut_from =",
-                "group =",
-            ];
-            !parts.iter().any(|it| example.contains(it))
-        })
-        .collect()
-}
-
 #[test]
-fn the_examples_for_roles_and_groups_fit_the_cluster_file_of_their_page() {
-    let squall = Squall::new();
-    for page in ["roles", "shards"] {
-        let text = fs::read_to_string(format!("{PAGES}/{page}.md")).expect("a page");
-        let mut blocks = text.split("```").filter_map(|block| block.strip_prefix("toml\n"));
-        fs::write(squall.dir().join("db.toml"), blocks.next().expect("a cluster file"))
-            .expect("a file");
-        let empty = squall.run(&["plan", "db.toml", "--faults=none", "--toml"]);
-        assert_eq!(exit_code(&empty), 0, "{}", empty.text());
-        let plan = empty.stdout.replace("schedule = []", "") + blocks.last().expect("an injection");
-        assert_eq!(load_plan(&squall, "plan.toml", plan.as_bytes()), Ok(()), "{page}");
-    }
-}
-
-#[test]
-fn the_examples_of_the_documents_are_accepted() {
-    let squall = Squall::new();
-    let examples = toml_examples();
-    assert!(
-        examples.len() >= 3,
-        "the documents have a plan, an injection and a topology: {examples:?}"
-    );
-    let mut n_topologies = 0;
-    let (gates, plans): (Vec<&String>, Vec<&String>) =
-        examples.iter().partition(|example| example.contains("squall_gate"));
-    assert_eq!(gates.len(), 2);
-    // The files and programs that the examples name must exist.
-    let file = "port = 1\nrun = 'store $PEERS'\nclient = 'true'\nleader = 'true'";
-    std::fs::write(squall.dir().join("squall.toml"), file).expect("a file");
-    std::fs::create_dir(squall.dir().join("old")).expect("a folder");
-    for old in ["old/squall", "old/store"] {
-        std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_squall"), squall.dir().join(old))
-            .expect("a link");
-    }
-    for example in gates {
-        std::fs::write(squall.dir().join("gate.toml"), example).expect("a file");
-        let gate = squall.run(&["gate", "gate.toml", "--dry-run"]);
-        assert_eq!(exit_code(&gate), 0, "{}", gate.text());
-    }
-    for (number, example) in plans.into_iter().enumerate() {
-        // Wrap a plan fragment in a complete plan.
-        let is_whole = example.contains("squall_plan");
-        let plan = if is_whole {
-            example.clone()
-        } else {
-            format!("squall_plan = 1\nseed = 7\n[system.raft]\n{example}")
-        };
-        assert_eq!(
-            load_plan(&squall, &format!("{number}.toml"), plan.as_bytes()),
-            Ok(()),
-            "{example}"
-        );
-        if example.starts_with("[topology]") {
-            n_topologies += 1;
-            let output = plan_with_topology(&squall, "racks.toml", example.as_bytes());
-            assert_eq!(exit_code(&output), 0, "{}", output.text());
-            assert!(
-                output
-                    .stderr
-                    .contains("40000 between regions, but this topology does not have two regions"),
-                "{}",
-                output.text()
-            );
-        }
-    }
-    assert_eq!(n_topologies, 1);
+fn a_latency_that_no_link_has_gets_a_note() {
+    let racks = "[topology]\nlatency_us = { zones = 2000, regions = 40000 }\nracks = [\
+        { name = 'a', zone = 'x', nodes = ['n1', 'n2'] }, { name = 'b', zone = 'y', nodes = ['n3'] }]";
+    let output = plan_with_topology(&Squall::new(), "racks.toml", racks.as_bytes());
+    let note = "40000 between regions, but this topology does not have two regions";
+    assert!(exit_code(&output) == 0 && output.stderr.contains(note), "{}", output.text());
 }
 
 #[test]

@@ -238,10 +238,3 @@ fn a_malformed_file_is_refused_in_one_line() {
         assert!(message.contains(expected), "{message}");
     }
 }
-
-#[test]
-fn the_example_of_the_manual_is_a_triage_file() {
-    let page = include_str!("../../../../../../docs/nightly.md");
-    let example = page.split("```").find_map(|it| it.strip_prefix("toml\n")).unwrap();
-    assert_eq!(toml::from_str::<TriageFile>(example).unwrap().validate(), Ok(()));
-}
