@@ -1,7 +1,7 @@
 //! Checks how the recording ended: normally, by Ctrl-C, at a violation, by a harness failure, or
 //! truncated.
 //!
-//! A prefix of a history is causally closed (docs/internals/history.md), so a violation in it is
+//! A prefix of a history is causally closed (checker/docs/history.md), so a violation in it is
 //! real. A valid prefix, however, says nothing about what was never recorded.
 
 use super::timeline::{OnlineViolationRecord, Timeline};

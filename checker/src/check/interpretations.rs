@@ -396,7 +396,7 @@ fn cross_check_with_other_models(
 }
 
 /// Returns the more lenient models that the user may have meant instead of the guessed `model`. For
-/// example, a queue may be an unordered queue. docs/checking.md has the complete list.
+/// example, a queue may be an unordered queue. checker/docs/models.md lists them.
 fn weaker_models(history: &History, model: ModelChoice) -> Vec<ModelChoice> {
     match model {
         ModelChoice::Queue => vec![ModelChoice::UnorderedQueue, ModelChoice::TotalQueue],

@@ -1,5 +1,5 @@
 //! Reads from a history the roles of its nodes, and the role, program or group at which each fault
-//! was aimed (docs/internals/history.md).
+//! was aimed (checker/docs/history.md).
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,6 @@
 //! Defines one line of a history file, keeping both known and unknown fields.
 //!
-//! docs/internals/history.md specifies the format. The event types mean the same as in Jepsen.
+//! checker/docs/history.md specifies the format. The event types mean the same as in Jepsen.
 
 use std::fmt;
 

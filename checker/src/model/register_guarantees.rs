@@ -1,6 +1,6 @@
 //! Names the guarantees for registers that are weaker than linearizability, and their combinations.
 
-/// One or more weak guarantees of a register. docs/checking.md defines them.
+/// One or more weak guarantees of a register. docs/models.md defines them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub struct RegisterGuarantees(u8);

@@ -1,7 +1,7 @@
 //! Tracks the life cycle of a client's operations: their attempts, their process IDs in the
 //! history, and the pauses between them.
 //!
-//! An operation is recorded with one of three outcomes (docs/internals/history.md). An operation
+//! An operation is recorded with one of three outcomes (checker/docs/history.md). An operation
 //! that could not be prepared definitely failed. A read without a response also counts as failed:
 //! it changes nothing, so marking it indeterminate would retire a process for no gain. A write
 //! without a response may take effect at any later time, so its process ends and the client

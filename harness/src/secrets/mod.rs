@@ -1,4 +1,4 @@
-//! Keeps secrets out of results (docs/secrets.md).
+//! Keeps secrets out of results (docs/cluster-file.md).
 //!
 //! A plan has only the names of its secrets. Their values can come back in the output of nodes,
 //! clients and commands, so call [`hide`] wherever such output is quoted: after it has been

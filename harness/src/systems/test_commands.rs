@@ -1,5 +1,5 @@
 //! Finds test commands in a container's file system: the files `DIR/TEMPLATE/PREFIX…`, in the layout
-//! of Antithesis test templates (docs/test-commands.md).
+//! of Antithesis test templates (docs/drivers.md).
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! Checks transactions that read and write rows by predicate (docs/internals/sql.md).
+//! Checks transactions that read and write rows by predicate (checker/docs/sql.md).
 //!
 //! ```text
 //! group ─► versions ─► constraints ─► solver ─► decide ─► reduce ─► explain

@@ -1,4 +1,4 @@
-//! One SQL statement with its answer, and its JSON form in a history (docs/sql.md).
+//! One SQL statement with its answer, and its JSON form in a history (docs/formats.md).
 
 use serde::{Deserialize, Serialize};
 

@@ -79,7 +79,7 @@ pub(in crate::cli) struct CompareArgs {
     #[arg(long, hide = true)]
     no_write_back_too: bool,
 
-    /// For the `quorum` store: methods of assigning versions to writes (see `squall run --help`),
+    /// For the `quorum` store: methods of assigning versions to writes (see `squall run --help-all`),
     /// as a comma-separated list to compare, such as `quorum,wall-clock`
     #[arg(
         long,

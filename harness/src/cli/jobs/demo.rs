@@ -92,16 +92,16 @@ pub(in crate::cli) fn run_demo(args: &DemoArgs) -> Result<u8> {
     let text = GateFile::read_source(Path::new(GATE_FILE)).map_err(|error| {
         usage(
             format!("{}: `{GATE_FILE}`: {error}", dir.display()),
-            "a demo directory must contain a `gate.toml` file; see docs/demos.md",
+            "a demo directory must contain a `gate.toml` file; see docs/plans.md",
         )
     })?;
     let mut gate = GateFile::from_toml(&text)
-        .map_err(|error| usage(format!("{GATE_FILE}: {error}"), "see docs/demos.md"))?;
+        .map_err(|error| usage(format!("{GATE_FILE}: {error}"), "see docs/plans.md"))?;
     let Some(demo) = gate.demo.clone() else {
         return Err(usage(
             format!("{GATE_FILE}: the `[demo]` table, which describes the demo, is missing"),
             format!(
-                "add the table (see docs/demos.md), or run the checks with `cd {} && {}`",
+                "add the table (see docs/plans.md), or run the checks with `cd {} && {}`",
                 shell_quote_path(named),
                 SquallCommand::new("gate").arg(GATE_FILE)
             ),

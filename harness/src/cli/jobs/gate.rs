@@ -54,7 +54,7 @@ pub(in crate::cli) fn run_release_gate(args: &GateArgs) -> Result<u8> {
     let text = GateFile::read_source(&args.file)
         .map_err(|error| usage(format!("{named}: {error}"), ""))?;
     let mut gate = GateFile::from_toml(&text)
-        .map_err(|error| usage(format!("{named}: {error}"), "see docs/release.md"))?;
+        .map_err(|error| usage(format!("{named}: {error}"), "see docs/plans.md"))?;
     assign_programs(&mut gate, args)?;
     assign_live_args(&mut gate, args)?;
     let seed = job::choose_seed(args.seed, args.out.as_deref())?;

@@ -2,7 +2,7 @@
 //!
 //! A fault can destroy what was written before it, spoil what happens while it lasts, or leave a
 //! node in a bad state when it ends. Each of these predicts that the damage begins or ends at one of
-//! the fault's edges. The weights were fitted to runs with a known cause (docs/detection.md).
+//! the fault's edges. The weights were fitted to runs with a known cause (docs/benchmarks.md).
 
 use std::collections::{BTreeMap, BTreeSet};
 

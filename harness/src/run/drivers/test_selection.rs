@@ -1,4 +1,4 @@
-//! Chooses the test commands of one run, by the rules of docs/test-commands.md.
+//! Chooses the test commands of one run, by the rules of docs/drivers.md.
 
 use std::collections::BTreeSet;
 

@@ -278,15 +278,16 @@ impl ActiveSubscription {
 /// Parses a line from a feed program, keeping only the known fields.
 fn parse_feed_line(line: &str) -> Result<Map<String, Value>, String> {
     let short = excerpt(line, 80);
-    let mut body: Map<String, Value> = serde_json::from_str(line)
-        .map_err(|_| format!("invalid line from the change feed: `{short}`; see docs/feeds.md"))?;
+    let mut body: Map<String, Value> = serde_json::from_str(line).map_err(|_| {
+        format!("invalid line from the change feed: `{short}`; see docs/client-program.md")
+    })?;
     body.retain(|name, _| FEED_FIELDS.contains(&name.as_str()));
     if let Some(Value::String(why)) = body.get_mut("closed") {
         *why = hide(why);
     }
     if body.is_empty() {
         return Err(format!(
-            "the change feed line `{short}` has none of the fields {}; see docs/feeds.md",
+            "the change feed line `{short}` has none of the fields {}; see docs/client-program.md",
             FEED_FIELDS.join(", ")
         ));
     }
@@ -337,7 +338,7 @@ mod tests {
 
     #[test]
     fn an_answer_to_an_operation_is_not_a_feed() {
-        assert!(parse_feed_line(r#"{"ok":1}"#).unwrap_err().contains("docs/feeds.md"));
+        assert!(parse_feed_line(r#"{"ok":1}"#).unwrap_err().contains("docs/client-program.md"));
         assert!(parse_feed_line("hello").unwrap_err().contains("`hello`"));
     }
 }

@@ -1,6 +1,6 @@
 #!/bin/bash
 # Usage: bash ssh-faults.sh HOST FUNCTION [ARGUMENT...]
-# Runs one of the functions below on HOST, as root. Nothing is copied to its disk (docs/hosts.md).
+# Runs one of the functions below on HOST, as root. Nothing is copied to its disk (docs/running-cluster.md).
 
 # Edit these three functions for your store. Only functions reach the host, not variables.
 pids() { pgrep -x etcd; }                     # prints the IDs of all its processes

@@ -1,4 +1,4 @@
-//! Histories with known answers. Each defeats a simpler rule (docs/internals/sql.md) or shows one
+//! Histories with known answers. Each defeats a simpler rule (checker/docs/sql.md) or shows one
 //! anomaly.
 
 use super::{LEVELS, brute_force, level, notation, report};

@@ -234,7 +234,7 @@ impl RunGenerator<'_> {
             extra_args if extra_args.is_empty() => reason,
             extra_args => format!("cannot fuzz with `{extra_args}`: {reason}"),
         };
-        usage(message, "see `squall run --help`")
+        usage(message, "see `squall run --help-all`")
     }
 
     /// Adds random options to `given`. The seed, the faults, the duration and the rate replace those

@@ -28,7 +28,7 @@ pub(crate) fn setting_choices(
         return Ok(Vec::new());
     }
     for (index, system) in systems.iter().enumerate() {
-        let wrong = |why: String| usage(format!("{system}: {why}"), "see docs/settings.md");
+        let wrong = |why: String| usage(format!("{system}: {why}"), "see docs/cluster-file.md");
         let file = RunOptions::parse(&[system])?.test.read_cluster_file()?;
         let file = file.ok_or_else(|| wrong("`--set` and `--draw` need a cluster file".into()))?;
         let table = &file.cluster.extensions().settings;

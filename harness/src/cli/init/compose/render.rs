@@ -194,7 +194,7 @@ impl ClusterFileText {
         let ProposedWorkload { test_holders, sdk_services, candidates, .. } = workload;
         if !test_holders.is_empty() {
             self.paragraph(&[format!(
-                "The test commands in {} (docs/test-commands.md).",
+                "The test commands in {} (docs/drivers.md).",
                 test_holders.join(", ")
             )]);
             self.line("[driver]");
@@ -267,7 +267,9 @@ pub(super) fn render_file(
         text.0 += THREE_CLIENTS;
     }
     if !references.secrets.is_empty() {
-        text.paragraph(&["Each run reads these, and records only their names (docs/secrets.md)."]);
+        text.paragraph(&[
+            "Each run reads these, and records only their names (docs/cluster-file.md).",
+        ]);
         text.line("[secrets]");
         references.secrets.iter().for_each(|(name, it)| text.field(name, &codec::to_value(it)));
     }

@@ -1,4 +1,4 @@
-//! Follows redirects within one operation (docs/shards.md).
+//! Follows redirects within one operation (docs/client-program.md).
 //!
 //! A redirect guarantees that the request had no effect, so it is safe to send it again. Every
 //! operation starts at the client's own node: a client that remembered the owner of a key would

@@ -1,4 +1,4 @@
-//! The request and response lines of the `sql` workload for client programs (docs/sql.md).
+//! The request and response lines of the `sql` workload (docs/client-program.md).
 
 use std::time::Duration;
 

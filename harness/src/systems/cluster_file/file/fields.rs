@@ -155,7 +155,7 @@ cluster_file_fields! { released {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ready: Option<String>,
     /// The leader check: a URL that returns status 200, or a command that exits with 0, if this
-    /// node is the leader. If omitted, faults cannot target the leader.
+    /// node is the leader. If omitted, only episodes aim at a leader, which they infer from writes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<String>,
     /// A command, run against the leader, that prints the name or address of each member on its own

@@ -1,4 +1,4 @@
-//! The `[service.NAME]` tables of a cluster file (docs/services.md).
+//! The `[service.NAME]` tables of a cluster file (docs/cluster-file.md).
 //!
 //! A service with a `role` is one node of that role. A service without one is auxiliary: it has an
 //! address and a log, but the plan does not list it, so no fault can target it.

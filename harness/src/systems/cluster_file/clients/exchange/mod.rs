@@ -1,4 +1,4 @@
-//! The opening exchange of a run and of the client self-test (docs/requests.md). It tries a write
+//! The opening exchange of a run and of the client self-test (docs/cluster-file.md). It tries a write
 //! and a read on every node, and each other operation of the workload. Otherwise a mistake in the
 //! cluster file or in a client would show only as an inexplicable verdict.
 

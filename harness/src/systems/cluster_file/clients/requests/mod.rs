@@ -1,5 +1,5 @@
 //! The client for `[http]`, `[tcp]` and `[command]`: request templates and rules for their
-//! responses, over one of three transports (docs/requests.md).
+//! responses, over one of three transports (docs/cluster-file.md).
 
 mod client;
 mod command;

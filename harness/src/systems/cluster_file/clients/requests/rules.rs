@@ -1,4 +1,4 @@
-//! Decides what a response means (docs/requests.md).
+//! Decides what a response means (docs/cluster-file.md).
 
 use std::ops::Range;
 
