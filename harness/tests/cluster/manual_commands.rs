@@ -8,13 +8,11 @@ use crate::tutorial::run_in_shell;
 /// The values that replace the page's.
 const SHORT_VALUES: [(&str, &str); 3] = [("--budget", "40s"), ("--time", "10s"), ("--runs", "2")];
 
-/// Creates a repository whose `store` is correct in `v1.2` and in `new`, and has a bug in `main`. It
-/// stands in for MongoDB too.
+/// Creates a repository whose `store` is correct in `v1.2` and in `new`, and has a bug in `main`.
 const PROJECT: &str = r#"set -e
 squall init
 sed -i 's|python3 $FILES/store.py|$PROGRAM|' squall.toml
-sed -i '1a program = "./store"\nusual = { rate = 200, time = "6s" }\nsettings.sync = ["always", "never"]' squall.toml
-cp squall.toml mongodb.toml
+sed -i '1a program = "./store"\nusual = { rate = 200, time = "6s" }' squall.toml
 sed -i '1i #!/usr/bin/env python3' store.py
 sed 's/^        #     /        /' store.py >store
 chmod +x store
@@ -93,7 +91,9 @@ fn the_page_on_reproducing_leads_to_the_commit_and_its_fix() {
 #[test]
 #[ignore = "nightly: runs two comparisons"]
 fn the_page_on_comparing_gives_conclusive_comparisons() {
-    follow("compare.md", PROJECT, &[0, 0]);
+    // The example store stands in for MongoDB.
+    let settings = "grep -A1 settings example.toml >>squall.toml; cp squall.toml mongodb.toml";
+    follow("compare.md", &format!("{PROJECT}\n{settings}"), &[0, 0]);
 }
 
 #[test]
