@@ -56,6 +56,10 @@ const LONG_HOLDS_PERCENT: u64 = 2;
 /// operations. At the default rate this is 1.5 s.
 const LONG_HOLD_MAX: u64 = 150;
 
+/// A client keeps a lock at least as long as it took to acquire, up to this time. The client of a
+/// slow store is behind schedule, and would otherwise release too soon for two holds to overlap.
+const SHORT_HOLD_MAX_NS: u64 = 100_000_000;
+
 /// The next action that a transaction generator gives its client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
@@ -78,6 +82,10 @@ pub struct TransactionStream {
     pace: ClientPacer,
     rng: SeekableRng,
     lock: ClientLockState,
+    /// When the client last asked for a lock.
+    lock_requested_ns: u64,
+    /// The earliest time to release that lock, once the client holds it.
+    earliest_release_ns: Option<u64>,
     sql: SqlGenerator,
 }
 
@@ -131,6 +139,8 @@ impl TransactionStream {
             rotation,
             rng: SeekableRng::new(options.seed, "transaction", client),
             lock: ClientLockState::Free,
+            lock_requested_ns: 0,
+            earliest_release_ns: None,
             sql: SqlGenerator::new((&options, sql_shape), client, long_lived.keys > 0),
         }
     }
@@ -174,6 +184,15 @@ impl TransactionStream {
 
     /// Returns the client's next step. `now_ns` is the time since the workload started.
     pub fn next(&mut self, now_ns: u64) -> TransactionStep {
+        if let ClientLockState::HeldUntil(..) = self.lock {
+            let hold_ns = now_ns.saturating_sub(self.lock_requested_ns).min(SHORT_HOLD_MAX_NS);
+            let release_ns = *self.earliest_release_ns.get_or_insert(now_ns + hold_ns);
+            if now_ns < release_ns {
+                return TransactionStep::WaitUntil(release_ns);
+            }
+        } else {
+            (self.lock_requested_ns, self.earliest_release_ns) = (now_ns, None);
+        }
         match self.pace.poll(now_ns) {
             PacerPoll::Now(count) if self.kind == TransactionWorkloadKind::Lock => {
                 self.next_acquire_or_release(count)

@@ -281,6 +281,27 @@ fn a_lock_is_released_only_by_its_holder() {
 }
 
 #[test]
+fn the_client_of_a_slow_store_keeps_each_lock_for_a_while() {
+    const LATENCY_NS: u64 = 50_000_000;
+    let mut stream = seeded_workload(TransactionWorkloadKind::Lock).stream(3);
+    let (mut now_ns, mut answered_ns, mut n_releases) = (0, 0, 0);
+    while n_releases < 100 {
+        match stream.next(now_ns) {
+            TransactionStep::WaitUntil(due_ns) => now_ns = due_ns,
+            TransactionStep::Invoke(transaction) => {
+                if transaction.to_string().starts_with("release ") {
+                    assert!(now_ns >= answered_ns + LATENCY_NS);
+                    n_releases += 1;
+                }
+                now_ns += LATENCY_NS;
+                answered_ns = now_ns;
+                stream.record_outcome(&ClientOutcome::Ok(ObservedValue::Nothing));
+            }
+        }
+    }
+}
+
+#[test]
 fn transactions_allow_more_clients_per_key_than_other_workloads() {
     let options = Options { clients: 30, clients_per_key: 30, ..Options::default() };
     assert!(TransactionWorkload::new(TransactionWorkloadKind::ListAppend, options.clone()).is_ok());
