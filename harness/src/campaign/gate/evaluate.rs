@@ -102,9 +102,6 @@ impl GateCheckMeasurements {
     }
 }
 
-/// Fewest pairs of runs that give a 95 % confidence interval for the median ratio.
-const PAIRS_MIN: u32 = 6;
-
 /// Returns the last run's startup error if the system failed to start in every run. Needs at least
 /// two runs.
 fn start_error_if_all_runs_failed(runs: &[RunMeasurements]) -> Option<String> {
@@ -391,7 +388,7 @@ fn check_ratio_limit(
         }
         None => {
             // Some runs may have produced no measurement.
-            let n_missing = PAIRS_MIN.saturating_sub(ratios.len() as u32);
+            let n_missing = super::file::PAIRS_MIN.saturating_sub(ratios.len() as u32);
             let measured = format!(
                 "a measurement in only {} of {} of runs, too few for a ratio; set `runs` to {} or \
                  more",

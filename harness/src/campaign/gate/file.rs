@@ -149,6 +149,9 @@ pub(crate) enum TestedVersion {
 /// Number of runs of a check that sets neither `runs` nor `rate`.
 const RUNS_DEFAULT: u32 = 5;
 
+/// Fewest pairs of runs that give a 95 % confidence interval for the median ratio.
+pub(super) const PAIRS_MIN: u32 = 6;
+
 /// Maximum size of a gate file.
 const BYTES_MAX: u64 = 1 << 20;
 
@@ -232,7 +235,12 @@ impl GateCheck {
     /// Returns the number of runs per version.
     pub(crate) fn n_runs(&self) -> u32 {
         let by_rate = self.rate.map(runs_to_detect_bug);
-        self.runs.or(by_rate).unwrap_or(RUNS_DEFAULT)
+        let default = if self.has_ratio_limit() { PAIRS_MIN } else { RUNS_DEFAULT };
+        self.runs.or(by_rate).unwrap_or(default)
+    }
+
+    fn has_ratio_limit(&self) -> bool {
+        self.max_outage_ratio.or(self.max_read_p99_ratio).or(self.max_write_p99_ratio).is_some()
     }
 
     /// Returns the old version's executable if the check runs that too. It serves as a performance
@@ -243,15 +251,8 @@ impl GateCheck {
 
     /// Returns whether the check limits outages or latency.
     pub(crate) fn has_limits(&self) -> bool {
-        let limits = [
-            self.max_outage_ms,
-            self.max_read_p99_ms,
-            self.max_write_p99_ms,
-            self.max_outage_ratio,
-            self.max_read_p99_ratio,
-            self.max_write_p99_ratio,
-        ];
-        limits.iter().any(Option::is_some)
+        let limit_ms = self.max_outage_ms.or(self.max_read_p99_ms).or(self.max_write_p99_ms);
+        limit_ms.is_some() || self.has_ratio_limit()
     }
 
     fn validate(&self) -> Result<(), String> {
@@ -268,8 +269,7 @@ impl GateCheck {
                     .into(),
             );
         }
-        let ratios = [self.max_outage_ratio, self.max_read_p99_ratio, self.max_write_p99_ratio];
-        if self.against.is_none() && ratios.iter().any(Option::is_some) {
+        if self.against.is_none() && self.has_ratio_limit() {
             return Err(
                 "a limit on an outage or latency ratio needs an old version to compare with; add \
                  `against = \"PATH\"`"
@@ -383,6 +383,12 @@ expect = "invalid"
         assert!(error("runs = 2", "runs = 0").contains("`runs` must be at least 1"));
         assert!(error("runs = 2", "max_read_p99_ratio = 2").contains("`against"));
         assert!(error("squall_gate = 1", "squall_gate = 9").contains("reads only format 1"));
+    }
+
+    #[test]
+    fn the_default_runs_can_decide_a_ratio() {
+        let check = GateCheck { max_write_p99_ratio: Some(2.0), ..GateCheck::default() };
+        assert_eq!((GateCheck::default().n_runs(), check.n_runs()), (5, 6));
     }
 
     #[test]
