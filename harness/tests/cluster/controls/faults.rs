@@ -140,18 +140,21 @@ fn a_node_notices_each_fault_by_itself() {
         rows.map(|it| (format!("notices {}", it.0), it)).collect(),
         |(fault, options, seen)| {
             let squall = Squall::new();
-            let file = format!(
-                "port = 7000\nrun = 'exec python3 -S $FILES/node.py $IP $OTHER_PEERS'\n\
-             driver.finally = 'true'\nlog.never = ['noticed {seen}']"
-            );
+            let file = "port = 7000\nrun = 'exec python3 -S $FILES/node.py $IP $OTHER_PEERS'\n\
+                        driver.finally = 'true'";
             for (name, text) in
-                [("node.py", include_str!("../../data/observing_node.py")), ("squall.toml", &file)]
+                [("node.py", include_str!("../../data/observing_node.py")), ("squall.toml", file)]
             {
                 std::fs::write(squall.dir().join(name), text).expect("a test file");
             }
             let args = format!("run --seed {} --faults {fault} {options}", rand::random::<u32>());
             let output = squall.run(&Vec::from_iter(args.split_whitespace()));
-            expect(&output, i32::from(fault != "none"), seen)
+            expect(&output, 0, "")?;
+            let nodes = std::fs::read_dir(squall.latest().join("nodes")).unwrap().flatten();
+            let logs: String =
+                nodes.flat_map(|it| std::fs::read_to_string(it.path().join("log.txt"))).collect();
+            let is_noticed = logs.contains(&format!("noticed {seen}"));
+            if is_noticed == (fault != "none") { Ok(()) } else { Err(logs) }
         },
     );
 }
