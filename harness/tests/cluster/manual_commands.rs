@@ -72,7 +72,7 @@ fn the_first_page_leads_to_a_verdict() {
     // The correct store of `squall init http` gets the options of the page's store.
     let setup = r#"squall init http && cp example.toml squall.toml &&
         printf '#!/bin/sh\nexec python3 "$FILES/store.py" "${2%%:*}" "$4"\n' >mystore && chmod +x mystore"#;
-    follow("your-database.md", setup, &[0; 5]);
+    follow("your-database.md", setup, &[0; 6]);
 }
 
 #[test]
