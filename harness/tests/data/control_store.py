@@ -89,11 +89,11 @@ class Log:
             length = int.from_bytes(head[:8], "big") % FILE_BYTES
             body = os.pread(self.file, length, self.end + 16)
             if not body or zlib.crc32(body) != int.from_bytes(head[8:], "big"):
-                if "reset" in switches:
-                    self.data, self.end = {}, 0
                 break
             self.data.update(json.loads(body))
             self.end += 16 + length
+        if "reset" in switches and os.pread(self.file, RECORD_BYTES, self.end).strip(b"\0"):
+            self.data, self.end = {}, 0
         os.ftruncate(self.file, self.end)
         if self.is_fixed:
             os.ftruncate(self.file, FILE_BYTES)
