@@ -257,6 +257,22 @@ impl SimulatedDisk {
         std::mem::take(&mut self.0.lock_fs().lost_files)
     }
 
+    /// Blocks an fsync of the node, so that a power cut can tear its data. For the first two thirds
+    /// of `timeout`, it lets those pass whose data is too small to tear.
+    pub fn block_tearable_fsync(&self, timeout: Duration) {
+        let began = std::time::Instant::now();
+        let is_triggered = self.wait_for_blocked_operation(Duration::ZERO);
+        self.block_from_nth_fsync(1);
+        while !is_triggered
+            && self.wait_for_blocked_operation(timeout.saturating_sub(began.elapsed()))
+            && began.elapsed() < timeout * 2 / 3
+            && !self.0.lock_fs().has_tearable_write()
+        {
+            self.unblock();
+            self.block_from_nth_fsync(1);
+        }
+    }
+
     /// Blocks the `nth` fsync from now (1 is the next) and all later ones, until
     /// [`SimulatedDisk::unblock`] is called.
     pub fn block_from_nth_fsync(&self, nth: u64) {

@@ -5,6 +5,13 @@ use rand_chacha::ChaCha8Rng;
 
 use super::rules::PowerCut;
 
+/// The share of files for which a torn cut looks for a torn outcome. The others can show that one
+/// file reached the disk before another.
+const TORN_SHARE: f64 = 0.8;
+
+/// Enough draws to tear two sectors at an extreme survival rate.
+const DRAWS_MAX: u32 = 24;
+
 /// Decides which unsynced changes survive a power cut. After a clean cut, none does.
 pub(super) struct SurvivalRng {
     torn: Option<(ChaCha8Rng, f64)>,
@@ -30,6 +37,18 @@ impl SurvivalRng {
         (0..8)
             .filter(|bit| bits & 1 << bit != 0 && self.survives())
             .fold(0, |kept, bit| kept | 1 << bit)
+    }
+
+    /// Returns an outcome of `draw`, usually one that `is_torn` if there is any. A small write would
+    /// otherwise mostly survive entirely or not at all, as after a kill or a clean cut.
+    pub(super) fn prefer_torn<T>(
+        &mut self,
+        draw: impl Fn(&mut SurvivalRng) -> T,
+        is_torn: impl Fn(&T) -> bool,
+    ) -> T {
+        let insists = self.torn.as_mut().is_some_and(|(rng, _)| rng.random_bool(TORN_SHARE));
+        let torn = (0..if insists { DRAWS_MAX } else { 0 }).map(|_| draw(self)).find(is_torn);
+        torn.unwrap_or_else(|| draw(self))
     }
 
     /// Chooses how many of `n` ordered changes survive.

@@ -109,6 +109,16 @@ impl FileUndoLog {
         self.pages.values().map(|page| u64::from(page.written.count_ones())).sum()
     }
 
+    /// Returns whether the writes span several units that reach the disk atomically under `rules`.
+    pub(super) fn is_tearable(&self, rules: DurabilityRules) -> bool {
+        let has_atomic_sectors = |number: &u64| {
+            rules == DurabilityRules::PosixStrict
+                || (number + 1) * PAGE_BYTES <= self.durable_length
+        };
+        self.written_sectors() > 1
+            && (self.pages.len() > 1 || self.pages.keys().any(has_atomic_sectors))
+    }
+
     /// Returns the sequence numbers of the first and last unsynced resize.
     pub(super) fn unsynced_resize_range(&self) -> Option<(u64, u64)> {
         self.resized

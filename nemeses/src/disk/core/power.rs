@@ -136,7 +136,10 @@ impl CrashSimulatingFs {
                 journal_end: journal_ends,
                 rules: self.rules,
             };
-            let image = unsynced.compute_power_cut_rollback(inode.length, &constraints, &mut rng);
+            let image = rng.prefer_torn(
+                |rng| unsynced.compute_power_cut_rollback(inode.length, &constraints, rng),
+                |image| (1..unsynced.written_sectors()).contains(&image.sectors_lost),
+            );
             // Count whole sectors, except where the file only lost its tail.
             let overwritten = image.writes.iter().map(|(offset, bytes)| {
                 image.length.min(inode.length).saturating_sub(*offset).min(bytes.len() as u64)
@@ -167,6 +170,13 @@ impl CrashSimulatingFs {
         lost_files.sort_by_key(|file| std::cmp::Reverse(file.age_ms));
         self.lost_files = lost_files;
         Ok(lost)
+    }
+
+    /// Returns whether a power cut could now keep a part of what some file has not synced.
+    pub(in crate::disk) fn has_tearable_write(&self) -> bool {
+        let files = self.files_written_by_node().into_values();
+        let mut unsynced = files.filter_map(|ino| self.inodes.get(&ino)?.unsynced.as_ref());
+        unsynced.any(|it| it.is_tearable(self.rules))
     }
 
     /// Returns all directories below the root, by path.

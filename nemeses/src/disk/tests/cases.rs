@@ -236,6 +236,23 @@ fn torn_cuts_leave_every_state_of_two_sectors() {
 }
 
 #[test]
+fn most_torn_cuts_tear_a_small_write() {
+    let is_torn = |seed: &u64| {
+        let mut pair = DiskAndModel::new(DurabilityRules::Ext4Ordered);
+        let ino = pair.create((ROOT, "a"));
+        pair.write(ino, 0, 32, 1);
+        pair.sync_file(ino);
+        pair.write(ino, 0, 4, 2);
+        assert!(!pair.disk.has_tearable_write());
+        pair.write(ino, 4, 4, 2);
+        assert!(pair.disk.has_tearable_write());
+        let (_, contents) = pair.cut_power(PowerCut::Torn(*seed));
+        contents[&ino][0] != contents[&ino][4]
+    };
+    assert!((0..100).filter(is_torn).count() >= 75);
+}
+
+#[test]
 fn blocks_that_lengthen_a_file_of_ext4_are_never_torn() {
     for seed in 0..200 {
         let mut pair = DiskAndModel::new(DurabilityRules::Ext4Ordered);

@@ -17,9 +17,8 @@ use crate::run::faults::probe::FaultVerification;
 use crate::run::faults::run_blocking;
 
 /// How long a torn-write fault waits for the node to call fsync, so that it can cut the power
-/// during the call. A store that is being written to calls it within milliseconds. If no call
-/// comes, the store is idle and the timing does not matter.
-const FSYNC_WAIT: Duration = Duration::from_millis(50);
+/// during the call. If no call comes, the node is idle and the timing does not matter.
+const FSYNC_WAIT: Duration = Duration::from_millis(300);
 
 /// How long the probe before a power cut may take while the disk blocks an operation of the node.
 /// Another thread of the node may wait for that operation while it has the root directory locked,
@@ -67,12 +66,12 @@ impl Injector for DiskInjector {
                 update.evidence.extend(changed);
             }
             for (node, cut) in &update.change.cuts_of_power {
-                let witness = self.prepare_power_cut(node, *cut).await;
+                let witness = self.prepare_power_cut(node).await;
                 let witness =
                     witness.with_context(|| format!("cannot probe the disk of {node}"))?;
                 update.power_cuts.insert(node.clone(), (*cut, witness));
             }
-            Ok(())
+            self.wait_for_writes_to_tear(update).await
         })
     }
 
@@ -146,6 +145,21 @@ impl Injector for DiskInjector {
 impl DiskInjector {
     pub(super) fn new(cluster: &Arc<NodeCluster>) -> DiskInjector {
         DiskInjector { cluster: Arc::clone(cluster), probe_counter: AtomicU64::new(0) }
+    }
+
+    /// Waits on all disks at once, because one blocked node may stop the writes of the others.
+    async fn wait_for_writes_to_tear(&self, update: &FaultStateUpdate) -> Result<()> {
+        let mut waits = tokio::task::JoinSet::new();
+        for (node, cut) in update.power_cuts.iter() {
+            if matches!(cut, (PowerCut::Torn(_), Some(PowerCutVerifier::ProbeData(_))))
+                && !update.before.paused.contains(node)
+            {
+                let disk = self.disk(node)?;
+                waits.spawn_blocking(move || disk.block_tearable_fsync(FSYNC_WAIT));
+            }
+        }
+        waits.join_all().await;
+        Ok(())
     }
 
     async fn cut_power(&self, power_cuts: PendingPowerCuts) -> Result<Vec<ProbeEvidence>> {
@@ -246,7 +260,7 @@ impl DiskInjector {
         let mut evidence = Vec::new();
         let mut power_cuts = PendingPowerCuts::new();
         for (node, _) in &disks {
-            let witness = self.prepare_power_cut(node, PowerCut::Clean).await?;
+            let witness = self.prepare_power_cut(node).await?;
             power_cuts.insert((*node).clone(), (PowerCut::Clean, witness));
         }
         for (node, _) in &disks {
@@ -386,11 +400,7 @@ impl DiskInjector {
         run_blocking(run_probe).await.map(Some)
     }
 
-    async fn prepare_power_cut(
-        &self,
-        node: &str,
-        cut: PowerCut,
-    ) -> Result<Option<PowerCutVerifier>> {
+    async fn prepare_power_cut(&self, node: &str) -> Result<Option<PowerCutVerifier>> {
         let disk = self.disk(node)?;
         if disk.is_root_dir_locked() {
             return Ok(Some(PowerCutVerifier::HeldOperation(node.to_owned())));
@@ -409,10 +419,6 @@ impl DiskInjector {
                 Err(_) => {}
             }
         };
-        if matches!(cut, PowerCut::Torn(_)) {
-            disk.block_from_nth_fsync(1);
-            run_blocking(move || Ok(disk.wait_for_blocked_operation(FSYNC_WAIT))).await?;
-        }
         Ok(Some(PowerCutVerifier::ProbeData(written)))
     }
 
