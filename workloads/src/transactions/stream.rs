@@ -45,6 +45,12 @@ const FORK_GENERATION_LENGTH: u64 = 4;
 /// Maximum transfer amount; large enough to empty an account occasionally.
 const AMOUNT_MAX: u64 = 30;
 
+/// Most amounts are multiples of this step, and one in [`TRANSFERS_PER_ODD_AMOUNT`] is arbitrary.
+/// Many transfers of unknown outcome can make up for any lost ones, but few of them can change the
+/// remainders of the balances.
+const AMOUNT_STEP: u64 = 7;
+const TRANSFERS_PER_ODD_AMOUNT: u64 = 20;
+
 /// Number of locks per client group. With a single lock, nearly every acquisition fails.
 const LOCKS_PER_GROUP: u64 = 2;
 
@@ -271,10 +277,11 @@ impl TransactionStream {
                 let from = rng.below(accounts);
                 let to = (from + 1 + rng.below(accounts - 1)) % accounts;
                 let [from, to] = [from, to].map(|number| account_key(number as u32));
+                let step = if rng.below(TRANSFERS_PER_ODD_AMOUNT) == 0 { 1 } else { AMOUNT_STEP };
                 ClientTransaction::transfer(
                     from,
                     to,
-                    1 + rng.below(AMOUNT_MAX) as i64,
+                    (step * (1 + rng.below(AMOUNT_MAX / step))) as i64,
                     INITIAL_BALANCE,
                 )
             }

@@ -22,6 +22,10 @@ const RULE: &str = "bank";
 /// their number. Accounts that exceed the limit are not checked.
 const OUTCOMES_MAX: usize = 20_000;
 
+/// Most amounts of the workload are multiples of this, so the remainders of the balances depend on
+/// few of the indeterminate transfers. Any other number would be as sound.
+const AMOUNT_STEP: i64 = 7;
+
 type Balances = BTreeMap<String, i64>;
 
 #[derive(Deserialize)]
@@ -145,21 +149,27 @@ impl TransferLedger {
 
     /// Returns whether some subset of the indeterminate transfers may add the `surplus` to its accounts.
     fn can_explain(&self, surplus: &[(&str, i64)]) -> bool {
+        self.can_explain_reduced(surplus, |it| it.rem_euclid(AMOUNT_STEP))
+            && self.can_explain_reduced(surplus, |it| it)
+    }
+
+    /// Like [`TransferLedger::can_explain`], but compares only what `reduce` keeps of each sum.
+    fn can_explain_reduced(&self, surplus: &[(&str, i64)], reduce: fn(i64) -> i64) -> bool {
         let effect = |transfer: &TransferArgument| {
             let sign = |account: &str| {
                 i64::from(account == transfer.to) - i64::from(account == transfer.from)
             };
-            Vec::from_iter(surplus.iter().map(|it| sign(it.0) * i64::from(transfer.amount)))
+            Vec::from_iter(surplus.iter().map(|it| reduce(sign(it.0) * i64::from(transfer.amount))))
         };
         let mut effects = Vec::from_iter(self.unknown.iter().map(effect));
         // In this order one account after another is finished, which discards most outcomes early.
         effects.sort_by_key(|effect| effect.iter().position(|it| *it != 0));
-        let mut rests = BTreeSet::from([Vec::from_iter(surplus.iter().map(|it| it.1))]);
+        let mut rests = BTreeSet::from([Vec::from_iter(surplus.iter().map(|it| reduce(it.1)))]);
         for effect in &effects {
             let Some(n_finished) = effect.iter().position(|it| *it != 0) else { continue };
             rests.retain(|rest| rest[..n_finished].iter().all(|it| *it == 0));
             let applied = rests.iter().map(|rest| {
-                Vec::from_iter(rest.iter().zip(effect).map(|(a, b)| a.saturating_sub(*b)))
+                Vec::from_iter(rest.iter().zip(effect).map(|(a, b)| reduce(a.saturating_sub(*b))))
             });
             rests.extend(Vec::from_iter(applied));
             if rests.len() > OUTCOMES_MAX {

@@ -174,7 +174,12 @@ fn final_balances_are_wrong_exactly_if_no_subset_of_the_unknown_transfers_explai
     for _ in 0..400 {
         let transfers = Vec::from_iter((0..6).map(|index| {
             let from = rng.random_range(0..4_usize);
-            (from, (from + rng.random_range(1..4)) % 4, rng.random_range(1..3_i64), index < 2)
+            (
+                from,
+                (from + rng.random_range(1..4)) % 4,
+                [1, 2, 7_i64][rng.random_range(0..3)],
+                index < 2,
+            )
         }));
         let balances = |subset: u32| {
             let mut all = [100; 4];
@@ -250,5 +255,24 @@ fn each_edge_of_a_write_cycle_names_the_key_that_shows_it() {
         for edge in ["wrote x, and reads show that T1's", "wrote y, and reads show that T2's"] {
             assert!(text.contains(edge), "{text}");
         }
+    }
+}
+
+#[test]
+fn many_unknown_transfers_of_round_amounts_hide_no_lost_odd_one() {
+    let transfer = |from: i64, to: i64, amount: i64, outcome| {
+        let [from, to] = [from, to].map(|it| format!("a{}", it % 8));
+        (1, 2, "n1", "transfer", json!({"from": from, "to": to, "amount": amount}), outcome)
+    };
+    let mut rows =
+        Vec::from_iter((0..150).map(|it| transfer(it, it + 1 + it % 7, 7 + it % 3 * 7, "info")));
+    // These explain each account on its own, but not all together.
+    rows.extend([transfer(2, 0, 3, "info"), transfer(1, 3, 3, "info"), transfer(0, 1, 3, "ok")]);
+    for (moved, rules) in [(0, &["bank"][..]), (3, &[])] {
+        let balances = [100 - moved, 100 + moved, 100, 100, 100, 100, 100, 100];
+        let found = (0..8).map(|it| (format!("a{it}"), balances[it])).collect();
+        let rows = [&rows[..], &[(51, 51, "n1", "read", found, "ok")]].concat();
+        let header = json!({"workload": "bank", "total": 800, "promises": "strong-ser"});
+        assert_eq!(violated(&check(header, &rows)), rules);
     }
 }

@@ -145,13 +145,8 @@ fn each_guarantee_rejects_the_flaws_that_it_forbids_and_no_others() {
         .into_iter()
         .flat_map(|row| FLAWS.map(|flaw| (format!("{} {flaw}", row.0), (row, flaw))));
     try_all(controls.collect(), |((workload, guarantee, rows), flaw)| {
-        let faults = match (workload, flaw) {
-            // Only a restart of the node that owns the data shows this flaw.
-            (_, "amnesia") => "--faults kill --nodes 1",
-            // The transfers that time out under faults can explain any balances with the right total.
-            ("bank", "drop" | "twice" | "refused" | "frozen") => "--faults none",
-            _ => "",
-        };
+        // Only a restart of the node that owns the data shows this flaw.
+        let faults = if flaw == "amnesia" { "--faults kill --nodes 1" } else { "" };
         let (squall, options) = (Squall::new(), format!("--workload {workload} {faults}"));
         let run = run_control(
             &squall,
