@@ -59,7 +59,7 @@ fn the_first_transactions_of_seed_7_are_stable() {
     insta::assert_snapshot!(lines.join("\n"), @"
     list-append: txn r s0, r s0, append k0 7; txn append k0 45, append s0 46, append k0 47, append s0 48; txn r k1
     rw-register: txn r s0, w s0 6, r k1; txn r s0, w s0 46; txn r k0, r k1, w k1 87
-    bank: txn add a7 -30, add a2 30; txn add a1 -22, add a7 22; txn r a0, r a1, r a2, r a3, r a4, r a5, r a6, r a7
+    bank: txn add a7 -14, add a2 14; txn add a1 -28, add a7 28; txn r a0, r a1, r a2, r a3, r a4, r a5, r a6, r a7
     long-fork: txn r f0-0, r f0-1, r f0-2, r f0-3, r f0-4; txn r f0-0, r f0-1, r f0-2, r f0-3, r f0-4; txn w f0-1 85
     write-skew: txn r s0, r k1; txn r s0, r k0, w s0 45; txn r k0, r k1
     queue: enqueue q0 5; enqueue q0 45; dequeue q0
