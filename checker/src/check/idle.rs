@@ -57,7 +57,7 @@ pub(super) fn clients_idle_during_faults(
     timeline: &Timeline,
 ) -> bool {
     let faults: Vec<InjectionInterval<'_>> =
-        timeline.injected().filter_map(active_interval).collect();
+        timeline.injected_under_load().filter_map(active_interval).collect();
     if header.nodes.len() > NODES_MAX || faults.len() > FAULTS_MAX {
         return false;
     }

@@ -330,6 +330,18 @@ impl Timeline {
         self.phases.iter().find(|(_, phase)| phase == name).map(|(time_ns, _)| *time_ns)
     }
 
+    /// Returns the injections that were not skipped, except the restart that follows the final reads.
+    pub fn injected_under_load(&self) -> impl Iterator<Item = &InjectionRecord> {
+        let restart_ns = self.last_restart_ns();
+        self.injected().filter(move |it| restart_ns.is_none() || it.began_ns() < restart_ns)
+    }
+
+    /// Returns when the run began to restart its nodes in order to repeat its final reads.
+    pub fn last_restart_ns(&self) -> Option<u64> {
+        let final_ns = self.phase_began_ns("final")?;
+        self.injected().filter_map(InjectionRecord::began_ns).filter(|it| *it > final_ns).min()
+    }
+
     /// Returns the injections that were not skipped.
     pub fn injected(&self) -> impl Iterator<Item = &InjectionRecord> {
         self.injections.iter().filter(|injection| injection.skipped.is_none())

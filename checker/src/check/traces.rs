@@ -92,7 +92,7 @@ fn final_quiet_period(header: &HistoryHeader, timeline: &Timeline) -> Option<Fau
     let healed = |injection: &InjectionRecord| {
         injection.healed_ns.filter(|_| injection.healed == Some(true))
     };
-    let heals: Option<Vec<u64>> = timeline.injected().map(healed).collect();
+    let heals: Option<Vec<u64>> = timeline.injected_under_load().map(healed).collect();
     let started_ns =
         header.nodes.iter().filter_map(|node| ready_times_ns(timeline, node).min()).max()?;
     let from_ns = heals?.into_iter().fold(started_ns, u64::max);

@@ -21,9 +21,12 @@ pub(super) type NodeLags = FxHashMap<Option<SmallNameId>, i64>;
 /// Measures the lag that may also explain final reads. A run makes them after its recovery, so the
 /// lag between its first fault and then is left out.
 pub(super) fn measure_lags(timeline: &Timeline, stale: &[MissedWrite<'_>]) -> NodeLags {
-    let first_ns = timeline.injected().filter_map(|it| it.began_ns()).min().unwrap_or(u64::MAX);
-    let healed_ns = timeline.injected().filter_map(|it| it.healed_ns);
-    let recovered_ns = healed_ns.chain(timeline.readiness.iter().map(|it| it.time_ns)).max();
+    let first_ns =
+        timeline.injected_under_load().filter_map(|it| it.began_ns()).min().unwrap_or(u64::MAX);
+    let healed_ns = timeline.injected_under_load().filter_map(|it| it.healed_ns);
+    let restart_ns = timeline.last_restart_ns().unwrap_or(u64::MAX);
+    let ready_ns = timeline.readiness.iter().map(|it| it.time_ns).filter(|it| *it < restart_ns);
+    let recovered_ns = healed_ns.chain(ready_ns).max();
     let is_run = timeline.phase_began_ns("final").is_some();
     let mut lags = NodeLags::default();
     for MissedWrite { write, read, .. } in stale.iter().filter(|it| it.outcome == MissOutcome::Kept)

@@ -65,7 +65,7 @@ pub(super) fn check_driver_activity(context: &EvidenceCheckInputs<'_>, evidence:
     if !header.has_only_drivers() && !header.extra.contains_key(DRIVER_FIELD) {
         return;
     }
-    let applied = timeline.injected().filter(|fault| fault.was_applied());
+    let applied = timeline.injected_under_load().filter(|fault| fault.was_applied());
     let first_fault_ns = applied.filter_map(|fault| fault.began_ns()).min().unwrap_or(0);
     // What a test command or an auxiliary service saw before the faults says nothing about them.
     let evaluations: Vec<_> = assertions::reports(history)

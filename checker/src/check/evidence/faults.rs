@@ -121,7 +121,7 @@ pub(super) fn check_faults_reach_roles(
     let roles = RecordedRole::from_header(context.header);
     let timeline = timeline_with_scopes(context.history);
     let (reached, spared): (Vec<_>, Vec<_>) =
-        roles.iter().partition(|role| timeline.injected().any(|it| reaches(it, role)));
+        roles.iter().partition(|role| timeline.injected_under_load().any(|it| reaches(it, role)));
     let spared: Vec<String> =
         spared.iter().map(|role| crate::escape::printable(&role.name, NAME_CHARS_MAX)).collect();
     if let Some(first) = spared.first().filter(|_| !reached.is_empty()) {
@@ -135,7 +135,7 @@ pub(super) fn check_faults_reach_roles(
 }
 
 pub(super) fn find_spared_nodes(context: &EvidenceCheckInputs<'_>, evidence: &mut RunEvidence) {
-    let effective = context.timeline.injected().filter(|it| it.bit == Some(true));
+    let effective = context.timeline.injected_under_load().filter(|it| it.bit == Some(true));
     let receipts = Vec::from_iter(effective.filter_map(|it| it.resolved.as_ref()?.get("resolved")));
     let is_hit = |node: &str| {
         receipts.iter().any(|it| mentions(&it["nodes"], node) || mentions(&it["state"], node))

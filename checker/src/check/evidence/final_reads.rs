@@ -18,6 +18,8 @@ use crate::model::ModelValue;
 /// Name of the phase in which every object is read once more.
 const FINAL_PHASE: &str = "final";
 
+const AFTER_RESTART: &str = " after the last restart";
+
 /// The `f` of the harness event that lists the nodes whose client port never opened.
 pub const WITHOUT_CLIENTS: &str = "nodes-without-clients";
 
@@ -68,12 +70,16 @@ pub(super) fn check_final_reads_cover_writes(
     evidence: &mut RunEvidence,
 ) {
     let final_ns = final_reads_start_ns(context.timeline);
+    let restart_ns = context.timeline.last_restart_ns();
     let mut tallies: Vec<WritesAndFinalReads<'_>> =
         context.workloads.entries().iter().map(|_| WritesAndFinalReads::default()).collect();
     for (index, (operation, access)) in
         context.history.operations.iter().zip(&context.accesses).enumerate()
     {
-        let tally = &mut tallies[context.workloads.workload_index(operation)];
+        let workload = context.workloads.workload_index(operation);
+        let (tally, kind) = (&mut tallies[workload], context.workloads.entries()[workload].1);
+        // A drained queue has nothing left to lose in the last restart.
+        let final_ns = restart_ns.filter(|_| kind != ObjectKind::Queues).unwrap_or(final_ns);
         let is_ok = operation.outcome == Outcome::Ok;
         tally.attempted_writes += u64::from(access.is_write());
         tally.acknowledged_writes += u64::from(access.is_write() && is_ok);
@@ -96,6 +102,7 @@ pub(super) fn check_final_reads_cover_writes(
         let in_order: BTreeSet<(usize, &str)> = unread.map(|(it, index)| (*index, *it)).collect();
         let unread: Vec<&str> = in_order.into_iter().map(|(_, object)| object).collect();
         if let Some(message) = describe_missing_final_reads(*kind, &unread) {
+            let message = message + restart_ns.map_or("", |_| AFTER_RESTART);
             evidence.record_missing_essential_evidence(message, SLOW_RECOVERY_REMEDY);
         }
         if any_writes && tally.attempted_writes > 0 && tally.acknowledged_writes == 0 {
@@ -171,9 +178,10 @@ pub(super) fn check_final_reads_cover_nodes(
 ) {
     let EvidenceCheckInputs { header, history, timeline, .. } = *context;
     let final_ns = final_reads_start_ns(timeline);
+    let restart_ns = timeline.last_restart_ns();
     let may_refuse = header.extra.get(REPLICAS_REFUSE).and_then(Json::as_bool).unwrap_or(false);
     let is_answer = |operation: &&Operation| match operation.outcome {
-        _ if operation.invoked_ns < final_ns => false,
+        _ if operation.invoked_ns < restart_ns.unwrap_or(final_ns) => false,
         Outcome::Ok => operation.f == OpFunction::Read || observes_state(history, operation),
         _ => may_refuse && history.error_kind(operation) == Some(REFUSED),
     };
@@ -194,6 +202,7 @@ pub(super) fn check_final_reads_cover_nodes(
             "if only the leader serves requests, add `leader` to the cluster file; otherwise \
              {SLOW_RECOVERY_REMEDY}"
         );
+        let message = message + restart_ns.map_or("", |_| AFTER_RESTART);
         evidence.record_missing_essential_evidence(message, remedy);
     }
 }

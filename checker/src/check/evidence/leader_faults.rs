@@ -42,7 +42,8 @@ impl LeaderFaults {
         let aftermath_ms = claims.role.takes_over_ms.unwrap_or(0).max(AFTERMATH_MS_MIN);
         // For the start of each fault: its id, and the end of its aftermath.
         let mut hits = BTreeMap::new();
-        for fault in context.timeline.injected().filter(|fault| fault.bit == Some(true)) {
+        for fault in context.timeline.injected_under_load().filter(|fault| fault.bit == Some(true))
+        {
             let (Some(began_ns), Some(effect)) =
                 (fault.began_ns(), disabled_nodes_and_links(fault))
             else {

@@ -103,7 +103,8 @@ fn leaderships_of_role<'a>(
             by_group.entry(claim.group).or_default().push((time_ns, claim));
         }
     }
-    let faults_ns = context.timeline.injected().filter_map(InjectionRecord::began_ns).min();
+    let faults_ns =
+        context.timeline.injected_under_load().filter_map(InjectionRecord::began_ns).min();
     let leaderships = by_group.into_iter().map(|(group, claims)| {
         let changes_ns = match group {
             Some(_) => group_change_times_ns(&claims, faults_ns.unwrap_or(u64::MAX)),
@@ -124,13 +125,14 @@ fn report_missed_failover(
     evidence: &mut RunEvidence,
 ) -> bool {
     let missed = leaderships.iter().filter_map(|leadership| {
-        let mut faults = context.timeline.injected();
+        let mut faults = context.timeline.injected_under_load();
         let (message, began_ns) =
             faults.find_map(|fault| expected_failover_for_fault(context, fault, leadership))?;
         (!leadership.has_changed_since(began_ns)).then_some((began_ns, message, leadership.group))
     });
     let Some((_, message, group)) = missed.min() else { return false };
-    let faults_ns = context.timeline.injected().filter_map(InjectionRecord::began_ns).min();
+    let faults_ns =
+        context.timeline.injected_under_load().filter_map(InjectionRecord::began_ns).min();
     let mut others = leaderships.iter().filter(|other| other.group != group);
     if others.any(|other| other.has_changed_since(faults_ns.unwrap_or_default())) {
         let remedy = "check that the group has another replica, or increase `takes_over`";
@@ -227,7 +229,7 @@ fn expected_failover_for_fault(
             && other.began_ns().is_some_and(|other_ns| other_ns < ended_ns)
             && other.healed_ns.is_none_or(|other_ns| other_ns > calm_ns)
     };
-    let others = context.timeline.injected().filter(overlaps).map(parse_fault_effect);
+    let others = context.timeline.injected_under_load().filter(overlaps).map(parse_fault_effect);
     let mut effects: Vec<NodeFaultEffect> = others.collect::<Option<_>>()?;
     let is_only_victim = effects.is_empty()
         && own.down.iter().chain(&own.paused).all(|process| node_of(process) == leader)

@@ -32,7 +32,8 @@ pub(super) fn check_writes_acknowledged(
         acknowledged.clone().filter(|it| it.invoked_ns >= healed_ns).count() as u64
     });
     evidence.writes_during_faults = first_fault_ns(context.timeline).map(|began_ns| {
-        let heals = context.timeline.injected().map(|it| it.heal_asked_ns.unwrap_or(u64::MAX));
+        let heals =
+            context.timeline.injected_under_load().map(|it| it.heal_asked_ns.unwrap_or(u64::MAX));
         let ended_ns = heals.max();
         let is_during = |it: &&Operation| it.invoked_ns >= began_ns && it.returned_ns() <= ended_ns;
         acknowledged.clone().filter(is_during).count() as u64
@@ -168,7 +169,7 @@ fn count_overlapping(intervals: &[(u64, u64)]) -> u64 {
 }
 
 fn first_fault_ns(timeline: &Timeline) -> Option<u64> {
-    timeline.injected().filter_map(InjectionRecord::began_ns).min()
+    timeline.injected_under_load().filter_map(InjectionRecord::began_ns).min()
 }
 
 /// Returns how many operations must return a conclusive result for the run to count as a test. This
@@ -188,7 +189,7 @@ fn min_conclusive_operations(header: &HistoryHeader) -> usize {
 fn last_heal_ns(timeline: &Timeline) -> Result<u64, &InjectionRecord> {
     let mut last_ns = 0;
     // A fault that was requested but never applied is reported as a separate gap.
-    for injection in timeline.injected().filter(|injection| injection.was_applied()) {
+    for injection in timeline.injected_under_load().filter(|injection| injection.was_applied()) {
         match injection.healed_ns {
             Some(healed_ns) if injection.healed.is_some() => last_ns = last_ns.max(healed_ns),
             _ => return Err(injection),

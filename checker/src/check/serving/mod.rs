@@ -85,7 +85,7 @@ impl<'a> ServiceHistory<'a> {
             fault.healed == Some(true) && fault.heal_asked_ns.is_some_and(|ns| ns <= recovery_ns)
         };
         // Other rules report a fault that may still be active.
-        if !timeline.injected().all(is_over) {
+        if !timeline.injected_under_load().all(is_over) {
             return None;
         }
         let bound_ms = header.extra.get(RECOVERY_BOUND_MS).and_then(Value::as_u64);
@@ -95,7 +95,8 @@ impl<'a> ServiceHistory<'a> {
         let final_ns = final_reads_start_ns(timeline);
         // A retried operation names only one of the nodes that it tried, so it proves nothing.
         let from_ns = if window.is_some() && is_set(header, "retries") { final_ns } else { 0 };
-        let first_fault_ns = timeline.injected().filter_map(InjectionRecord::began_ns).min();
+        let first_fault_ns =
+            timeline.injected_under_load().filter_map(InjectionRecord::began_ns).min();
         let nodes = nodes_with_clients(header);
         Some(ServiceHistory {
             history,
@@ -115,7 +116,8 @@ impl<'a> ServiceHistory<'a> {
     fn must_serve(&self, node: usize) -> bool {
         let name = self.nodes[node].as_str();
         let mut exits = self.timeline.exits.iter().filter(|exit| exit.node == name);
-        let has_exited = exits.any(|exit| exit.time_ns >= self.recovery_ns);
+        let calm_ns = self.recovery_ns..self.timeline.last_restart_ns().unwrap_or(u64::MAX);
+        let has_exited = exits.any(|exit| calm_ns.contains(&exit.time_ns));
         self.ready_ns(node).is_some()
             && !has_exited
             && !self.is_listed(node, NEED_NOT_SERVE)
