@@ -180,12 +180,12 @@ pub(crate) struct PlanArgs {
     /// For the `register` workload: percentage of updates that are compare-and-set operations
     /// instead of plain writes [default: 0]
     #[arg(long, value_name = "PERCENT", help_heading = "Clients")]
-    cas: Option<u32>,
+    pub(crate) cas: Option<u32>,
 
     /// For the `register` workload: percentage of updates that are deletes. Supported by the
     /// `quorum` store, by etcd, and by cluster files whose client implements `delete` [default: 0]
     #[arg(long, value_name = "PERCENT", help_heading = "Clients")]
-    deletes: Option<u32>,
+    pub(crate) deletes: Option<u32>,
 
     /// Whether and how a client retries an operation that failed or has an unknown outcome. A
     /// client stops retrying once three times `--operation-timeout` has passed, and never retries a

@@ -8,6 +8,7 @@ use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use squall_nemeses::FaultMechanism;
 
+use super::focus::draw_focus;
 use super::pairs::{kinds_to_pair, pairs_for_turn};
 use super::settings::draw_settings;
 use crate::exit::usage;
@@ -285,6 +286,13 @@ impl RunGenerator<'_> {
             return None;
         }
         let mut drawn = store.or(&clients.without(&usual));
+        if file.is_some()
+            && transactions.is_none()
+            && turn.is_some()
+            && let Some(focus) = draw_focus(given, seed)
+        {
+            drawn = focus.or(&drawn);
+        }
         let test = &mut drawn.test;
         (test.seed, test.rate) = (Some(seed), clients.test.rate);
         // A store that declares its recovery time keeps the default duration, which fits its faults.

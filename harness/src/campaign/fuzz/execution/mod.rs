@@ -3,6 +3,7 @@
 pub(super) mod accepted_share;
 pub(super) mod budget;
 pub(super) mod executor;
+mod focus;
 pub(crate) mod generate;
 pub(super) mod pairs;
 pub(super) mod run_facts;

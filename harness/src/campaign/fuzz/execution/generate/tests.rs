@@ -144,6 +144,17 @@ fn cluster_file_runs(fields: &str) -> Vec<Vec<String>> {
 }
 
 #[test]
+fn some_runs_have_one_workload_or_one_key_unless_the_file_chooses() {
+    let mixed = "operations = ['delete']\n[promises]\nregister = 'linearizable'\nbank = 'si'";
+    let has = |runs: &[Vec<String>], arg: &str| runs.iter().flatten().any(|it| it == arg);
+    let runs = cluster_file_runs(mixed);
+    for arg in ["--workload=bank", "--deletes=35", "--keys-at-once=1"] {
+        assert!(has(&runs, arg), "{arg}");
+    }
+    assert!(!has(&cluster_file_runs("usual.clients = 3"), "--keys-at-once=1"));
+}
+
+#[test]
 fn a_campaign_asks_for_every_pair_of_the_kinds_that_are_not_disclaimed() {
     let runs = cluster_file_runs("disclaims = [\"clock\"]");
     let lists = runs.iter().flatten().filter_map(|arg| arg.strip_prefix("--overlap="));
