@@ -11,6 +11,7 @@ mod drivers;
 pub(crate) mod feeds;
 mod injections;
 mod kinds;
+mod last_restart;
 pub(crate) mod listings;
 mod mixed;
 mod node_order;
@@ -43,6 +44,7 @@ use squall_nemeses::{
 use squall_workloads::RetryPolicy;
 
 pub(crate) use self::aimed::AimedClientLayout;
+pub use self::aimed::AimedRequest;
 pub use self::drivers::DriverWorkloadPlan;
 pub(crate) use self::kinds::{is_unclaimed_wipe, is_wipe};
 pub use self::kinds::{omission_reason, unsupported_reason};
@@ -125,6 +127,10 @@ pub struct RunPlan {
     /// the workloads `register` and `set`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub aimed_clients: bool,
+    /// Further kinds of requests that are timed by the faults. A kind is ignored if the plan has no
+    /// workload for it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub aimed_requests: Vec<AimedRequest>,
     /// How a client chooses the node that it sends operations to. Defaults to `follow` for raft and
     /// to `node` for other systems.
     #[serde(default)]
@@ -229,6 +235,10 @@ pub struct FaultInjection {
     /// for as long as it lasts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub repeat_ms: Option<u64>,
+    /// For one `kill` or `power`: whether it follows the final reads, which are then repeated. Its
+    /// `at_ms` has no effect.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub after_final_reads: bool,
 }
 
 impl FaultInjection {
@@ -248,6 +258,7 @@ impl FaultInjection {
             group: None,
             cut_from: Vec::new(),
             repeat_ms: None,
+            after_final_reads: false,
         }
     }
 }
@@ -326,6 +337,7 @@ impl RunPlan {
             feeds: 0,
             script: Vec::new(),
             aimed_clients: false,
+            aimed_requests: Vec::new(),
             bind,
             timing,
             spares,
@@ -539,7 +551,7 @@ impl RunPlan {
                 || disclaims
                 || (is_too_strict && info.mechanism == FaultMechanism::Disks)
         };
-        let steps = self.schedule.iter().filter(|injection| injection.episode.is_some());
+        let steps = self.schedule.iter().filter(|it| it.episode.is_some() || it.after_final_reads);
         let mut kinds: Vec<&str> = self.requested.iter().map(String::as_str).collect();
         for kind in steps.map(|injection| injection.fault.kind()) {
             kinds.extend((!kinds.contains(&kind)).then_some(kind));
@@ -641,6 +653,7 @@ impl RunPlan {
             }
         }
         self.validate_aimed_clients()?;
+        self.validate_last_restart()?;
         self.validate_episodes()
     }
 }

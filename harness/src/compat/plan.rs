@@ -103,7 +103,7 @@ fn newer_field(name: &str) -> String {
 impl From<Plan> for RunPlan {
     fn from(plan: Plan) -> RunPlan {
         let schedule = plan.schedule.into_iter().map(FaultInjection::from).collect();
-        convert_plan!(plan => RunPlan { schedule, workload: plan.workload.into(), aimed_clients: false })
+        convert_plan!(plan => RunPlan { schedule, workload: plan.workload.into(), aimed_clients: false, aimed_requests: Vec::new() })
     }
 }
 
@@ -113,6 +113,9 @@ impl TryFrom<RunPlan> for Plan {
     fn try_from(plan: RunPlan) -> Result<Plan, String> {
         if plan.aimed_clients {
             return Err(newer_field("aimed_clients"));
+        }
+        if !plan.aimed_requests.is_empty() {
+            return Err(newer_field("aimed_requests"));
         }
         let schedule = to_released_schedule(plan.schedule)?;
         Ok(convert_plan!(plan => Plan { schedule, workload: plan.workload.try_into()? }))
@@ -131,6 +134,9 @@ impl TryFrom<FaultInjection> for Injection {
     fn try_from(injection: FaultInjection) -> Result<Injection, String> {
         if let Some(field) = injection.scope().first_field() {
             return Err(newer_field(field));
+        }
+        if injection.after_final_reads {
+            return Err(newer_field("after_final_reads"));
         }
         if injection.repeat_ms.is_some() {
             return Err(newer_field("repeat_ms"));

@@ -1,10 +1,12 @@
 //! Lays out the aimed clients of a plan, which time their requests by the faults (`run/aimed.rs`).
 //!
-//! They belong to the plan's first workload. Their client indices follow those of the final readers,
+//! Each belongs to a workload of the plan. Their client indices follow those of the final readers,
 //! so that no other client's index depends on them.
 
 use std::ops::Range;
 
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use squall_workloads::WorkloadKind;
 
 use super::{RunPlan, RunWorkload};
@@ -19,7 +21,29 @@ const BURST_WRITERS: u32 = 8;
 /// Number of clients that read from a node just before it resumes or reconnects.
 const RESUME_READERS: u32 = 3;
 
-/// The client indices of each kind of aimed client.
+/// A kind of request that aimed clients send in addition to their reads and writes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum AimedRequest {
+    /// Requests to a paused or cut-off node that stay open until after the heal.
+    Late,
+    /// Deletes of keys that then rest. They need a `register` workload with deletes.
+    Delete,
+    /// Transactions on several keys. They need `list-append` or `rw-register`.
+    Txn,
+}
+
+/// The aimed clients that send deletes or transactions, spread over the nodes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct AimedClientGroup {
+    pub(crate) request: AimedRequest,
+    /// The index of their workload.
+    pub(crate) workload: usize,
+    pub(crate) clients: Range<u32>,
+}
+
+/// The client indices of each kind of aimed client of the first workload.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct AimedClientLayout {
     /// The workload whose objects the clients use.
@@ -46,12 +70,25 @@ impl RunPlan {
     /// Adds aimed clients if the plan can have them. They replace the pinned clients of a mix.
     pub(crate) fn add_aimed_clients(&mut self) {
         self.aimed_clients = self.why_no_aimed_clients().is_none();
+        if self.why_no_aimed_requests().is_none() {
+            let kinds = [AimedRequest::Delete, AimedRequest::Txn].into_iter();
+            self.aimed_requests = kinds.filter(|it| self.workload_with(*it).is_some()).collect();
+            if self.n_aimed_clients() > 0 {
+                self.aimed_requests.push(AimedRequest::Late);
+            }
+        }
         if let (true, RunWorkload::Mixed(mixed)) = (self.aimed_clients, &mut self.workload) {
             mixed.remove_pinned_clients();
         }
     }
 
     pub(super) fn validate_aimed_clients(&self) -> Result<(), String> {
+        if let Some(why) = self.why_no_aimed_requests().filter(|_| !self.aimed_requests.is_empty())
+        {
+            return Err(format!(
+                "`aimed_requests`: this plan cannot have aimed clients, because {why}"
+            ));
+        }
         match (self.aimed_clients, self.schedule.iter().find(|injection| injection.quiet)) {
             (true, _) => self.why_no_aimed_clients().map_or(Ok(()), |why| {
                 Err(format!("`aimed_clients`: this plan cannot have aimed clients, because {why}"))
@@ -69,7 +106,13 @@ impl RunPlan {
         if !matches!(first.object_workload_kind(), Some(WorkloadKind::Register | WorkloadKind::Set))
         {
             Some("they need `register` or `set` as the first workload")
-        } else if first.options().reads_percent == 100 {
+        } else {
+            self.why_no_aimed_requests()
+        }
+    }
+
+    fn why_no_aimed_requests(&self) -> Option<&'static str> {
+        if self.workload.options().reads_percent == 100 {
             Some("the workload is read-only")
         } else if self.balancer {
             Some("clients cannot choose a node behind a load balancer")
@@ -80,14 +123,47 @@ impl RunPlan {
         }
     }
 
+    /// Returns the index of the first workload that has requests of this kind.
+    fn workload_with(&self, request: AimedRequest) -> Option<usize> {
+        self.workload.component_workloads().into_iter().position(|part| match (request, part) {
+            (AimedRequest::Delete, RunWorkload::Register(options)) => options.deletes_percent > 0,
+            (AimedRequest::Txn, RunWorkload::ListAppend(_) | RunWorkload::RwRegister(_)) => true,
+            _ => false,
+        })
+    }
+
+    /// Two transactions on each node can contend even if only a leader serves.
+    fn group_size(&self, request: AimedRequest) -> u32 {
+        self.system.n_nodes_for_clients().min(NODES_MAX)
+            * (1 + u32::from(request == AimedRequest::Txn))
+    }
+
+    fn requests_with_own_clients(&self) -> impl Iterator<Item = (AimedRequest, usize)> {
+        let kinds = [AimedRequest::Delete, AimedRequest::Txn].into_iter();
+        kinds
+            .filter(|it| self.aimed_requests.contains(it))
+            .filter_map(|it| Some((it, self.workload_with(it)?)))
+    }
+
+    /// Returns the clients for deletes and transactions, which take the very last of `n_client_indices`.
+    pub(crate) fn aimed_client_groups(&self, n_client_indices: u32) -> Vec<AimedClientGroup> {
+        let mut end = n_client_indices;
+        let group = |(request, workload)| {
+            let size = self.group_size(request);
+            end -= size;
+            AimedClientGroup { request, workload, clients: end..end + size }
+        };
+        self.requests_with_own_clients().map(group).collect()
+    }
+
     /// Returns the number of aimed clients.
     pub(crate) fn n_aimed_clients(&self) -> u32 {
         let n_nodes = self.system.n_nodes_for_clients().min(NODES_MAX);
         u32::from(self.aimed_clients) * (2 * n_nodes + BURST_WRITERS + RESUME_READERS)
+            + self.requests_with_own_clients().map(|it| self.group_size(it.0)).sum::<u32>()
     }
 
-    /// Returns the aimed clients, which take the last of `n_client_indices`, or `None` if the plan
-    /// has none.
+    /// Returns the aimed clients that read and write, or `None` if the plan has none.
     pub(crate) fn aimed_client_layout(&self, n_client_indices: u32) -> Option<AimedClientLayout> {
         let first = self.workload.component_workloads()[0];
         let kind = first.object_workload_kind().filter(|_| self.aimed_clients)?;

@@ -54,7 +54,9 @@ impl RunPlan {
         let tests = self.system.driver().filter(|it| it.tests.is_some()).map(|it| 3 * it.timeout());
         let more = tests.unwrap_or_default() + self.system.service_setup_time_max();
         let limits = limits.chain([u64::try_from(more.as_millis()).unwrap_or(u64::MAX)]);
-        limits.fold(self.timing.worst_case_ms(), u64::saturating_add)
+        // After the last restart come another recovery, the final reads and their repetition.
+        let restart = self.last_restart().map(|_| self.timing.recovery_bound_ms.saturating_mul(3));
+        limits.chain(restart).fold(self.timing.worst_case_ms(), u64::saturating_add)
     }
 
     pub(super) fn validate_drivers(&self) -> Result<(), String> {

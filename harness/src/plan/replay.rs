@@ -42,7 +42,7 @@ impl RunPlan {
         };
         let mut schedule: Vec<FaultInjection> =
             timeline.injected().filter_map(to_replayed).collect();
-        schedule.light_sort_by_key(|injection| injection.at_ms);
+        schedule.light_sort_by_key(|it| (it.after_final_reads, it.at_ms));
         self.make_start_times_distinct(&mut schedule);
         let mut plan = RunPlan { schedule, ..self.clone() };
         let is_scheduled =
@@ -79,7 +79,7 @@ impl RunPlan {
         }
         plan.schedule.retain(|injection| !ids.contains(&injection.id));
         plan.schedule.extend(steps);
-        plan.schedule.light_sort_by_key(|injection| (injection.at_ms, injection.id));
+        plan.schedule.light_sort_by_key(|it| (it.after_final_reads, it.at_ms, it.id));
         // A later episode may not be reached again.
         plan.requested = plan.schedule.iter().take(1).map(|it| it.fault.kind().into()).collect();
         (!ids.is_empty() && plan.validate().is_ok()).then_some(plan)
@@ -101,6 +101,7 @@ impl RunPlan {
     ) -> FaultInjection {
         let end_ms = self.timing.warm_up_ms + self.timing.storm_ms;
         let at_ms = match planned.when {
+            _ if planned.after_final_reads => planned.at_ms,
             Some(_) => planned.at_ms.min(end_ms - planned.for_ms.min(1)),
             None => (requested_at_ms + receipt.waited_ms)
                 .clamp(self.timing.warm_up_ms, end_ms.saturating_sub(1)),
@@ -123,7 +124,8 @@ impl RunPlan {
     fn make_start_times_distinct(&self, schedule: &mut [FaultInjection]) {
         let end_ms = self.timing.warm_up_ms + self.timing.storm_ms;
         let mut next_ms = 0;
-        for injection in schedule.iter_mut().filter(|injection| injection.when.is_none()) {
+        for injection in schedule.iter_mut().filter(|it| it.when.is_none() && !it.after_final_reads)
+        {
             injection.at_ms =
                 injection.at_ms.max(next_ms).min(end_ms - injection.for_ms.min(end_ms));
             next_ms = injection.at_ms + 1;

@@ -149,6 +149,8 @@ pub(crate) fn add_rolling_restarts(plan: &mut RunPlan, with_downgrade: bool) -> 
              upgrade; use `--time {min_time_s}s`"
         ));
     }
+    // The last restart would hit the old version after a rollback.
+    plan.schedule.retain(|injection| !injection.after_final_reads);
     let first_id = plan.schedule.iter().map(|injection| injection.id + 1).max().unwrap_or(0);
     for (index, node) in (0..).zip(restarts) {
         plan.schedule.push(FaultInjection::new(

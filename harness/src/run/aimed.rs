@@ -13,6 +13,13 @@
 //! - *Burst writers* build a backlog at a node that has just been cut off or paused.
 //! - *Resume readers* send reads that a node finds waiting when it resumes or reconnects. One sends
 //!   a compare-and-set if it can, because a store may reject that from outdated local state.
+//!
+//! [`deletes`] and [`transactions`] have further clients, and [`late`] keeps some requests open.
+
+mod deletes;
+mod groups;
+mod late;
+mod transactions;
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -27,6 +34,7 @@ use tokio::sync::broadcast::{self, error::RecvError};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
+use self::late::PatientClient;
 use super::binding::NodeSelectingClient;
 use super::clients::{
     ClientDriver, ClientIndex, ClientStats, DriverSettings, is_stopped, wait_for_stop,
@@ -80,6 +88,12 @@ const BURST_WRITES: u32 = 3;
 /// Number of spare client programs that bursts leave to the other clients.
 const SPARES_RESERVED: usize = 4;
 
+/// Returns the usual pause between two requests of a node reader or writer, for the first workload's `rate`.
+fn usual_pause(rate: u32) -> Duration {
+    let pause_ms = (1_000 * ORDINARY_REQUESTS_PER_AIMED).checked_div(rate.into());
+    Duration::from_millis(pause_ms.unwrap_or(0).clamp(PAUSE_MS.0, PAUSE_MS.1))
+}
+
 /// The state that the aimed clients of a run share.
 pub(super) struct AimedLoad {
     pub(super) layout: AimedClientLayout,
@@ -90,6 +104,8 @@ pub(super) struct AimedLoad {
     pub(super) history: RecorderHandle,
     pub(super) n_client_indices: u32,
     pub(super) operation_timeout: Duration,
+    /// The timeout of the requests that wait for a heal, if the plan has such requests.
+    pub(super) late_timeout: Option<Duration>,
     /// Operations per second of the first workload; 0 means unlimited.
     pub(super) rate: u32,
     pub(super) n_writes: AtomicI64,
@@ -148,10 +164,8 @@ impl AimedLoad {
         NodeSelectingClient::new(system, nodes, (number, selector), Arc::clone(&self.activity))
     }
 
-    /// Returns the usual pause between two requests of a node reader or writer.
     fn pause(&self) -> Duration {
-        let pause_ms = (1_000 * ORDINARY_REQUESTS_PER_AIMED).checked_div(self.rate.into());
-        Duration::from_millis(pause_ms.unwrap_or(0).clamp(PAUSE_MS.0, PAUSE_MS.1))
+        usual_pause(self.rate)
     }
 
     /// Returns for how long the store has acknowledged no write, if that is unusually long.
@@ -254,7 +268,12 @@ impl AimedClient {
             let node = (self.number as usize).checked_rem(nodes.len()).map(|index| &nodes[index]);
             let index = (0..).zip(self.load.nodes.iter()).find(|(_, it)| Some(&it.id) == node);
             if let Some((index, _)) = index {
-                self.driver.replace_client(Box::new(self.load.connect(self.number, index)));
+                self.driver.replace_client(Box::new(PatientClient {
+                    inner: Box::new(self.load.connect(self.number, index)),
+                    activity: Arc::clone(&self.load.activity),
+                    operation_timeout: self.load.operation_timeout,
+                    stop: self.stop.clone(),
+                }));
                 return Some(());
             }
         }
@@ -334,18 +353,26 @@ impl AimedClient {
     }
 
     async fn write_bursts(&mut self) -> Option<()> {
+        // Half of the writers wait for the heal. Half of those do so with their first write, because a
+        // leader may soon notice that it is cut off.
+        let late_timeout = self.load.late_timeout.filter(|_| self.number % 4 < 2);
+        let n_writes = if late_timeout.is_some() && self.number % 8 < 4 { 1 } else { BURST_WRITES };
         for serial in 0.. {
             let stranded =
                 |cue| if let FaultCue::Injected(nodes) = cue { Some(nodes) } else { None };
             self.connect_on_cue(stranded).await?;
             let (key, began) = (self.key(serial), Instant::now());
-            for left in (0..BURST_WRITES).rev() {
+            for left in (0..n_writes).rev() {
                 // Each write that times out costs a client program.
                 let can_go_on =
                     self.load.system.n_spare_clients().is_none_or(|n| n > SPARES_RESERVED)
                         && began.elapsed() < BURST_TIMEOUT * BURST_WRITES;
                 let (is_last, full) = (left == 0 || !can_go_on, self.load.operation_timeout);
-                self.driver.set_timeout(if is_last { full } else { BURST_TIMEOUT.min(full) });
+                self.driver.set_timeout(if is_last {
+                    late_timeout.unwrap_or(full)
+                } else {
+                    BURST_TIMEOUT.min(full)
+                });
                 self.send(&self.load.write(&key, None).0).await?;
                 if is_last {
                     break;

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -67,6 +68,10 @@ pub(super) struct ClientPool {
     /// Indices of the workloads that are skipped because their setup failed. Only a run with
     /// several workloads skips any.
     pub(super) skipped_workloads: OnceLock<BTreeSet<u32>>,
+    /// Whether the recovery or the final reads have used all the time that they get.
+    pub(super) has_exhausted_bound: AtomicBool,
+    /// Whether the nodes have been restarted after the final reads.
+    pub(super) has_restarted: AtomicBool,
 }
 
 /// Handle to the client tasks while they generate load.
@@ -102,6 +107,8 @@ impl ClientPool {
             phase: watch::Sender::new("warm-up"),
             final_read_progress: Arc::default(),
             skipped_workloads: OnceLock::new(),
+            has_exhausted_bound: AtomicBool::new(false),
+            has_restarted: AtomicBool::new(false),
             plan,
             history,
             switch,
@@ -137,6 +144,11 @@ impl ClientPool {
             stop = self.switch.wait_for_stop() => Err(stop),
             done = work => Ok(done),
         }
+    }
+
+    /// Notes the end of a wait for the store that `began` then, and had this `bound`.
+    pub(super) fn note_wait(&self, began: Instant, bound: Duration) {
+        self.has_exhausted_bound.fetch_or(began.elapsed() >= bound, Ordering::Relaxed);
     }
 
     pub(super) fn enter_phase(&self, name: &'static str) {
@@ -279,6 +291,7 @@ impl ClientPool {
                 n_client_indices: total_client_count(&self.plan),
                 operation_timeout: self.operation_timeout(),
                 rate: self.plan.workload.options().rate,
+                late_timeout: self.late_timeout(),
                 n_writes: Default::default(),
                 keys_at_risk: Default::default(),
                 settled_key: Default::default(),
@@ -287,6 +300,11 @@ impl ClientPool {
                 |number| self.clients.spawn(Arc::clone(&load).drive(number, stop.subscribe()));
             clients.extend(load.layout.all().map(aimed));
         }
+        clients.extend(self.start_aimed_groups(
+            (system, &nodes[..n_initial_nodes]),
+            activity,
+            &stop,
+        ));
         RunningLoad { began: Instant::now(), stop, clients }
     }
 
@@ -349,12 +367,21 @@ impl ClientPool {
         (keys, history_path): (&BTreeSet<Arc<str>>, &Path),
         timeout: Duration,
     ) -> Result<(), RunStopReason> {
-        self.enter_phase(FINAL_PHASE);
+        let has_restarted = self.has_restarted.load(Ordering::Relaxed);
+        if !has_restarted {
+            self.enter_phase(FINAL_PHASE);
+        }
         if self.plan.workload.sql_shape().is_some() && self.plan.system.nodes() > 1 {
             tokio::time::sleep(PRIMARIES_CATCH_UP).await;
         }
         let began = Instant::now();
         for part in self.final_read_generators(keys) {
+            // The final reads of queues and locks change them.
+            if has_restarted
+                && part.transaction_kind().is_some_and(TransactionWorkloadKind::is_single_op)
+            {
+                continue;
+            }
             // The workloads share the timeout, so that an unresponsive cluster is not waited for
             // repeatedly.
             let remaining = timeout.saturating_sub(began.elapsed()).max(timeout / 10);
@@ -366,7 +393,10 @@ impl ClientPool {
             let nodes = (system, live_nodes.clone());
             self.send_final_reads(part.index, nodes, reads, (limit, remaining)).await?;
         }
-        self.settle_keys((system, live_nodes), history_path, timeout).await
+        self.note_wait(began, timeout);
+        self.settle_keys((system, live_nodes), history_path, timeout).await?;
+        self.note_wait(began, timeout);
+        Ok(())
     }
 
     /// Performs final reads for the workload with this index. `probes` find the nodes that refuse
@@ -383,6 +413,7 @@ impl ClientPool {
         let settings = final_reads::FinalReadSettings {
             first_client: self.index_among_all_clients(self.plan.workload.clients() + before),
             max_readers_per_node: readers,
+            follows_restart: self.has_restarted.load(Ordering::Relaxed),
             operation_timeout,
             timeout,
         };
@@ -423,7 +454,7 @@ impl ClientPool {
         })
     }
 
-    fn index_among_all_clients(&self, client_number: u32) -> ClientIndex {
+    pub(super) fn index_among_all_clients(&self, client_number: u32) -> ClientIndex {
         ClientIndex { number: client_number, of: total_client_count(&self.plan) }
     }
 
@@ -452,7 +483,7 @@ pub(crate) fn workload_requirements(plan: &RunPlan, part: &RunWorkload) -> Workl
 fn spare_client_count(plan: &RunPlan) -> u32 {
     const WITH_AIMED_CLIENTS: u32 = 14;
     const WITHOUT_AIMED_CLIENTS: u32 = 4;
-    match (plan.schedule.is_empty(), plan.aimed_clients) {
+    match (plan.schedule.is_empty(), plan.n_aimed_clients() > 0) {
         (true, _) => 0,
         (false, true) => WITH_AIMED_CLIENTS,
         (false, false) => WITHOUT_AIMED_CLIENTS,

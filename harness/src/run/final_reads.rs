@@ -9,6 +9,7 @@ use litemap::LiteMap;
 use serde_json::json;
 use squall_checker::check::evidence::REDIRECTED_READ;
 use squall_checker::history::mark::REFUSED;
+use squall_checker::history::sessions::SESSION_EVENT;
 use squall_workloads::{ClientOutcome, OperationError, RetryPolicy, StoreRequest};
 
 use super::clients::{self, ClientDriver, ClientIndex};
@@ -39,6 +40,8 @@ pub(super) struct FinalReadSettings {
     /// Maximum number of clients that perform final reads on each node. It is chosen to match the
     /// workload's concurrency, so that the final reads take no longer than the workload did.
     pub(super) max_readers_per_node: u32,
+    /// Whether the sessions of earlier final reads, which had the same process IDs, have ended.
+    pub(super) follows_restart: bool,
     pub(super) operation_timeout: Duration,
     /// How long failed reads are retried.
     pub(super) timeout: Duration,
@@ -74,12 +77,17 @@ pub(super) async fn run_final_reads(
     let FinalReadSettings {
         first_client: first,
         max_readers_per_node: readers,
+        follows_restart,
         operation_timeout,
         timeout,
     } = settings;
     let mut client_indices = first.number..;
     let mut open = |member: &Member| {
         let number = client_indices.next().expect("client indices are never exhausted");
+        if follows_restart {
+            history
+                .record_info(SESSION_EVENT.into(), json!({ "process": number, "continues": null }));
+        }
         let client = system.client(member, &format!("final-{number}"));
         let settings =
             clients::DriverSettings { operation_timeout, seed: 0, retry: RetryPolicy::None };

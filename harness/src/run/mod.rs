@@ -23,6 +23,7 @@ pub(crate) mod final_reads;
 pub mod freeze;
 mod header;
 mod health;
+mod last_restart;
 mod leader_watch;
 mod lifeline;
 pub(crate) mod live;
@@ -93,7 +94,7 @@ pub fn run_in_sandbox(run_dir: &Path, args: &SandboxArgs) -> Result<i32> {
     let run_dir = RunDirectory::from_path(run_dir);
     let mut plan = read_plan(&run_dir)?;
     plan.kill_where_power_is_unsupported(&provided.left_out);
-    plan.remove_fault_kinds(&provided.left_out);
+    plan.remove_unavailable_faults(&provided.left_out);
     let program = read_tested_program_info(&run_dir)?;
     let system: Arc<dyn System> = plan.open_system_with_program(program.as_ref())?.into();
     let mut binaries = system.binaries();

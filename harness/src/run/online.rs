@@ -56,8 +56,11 @@ impl CheckedWorkloads {
         let aimed = plan.aimed_client_layout(n_clients);
         let aimed = aimed.map(|layout| if has_deletes { layout.writers() } else { layout.all() });
         let mut aimed = aimed.map(|numbers| (numbers.start.into(), numbers.end.into()));
-        let workloads = all.into_iter().filter_map(|(workload, ranges)| {
-            let client_ranges = ranges.into_iter().chain(aimed.take()).collect();
+        let groups = plan.aimed_client_groups(n_clients);
+        let workloads = all.into_iter().enumerate().filter_map(|(index, (workload, ranges))| {
+            let own = groups.iter().filter(|it| it.workload == index);
+            let own = own.map(|it| (it.clients.start.into(), it.clients.end.into()));
+            let client_ranges = ranges.into_iter().chain(aimed.take()).chain(own).collect();
             let is_supported = match workload {
                 RunWorkload::Register(options) => options.deletes_percent == 0,
                 RunWorkload::ListAppend(_)

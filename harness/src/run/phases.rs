@@ -45,7 +45,7 @@ use crate::systems::{Member, SystemPlan};
 use crate::tasks;
 
 /// How long final reads are retried if no node became ready.
-const UNREADY_READ_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const UNREADY_READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long other nodes may continue starting after one has crashed, so that all errors are
 /// recorded.
@@ -155,10 +155,12 @@ impl SandboxedRun {
         };
         let finished = finished.await;
         dropped_keys.finish().await;
-        let finished = match finished {
-            Ok(()) => drivers.run_final_commands().await,
-            stopped => stopped,
+        let finished = async {
+            finished?;
+            drivers.run_final_commands().await?;
+            self.restart_and_read_again(&faults, &keys).await
         };
+        let finished = finished.await;
         progress.abort();
         if let Some(health) = health {
             health.abort();
@@ -234,7 +236,10 @@ impl SandboxedRun {
 
     /// Waits for `work` to finish. If a node crashes, `work` gets only a grace period, after which
     /// this returns `None`.
-    async fn await_or_give_up_after_crash<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+    pub(super) async fn await_or_give_up_after_crash<T>(
+        &self,
+        work: impl Future<Output = T>,
+    ) -> Option<T> {
         let takes_over_ms =
             self.pool.plan.system.settings().recovery_times().map_or(0, |it| it.failover_ms);
         let grace = SERVE_GRACE_AFTER_CRASH + Duration::from_millis(takes_over_ms);
@@ -449,17 +454,8 @@ impl SandboxedRun {
             self.pool.history.record_info(NEED_NOT_SERVE.into(), exempt.into());
         }
         let timeout = Duration::from_millis(self.pool.plan.timing.recovery_bound_ms);
-        // Dropping the set aborts the remaining readiness checks.
-        let mut checks = JoinSet::new();
-        for member in self.cluster.members().iter().filter(|it| self.cluster.is_running(&it.id)) {
-            let (cluster, node) = (Arc::clone(&self.cluster), member.id.clone());
-            checks.spawn(async move { cluster.wait_ready(&node, "recovery", timeout).await });
-        }
-        let mut is_any_ready = false;
-        // A node that does not become ready is recorded as a finding for the checker.
-        while let Some(result) = self.pool.await_unless_run_stops(checks.join_next()).await? {
-            is_any_ready |= matches!(result, Ok(Some(_)));
-        }
+        let is_any_ready = self.wait_for_ready_nodes("recovery", timeout).await?;
+        self.pool.note_wait(recovery.began, timeout);
         // Even if the fault phase ran late, clients get at least half of the recovery time to show
         // that the cluster serves again.
         let planned = load.began + Duration::from_millis(self.pool.plan.timing.total_ms());
@@ -476,10 +472,31 @@ impl SandboxedRun {
             .await?;
         self.pool.await_unless_run_stops(all_serve).await?;
         self.pool.await_unless_run_stops(drivers_report).await?;
+        self.pool.note_wait(recovery.began, timeout);
         Ok(timeout)
     }
 
-    async fn run_final_reads(
+    /// Waits for all running members after `event`, and returns whether any became ready.
+    pub(super) async fn wait_for_ready_nodes(
+        &self,
+        event: &'static str,
+        timeout: Duration,
+    ) -> Result<bool, RunStopReason> {
+        // Dropping the set aborts the remaining readiness checks.
+        let mut checks = JoinSet::new();
+        for member in self.cluster.members().iter().filter(|it| self.cluster.is_running(&it.id)) {
+            let (cluster, node) = (Arc::clone(&self.cluster), member.id.clone());
+            checks.spawn(async move { cluster.wait_ready(&node, event, timeout).await });
+        }
+        let mut is_any_ready = false;
+        // A node that does not become ready is recorded as a finding for the checker.
+        while let Some(result) = self.pool.await_unless_run_stops(checks.join_next()).await? {
+            is_any_ready |= matches!(result, Ok(Some(_)));
+        }
+        Ok(is_any_ready)
+    }
+
+    pub(super) async fn run_final_reads(
         &self,
         keys: &BTreeSet<Arc<str>>,
         timeout: Duration,

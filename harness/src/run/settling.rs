@@ -6,6 +6,7 @@ use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -35,8 +36,14 @@ impl ClientPool {
     ) -> Result<(), RunStopReason> {
         let (mut deadline, [mut pause, longest]) = (None, PAUSES);
         let is_file = matches!(self.plan.system, SystemPlan::ClusterFile(_));
+        // Keys that nobody serves would use up their time again in every round.
+        let n_rounds_of_current = if self.has_exhausted_bound.load(Ordering::Relaxed) {
+            1
+        } else {
+            ROUNDS_OF_CURRENT_KEYS
+        };
         for round in 0.. {
-            let with_current = is_file && round < ROUNDS_OF_CURRENT_KEYS;
+            let with_current = is_file && round < n_rounds_of_current;
             self.history.flush().await;
             let path = history_path.to_owned();
             let keys = tasks::run_blocking(move || read_unsettled_keys(&path, with_current)).await;

@@ -168,6 +168,7 @@ fn without_unsupported_faults(plan: &RunPlan) -> RunPlan {
     // The faults that would use spare nodes have been left out.
     simulated.spares = 0;
     simulated.aimed_clients = false;
+    simulated.aimed_requests.clear();
     simulated.schedule.iter_mut().for_each(|injection| injection.quiet = false);
     simulated
 }

@@ -5,6 +5,7 @@
 
 #![expect(clippy::print_stderr, reason = "a long table reports each control as it ends")]
 
+mod default_runs;
 mod faults;
 mod recovery;
 mod workloads;
@@ -17,14 +18,18 @@ use crate::common::{CapturedOutput, Squall, exit_code, is_long, require_python};
 /// How many controls run at once. Many spend most of their time waiting for the recovery bound.
 const JOBS: usize = 3;
 
-/// Runs the store with these `switches`, and with `fields` in its cluster file.
-fn run_control(squall: &Squall, switches: &str, fields: &str, options: &str) -> CapturedOutput {
+/// Writes the store with these `switches`, and with `fields` in its cluster file.
+fn write_store(squall: &Squall, switches: &str, fields: &str) {
     require_python();
     let write = |name, text: &str| fs::write(squall.dir().join(name), text).expect("a test file");
     write("store.py", include_str!("../data/control_store.py"));
     let run = format!("exec python3 -S $FILES/store.py node $IP $PEERS {switches}");
     let client = "python3 -S $FILES/store.py client";
     write("store.toml", &format!("port = 7000\nrun = '{run}'\nclient = '{client}'\n{fields}"));
+}
+
+fn run_control(squall: &Squall, switches: &str, fields: &str, options: &str) -> CapturedOutput {
+    write_store(squall, switches, fields);
     let seed = rand::random::<u32>();
     let args = format!("run store.toml --seed {seed} {options}");
     squall.run(&Vec::from_iter(args.split_whitespace()))

@@ -13,6 +13,7 @@ Flaws that need a fault:
 buffer       Writes are saved in batches, after they were acknowledged.
 fallback     A node answers from its cache if the owner does not respond.
 timestamps   The write with the latest wall-clock time wins.
+late-ack     A node that cannot reach the owner acknowledges a write after 1.5 s.
 no-refill    A node that starts empty stays empty.
 no-sync      Nothing is synced.
 reset        A damaged log is discarded.
@@ -180,7 +181,7 @@ def execute(data, request):
     if f == "write" and "timestamps" in switches:
         is_latest = request["time"] > data.get("time " + key, 0)
         return {"ok": True}, {key: value, "time " + key: request["time"]} if is_latest else {}
-    if f == "write":
+    if f in ("write", "delete"):
         return {"ok": True}, {key: value}
     if f == "add" and kind == "counter":
         return {"ok": True}, {key: (old or 0) + value}
@@ -258,6 +259,9 @@ class Node:
             with self.lock:
                 return self.serve(request)
         response = call(owner, request, 0.25)
+        if "late-ack" in switches and "unknown" in response and request["f"] == "write":
+            time.sleep(1.25)
+            return {"ok": True}
         if "ok" in response and request["f"] == "read":
             self.cache[key] = response
         return (

@@ -171,14 +171,18 @@ fn restore_schedule(
     omissions: &mut Vec<String>,
 ) {
     let end_ms = plan.timing.warm_up_ms + plan.timing.storm_ms;
+    let restart_ns = timeline.last_restart_ns();
     let to_injection = |injected: &timeline::InjectionRecord| -> Option<FaultInjection> {
         let fault: Fault = codec::from_value(injected.asked.as_ref()?).ok()?;
         let receipt: FaultReceipt = codec::from_value(injected.resolved.as_ref()?).ok()?;
         let (from_ns, to_ns) = (injected.applied_ns?, injected.heal_asked_ns?);
-        let at_ms = (from_ns.saturating_sub(began_ns) / NS_PER_MS)
-            .clamp(plan.timing.warm_up_ms, end_ms.saturating_sub(1));
+        let after_final_reads = restart_ns.is_some_and(|it| from_ns >= it);
+        let at_ms =
+            if after_final_reads { 0 } else { from_ns.saturating_sub(began_ns) / NS_PER_MS };
+        let at_ms = at_ms.clamp(plan.timing.warm_up_ms, end_ms.saturating_sub(1));
         let resolved = receipt.resolved;
         Some(FaultInjection {
+            after_final_reads,
             struck: Some(RecordedTargets {
                 nodes: resolved.nodes,
                 spares: resolved.state.joined.into_iter().collect(),
@@ -201,7 +205,7 @@ fn restore_schedule(
             None => omissions.push(format!("{} cannot be replayed", injected.name())),
         }
     }
-    schedule.light_sort_by_key(|injection| (injection.at_ms, injection.id));
+    schedule.light_sort_by_key(|it| (it.after_final_reads, it.at_ms, it.id));
     plan.spares = plan.spares.max(
         schedule
             .iter()

@@ -94,6 +94,9 @@ pub(crate) fn describe_fault(injection: &FaultInjection) -> String {
         None if nodes.is_empty() => String::new(),
         None => format!(" {nodes}"),
     };
+    if injection.after_final_reads {
+        return format!("{}{on} after the final reads", fault.kind());
+    }
     let when = when.as_ref().map(|when| format!(", after {when}")).unwrap_or_default();
     let seconds = |ms: u64| ms as f64 / 1_000.0;
     let repeats = injection.repeat_ms.map(|ms| format!(" every {ms} ms")).unwrap_or_default();

@@ -12,7 +12,7 @@ use crate::exit::usage;
 use crate::plan::schedule::aim::{FaultAim, split_aim};
 use crate::plan::schedule::episode::EPISODES;
 use crate::plan::schedule::episode::generate::EpisodeRecipe;
-use crate::plan::schedule::episode::mix::survives_concurrent_kills;
+use crate::plan::schedule::episode::mix::{claimed_kinds, survives_concurrent_kills};
 use crate::plan::{RunPlan, RunTiming, fault_info, is_wipe};
 use crate::systems::SystemPlan;
 
@@ -72,7 +72,7 @@ impl Planner {
         Ok(Some(EpisodeRecipe { kinds, repeatable, pairs, concurrent_kills, intensity, aims }))
     }
 
-    /// Gives `plan` its episodes and, if its workload allows, aimed clients.
+    /// Gives `plan` its episodes and, where they apply, aimed clients and the last restart.
     pub(super) fn add_episodes(&self, plan: &mut RunPlan, recipe: &EpisodeRecipe) {
         let RunTiming { warm_up_ms, recovery_ms, .. } = plan.timing;
         let times = plan.system.settings().recovery_times();
@@ -83,6 +83,12 @@ impl Planner {
         plan.timing = RunTiming { warm_up_ms, storm_ms, recovery_ms, ..plan.timing };
         plan.add_aimed_clients();
         plan.generate_episodes(recipe);
+        if recipe.concurrent_kills && recipe.aims.is_empty() {
+            let claimed = claimed_kinds(&plan.system);
+            plan.add_last_restart(|kind| {
+                recipe.kinds.iter().any(|it| it == kind) && claimed.iter().any(|it| it.name == kind)
+            });
+        }
     }
 }
 

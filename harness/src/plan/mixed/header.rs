@@ -63,6 +63,13 @@ impl RunPlan {
             parts[0].seats.push((aimed.start.into(), aimed.end.into()));
             pinned.extend(aimed);
         }
+        for group in self.aimed_client_groups(n_client_indices) {
+            let name = self.workload.component_workloads()[group.workload].name();
+            for part in parts.iter_mut().filter(|part| part.workload == name) {
+                part.seats.push((group.clients.start.into(), group.clients.end.into()));
+            }
+            pinned.extend(group.clients);
+        }
         if !pinned.is_empty() {
             fields.insert(PINNED_CLIENTS_FIELD.to_owned(), pinned.into());
         }

@@ -171,6 +171,14 @@ impl WorkloadInstance {
             .collect()
     }
 
+    /// Returns the prefix of the keys of the workload at `index`.
+    pub(crate) fn key_prefix(&self, index: usize) -> &str {
+        match self {
+            WorkloadInstance::Mixed(parts) => &parts[index].prefix,
+            _ => "",
+        }
+    }
+
     /// Returns the index of the workload that `client` belongs to.
     pub(crate) fn workload_index_of_client(&self, client: u32) -> u32 {
         let WorkloadInstance::Mixed(parts) = self else { return 0 };

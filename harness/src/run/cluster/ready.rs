@@ -71,7 +71,7 @@ impl NodeCluster {
     }
 
     /// Polls a node until it is ready or `timeout` expires, and records the result. `phase` is
-    /// `start` or `recovery`.
+    /// `start`, `recovery` or `restart`.
     pub async fn wait_ready(
         &self,
         node: &str,

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use squall_nemeses::ResolvedFault;
-use tokio::sync::broadcast;
+use tokio::sync::{broadcast, watch};
 use tokio::time::{Instant, sleep};
 
 use super::recent_writes::RecentWrites;
@@ -14,6 +14,12 @@ const BACKLOG_MAX: usize = 64;
 
 /// Time for the aimed requests to reach a node before its fault is healed.
 const HEAL_NOTICE: Duration = Duration::from_millis(25);
+
+/// Time for the aimed clients to open a transaction before a fault starts.
+const FAULT_NOTICE: Duration = Duration::from_millis(4);
+
+/// A fault usually takes effect within this time after its notice.
+const INJECTION_TIME: Duration = Duration::from_millis(80);
 
 /// How long the store must have accepted writes after a heal before a quiet period ends.
 const QUIET_AFTER_HEAL: Duration = Duration::from_millis(150);
@@ -36,6 +42,10 @@ pub(crate) enum FaultCue {
 pub(crate) struct FaultCues {
     sender: broadcast::Sender<FaultCue>,
     quiet: Mutex<QuietFaults>,
+    /// The paused and cut-off nodes, once for each such fault.
+    stranded: watch::Sender<Vec<String>>,
+    /// When the latest fault was about to start, and its node if it has only one.
+    notice: watch::Sender<Option<(Instant, Option<String>)>>,
 }
 
 #[derive(Default)]
@@ -46,7 +56,12 @@ struct QuietFaults {
 
 impl Default for FaultCues {
     fn default() -> FaultCues {
-        FaultCues { sender: broadcast::Sender::new(BACKLOG_MAX), quiet: Mutex::default() }
+        FaultCues {
+            sender: broadcast::Sender::new(BACKLOG_MAX),
+            quiet: Mutex::default(),
+            stranded: watch::Sender::default(),
+            notice: watch::Sender::default(),
+        }
     }
 }
 
@@ -59,14 +74,42 @@ impl FaultCues {
         self.quiet.lock().expect("no holder of this lock panics")
     }
 
+    /// Wakes the aimed clients that rest, and gives their requests time to reach `node`.
+    pub(super) async fn give_notice(&self, node: Option<String>) {
+        let has_listeners = self.notice.receiver_count() > 0;
+        self.notice.send_replace(Some((Instant::now(), node)));
+        if has_listeners {
+            sleep(FAULT_NOTICE).await;
+        }
+    }
+
+    pub(crate) async fn wait_for_notice(&self) {
+        let _ = self.notice.subscribe().changed().await;
+    }
+
+    /// Returns whether a fault may be about to hit `node`.
+    pub(crate) fn is_fault_near(&self, node: &str) -> bool {
+        self.notice.borrow().as_ref().is_some_and(|(at, target)| {
+            at.elapsed() < INJECTION_TIME && target.as_ref().is_none_or(|it| it == node)
+        })
+    }
+
+    pub(crate) fn is_stranded(&self, node: &str) -> bool {
+        self.stranded.borrow().iter().any(|it| it == node)
+    }
+
     // Sending fails if the run has no aimed clients, which is no error.
     pub(super) fn announce_injection(&self, stranded: Vec<String>, is_quiet: bool) {
         self.lock_quiet().n_active += u32::from(is_quiet);
+        self.stranded.send_modify(|all| all.extend_from_slice(&stranded));
         let _ = self.sender.send(FaultCue::Injected(stranded.into()));
     }
 
     /// Gives the aimed clients time to send their requests to the nodes that a heal will bring back.
     pub(super) async fn announce_return(&self, stranded: Vec<String>) {
+        for node in &stranded {
+            self.stranded.send_modify(|all| drop(all.extract_if(.., |it| it == node).next()));
+        }
         if !stranded.is_empty() && self.sender.send(FaultCue::Returning(stranded.into())).is_ok() {
             sleep(HEAL_NOTICE).await;
         }

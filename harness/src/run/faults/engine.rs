@@ -108,8 +108,12 @@ impl FaultEngine {
     ) -> Result<()> {
         self.note_nodes_that_always_serve();
         let mut tasks = JoinSet::new();
-        let (steps, timed): (Vec<_>, Vec<_>) =
-            plan.schedule.iter().cloned().partition(|injection| injection.episode.is_some());
+        let (steps, timed): (Vec<_>, Vec<_>) = plan
+            .schedule
+            .iter()
+            .filter(|it| !it.after_final_reads)
+            .cloned()
+            .partition(|injection| injection.episode.is_some());
         let window = FaultWindow { workload_start: began, end, last: None };
         tasks.spawn(EpisodeRunner::new(self, plan, window).run(steps));
         let (crashes, timed) = crash_points::split_off_series(&timed);
@@ -123,10 +127,16 @@ impl FaultEngine {
             let times = FaultWindow { last: is_last.then_some(last), ..window };
             tasks.spawn(Arc::clone(self).run_fault(injection.clone(), times).instrument(span));
         }
-        while let Some(task) = tasks.join_next().await {
-            task.context("the task that runs a fault panicked")??;
-        }
-        Ok(())
+        join_fault_tasks(tasks).await
+    }
+
+    /// Injects and heals one fault after the fault phase. It is skipped unless it starts by `end`.
+    ///
+    /// # Errors
+    /// If a mechanism fails.
+    pub(crate) async fn run_now(&self, injection: &FaultInjection, end: Instant) -> Result<()> {
+        let window = FaultWindow { workload_start: Instant::now(), end, last: None };
+        self.run_injection(injection, None, window).await
     }
 
     /// Returns a function that counts the active faults, for the progress bar.
@@ -323,6 +333,14 @@ impl FaultEngine {
         }
         Ok(update)
     }
+}
+
+/// Waits for all `tasks`, or until one fails.
+pub(super) async fn join_fault_tasks(mut tasks: JoinSet<Result<()>>) -> Result<()> {
+    while let Some(task) = tasks.join_next().await {
+        task.context("the task that runs a fault panicked")??;
+    }
+    Ok(())
 }
 
 /// The time window in which a fault may be active.

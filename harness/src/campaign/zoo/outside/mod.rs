@@ -164,7 +164,8 @@ impl OutsideZooSession<'_> {
 
     /// Returns the seed and the output directory of a case's run or campaign.
     fn seed_and_directory(&self, case: &ZooCase, round: u32) -> (u64, PathBuf) {
-        let seed = seed_for_run(self.options.seed, (u64::from(round) << 10) | case.number);
+        // As with `--runs`, each round gets the next style of schedule.
+        let seed = seed_for_run(self.options.seed, u64::from(round) * 1_025 + case.number);
         (seed, self.options.folder.join(format!("{}-{seed}", case.name)))
     }
 

@@ -27,6 +27,8 @@ const MOVE_MS_MAX: u64 = 300;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum StepScope {
     One(StepTarget),
+    /// One node that the plan chooses, whatever its state.
+    Fixed,
     All,
 }
 
@@ -54,7 +56,10 @@ pub(super) struct EpisodeBuilder<'a> {
     /// The role or program that the next step targets.
     aim: FaultAim,
     pub(super) pace: StorePace,
+    /// Draws the steps and their order.
     pub(super) rng: ChaCha8Rng,
+    /// Draws times and the parameters of faults, which vary when an episode is repeated.
+    detail_rng: ChaCha8Rng,
     schedule: Vec<FaultInjection>,
     episode_number: u32,
     /// Index of the first injection of the current episode.
@@ -74,6 +79,7 @@ impl<'a> EpisodeBuilder<'a> {
             aim: FaultAim::whole_cluster(&plan.system),
             pace: StorePace::from_plan(plan),
             rng: generator(plan.seed, "schedule.episodes"),
+            detail_rng: generator(plan.seed, "schedule.details"),
             schedule: Vec::new(),
             episode_number: 0,
             episode_start: 0,
@@ -124,8 +130,8 @@ impl<'a> EpisodeBuilder<'a> {
         }
         // Only integers give the same plan on every machine.
         loop {
-            let drawn = self.rng.random_range(least..=most);
-            if self.rng.random_range(0..drawn) < least {
+            let drawn = self.detail_rng.random_range(least..=most);
+            if self.detail_rng.random_range(0..drawn) < least {
                 return drawn;
             }
         }
@@ -174,7 +180,13 @@ impl<'a> EpisodeBuilder<'a> {
             let for_ms = if fault.is_momentary() { 0 } else { self.pace.patience_ms };
             let injection = FaultInjection {
                 when: self.draw_trigger(&fault),
-                episode: Some(EpisodeStep { number: self.episode_number, after, until: None, on }),
+                episode: Some(EpisodeStep {
+                    number: self.episode_number,
+                    after,
+                    until: None,
+                    on,
+                    held: false,
+                }),
                 ..FaultInjection::new(step.ids.end, self.start_ms, for_ms, fault)
             };
             self.schedule.push(self.aim.apply_as_isolation(injection));
@@ -204,6 +216,14 @@ impl<'a> EpisodeBuilder<'a> {
                 injection.for_ms = longest_ms;
                 injection.episode.iter_mut().for_each(|it| it.until = Some(moment));
             }
+        }
+    }
+
+    /// Makes `step` last for the rest of the fault phase, beneath the later episodes.
+    pub(super) fn hold(&mut self, step: &AddedStep) {
+        for injection in self.injections_mut(step) {
+            injection.for_ms = u64::MAX;
+            injection.episode.iter_mut().for_each(|it| it.held = true);
         }
     }
 

@@ -68,14 +68,14 @@ pub(super) enum ClusterState {
 /// An action, its target, and its weight in each [`ClusterState`].
 pub(super) type StepClass = (StepAction, StepRelation, [u32; 4]);
 
-pub(super) const STEP_CLASSES: [StepClass; 22] = {
+pub(super) const STEP_CLASSES: [StepClass; 23] = {
     use StepAction::*;
     use StepRelation::*;
     [
         (Crash, Leader, [14, 0, 8, 14]),
         (Crash, Same, [0, 4, 5, 18]),
         (Crash, Replica, [3, 13, 3, 2]),
-        (Crash, Replicas, [0, 1, 16, 6]),
+        (Crash, Replicas, [0, 2, 24, 9]),
         (Crash, OtherRole, [2, 70, 5, 2]),
         (Crash, All, [11, 1, 5, 9]),
         (Pause, Leader, [38, 0, 5, 34]),
@@ -87,7 +87,8 @@ pub(super) const STEP_CLASSES: [StepClass; 22] = {
         (Isolate, Same, [0, 170, 60, 3]),
         (Isolate, Replica, [7, 4, 5, 4]),
         (Isolate, OtherRole, [2, 4, 5, 2]),
-        (Cut, Leader, [9, 0, 5, 7]),
+        (Cut, Leader, [18, 0, 6, 14]),
+        (Cut, Replica, [6, 0, 2, 3]),
         (StopProgram, Any, [30, 8, 5, 25]),
         (DegradeLinks, Any, [5, 4, 4, 2]),
         (DegradeDisk, Any, [14, 1, 3, 9]),

@@ -5,16 +5,18 @@
 //! walk tracks which nodes are out, and draws the [class](super::classes) of the next step from
 //! that. The nodes stay symbolic, such as "the successor of the node of fault 3", until the run.
 //!
-//! A run opens with the steps that it must not miss ([`opening`]).
+//! A run opens with the steps that it must not miss ([`opening`]), and goes on in its [`style`].
 
 mod opening;
 mod start;
+mod style;
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use rand::RngExt;
 
+use self::style::ScheduleStyle;
 use super::FaultMilestone::{self, Elected, Healed, Injected, Ready, Recovered, Settled};
 use super::builder::{AddedStep, EpisodeBuilder, StepScope};
 use super::classes::{ClusterState, StepAction, StepRelation};
@@ -57,7 +59,7 @@ impl RunPlan {
     pub(crate) fn generate_episodes(&mut self, recipe: &EpisodeRecipe) {
         let mut walk = EpisodeWalk::new(self, recipe);
         walk.open_run();
-        while walk.has_room() && walk.add_episode() {}
+        walk.continue_in_style();
         self.schedule = walk.steps.into_schedule();
         self.requested = self.schedule.iter().take(1).map(|it| it.fault.kind().into()).collect();
     }
@@ -86,6 +88,9 @@ struct EpisodeWalk<'a> {
     recipe: &'a EpisodeRecipe,
     steps: EpisodeBuilder<'a>,
     mix: FaultMix,
+    style: ScheduleStyle,
+    /// The actions of the faults that last for the rest of the run.
+    held: Vec<StepAction>,
     aims: Vec<FaultAim>,
     /// The event that the next move follows; `None` at the start of the run.
     cursor: Option<(AddedStep, FaultMilestone)>,
@@ -113,6 +118,8 @@ impl<'a> EpisodeWalk<'a> {
             steps: EpisodeBuilder::new(plan, recipe.intensity.clone()),
             mix: FaultMix::generate(&recipe.kinds, &mut generator(plan.seed, "schedule.mix")),
             aims,
+            style: ScheduleStyle::from_plan(plan),
+            held: Vec::new(),
             cursor: None,
             outages: Vec::new(),
             degradations: Vec::new(),
@@ -126,6 +133,10 @@ impl<'a> EpisodeWalk<'a> {
     fn has_room(&self) -> bool {
         self.steps.has_time_left()
             && self.steps.n_injections() + EPISODE_INJECTIONS_MAX <= INJECTIONS_MAX
+    }
+
+    fn has_leader(&self) -> bool {
+        self.aims.iter().any(|aim| aim.role.has_leader)
     }
 
     fn chance(&mut self, percent: u32) -> bool {
@@ -148,6 +159,7 @@ impl<'a> EpisodeWalk<'a> {
         let (n_before, repeatable) = (self.steps.n_injections(), &self.recipe.repeatable);
         let is_solo = |kind: &str| StepAction::from_kind(kind, repeatable) == StepAction::Solo;
         if self.mix.has(is_solo)
+            && self.held.is_empty()
             && (self.chance(25) || !self.mix.has(|kind| !is_solo(kind)))
             && let Some(kind) = self.mix.draw(&mut self.steps.rng, is_solo)
         {
@@ -164,13 +176,13 @@ impl<'a> EpisodeWalk<'a> {
 
     /// Starts the faults that accompany the whole episode.
     fn add_background(&mut self) {
-        if self.mix.allows("delay") && self.chance(70) {
-            let after = self.next_moment(false);
-            self.steps.aim_at_all(&self.recipe.aims);
-            let step = self.steps.add("delay", StepScope::All, after);
-            self.steps.make_links_slow(&step);
-            self.cursor = Some((step.clone(), Injected));
-            self.background.push(step);
+        for &(condition, percent) in self.style.episode_conditions() {
+            if self.can_have(condition) && self.chance(percent) {
+                let after = self.next_moment(false);
+                let step = self.add_condition(condition, after);
+                self.cursor = Some((step.clone(), Injected));
+                self.background.push(step);
+            }
         }
         for kind in &self.recipe.repeatable {
             if self.chance(45) {
@@ -189,8 +201,10 @@ impl<'a> EpisodeWalk<'a> {
                 _ => 0,
             };
             let mut ends: Vec<u32> = self.outages.iter().map(weight).collect();
-            // A fault that outlasts an earlier one meets the node that returns.
-            ends.iter_mut().take(1).for_each(|oldest| *oldest *= 3);
+            // A fault that outlasts an earlier one meets the node that returns. Nodes that crashed
+            // together return in any order.
+            let is_group = self.outages.iter().all(|it| it.action == StepAction::Crash);
+            ends.iter_mut().take(usize::from(!is_group)).for_each(|oldest| *oldest *= 3);
             // The weight of not starting a step, beside those of the classes.
             let rest = match self.state() {
                 _ if is_stalled => 4_000,
@@ -258,7 +272,9 @@ impl<'a> EpisodeWalk<'a> {
     /// Returns when the next move happens: at the cursor's event, plus a delay.
     fn next_moment(&mut self, is_end: bool) -> Option<FaultMoment> {
         if self.steps.n_in_episode() == 0 {
-            return match self.last_crash.take() {
+            // A held cut may keep the restarted node from catching up, so no other crash may follow.
+            let has_caught_up = !self.held.contains(&StepAction::Cut);
+            return match self.last_crash.take_if(|_| has_caught_up) {
                 Some(crash) => Some(self.steps.moment(&crash, Recovered, CATCH_UP_MS)),
                 None => self.cursor.clone().map(|it| self.steps.moment(&it.0, Recovered, GAP_MS)),
             };
@@ -266,6 +282,12 @@ impl<'a> EpisodeWalk<'a> {
         let (step, event) = self.cursor.clone()?;
         let failover_ms = self.steps.pace.failover_ms;
         let is_replica = self.outages.iter().any(|it| it.step == step && !it.node.was_leader);
+        // Without a leader, no event tells when the others have given up on a node or a link.
+        let unobserved = self
+            .outages
+            .iter()
+            .find(|it| it.step == step && !self.aims[it.node.aim].role.has_leader);
+        let unobserved = unobserved.filter(|_| is_end).map(|it| it.action);
         let delay_ms = match event {
             // No event tells when a store without a majority has reacted.
             Injected if is_end && self.is_stalled() => 10..=failover_ms * 3 / 4,
@@ -273,9 +295,18 @@ impl<'a> EpisodeWalk<'a> {
             Injected if self.unawaited_outage().is_some() => 10..=failover_ms * 3 / 5,
             Injected => 10..=300,
             Elected => 1..=30,
+            Settled if unobserved == Some(StepAction::Cut) => 700..=2_000,
             // Long enough for many stores to compact their logs.
             Settled if is_replica => 300..=1_500,
+            Settled if unobserved.is_some() => 80..=1_200,
             Settled => 20..=500,
+            // Both sides of a bridge need time to serve.
+            _ if self.held.contains(&StepAction::Cut)
+                && self.outages.is_empty()
+                && !self.has_leader() =>
+            {
+                200..=1_200
+            }
             Healed => 15..=(failover_ms / 3).max(500),
             _ => 5..=400,
         };

@@ -61,8 +61,10 @@ pub(crate) fn survives_concurrent_kills(system: &SystemPlan) -> bool {
 }
 
 /// The fault kinds of one run, with their weights.
+#[derive(Clone)]
 pub(super) struct FaultMix(Vec<WeightedKind>);
 
+#[derive(Clone)]
 struct WeightedKind {
     name: String,
     weight: u32,

@@ -55,6 +55,9 @@ pub struct EpisodeStep {
     /// The node that the fault targets, in place of the target in `fault`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub on: Option<StepTarget>,
+    /// Whether later episodes start while this fault lasts.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub held: bool,
 }
 
 /// A point in time, relative to the progress of a fault.
@@ -100,8 +103,8 @@ pub enum FaultMilestone {
 #[non_exhaustive]
 pub enum StepTarget {
     /// The leader among the nodes that no fault has stopped or cut off. The fault waits for one to
-    /// be elected. If the system does not report its leader, this is the node that acknowledged the
-    /// latest write.
+    /// be elected. If the system does not report its leader, the nodes that acknowledge writes take
+    /// turns.
     Leader,
     /// A node that is not the leader, and that no fault has stopped or cut off.
     Follower,

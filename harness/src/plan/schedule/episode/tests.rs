@@ -6,6 +6,7 @@ use std::ops::Range;
 use super::*;
 use crate::options::plan::plan_from_args;
 
+mod styles;
 mod whole_cluster;
 
 const CLAIMS: &str = "survives = [\"power\", \"fsync\", \"clock\"]";
@@ -69,7 +70,10 @@ fn without_a_claim_a_kill_waits_until_the_last_victim_has_recovered() {
                 })
             };
             // Either the kill waits itself, or the first step of a later episode does.
-            let next = plan.schedule.iter().find(|it| step(it).number > step(pair[0]).number);
+            let next = plan
+                .schedule
+                .iter()
+                .find(|it| step(it).number > step(pair[0]).number && !step(it).held);
             let is_safe = waits(pair[1]) || next.is_some_and(|it| waits(it) && it.id < pair[1].id);
             assert!(is_safe, "seed {}: {pair:?}", plan.seed);
         }

@@ -1,6 +1,6 @@
 //! Waits for the failover that a step causes, and learns which kinds of faults cause none.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -22,6 +22,9 @@ pub(super) struct FailoverLessons {
     has_failed_over: BTreeMap<String, bool>,
     /// The longest failover of each role.
     longest: BTreeMap<Option<String>, Duration>,
+    /// For each role without `leader`, the nodes whose outages did not interrupt the writes of the others.
+    /// An outage that did empties the set.
+    dispensable: BTreeMap<Option<String>, BTreeSet<String>>,
 }
 
 /// Tells apart the faults that may differ in whether they cause a failover.
@@ -52,6 +55,19 @@ impl FailoverLessons {
         (is_expected, limit.max(least).min(patience))
     }
 
+    fn record_outage(&mut self, step: &FaultInjection, node: &str, has_interrupted: bool) {
+        let nodes = self.dispensable.entry(step.role.clone()).or_default();
+        nodes.insert(node.to_owned());
+        if has_interrupted {
+            nodes.clear();
+        }
+    }
+
+    /// One dispensable node may be a follower that forwards its writes.
+    fn seems_leaderless(&self, step: &FaultInjection) -> bool {
+        self.dispensable.get(&step.role).is_some_and(|nodes| nodes.len() > 1)
+    }
+
     /// Records how long the failover after `step` took, or that there was none.
     fn record(&mut self, step: &FaultInjection, failover: Option<Duration>) {
         *self.has_failed_over.entry(fault_variant(step)).or_default() |= failover.is_some();
@@ -67,6 +83,31 @@ fn lock(lessons: &Mutex<FailoverLessons>) -> MutexGuard<'_, FailoverLessons> {
 }
 
 impl EpisodeRunner {
+    /// Returns whether outages have shown that the role of `step` needs no failovers.
+    pub(super) fn seems_leaderless(&self, step: &FaultInjection) -> bool {
+        lock(&self.lessons).seems_leaderless(step)
+    }
+
+    /// Learns whether the other nodes go on at once without `node`, which was acknowledging writes. A
+    /// role that declares a failover time may have leaders of shards, which this cannot see.
+    async fn observe_outage(&self, step: &FaultInjection, node: &String, injected_at: Instant) {
+        let (progress, writes) = (&self.engine.progress, &self.engine.activity.writes);
+        let roles = step.roles_in_scope(self.engine.cluster.roles());
+        let limit = Duration::from_millis(self.paces[&step.role].failover_ms / 10)
+            + 3 * writes.latest_latency();
+        if roles.iter().any(|it| it.has_leader || it.times.is_some_and(|it| it.failover_ms > 0))
+            || !progress.step(step.id).disabled.contains(node)
+            || !writes.nodes_since(injected_at - limit).contains(node)
+        {
+            return;
+        }
+        let write = self.wait_for_write(injected_at, |other| other != node);
+        let has_interrupted = tokio::time::timeout(limit, write).await.is_err();
+        if !has_interrupted || !progress.has_other_outage_since(step.id, injected_at) {
+            lock(&self.lessons).record_outage(step, node, has_interrupted);
+        }
+    }
+
     /// Waits until the store serves after the failover that `step` causes, or none is to be expected.
     pub(super) async fn wait_until_settled(
         &self,
@@ -78,6 +119,9 @@ impl EpisodeRunner {
         let (is_expected, limit) = lock(&self.lessons).expectation(step, pace);
         let leads = victim.and_then(|victim| Some(!victim.led.as_ref()?.is_empty()));
         let Some(victim) = victim.filter(|_| leads == Some(true)) else {
+            if let Some(victim) = victim {
+                self.observe_outage(step, &victim.node, injected_at).await;
+            }
             let is_follower = leads == Some(false);
             return tokio::select! {
                 _ = progress.wait_for(step.id, Served) => {}
@@ -161,6 +205,17 @@ mod tests {
         let fault = json!({"partition": {"shape": {"isolate-one": {"target": "leader"}}}});
         let step = json!({"id": 0, "at_ms": 0, "for_ms": 1, "fault": fault, "cut_from": cut_from});
         serde_json::from_value(step).unwrap()
+    }
+
+    #[test]
+    fn a_role_seems_leaderless_until_an_outage_interrupts_its_writes() {
+        let (step, mut lessons) = (isolation(&[]), FailoverLessons::default());
+        for (node, has_interrupted, expected) in
+            [("n1", false, false), ("n1", false, false), ("n2", false, true), ("n3", true, false)]
+        {
+            lessons.record_outage(&step, node, has_interrupted);
+            assert_eq!(lessons.seems_leaderless(&step), expected, "{node}");
+        }
     }
 
     #[test]

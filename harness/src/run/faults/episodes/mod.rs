@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
@@ -23,7 +23,7 @@ use tracing::{Instrument, info_span};
 
 use self::failover::FailoverLessons;
 use self::targets::{StepVictim, point_at};
-use super::engine::{FaultEngine, FaultWindow};
+use super::engine::{FaultEngine, FaultWindow, join_fault_tasks};
 use super::groups::leaders_by_group;
 use super::inject::InjectionOutcome;
 use super::stages::to_json;
@@ -56,6 +56,8 @@ pub(super) struct EpisodeRunner {
     paces: BTreeMap<Option<String>, StorePace>,
     window: FaultWindow,
     lessons: Mutex<FailoverLessons>,
+    /// How many steps have targeted each node.
+    n_hits: Mutex<BTreeMap<String, u32>>,
     /// The steps for whose election another step waits.
     awaited_elections: BTreeSet<u64>,
     /// False if only drivers send requests. Readiness, leaders and time then pace the steps.
@@ -71,9 +73,17 @@ impl EpisodeRunner {
         let moments = steps.flat_map(|step| step.after.into_iter().chain(step.until));
         let awaited_elections =
             moments.filter(|it| it.event == Elected).map(|it| it.fault).collect();
-        let (engine, lessons) = (Arc::clone(engine), Mutex::default());
+        let (engine, lessons, n_hits) = (Arc::clone(engine), Mutex::default(), Mutex::default());
         let sees_writes = plan.system.has_client();
-        Arc::new(EpisodeRunner { engine, paces, window, lessons, awaited_elections, sees_writes })
+        Arc::new(EpisodeRunner {
+            engine,
+            paces,
+            window,
+            lessons,
+            n_hits,
+            awaited_elections,
+            sees_writes,
+        })
     }
 
     /// Returns the time after which the failover that `step` causes is no longer awaited.
@@ -94,8 +104,10 @@ impl EpisodeRunner {
                 let last = needed_until.entry(id).or_default();
                 *last = step.number.max(*last);
             }
+            needed_until.extend(step.held.then_some((injection.id, u32::MAX)));
             episodes.entry(step.number).or_default().push((injection, step));
         }
+        let mut held = JoinSet::new();
         for (number, steps) in episodes {
             if !self.has_time_left() {
                 break;
@@ -104,13 +116,12 @@ impl EpisodeRunner {
             let mut tasks = JoinSet::new();
             for (injection, step) in steps {
                 let span = info_span!("fault", id = injection.id, kind = injection.fault.kind());
+                let tasks = if step.held { &mut held } else { &mut tasks };
                 tasks.spawn(Arc::clone(&self).run_step(injection, step).instrument(span));
             }
-            while let Some(task) = tasks.join_next().await {
-                task.context("the task that runs a fault panicked")??;
-            }
+            join_fault_tasks(tasks).await?;
         }
-        Ok(())
+        join_fault_tasks(held).await
     }
 
     fn has_time_left(&self) -> bool {
@@ -198,7 +209,10 @@ impl EpisodeRunner {
                     (Instant::now() + TRIGGER_TIMEOUT).min(self.window.end - TIME_LEFT_MIN / 2);
                 self.engine.triggers.wait_for(&injection, when, deadline).await.ok()
             }
-            None => None,
+            None => {
+                self.engine.activity.cues.give_notice(victim.map(|it| it.node.clone())).await;
+                None
+            }
         };
         let left = self.window.end.saturating_duration_since(Instant::now());
         injection.for_ms =
@@ -229,11 +243,13 @@ impl EpisodeRunner {
             }
             return sleep(DRIVER_WORK_TIME).await;
         }
+        let may_fail_over = !self.seems_leaderless(planned);
         loop {
             let step = self.engine.progress.step(id);
             let is_healed = step.reached_at(Healed).is_some();
             // Without a single known leader, other shards or other replicas may serve all along.
-            let needs_time = !is_leader_known && !is_healed && !step.disabled.is_empty();
+            let needs_time =
+                may_fail_over && !is_leader_known && !is_healed && !step.disabled.is_empty();
             let since = if needs_time { injected_at + failover } else { injected_at };
             let writers = self.engine.activity.writes.nodes_since(since);
             if writers.iter().any(|node| is_healed || !step.disabled.contains(node)) {

@@ -63,7 +63,7 @@ impl EpisodeRunner {
                 };
                 return Ok(StepVictim { node, is_leader_known: false, groups: Vec::new(), led });
             }
-            _ if !can_lead => Vec::new(),
+            _ if !can_lead || self.seems_leaderless(step) => Vec::new(),
             StepTarget::Leader => self.wait_for_leaders(step).await,
             StepTarget::SuccessorOf(_) => self.find_successors(step, &earlier).await,
             StepTarget::Follower => {
@@ -77,6 +77,7 @@ impl EpisodeRunner {
         };
         let mut nodes = self.unaffected_nodes(step);
         if matches!(target, StepTarget::Leader | StepTarget::SuccessorOf(_)) && can_lead {
+            self.sort_by_hits(&mut nodes);
             nodes.splice(..0, leaders.iter().cloned());
         } else {
             if let StepTarget::OtherThan(_) = target {
@@ -87,12 +88,24 @@ impl EpisodeRunner {
             nodes.sort_by_key(|node| leaders.contains(node));
         }
         let node = nodes.into_iter().next().ok_or("all nodes are stopped or cut off")?;
+        *self
+            .n_hits
+            .lock()
+            .expect("no holder of this lock panics")
+            .entry(node.clone())
+            .or_default() += 1;
         let groups = match cluster.roles().len() > 1 || roles.iter().any(|role| role.has_groups) {
             true => cluster.system().led_groups(cluster.member(&node)).await,
             false => Vec::new(),
         };
         let led = self.sole_leaderships(step, &node).await;
         Ok(StepVictim { node, is_leader_known: leaders.len() == 1, groups, led })
+    }
+
+    /// Puts the nodes first that the fewest steps have targeted.
+    fn sort_by_hits(&self, nodes: &mut [String]) {
+        let n_hits = self.n_hits.lock().expect("no holder of this lock panics");
+        nodes.sort_by_key(|node| n_hits.get(node).copied());
     }
 
     /// Returns what [`StepVictim::led`] holds for `node`.
@@ -155,17 +168,18 @@ impl EpisodeRunner {
         let active = self.engine.progress.active_steps();
         let injections = active.iter().filter_map(|step| step.reached_at(FaultMilestone::Injected));
         // In a slow store, even the latest write began a while ago.
-        let recent = RECENT + self.engine.activity.writes.latest_latency();
+        let recent = RECENT + 2 * self.engine.activity.writes.latest_latency();
         let since = injections.fold(Instant::now() - recent, Instant::max);
         let mut writers = self.engine.activity.writes.nodes_since(since);
         if !self.sees_writes {
             // Any node may be the one that takes writes, so they take turns.
             writers.clone_from(&candidates);
-            let turn = usize::try_from(step.id).unwrap_or(0).checked_rem(writers.len());
-            writers.rotate_left(turn.unwrap_or(0));
+            self.sort_by_hits(&mut writers);
         }
         if step.roles_in_scope(cluster.roles()).iter().all(|role| !role.has_leader) {
             writers.retain(|node| candidates.contains(node));
+            // If several nodes acknowledge writes, the latest one says nothing about a leader.
+            self.sort_by_hits(&mut writers);
             return writers;
         }
         let mut leaders = self.probe_leaders(candidates, deadline).await;

@@ -55,7 +55,7 @@ impl EpisodeBuilder<'_> {
         (scope, order): (StepScope, &[String]),
     ) -> Fault {
         let capabilities = self.aim.capabilities(&self.plan.system);
-        let mut fault_rng = FaultRng::new(order, &capabilities, &mut self.rng);
+        let mut fault_rng = FaultRng::new(order, &capabilities, &mut self.detail_rng);
         fault_rng.topology = self.plan.topology.as_ref();
         fault_rng.intensity = self.intensity.clone();
         fault_rng.aim = Some(target.clone());
@@ -69,7 +69,7 @@ impl EpisodeBuilder<'_> {
             Fault::Partition(PartitionFault { shape }) => {
                 *shape = PartitionShape::IsolateOne { target };
             }
-            Fault::Clock(ClockFault { shape, .. }) => self.favour_late_clocks(shape),
+            Fault::Clock(ClockFault { shape, .. }) => self.draw_skew(shape, scope),
             Fault::Delay(delay) => {
                 delay.on = self.draw_links(target, is_everywhere);
                 // If every link is as slow as an election timeout, no leader is ever elected.
@@ -118,14 +118,28 @@ impl EpisodeBuilder<'_> {
         }
     }
 
+    /// Makes the isolation `step` a bridge, in which every node still reaches a majority.
+    pub(in super::super) fn make_bridge(&mut self, step: &AddedStep) {
+        let mut order = self.aim.role.nodes.clone();
+        shuffle(&mut order, &mut self.rng);
+        for injection in self.injections_mut(step) {
+            injection.cut_from.clear();
+            injection.fault = Fault::Partition(PartitionFault {
+                shape: PartitionShape::Bridge { order: order.clone() },
+            });
+        }
+    }
+
     /// Gives the `delay` fault `step` a short delay without jitter. On one machine, a message
-    /// otherwise arrives too soon for a fault to catch it in flight.
+    /// otherwise arrives too soon for a fault to catch it in flight. A single slow replica gets a
+    /// longer one, so that the others can complete several requests meanwhile.
     pub(in super::super) fn make_links_slow(&mut self, step: &AddedStep) {
         let longest_ms = (self.pace.failover_ms.min(DELAY_SCALE_MS_MAX) / 25).max(20);
         let delay_us = self.spread(7..=longest_ms) * 1_000;
         for injection in self.injections_mut(step) {
             if let Fault::Delay(delay) = &mut injection.fault {
-                (delay.quality.delay_us, delay.quality.jitter_us) = (delay_us, 0);
+                let factor = if delay.on == LinkSelector::Everywhere { 1 } else { 2 };
+                (delay.quality.delay_us, delay.quality.jitter_us) = (delay_us * factor, 0);
             }
         }
     }
@@ -139,11 +153,15 @@ impl EpisodeBuilder<'_> {
         }
     }
 
-    /// Usually replaces a clock fault with one that stops the clock or sets it back. Those keep a
-    /// lease alive, which is how clocks most often break safety.
-    fn favour_late_clocks(&mut self, shape: &mut ClockFaultKind) {
+    /// Usually stops the clock, or moves it by more than any timeout. A late clock keeps the lease of
+    /// a victim alive. An early one on a serving node expires the locks of others, and wins conflicts.
+    fn draw_skew(&mut self, shape: &mut ClockFaultKind, scope: StepScope) {
+        let is_victim = matches!(scope, StepScope::One(StepTarget::SameAs(_)));
         let offset_ms = -i64::try_from(self.pace.patience_ms * 4).unwrap_or(i64::MAX);
         match self.rng.random_range(0..10) {
+            roll if roll % 2 == 0 && !is_victim => {
+                *shape = ClockFaultKind::Jump { offset_ms: -offset_ms }
+            }
             0..4 => *shape = ClockFaultKind::Freeze,
             4..7 => *shape = ClockFaultKind::Jump { offset_ms },
             _ => {}

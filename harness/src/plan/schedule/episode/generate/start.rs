@@ -54,7 +54,9 @@ impl EpisodeWalk<'_> {
     fn weight_factor(&self, action: StepAction, relation: StepRelation) -> u32 {
         let drawn = || self.drawn.iter().rev().copied();
         // What a disk fault destroys shows only when no node has it in memory any more.
-        let exposes = drawn().next().is_some_and(|(last, _)| last == DegradeDisk);
+        let exposes = drawn().next().is_some_and(|(last, _)| last == DegradeDisk)
+            || (self.cursor.as_ref().is_some_and(|it| it.0.kind == "torn")
+                && drawn().take_while(|class| *class == (Crash, All)).count() == 1);
         // A class that the run has not had lately is more likely, so that a short run has variety.
         let is_fresh = drawn().take(STEP_CLASSES.len()).all(|class| class != (action, relation));
         // A restart of several nodes takes as long as a failover, and tests none.
@@ -64,6 +66,8 @@ impl EpisodeWalk<'_> {
             {
                 0
             }
+            // Without a leader, a node that reaches some peers can do more harm than an isolated one.
+            _ if action == Cut && !self.has_leader() => 8,
             All if exposes => 50,
             All | Replicas => 1 + 3 * u32::from(is_fresh),
             _ => 2 + u32::from(is_fresh),
@@ -101,12 +105,15 @@ impl EpisodeWalk<'_> {
     /// Returns whether the node of the latest crash has just returned to a healthy cluster.
     fn follows_last_crash(&self) -> bool {
         self.outages.is_empty()
+            && !self.held.contains(&Cut)
             && self.cursor.as_ref().map(|(step, _)| step) == self.last_crash.as_ref()
     }
 
     /// Returns whether the cluster has a target for a step of this class.
     fn is_possible(&self, action: StepAction, relation: StepRelation) -> bool {
-        if self.degradations.iter().any(|(_, active)| *active == action) {
+        if self.degradations.iter().any(|(_, active)| *active == action)
+            || (action == Cut && self.held.contains(&Cut))
+        {
             return false;
         }
         if action == StopProgram {
@@ -148,7 +155,7 @@ impl EpisodeWalk<'_> {
         .collect()
     }
 
-    fn start_outage(&mut self, kind: &str, action: StepAction, relation: StepRelation) {
+    pub(super) fn start_outage(&mut self, kind: &str, action: StepAction, relation: StepRelation) {
         let (victim, is_calm) = (self.victim, self.outages.is_empty());
         let of_role = victim.filter(|it| self.aims[it.aim].program.is_none());
         let (aim, scope) = match (relation, of_role) {
@@ -185,6 +192,8 @@ impl EpisodeWalk<'_> {
             (_, OtherRole) | (Pause, Same) => 60,
             (_, Replica) if !is_calm => 85,
             (_, Replicas | All) => 0,
+            // These outages often stop the whole store.
+            _ if self.held.contains(&Cut) && !self.aims[aim].role.has_leader => 90,
             _ if n_nodes == 1 => 60,
             (Crash | StopProgram, _) => 30,
             _ => 10,

@@ -1,0 +1,174 @@
+//! The styles of schedules. Many short faults find the bugs that need a sequence of events. Others need
+//! a rare race, and show only if one condition lasts or one episode recurs.
+
+use self::LastingCondition::{Bridge, SkewedClock, SlowLinks, SlowReplica};
+use super::super::FaultMoment;
+use super::super::builder::{AddedStep, StepScope};
+use super::super::classes::StepAction::{Crash, Cut, DegradeLinks, SkewClock};
+use super::super::classes::StepRelation;
+use super::EpisodeWalk;
+use crate::plan::RunPlan;
+use crate::plan::schedule::aim::FaultAim;
+
+/// How often an episode is repeated before a long run goes on to another.
+const REPETITIONS: u32 = 16;
+
+/// How a run goes on after its opening.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ScheduleStyle {
+    /// Episodes that all differ.
+    Varied,
+    /// The same, while one replica stays slow.
+    HeldDelay,
+    /// The same, while a bridge stays in place.
+    HeldBridge,
+    /// One short episode, many times.
+    Repeated,
+}
+
+/// A fault under which a store keeps serving.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum LastingCondition {
+    SlowLinks,
+    SlowReplica,
+    SkewedClock,
+    Bridge,
+}
+
+impl ScheduleStyle {
+    /// The seeds of a series, like consecutive ones, go through the remainders of 4 in order.
+    pub(super) fn from_plan(plan: &RunPlan) -> ScheduleStyle {
+        match plan.seed % 4 {
+            _ if plan.system.settings().is_existing_cluster() => ScheduleStyle::Varied,
+            0 => ScheduleStyle::HeldDelay,
+            1 => ScheduleStyle::Varied,
+            2 => ScheduleStyle::HeldBridge,
+            _ => ScheduleStyle::Repeated,
+        }
+    }
+
+    /// Returns the conditions that last for the whole run, each with its chance in percent.
+    fn held_conditions(self) -> &'static [(LastingCondition, u32)] {
+        match self {
+            ScheduleStyle::Varied => &[],
+            ScheduleStyle::HeldDelay => &[(SkewedClock, 100), (SlowReplica, 100)],
+            ScheduleStyle::HeldBridge => &[(SkewedClock, 100), (Bridge, 100)],
+            ScheduleStyle::Repeated => &[(SlowLinks, 70), (SlowReplica, 30)],
+        }
+    }
+
+    /// Returns the conditions that last for one episode, each with its chance in percent.
+    pub(super) fn episode_conditions(self) -> &'static [(LastingCondition, u32)] {
+        match self {
+            ScheduleStyle::Varied => &[(SlowLinks, 70), (SlowReplica, 35), (SkewedClock, 35)],
+            ScheduleStyle::HeldDelay => &[(SlowLinks, 35)],
+            ScheduleStyle::HeldBridge => &[(SlowLinks, 35), (SlowReplica, 35)],
+            ScheduleStyle::Repeated => &[],
+        }
+    }
+}
+
+impl LastingCondition {
+    fn kind(self) -> &'static str {
+        match self {
+            SlowLinks | SlowReplica => "delay",
+            SkewedClock => "clock",
+            Bridge => "partition",
+        }
+    }
+
+    fn fits(self, aim: &FaultAim) -> bool {
+        let nodes_min = match self {
+            SlowLinks => return true,
+            SkewedClock => 1,
+            SlowReplica => 2,
+            Bridge => 3,
+        };
+        aim.program.is_none() && !aim.is_cut_named() && aim.role.nodes.len() >= nodes_min
+    }
+}
+
+impl EpisodeWalk<'_> {
+    /// Adds the episodes that follow the opening.
+    pub(super) fn continue_in_style(&mut self) {
+        self.add_first_crash();
+        for &(condition, percent) in self.style.held_conditions() {
+            // A bridge prevents many failovers.
+            let percent =
+                if condition == Bridge && self.has_leader() { percent / 2 } else { percent };
+            if self.has_room() && self.can_have(condition) && self.chance(percent) {
+                let step = self.add_condition(condition, None);
+                self.steps.hold(&step);
+                self.steps.finish_episode();
+                self.held.push(match condition {
+                    SlowLinks | SlowReplica => DegradeLinks,
+                    SkewedClock => SkewClock,
+                    Bridge => Cut,
+                });
+            }
+        }
+        let is_repeated = self.style == ScheduleStyle::Repeated;
+        while self.has_room() && ((is_repeated && self.repeat_episode()) || self.add_episode()) {}
+    }
+
+    /// Cuts the power of all nodes in every second run. Kills one if the style may allow no later crash.
+    fn add_first_crash(&mut self) {
+        let has_power = self.recipe.concurrent_kills && self.mix.allows("power");
+        let (kind, relation) = match self.style {
+            ScheduleStyle::HeldDelay | ScheduleStyle::HeldBridge if has_power => {
+                ("power", StepRelation::All)
+            }
+            ScheduleStyle::HeldBridge | ScheduleStyle::Repeated => ("kill", StepRelation::Leader),
+            ScheduleStyle::HeldDelay | ScheduleStyle::Varied => return,
+        };
+        if self.has_room() && self.mix.allows(kind) && self.aims[0].program.is_none() {
+            self.drawn.push((Crash, relation));
+            self.start_outage(kind, Crash, relation);
+            self.walk(0);
+        }
+    }
+
+    /// Adds the same few steps many times, each time with other delays. Returns `false` if no step is
+    /// possible.
+    fn repeat_episode(&mut self) -> bool {
+        let (n_before, n_steps) = (self.steps.n_injections(), 2 + u32::from(self.chance(60)));
+        let choices = (self.steps.rng.clone(), self.mix.clone(), self.drawn.len());
+        for _ in 0..REPETITIONS {
+            if self.has_room() {
+                (self.steps.rng, self.mix) = (choices.0.clone(), choices.1.clone());
+                self.drawn.truncate(choices.2);
+                self.add_background();
+                self.walk(n_steps);
+            }
+        }
+        self.steps.n_injections() > n_before
+    }
+
+    pub(super) fn can_have(&self, condition: LastingCondition) -> bool {
+        self.mix.allows(condition.kind()) && self.aims.iter().any(|aim| condition.fits(aim))
+    }
+
+    /// Adds the fault of `condition`, if possible on a node that serves clients.
+    pub(super) fn add_condition(
+        &mut self,
+        condition: LastingCondition,
+        after: Option<FaultMoment>,
+    ) -> AddedStep {
+        let scope = if condition == SlowLinks {
+            self.steps.aim_at_all(&self.recipe.aims);
+            StepScope::All
+        } else {
+            let serving = self.draw_aim(|aim| condition.fits(aim) && aim.role.serves_clients);
+            let aim = serving.or_else(|| self.draw_aim(|aim| condition.fits(aim)));
+            self.steps.aim_at(&self.aims[aim.unwrap_or(0)]);
+            StepScope::Fixed
+        };
+        let step = self.steps.add(condition.kind(), scope, after);
+        match condition {
+            SlowLinks | SlowReplica => self.steps.make_links_slow(&step),
+            Bridge => self.steps.make_bridge(&step),
+            SkewedClock => {}
+        }
+        step
+    }
+}

@@ -1,0 +1,41 @@
+//! Restarts the nodes after the final reads and reads again, which shows what their disks hold.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::faults::FaultEngine;
+use super::lifeline::RunStopReason;
+use super::phases::{SandboxedRun, UNREADY_READ_TIMEOUT};
+
+impl SandboxedRun {
+    /// Does nothing if the store has not recovered, because a restart might repair it and hide that.
+    pub(super) async fn restart_and_read_again(
+        &self,
+        faults: &FaultEngine,
+        keys: &BTreeSet<Arc<str>>,
+    ) -> Result<(), RunStopReason> {
+        let (pool, cluster) = (&self.pool, &self.cluster);
+        let is_intact = |node: &String| cluster.is_running(node) && !cluster.is_exit_allowed(node);
+        let has_recovered = !pool.has_exhausted_bound.load(Ordering::Relaxed)
+            && cluster.member_names().iter().all(is_intact);
+        let Some(restart) = pool.plan.last_restart().filter(|_| has_recovered) else {
+            return Ok(());
+        };
+        let bound = Duration::from_millis(pool.plan.timing.recovery_bound_ms);
+        let restarted =
+            pool.await_unless_run_stops(faults.run_now(restart, Instant::now() + bound)).await;
+        faults.heal_all().await?;
+        restarted??;
+        let reads = async {
+            let is_any_ready = self.wait_for_ready_nodes("restart", bound).await?;
+            let timeout = if is_any_ready { bound } else { UNREADY_READ_TIMEOUT };
+            pool.has_restarted.store(true, Ordering::Relaxed);
+            self.run_final_reads(keys, timeout).await
+        };
+        self.await_or_give_up_after_crash(reads).await.unwrap_or(Ok(()))
+    }
+}
