@@ -51,7 +51,8 @@ def write():
     while True:
         began = time.monotonic()
         try:
-            os.pwrite(file, bytes(256 << 10), 0)
+            # This takes half a second even at the mildest limit of `disk-rate`.
+            os.pwrite(file, bytes(1 << 20), 0)
         except OSError as error:
             notice(error.strerror)
         if time.monotonic() > began + 0.2:
