@@ -85,6 +85,10 @@ const BURST_TIMEOUT: Duration = Duration::from_millis(100);
 /// Number of writes in a burst, per writer. The last one waits for a late response.
 const BURST_WRITES: u32 = 3;
 
+/// The first so many burst writers wait for the heal. Half of them do so with their first write,
+/// because a leader may soon notice that it is cut off.
+const PATIENT_WRITERS: u32 = 4;
+
 /// Number of spare client programs that bursts leave to the other clients.
 const SPARES_RESERVED: usize = 4;
 
@@ -353,10 +357,10 @@ impl AimedClient {
     }
 
     async fn write_bursts(&mut self) -> Option<()> {
-        // Half of the writers wait for the heal. Half of those do so with their first write, because a
-        // leader may soon notice that it is cut off.
-        let late_timeout = self.load.late_timeout.filter(|_| self.number % 4 < 2);
-        let n_writes = if late_timeout.is_some() && self.number % 8 < 4 { 1 } else { BURST_WRITES };
+        let own = self.number - self.load.layout.burst_writers.start;
+        let late_timeout = self.load.late_timeout.filter(|_| own < PATIENT_WRITERS);
+        let n_writes =
+            if late_timeout.is_some() && own < PATIENT_WRITERS / 2 { 1 } else { BURST_WRITES };
         for serial in 0.. {
             let stranded =
                 |cue| if let FaultCue::Injected(nodes) = cue { Some(nodes) } else { None };

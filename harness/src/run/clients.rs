@@ -239,7 +239,7 @@ impl ClientDriver {
 
 /// Returns whether Squall itself was unable to send an operation. The history omits such an
 /// operation, because its failure says nothing about the store.
-fn is_shortage(error: &OperationError) -> bool {
+pub(super) fn is_shortage(error: &OperationError) -> bool {
     error.message == NO_PROCESS_READY
 }
 

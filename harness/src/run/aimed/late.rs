@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::plan::AimedRequest;
 use crate::plan::schedule::episode::pace::StorePace;
 use crate::run::client_pool::ClientPool;
-use crate::run::clients::is_stopped;
+use crate::run::clients::{is_shortage, is_stopped};
 use crate::run::faults::activity::ClientActivity;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -53,9 +53,19 @@ impl StoreClient for PatientClient {
         stamp: IdempotencyKey,
         deadline: Duration,
     ) -> BoxFuture<'a, Result<(), OperationError>> {
-        let limit = deadline.min(self.operation_timeout);
+        let (limit, began) = (deadline.min(self.operation_timeout), Instant::now());
         Box::pin(async move {
-            let prepared = timeout(limit, self.inner.prepare(request, stamp, limit)).await;
+            // A fault uses up the spare client programs just when this request needs one.
+            let prepared = loop {
+                match timeout(limit, self.inner.prepare(request, stamp, limit)).await {
+                    Ok(Err(error))
+                        if is_shortage(&error)
+                            && began.elapsed() + limit < deadline
+                            && !is_stopped(&self.stop)
+                            && self.activity.cues.is_stranded(self.inner.node()) => {}
+                    prepared => break prepared,
+                }
+            };
             let message = || format!("no connection within {} ms", limit.as_millis());
             prepared.unwrap_or_else(|_| Err(OperationError::new("unreachable", message())))
         })

@@ -51,7 +51,9 @@ fn a_false_acknowledgement_after_the_usual_timeout_is_heard() {
     let Some(squall) = sandbox_or_skip() else { return };
     for (requests, code) in [(json!(["late"]), 1), (json!([]), 0)] {
         let run = run_edited(&squall, "late-ack", "", |plan| {
-            faults(plan).truncate(1);
+            let cut = json!({"partition": {"shape": {"isolate-one": {"target": {"node": "n3"}}}}});
+            *faults(plan) = vec![json!({"id": 0, "at_ms": 4_000, "for_ms": 5_000, "fault": cut})];
+            plan["timing"]["storm_ms"] = 8_000.into();
             plan["aimed_requests"] = requests.clone();
         });
         expect(&run, code, "").unwrap();
