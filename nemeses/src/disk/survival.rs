@@ -7,7 +7,7 @@ use super::rules::PowerCut;
 
 /// The share of files for which a torn cut looks for a torn outcome. The others can show that one
 /// file reached the disk before another.
-const TORN_SHARE: f64 = 0.8;
+const TORN_SHARE: f64 = 0.9;
 
 /// Enough draws to tear two sectors at an extreme survival rate.
 const DRAWS_MAX: u32 = 24;

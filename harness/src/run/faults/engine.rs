@@ -32,7 +32,11 @@ use crate::plan::schedule::crash_points;
 use crate::plan::schedule::episode::pace::StorePace;
 use crate::plan::{FaultInjection, RunPlan};
 use crate::run::cluster::NodeCluster;
+use crate::run::min_evidence::wait_while;
 use crate::run::record::RecorderHandle;
+
+/// How long a `torn` fault waits for a store that is still recovering, and so has no write to tear.
+const WRITES_RESUME_WAIT: Duration = Duration::from_secs(2);
 
 /// Injects and heals faults, and records their stages.
 pub(crate) struct FaultEngine {
@@ -177,6 +181,11 @@ impl FaultEngine {
         let FaultWindow { workload_start: began, end, .. } = times;
         let duration = Duration::from_millis(injection.for_ms);
         tokio::time::sleep_until(began + Duration::from_millis(injection.at_ms)).await;
+        if matches!(injection.fault, Fault::Torn(_)) && injection.when.is_none() {
+            let due = Instant::now();
+            let is_idle = || self.activity.has_no_successful_write_since(due);
+            wait_while((due + WRITES_RESUME_WAIT).min(end - duration), is_idle).await;
+        }
         let event = match &injection.when {
             None if injection.roles_to_look_up().leader => {
                 // As with a trigger, wait only while the fault can still last its full duration.
