@@ -26,10 +26,8 @@ impl SandboxedRun {
             return Ok(());
         };
         let bound = Duration::from_millis(pool.plan.timing.recovery_bound_ms);
-        let restarted =
-            pool.await_unless_run_stops(faults.run_now(restart, Instant::now() + bound)).await;
-        faults.heal_all().await?;
-        restarted??;
+        // An interrupt takes effect afterwards, so that no node is left half stopped.
+        faults.run_now(restart, Instant::now() + bound).await?;
         let reads = async {
             let is_any_ready = self.wait_for_ready_nodes("restart", bound).await?;
             let timeout = if is_any_ready { bound } else { UNREADY_READ_TIMEOUT };

@@ -53,7 +53,7 @@ fn a_false_acknowledgement_after_the_usual_timeout_is_heard() {
         let run = run_edited(&squall, "late-ack", "", |plan| {
             let cut = json!({"partition": {"shape": {"isolate-one": {"target": {"node": "n3"}}}}});
             *faults(plan) = vec![json!({"id": 0, "at_ms": 4_000, "for_ms": 5_000, "fault": cut})];
-            plan["timing"]["storm_ms"] = 8_000.into();
+            plan["timing"]["storm_ms"] = 9_000.into();
             plan["aimed_requests"] = requests.clone();
         });
         expect(&run, code, "").unwrap();
