@@ -47,6 +47,7 @@ use self::sequence::LastDeliveryTable;
 use crate::finding::{RuleFinding, ViolationClass};
 use crate::history::History;
 use crate::history::feeds::FeedFilter;
+use crate::history::mark::FEED_FILTERS;
 use crate::history::operation::{KeyId, OpFunction, Outcome};
 use crate::sorting::LightSort as _;
 use crate::verdict::Verdict;
@@ -163,15 +164,25 @@ pub(crate) fn check_feeds(
     }
     let mut notes = coverage.report_notes(&context, n_unsearched);
     notes.extend(ignores_prefix.then(|| {
-        "the client program or the store ignores `prefix`, so filtering by key was not checked"
+        "the client program or the store ignores `prefix`, so filtering by key was not checked; \
+         if the client passes it on, add `feed_filters = true` to the cluster file"
             .into()
     }));
     FeedCheckResult { findings, kinds, notes }
 }
 
 /// Returns whether, in a run of Squall, the feeds that asked for a prefix got the other keys as a
-/// matter of course. A client program need not pass the prefix on to its store.
+/// matter of course. A client program need not pass the prefix on to its store, unless it
+/// declares that.
 fn client_ignores_prefix(history: &History, violations: &[FeedViolation]) -> bool {
+    if history
+        .header
+        .as_ref()
+        .and_then(|it| it.extra.get(FEED_FILTERS))
+        .is_some_and(|it| *it == true)
+    {
+        return false;
+    }
     let n_delivered = violations.iter().filter(|it| it.rule == FeedRule::Unwatched).count();
     let prefix = history.feeds.openings.iter().find_map(|it| match &it.filter {
         Some(FeedFilter::Prefix(prefix)) => Some(prefix.as_str()),

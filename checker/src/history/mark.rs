@@ -70,6 +70,9 @@ impl HistoryHeader {
 /// with its current settings.
 pub const OUTSIDE_THE_FAULT_MODEL: &str = "outside_the_fault_model";
 
+/// Header field that is true if the client passes the `prefix` of a change feed on to the store.
+pub const FEED_FILTERS: &str = "feed_filters";
+
 /// Header field that lists the requested fault kinds that the machine could not inject, with
 /// reasons.
 pub const LEFT_OUT: &str = "left_out";

@@ -7,7 +7,7 @@ use squall_checker::check::final_state::DURABLE;
 use squall_checker::check::recovery::{ACCEPTS_WRITES_AGAIN, REPLICAS_CONVERGE};
 use squall_checker::check::roles::ROLES_FIELD;
 use squall_checker::check::serving::{EVERY_NODE_SERVES, RECOVERY_BOUND_MS};
-use squall_checker::history::mark::{HistoryHeader, LEFT_OUT};
+use squall_checker::history::mark::{FEED_FILTERS, HistoryHeader, LEFT_OUT};
 
 use crate::codec;
 use crate::plan::upgrade::{RollingUpgrade, UPGRADE_FIELD};
@@ -43,6 +43,7 @@ pub(super) fn build_header(
             (EVERY_NODE_SERVES, file.every_node_serves),
             (ACCEPTS_WRITES_AGAIN, plan.system.promises_writes_again()),
             (REPLICAS_CONVERGE, file.replicas_converge),
+            (FEED_FILTERS, file.feed_filters),
         ];
         extra.extend(promises.into_iter().filter(|it| it.1).map(|it| (it.0.into(), true.into())));
         extra.extend(file.durable.map(|it| (DURABLE.into(), it.into())));

@@ -232,3 +232,21 @@ fn the_overall_verdict_includes_the_feed_rules() {
     assert_eq!(verdict(&[OPEN, OPENED, "#1", "#3"]), Verdict::Invalid);
     assert_eq!(verdict(&[OPEN, OPENED]), Verdict::Vacuous);
 }
+
+#[test]
+fn an_ignored_prefix_is_a_violation_only_if_the_client_filters() {
+    let watch = r#"{"time":200,"type":"feed","process":"x","f":"watch","prefix":"b","from":1}
+{"time":200,"type":"feed","process":"x","opened":{}}"#;
+    let events = String::from_iter((1..=5).map(|n| {
+        let event = serde_json::json!({
+            "time": 200 + n, "type": "feed", "process": "x",
+            "event": {"key": "a", "value": n, "revision": n},
+        });
+        format!("{event}\n")
+    }));
+    for filters in [false, true] {
+        let header = serde_json::json!({"squall_history": 1, "run": "r", "feed_filters": filters});
+        let found = violation_messages(&format!("{header}\n{}\n{watch}\n{events}", WRITES.trim()));
+        assert_eq!(found.len(), usize::from(filters), "{found:?}");
+    }
+}

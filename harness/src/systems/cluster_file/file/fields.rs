@@ -275,6 +275,10 @@ cluster_file_fields! { released {
     /// that stays behind then violates liveness.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     replicas_converge: bool,
+    /// Whether the client passes the `prefix` of a change feed on to the store. Any event of another
+    /// key is then a violation.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    feed_filters: bool,
     /// Set this to `false` if the store may lose acknowledged transactions that its isolation level
     /// lets reads miss. Such a loss is then only a note.
     #[serde(default, skip_serializing_if = "Option::is_none")]
