@@ -85,7 +85,7 @@ const BURST_TIMEOUT: Duration = Duration::from_millis(100);
 /// Number of writes in a burst, per writer. The last one waits for a late response.
 const BURST_WRITES: u32 = 3;
 
-/// The first so many burst writers wait for the heal. Half of them do so with their first write,
+/// Number of burst writers that wait for the heal. Half of them do so with their first write,
 /// because a leader may soon notice that it is cut off.
 const PATIENT_WRITERS: u32 = 4;
 

@@ -26,7 +26,7 @@ const RESTING_KEYS_MAX: usize = 64;
 /// A client replaces one key in this many usual pauses.
 const PAUSES_PER_KEY: u32 = 16;
 
-/// The clients slow down after every so many keys, which bounds the final reads of a long run.
+/// Number of keys after which the pauses grow again, so that a long run has few final reads.
 const KEYS_PER_SLOWDOWN: u32 = 200;
 
 /// The keys that the deleting clients share.
