@@ -301,7 +301,7 @@ pub fn init_sandbox(run_dir: &Path, binaries: &[PathBuf], writable_dirs: &[PathB
     let squall = fs::read_link("/proc/self/exe").context("cannot locate the running executable")?;
     mounts::build_mount_tree(&MountTreeSpec {
         writable: run_dir,
-        squall: &squall,
+        squall: Some(&squall),
         also_writable: writable_dirs,
         files: binaries,
         make_read_only: None,

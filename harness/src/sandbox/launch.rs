@@ -223,7 +223,7 @@ pub fn run_node_init(spec_json: &str) -> Result<i32> {
     let sdk_dir = DetachedSdkDir::from_node(&launch.node)?;
     mounts::build_mount_tree(&MountTreeSpec {
         writable: &launch.folder,
-        squall: SQUALL_PATH.as_ref(),
+        squall: None,
         also_writable: container.as_ref().map_or(&[], |it| it.volumes_dir.as_slice()),
         files: &files,
         make_read_only: Some(&launch.run_folder),

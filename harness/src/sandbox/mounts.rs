@@ -42,8 +42,9 @@ const DEVICES: [&str; 5] = ["null", "zero", "full", "random", "urandom"];
 pub(super) struct MountTreeSpec<'a> {
     /// The main writable host directory.
     pub(super) writable: &'a Path,
-    /// The binary to copy to [`SQUALL_PATH`].
-    pub(super) squall: &'a Path,
+    /// The binary to copy to [`SQUALL_PATH`]. A node gets the sandbox's copy instead, read-only,
+    /// because copying would take most of the time of its restart.
+    pub(super) squall: Option<&'a Path>,
     /// Additional host directories that stay writable.
     pub(super) also_writable: &'a [PathBuf],
     /// Files and directories, such as the system's programs, that stay reachable at their own
@@ -79,12 +80,15 @@ pub(super) fn build_mount_tree(spec: &MountTreeSpec<'_>) -> Result<()> {
         .iter()
         .map(|(mount_point, path)| Ok((*mount_point, clone_mount(path)?)));
     let kept = kept.collect::<Result<Vec<_>>>()?;
-    let mut squall = File::open(spec.squall)
-        .with_context(|| format!("cannot open {}", spec.squall.display()))?;
+    let open_file =
+        |path: &Path| File::open(path).with_context(|| format!("cannot open {}", path.display()));
+    let squall = spec.squall.map(open_file).transpose()?;
+    let own_files = [SQUALL_PATH, LAUNCHER_PATH].map(PathBuf::from);
+    let files = spec.files.iter().chain(own_files.iter().filter(|_| squall.is_none()));
     let devices = if spec.minimal_dev { clone_device_mounts()? } else { Vec::new() };
     // The set removes duplicate paths.
     let reachable: BTreeSet<&PathBuf> =
-        sorting::collect_set(spec.files.iter().filter(|file| is_hidden_by_scratch(file)));
+        sorting::collect_set(files.filter(|file| is_hidden_by_scratch(file)));
     let reachable = reachable
         .into_iter()
         .map(|file| Ok((file, clone_mount(file)?)))
@@ -138,7 +142,7 @@ pub(super) fn build_mount_tree(spec: &MountTreeSpec<'_>) -> Result<()> {
         attach_dir(detached, path)?;
         set_read_only(path, false, false)?;
     }
-    copy_program(&mut squall)?;
+    squall.map(copy_program).transpose()?;
     for (path, detached) in &files {
         attach_file(detached, path)?;
         set_read_only(path, true, false)?;
@@ -171,7 +175,7 @@ fn attach_devices(devices: &[(&str, OwnedFd)]) -> Result<()> {
     fs::create_dir("/dev/shm").context("cannot create /dev/shm")
 }
 
-fn copy_program(program: &mut File) -> Result<()> {
+fn copy_program(mut program: File) -> Result<()> {
     let to = Path::new(SQUALL_PATH);
     fs::create_dir_all(to.parent().expect("the path has a parent directory"))
         .with_context(|| format!("cannot create the directory for {SQUALL_PATH}"))?;
@@ -181,7 +185,7 @@ fn copy_program(program: &mut File) -> Result<()> {
         .mode(0o755)
         .open(to)
         .with_context(|| format!("cannot create {SQUALL_PATH}"))?;
-    std::io::copy(program, &mut copy)
+    std::io::copy(&mut program, &mut copy)
         .with_context(|| format!("cannot copy the executable to {SQUALL_PATH}"))?;
     fs::hard_link(to, LAUNCHER_PATH)
         .with_context(|| format!("cannot create the link {LAUNCHER_PATH}"))

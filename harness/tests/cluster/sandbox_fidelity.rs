@@ -22,6 +22,16 @@ fn a_kill_keeps_tmp_and_shm_and_the_restarted_node_has_new_process_ids() {
 
 #[test]
 #[ignore = "nightly: runs a real cluster"]
+fn a_node_cannot_change_the_binary_that_starts_all_nodes() {
+    let Some(squall) = sandbox_or_skip() else { return };
+    let tries = "for file in squall squall-start; do touch /run/squall/$file; done";
+    write_cluster_file(&squall, &format!("{tries}; {STORE_COMMAND}"), "");
+    run_store(&squall, "--nodes 1 --time 2s --faults none", 0);
+    assert_eq!(read_node_log(&squall).matches("Read-only file system").count(), 2);
+}
+
+#[test]
+#[ignore = "nightly: runs a real cluster"]
 fn a_power_failure_empties_tmp_and_shm_and_a_violation_names_their_files() {
     let Some(squall) = disks_or_skip() else { return };
     write_cluster_file(&squall, &format!("{STORE_COMMAND} folder=/tmp/store pid-file"), "");
