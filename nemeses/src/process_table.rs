@@ -22,8 +22,10 @@ pub fn namespace_pids(init_pid: u32) -> Result<Vec<u32>> {
 #[doc(hidden)]
 #[must_use]
 pub fn with_descendants(roots: &[u32]) -> BTreeSet<u32> {
-    let parents = read_parents().unwrap_or_default();
-    let mut all: BTreeSet<u32> = roots.iter().copied().collect();
+    add_descendants(roots.iter().copied().collect(), &read_parents(|_| true).unwrap_or_default())
+}
+
+fn add_descendants(mut all: BTreeSet<u32>, parents: &BTreeMap<u32, u32>) -> BTreeSet<u32> {
     loop {
         let is_new = |(pid, parent): &(&u32, &u32)| all.contains(parent) && !all.contains(pid);
         let found: Vec<u32> = parents.iter().filter(is_new).map(|(pid, _)| *pid).collect();
@@ -46,25 +48,20 @@ pub(crate) struct ProcessEntry {
 
 /// Returns the processes that [`namespace_pids`] lists, ordered by PID.
 pub(crate) fn namespace_processes(init_pid: u32) -> Result<Vec<ProcessEntry>> {
-    let parents = read_parents()?;
-    let namespace = read_pid_namespace(init_pid);
+    let (namespace, own) = (read_pid_namespace(init_pid), read_pid_namespace(std::process::id()));
     let mut inside = BTreeSet::from([init_pid]);
-    loop {
-        let belongs = |pid: u32, parent: u32| {
-            inside.contains(&parent)
-                || (namespace.is_some() && read_pid_namespace(pid) == namespace)
-        };
-        let found: Vec<u32> = parents
-            .iter()
-            .filter(|(pid, parent)| !inside.contains(pid) && belongs(**pid, **parent))
-            .map(|(pid, _)| *pid)
-            .collect();
-        if found.is_empty() {
-            break;
+    // A signal waits for this scan. Most processes are clients, which share the caller's namespace
+    // and so cannot descend from a node.
+    let parents = read_parents(|pid| match read_pid_namespace(pid) {
+        None => true,
+        other if other == namespace => {
+            inside.insert(pid);
+            true
         }
-        inside.extend(found);
-    }
-    inside.remove(&init_pid);
+        other => other != own,
+    })?;
+    let mut inside = add_descendants(inside, &parents);
+    inside.retain(|pid| *pid != init_pid && parents.contains_key(pid));
     let live = inside.into_iter().map(|pid| ProcessEntry {
         pid,
         parent: parents[&pid],
@@ -87,8 +84,8 @@ fn shows_pending_sigstop(status_line: &str) -> bool {
         .is_some_and(|mask| mask & (1 << (libc::SIGSTOP - 1)) != 0)
 }
 
-/// Returns the parent PID of every process.
-fn read_parents() -> Result<BTreeMap<u32, u32>> {
+/// Returns the parent PID of every process that `is_wanted` accepts.
+fn read_parents(mut is_wanted: impl FnMut(u32) -> bool) -> Result<BTreeMap<u32, u32>> {
     let fail = || "list the processes in /proc";
     let mut parents = BTreeMap::new();
     for entry in fs::read_dir("/proc").map_err(Error::wrap_os_error(fail()))? {
@@ -96,6 +93,9 @@ fn read_parents() -> Result<BTreeMap<u32, u32>> {
         let Some(pid) = name.to_str().and_then(|name| name.parse().ok()) else {
             continue;
         };
+        if !is_wanted(pid) {
+            continue;
+        }
         // Skip a process that has exited since the directory was listed.
         if let Some(stat) =
             fs::read_to_string(format!("/proc/{pid}/stat")).ok().as_deref().and_then(parse_stat)
@@ -147,7 +147,7 @@ mod tests {
 
     #[test]
     fn this_process_is_alive() {
-        assert!(read_parents().unwrap().contains_key(&std::process::id()));
+        assert!(read_parents(|_| true).unwrap().contains_key(&std::process::id()));
         assert!(!live_thread_states(std::process::id()).is_empty());
         assert!(live_thread_states(0).is_empty(), "there is no such process");
     }

@@ -97,6 +97,31 @@ fn check_probe(test: &str, links: &[(&str, &str)], quality: &LinkQuality) {
     });
 }
 
+#[test]
+fn the_probe_of_a_reset_opens_no_connection_over_a_link_that_is_cut() {
+    const NAME: &str = "the_probe_of_a_reset_opens_no_connection_over_a_link_that_is_cut";
+    run_isolated(NAME, || {
+        if let Err(error) = check_support() {
+            return skip(NAME, &error.to_string());
+        }
+        // Nothing is really cut, so a connection would be opened and show in the report.
+        let (star, switch) = StarNetwork::with_switch(3, 11).unwrap();
+        let prober = LinkProber::open(&star.targets).unwrap();
+        let mut fixture = LinkProbeFixture { switch, prober, _star: star };
+        let links = [("n1", "n2", false), ("n2", "n1", true), ("n1", "n3", false)];
+        let changes = BTreeMap::from(links.map(|(from, to, cut)| {
+            let before = LinkQuality { cut, ..healthy() };
+            let now = LinkQuality { resets: 1, ..before.clone() };
+            (DirectedLink::new(from, to), LinkQualityChange { before, now })
+        }));
+        let reset = LinkQuality { resets: 1, ..healthy() };
+        let actual = changes.keys().map(|link| (link.clone(), reset.clone())).collect();
+        let report = fixture.apply_and_probe(&actual, &changes, TIMEOUT);
+        let probed = report.links.iter().filter(|it| !it.1.is_empty()).map(|it| &*it.0.to);
+        assert_eq!((report.ok, probed.collect()), (true, vec!["n3"]), "{report:?}");
+    });
+}
+
 const BOTH_DIRECTIONS: &[(&str, &str)] = &[("n1", "n2"), ("n2", "n1")];
 
 macro_rules! effects {

@@ -126,6 +126,16 @@ fn a_paused_node_does_nothing_until_it_is_continued() {
 }
 
 #[test]
+fn a_pause_does_not_wait_for_a_node_that_has_exited() {
+    run_isolated("a_pause_does_not_wait_for_a_node_that_has_exited", || {
+        let node = ShellNode::start(PROCESS_TREE_SCRIPT);
+        assert!(kill(node.pid(), TIMEOUT).unwrap().ok);
+        let paused = pause(node.pid(), TIMEOUT).unwrap();
+        assert_eq!((paused.ok, paused.processes, paused.rounds), (false, Vec::new(), 1));
+    });
+}
+
+#[test]
 fn an_endlessly_forking_node_is_paused_and_resumed_as_a_whole() {
     run_isolated("an_endlessly_forking_node_is_paused_and_resumed_as_a_whole", || {
         let node = ShellNode::start(FORK_LOOP_SCRIPT);

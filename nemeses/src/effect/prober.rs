@@ -157,15 +157,18 @@ impl LinkProber {
         let is_reset = |change: &LinkQualityChange| {
             let resets = change.now.resets > change.before.resets
                 || change.now.refuse != change.before.refuse;
-            resets && !change.before.refuse
+            resets && !change.before.refuse && !change.before.cut
         };
+        // A connection over a link that is cut in either direction would only time out.
+        let is_open = |pair: &DirectedLink| changes.get(pair).is_none_or(|it| !it.before.cut);
         // One connection covers both directions of a link.
         let is_covered = |pair: &DirectedLink| {
             let back = pair.reversed();
             back < *pair && changes.get(&back).is_some_and(is_reset)
         };
-        let to_be_reset =
-            changes.iter().filter(|(pair, change)| is_reset(change) && !is_covered(pair));
+        let to_be_reset = changes.iter().filter(|(pair, change)| {
+            is_reset(change) && is_open(&pair.reversed()) && !is_covered(pair)
+        });
         let opened = parallel_map(to_be_reset, |(pair, _)| -> Result<_> {
             Ok((pair.clone(), TcpResetProbe::open(&self.endpoints, pair)?))
         });

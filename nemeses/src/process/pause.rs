@@ -131,7 +131,7 @@ fn signal_until_stopped_or_resumed(
         }
         let found = pids_to_signal.is_empty() && !processes.is_empty();
         let ok = found && (signal != Signal::STOP || found_before.as_ref() == Some(&processes));
-        if ok || deadline.is_over() {
+        if ok || deadline.is_over() || (processes.is_empty() && has_exited(init_pid)?) {
             on_quiescent.take().into_iter().for_each(|act| act());
             let duration_us = u64::try_from(start.elapsed().as_micros()).unwrap_or(u64::MAX);
             return Ok(PauseReport { ok, processes, unlike: pids_to_signal, rounds, duration_us });
@@ -146,9 +146,16 @@ fn signal_until_stopped_or_resumed(
     unreachable!("the deadline expires before the poll counter overflows")
 }
 
+fn has_exited(pid: u32) -> Result<bool> {
+    Pidfd::open(pid)?.map_or(Ok(true), |process| process.wait_until_dead(Duration::ZERO))
+}
+
 /// Sends `signal` to the node's processes in `targets`. A PID may have been reused since it was
 /// listed, so this opens pidfds first and then checks that each PID still belongs to the node.
 fn signal_processes(targets: &[u32], init_pid: u32, signal: Signal) -> Result<()> {
+    if targets.is_empty() {
+        return Ok(());
+    }
     let mut pidfds = Vec::new();
     for pid in targets {
         pidfds.extend(Pidfd::open(*pid)?.map(|process| (pid, process)));

@@ -6,10 +6,12 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use squall_nemeses::process::{self, PauseReport};
 use squall_nemeses::{FaultMechanism, ProbeEvidence};
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::{FaultStateUpdate, FaultToVerify, Injector, InjectorFuture, programs};
 use crate::run::cluster::NodeCluster;
+use crate::run::faults::engine::join_fault_tasks;
 use crate::run::faults::probe::{FaultObservation, FaultVerification};
 use crate::run::faults::run_blocking;
 
@@ -42,9 +44,10 @@ impl ProcessInjector {
             return Ok(None);
         };
         match run_blocking(move || Ok(send_signal(init_pid, SIGNAL_TIMEOUT)?)).await {
-            Ok(paused) => Ok(Some(ProbeEvidence::from(paused).with_node(node))),
             // The node exited on its own before the signal arrived. The exit watcher reports that.
+            Ok(paused) if paused.processes.is_empty() => Ok(None),
             Err(_) if !self.cluster.is_running(node) => Ok(None),
+            Ok(paused) => Ok(Some(ProbeEvidence::from(paused).with_node(node))),
             Err(error) => Err(error),
         }
     }
@@ -83,9 +86,13 @@ impl Injector for ProcessInjector {
             for node in &update.change.resume {
                 update.evidence.extend(self.signal_node(node, process::resume).await?);
             }
-            for node in &update.change.restart {
-                self.cluster.start(node).await?;
+            // All other faults wait for these starts.
+            let mut starts = JoinSet::new();
+            for node in update.change.restart.iter().cloned() {
+                let cluster = Arc::clone(&self.cluster);
+                starts.spawn(async move { cluster.start(&node).await });
             }
+            join_fault_tasks(starts).await?;
             for node in &update.change.pause {
                 update.evidence.extend(self.pause(node).await?);
             }
