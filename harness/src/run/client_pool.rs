@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -25,7 +24,7 @@ use super::binding::NodeSelectingClient;
 use super::client_thread::ClientThread;
 use super::clients::{ClientDriver, ClientIndex, ClientStats, DriverSettings, drive};
 use super::drivers::RunDrivers;
-use super::final_reads::{self, FinalReadProgress};
+use super::final_reads::{self, FinalReadProgress, ReadRound};
 use super::header::{final_readers_per_node, total_client_count};
 use super::lifeline::{RunStopReason, StopSignal};
 use super::metrics;
@@ -68,10 +67,6 @@ pub(super) struct ClientPool {
     /// Indices of the workloads that are skipped because their setup failed. Only a run with
     /// several workloads skips any.
     pub(super) skipped_workloads: OnceLock<BTreeSet<u32>>,
-    /// Whether the recovery or the final reads have used all the time that they get.
-    pub(super) has_exhausted_bound: AtomicBool,
-    /// Whether the nodes have been restarted after the final reads.
-    pub(super) has_restarted: AtomicBool,
 }
 
 /// Handle to the client tasks while they generate load.
@@ -107,8 +102,6 @@ impl ClientPool {
             phase: watch::Sender::new("warm-up"),
             final_read_progress: Arc::default(),
             skipped_workloads: OnceLock::new(),
-            has_exhausted_bound: AtomicBool::new(false),
-            has_restarted: AtomicBool::new(false),
             plan,
             history,
             switch,
@@ -144,11 +137,6 @@ impl ClientPool {
             stop = self.switch.wait_for_stop() => Err(stop),
             done = work => Ok(done),
         }
-    }
-
-    /// Notes the end of a wait for the store that `began` then, and had this `bound`.
-    pub(super) fn note_wait(&self, began: Instant, bound: Duration) {
-        self.has_exhausted_bound.fetch_or(began.elapsed() >= bound, Ordering::Relaxed);
     }
 
     pub(super) fn enter_phase(&self, name: &'static str) {
@@ -352,50 +340,70 @@ impl ClientPool {
             );
             let limits = (
                 self.operation_timeout(),
-                Duration::from_millis(self.plan.timing.extra_warm_up_max_ms()),
+                ReadRound::new(Duration::from_millis(self.plan.timing.extra_warm_up_max_ms())),
             );
             self.send_final_reads(bank.index, (system, nodes.to_vec()), reads, limits).await?;
         }
         Ok(())
     }
 
-    /// Performs the final reads of every workload on `live_nodes`, within about `timeout`. Those
-    /// that miss something, according to the history at `history_path`, are repeated as long again.
+    /// Performs the final reads of every workload on `live_nodes`, within about the timeout of `round`.
+    /// Those that miss something, according to the history at `history_path`, are repeated as long
+    /// again. Returns whether the store has kept to all its time limits so far.
     pub(super) async fn run_final_reads(
         &self,
         (system, live_nodes): (&Arc<dyn System>, Vec<Member>),
         (keys, history_path): (&BTreeSet<Arc<str>>, &Path),
-        timeout: Duration,
-    ) -> Result<(), RunStopReason> {
-        let has_restarted = self.has_restarted.load(Ordering::Relaxed);
-        if !has_restarted {
-            self.enter_phase(FINAL_PHASE);
-        }
+        mut round: ReadRound,
+    ) -> Result<bool, RunStopReason> {
         if self.plan.workload.sql_shape().is_some() && self.plan.system.nodes() > 1 {
             tokio::time::sleep(PRIMARIES_CATCH_UP).await;
         }
         let began = Instant::now();
-        for part in self.final_read_generators(keys) {
-            // The final reads of queues and locks change them.
-            if has_restarted
-                && part.transaction_kind().is_some_and(TransactionWorkloadKind::is_single_op)
-            {
-                continue;
-            }
+        self.read_all_keys((system, &live_nodes), keys, round).await?;
+        round.is_in_time &= began.elapsed() < round.timeout;
+        self.settle_keys((system, live_nodes), history_path, round).await?;
+        Ok(round.is_in_time && began.elapsed() < round.timeout)
+    }
+
+    /// Reads all that the workloads hold. The first workload has most of the keys, so the others are
+    /// read meanwhile.
+    pub(super) async fn read_all_keys(
+        &self,
+        nodes: (&Arc<dyn System>, &[Member]),
+        keys: &BTreeSet<Arc<str>>,
+        round: ReadRound,
+    ) -> Result<(), RunStopReason> {
+        let mut parts = self.final_read_generators(keys);
+        // The final reads of queues and locks change them.
+        parts.retain(|part| {
+            !round.is_repeat
+                || !part.transaction_kind().is_some_and(TransactionWorkloadKind::is_single_op)
+        });
+        let (first, others) = parts.split_at(parts.len().min(1));
+        let [first, others] = [first, others].map(|it| self.read_workloads(nodes, it, round));
+        tokio::try_join!(first, others).map(drop)
+    }
+
+    async fn read_workloads(
+        &self,
+        (system, live_nodes): (&Arc<dyn System>, &[Member]),
+        parts: &[FinalReadGenerator<'_>],
+        round: ReadRound,
+    ) -> Result<(), RunStopReason> {
+        let began = Instant::now();
+        for part in parts {
             // The workloads share the timeout, so that an unresponsive cluster is not waited for
             // repeatedly.
-            let remaining = timeout.saturating_sub(began.elapsed()).max(timeout / 10);
+            let timeout = round.timeout.saturating_sub(began.elapsed()).max(round.timeout / 10);
             // A drain needs more time: it dequeues everything, and cutting it short would hide lost
             // elements.
             let drains = part.transaction_kind() == Some(TransactionWorkloadKind::Queue);
-            let limit = if drains { remaining / 2 } else { self.operation_timeout() };
+            let limit = if drains { timeout / 2 } else { self.operation_timeout() };
             let reads = (|live: &[String]| part.final_reads(live), part.probe_requests());
-            let nodes = (system, live_nodes.clone());
-            self.send_final_reads(part.index, nodes, reads, (limit, remaining)).await?;
+            let (nodes, round) = ((system, live_nodes.to_vec()), ReadRound { timeout, ..round });
+            self.send_final_reads(part.index, nodes, reads, (limit, round)).await?;
         }
-        self.note_wait(began, timeout);
-        self.settle_keys((system, live_nodes), history_path, timeout).await?;
-        self.note_wait(began, timeout);
         Ok(())
     }
 
@@ -406,16 +414,15 @@ impl ClientPool {
         workload_index: u32,
         system_and_nodes: (&Arc<dyn System>, Vec<Member>),
         (assign_reads, probes): (impl FnOnce(&[String]) -> Vec<NodeFinalReads>, Vec<StoreRequest>),
-        (operation_timeout, timeout): (Duration, Duration),
+        (operation_timeout, round): (Duration, ReadRound),
     ) -> Result<(), RunStopReason> {
         let readers = final_readers_per_node(&self.plan);
         let before = workload_index * readers * self.plan.system.nodes();
         let settings = final_reads::FinalReadSettings {
             first_client: self.index_among_all_clients(self.plan.workload.clients() + before),
             max_readers_per_node: readers,
-            follows_restart: self.has_restarted.load(Ordering::Relaxed),
             operation_timeout,
-            timeout,
+            round,
         };
         let may_refuse = self.plan.system.settings().followers_may_refuse_requests();
         let reads = (assign_reads, if may_refuse { probes } else { Vec::new() });

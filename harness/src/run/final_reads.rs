@@ -40,11 +40,25 @@ pub(super) struct FinalReadSettings {
     /// Maximum number of clients that perform final reads on each node. It is chosen to match the
     /// workload's concurrency, so that the final reads take no longer than the workload did.
     pub(super) max_readers_per_node: u32,
-    /// Whether the sessions of earlier final reads, which had the same process IDs, have ended.
-    pub(super) follows_restart: bool,
     pub(super) operation_timeout: Duration,
+    pub(super) round: ReadRound,
+}
+
+/// One pass over all keys.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct ReadRound {
     /// How long failed reads are retried.
     pub(super) timeout: Duration,
+    /// Whether the sessions of an earlier round, which had the same process IDs, have ended.
+    pub(super) is_repeat: bool,
+    /// False if an earlier wait for the store has used up its time.
+    pub(super) is_in_time: bool,
+}
+
+impl ReadRound {
+    pub(super) fn new(timeout: Duration) -> ReadRound {
+        ReadRound { timeout, is_repeat: false, is_in_time: true }
+    }
 }
 
 /// Completed and total final reads, for the progress line.
@@ -77,14 +91,13 @@ pub(super) async fn run_final_reads(
     let FinalReadSettings {
         first_client: first,
         max_readers_per_node: readers,
-        follows_restart,
         operation_timeout,
-        timeout,
+        round: ReadRound { timeout, is_repeat, .. },
     } = settings;
     let mut client_indices = first.number..;
     let mut open = |member: &Member| {
         let number = client_indices.next().expect("client indices are never exhausted");
-        if follows_restart {
+        if is_repeat {
             history
                 .record_info(SESSION_EVENT.into(), json!({ "process": number, "continues": null }));
         }

@@ -2,17 +2,17 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use super::faults::FaultEngine;
+use super::final_reads::ReadRound;
 use super::lifeline::RunStopReason;
 use super::phases::{SandboxedRun, UNREADY_READ_TIMEOUT};
 
 impl SandboxedRun {
-    /// Does nothing if the store has not recovered, because a restart might repair it and hide that.
+    /// Does nothing if a node is down, because a restart might repair it and hide that.
     pub(super) async fn restart_and_read_again(
         &self,
         faults: &FaultEngine,
@@ -20,8 +20,7 @@ impl SandboxedRun {
     ) -> Result<(), RunStopReason> {
         let (pool, cluster) = (&self.pool, &self.cluster);
         let is_intact = |node: &String| cluster.is_running(node) && !cluster.is_exit_allowed(node);
-        let has_recovered = !pool.has_exhausted_bound.load(Ordering::Relaxed)
-            && cluster.member_names().iter().all(is_intact);
+        let has_recovered = cluster.member_names().iter().all(is_intact);
         let Some(restart) = pool.plan.last_restart().filter(|_| has_recovered) else {
             return Ok(());
         };
@@ -31,8 +30,8 @@ impl SandboxedRun {
         let reads = async {
             let is_any_ready = self.wait_for_ready_nodes("restart", bound).await?;
             let timeout = if is_any_ready { bound } else { UNREADY_READ_TIMEOUT };
-            pool.has_restarted.store(true, Ordering::Relaxed);
-            self.run_final_reads(keys, timeout).await
+            let round = ReadRound { is_repeat: true, ..ReadRound::new(timeout) };
+            self.run_final_reads(keys, round).await.map(drop)
         };
         self.await_or_give_up_after_crash(reads).await.unwrap_or(Ok(()))
     }

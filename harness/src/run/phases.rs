@@ -17,6 +17,7 @@ use super::client_pool::{ClientPool, RunningLoad};
 use super::drivers::RunDrivers;
 use super::dropped_keys::DroppedKeyWatch;
 use super::feeds::FeedTasks;
+use super::final_reads::ReadRound;
 use super::freeze::{self, FrozenCluster, FrozenNode};
 use super::leader_watch::LeaderWatch;
 use super::lifeline::RunStopReason;
@@ -28,7 +29,7 @@ use super::stray_writes::FileBaseline;
 use super::{clock_watch, health};
 use crate::codec;
 use crate::deadline::await_with_deadline;
-use crate::plan::{RunPlan, is_wipe};
+use crate::plan::{FINAL_PHASE, RunPlan, is_wipe};
 use crate::report::stdout;
 use crate::results::{RunDirectory, versioned_json};
 use crate::run::client_check;
@@ -149,16 +150,18 @@ impl SandboxedRun {
         let keys = self.pool.join_load(load).await;
         let finished = async {
             let reads = self.run_final_reads(&keys, recovered?);
+            self.pool.enter_phase(FINAL_PHASE);
             feeds.start_draining();
-            self.await_or_give_up_after_crash(reads).await.unwrap_or(Ok(()))?;
-            self.pool.await_unless_run_stops(feeds.wait_until_drained()).await
+            let is_in_time = self.await_or_give_up_after_crash(reads).await.unwrap_or(Ok(false))?;
+            self.pool.await_unless_run_stops(feeds.wait_until_drained()).await.map(|()| is_in_time)
         };
         let finished = finished.await;
         dropped_keys.finish().await;
         let finished = async {
-            finished?;
+            let is_in_time = finished?;
             drivers.run_final_commands().await?;
-            self.restart_and_read_again(&faults, &keys).await
+            // A restart might repair a store that has not recovered, and so hide that.
+            if is_in_time { self.restart_and_read_again(&faults, &keys).await } else { Ok(()) }
         };
         let finished = finished.await;
         progress.abort();
@@ -210,14 +213,14 @@ impl SandboxedRun {
         Ok(())
     }
 
-    /// Runs the fault phase, heals, and waits for recovery. Returns the timeout of the final reads.
+    /// Runs the fault phase, heals, and waits for recovery. Returns the limits of the final reads.
     async fn inject_and_recover(
         &self,
         load: &RunningLoad,
         activity: &ClientActivity,
         faults: &Arc<FaultEngine>,
         watchers: (&ServiceWatch, &RunDrivers<'_>),
-    ) -> Result<Duration, RunStopReason> {
+    ) -> Result<ReadRound, RunStopReason> {
         let injected = self.run_fault_phase(load, activity, faults, watchers).await;
         // Do not heal, so that the user can inspect the state that caused the violation.
         if let Err(stop @ RunStopReason::Violation(_)) = injected {
@@ -231,7 +234,8 @@ impl SandboxedRun {
         };
         injected.and(healed.map_err(Into::into))?;
         let recovery = self.run_recovery_phase(load, activity, watchers);
-        self.await_or_give_up_after_crash(recovery).await.unwrap_or(Ok(UNREADY_READ_TIMEOUT))
+        let unready = ReadRound::new(UNREADY_READ_TIMEOUT);
+        self.await_or_give_up_after_crash(recovery).await.unwrap_or(Ok(unready))
     }
 
     /// Waits for `work` to finish. If a node crashes, `work` gets only a grace period, after which
@@ -435,13 +439,13 @@ impl SandboxedRun {
     }
 
     /// Runs the recovery phase: waits for all nodes to become ready while the clients keep working.
-    /// Returns the timeout to use for the final reads, which is short if no node became ready.
+    /// Returns the limits of the final reads, which get little time if no node became ready.
     async fn run_recovery_phase(
         &self,
         load: &RunningLoad,
         activity: &ClientActivity,
         (service, drivers): (&ServiceWatch, &RunDrivers<'_>),
-    ) -> Result<Duration, RunStopReason> {
+    ) -> Result<ReadRound, RunStopReason> {
         self.pool.enter_phase("recovery");
         let (recovery, drivers_report) =
             (RecoveryBaseline::now(activity), drivers.start_recovery());
@@ -455,7 +459,6 @@ impl SandboxedRun {
         }
         let timeout = Duration::from_millis(self.pool.plan.timing.recovery_bound_ms);
         let is_any_ready = self.wait_for_ready_nodes("recovery", timeout).await?;
-        self.pool.note_wait(recovery.began, timeout);
         // Even if the fault phase ran late, clients get at least half of the recovery time to show
         // that the cluster serves again.
         let planned = load.began + Duration::from_millis(self.pool.plan.timing.total_ms());
@@ -465,15 +468,15 @@ impl SandboxedRun {
             .await_unless_run_stops(tokio::time::sleep_until(planned.max(earliest_end)))
             .await?;
         if !is_any_ready {
-            return Ok(UNREADY_READ_TIMEOUT.min(timeout));
+            let timeout = UNREADY_READ_TIMEOUT.min(timeout);
+            return Ok(ReadRound { is_in_time: false, ..ReadRound::new(timeout) });
         }
         self.pool
             .await_unless_run_stops(recovery.wait_for_enough_operations(&self.pool.plan, activity))
             .await?;
         self.pool.await_unless_run_stops(all_serve).await?;
         self.pool.await_unless_run_stops(drivers_report).await?;
-        self.pool.note_wait(recovery.began, timeout);
-        Ok(timeout)
+        Ok(ReadRound { is_in_time: recovery.began.elapsed() < timeout, ..ReadRound::new(timeout) })
     }
 
     /// Waits for all running members after `event`, and returns whether any became ready.
@@ -499,8 +502,8 @@ impl SandboxedRun {
     pub(super) async fn run_final_reads(
         &self,
         keys: &BTreeSet<Arc<str>>,
-        timeout: Duration,
-    ) -> Result<(), RunStopReason> {
+        round: ReadRound,
+    ) -> Result<bool, RunStopReason> {
         let mut live = self.members_serving_clients();
         let mut without_clients = self.cluster.member_names();
         without_clients.retain(|node| live.iter().all(|member| member.id != *node));
@@ -509,6 +512,6 @@ impl SandboxedRun {
         }
         live.retain(|member| self.cluster.is_running(&member.id));
         let system = self.cluster.system();
-        self.pool.run_final_reads((system, live), (keys, &self.dir.history()), timeout).await
+        self.pool.run_final_reads((system, live), (keys, &self.dir.history()), round).await
     }
 }

@@ -6,7 +6,6 @@ use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -15,6 +14,7 @@ use squall_checker::history::History;
 use tokio::time::Instant;
 
 use super::client_pool::ClientPool;
+use super::final_reads::ReadRound;
 use super::lifeline::RunStopReason;
 use crate::systems::{Member, System, SystemPlan};
 use crate::tasks;
@@ -27,21 +27,18 @@ const ROUNDS_OF_CURRENT_KEYS: u32 = 4;
 
 impl ClientPool {
     /// Reads the keys that have not settled at every node, until all have. The last round begins
-    /// `bound` after the first ones have ended, which is the checker's proof that waiting does not help.
+    /// a timeout after the first ones have ended, which is the checker's proof that waiting does not help.
     pub(super) async fn settle_keys(
         &self,
         (system, live_nodes): (&Arc<dyn System>, Vec<Member>),
         history_path: &Path,
-        bound: Duration,
+        first: ReadRound,
     ) -> Result<(), RunStopReason> {
+        let bound = first.timeout;
         let (mut deadline, [mut pause, longest]) = (None, PAUSES);
         let is_file = matches!(self.plan.system, SystemPlan::ClusterFile(_));
         // Keys that nobody serves would use up their time again in every round.
-        let n_rounds_of_current = if self.has_exhausted_bound.load(Ordering::Relaxed) {
-            1
-        } else {
-            ROUNDS_OF_CURRENT_KEYS
-        };
+        let n_rounds_of_current = if first.is_in_time { ROUNDS_OF_CURRENT_KEYS } else { 1 };
         for round in 0.. {
             let with_current = is_file && round < n_rounds_of_current;
             self.history.flush().await;
@@ -59,8 +56,8 @@ impl ClientPool {
             for part in self.final_read_generators(&keys).iter().filter(|it| it.has_keys()) {
                 let at_every_node =
                     |live: &[String]| live.chunks(1).flat_map(|it| part.final_reads(it)).collect();
-                let (reads, limits) =
-                    ((at_every_node, part.probe_requests()), (self.operation_timeout(), bound / 4));
+                let reads = (at_every_node, part.probe_requests());
+                let limits = (self.operation_timeout(), ReadRound { timeout: bound / 4, ..first });
                 self.send_final_reads(part.index, (system, live_nodes.clone()), reads, limits)
                     .await?;
             }

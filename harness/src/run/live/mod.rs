@@ -27,13 +27,14 @@ use super::faults::activity::ClientActivity;
 use super::faults::mechanism::commands::CommandInjector;
 use super::faults::mechanism::hosts::confirm_hosts_are_ready;
 use super::faults::stages::{StageEvent, record_stage};
+use super::final_reads::ReadRound;
 use super::header::build_header;
 use super::leader_watch::LeaderWatch;
 use super::lifeline::{RunStopReason, StopSignal};
 use super::min_evidence::RecoveryBaseline;
 use super::record::{Recorder, RunClock};
 use super::serving::ServiceWatch;
-use crate::plan::{FaultInjection, RunPlan};
+use crate::plan::{FINAL_PHASE, FaultInjection, RunPlan};
 use crate::report::formatting::plural;
 use crate::report::stdout;
 use crate::results::RunDirectory;
@@ -238,7 +239,9 @@ impl LiveRun {
             Ok(()) => {
                 let bound = Duration::from_millis(timing.recovery_bound_ms);
                 let nodes = (&self.system, self.members.clone());
-                self.pool.run_final_reads(nodes, (&written, &run_dir.history()), bound).await
+                self.pool.enter_phase(FINAL_PHASE);
+                let (keys, round) = ((&written, &*run_dir.history()), ReadRound::new(bound));
+                self.pool.run_final_reads(nodes, keys, round).await.map(drop)
             }
             stopped => stopped,
         };
