@@ -103,7 +103,7 @@ impl EpisodeRunner {
         }
         let write = self.wait_for_write(injected_at, |other| other != node);
         let has_interrupted = tokio::time::timeout(limit, write).await.is_err();
-        if !has_interrupted || !progress.has_other_outage_since(step.id, injected_at) {
+        if !has_interrupted || progress.other_outages_since(step.id, injected_at).is_empty() {
             lock(&self.lessons).record_outage(step, node, has_interrupted);
         }
     }
@@ -138,8 +138,10 @@ impl EpisodeRunner {
             () = self.wait_for_write(injected_at + grace, |node| node == victim.node) => false,
             () = self.wait_for_calm(injected_at, limit) => false,
         };
-        // Another outage may have delayed or prevented the failover.
-        let is_alone = !progress.has_other_outage_since(step.id, injected_at);
+        // Another outage may have delayed or prevented the failover, or caused it in place of a
+        // partial cut.
+        let others = progress.other_outages_since(step.id, injected_at);
+        let is_alone = others.iter().all(|node| *node == victim.node && is_disabled);
         if is_alone && progress.step(step.id).reached_at(Healed).is_none() {
             lock(&self.lessons).record(step, has_failed_over.then(|| injected_at.elapsed()));
         }

@@ -56,8 +56,8 @@ pub(super) struct EpisodeRunner {
     paces: BTreeMap<Option<String>, StorePace>,
     window: FaultWindow,
     lessons: Mutex<FailoverLessons>,
-    /// How many steps have targeted each node.
-    n_hits: Mutex<BTreeMap<String, u32>>,
+    /// For each node, the id of the latest step that chose it.
+    latest_hits: Mutex<BTreeMap<String, u64>>,
     /// The steps for whose election another step waits.
     awaited_elections: BTreeSet<u64>,
     /// False if only drivers send requests. Readiness, leaders and time then pace the steps.
@@ -73,14 +73,14 @@ impl EpisodeRunner {
         let moments = steps.flat_map(|step| step.after.into_iter().chain(step.until));
         let awaited_elections =
             moments.filter(|it| it.event == Elected).map(|it| it.fault).collect();
-        let (engine, lessons, n_hits) = (Arc::clone(engine), Mutex::default(), Mutex::default());
+        let (engine, lessons) = (Arc::clone(engine), Mutex::default());
         let sees_writes = plan.system.has_client();
         Arc::new(EpisodeRunner {
             engine,
             paces,
             window,
             lessons,
-            n_hits,
+            latest_hits: Mutex::default(),
             awaited_elections,
             sees_writes,
         })
@@ -113,13 +113,19 @@ impl EpisodeRunner {
                 break;
             }
             self.engine.progress.retain(|id| needed_until.get(&id).is_some_and(|it| *it >= number));
-            let mut tasks = JoinSet::new();
+            let (mut tasks, mut starting) = (JoinSet::new(), Vec::new());
             for (injection, step) in steps {
+                starting.extend((step.held && step.after.is_none()).then_some(injection.id));
                 let span = info_span!("fault", id = injection.id, kind = injection.fault.kind());
                 let tasks = if step.held { &mut held } else { &mut tasks };
                 tasks.spawn(Arc::clone(&self).run_step(injection, step).instrument(span));
             }
             join_fault_tasks(tasks).await?;
+            // The next episode could take down the target of a held fault.
+            for id in starting {
+                let _ =
+                    timeout_at(self.window.end, self.engine.progress.wait_for(id, Injected)).await;
+            }
         }
         join_fault_tasks(held).await
     }

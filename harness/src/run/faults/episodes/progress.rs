@@ -76,12 +76,12 @@ impl EpisodeProgress {
         self.0.borrow().values().filter(is_active).cloned().collect()
     }
 
-    /// Returns whether a step other than `id` has kept a node out at some time since `since`.
-    pub(super) fn has_other_outage_since(&self, id: u64, since: Instant) -> bool {
-        self.0.borrow().iter().any(|(other, step)| {
-            let is_over = step.reached_at(FaultMilestone::Ready).is_some_and(|at| at < since);
-            *other != id && !step.disabled.is_empty() && !is_over
-        })
+    /// Returns the nodes that steps other than `id` have kept out at some time since `since`.
+    pub(super) fn other_outages_since(&self, id: u64, since: Instant) -> Vec<String> {
+        let counts = |(other, step): &(&u64, &StepProgress)| {
+            **other != id && step.reached_at(FaultMilestone::Ready).is_none_or(|at| at >= since)
+        };
+        self.0.borrow().iter().filter(counts).flat_map(|(_, step)| step.disabled.clone()).collect()
     }
 
     /// Returns when a step last took a node out, or brought one back.

@@ -88,12 +88,10 @@ impl EpisodeRunner {
             nodes.sort_by_key(|node| leaders.contains(node));
         }
         let node = nodes.into_iter().next().ok_or("all nodes are stopped or cut off")?;
-        *self
-            .n_hits
+        self.latest_hits
             .lock()
             .expect("no holder of this lock panics")
-            .entry(node.clone())
-            .or_default() += 1;
+            .insert(node.clone(), step.id);
         let groups = match cluster.roles().len() > 1 || roles.iter().any(|role| role.has_groups) {
             true => cluster.system().led_groups(cluster.member(&node)).await,
             false => Vec::new(),
@@ -102,10 +100,11 @@ impl EpisodeRunner {
         Ok(StepVictim { node, is_leader_known: leaders.len() == 1, groups, led })
     }
 
-    /// Puts the nodes first that the fewest steps have targeted.
+    /// Puts the nodes last that steps have targeted most recently. Among the nodes that claim one
+    /// leadership, those are the deposed ones.
     fn sort_by_hits(&self, nodes: &mut [String]) {
-        let n_hits = self.n_hits.lock().expect("no holder of this lock panics");
-        nodes.sort_by_key(|node| n_hits.get(node).copied());
+        let hits = self.latest_hits.lock().expect("no holder of this lock panics");
+        nodes.sort_by_key(|node| hits.get(node).copied());
     }
 
     /// Returns what [`StepVictim::led`] holds for `node`.
@@ -123,7 +122,10 @@ impl EpisodeRunner {
             leaders_by_group(&self.engine.cluster, &self.unaffected_nodes(step)).await;
         let mut named = earlier.led.iter().flatten().filter(|group| !group.is_empty());
         match named.find_map(|group| leaders.remove(group)) {
-            Some(successors) => successors,
+            Some(mut successors) => {
+                self.sort_by_hits(&mut successors);
+                successors
+            }
             // Its failover has had all the time that it gets.
             None if earlier.reached_at(FaultMilestone::Healed).is_none() => {
                 self.find_leaders(step, Instant::now() + self.patience(step)).await
@@ -162,7 +164,8 @@ impl EpisodeRunner {
     /// write.
     async fn find_leaders(&self, step: &FaultInjection, deadline: Instant) -> Vec<String> {
         let (cluster, candidates) = (&self.engine.cluster, self.unaffected_nodes(step));
-        if let Some(leaders) = leaders_of_targeted_group(cluster, step, &candidates).await {
+        if let Some(mut leaders) = leaders_of_targeted_group(cluster, step, &candidates).await {
+            self.sort_by_hits(&mut leaders);
             return leaders;
         }
         let active = self.engine.progress.active_steps();
@@ -183,6 +186,7 @@ impl EpisodeRunner {
             return writers;
         }
         let mut leaders = self.probe_leaders(candidates, deadline).await;
+        self.sort_by_hits(&mut leaders);
         leaders.sort_by_key(|node| writers.iter().position(|it| it == node).unwrap_or(usize::MAX));
         leaders
     }
