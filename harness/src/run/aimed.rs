@@ -187,6 +187,23 @@ impl AimedLoad {
         self.pause() * u32::try_from(writers.len().max(1)).unwrap_or(1) / WRITER_SPEED_UP
     }
 
+    fn can_afford_timeout(&self) -> bool {
+        // Each write that times out costs a client program.
+        self.system.n_spare_clients().is_none_or(|n| n > SPARES_RESERVED)
+    }
+
+    /// Returns the timeout of the next write to `node`. At the start of another node's outage, all other
+    /// writers wait for that node, so only one that gives up early can reach its successor.
+    fn write_timeout(&self, node: &str) -> Duration {
+        let (cues, full) = (&self.activity.cues, self.operation_timeout);
+        let gives_up_early = self.late_timeout.is_some()
+            && cues.is_outage_beginning(full)
+            && !cues.is_stranded(node)
+            && self.can_afford_timeout();
+        let short = BURST_TIMEOUT.max(self.activity.writes.latest_latency() * 4);
+        if gives_up_early { short.min(full) } else { full }
+    }
+
     /// Returns a write of a new value, and that value. The write is conditional if the store has
     /// compare-and-set and the key's `current` value is known.
     fn write(&self, key: &Arc<str>, current: Option<i64>) -> (StoreRequest, i64) {
@@ -316,6 +333,9 @@ impl AimedClient {
         loop {
             let (n_unknown, began) = (self.driver.report().unknown, Instant::now());
             let (request, value) = self.load.write(key, current);
+            let node =
+                &self.load.nodes[(self.number - self.load.layout.node_writers.start) as usize];
+            self.driver.set_timeout(self.load.write_timeout(&node.id));
             let is_ok = self.send(&request).await?;
             current = is_ok.then_some(value);
             follows_failure |= !is_ok;
@@ -367,10 +387,8 @@ impl AimedClient {
             self.connect_on_cue(stranded).await?;
             let (key, began) = (self.key(serial), Instant::now());
             for left in (0..n_writes).rev() {
-                // Each write that times out costs a client program.
-                let can_go_on =
-                    self.load.system.n_spare_clients().is_none_or(|n| n > SPARES_RESERVED)
-                        && began.elapsed() < BURST_TIMEOUT * BURST_WRITES;
+                let can_go_on = self.load.can_afford_timeout()
+                    && began.elapsed() < BURST_TIMEOUT * BURST_WRITES;
                 let (is_last, full) = (left == 0 || !can_go_on, self.load.operation_timeout);
                 self.driver.set_timeout(if is_last {
                     late_timeout.unwrap_or(full)

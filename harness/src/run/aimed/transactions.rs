@@ -12,7 +12,7 @@ use super::groups::GroupClient;
 use crate::seed::shuffle;
 
 /// With fewer keys, most transactions of an optimistic store would conflict.
-const KEYS_AT_ONCE: i64 = 12;
+const KEYS_AT_ONCE: i64 = 8;
 
 /// Number of transactions after which a new key replaces the oldest.
 const TRANSACTIONS_PER_KEY: i64 = 12;
@@ -33,8 +33,8 @@ impl GroupClient {
             let is_ok = self.send(transaction).await?;
             match (is_ok, activity.cues.is_fault_near(&self.node)) {
                 (true, true) => {}
-                (false, true) => self.rest(self.pause / 4).await,
-                (_, false) => self.rest(self.pause).await,
+                (false, true) | (true, false) => self.rest(self.pause / 4).await,
+                (false, false) => self.rest(self.pause).await,
             }
         }
     }

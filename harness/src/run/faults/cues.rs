@@ -94,6 +94,12 @@ impl FaultCues {
         })
     }
 
+    /// Returns whether a fault is about to start, or has stranded a node within the last `period`.
+    pub(crate) fn is_outage_beginning(&self, period: Duration) -> bool {
+        let period = if self.stranded.borrow().is_empty() { INJECTION_TIME } else { period };
+        self.notice.borrow().as_ref().is_some_and(|(at, _)| at.elapsed() < period)
+    }
+
     pub(crate) fn is_stranded(&self, node: &str) -> bool {
         self.stranded.borrow().iter().any(|it| it == node)
     }
