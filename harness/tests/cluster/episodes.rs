@@ -42,9 +42,10 @@ fn overlapping_faults_are_recorded_and_replay_as_episodes_or_at_fixed_times() {
 
 #[test]
 #[ignore = "nightly: runs a real cluster several times"]
-fn default_runs_find_a_stale_read_just_after_an_election() {
+fn default_runs_find_reads_before_a_no_op_a_late_lease_and_an_ignored_fsync() {
     let Some(squall) = sandbox_or_skip() else { return };
-    let options = "zoo minikv --bugs M10 --runs-per-bug 8 --until-found --controls 0 --expect 1";
+    let options =
+        "zoo minikv --bugs M10,M05,M11 --runs-per-bug 8 --until-found --controls 0 --expect 3";
     let zoo = squall.run(&options.split(' ').collect::<Vec<_>>());
     assert_eq!(exit_code(&zoo), 0, "{}", zoo.text());
 }

@@ -110,6 +110,10 @@ impl<'a> EpisodeBuilder<'a> {
         self.plan.timing.storm_ms
     }
 
+    pub(super) fn is_existing_cluster(&self) -> bool {
+        self.plan.system.settings().is_existing_cluster()
+    }
+
     pub(super) fn n_injections(&self) -> usize {
         self.schedule.len()
     }
@@ -197,7 +201,7 @@ impl<'a> EpisodeBuilder<'a> {
 
     fn injections_mut(&mut self, step: &AddedStep) -> impl Iterator<Item = &mut FaultInjection> {
         let ids = step.ids.clone();
-        self.schedule[self.episode_start..].iter_mut().filter(move |it| ids.contains(&it.id))
+        self.schedule[ids.start as usize..ids.end as usize].iter_mut()
     }
 
     /// Makes `step` last for a random time.

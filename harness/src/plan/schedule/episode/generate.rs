@@ -8,6 +8,7 @@
 //! A run opens with the steps that it must not miss ([`opening`]), and goes on in its [`style`].
 
 mod opening;
+mod scripted;
 mod start;
 mod style;
 
@@ -94,6 +95,8 @@ struct EpisodeWalk<'a> {
     aims: Vec<FaultAim>,
     /// The event that the next move follows; `None` at the start of the run.
     cursor: Option<(AddedStep, FaultMilestone)>,
+    /// How long the store serves undisturbed before the next episode, if that is longer than usual.
+    calm_ms: Option<RangeInclusive<u64>>,
     outages: Vec<LastingOutage>,
     /// The faults that end with the next outage.
     degradations: Vec<(AddedStep, StepAction)>,
@@ -121,6 +124,7 @@ impl<'a> EpisodeWalk<'a> {
             style: ScheduleStyle::from_plan(plan),
             held: Vec::new(),
             cursor: None,
+            calm_ms: None,
             outages: Vec::new(),
             degradations: Vec::new(),
             background: Vec::new(),
@@ -137,6 +141,10 @@ impl<'a> EpisodeWalk<'a> {
 
     fn has_leader(&self) -> bool {
         self.aims.iter().any(|aim| aim.role.has_leader)
+    }
+
+    fn is_bridge_held(&self) -> bool {
+        self.held.contains(&StepAction::Cut)
     }
 
     fn chance(&mut self, percent: u32) -> bool {
@@ -273,11 +281,13 @@ impl<'a> EpisodeWalk<'a> {
     fn next_moment(&mut self, is_end: bool) -> Option<FaultMoment> {
         if self.steps.n_in_episode() == 0 {
             // A held cut may keep the restarted node from catching up, so no other crash may follow.
-            let has_caught_up = !self.held.contains(&StepAction::Cut);
-            return match self.last_crash.take_if(|_| has_caught_up) {
-                Some(crash) => Some(self.steps.moment(&crash, Recovered, CATCH_UP_MS)),
-                None => self.cursor.clone().map(|it| self.steps.moment(&it.0, Recovered, GAP_MS)),
+            let has_caught_up = !self.is_bridge_held();
+            let (step, gap_ms) = match self.last_crash.take_if(|_| has_caught_up) {
+                Some(crash) => (crash, CATCH_UP_MS),
+                None => (self.cursor.clone()?.0, GAP_MS),
             };
+            let calm_ms = self.calm_ms.take().filter(|it| it.start() >= gap_ms.start());
+            return Some(self.steps.moment(&step, Recovered, calm_ms.unwrap_or(gap_ms)));
         }
         let (step, event) = self.cursor.clone()?;
         let failover_ms = self.steps.pace.failover_ms;
@@ -301,14 +311,12 @@ impl<'a> EpisodeWalk<'a> {
             Settled if unobserved.is_some() => 80..=1_200,
             Settled => 20..=500,
             // Both sides of a bridge need time to serve.
-            _ if self.held.contains(&StepAction::Cut)
-                && self.outages.is_empty()
-                && !self.has_leader() =>
-            {
+            _ if self.is_bridge_held() && self.outages.is_empty() && !self.has_leader() => {
                 200..=1_200
             }
-            Healed => 15..=(failover_ms / 3).max(500),
-            _ => 5..=400,
+            // A node needs a moment to reconnect before it catches up.
+            Healed => 50..=(failover_ms / 2).max(600),
+            _ => 15..=600,
         };
         Some(self.steps.moment(&step, event, delay_ms))
     }

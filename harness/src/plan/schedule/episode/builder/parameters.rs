@@ -19,10 +19,12 @@ use crate::seed::shuffle;
 const DELAY_SCALE_MS_MAX: u64 = 1_000;
 
 impl EpisodeBuilder<'_> {
-    /// Most failures of all nodes' power wait for a crash point, which is when most data is at risk.
+    /// The first failure of all nodes' power, and most later ones, wait for a crash point. That is when
+    /// most data is at risk.
     pub(super) fn draw_trigger(&mut self, fault: &Fault) -> Option<FaultTrigger> {
         let Fault::Power(PowerLossFault { hits: PowerLossScope::All }) = fault else { return None };
-        self.rng.random_bool(0.7).then_some(FaultTrigger::CrashPoint {})
+        let is_first = self.schedule.iter().all(|it| it.when.is_none());
+        (self.rng.random_bool(0.7) || is_first).then_some(FaultTrigger::CrashPoint {})
     }
 
     /// Draws the faults of a step: usually one, or one per node if the kind has no form that
@@ -142,6 +144,24 @@ impl EpisodeBuilder<'_> {
                 (delay.quality.delay_us, delay.quality.jitter_us) = (delay_us * factor, 0);
             }
         }
+    }
+
+    /// Makes the `delay` fault `step` hold up the packets to its node for about one heartbeat, and
+    /// returns that time in milliseconds.
+    pub(in super::super) fn make_responses_late(&mut self, step: &AddedStep) -> u64 {
+        let scale_ms = self.pace.failover_ms.min(DELAY_SCALE_MS_MAX);
+        let delay_ms = self.spread(scale_ms / 10..=scale_ms / 6).max(10);
+        for injection in self.injections_mut(step) {
+            if let Fault::Delay(delay) = &mut injection.fault
+                && let LinkSelector::From(node)
+                | LinkSelector::To(node)
+                | LinkSelector::Around(node) = &delay.on
+            {
+                delay.on = LinkSelector::To(node.clone());
+                (delay.quality.delay_us, delay.quality.jitter_us) = (delay_ms * 1_000, 0);
+            }
+        }
+        delay_ms
     }
 
     fn draw_links(&mut self, target: TargetChoice, is_everywhere: bool) -> LinkSelector {

@@ -32,7 +32,12 @@ impl EpisodeWalk<'_> {
             let for_ms = if self.action_of(kind) == Solo { share_ms } else { 1 };
             self.add_solo_episode(kind, Some(0), for_ms);
         }
-        (0..self.aims.len()).for_each(|aim| self.add_first_outage(aim));
+        let mut restarted = None;
+        for aim in 0..self.aims.len() {
+            if restarted != Some(aim) {
+                restarted = self.add_first_outage(aim).or(restarted);
+            }
+        }
         if self.mix.allows("wipe") && custom.iter().all(|kind| *kind != "wipe") {
             self.add_solo_episode("wipe", None, 200);
         }
@@ -55,7 +60,8 @@ impl EpisodeWalk<'_> {
 
     /// Takes out one node of a role, or one program. A leader is cut off from all roles, because it
     /// can then still acknowledge writes that its successor lacks, and needs no time to restart.
-    fn add_first_outage(&mut self, aim: usize) {
+    /// A coordinator restarts just before, so that it may forget the leader's lease. Returns its aim.
+    fn add_first_outage(&mut self, aim: usize) -> Option<usize> {
         let target = &self.aims[aim];
         let (is_program, role) = (target.program.is_some(), &target.role);
         let can_fail_over = role.nodes.len() > 1 && (role.has_leader || role.serves_clients);
@@ -64,19 +70,26 @@ impl EpisodeWalk<'_> {
         let mut kinds = vec!["kill", "pause", "partition"];
         kinds.retain(|kind| self.mix.allows(kind) && !(is_program && *kind == "partition"));
         let kind = match kinds.last() {
-            _ if !self.has_room() => return,
+            _ if !self.has_room() => return None,
             Some(&"partition") if isolates => "partition",
             Some(_) => kinds[self.steps.rng.random_range(0..kinds.len())],
-            None => return,
+            None => return None,
         };
         let action = if is_program { StopProgram } else { self.action_of(kind) };
         let scope = StepScope::One(StepTarget::Leader);
-        self.add_outage((kind, action), (aim, scope), is_brief);
+        let is_first_cut = aim == 0 && can_fail_over && action == Isolate;
+        let (restarted, starting) =
+            is_first_cut.then(|| self.restart_coordinator()).flatten().unzip();
+        let after = starting.or_else(|| self.next_moment(false));
+        self.add_outage_at(after, (kind, action), (aim, scope), is_brief);
         // This failover is never cut short, so that even a run of a slow store has one.
         if let Some(fault) = self.outages.first_mut().filter(|_| can_fail_over) {
             (fault.is_awaited, self.cursor) = (true, Some((fault.step.clone(), Settled)));
         }
+        let cut = self.outages.first().filter(|_| is_first_cut).map(|it| it.step.clone());
         self.walk(0);
+        cut.inspect(|cut| self.let_leader_fall_behind(cut));
+        restarted
     }
 
     /// Adds an episode in which the two kinds overlap.

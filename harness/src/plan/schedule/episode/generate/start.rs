@@ -4,7 +4,6 @@
 use std::ops::RangeInclusive;
 
 use super::super::FaultMilestone::{Healed, Injected, Recovered};
-use super::super::StepTarget;
 use super::super::builder::{AddedStep, StepScope};
 use super::super::classes::StepAction::{
     self, Crash, Cut, DegradeDisk, DegradeLinks, Isolate, Operate, Pause, SkewClock, StopProgram,
@@ -13,13 +12,14 @@ use super::super::classes::StepRelation::{
     self, All, Any, Leader, OtherRole, Replica, Replicas, Same,
 };
 use super::super::classes::{STEP_CLASSES, StepClass};
+use super::super::{FaultMoment, StepTarget};
 use super::{CATCH_UP_MS, EpisodeWalk, LastingOutage, SymbolicNode};
 
 /// Duration of errors on disks and connections, which no store can work through.
-const ERRORS_MS: RangeInclusive<u64> = 100..=350;
+pub(super) const ERRORS_MS: RangeInclusive<u64> = 100..=350;
 
 /// Downtime of a node that restarts at once.
-const QUICK_RESTART_MS: RangeInclusive<u64> = 1..=150;
+pub(super) const QUICK_RESTART_MS: RangeInclusive<u64> = 1..=150;
 
 impl EpisodeWalk<'_> {
     /// Returns the weight that each class has now.
@@ -105,14 +105,14 @@ impl EpisodeWalk<'_> {
     /// Returns whether the node of the latest crash has just returned to a healthy cluster.
     fn follows_last_crash(&self) -> bool {
         self.outages.is_empty()
-            && !self.held.contains(&Cut)
+            && !self.is_bridge_held()
             && self.cursor.as_ref().map(|(step, _)| step) == self.last_crash.as_ref()
     }
 
     /// Returns whether the cluster has a target for a step of this class.
     fn is_possible(&self, action: StepAction, relation: StepRelation) -> bool {
         if self.degradations.iter().any(|(_, active)| *active == action)
-            || (action == Cut && self.held.contains(&Cut))
+            || (action == Cut && self.is_bridge_held())
         {
             return false;
         }
@@ -193,7 +193,7 @@ impl EpisodeWalk<'_> {
             (_, Replica) if !is_calm => 85,
             (_, Replicas | All) => 0,
             // These outages often stop the whole store.
-            _ if self.held.contains(&Cut) && !self.aims[aim].role.has_leader => 90,
+            _ if self.is_bridge_held() && !self.aims[aim].role.has_leader => 90,
             _ if n_nodes == 1 => 60,
             (Crash | StopProgram, _) => 30,
             _ => 10,
@@ -222,12 +222,23 @@ impl EpisodeWalk<'_> {
     /// Adds an outage at the next moment of the walk, and returns its node.
     pub(super) fn add_outage(
         &mut self,
+        fault: (&str, StepAction),
+        target: (usize, StepScope),
+        is_brief: bool,
+    ) -> SymbolicNode {
+        let after = self.next_moment(false);
+        self.add_outage_at(after, fault, target, is_brief)
+    }
+
+    /// Adds an outage at the moment `after`, unless it must wait for the previous crash.
+    pub(super) fn add_outage_at(
+        &mut self,
+        mut after: Option<FaultMoment>,
         (kind, action): (&str, StepAction),
         (aim, scope): (usize, StepScope),
         is_brief: bool,
     ) -> SymbolicNode {
         let is_crash = self.action_of(kind) == Crash;
-        let mut after = self.next_moment(false);
         if let Some(crash) = self.last_crash.clone().filter(|_| is_crash) {
             after = Some(self.steps.moment(&crash, Recovered, CATCH_UP_MS));
         }
@@ -276,7 +287,7 @@ impl EpisodeWalk<'_> {
         self.outages.push(LastingOutage { step, action, node, is_awaited });
     }
 
-    fn start_degradation(&mut self, kind: &str, action: StepAction) {
+    pub(super) fn start_degradation(&mut self, kind: &str, action: StepAction) {
         if action == Operate && kind != "transfer" {
             return self.start_repeating(kind);
         }

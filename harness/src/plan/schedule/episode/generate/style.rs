@@ -4,8 +4,7 @@
 use self::LastingCondition::{Bridge, SkewedClock, SlowLinks, SlowReplica};
 use super::super::FaultMoment;
 use super::super::builder::{AddedStep, StepScope};
-use super::super::classes::StepAction::{Crash, Cut, DegradeLinks, SkewClock};
-use super::super::classes::StepRelation;
+use super::super::classes::StepAction::{Cut, DegradeLinks, SkewClock};
 use super::EpisodeWalk;
 use crate::plan::RunPlan;
 use crate::plan::schedule::aim::FaultAim;
@@ -13,13 +12,17 @@ use crate::plan::schedule::aim::FaultAim;
 /// How often an episode is repeated before a long run goes on to another.
 const REPETITIONS: u32 = 16;
 
+/// The store serves undisturbed under a new held fault for this fraction of the fault phase. Races
+/// between clients are most frequent while all nodes work at full speed.
+const CALM_FRACTION: u64 = 6;
+
 /// How a run goes on after its opening.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ScheduleStyle {
+    /// Episodes that all differ, while one replica stays slow.
+    HeldDelay,
     /// Episodes that all differ.
     Varied,
-    /// The same, while one replica stays slow.
-    HeldDelay,
     /// The same, while a bridge stays in place.
     HeldBridge,
     /// One short episode, many times.
@@ -45,6 +48,11 @@ impl ScheduleStyle {
             2 => ScheduleStyle::HeldBridge,
             _ => ScheduleStyle::Repeated,
         }
+    }
+
+    /// Returns 0 or 1, in turn for consecutive seeds.
+    pub(super) fn parity(self) -> usize {
+        usize::from(matches!(self, ScheduleStyle::Varied | ScheduleStyle::Repeated))
     }
 
     /// Returns the conditions that last for the whole run, each with its chance in percent.
@@ -91,8 +99,23 @@ impl LastingCondition {
 impl EpisodeWalk<'_> {
     /// Adds the episodes that follow the opening.
     pub(super) fn continue_in_style(&mut self) {
-        self.add_first_crash();
-        for &(condition, percent) in self.style.held_conditions() {
+        if !self.steps.is_existing_cluster() {
+            self.add_stale_leader(true);
+            if self.style.parity() == 1 {
+                self.add_stale_leader(false);
+            }
+            self.hold_conditions(|condition| condition == SkewedClock);
+            self.add_first_crash();
+            self.hold_conditions(|condition| condition != SkewedClock);
+        }
+        let is_repeated = self.style == ScheduleStyle::Repeated;
+        while self.has_room() && ((is_repeated && self.repeat_episode()) || self.add_episode()) {}
+    }
+
+    /// Starts those held faults of the style that `accepts` accepts.
+    fn hold_conditions(&mut self, accepts: impl Fn(LastingCondition) -> bool) {
+        for &(condition, percent) in self.style.held_conditions().iter().filter(|it| accepts(it.0))
+        {
             // A bridge prevents many failovers.
             let percent =
                 if condition == Bridge && self.has_leader() { percent / 2 } else { percent };
@@ -105,26 +128,12 @@ impl EpisodeWalk<'_> {
                     SkewedClock => SkewClock,
                     Bridge => Cut,
                 });
+                // A leader orders the requests, so its store needs the time for failovers.
+                if matches!(condition, SkewedClock | Bridge) && !self.has_leader() {
+                    let calm_ms = self.steps.fault_phase_ms() / CALM_FRACTION;
+                    self.calm_ms = Some(calm_ms..=calm_ms);
+                }
             }
-        }
-        let is_repeated = self.style == ScheduleStyle::Repeated;
-        while self.has_room() && ((is_repeated && self.repeat_episode()) || self.add_episode()) {}
-    }
-
-    /// Cuts the power of all nodes in every second run. Kills one if the style may allow no later crash.
-    fn add_first_crash(&mut self) {
-        let has_power = self.recipe.concurrent_kills && self.mix.allows("power");
-        let (kind, relation) = match self.style {
-            ScheduleStyle::HeldDelay | ScheduleStyle::HeldBridge if has_power => {
-                ("power", StepRelation::All)
-            }
-            ScheduleStyle::HeldBridge | ScheduleStyle::Repeated => ("kill", StepRelation::Leader),
-            ScheduleStyle::HeldDelay | ScheduleStyle::Varied => return,
-        };
-        if self.has_room() && self.mix.allows(kind) && self.aims[0].program.is_none() {
-            self.drawn.push((Crash, relation));
-            self.start_outage(kind, Crash, relation);
-            self.walk(0);
         }
     }
 

@@ -61,9 +61,11 @@ fn class_of(faults: &[FaultInjection], index: usize) -> String {
 #[test]
 fn every_run_begins_with_the_custom_fault_and_cuts_a_leader_off_from_all_roles() {
     for plan in PLANS.iter() {
-        let [custom, cut, ..] = &plan.schedule[..] else { panic!("too few faults") };
+        let [custom, restart, cut, ..] = &plan.schedule[..] else { panic!("too few faults") };
         assert_eq!(custom.fault.kind(), "move");
-        assert_eq!(class_of(&plan.schedule, 1), "isolate leader");
+        let classes = [1, 2].map(|index| class_of(&plan.schedule, index));
+        assert_eq!(classes, ["crash other role", "isolate leader"]);
+        assert_eq!(step(cut).after.map(|it| (it.fault, it.event)), Some((restart.id, Healed)));
         assert_eq!(step(cut).until.map(|it| (it.fault, it.event)), Some((cut.id, Settled)));
     }
 }
