@@ -20,10 +20,6 @@ use crate::systems::SystemPlan;
 /// has served enough operations, so they need no padding.
 const CALM_PHASE_MS: u64 = 1_000;
 
-/// Time by which a run of default length is shortened. It pays for starting the simulated disks and
-/// the aimed clients, and for their final reads.
-const OVERHEAD_MS: u64 = 1_000;
-
 impl Planner {
     /// Returns the recipe for the episodes, or `None` if other faults are selected. `kinds` are the
     /// kinds of the profile that the system supports.
@@ -77,7 +73,7 @@ impl Planner {
         let RunTiming { warm_up_ms, recovery_ms, .. } = plan.timing;
         let times = plan.system.settings().recovery_times();
         let needed_ms = times.map_or(0, |it| it.failover_ms.max(it.restart_ms)).max(CALM_PHASE_MS);
-        let total_ms = plan.timing.total_ms() - if self.time.is_none() { OVERHEAD_MS } else { 0 };
+        let total_ms = plan.timing.total_ms();
         let (warm_up_ms, recovery_ms) = (warm_up_ms.min(CALM_PHASE_MS), recovery_ms.min(needed_ms));
         let storm_ms = total_ms - warm_up_ms - recovery_ms;
         plan.timing = RunTiming { warm_up_ms, storm_ms, recovery_ms, ..plan.timing };

@@ -150,7 +150,7 @@ impl<'a> EpisodeBuilder<'a> {
     ) -> FaultMoment {
         let delay_ms = self.spread(delay_ms);
         // Some delays run at the same time as others.
-        self.earliest_ms += delay_ms / 3;
+        self.earliest_ms += delay_ms / 4;
         self.latest_ms += delay_ms + MOVE_MS_MAX;
         match event {
             FaultMilestone::Injected | FaultMilestone::Healed => {}
@@ -207,7 +207,7 @@ impl<'a> EpisodeBuilder<'a> {
     /// Makes `step` last for a random time.
     pub(super) fn end_after(&mut self, step: &AddedStep, for_ms: RangeInclusive<u64>) {
         let for_ms = self.spread(for_ms).max(1);
-        self.earliest_ms += for_ms / 3;
+        self.earliest_ms += for_ms / 4;
         self.latest_ms += for_ms;
         self.injections_mut(step).filter(|it| it.for_ms > 0).for_each(|it| it.for_ms = for_ms);
     }

@@ -203,9 +203,12 @@ impl<'a> EpisodeWalk<'a> {
     fn walk(&mut self, mut n_steps: u32) {
         while n_steps > 0 || !self.outages.is_empty() {
             let (is_stalled, is_failing) = (self.is_stalled(), self.unawaited_outage().is_some());
+            // A replica may return right after a peer, before the store has gone on without it.
+            let follows_peer = matches!(self.cursor, Some((_, Healed))) && self.chance(70);
             let weight = |outage: &LastingOutage| match outage.is_awaited {
                 true if is_stalled || !is_failing => 3,
                 false if is_stalled => 1 + 2 * u32::from(!outage.node.was_leader),
+                false if follows_peer && !outage.node.was_leader => 3,
                 _ => 0,
             };
             let mut ends: Vec<u32> = self.outages.iter().map(weight).collect();

@@ -40,6 +40,11 @@ fn step(injection: &FaultInjection) -> &EpisodeStep {
     injection.episode.as_ref().expect("a step of an episode")
 }
 
+/// Returns the index of the first fault after the scripted episodes, for a store that claims `power`.
+fn first_of_walk(plan: &RunPlan) -> usize {
+    1 + plan.schedule.iter().position(|it| it.fault.kind() == "power").expect("a power failure")
+}
+
 #[test]
 fn every_cluster_size_and_pace_gets_valid_episodes() {
     for times in ["", "leader = \"true\"\ntakes_over = \"12s\"\nreturns = \"5s\""] {
@@ -83,7 +88,11 @@ fn without_a_claim_a_kill_waits_until_the_last_victim_has_recovered() {
 
 #[test]
 fn the_mix_of_faults_varies_between_seeds() {
-    let plans = plans(CLAIMS, "");
+    let mut plans = plans(CLAIMS, "");
+    for plan in &mut plans {
+        plan.schedule = plan.schedule[first_of_walk(plan)..].to_vec();
+        plan.schedule.retain(|it| it.episode.as_ref().is_some_and(|step| !step.held));
+    }
     let mixes: BTreeSet<_> = plans.chunks(1).map(kinds).collect();
     assert!(mixes.len() >= 4, "{mixes:?}");
 }

@@ -140,7 +140,7 @@ impl EpisodeWalk<'_> {
     /// Adds the same few steps many times, each time with other delays. Returns `false` if no step is
     /// possible.
     fn repeat_episode(&mut self) -> bool {
-        let (n_before, n_steps) = (self.steps.n_injections(), 2 + u32::from(self.chance(60)));
+        let (n_before, n_steps) = (self.steps.n_injections(), 2 + u32::from(self.chance(30)));
         let choices = (self.steps.rng.clone(), self.mix.clone(), self.drawn.len());
         for _ in 0..REPETITIONS {
             if self.has_room() {

@@ -10,7 +10,8 @@ const LEADER: &str = "leader = 'true'\ntakes_over = '1s'";
 const DISKS: &str = "survives = ['power', 'torn', 'fsync', 'clock']";
 
 fn episodes(plan: &RunPlan) -> Vec<&[FaultInjection]> {
-    plan.schedule.chunk_by(|one, next| step(one).number == step(next).number).collect()
+    let steps = &plan.schedule[..plan.schedule.partition_point(|it| !it.after_final_reads)];
+    steps.chunk_by(|one, next| step(one).number == step(next).number).collect()
 }
 
 fn kinds(episode: &[FaultInjection]) -> Vec<&str> {

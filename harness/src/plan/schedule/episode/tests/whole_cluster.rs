@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 use super::super::FaultMilestone::{Healed, Injected, Settled};
 use super::super::{FaultMoment, StepTarget};
-use super::{plans_of_seeds, step};
+use super::{first_of_walk, plans_of_seeds, step};
 use crate::plan::{FaultInjection, RunPlan};
 
 const STORE: &str = r#"
@@ -22,13 +22,13 @@ takes_over = "1500ms"
 start = "true"
 "#;
 
-/// The number of faults that a default run of such a store gets to.
-const FAULTS_PER_RUN: usize = 34;
+/// The number of faults of each walk that are examined.
+const FAULTS_PER_WALK: usize = 34;
 
 static PLANS: LazyLock<Vec<RunPlan>> = LazyLock::new(|| plans_of_seeds(0..50, STORE, ""));
 
 fn reached(plan: &RunPlan) -> &[FaultInjection] {
-    &plan.schedule[..FAULTS_PER_RUN]
+    &plan.schedule[..first_of_walk(plan) + FAULTS_PER_WALK]
 }
 
 /// Returns whether `fault` is a further member of a group of nodes that stop together.
