@@ -306,7 +306,12 @@ impl<'a> RunFaults<'a> {
         let is_over = |it: &LeaderTakeover| {
             site.is_loss && it.time_ns < site.written_ns && !site.nodes.contains(&*it.from)
         };
-        let has_failover = self.takeovers.iter().any(|it| has_deposed(fault, it) && !is_over(it));
+        // A wrong clock may last through many failovers that outages cause.
+        let is_cause = |it: &LeaderTakeover| match is_clock(fault) {
+            true => self.deposer(it).is_some_and(|deposer| deposer.id == fault.id),
+            false => has_deposed(fault, it),
+        };
+        let has_failover = self.takeovers.iter().any(|it| is_cause(it) && !is_over(it));
         let family = FaultNeed::candidates_for(&fault.kind)[0];
         // A former leader may show its writes for a while after their fate is sealed.
         let intact_ns = if has_failover { last_ns } else { site.intact_ns };

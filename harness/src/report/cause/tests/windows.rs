@@ -82,6 +82,17 @@ fn the_terminal_leaves_the_candidates_to_the_report_where_a_clock_fault_is_among
 }
 
 #[test]
+fn a_held_clock_is_not_blamed_for_a_failover_that_an_outage_caused() {
+    let rows = format!(
+        "n1 leads true; n2 leads false; n1 write 1; +clock n1; n1 write 2; {0} +partition n1; \
+         n2 leads true; -partition n1; n1 leads false; {0} -clock n1; final; n1 read 1; n2 read 1; end",
+        idle(40)
+    );
+    let (text, ..) = reports("register", &rows);
+    assert!(text.contains("lost") && !text.contains("likely cause: clock"), "{text}");
+}
+
+#[test]
 fn a_final_read_proves_no_loss_if_its_node_lags_that_long_without_faults() {
     let lost = |before: &str, between: &str| {
         let rows =
