@@ -367,8 +367,7 @@ impl Planner {
             && self.options.plan.is_none()
             && total_ms > RunTiming::default().total_ms();
         let why = if is_stretched {
-            " (longer than the default, to fit the restart time `returns` and the failover time \
-             `takes_over` in the cluster file)"
+            " (longer than the default, to fit the store's roles, restarts and failovers)"
         } else {
             ""
         };

@@ -23,6 +23,9 @@ const SPEED_UP_MAX: u64 = 6;
 /// estimated.
 const MOVE_MS_MAX: u64 = 300;
 
+/// A stretch in which no fault starts or ends lasts at most this many slow failovers.
+const STRETCH_FAILOVERS_MAX: u64 = 2;
+
 /// The nodes that a step targets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum StepScope {
@@ -108,6 +111,11 @@ impl<'a> EpisodeBuilder<'a> {
 
     pub(super) fn fault_phase_ms(&self) -> u64 {
         self.plan.timing.storm_ms
+    }
+
+    /// Returns a fraction of the fault phase, or less in a long run.
+    pub(super) fn stretch_ms(&self, fraction: u64) -> u64 {
+        (self.fault_phase_ms() / fraction).min(self.pace.patience_ms * STRETCH_FAILOVERS_MAX)
     }
 
     pub(super) fn is_existing_cluster(&self) -> bool {

@@ -87,7 +87,10 @@ impl EpisodeRunner {
             nodes.rotate_left(turn.unwrap_or(0));
             nodes.sort_by_key(|node| leaders.contains(node));
         }
-        let node = nodes.into_iter().next().ok_or("all nodes are stopped or cut off")?;
+        let node = nodes
+            .into_iter()
+            .next()
+            .ok_or("every node that it could target is stopped or cut off")?;
         self.latest_hits
             .lock()
             .expect("no holder of this lock panics")

@@ -48,7 +48,7 @@ impl EpisodeWalk<'_> {
     /// their logs. The next episode then takes its successor away while it catches up.
     pub(super) fn let_leader_fall_behind(&mut self, outage: &AddedStep) {
         if self.style.parity() == 0 && self.has_leader() && !self.steps.is_existing_cluster() {
-            let lag_ms = self.steps.fault_phase_ms() / LAG_FRACTION;
+            let lag_ms = self.steps.stretch_ms(LAG_FRACTION);
             let until = self.steps.moment(outage, Settled, lag_ms..=lag_ms);
             self.steps.end_at(outage, until);
         }

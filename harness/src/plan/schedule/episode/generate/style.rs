@@ -130,7 +130,7 @@ impl EpisodeWalk<'_> {
                 });
                 // A leader orders the requests, so its store needs the time for failovers.
                 if matches!(condition, SkewedClock | Bridge) && !self.has_leader() {
-                    let calm_ms = self.steps.fault_phase_ms() / CALM_FRACTION;
+                    let calm_ms = self.steps.stretch_ms(CALM_FRACTION);
                     self.calm_ms = Some(calm_ms..=calm_ms);
                 }
             }

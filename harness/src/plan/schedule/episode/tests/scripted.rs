@@ -47,8 +47,9 @@ fn every_second_run_pauses_a_node_until_the_store_has_gone_on_without_it() {
 
 #[test]
 fn in_every_second_run_the_first_deposed_leader_falls_far_behind() {
-    for plan in plans(LEADER, "") {
+    for plan in [plans(LEADER, ""), plans(LEADER, "--time 2m")].concat() {
         let until = step(&plan.schedule[0]).until.unwrap();
+        assert!(until.delay_ms <= 5_000, "{until}");
         assert_eq!((until.event, until.delay_ms > 1_000), (Settled, plan.seed % 2 == 0));
     }
 }
