@@ -35,11 +35,12 @@ def execute(request):
         keys = [key for key in os.listdir("data") if request["from"] <= key <= request["to"]]
         return {"ok": {key: read(key) for key in keys}}
     found = {key: read(key) for key in request["keys"]}
-    # One range waits at a time, so that the other clients can write.
+    # One range waits at a time, so that the other clients can write. Its keys may get no more
+    # writes, so it gives up early enough for many others to try.
     if list(found.values()).count(None) < 2 or "trial" in request["from"] or os.path.exists("waits"):
         return {"ok": found}
     os.mkdir("waits")
-    new, deadline = [], time.monotonic() + 1
+    new, deadline = [], time.monotonic() + 0.15
     while len(new) < 2 and time.monotonic() < deadline:
         fcntl.flock(lock, fcntl.LOCK_UN)
         time.sleep(0.002)
