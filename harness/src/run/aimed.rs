@@ -192,8 +192,8 @@ impl AimedLoad {
         self.system.n_spare_clients().is_none_or(|n| n > SPARES_RESERVED)
     }
 
-    /// Returns the timeout of the next write to `node`. At the start of another node's outage, all other
-    /// writers wait for that node, so only one that gives up early can reach its successor.
+    /// Returns the timeout of the next write to `node`. At the start of another node's outage, all
+    /// other writers wait for that node, so only one that gives up early can reach its successor.
     fn write_timeout(&self, node: &str) -> Duration {
         let (cues, full) = (&self.activity.cues, self.operation_timeout);
         let gives_up_early = self.late_timeout.is_some()

@@ -347,9 +347,9 @@ impl ClientPool {
         Ok(())
     }
 
-    /// Performs the final reads of every workload on `live_nodes`, within about the timeout of `round`.
-    /// Those that miss something, according to the history at `history_path`, are repeated as long
-    /// again. Returns whether the store has kept to all its time limits so far.
+    /// Performs the final reads of every workload on `live_nodes`, within about the timeout of
+    /// `round`. Those that miss something, according to the history at `history_path`, are repeated
+    /// as long again. Returns whether the store has kept to all its time limits so far.
     pub(super) async fn run_final_reads(
         &self,
         (system, live_nodes): (&Arc<dyn System>, Vec<Member>),
@@ -366,8 +366,8 @@ impl ClientPool {
         Ok(round.is_in_time && began.elapsed() < round.timeout)
     }
 
-    /// Reads all that the workloads hold. The first workload has most of the keys, so the others are
-    /// read meanwhile.
+    /// Reads all that the workloads hold. The first workload has most of the keys, so the others
+    /// are read meanwhile.
     pub(super) async fn read_all_keys(
         &self,
         nodes: (&Arc<dyn System>, &[Member]),

@@ -27,7 +27,8 @@ const ROUNDS_OF_CURRENT_KEYS: u32 = 4;
 
 impl ClientPool {
     /// Reads the keys that have not settled at every node, until all have. The last round begins
-    /// a timeout after the first ones have ended, which is the checker's proof that waiting does not help.
+    /// a timeout after the first ones have ended, which is the checker's proof that waiting does
+    /// not help.
     pub(super) async fn settle_keys(
         &self,
         (system, live_nodes): (&Arc<dyn System>, Vec<Member>),

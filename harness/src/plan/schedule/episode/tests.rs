@@ -40,7 +40,8 @@ fn step(injection: &FaultInjection) -> &EpisodeStep {
     injection.episode.as_ref().expect("a step of an episode")
 }
 
-/// Returns the index of the first fault after the scripted episodes, for a store that claims `power`.
+/// Returns the index of the first fault after the scripted episodes, for a store that claims
+/// `power`.
 fn first_of_walk(plan: &RunPlan) -> usize {
     1 + plan.schedule.iter().position(|it| it.fault.kind() == "power").expect("a power failure")
 }

@@ -121,6 +121,7 @@ impl EpisodeRunner {
                 tasks.spawn(Arc::clone(&self).run_step(injection, step).instrument(span));
             }
             join_fault_tasks(tasks).await?;
+            let _ = timeout_at(self.window.end, self.wait_for_ready_members()).await;
             // The next episode could take down the target of a held fault.
             for id in starting {
                 let _ =
@@ -128,6 +129,20 @@ impl EpisodeRunner {
             }
         }
         join_fault_tasks(held).await
+    }
+
+    /// Gives all members time to become ready. One that was only cut off may still have to rebuild
+    /// its data, and `ready` is how a store says that it must not be disturbed.
+    async fn wait_for_ready_members(&self) {
+        let cluster = &self.engine.cluster;
+        let deadline = Instant::now() + Duration::from_millis(self.paces[&None].patience_ms);
+        let held = self.engine.progress.active_steps();
+        let is_free = |node: &&String| held.iter().all(|step| !step.disabled.contains(node));
+        for node in
+            cluster.member_names().iter().filter(is_free).filter(|it| cluster.is_running(it))
+        {
+            let _ = cluster.poll_until_ready(node, deadline - Instant::now()).await;
+        }
     }
 
     fn has_time_left(&self) -> bool {

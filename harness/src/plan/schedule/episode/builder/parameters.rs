@@ -19,8 +19,8 @@ use crate::seed::shuffle;
 const DELAY_SCALE_MS_MAX: u64 = 1_000;
 
 impl EpisodeBuilder<'_> {
-    /// The first failure of all nodes' power, and most later ones, wait for a crash point. That is when
-    /// most data is at risk.
+    /// The first failure of all nodes' power, and most later ones, wait for a crash point. That is
+    /// when most data is at risk.
     pub(super) fn draw_trigger(&mut self, fault: &Fault) -> Option<FaultTrigger> {
         let Fault::Power(PowerLossFault { hits: PowerLossScope::All }) = fault else { return None };
         let is_first = self.schedule.iter().all(|it| it.when.is_none());

@@ -60,7 +60,8 @@ impl EpisodeWalk<'_> {
 
     /// Takes out one node of a role, or one program. A leader is cut off from all roles, because it
     /// can then still acknowledge writes that its successor lacks, and needs no time to restart.
-    /// A coordinator restarts just before, so that it may forget the leader's lease. Returns its aim.
+    /// A coordinator restarts just before, so that it may forget the leader's lease. Returns its
+    /// aim.
     fn add_first_outage(&mut self, aim: usize) -> Option<usize> {
         let target = &self.aims[aim];
         let (is_program, role) = (target.program.is_some(), &target.role);

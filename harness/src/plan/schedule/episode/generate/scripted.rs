@@ -1,5 +1,5 @@
-//! Episodes for the states that a short walk rarely reaches, because each needs several steps in one
-//! order. Running clusters get none of them.
+//! Episodes for the states that a short walk rarely reaches, because each needs several steps in
+//! one order. Running clusters get none of them.
 
 use std::ops::RangeInclusive;
 
@@ -19,16 +19,17 @@ const WITHIN_LEASE_MS: RangeInclusive<u64> = 1..=5;
 /// After this time, a node that has returned is usually connected again, and still catching up.
 const RECONNECT_MS: RangeInclusive<u64> = 150..=450;
 
-/// A leader that is to fall far behind stays out for this fraction of the fault phase after its failover.
+/// A leader that is to fall far behind stays out for this fraction of the fault phase after its
+/// failover.
 const LAG_FRACTION: u64 = 8;
 
-/// The range of a brief pause for even and odd seeds, in percent of the declared failover time. Stores
-/// declare up to twice the time that they take.
+/// The range of a brief pause for even and odd seeds, in percent of the declared failover time.
+/// Stores declare up to twice the time that they take.
 const BRIEF_PAUSE_PERCENT: [[u64; 2]; 2] = [[22, 32], [38, 48]];
 
 impl EpisodeWalk<'_> {
-    /// Restarts a role of one node, such as a coordinator. Returns the index of that role's aim, and a
-    /// moment at which the node is still starting.
+    /// Restarts a role of one node, such as a coordinator. Returns the index of that role's aim,
+    /// and a moment at which the node is still starting.
     pub(super) fn restart_coordinator(&mut self) -> Option<(usize, FaultMoment)> {
         let is_coordinator = |FaultAim { role, program, .. }: &FaultAim| {
             role.nodes.len() == 1 && !role.has_leader && !role.serves_clients && program.is_none()
@@ -54,13 +55,14 @@ impl EpisodeWalk<'_> {
         }
     }
 
-    /// Pauses a leader while responses are on their way to it, and resumes it behind a partition. It
-    /// then reads those old responses, and nothing newer. A brief pause ends before the leader's own
-    /// timeouts do, and a longer one after the failover.
+    /// Pauses a leader while responses are on their way to it, and resumes it behind a partition.
+    /// It then reads those old responses, and nothing newer. A brief pause ends before the leader's
+    /// own timeouts do, and a longer one after the failover.
     pub(super) fn add_stale_leader(&mut self, is_brief: bool) {
         let fails_over = |FaultAim { role, program, .. }: &FaultAim| {
             let has_failovers = role.has_leader || role.times.is_some_and(|it| it.failover_ms > 0);
-            // A role may have a leader without saying so, but the length of a brief pause is a guess then.
+            // A role may have a leader without saying so, but the length of a brief pause is a
+            // guess then.
             let may_fail_over = has_failovers || (role.serves_clients && !is_brief);
             may_fail_over && role.nodes.len() > 1 && program.is_none()
         };
@@ -100,8 +102,9 @@ impl EpisodeWalk<'_> {
         self.walk(0);
     }
 
-    /// Damages all disks, lets the store serve, and cuts all power before a compaction or a peer can
-    /// repair the damage. Without that claim, it kills one node if the style may allow no later crash.
+    /// Damages all disks, lets the store serve, and cuts all power before a compaction or a peer
+    /// can repair the damage. Without that claim, it kills one node if the style may allow no later
+    /// crash.
     pub(super) fn add_first_crash(&mut self) {
         if !self.has_room() || self.aims[0].program.is_some() {
             return;
@@ -122,8 +125,8 @@ impl EpisodeWalk<'_> {
         self.walk(0);
     }
 
-    /// Returns a moment at which the store has written behind the damage. Consecutive seeds take the
-    /// kinds of damage in turn.
+    /// Returns a moment at which the store has written behind the damage. Consecutive seeds take
+    /// the kinds of damage in turn.
     fn damage_disks(&mut self, aim: usize) -> Option<FaultMoment> {
         let mut kinds = [("torn", QUICK_RESTART_MS), ("fsync", ERRORS_MS)];
         kinds.rotate_left(self.style.parity());
