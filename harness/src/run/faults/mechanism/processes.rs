@@ -88,8 +88,8 @@ impl Injector for ProcessInjector {
             }
             // All other faults wait for these starts.
             let mut starts = JoinSet::new();
-            for node in update.change.restart.iter().cloned() {
-                let cluster = Arc::clone(&self.cluster);
+            for node in &update.change.restart {
+                let (cluster, node) = (Arc::clone(&self.cluster), node.clone());
                 starts.spawn(async move { cluster.start(&node).await });
             }
             join_fault_tasks(starts).await?;
