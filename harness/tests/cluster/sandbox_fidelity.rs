@@ -24,7 +24,7 @@ fn a_kill_keeps_tmp_and_shm_and_the_restarted_node_has_new_process_ids() {
 #[ignore = "nightly: runs a real cluster"]
 fn a_node_cannot_change_the_binary_that_starts_all_nodes() {
     let Some(squall) = sandbox_or_skip() else { return };
-    let tries = "for file in squall squall-start; do touch /run/squall/$file; done";
+    let tries = "for file in squall squall-start; do chmod 755 /run/squall/$file; done";
     write_cluster_file(&squall, &format!("{tries}; {STORE_COMMAND}"), "");
     run_store(&squall, "--nodes 1 --time 2s --faults none", 0);
     assert_eq!(read_node_log(&squall).matches("Read-only file system").count(), 2);
