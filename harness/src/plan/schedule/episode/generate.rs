@@ -17,7 +17,7 @@ use std::ops::RangeInclusive;
 
 use rand::RngExt;
 
-use self::style::ScheduleStyle;
+use self::style::{LastingCondition, ScheduleStyle};
 use super::FaultMilestone::{self, Elected, Healed, Injected, Ready, Recovered, Settled};
 use super::builder::{AddedStep, EpisodeBuilder, StepScope};
 use super::classes::{ClusterState, StepAction, StepRelation};
@@ -186,10 +186,7 @@ impl<'a> EpisodeWalk<'a> {
     fn add_background(&mut self) {
         for &(condition, percent) in self.style.episode_conditions() {
             if self.can_have(condition) && self.chance(percent) {
-                let after = self.next_moment(false);
-                let step = self.add_condition(condition, after);
-                self.cursor = Some((step.clone(), Injected));
-                self.background.push(step);
+                self.start_background(condition);
             }
         }
         for kind in &self.recipe.repeatable {
@@ -197,6 +194,13 @@ impl<'a> EpisodeWalk<'a> {
                 self.start_repeating(kind);
             }
         }
+    }
+
+    fn start_background(&mut self, condition: LastingCondition) {
+        let after = self.next_moment(false);
+        let step = self.add_condition(condition, after);
+        self.cursor = Some((step.clone(), Injected));
+        self.background.push(step);
     }
 
     /// Starts up to `n_steps` further steps, ends all faults, and completes the episode.

@@ -9,7 +9,7 @@ use super::super::classes::StepAction::{Crash, Isolate, Pause, SkewClock};
 use super::super::classes::StepRelation::{All, Leader};
 use super::super::{FaultMoment, StepTarget};
 use super::start::{ERRORS_MS, QUICK_RESTART_MS};
-use super::style::ScheduleStyle;
+use super::style::{LastingCondition, ScheduleStyle};
 use super::{EpisodeWalk, SymbolicNode};
 use crate::plan::schedule::aim::FaultAim;
 
@@ -110,6 +110,10 @@ impl EpisodeWalk<'_> {
             return;
         }
         if self.recipe.concurrent_kills && self.mix.allows("power") {
+            // Slow links keep unfinished requests in every snapshot, and put off compactions.
+            if self.style.parity() == 1 && self.can_have(LastingCondition::SlowLinks) {
+                self.start_background(LastingCondition::SlowLinks);
+            }
             let aim = self.draw_role();
             let after = self.damage_disks(aim).or_else(|| self.next_moment(false));
             self.drawn.push((Crash, All));

@@ -58,7 +58,7 @@ fn in_every_second_run_the_first_deposed_leader_falls_far_behind() {
 fn consecutive_runs_damage_all_disks_in_both_ways_and_then_cut_the_power() {
     for plan in plans(DISKS, "") {
         let episode = episodes(&plan).into_iter().find(|it| kinds(it).contains(&"power")).unwrap();
-        let expected = [&["torn", "power"][..], &["fsync", "fsync", "fsync", "power"]];
+        let expected = [&["torn", "power"][..], &["delay", "fsync", "fsync", "fsync", "power"]];
         assert_eq!(kinds(episode), expected[plan.seed as usize % 2]);
         let power = episode.last().unwrap();
         assert_eq!(step(power).after.map(|it| it.event), Some(Recovered));
