@@ -162,6 +162,9 @@ pub struct RunPlan {
     /// Whether to capture all packets to files. Needs the network back end `switch`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub pcap: bool,
+    /// The stages of an upgrade from an older program, if the run tests one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) upgrade: Option<upgrade::UpgradePlan>,
     /// The kinds of faults that must take effect at least once. Defaults to the kinds in
     /// `schedule`.
     #[serde(default)]
@@ -347,6 +350,7 @@ impl RunPlan {
             overlay: None,
             network,
             pcap,
+            upgrade: None,
             requested,
             schedule,
         })
@@ -361,13 +365,14 @@ impl RunPlan {
 
     /// Returns true if any fault is triggered by an fsync.
     pub fn has_fsync_triggers(&self) -> bool {
-        self.triggers().any(FaultTrigger::is_disk_event)
+        self.triggers().any(FaultTrigger::is_disk_event) || self.crashes_first_start()
     }
 
     /// Returns true if any fault has the crash point trigger, which stops a node just before it
     /// writes, syncs, renames or removes a file.
     pub fn has_crash_points(&self) -> bool {
         self.triggers().any(|when| *when == (FaultTrigger::CrashPoint {}))
+            || self.crashes_first_start()
     }
 
     /// Returns true if any fault is triggered by a packet, which requires the `switch` network.
@@ -654,6 +659,7 @@ impl RunPlan {
         }
         self.validate_aimed_clients()?;
         self.validate_last_restart()?;
+        self.validate_upgrade()?;
         self.validate_episodes()
     }
 }

@@ -76,12 +76,22 @@ pub(crate) fn has_stop_pending(pid: u32) -> bool {
     status.lines().any(shows_pending_sigstop)
 }
 
+/// Returns whether the process catches SIGTERM, or blocks it as `sigwait` requires.
+pub(crate) fn handles_sigterm(pid: u32) -> bool {
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
+    status.lines().any(|line| has_signal(line, ["SigCgt:", "SigBlk:"], libc::SIGTERM))
+}
+
 /// Returns whether a status line such as `ShdPnd: 0000000000040000` includes SIGSTOP. `ShdPnd`
 /// covers the process and `SigPnd` its main thread; bit n-1 stands for signal n.
 fn shows_pending_sigstop(status_line: &str) -> bool {
-    let mask = status_line.strip_prefix("ShdPnd:").or_else(|| status_line.strip_prefix("SigPnd:"));
+    has_signal(status_line, ["ShdPnd:", "SigPnd:"], libc::SIGSTOP)
+}
+
+fn has_signal(status_line: &str, fields: [&str; 2], signal: i32) -> bool {
+    let mask = fields.iter().find_map(|field| status_line.strip_prefix(field));
     mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok())
-        .is_some_and(|mask| mask & (1 << (libc::SIGSTOP - 1)) != 0)
+        .is_some_and(|mask| mask & (1 << (signal - 1)) != 0)
 }
 
 /// Returns the parent PID of every process that `is_wanted` accepts.

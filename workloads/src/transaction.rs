@@ -274,6 +274,18 @@ impl ClientTransaction {
         self.sql_statements().any(|statement| statement.is_final)
     }
 
+    /// Turns a final read of rows into an ordinary one, which may run beside writes.
+    #[doc(hidden)]
+    pub fn clear_final_marks(&mut self) {
+        let mut micro_ops = self.micro_ops.to_vec();
+        for micro_op in &mut micro_ops {
+            if let ClientMicroOp::Sql { statement, .. } = micro_op {
+                statement.is_final = false;
+            }
+        }
+        self.micro_ops = micro_ops.into();
+    }
+
     /// Wraps a single queue or lock operation.
     pub fn from_single_op(micro_op: ClientMicroOp) -> ClientTransaction {
         ClientTransaction { micro_ops: [micro_op].into(), purpose: TransactionPurpose::Alone }

@@ -52,6 +52,8 @@ pub mod timeline;
 mod traces;
 mod transactions;
 mod unknown_functions;
+#[doc(hidden)]
+pub mod upgrade;
 mod vacuity;
 
 #[doc(hidden)]

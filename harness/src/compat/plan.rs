@@ -103,7 +103,7 @@ fn newer_field(name: &str) -> String {
 impl From<Plan> for RunPlan {
     fn from(plan: Plan) -> RunPlan {
         let schedule = plan.schedule.into_iter().map(FaultInjection::from).collect();
-        convert_plan!(plan => RunPlan { schedule, workload: plan.workload.into(), aimed_clients: false, aimed_requests: Vec::new() })
+        convert_plan!(plan => RunPlan { schedule, workload: plan.workload.into(), aimed_clients: false, aimed_requests: Vec::new(), upgrade: None })
     }
 }
 
@@ -116,6 +116,9 @@ impl TryFrom<RunPlan> for Plan {
         }
         if !plan.aimed_requests.is_empty() {
             return Err(newer_field("aimed_requests"));
+        }
+        if plan.upgrade.is_some() {
+            return Err(newer_field("upgrade"));
         }
         let schedule = to_released_schedule(plan.schedule)?;
         Ok(convert_plan!(plan => Plan { schedule, workload: plan.workload.try_into()? }))

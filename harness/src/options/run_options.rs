@@ -173,6 +173,11 @@ impl RunOptions {
                 self.upgrade.schema_bug && merged.upgrade.upgrade_from.is_none(),
                 "--schema-bug needs `--upgrade-from`",
             ),
+            (
+                self.upgrade.upgrade_variant.is_some()
+                    && (merged.upgrade.upgrade_from.is_none() || self.plan.is_some()),
+                "--upgrade-variant needs `--upgrade-from`, and cannot change a saved plan",
+            ),
         ];
         unmet.iter().find(|it| it.0).map_or(Ok(()), |it| Err(it.1.into()))
     }

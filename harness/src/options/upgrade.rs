@@ -1,25 +1,31 @@
-//! Defines `--upgrade-from`, which tests a rolling upgrade during the fault phase.
+//! Defines `--upgrade-from`, which tests an upgrade from an older program.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 
 use super::run_options::RunOptions;
 use crate::exit::usage;
 use crate::plan::RunPlan;
-use crate::plan::upgrade::{RollingUpgrade, add_rolling_restarts};
+use crate::plan::upgrade::versions::RollingUpgrade;
+use crate::plan::upgrade::{StageName, UpgradeVariant};
 use crate::systems::SystemPlan;
 use crate::systems::program::TestedProgram;
 
-/// Rolling-upgrade options, shared by the commands that support upgrades.
+/// Upgrade options, shared by the commands that support upgrades.
 #[derive(Debug, Clone, Default, PartialEq, serde::Serialize, clap::Args)]
 pub(crate) struct UpgradeArgs {
-    /// Test a rolling upgrade from this older program. The nodes start with it, and during the
-    /// fault phase restart one at a time with the program under test, keeping their data. They are
-    /// then rolled back if the store supports a downgrade
+    /// Test an upgrade from this older program. The nodes start with it, restart with the program
+    /// under test on their data, and are rolled back unless the store does not support that. Each
+    /// stage must acknowledge writes and return all data
     #[arg(long, value_name = "PATH")]
     #[serde(serialize_with = "super::run_options::write_path")]
     pub(crate) upgrade_from: Option<PathBuf>,
+
+    /// With `--upgrade-from`: how to upgrade. `squall gate` runs each variant that applies
+    /// [default: mixed, or full-stop if the versions cannot be mixed]
+    #[arg(long, value_name = "VARIANT")]
+    pub(crate) upgrade_variant: Option<UpgradeVariant>,
 
     /// For the `quorum` store: enable a planted upgrade bug in which the new version writes values
     /// to a field that the old version drops. Requires a debug build, or the Cargo feature `bugs`
@@ -28,11 +34,20 @@ pub(crate) struct UpgradeArgs {
 }
 
 impl UpgradeArgs {
+    /// Returns whether the variant has no other faults, unless the command line names some.
+    pub(crate) fn is_undisturbed(&self) -> bool {
+        matches!(self.upgrade_variant, Some(UpgradeVariant::Calm | UpgradeVariant::FullStop))
+    }
+
     /// Returns the upgrade, including the old program, if `--upgrade-from` was given.
     ///
     /// # Errors
     /// A usage error if the program cannot be tested as `system`, or `--schema-bug` is unavailable.
-    pub(crate) fn resolve_upgrade(&self, system: &SystemPlan) -> Result<Option<RollingUpgrade>> {
+    pub(crate) fn resolve_upgrade(
+        &self,
+        system: &SystemPlan,
+        program: Option<&TestedProgram>,
+    ) -> Result<Option<RollingUpgrade>> {
         let Some(path) = &self.upgrade_from else { return Ok(None) };
         if self.schema_bug && !matches!(system, SystemPlan::Quorum(_)) {
             return Err(usage("`--schema-bug` only applies to the `quorum` store", ""));
@@ -46,35 +61,76 @@ impl UpgradeArgs {
         let from = TestedProgram::from_user_path(path, system).map_err(|error| {
             usage(format!("{error:#}").replace("--program", "--upgrade-from"), "")
         })?;
-        Ok(Some(RollingUpgrade { from, schema_bug: self.schema_bug }))
+        let (path, version) = identify(system, program);
+        let names = short_names([(&from.path, &from.version), (&path, &version)]);
+        Ok(Some(RollingUpgrade { from, schema_bug: self.schema_bug, names }))
     }
 
-    /// Adds a rolling upgrade to `plan`, as a series of node restarts. Does nothing without
-    /// `--upgrade-from`.
+    /// Removes the rollback from `plan` if the store does not support one between these versions.
     ///
     /// # Errors
-    /// A usage error if the run is too short or the two versions are incompatible.
-    pub(crate) fn add_to_plan(
+    /// A usage error if the store does not support the upgrade either.
+    pub(crate) fn fit_to_versions(
         &self,
         plan: &mut RunPlan,
         program: Option<&TestedProgram>,
     ) -> Result<()> {
-        let Some(upgrade) = self.resolve_upgrade(&plan.system)? else { return Ok(()) };
-        let new = match program {
-            Some(program) => program.version.clone(),
-            // A store described by a cluster file may have no program, and hence no version.
-            None => plan.system.settings().default_program().map(|it| it.1).unwrap_or_default(),
-        };
-        let can_downgrade =
+        let Some(upgrade) = self.resolve_upgrade(&plan.system, program)? else { return Ok(()) };
+        let new = identify(&plan.system, program).1;
+        let can_roll_back =
             plan.system.settings().check_upgrade_and_rollback_support(&upgrade.from.version, &new);
-        let can_downgrade = can_downgrade.map_err(|why| usage(why, ""))?;
-        add_rolling_restarts(plan, can_downgrade).map_err(|why| usage(why, ""))
+        let can_roll_back = can_roll_back.map_err(|why| usage(why, ""))?;
+        if let Some(upgrade) = &mut plan.upgrade {
+            upgrade.stages.retain(|stage| can_roll_back || stage.name != StageName::RolledBack);
+        }
+        Ok(())
     }
+}
+
+/// Returns the path and the version of the program under test. A cluster file may have neither.
+fn identify(system: &SystemPlan, program: Option<&TestedProgram>) -> (PathBuf, String) {
+    let named = program.map(|it| (it.path.clone(), it.version.clone()));
+    let (path, version) =
+        named.unwrap_or_else(|| system.settings().default_program().unwrap_or_default());
+    // The default program of a cluster file has not been asked for its version.
+    let ask = || Some(TestedProgram::from_user_path(&path, system).ok()?.version);
+    let version = (program.is_none() && version.is_empty()).then(ask).flatten().unwrap_or(version);
+    (path, version)
+}
+
+/// Returns the first words with a digit in which the versions of two programs differ, or else the
+/// parts in which their paths do.
+fn short_names([old, new]: [(&Path, &str); 2]) -> [String; 2] {
+    let numbers = |version: &str| -> Vec<String> {
+        let words =
+            version.split_whitespace().filter(|it| it.contains(|c: char| c.is_ascii_digit()));
+        words.map(|it| it.trim_start_matches("v=").trim_end_matches(',').to_owned()).collect()
+    };
+    let differing = numbers(old.1).into_iter().zip(numbers(new.1)).find(|(old, new)| old != new);
+    let n_shared = old.0.iter().zip(new.0).take_while(|(old, new)| old == new).count();
+    let own_part =
+        |path: &Path| PathBuf::from_iter(path.iter().skip(n_shared)).display().to_string();
+    differing.map_or_else(|| [old.0, new.0].map(own_part), Into::into)
 }
 
 /// Returns the `squall run` arguments that repeat a saved run's upgrade.
 pub(crate) fn upgrade_args_for_replay(upgrade: &RollingUpgrade) -> Vec<String> {
-    let RollingUpgrade { from, schema_bug } = upgrade;
-    let upgrade = UpgradeArgs { upgrade_from: Some(from.path.clone()), schema_bug: *schema_bug };
+    let (upgrade_from, schema_bug) = (Some(upgrade.from.path.clone()), upgrade.schema_bug);
+    let upgrade = UpgradeArgs { upgrade_from, schema_bug, upgrade_variant: None };
     RunOptions { upgrade, ..RunOptions::default() }.to_args()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn versions_are_named_by_their_numbers_or_else_by_their_paths() {
+        let names =
+            |old, new| short_names([(Path::new("/a/old/db"), old), (Path::new("/a/new/db"), new)]);
+        assert_eq!(names("s3db 1.0", "s3db 2.0"), ["1.0", "2.0"]);
+        assert_eq!(names("Redis v=7.2.4 sha=00:1", "Valkey v=8.0.1 sha=00:0"), ["7.2.4", "8.0.1"]);
+        assert_eq!(names("db 1.0", "db 1.0"), ["old/db", "new/db"]);
+        assert_eq!(short_names([(Path::new("/db"), "db 1.0"); 2]), ["", ""]);
+    }
 }

@@ -56,7 +56,10 @@ impl RunPlan {
         let limits = limits.chain([u64::try_from(more.as_millis()).unwrap_or(u64::MAX)]);
         // After the last restart come another recovery, the final reads and their repetition.
         let restart = self.last_restart().map(|_| self.timing.recovery_bound_ms.saturating_mul(3));
-        limits.chain(restart).fold(self.timing.worst_case_ms(), u64::saturating_add)
+        limits
+            .chain(restart)
+            .chain([self.upgrade_worst_case_ms()])
+            .fold(self.timing.worst_case_ms(), u64::saturating_add)
     }
 
     pub(super) fn validate_drivers(&self) -> Result<(), String> {

@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use squall_checker::check::timeline::{self, Timeline};
+use squall_checker::check::upgrade::UpgradeRecord;
 use squall_checker::history::History;
 use squall_checker::sorting::{self, LightSort as _};
 use squall_nemeses::{FaultReceipt, RecordedTargets};
@@ -27,7 +28,7 @@ impl RunPlan {
     /// times or triggers, and in the same order. Faults that were never injected are omitted.
     pub fn replay(&self, history: &History) -> RunPlan {
         let timeline = Timeline::from_history(history);
-        let began_ns = self.schedule_origin_ns(&timeline).unwrap_or(0);
+        let began_ns = self.schedule_origin_ns(history, &timeline).unwrap_or(0);
         let by_id: BTreeMap<u64, &FaultInjection> =
             sorting::collect_map(self.schedule.iter().map(|planned| (planned.id, planned)));
         let to_replayed = |injected: &timeline::InjectionRecord| {
@@ -58,7 +59,7 @@ impl RunPlan {
     /// run, so the recorded nodes and times would miss them.
     pub(crate) fn with_recorded_episodes(&self, history: &History) -> Option<RunPlan> {
         let timeline = Timeline::from_history(history);
-        let began_ns = timeline.phase_began_ns("storm")?;
+        let began_ns = faults_began_ns(history, &timeline)?;
         let mut plan = self.clone();
         plan.timing.storm_ms += EPISODE_REPLAY_SLACK_MS;
         let (mut start_times_ms, mut steps) = (BTreeMap::new(), Vec::new());
@@ -86,10 +87,10 @@ impl RunPlan {
     }
 
     /// Returns the time in `timeline` from which the schedule's times count. That is the start of
-    /// the load, moved by the time for which the warm-up was extended.
-    pub(crate) fn schedule_origin_ns(&self, timeline: &Timeline) -> Option<u64> {
+    /// the load, moved by an extension of the warm-up and by the earlier steps of an upgrade.
+    pub(crate) fn schedule_origin_ns(&self, history: &History, timeline: &Timeline) -> Option<u64> {
         let shifted = |ns: u64| ns.saturating_sub(self.timing.warm_up_ms * NS_PER_MS);
-        timeline.phase_began_ns("storm").map(shifted).max(timeline.phase_began_ns("warm-up"))
+        faults_began_ns(history, timeline).map(shifted).max(timeline.phase_began_ns("warm-up"))
     }
 
     /// Returns a copy of `planned` with the start time and targets that it had in the recorded run.
@@ -131,6 +132,11 @@ impl RunPlan {
             next_ms = injection.at_ms + 1;
         }
     }
+}
+
+fn faults_began_ns(history: &History, timeline: &Timeline) -> Option<u64> {
+    let in_upgrade = UpgradeRecord::from_history(history).and_then(|it| it.faults_began_ns);
+    in_upgrade.or_else(|| timeline.phase_began_ns("storm"))
 }
 
 /// Returns the steps of episodes that became due, as they were planned, each with that time in ns.

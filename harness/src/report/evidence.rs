@@ -7,6 +7,7 @@ use squall_checker::check::assertions::AssertionOutcome;
 use squall_checker::check::drivers::{command_rule, timed_violations};
 use squall_checker::check::evidence::{RunEvidence, fault_rejection_message};
 use squall_checker::check::timeline::Timeline;
+use squall_checker::check::upgrade::UpgradeRecord;
 use squall_checker::history::History;
 use squall_checker::history::driver_events::DriverCommand;
 use squall_checker::history::mark::EndReason;
@@ -17,6 +18,8 @@ use super::losses::{self, PowerLoss};
 use super::outages::Outages;
 use super::quotes::NodeQuotation;
 use super::{Report, ReportSections};
+use crate::codec;
+use crate::plan::upgrade::versions::{RollingUpgrade, UPGRADE_FIELD};
 
 /// Additional facts for a report, such as outages and power losses. They are kept here because
 /// `Report` and `RunStats` are public and cannot gain fields.
@@ -38,6 +41,8 @@ pub(super) struct ReportEvidence {
     /// Advice for a run that its clients limited.
     pub(super) client_hints: Vec<String>,
     pub(super) cause: ViolationDiagnosis,
+    /// Names the variant, the versions and the verified stages of an upgrade.
+    pub(super) upgrade: Option<String>,
     /// The notes that even the shortest report shows.
     pub(super) warnings: Vec<String>,
     pub(super) quotations: Vec<NodeQuotation>,
@@ -78,6 +83,7 @@ impl ReportEvidence {
             ignored_fields: Vec::new(),
             client_hints: client_limit_hints(history, &timeline),
             cause: ViolationDiagnosis::default(),
+            upgrade: describe_upgrade(history),
             warnings: Vec::new(),
             quotations: Vec::new(),
             assertions: AssertionOutcome::from_history(history),
@@ -96,6 +102,19 @@ impl Report {
         self.objects.evidence.ignored_fields = names.to_vec();
         self
     }
+}
+
+fn describe_upgrade(history: &History) -> Option<String> {
+    let UpgradeRecord { variant, stages, .. } = UpgradeRecord::from_history(history)?;
+    let settings = history.header.as_ref()?.extra.get(UPGRADE_FIELD)?;
+    let versions = match codec::from_value::<RollingUpgrade>(settings).ok()?.names {
+        [old, new] if old == new => "with the same program".to_owned(),
+        [old, new] => format!("from {old} to {new}"),
+    };
+    let verified: Vec<&str> =
+        stages.iter().filter(|it| it.is_verified).map(|it| &*it.name).collect();
+    let verified = if verified.is_empty() { "none".into() } else { verified.join(", ") };
+    Some(format!("upgrade ({variant}) {versions}; stages completed: {verified}"))
 }
 
 /// Returns the store's response to each fault that it refused, by fault number.

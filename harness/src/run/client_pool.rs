@@ -60,8 +60,8 @@ pub(super) struct ClientPool {
     pub(super) switch: StopSignal,
     pub(super) stall: StallMeter,
     pub(super) assertions: Arc<AssertionLog>,
-    /// The current phase. A slow store makes phases last longer than planned.
-    phase: watch::Sender<&'static str>,
+    /// The current phase, or stage of an upgrade. A slow store makes it last longer than planned.
+    pub(super) phase: watch::Sender<&'static str>,
     /// Progress of the reads that verify the data at the end of the run.
     pub(super) final_read_progress: Arc<FinalReadProgress>,
     /// Indices of the workloads that are skipped because their setup failed. Only a run with
@@ -91,6 +91,7 @@ impl ClientPool {
         (switch, alarm): (StopSignal, Option<ViolationAlarm>),
     ) -> anyhow::Result<ClientPool> {
         let (history, failure) = (recorder.handle(), recorder.subscribe_to_failure());
+        plan.upgrade.iter().for_each(|_| history.track_written_keys());
         super::stop_run_on_failure(failure, switch.clone(), RunStopReason::RecordingFailed);
         let workload = plan.open_workload().map_err(anyhow::Error::msg);
         Ok(ClientPool {
@@ -377,7 +378,7 @@ impl ClientPool {
         let mut parts = self.final_read_generators(keys);
         // The final reads of queues and locks change them.
         parts.retain(|part| {
-            !round.is_repeat
+            (!round.is_repeat && !round.is_under_load)
                 || !part.transaction_kind().is_some_and(TransactionWorkloadKind::is_single_op)
         });
         let (first, others) = parts.split_at(parts.len().min(1));
@@ -418,6 +419,9 @@ impl ClientPool {
     ) -> Result<(), RunStopReason> {
         let readers = final_readers_per_node(&self.plan);
         let before = workload_index * readers * self.plan.system.nodes();
+        // The stages of an upgrade read with the same process IDs.
+        let round =
+            ReadRound { is_repeat: round.is_repeat || self.plan.upgrade.is_some(), ..round };
         let settings = final_reads::FinalReadSettings {
             first_client: self.index_among_all_clients(self.plan.workload.clients() + before),
             max_readers_per_node: readers,
@@ -438,11 +442,11 @@ impl ClientPool {
         activity: &Arc<ClientActivity>,
         n_faults: impl Fn() -> u64 + Send + 'static,
     ) -> JoinHandle<()> {
-        let (timing, activity) = (self.plan.timing, Arc::clone(activity));
+        let (total_ms, activity) = (self.plan.expected_ms(), Arc::clone(activity));
         let read_count = Arc::clone(&self.final_read_progress);
         let current_phase = self.phase.subscribe();
         tasks::spawn(async move {
-            let mut progress = RunProgress::start(Duration::from_millis(timing.total_ms()));
+            let mut progress = RunProgress::start(Duration::from_millis(total_ms));
             let mut ticker = tokio::time::interval(Duration::from_millis(100));
             loop {
                 ticker.tick().await;
@@ -490,7 +494,7 @@ pub(crate) fn workload_requirements(plan: &RunPlan, part: &RunWorkload) -> Workl
 fn spare_client_count(plan: &RunPlan) -> u32 {
     const WITH_AIMED_CLIENTS: u32 = 14;
     const WITHOUT_AIMED_CLIENTS: u32 = 4;
-    match (plan.schedule.is_empty(), plan.n_aimed_clients() > 0) {
+    match (!plan.has_faults(), plan.n_aimed_clients() > 0) {
         (true, _) => 0,
         (false, true) => WITH_AIMED_CLIENTS,
         (false, false) => WITHOUT_AIMED_CLIENTS,

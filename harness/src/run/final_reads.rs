@@ -53,11 +53,13 @@ pub(super) struct ReadRound {
     pub(super) is_repeat: bool,
     /// False if an earlier wait for the store has used up its time.
     pub(super) is_in_time: bool,
+    /// Whether the workload goes on meanwhile, so that these are not the final reads.
+    pub(super) is_under_load: bool,
 }
 
 impl ReadRound {
     pub(super) fn new(timeout: Duration) -> ReadRound {
-        ReadRound { timeout, is_repeat: false, is_in_time: true }
+        ReadRound { timeout, is_repeat: false, is_in_time: true, is_under_load: false }
     }
 }
 
@@ -66,6 +68,8 @@ impl ReadRound {
 pub(super) struct FinalReadProgress {
     done: AtomicU64,
     total: AtomicU64,
+    /// The reads that no node has answered in time.
+    pub(super) given_up: AtomicU64,
 }
 
 impl FinalReadProgress {
@@ -92,7 +96,7 @@ pub(super) async fn run_final_reads(
         first_client: first,
         max_readers_per_node: readers,
         operation_timeout,
-        round: ReadRound { timeout, is_repeat, .. },
+        round: ReadRound { timeout, is_repeat, is_under_load, .. },
     } = settings;
     let mut client_indices = first.number..;
     let mut open = |member: &Member| {
@@ -131,7 +135,12 @@ pub(super) async fn run_final_reads(
     let names = live_nodes.iter().map(|member| member.id.clone());
     let names: Vec<String> = names.filter(|node| !refusing.contains(node)).collect();
     let (mut reading, mut all_reads) = (Vec::new(), Vec::new());
-    for share in assign_reads(&names) {
+    for mut share in assign_reads(&names) {
+        for read in share.required.iter_mut().chain(&mut share.optional).filter(|_| is_under_load) {
+            if let StoreRequest::Transaction(transaction) = read {
+                transaction.clear_final_marks();
+            }
+        }
         progress.total.fetch_add(share.required.len() as u64, Ordering::Relaxed);
         let Some(member) = live_nodes.iter().find(|member| member.id == share.node) else {
             continue;
@@ -164,6 +173,8 @@ pub(super) async fn run_final_reads(
     for reader in drivers.into_iter().map(spawn_reader).collect::<Vec<_>>() {
         let _ = reader.await;
     }
+    let given_up = leftovers.unread.iter().filter(|it| !it.1.load(Ordering::Relaxed));
+    progress.given_up.fetch_add(given_up.count() as u64, Ordering::Relaxed);
 }
 
 /// A client that sends final reads to one node.

@@ -10,7 +10,7 @@ use squall_checker::check::serving::{EVERY_NODE_SERVES, RECOVERY_BOUND_MS};
 use squall_checker::history::mark::{FEED_FILTERS, HistoryHeader, LEFT_OUT};
 
 use crate::codec;
-use crate::plan::upgrade::{RollingUpgrade, UPGRADE_FIELD};
+use crate::plan::upgrade::versions::{RollingUpgrade, UPGRADE_FIELD};
 use crate::plan::{PLAN_FIELD, RunPlan, node_names};
 use crate::report::debug_build;
 use crate::report::formatting::inflect;

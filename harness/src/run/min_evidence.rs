@@ -16,7 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Waits until enough operations have succeeded before the first fault.
 pub(super) async fn wait_for_warm_up(plan: &RunPlan, activity: &ClientActivity) {
-    if !plan.schedule.is_empty() {
+    if plan.has_faults() {
         let deadline = Instant::now() + Duration::from_millis(plan.timing.extra_warm_up_max_ms());
         wait_while(deadline, || needs_more_operations(plan, activity, 0)).await;
     }
@@ -44,7 +44,7 @@ impl RecoveryBaseline {
         activity: &ClientActivity,
     ) {
         let deadline = self.began + Duration::from_millis(plan.timing.recovery_bound_ms);
-        if plan.schedule.is_empty() {
+        if !plan.has_faults() {
             return wait_while(deadline, || needs_more_operations(plan, activity, 0)).await;
         }
         let lacks_write =

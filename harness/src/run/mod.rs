@@ -38,6 +38,7 @@ mod settling;
 pub mod stall;
 mod stray_writes;
 mod trace_watch;
+mod upgrade;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -60,7 +61,7 @@ use self::services::RunVolumes;
 use self::trace_watch::RaftTraceMonitor;
 use crate::codec;
 use crate::plan::RunPlan;
-use crate::plan::upgrade::RollingUpgrade;
+use crate::plan::upgrade::versions::RollingUpgrade;
 use crate::results::{RunDirectory, versioned_json};
 use crate::run::clocks::NodeClocks;
 use crate::run::cluster::NodeCluster;

@@ -10,6 +10,7 @@ use squall_checker::check::serving::NEED_NOT_SERVE;
 use squall_nemeses::deadline::AdaptiveDeadline;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 use tracing::info;
 
 use super::binding::BALANCER;
@@ -409,7 +410,7 @@ impl SandboxedRun {
     }
 
     /// Returns the members whose client port has opened.
-    fn members_serving_clients(&self) -> Vec<Member> {
+    pub(super) fn members_serving_clients(&self) -> Vec<Member> {
         let members = self.cluster.members().iter();
         members.filter(|member| self.cluster.system().serves_clients(member)).cloned().collect()
     }
@@ -421,7 +422,7 @@ impl SandboxedRun {
         LeaderWatch::start(&self.pool.plan, system, nodes, is_running, &self.pool.history)
     }
 
-    /// Runs the warm-up and then the whole fault schedule.
+    /// Runs the warm-up, and then the fault schedule or the upgrade that contains it.
     async fn run_fault_phase(
         &self,
         load: &RunningLoad,
@@ -429,13 +430,27 @@ impl SandboxedRun {
         faults: &Arc<FaultEngine>,
         watchers: (&ServiceWatch, &RunDrivers<'_>),
     ) -> Result<(), RunStopReason> {
-        let timing = self.pool.plan.timing;
         let began = self.pool.warm_up(load.began, activity, watchers).await?;
-        let end = began + Duration::from_millis(timing.warm_up_ms + timing.storm_ms);
-        self.pool
-            .await_unless_run_stops(faults.run_schedule(&self.pool.plan, began, end))
-            .await??;
-        self.pool.await_unless_run_stops(tokio::time::sleep_until(end)).await
+        let phase = async {
+            match &self.pool.plan.upgrade {
+                Some(upgrade) => self.run_upgrade(upgrade, (activity, faults, watchers.1)).await,
+                None => self.run_schedule(faults, began).await,
+            }
+        };
+        self.pool.await_unless_run_stops(phase).await?
+    }
+
+    /// Runs the plan's schedule, whose times count from `origin`, until the end of the fault phase.
+    pub(super) async fn run_schedule(
+        &self,
+        faults: &Arc<FaultEngine>,
+        origin: Instant,
+    ) -> Result<(), RunStopReason> {
+        let timing = self.pool.plan.timing;
+        let end = origin + Duration::from_millis(timing.warm_up_ms + timing.storm_ms);
+        faults.run_schedule(&self.pool.plan, origin, end).await?;
+        tokio::time::sleep_until(end).await;
+        Ok(())
     }
 
     /// Runs the recovery phase: waits for all nodes to become ready while the clients keep working.

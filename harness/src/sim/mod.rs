@@ -151,6 +151,7 @@ pub(crate) fn ensure_plan_can_be_simulated(plan: &RunPlan) -> Result<(), String>
         (plan.overlay.is_some(), "an overlay network"),
         (plan.pcap, "packet capture"),
         (plan.has_episodes(), "episodes"),
+        (plan.upgrade.is_some(), "upgrades"),
     ];
     if !is_supported_system(plan.system.name()) {
         return Err(unsupported_system_message(plan.system.name()));

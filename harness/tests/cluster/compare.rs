@@ -59,7 +59,7 @@ fn an_upgrade_that_drops_fields_does_not_pass_the_gate() {
         squall_gate = 1
         [[check]]
         name = "an upgrade keeps all fields"
-        run = "quorum --nodes 3 --faults none --rate 300 --time 6s --upgrade-from old-build --schema-bug"
+        run = "quorum --nodes 3 --faults none --rate 300 --time 6s --upgrade-from old-build --upgrade-variant calm --schema-bug"
         runs = 1
     "#;
     std::fs::write(squall.dir().join("gate.toml"), file).expect("a file");

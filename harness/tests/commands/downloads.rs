@@ -193,7 +193,7 @@ fn a_dry_run_of_a_gate_downloads_nothing() {
     assert_eq!((exit_code(&output), count_installer_calls(&squall)), (0, 0), "{}", output.text());
     let programs = output.stdout.lines().filter_map(|line| line.rsplit_once("conda:etcd=3.4."));
     let patches: String = programs.map(|(_, rest)| &rest[..1]).collect();
-    assert_eq!(patches, "312435", "{}", output.text());
+    assert_eq!(patches, "31243535", "{}", output.text());
 }
 
 #[test]

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""A small Raft store in two versions, with five upgrade bugs.
+"""A small Raft store in two versions, with eight upgrade bugs.
 
 A test writes two copies, with its own values for VERSION and BUG. Each version reads both log
 formats, and rewrites the log in its own when it starts.
@@ -14,7 +14,8 @@ import sys
 import time
 
 VERSION = 1
-BUG = ""  # misread, dropped, default, migration or downgrade
+BUG = ""  # misread, dropped, default, migration, downgrade, snapshot, messages or directory
+ONE_WAY = False  # whether the old version refuses the data of the new one
 
 if sys.argv[1] == "--version":
     print(f"store {VERSION}.0")
@@ -24,6 +25,12 @@ ME, PEERS = sys.argv[1], sys.argv[2].split(",")
 OTHERS = [peer for peer in PEERS if peer != ME]
 SYNCS = not (VERSION == 2 and BUG == "default")
 NO_OPERATION = [None, None]
+SNAPSHOT_EVERY = 200
+KIND = "type" if (VERSION, BUG) == (2, "messages") else "kind"
+
+if (VERSION, BUG) == (2, "directory"):
+    os.makedirs("v2.d", exist_ok=True)
+    os.chdir("v2.d")
 
 
 def encode(record):
@@ -36,6 +43,8 @@ def decode(line):
     written_by = 2 if isinstance(record, dict) else 1
     record = record["v2"] if written_by == 2 else record
     is_lost = (BUG, written_by, VERSION) in [("misread", 1, 2), ("downgrade", 2, 1)]
+    if ONE_WAY and written_by > VERSION:
+        sys.exit("the log has format 2, and downgrades are not supported")
     if is_lost and record[0] == "entry":
         record[3] = NO_OPERATION
     return record, written_by != VERSION
@@ -55,6 +64,11 @@ def open_log():
                 is_foreign |= foreign
     elif os.path.exists("created"):
         sys.exit("the log is missing")
+    return records, write_log(records, is_foreign)
+
+
+def write_log(records, is_foreign=False):
+    """Replaces the log, and returns the file for further records."""
     with open("log.new", "wb", buffering=0) as file:
         if is_foreign and (VERSION, BUG) == (2, "migration"):
             os.remove("log")  # Before its replacement is durable.
@@ -64,20 +78,22 @@ def open_log():
     os.rename("log.new", "log")
     os.fsync(os.open(".", os.O_RDONLY))
     os.close(os.open("created", os.O_CREAT))
-    return records, os.open("log", os.O_WRONLY | os.O_APPEND)
+    return os.open("log", os.O_WRONLY | os.O_APPEND)
 
 
 class Node:
     def __init__(self):
         self.term, self.vote, self.log = 0, None, [(0, NO_OPERATION)]
+        self.applied, self.data, self.waiting, self.base = 0, {}, {}, 0
         records, self.file = open_log()
         for record in records:
             if record[0] == "term":
                 self.term, self.vote = record[1:]
+            elif record[0] == "snapshot":
+                self.load(*record[1:])
             else:
                 self.log[record[1] :] = [(record[2], record[3])]
         self.role, self.votes, self.next, self.matched = "follower", set(), {}, {}
-        self.applied, self.data, self.waiting = 0, {}, {}
         self.socket = socket.socket(type=socket.SOCK_DGRAM)
         self.socket.bind((ME, 9000))
         self.socket.setblocking(False)
@@ -91,12 +107,28 @@ class Node:
         if SYNCS:
             os.fdatasync(self.file)
 
+    def load(self, index, term, data):
+        """Takes over a snapshot. Entries up to `base` stay in memory only as placeholders."""
+        if index >= len(self.log) or self.log[index][0] != term:
+            self.log = [(term, NO_OPERATION)] * (index + 1)
+        self.applied, self.base, self.data = index, index, data
+
+    def compact(self):
+        self.base, first = self.applied, self.applied + 1
+        records = [["term", self.term, self.vote], ["snapshot", *self.snapshot()]]
+        records += [["entry", index, *entry] for index, entry in enumerate(self.log[first:], first)]
+        os.close(self.file)
+        self.file = write_log(records)
+
+    def snapshot(self):
+        return self.applied, self.log[self.applied][0], self.data
+
     def enter(self, term, vote, role):
         self.term, self.vote, self.role = term, vote, role
         self.save(["term", term, vote])
 
     def send(self, peer, kind, **fields):
-        message = json.dumps({"kind": kind, "term": self.term, **fields}).encode()
+        message = json.dumps({KIND: kind, "term": self.term, **fields}).encode()
         try:
             self.socket.sendto(message, (peer, 9000))
         except OSError:
@@ -104,6 +136,12 @@ class Node:
 
     def replicate(self):
         for peer in OTHERS:
+            if self.next[peer] <= self.base:
+                index, term, data = self.snapshot()
+                # The new version moves the data to a field that the old version does not know.
+                field = "state" if (VERSION, BUG) == (2, "snapshot") else "data"
+                self.send(peer, "snapshot", index=index, last=term, **{field: data})
+                self.next[peer] = index + 1
             at = self.next[peer]
             entries = self.log[at : at + 25]
             # The new version moves the commands to a field that the old version does not know.
@@ -129,6 +167,8 @@ class Node:
             future = self.waiting.pop((self.applied, term), None)
             if future and not future.done():
                 future.set_result(self.data.get(key))
+        if self.applied >= self.base + SNAPSHOT_EVERY:
+            self.compact()
 
     def tick(self):
         asyncio.get_running_loop().call_later(0.05, self.tick)
@@ -147,10 +187,12 @@ class Node:
         except OSError:
             return
         message = json.loads(text)
+        if KIND not in message:
+            return
         if message["term"] > self.term:
             self.enter(message["term"], None, "follower")
         if message["term"] == self.term:
-            getattr(self, "on_" + message["kind"])(peer, message)
+            getattr(self, "on_" + message[KIND])(peer, message)
 
     def on_ask(self, peer, message):
         if self.vote in (None, peer) and message["last"] >= [self.log[-1][0], len(self.log)]:
@@ -169,8 +211,10 @@ class Node:
         self.role = "follower"
         self.wait_for_leader()
         at = message["at"]
+        if at <= self.base:
+            return self.send(peer, "stored", index=self.base, is_behind=False)
         if at > len(self.log) or self.log[at - 1][0] != message["before"]:
-            return self.send(peer, "retry", at=min(len(self.log), max(1, at - 25)))
+            return self.send(peer, "retry", at=min(len(self.log), max(self.base + 1, at - 25)))
         entries = message.get("commands" if VERSION == 2 else "entries", message["entries"])
         records = []
         for index, (term, command) in enumerate(entries, at):
@@ -182,6 +226,12 @@ class Node:
         self.apply(min(message["commit"], at + len(entries) - 1))
         return self.send(peer, "stored", index=at + len(entries) - 1, is_behind=len(entries) == 25)
 
+    def on_snapshot(self, _, message):
+        if message["index"] > self.applied:
+            data = message.get("state" if VERSION == 2 else "data", message.get("data", {}))
+            self.load(message["index"], message["last"], data)
+            self.compact()
+
     def on_retry(self, peer, message):
         if self.role == "leader":
             self.next[peer] = min(self.next[peer], message["at"])
@@ -190,7 +240,8 @@ class Node:
         if self.role == "leader":
             self.matched[peer] = max(self.matched[peer], message["index"])
             index = sorted(self.matched.values())[len(OTHERS) // 2]
-            if self.log[index][0] == self.term:
+            self.next[peer] = max(self.next[peer], message["index"] + 1)
+            if index > self.applied and self.log[index][0] == self.term:
                 self.apply(index)
             if message["is_behind"]:
                 self.replicate()

@@ -7,11 +7,14 @@
 //! - [`mod@kill`]: kills the whole namespace and verifies that it is dead
 //! - [`mod@pause`]: stops all processes except init and verifies that they are stopped
 //! - `program`: does the same to one of several programs on a node
+//! - `terminate`: lets a node shut down
 
 pub mod kill;
 pub mod pause;
 #[doc(hidden)]
 pub mod program;
+#[doc(hidden)]
+pub mod terminate;
 
 pub use kill::{KillReport, kill, kill_with_callback};
 pub use pause::{PauseReport, is_paused, pause, pause_with_callback, resume};

@@ -15,6 +15,7 @@ mod leader_claims;
 mod leader_faults;
 mod leaders;
 mod load;
+mod upgrade;
 
 use serde::Serialize;
 
@@ -121,8 +122,9 @@ impl RunEvidence {
         let accesses = history.operations.iter().map(|it| workloads.object_access(it)).collect();
         let context = EvidenceCheckInputs { header, history, timeline, accesses, workloads };
         let mut evidence = RunEvidence::default();
-        // Failed fault commands come first, because they cause the other gaps.
+        // Failed fault commands and stages come first, because they cause the other gaps.
         faults::check_fault_commands(&context, &mut evidence);
+        upgrade::check_upgrade(&context, &mut evidence);
         if !header.has_only_drivers() {
             load::check_writes_acknowledged(&context, &mut evidence);
             load::check_operation_counts(&context, &mut evidence);

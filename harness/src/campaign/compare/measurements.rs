@@ -5,10 +5,12 @@ use std::fs::{self, File};
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
+use squall_checker::check::STALL_MS;
 use squall_checker::check::assertions::AssertionOutcome;
 use squall_checker::check::damage::Damage;
 use squall_checker::check::evidence::RunEvidence;
 use squall_checker::check::timeline::Timeline;
+use squall_checker::check::upgrade::UpgradeRecord;
 use squall_checker::history::History;
 use squall_checker::history::operation::OpFunction;
 use squall_checker::history::parts::skipped_workloads;
@@ -73,6 +75,12 @@ pub(crate) struct RunMeasurements {
     /// Number of writes that were acknowledged between the first fault and the last heal.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) writes_during_faults: Option<u64>,
+    /// The stages and outages of an upgrade.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) upgrade: Option<UpgradeRecord>,
+    /// Whether the harness stalled for so long that a store's silence proves nothing.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) stalled: bool,
     /// Number of lost writes that no fault can have caused.
     pub(crate) lost_without_fault: u64,
     /// Number of faults that took effect, by kind.
@@ -386,6 +394,8 @@ fn measure_history(history: &History, trace_metrics: TraceMetrics) -> RunMeasure
     RunMeasurements {
         leader_changes: evidence.leader_changes,
         writes_during_faults: evidence.writes_during_faults,
+        upgrade: UpgradeRecord::from_history(history),
+        stalled: timeline.worst_stall_ms >= STALL_MS,
         effective_faults: count_effective_faults(&timeline),
         skipped_workloads: skipped_workloads(history).into_iter().map(|it| it.workload).collect(),
         assertions: AssertionOutcome::from_history(history),

@@ -8,6 +8,7 @@ use serde::Serialize;
 use squall_checker::check::assertions::quote_message;
 
 use super::file::{ExpectedVerdict, GateCheck, TestedVersion};
+use super::upgrade::check_variants;
 use crate::campaign::compare::{MetricRange, RunMeasurements};
 use crate::report::formatting::{format_count, plural};
 use crate::report::outages::SLOW_ANSWER_MS;
@@ -37,7 +38,7 @@ pub(crate) struct RequirementResult {
 }
 
 impl RequirementResult {
-    fn new(
+    pub(super) fn new(
         outcome: GateOutcome,
         requirement: impl Into<String>,
         measured: impl Into<String>,
@@ -56,18 +57,20 @@ impl RequirementResult {
 pub(super) struct GateCheckMeasurements {
     pub(super) new: Vec<RunMeasurements>,
     pub(super) old: Vec<RunMeasurements>,
-    /// Directories of the runs that are kept: for each version, the first run with a violation and
-    /// the first that did not start.
+    /// Directories of the runs that are kept: for each version, the first of each kind that
+    /// [`GateCheckMeasurements::record_run`] names.
     pub(super) examples: Vec<PathBuf>,
     /// Whether the check still needs runs.
     pub(super) is_interrupted: bool,
     /// Number of runs completed when the time budget ran out, if it did.
     pub(super) timed_out_after: Option<u32>,
+    /// Whether the control has shown that an upgrade by a full stop does not apply.
+    pub(super) has_no_full_stop: bool,
 }
 
 impl GateCheckMeasurements {
-    /// Records the measurements of a run. For each version, the first run with a violation and the
-    /// first that did not start are kept as examples.
+    /// Records the measurements of a run. For each version, the first run with a violation, the
+    /// first that did not start and the first inconclusive upgrade are kept as examples.
     pub(super) fn record_run(
         &mut self,
         version: TestedVersion,
@@ -76,7 +79,10 @@ impl GateCheckMeasurements {
     ) {
         let runs = if version == TestedVersion::New { &mut self.new } else { &mut self.old };
         let is_first = |has: fn(&RunMeasurements) -> bool| has(&measured) && !runs.iter().any(has);
-        if is_first(|run| run.violated == Some(true)) || is_first(|run| run.unstarted.is_some()) {
+        if is_first(|run| run.violated == Some(true))
+            || is_first(|run| run.unstarted.is_some())
+            || is_first(|run| run.upgrade.is_some() && run.violated.is_none())
+        {
             self.examples.push(dir.to_owned());
         }
         runs.push(measured);
@@ -149,6 +155,7 @@ pub(super) fn evaluate_check(
         }
         results.push(control);
         results.extend(check_upgrade_completed(runs));
+        results.extend(check_variants(check, runs));
     }
     results.extend(check_minimums(check, runs));
     let required = check.sometimes.iter().filter(|_| !runs.has_violation());
@@ -317,10 +324,12 @@ fn check_upgrade_control_runs(runs: &GateCheckMeasurements) -> RequirementResult
     RequirementResult::new(outcome, "no violation with only the old version", measured)
 }
 
-/// Reports an inconclusive result if the rolling upgrade did not reach all nodes in any run.
+/// Reports an inconclusive result if the kills of a plan without stages missed nodes in every run.
 /// Returns `None` if some run completed the upgrade or found a violation.
 fn check_upgrade_completed(runs: &GateCheckMeasurements) -> Option<RequirementResult> {
-    let is_partial = |run: &RunMeasurements| run.skipped > 0 && run.violated != Some(true);
+    let is_partial = |run: &RunMeasurements| {
+        run.upgrade.is_none() && run.skipped > 0 && run.violated != Some(true)
+    };
     let is_conclusive =
         |run: &RunMeasurements| run.violated.is_some_and(|violated| violated || run.skipped == 0);
     let why = "restarts scheduled after the end of the fault phase; use a longer `--time`";
@@ -570,7 +579,7 @@ mod tests {
     #[test]
     fn a_failing_control_makes_the_upgrade_inconclusive() {
         let mut check = parse_check("");
-        check.run = "raft --upgrade-from /old".into();
+        check.run = "--plan timed-kills.json --upgrade-from /old".into();
         let evaluate = |new, old| {
             let runs = |violated| vec![measured_run(Some(violated), 1.0)];
             evaluate_check(

@@ -9,9 +9,11 @@ use super::evaluate::GateCheckMeasurements;
 use super::file::{ExpectedVerdict, GateCheck, GateFile, TestedVersion};
 use super::progress;
 use super::result::GateCheckResult;
+use super::upgrade::rules_out_full_stop;
 use crate::campaign::ChildRunSpec;
 use crate::campaign::compare::{MeasuringRunner, RunMeasurements};
 use crate::campaign::live::{live_run_args, reason_to_stop};
+use crate::plan::upgrade::UpgradeVariant;
 use crate::report::stdout;
 use crate::results::LATEST;
 
@@ -77,7 +79,10 @@ pub(crate) fn run_checks(
         let took_effect =
             |kind: &str| conclusive().any(|run| run.effective_faults.contains_key(kind));
         let untested = check.describe_untested_claims(seed, runs.new.len() as u32, &took_effect);
-        result.caveats.splice(..0, untested);
+        result.caveats.splice(
+            ..0,
+            check.describe_omitted_variants(runs.has_no_full_stop).into_iter().chain(untested),
+        );
         if purpose == GatePurpose::Release {
             let outcome = format!("{:?}", result.outcome).to_lowercase();
             stdout::print_note(&format!("{outcome}: {}", check.name));
@@ -108,7 +113,12 @@ impl GateExecutor<'_> {
                 runs.timed_out_after = Some(number);
                 break;
             }
-            for &version in &versions {
+            let has_no_full_stop = runs.has_no_full_stop;
+            let is_full_stop = check.variant_of_run(number) == Some(UpgradeVariant::FullStop);
+            if is_full_stop {
+                versions.sort_by_key(|version| *version == TestedVersion::New);
+            }
+            for &version in versions.iter().filter(|_| !(is_full_stop && has_no_full_stop)) {
                 let (name, mut measured) = (name(version), self.recorded(&name(version)));
                 let is_live = measured.is_none() && !check.live_args.is_empty();
                 if measured.is_none() {
@@ -120,6 +130,14 @@ impl GateExecutor<'_> {
                 let Some(measured) = measured else { return Ok(()) };
                 let dir = self.runner.dir(&name);
                 let latest = dir.join(LATEST);
+                // A check with no other variant keeps this control, and so is inconclusive.
+                let is_optional =
+                    is_full_stop && version == TestedVersion::Old && check.variants().len() > 1;
+                if is_optional && rules_out_full_stop(&measured) {
+                    runs.has_no_full_stop = true;
+                    let _ = fs::remove_dir_all(&dir);
+                    break;
+                }
                 runs.record_run(version, measured, &latest);
                 if let Some(why) = is_live.then(|| reason_to_stop(&dir)).flatten() {
                     anyhow::bail!("{why}; see {}", latest.display());
@@ -162,7 +180,7 @@ impl GateExecutor<'_> {
         name: &str,
     ) -> Result<Option<RunMeasurements>> {
         let seed = check.seed_of_run(self.seed, number);
-        let mut run = check.run_options(seed, version);
+        let mut run = check.for_run(number).run_options(seed, version);
         // Continuing after the violation wastes time, unless the check has limits to measure.
         run.mode.stop_on_violation =
             check.expect == ExpectedVerdict::Invalid && !check.has_limits() && live_args.is_empty();
@@ -176,10 +194,15 @@ impl GateExecutor<'_> {
         let n_runs = check.n_runs().max(number + 1);
         let label = format!("run {:>width$} of {n_runs:<width$}", number + 1);
         let of_version = if version == TestedVersion::Old { "old version, " } else { "" };
+        let variant = check.variant_of_run(number).map(|it| format!("{it}, ")).unwrap_or_default();
         if !self.runner.start(name, spec)? {
             return Ok(None);
         }
-        progress::print_line(&label, Duration::ZERO, &format!("started: {of_version}seed {seed}"));
+        progress::print_line(
+            &label,
+            Duration::ZERO,
+            &format!("started: {of_version}{variant}seed {seed}"),
+        );
         let (began, dir) = (Instant::now(), self.runner.dir(name));
         let finished = progress::while_reporting(&label, &dir, || self.runner.wait(|_, _| ()))?;
         let measured = finished.map(|(_, measured)| measured);

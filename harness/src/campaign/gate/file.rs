@@ -232,11 +232,11 @@ impl GateCheck {
         Ok(())
     }
 
-    /// Returns the number of runs per version.
+    /// Returns the number of runs per version. An upgrade gets at least one for each variant.
     pub(crate) fn n_runs(&self) -> u32 {
         let by_rate = self.rate.map(runs_to_detect_bug);
         let default = if self.has_ratio_limit() { PAIRS_MIN } else { RUNS_DEFAULT };
-        self.runs.or(by_rate).unwrap_or(default)
+        self.runs.or(by_rate).unwrap_or(default).max(self.variants().len() as u32)
     }
 
     fn has_ratio_limit(&self) -> bool {

@@ -12,6 +12,7 @@ mod progress;
 pub(crate) mod report;
 mod result;
 mod run_args;
+mod upgrade;
 
 pub(crate) use self::evaluate::{GateOutcome, RequirementResult};
 pub(crate) use self::execute::{GatePurpose, run_checks};

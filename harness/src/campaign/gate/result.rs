@@ -108,6 +108,8 @@ impl GateCheckResult {
             runs.is_interrupted.then(|| INTERRUPTED.into()).into_iter().chain(reasons).collect();
         self.caveats =
             RunMeasurements::describe_unverified_faults(runs.new.iter()).into_iter().collect();
+        let untested = runs.new.iter().flat_map(|run| &run.upgrade).flat_map(|it| &it.untested);
+        self.caveats.extend(untested.map(|what| format!("the upgrade did not test {what}")));
         self.examples = runs.examples.iter().map(|run| GateExampleRun::from_dir(run)).collect();
         self.system = runs.new.iter().find_map(|run| run.details.system.clone());
         (self.program, self.old_program) = (tested_program(&runs.new), tested_program(&runs.old));

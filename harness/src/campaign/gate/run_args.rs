@@ -55,7 +55,10 @@ impl GateCheck {
     /// Returns the options of one run of a check that has been validated.
     pub(crate) fn run_options(&self, seed: u64, version: TestedVersion) -> RunOptions {
         let mut run = self.written_options().unwrap_or_default();
-        if run.plan.is_none() {
+        if run.upgrade.is_undisturbed() {
+            run.test.clear_faults();
+            run.test.seed = Some(seed);
+        } else if run.plan.is_none() {
             run.test.seed = Some(seed);
             run.test.faults =
                 self.needs_single_faults(&run).then(|| DEFAULT.into()).or(run.test.faults);

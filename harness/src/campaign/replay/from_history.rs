@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, anyhow};
 use squall_checker::check::timeline::{self, Timeline};
+use squall_checker::check::upgrade::UpgradeRecord;
 use squall_checker::history::History;
 use squall_checker::history::mark::{HistoryHeader, MODEL};
 use squall_checker::history::operation::{OpFunction, Operation, Outcome};
@@ -68,7 +69,7 @@ pub(crate) fn reconstruct_plan(history: &History, args: &[String]) -> Result<Rec
             plan
         }
     };
-    let origin_ns = plan.schedule_origin_ns(&timeline).unwrap_or(began_ns);
+    let origin_ns = plan.schedule_origin_ns(history, &timeline).unwrap_or(began_ns);
     restore_schedule(&mut plan, (history, &timeline), origin_ns, &mut omissions);
     for (_, step) in recorded_episode_steps(history).iter().filter(|_| plan.aimed_clients) {
         let restored = plan.schedule.iter_mut().filter(|injection| injection.id == step.id);
@@ -197,7 +198,10 @@ fn restore_schedule(
         })
     };
     let (mut schedule, mut scopes) = (Vec::new(), FaultScope::from_history(history));
-    for injected in timeline.injected() {
+    // The plan's stages repeat the faults that belong to them.
+    let upgrade = UpgradeRecord::from_history(history).filter(|_| plan.upgrade.is_some());
+    let ids = ..upgrade.map_or(u64::MAX, |it| it.first_fault);
+    for injected in timeline.injected().filter(|it| ids.contains(&it.id)) {
         match to_injection(injected) {
             Some(injection) => {
                 schedule.push(injection.with_scope(scopes.remove(&injected.id).unwrap_or_default()))

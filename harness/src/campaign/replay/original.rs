@@ -17,7 +17,7 @@ use crate::options::program::{self, ProgramArgs};
 use crate::options::upgrade::upgrade_args_for_replay;
 use crate::pack::{self, HostMachineInfo};
 use crate::plan::RunPlan;
-use crate::plan::upgrade::RollingUpgrade;
+use crate::plan::upgrade::versions::RollingUpgrade;
 use crate::report::{Report, stdout};
 use crate::results::run_outcome::RunViolation;
 use crate::results::saved_verdict::SavedVerdict;
@@ -134,8 +134,9 @@ impl RunToReplay {
         let named = self.original_program.iter().filter(|it| it.named).map(|it| &it.path);
         let named = program.program.iter().chain(named).next();
         named.iter().for_each(|path| add("program", path.display().to_string()));
-        let older = self.upgrade.iter();
-        older.for_each(|upgrade| add("upgrade from", upgrade.from.path.display().to_string()));
+        let planned = self.plan.upgrade.as_ref().map(|it| it.old_program(&self.plan.system));
+        let older = self.upgrade.as_ref().map(|it| it.from.path.clone()).or(planned);
+        older.inspect(|path| add("upgrade from", path.display().to_string()));
         if let SystemPlan::ClusterFile(settings) = &self.plan.system {
             let cluster = &settings.cluster;
             add("$FILES", settings.files.display().to_string());

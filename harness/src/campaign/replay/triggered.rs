@@ -52,7 +52,7 @@ impl RunPlan {
         trigger: LogAppendTrigger,
     ) -> Option<RunPlan> {
         let timeline = Timeline::from_history(history);
-        let began_ns = timeline.phase_began_ns("warm-up")?;
+        let began_ns = timeline.phase_began_ns("warm-up").filter(|_| self.upgrade.is_none())?;
         let mut plan = self.clone();
         for index in 0..plan.schedule.len() {
             let planned = plan.schedule[index].clone();

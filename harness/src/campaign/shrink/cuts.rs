@@ -172,7 +172,7 @@ fn end_at(plan: &RunPlan, at_ms: u64) -> Option<PlanReduction> {
 fn node_count_reduction(plan: &RunPlan) -> Option<PlanReduction> {
     let nodes = plan.system.nodes();
     // A topology assigns each node a location, such as a rack, so its node count is fixed.
-    let is_free = plan.topology.is_none() && plan.spares == 0;
+    let is_free = plan.topology.is_none() && plan.spares == 0 && plan.upgrade.is_none();
     let is_free =
         is_free && !plan.system.settings().is_existing_cluster() && !plan.system.has_roles();
     (is_free && nodes > NODES_MIN).then(|| PlanReduction::Nodes((nodes - 2).max(NODES_MIN)))

@@ -67,7 +67,7 @@ fn last_operation_ns(witness: &str) -> Option<u64> {
 
 /// Converts a time in `history` to the schedule's clock, which omits any extension of the warm-up.
 fn schedule_time_ms(time_ns: u64, history: &History, plan: &RunPlan) -> Option<u64> {
-    let origin_ns = plan.schedule_origin_ns(&Timeline::from_history(history))?;
+    let origin_ns = plan.schedule_origin_ns(history, &Timeline::from_history(history))?;
     Some(time_ns.saturating_sub(origin_ns).div_ceil(NS_PER_MS))
 }
 

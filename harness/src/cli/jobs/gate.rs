@@ -17,9 +17,11 @@ use crate::cli::live::LiveJobArgs;
 use crate::codec;
 use crate::exit::{self, usage};
 use crate::options::program::ProgramArgs;
+use crate::plan::RunTiming;
 use crate::report::formatting::{escape_text, plural};
 use crate::report::stdout;
 use crate::results::versioned_json;
+use crate::seed::seed_for_run;
 
 /// Arguments of `squall gate`.
 #[derive(Debug, clap::Args)]
@@ -142,13 +144,20 @@ fn assign_live_args(gate: &mut GateFile, args: &GateArgs) -> Result<()> {
     }
 }
 
-/// Prints the number of runs of `check`, and the command of the first one, for each version.
+/// Prints the number of runs of `check`, and the command of the first one, for each version and
+/// each variant of an upgrade.
 fn print_runs(check: &GateCheck, seed: u64) {
     let old = check.old_version_program().map(|_| TestedVersion::Old);
-    for version in std::iter::once(TestedVersion::New).chain(old) {
-        let command = escape_text(&check.command_line(seed, version));
-        stdout::print(&format!("{:>4} x {command}\n", check.n_runs()));
+    let n_variants = check.variants().len().max(1) as u32;
+    for number in 0..n_variants {
+        let (seed, n_runs) =
+            (seed_for_run(seed, number.into()), (check.n_runs() - number).div_ceil(n_variants));
+        for version in std::iter::once(TestedVersion::New).chain(old) {
+            let command = escape_text(&check.for_run(number).command_line(seed, version));
+            stdout::print(&format!("{n_runs:>4} x {command}\n"));
+        }
     }
+    check.describe_omitted_variants(false).inspect(|it| stdout::print_note(it));
     check
         .describe_untested_claims(seed, check.n_runs(), &|_| true)
         .inspect(|it| stdout::print_note(it));
@@ -161,9 +170,13 @@ fn describe_expected_duration(gate: &GateFile, seed: u64) -> String {
     for check in &gate.checks {
         let runs =
             u64::from(check.n_runs()) * (1 + u64::from(check.old_version_program().is_some()));
-        let plan = check.run_options(seed, TestedVersion::New).to_plan();
+        let n_variants = check.variants().len().max(1) as u32;
+        let of_run = |number| {
+            let plan = check.for_run(number).run_options(seed, TestedVersion::New).to_plan();
+            plan.map_or(RunTiming::default().total_ms(), |plan| plan.expected_ms())
+        };
         n_runs += runs;
-        load_ms += runs * plan.map(|plan| plan.timing).unwrap_or_default().total_ms();
+        load_ms += runs * (0..n_variants).map(of_run).sum::<u64>() / u64::from(n_variants);
     }
     format!(
         "expected duration: {} for {}",

@@ -2,10 +2,12 @@
 
 use anyhow::Result;
 
+use crate::cli::exact;
 use crate::exit;
 use crate::options::plan::{PlanArgs, Planner, UsualScope, plan_argument_ids, print_plan_warnings};
 use crate::options::program::ProgramArgs;
 use crate::options::run_options::RunOptions;
+use crate::options::upgrade::UpgradeArgs;
 use crate::parse::duration::format_time_ms;
 use crate::plan::{RunPlan, RunWorkload};
 use crate::report::stdout;
@@ -18,6 +20,9 @@ pub(in crate::cli) struct PrintPlanArgs {
 
     #[command(flatten)]
     program: ProgramArgs,
+
+    #[command(flatten)]
+    upgrade: UpgradeArgs,
 
     /// Print the plan as TOML, which is easier to edit than JSON
     #[arg(long)]
@@ -39,9 +44,13 @@ pub(in crate::cli) fn print_plan(args: &PrintPlanArgs) -> Result<u8> {
         return Ok(exit::VALID);
     }
     let (test, program) = (args.plan_args.clone(), args.program.clone());
-    let given = RunOptions { test, program, ..RunOptions::default() };
-    let planner = Planner::new(&given, UsualScope::WithoutModeOrUpgrade)?;
-    let plan = planner.plan(planner.first_seed()?)?;
+    let given =
+        RunOptions { test, program, upgrade: args.upgrade.clone(), ..RunOptions::default() };
+    let planner = Planner::new(&given, UsualScope::All)?;
+    let mut plan = planner.plan_with_upgrade(planner.first_seed()?)?;
+    if planner.options.mode.exact && given.test.rate.is_none() {
+        exact::lower_default_rate(&mut plan);
+    }
     planner.options.program.program_from_flag(&plan.system)?;
     planner.print_notes(&plan);
     planner.print_omitted_faults_with_reasons(&plan);
@@ -64,10 +73,19 @@ fn explain(planner: &Planner, plan: &RunPlan) -> Result<String> {
         ("nodes", plan.system.nodes().to_string()),
         ("workloads", workloads.join(", ")),
         ("faults", if kinds.is_empty() { "none".into() } else { kinds.join(", ") }),
-        ("duration", format_time_ms(plan.timing.total_ms())),
+        ("duration", format_time_ms(plan.expected_ms())),
     ];
     let lines = choices.iter().zip(planner.choose(plan.seed)?.1);
-    Ok(lines
-        .map(|((name, choice), why)| format!("{name:<10} {choice}\n{:11}{why}\n", ""))
-        .collect())
+    let lines = lines.map(|((name, choice), why)| format!("{name:<10} {choice}\n{:11}{why}\n", ""));
+    let upgrade = plan.upgrade.iter().map(|it| {
+        let stages: Vec<String> = it.stages.iter().map(|stage| stage.name.to_string()).collect();
+        format!(
+            "{:<10} {}\n{:11}the upgrade variant `{}`\n",
+            "stages",
+            stages.join(", "),
+            "",
+            it.variant
+        )
+    });
+    Ok(lines.chain(upgrade).collect())
 }

@@ -27,8 +27,7 @@ use crate::options::history_file::HistoryArgs;
 use crate::options::plan::{PlanArgs, Planner, UsualScope, print_plan_warnings};
 use crate::options::run_options::RunOptions;
 use crate::pack::{HostMachineInfo, MACHINE_FORMAT_FIELD};
-use crate::plan::upgrade::RollingUpgrade;
-use crate::plan::upgrade::UPGRADE_FORMAT;
+use crate::plan::upgrade::versions::{RollingUpgrade, UPGRADE_FORMAT};
 use crate::plan::{RunPlan, fault_info};
 use crate::report::formatting::inflect;
 use crate::report::hints::ReportingSubcommand;
@@ -180,7 +179,7 @@ pub(in crate::cli) fn run_test(args: &RunArgs) -> Result<u8> {
     first.system.read_secrets()?;
     let program = options.program.program_for_run(&first.system)?;
     if options.plan.is_none() {
-        options.upgrade.add_to_plan(&mut first, program.as_ref())?;
+        options.upgrade.fit_to_versions(&mut first, program.as_ref())?;
     }
     if let Some(n_runs @ 2..) = options.mode.runs {
         print_plan_notes(planner, &first);
@@ -315,7 +314,9 @@ fn execute_run(
     program.as_ref().map_or(Ok(()), |program| save_program(&dir, program))?;
     versioned_json::write(&dir.machine_info(), MACHINE_FORMAT_FIELD, &HostMachineInfo::current())
         .with_context(|| format!("cannot write {}", dir.machine_info().display()))?;
-    if let Some(upgrade) = planner.options.upgrade.resolve_upgrade(&plan.system)? {
+    if let Some(upgrade) =
+        planner.options.upgrade.resolve_upgrade(&plan.system, program.as_ref())?
+    {
         versioned_json::write(&dir.upgrade_info_file(), UPGRADE_FORMAT, &upgrade)
             .with_context(|| format!("cannot write {}", dir.upgrade_info_file().display()))?;
     }

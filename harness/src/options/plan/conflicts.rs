@@ -17,6 +17,12 @@ impl PlanArgs {
         self.fault_every.is_some() || self.fault_for.is_some()
     }
 
+    /// Removes the options that choose faults or describe them.
+    pub(crate) fn clear_faults(&mut self) {
+        (self.faults, self.overlap, self.fault_every, self.fault_for, self.fault_intensity) =
+            Default::default();
+    }
+
     /// Describes a contradiction that clap cannot detect, if there is one.
     pub(crate) fn contradiction(&self) -> Option<&'static str> {
         let faults = self.named_faults().unwrap_or_default().split('@').next().unwrap_or_default();

@@ -13,6 +13,7 @@ use crate::plan::schedule::aim::{FaultAim, split_aim};
 use crate::plan::schedule::episode::EPISODES;
 use crate::plan::schedule::episode::generate::EpisodeRecipe;
 use crate::plan::schedule::episode::mix::{claimed_kinds, survives_concurrent_kills};
+use crate::plan::upgrade::StageName;
 use crate::plan::{RunPlan, RunTiming, fault_info, is_wipe};
 use crate::systems::SystemPlan;
 
@@ -79,7 +80,10 @@ impl Planner {
         plan.timing = RunTiming { warm_up_ms, storm_ms, recovery_ms, ..plan.timing };
         plan.add_aimed_clients();
         plan.generate_episodes(recipe);
-        if recipe.concurrent_kills && recipe.aims.is_empty() {
+        // After a rollback, the last restart would test the old version.
+        let last_stage = plan.upgrade.as_ref().and_then(|it| it.stages.last());
+        let is_new = last_stage.is_none_or(|it| it.name == StageName::New);
+        if recipe.concurrent_kills && recipe.aims.is_empty() && is_new {
             let claimed = claimed_kinds(&plan.system);
             plan.add_last_restart(|kind| {
                 recipe.kinds.iter().any(|it| it == kind) && claimed.iter().any(|it| it.name == kind)

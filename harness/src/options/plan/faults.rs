@@ -45,8 +45,10 @@ pub(super) struct FaultChoice {
 impl FaultChoice {
     pub(super) fn new(given: &RunOptions, merged: &RunOptions, system: &SystemPlan) -> FaultChoice {
         let (named, storm) = (merged.test.named_faults(), profiles::DEFAULT);
+        let is_undisturbed = merged.upgrade.is_undisturbed();
         let (spec, reason) = match named {
             Some(spec) if given.test.named_faults().is_some() => (spec, "set on the command line"),
+            _ if is_undisturbed => ("none", "this variant of an upgrade has no other faults"),
             Some(spec) => (spec, "set in `[usual]`"),
             None if !system.settings().is_from_cluster_file() => {
                 (storm, "the default for a built-in system")
@@ -54,18 +56,17 @@ impl FaultChoice {
             None if system.settings().is_existing_cluster() => {
                 (storm, "a running cluster has only the faults that its file defines")
             }
-            None if merged.test.has_fixed_fault_times()
-                || merged.mode.exact
-                || merged.upgrade.upgrade_from.is_some() =>
-            {
-                (
-                    storm,
-                    "`--fault-for`, `--fault-every`, `--exact` and upgrades need fixed times, with any faults in `survives`",
-                )
-            }
+            None if merged.test.has_fixed_fault_times() || merged.mode.exact => (
+                storm,
+                "`--fault-for`, `--fault-every` and `--exact` need fixed times, with any faults in `survives`",
+            ),
             None => (EPISODES, "the default for a cluster file, with any faults in `survives`"),
         };
-        FaultChoice { spec: spec.to_owned(), is_default: named.is_none(), reason }
+        FaultChoice {
+            spec: spec.to_owned(),
+            is_default: named.is_none() && !is_undisturbed,
+            reason,
+        }
     }
 }
 
@@ -361,16 +362,21 @@ impl Planner {
     /// Prints the expected and the maximum duration of the run.
     fn print_expected_duration(&self, plan: &RunPlan) {
         let seconds = |time_ms: u64| time_ms.div_ceil(1_000);
-        let (total_ms, longest_ms) = (plan.timing.total_ms(), plan.worst_case_ms());
+        let (total_ms, longest_ms) = (plan.expected_ms(), plan.worst_case_ms());
         let is_stretched = plan.system.settings().recovery_times().is_some()
             && self.time.is_none()
             && self.options.plan.is_none()
             && total_ms > RunTiming::default().total_ms();
-        let why = if is_stretched {
-            " (longer than the default, to fit the store's roles, restarts and failovers)"
-        } else {
-            ""
-        };
+        let asked_ms = self.time.unwrap_or(RunTiming::default().total_ms());
+        let why =
+            if plan.upgrade.is_some() && self.options.plan.is_none() && total_ms > asked_ms + 1_000
+            {
+                " (longer than `--time` or its default, to fit the stages of the upgrade)"
+            } else if is_stretched {
+                " (longer than the default, to fit the store's roles, restarts and failovers)"
+            } else {
+                ""
+            };
         stdout::print_note(&format!(
             "expected duration: {} s of load{why}; the run can take up to {} s if the store is \
              slow",

@@ -36,7 +36,7 @@ const FIELDS: &[OptionField] = fields! {
         test.deletes, test.retry, test.operation_timeout, test.bind, test.nodes, test.set,
         test.promises, test.spares, test.topology.topology, test.topology.cidr,
         test.topology.spines, test.topology.latency, test.topology.lb, test.topology.overlay, plan,
-        upgrade.upgrade_from, program.program, mode.runs, mode.keep_going, mode.stop_on_violation,
+        upgrade.upgrade_from, upgrade.upgrade_variant, program.program, mode.runs, mode.keep_going, mode.stop_on_violation,
         mode.hold, mode.verbose, mode.exact;
     ["quorum"]: test.n, test.r, test.w, test.no_write_back, test.versions, test.clock_offset,
         test.extras.version_read, test.extras.digest_reads, test.extras.anti_entropy_ms,

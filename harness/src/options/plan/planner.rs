@@ -15,6 +15,8 @@ use crate::options::run_options::RunOptions;
 use crate::options::usual::usual_options;
 use crate::plan::schedule::outage::excessive_quorum_loss_ms;
 use crate::plan::schedule::profiles;
+use crate::plan::upgrade::UpgradePlan;
+use crate::plan::upgrade::generate::UpgradedStore;
 use crate::plan::{LASTING_KEYS_DEFAULT, NodeBinding, PlanOptions, RunPlan, RunTiming};
 use crate::report::stdout;
 use crate::seed::random_seed;
@@ -28,7 +30,7 @@ pub(crate) enum UsualScope {
     All,
     /// All but those that say how to execute a run, which a job decides itself.
     WithoutMode,
-    /// Only those that determine the plan, and the program.
+    /// Neither those nor the upgrade.
     WithoutModeOrUpgrade,
 }
 
@@ -84,7 +86,7 @@ impl Planner {
         let file = has_system.then(|| given.test.read_cluster_file()).transpose()?.flatten();
         let usual = file.as_ref().and_then(|it| usual_options(&it.cluster, &it.files).ok());
         let usual = usual.unwrap_or_default();
-        let options = given.or(&given.applicable_defaults(&usual, scope));
+        let mut options = given.or(&given.applicable_defaults(&usual, scope));
         given
             .check_requirements(&options)
             .map_err(|why| usage(why, "see `squall run --help-all`"))?;
@@ -97,6 +99,12 @@ impl Planner {
             Some(plan) => plan.system.clone(),
             None => options.test.system_plan(file, layout.as_ref()).map_err(locate)?,
         };
+        if let Some(upgrade) = saved.as_ref().and_then(|plan| plan.upgrade.as_ref()) {
+            options.upgrade.upgrade_from.get_or_insert_with(|| upgrade.old_program(&store));
+        }
+        if options.upgrade.is_undisturbed() && given.test.named_faults().is_none() {
+            options.test.clear_faults();
+        }
         let fault_choice = FaultChoice::new(given, &options, &store);
         Ok(Planner { given: given.clone(), usual, options, store, layout, fault_choice, saved })
     }
@@ -106,7 +114,8 @@ impl Planner {
         self.saved.as_ref().map(|plan| plan.seed).or(self.seed).map_or_else(random_seed, Ok)
     }
 
-    /// Returns the plan for `seed`, without the restarts of an upgrade. A saved plan keeps its seed.
+    /// Returns the plan for `seed`, which may have a rollback that the versions rule out. A saved plan
+    /// keeps its seed.
     ///
     /// # Errors
     /// A usage error if the options are inconsistent.
@@ -121,7 +130,7 @@ impl Planner {
         let mut plan = self.plan(seed)?;
         if self.saved.is_none() && self.options.upgrade.upgrade_from.is_some() {
             let program = self.options.program.program_from_flag(&plan.system)?;
-            self.options.upgrade.add_to_plan(&mut plan, program.as_ref())?;
+            self.options.upgrade.fit_to_versions(&mut plan, program.as_ref())?;
         }
         Ok(plan)
     }
@@ -155,7 +164,10 @@ impl Planner {
         let mut faults = self.schedule_recipe(system, deployment, seed)?;
         let episodes = self.episode_recipe((system, deployment), &faults.kinds)?;
         let (total_ms, duration_reason) = self.run_duration_ms(system, &faults);
-        let mut timing = self.timing_for(total_ms);
+        let (upgrade, left_ms) =
+            self.upgrade_plan(seed, (total_ms, !faults.kinds.is_empty()))?.unzip();
+        let left_ms = left_ms.filter(|_| !self.has_fixed_fault_times());
+        let mut timing = self.timing_for(left_ms.unwrap_or(total_ms));
         if matches!(system, SystemPlan::ClusterFile(_)) {
             let rhythm = system.settings().recovery_times();
             timing.start_bound_ms =
@@ -188,6 +200,7 @@ impl Planner {
         plan.feeds = feeds;
         plan.balancer = self.topology.lb;
         plan.overlay = self.topology.overlay;
+        plan.upgrade = upgrade;
         if let Some(recipe) = &episodes {
             self.add_episodes(&mut plan, recipe);
         }
@@ -207,6 +220,17 @@ impl Planner {
         plan.validate().map_err(|error| usage(error, "see `squall run --help-all`"))?;
         let node_reason = self.fixed_node_count().unwrap_or("the default");
         Ok((plan, [node_reason, workload_reason, self.fault_choice.reason, duration_reason]))
+    }
+
+    /// Returns the store as `--upgrade-from` changes it, if that is given.
+    pub(crate) fn upgraded_store(&self) -> Option<UpgradedStore<'_>> {
+        Some(UpgradedStore::new(&self.store, self.options.upgrade.upgrade_from.as_deref()?))
+    }
+
+    fn upgrade_plan(&self, seed: u64, run: (u64, bool)) -> Result<Option<(UpgradePlan, u64)>> {
+        let variant = self.options.upgrade.upgrade_variant;
+        let upgrade = self.upgraded_store().map(|store| store.generate(seed, variant, run));
+        upgrade.transpose().map_err(|why| usage(why, ""))
     }
 
     pub(super) fn timing_for(&self, total_ms: u64) -> RunTiming {

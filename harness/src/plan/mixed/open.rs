@@ -197,7 +197,9 @@ impl RunPlan {
         let part = workloads.iter().find(|part| part.clients.contains(&client));
         let part = part.expect("every client belongs to a workload");
         let local_index = client - part.clients.start;
-        let quiet_periods = || QuietPeriods::from_schedule(&self.schedule);
+        // In an upgrade, the times of the faults are not known in advance.
+        let timed = if self.upgrade.is_some() { &[][..] } else { &self.schedule };
+        let quiet_periods = || QuietPeriods::from_schedule(timed);
         let inner = match &part.pinned {
             Some([reads, _]) if local_index.is_multiple_of(2) => {
                 self.request_generator(reads, local_index)

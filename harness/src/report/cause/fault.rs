@@ -11,6 +11,7 @@ use serde_json::Value;
 use squall_checker::check::evidence::leader_claims;
 use squall_checker::check::roles::RecordedRole;
 use squall_checker::check::timeline::{InjectionRecord, Timeline};
+use squall_checker::check::upgrade::UpgradeRecord;
 use squall_checker::escape::printable;
 use squall_checker::history::History;
 use squall_checker::history::event::EventProcess;
@@ -140,6 +141,7 @@ pub(super) struct RunFaults<'a> {
     claims: BTreeMap<&'a str, Vec<(u64, bool)>>,
     /// Whether the history says which faults there were.
     pub(super) are_recorded: bool,
+    pub(super) upgrade: Option<UpgradeRecord>,
 }
 
 impl<'a> RunFaults<'a> {
@@ -174,6 +176,7 @@ impl<'a> RunFaults<'a> {
             serving,
             answers_ns,
             are_recorded,
+            upgrade: UpgradeRecord::from_history(history),
         }
     }
 
@@ -189,6 +192,10 @@ impl<'a> RunFaults<'a> {
     /// Names the fault behind one violation. If it may be a loss or a stale read, it has two `sites`.
     pub(super) fn attribute(&self, sites: &[ViolationSite<'_>]) -> FaultAttribution {
         let Some(site) = sites.first() else { return FaultAttribution::default() };
+        if let Some(change) = self.version_change_behind(site) {
+            let likely_fault = Some(SuspectFault::new(change));
+            return FaultAttribution { likely_fault, ..Default::default() };
+        }
         let weigh = |fault| sites.iter().map(|site| self.weigh(fault, site)).sum();
         let weighed = self.begun_by(site.found_ns).map(|it| (weigh(it), it));
         let mut weighed: Vec<(f64, &InjectionRecord)> = weighed.collect();
@@ -252,9 +259,9 @@ impl<'a> RunFaults<'a> {
             .faults
             .iter()
             .filter(|it| has_deposed(it, takeover) && !is_background(it) && !is_clock(it));
-        if holder.is_none()
-            && (rivals.count() != 1 || deposer.is_some_and(|it| start_ns(it).0 > site.found_ns))
-        {
+        let is_unclear =
+            rivals.count() != 1 || deposer.is_some_and(|it| start_ns(it).0 > site.found_ns);
+        if holder.is_none() && is_unclear || self.version_change_behind(site).is_some() {
             return FaultAttribution {
                 leader_change,
                 ..self.attribute(std::slice::from_ref(site))
@@ -425,7 +432,7 @@ fn targets(fault: &InjectionRecord) -> Vec<&str> {
 }
 
 /// Returns whether `node` is a target of the fault or, if it has no targets, is affected by it.
-fn is_on_node(fault: &InjectionRecord, node: &str) -> bool {
+pub(super) fn is_on_node(fault: &InjectionRecord, node: &str) -> bool {
     let targets = targets(fault);
     targets.contains(&node) || targets.is_empty() && mentions(resolved(fault), node)
 }

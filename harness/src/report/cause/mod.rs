@@ -9,11 +9,13 @@ mod symptoms;
 mod takeovers;
 #[cfg(test)]
 mod tests;
+mod upgrade;
 mod windows;
 mod wording;
 
 use serde::Serialize;
 use squall_checker::check::damage::{FollowedWrite, MissOutcome, ViolationAccount, WriteFate};
+use squall_checker::check::drivers::timed_violations;
 use squall_checker::check::timeline::Timeline;
 use squall_checker::check::{CheckResult, ViolationClass};
 use squall_checker::history::History;
@@ -49,6 +51,9 @@ pub(crate) struct ViolationDiagnosis {
     /// Puts `attribution` into words.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) fault: Option<String>,
+    /// In an upgrade: names the stage, and any limit that the store may need to declare.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) stage: Vec<String>,
     #[serde(flatten)]
     pub(super) attribution: FaultAttribution,
     /// If registers are not linearizable, the weaker guarantees that they kept.
@@ -132,6 +137,9 @@ impl ViolationDiagnosis {
         let attribution = window.map(|window| window.cause.clone()).filter(is_in_time);
         let attribution = attribution
             .or_else(|| Some(faults.attribute(Some(&sites).filter(|it| !it.is_empty())?)));
+        let reported_ns = timed_violations(history, &timeline).into_iter().map(|it| it.0);
+        let shown_ns = damage.windows().map(|it| it.found_ns).chain(found_ns).chain(reported_ns);
+        let stage = faults.describe_stage(shown_ns.min().unwrap_or(u64::MAX), result);
         let is_in_history = result.witness.is_some() || transactions.is_some();
         let symptoms = site
             .as_ref()
@@ -158,6 +166,7 @@ impl ViolationDiagnosis {
                     fault::describe_foreign_nemesis_event(history, it.complete_line()?)
                 }),
             },
+            stage,
             attribution: attribution.unwrap_or_default(),
             symptoms: symptoms.unwrap_or_default(),
             violations: Vec::new(),
@@ -178,7 +187,12 @@ impl ViolationDiagnosis {
 
     /// Returns the sentences about the counterexample, one per line.
     pub(super) fn lines(&self) -> impl Iterator<Item = &str> {
-        self.nodes.iter().chain(&self.requests).chain(&self.fault).map(String::as_str)
+        self.nodes
+            .iter()
+            .chain(&self.requests)
+            .chain(&self.fault)
+            .chain(&self.stage)
+            .map(String::as_str)
     }
 
     /// Returns those of the [`ViolationDiagnosis::lines`] that the windows of the damage do not

@@ -152,6 +152,7 @@ fn page_header(
             @if let Some(total) = damage.lead() { (details(total)) li { b { (summary.sentence) } } }
             @if let Some(rule) = &summary.rule { li { "Rule: " (rule) } }
             @for line in summary.cause.lines_beyond_damage(false) { li { (to_sentence(line)) } }
+            @for line in &summary.cause.stage { li { (to_sentence(line)) } }
             @for total in damage.others() {
                 li { b { "Also, " (total.describe()) "." } } (details(total))
             }

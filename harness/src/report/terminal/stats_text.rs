@@ -181,6 +181,7 @@ fn describe_fault_problem(fault: &FaultStats) -> Option<String> {
 /// Returns a short label for a fault's target. `request` is the fault as planned, and `resolved` is
 /// the fault with its targets chosen. The label is the first of these that applies:
 ///
+/// - for an upgrade or a rollback, its sentence (`n2 was upgraded from 1.0 to 2.0`);
 /// - for a membership change, the new nodes (`n4 n5`), or a node and its replacement (`n1 by n4`);
 /// - the partition shape or failure domain, and the target nodes (`isolate-one n3`, `rack2`, `n1`);
 /// - the number of links, the stopped nodes, or the removed members (`without n2, n3`);
@@ -192,6 +193,9 @@ pub(in crate::report) fn describe_fault_target(
     request: Option<&Value>,
     resolved: Option<&Value>,
 ) -> String {
+    if let Some(version_change) = resolved.and_then(|receipt| receipt["says"].as_str()) {
+        return version_change.to_owned();
+    }
     let scope = resolved.map(RecordedFaultScope::from_receipt).unwrap_or_default();
     // A partition between roles has no shape of its own.
     let request = request.filter(|_| scope.cut_from.is_empty());

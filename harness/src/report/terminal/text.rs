@@ -85,6 +85,9 @@ pub(in crate::report) fn verdict_paragraphs(
     if let Some(roles) = roles::describe_roles(header) {
         add(ParagraphImportance::Counts, &[format!("  roles: {}", escape_text(&roles))]);
     }
+    if let Some(upgrade) = &report.objects.evidence.upgrade {
+        add(ParagraphImportance::Counts, &[format!("  {}", escape_text(upgrade))]);
+    }
     if let Some(program) = header.and_then(TestedProgram::from_header) {
         add(
             ParagraphImportance::Note,
@@ -147,6 +150,10 @@ pub(in crate::report) fn verdict_paragraphs(
     for line in cause.lines_beyond_damage(is_brief) {
         add(ParagraphImportance::Cause, &[format!("  {line}")]);
     }
+    add(
+        ParagraphImportance::Verdict,
+        &Vec::from_iter(cause.stage.iter().map(|it| format!("  {it}"))),
+    );
     if let Some(open) = cause.describe_open_cause().filter(|_| is_brief) {
         let line = match witness_at {
             WitnessLocation::Files { witness, .. } => {

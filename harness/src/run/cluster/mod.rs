@@ -33,7 +33,8 @@ use self::log::LogTail;
 use self::log_scanner::LogScanner;
 use self::node_state::NodeLifecycleState;
 pub(crate) use self::process::is_disk_full;
-use crate::plan::upgrade::NodeVersions;
+use crate::plan::upgrade::NodeVersion;
+use crate::plan::upgrade::versions::NodeVersions;
 use crate::results::RunDirectory;
 use crate::run::clocks::NodeClocks;
 use crate::run::record::{RecorderHandle, RunClock};
@@ -271,7 +272,7 @@ impl NodeCluster {
         let Some(versions) = self.versions.get() else {
             return self.system.command(member, peers, files);
         };
-        if versions.runs_old_version(&member.id) {
+        if versions.version_of(&member.id) == NodeVersion::Old {
             return versions.old.command(member, peers, files);
         }
         let mut command = self.system.command(member, peers, files);

@@ -21,8 +21,6 @@ const START_INTERVAL_MIN: Duration = Duration::from_millis(100);
 pub(super) enum DriverOrder {
     #[default]
     Repeat,
-    /// The first copy of `run` is stopped once and started again. Test commands get another copy.
-    Renew,
     /// No copy is started again.
     Finish,
     Stop,
@@ -32,6 +30,8 @@ pub(super) enum DriverOrder {
 #[derive(Debug, Default)]
 pub(super) struct DriverProgress {
     pub(super) order: DriverOrder,
+    /// Each renewal stops one copy of `run` and starts it again. Test commands get a copy for that.
+    pub(super) n_renewals: u32,
     /// The longest execution that exited with 0.
     pub(super) longest_success: Option<Duration>,
     /// Whether an execution has exited with 0 in this phase.
@@ -82,10 +82,12 @@ impl DriverCopies {
     /// Executes one copy again and again, until it fails or is told to end.
     pub(super) async fn repeat(self, slot: DriverSlot, is_renewable: bool) {
         loop {
-            let (began, order) = (Instant::now(), self.progress.borrow().order);
+            let (began, n_renewals) = (Instant::now(), self.progress.borrow().n_renewals);
             let stop = async {
-                let is_renewed = |now| is_renewable && now == DriverOrder::Renew && now != order;
-                self.wait_for_order(|now| now == DriverOrder::Stop || is_renewed(now)).await;
+                let is_over = |now: &DriverProgress| {
+                    now.order == DriverOrder::Stop || (is_renewable && now.n_renewals > n_renewals)
+                };
+                _ = self.progress.subscribe().wait_for(is_over).await;
                 DriverEnding::Stopped
             };
             let exit = match &self.tests {

@@ -33,6 +33,9 @@ use crate::systems::test_commands::{TestCommandKind, TestTemplateFile};
 use crate::systems::{Member, System, SystemPlan};
 use crate::tasks;
 
+/// How long a driver may be silent at the end of an upgrade's stage before it is started again.
+const RENEWAL_DELAY: Duration = Duration::from_secs(2);
+
 /// The drivers of a run. Without `[driver]`, all its methods return at once.
 pub(super) struct RunDrivers<'a> {
     pool: &'a ClientPool,
@@ -141,10 +144,13 @@ impl<'a> RunDrivers<'a> {
         if selection.is_some_and(|it| !it.has_singleton() && !it.drivers.is_empty()) {
             let (copies, context) = (self.copies.clone(), Arc::clone(context));
             tasks.spawn(async move {
-                copies.wait_for_order(|order| order >= DriverOrder::Renew).await;
-                if copies.progress.borrow().order == DriverOrder::Renew {
+                let mut progress = copies.progress.subscribe();
+                _ = progress
+                    .wait_for(|it| it.n_renewals > 0 || it.order > DriverOrder::Repeat)
+                    .await;
+                if copies.progress.borrow().order == DriverOrder::Repeat {
                     match DriverSlot::new(&context, DriverCommand::Run, n_copies + 1) {
-                        Ok(slot) => copies.repeat(slot, false).await,
+                        Ok(slot) => copies.repeat(slot, true).await,
                         Err(error) => copies.stop_signal.stop(error.into()),
                     }
                 }
@@ -179,7 +185,7 @@ impl<'a> RunDrivers<'a> {
 
     /// Waits a limited time until a driver is at work, so that the faults do not hit its set-up.
     pub(super) async fn wait_for_warm_up(&self) {
-        if !self.pool.plan.schedule.is_empty() {
+        if self.pool.plan.has_faults() {
             let limit = Duration::from_millis(self.pool.plan.timing.extra_warm_up_max_ms() / 2);
             wait_while(Instant::now() + limit, || self.lacks_evidence()).await;
         }
@@ -189,7 +195,7 @@ impl<'a> RunDrivers<'a> {
     /// or finished since then, or at the recovery bound.
     pub(super) fn start_recovery(&self) -> impl Future<Output = ()> {
         let has_evaluated = self.pool.assertions.has_driver_evaluated();
-        if !self.pool.plan.schedule.is_empty() {
+        if self.pool.plan.has_faults() {
             self.pool.assertions.expect_new_evaluation();
             self.copies.progress.send_modify(|progress| progress.has_finished = false);
         }
@@ -198,15 +204,33 @@ impl<'a> RunDrivers<'a> {
                 self.context.as_ref().and_then(|it| it.table.line(DriverCommand::Finally));
             let has_final_check =
                 finally.is_some() || self.tests().is_some_and(|it| it.selection.last.is_some());
-            // An SDK is silent after its first pass, so only a fresh process can report. A driver
-            // that has never reported may be saving its checks for its end, and is left running.
-            let is_endless = self.copies.progress.borrow().longest_success.is_none();
-            if !has_final_check && has_evaluated && is_endless && self.lacks_evidence() {
-                self.order(DriverOrder::Renew);
+            if !has_final_check && has_evaluated && self.lacks_evidence() {
+                self.renew_endless_driver();
             }
             let deadline = Instant::now() + self.recovery_bound();
             wait_while(deadline, || !has_final_check && self.lacks_evidence()).await;
         }
+    }
+
+    /// Returns whether a driver evaluates an assertion within the recovery bound.
+    pub(super) async fn wait_for_evaluation(&self) -> bool {
+        let assertions = &self.pool.assertions;
+        let (has_evaluated, began) = (assertions.has_driver_evaluated(), Instant::now());
+        assertions.expect_new_evaluation();
+        wait_while(began + RENEWAL_DELAY, || !assertions.has_driver_evaluated()).await;
+        if has_evaluated && !assertions.has_driver_evaluated() {
+            self.renew_endless_driver();
+        }
+        wait_while(began + self.recovery_bound(), || !assertions.has_driver_evaluated()).await;
+        assertions.has_driver_evaluated()
+    }
+
+    /// An SDK is silent after its first pass, so only a fresh process can report. Do not call this
+    /// for a driver that has never reported, as it may be saving its checks for its end.
+    fn renew_endless_driver(&self) {
+        self.copies
+            .progress
+            .send_modify(|it| it.n_renewals += u32::from(it.longest_success.is_none()));
     }
 
     fn recovery_bound(&self) -> Duration {

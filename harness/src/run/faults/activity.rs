@@ -18,6 +18,7 @@ pub(crate) struct ClientActivity {
     keys: Vec<Mutex<Option<Arc<str>>>>,
     completed: AtomicU64,
     succeeded: AtomicU64,
+    n_writes: AtomicU64,
     /// Whether any client has attempted a write.
     has_writes: AtomicBool,
     /// Latest start time of any write that the store acknowledged.
@@ -34,6 +35,7 @@ impl ClientActivity {
             keys: (0..n_clients).map(|_| Mutex::default()).collect(),
             completed: AtomicU64::new(0),
             succeeded: AtomicU64::new(0),
+            n_writes: AtomicU64::new(0),
             has_writes: AtomicBool::new(false),
             acknowledged_write: Mutex::default(),
             writes: RecentWrites::default(),
@@ -49,6 +51,10 @@ impl ClientActivity {
 
     pub(crate) fn n_succeeded(&self) -> u64 {
         self.succeeded.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn n_acknowledged_writes(&self) -> u64 {
+        self.n_writes.load(Ordering::Relaxed)
     }
 
     /// Records that `client` is starting an operation on `key`.
@@ -70,6 +76,7 @@ impl ClientActivity {
         if matches!(outcome, ClientOutcome::Ok(_)) {
             let mut latest = self.acknowledged_write.lock().expect("no holder of this lock panics");
             *latest = (*latest).max(Some(began));
+            self.n_writes.fetch_add(1, Ordering::Relaxed);
         }
     }
 

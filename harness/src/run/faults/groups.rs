@@ -9,7 +9,7 @@ use crate::run::cluster::NodeCluster;
 use crate::seed::generator;
 
 /// Returns, for each group, those of the running `nodes` that claim to lead it.
-pub(super) async fn leaders_by_group(
+pub(in crate::run) async fn leaders_by_group(
     cluster: &NodeCluster,
     nodes: &[String],
 ) -> BTreeMap<String, Vec<String>> {

@@ -9,6 +9,7 @@
 //! - [`engine`]: runs each fault from its scheduled time to its heal
 //! - [`episodes`]: starts and ends faults on the progress of other faults and of the store
 //! - [`crash_series`]: runs the crashes at crash points, one at a time
+//! - [`restarts`]: stops, starts and crashes the nodes of an upgrade
 //! - [`triggers`]: events that faults wait for
 //! - [`targets`]: selects the target nodes when a fault is due
 //! - [`inject`], [`heal`]: start and end a fault; [`pulse`]: toggles an intermittent fault in
@@ -30,7 +31,7 @@ mod crash_series;
 pub(crate) mod cues;
 mod engine;
 mod episodes;
-mod groups;
+pub(super) mod groups;
 mod heal;
 mod inject;
 mod interference;
@@ -40,6 +41,7 @@ pub(crate) mod network;
 mod probe;
 mod pulse;
 pub(crate) mod recent_writes;
+pub(super) mod restarts;
 pub(super) mod stages;
 mod targets;
 pub(crate) mod triggers;

@@ -19,7 +19,7 @@ use super::membership::MembershipInjector;
 use super::membership::requests::RETRY_INTERVAL;
 use super::triggers::FiredTrigger;
 use crate::plan::FaultInjection;
-use crate::plan::upgrade::NodeVersions;
+use crate::plan::upgrade::versions::NodeVersions;
 use crate::run::cluster::NodeCluster;
 use crate::systems::{ElectionStatus, Member, System};
 

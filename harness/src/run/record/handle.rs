@@ -4,8 +4,9 @@
 //! an operation, consuming it timestamps and enqueues the invocation, and the resulting
 //! [`InvokedOperation`] can be completed only once.
 
-use std::sync::Arc;
+use std::collections::BTreeSet;
 use std::sync::mpsc::Sender;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::thread::Thread;
 
 use serde_json::Value;
@@ -92,6 +93,7 @@ pub struct RecorderHandle {
     capacity: Arc<Semaphore>,
     writer: Thread,
     clock: RunClock,
+    written_keys: Arc<OnceLock<Mutex<BTreeSet<Arc<str>>>>>,
 }
 
 impl RecorderHandle {
@@ -101,7 +103,17 @@ impl RecorderHandle {
         writer: Thread,
         clock: RunClock,
     ) -> RecorderHandle {
-        RecorderHandle { queue, capacity, writer, clock }
+        RecorderHandle { queue, capacity, writer, clock, written_keys: Arc::default() }
+    }
+
+    /// Makes [`RecorderHandle::written_keys`] cover all further operations.
+    pub(crate) fn track_written_keys(&self) {
+        self.written_keys.get_or_init(Mutex::default);
+    }
+
+    /// Returns the keys that clients have tried to write so far, if they are tracked.
+    pub(crate) fn written_keys(&self) -> Option<MutexGuard<'_, BTreeSet<Arc<str>>>> {
+        Some(self.written_keys.get()?.lock().expect("no holder of this lock panics"))
     }
 
     /// Returns the clock that timestamps the history.
@@ -210,6 +222,9 @@ impl<'a> OperationSlot<'a> {
         // Clone first, so that only the enqueue lies between the timestamp and the send.
         let (request, node) = (request.into(), Arc::clone(node));
         let copies = (request.clone(), Arc::clone(&node));
+        if let Some(mut keys) = reservation.handle.written_keys() {
+            keys.extend(request.written_keys().cloned());
+        }
         let invoked_ns = reservation.handle.clock.now_ns();
         reservation.push(RecorderEntry::Invoke { time_ns: invoked_ns, process, request, node });
         let (request, node) = copies;

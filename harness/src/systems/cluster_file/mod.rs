@@ -46,7 +46,9 @@ use self::file::{
     claims, commands, connection_table, defaults, driver_table, existing, format, guarantee,
     log_table, node_checks, service_checks, span,
 };
-pub(crate) use self::file::{secret_table, service_table, setting_guarantee, setting_table};
+pub(crate) use self::file::{
+    secret_table, service_table, setting_guarantee, setting_table, upgrade_table,
+};
 use self::format::CommandVariables;
 pub use self::format::{ClusterFile, HttpFailure, HttpTable};
 pub use self::guarantee::{LockLease, StoreGuarantee};

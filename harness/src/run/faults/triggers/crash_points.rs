@@ -289,6 +289,11 @@ impl CrashPointSelector {
         point: &CrashPoint,
         request: &CrashRequest,
     ) -> Option<CrashChoice> {
+        if let Some(sweep) = &request.sweep {
+            let mut sweep = sweep.lock().expect("no holder of this lock panics");
+            let choice = CrashChoice { hits_all: false, awaits_peers: false, is_early: true };
+            return sweep.chooses(&point.site, request.cuts_power).then_some(choice);
+        }
         let site = self.sites.get(&point.site)?;
         let wants_cluster_try = point.is_sync
             && request.reach != CrashReach::Some

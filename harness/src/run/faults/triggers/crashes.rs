@@ -41,6 +41,7 @@ impl CrashRequest {
             nodes: injection.struck.as_ref().map(|it| it.nodes.clone()).unwrap_or_default(),
             armed_at: Instant::now(),
             deadline,
+            sweep: None,
         }
     }
 }

@@ -9,6 +9,7 @@ pub(crate) mod gate;
 pub(crate) mod held_fsync;
 pub(crate) mod held_packet;
 pub(crate) mod recorded;
+pub(super) mod start_sweep;
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;

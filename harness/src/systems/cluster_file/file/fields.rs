@@ -24,6 +24,7 @@ use super::secret_table::SecretSource;
 use super::service_table::ServiceTable;
 use super::setting_table::{ChosenSettings, SettingTable};
 use super::span::ClusterFileDuration;
+use super::upgrade_table::UpgradeTable;
 use crate::secrets::SecretValues;
 use crate::server_url::WireProtocol;
 use crate::systems::cluster_file::custom_faults::{CustomFault, FaultTable};
@@ -330,6 +331,9 @@ cluster_file_fields! { released {
     /// names them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     from_environment: Vec<String>,
+    /// The limits of the store's upgrades, for `--upgrade-from`. By default, there are none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    upgrade: Option<UpgradeTable>,
 } }
 
 impl ClusterFile {

@@ -23,4 +23,5 @@ pub(crate) mod service_table;
 pub(crate) mod setting_guarantee;
 pub(crate) mod setting_table;
 pub(super) mod span;
+pub(crate) mod upgrade_table;
 pub(super) mod warnings;

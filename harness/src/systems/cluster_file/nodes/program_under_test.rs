@@ -182,6 +182,27 @@ impl ClusterFile {
         self
     }
 
+    /// Returns the names of the roles whose program `program` replaces.
+    pub(crate) fn roles_that_run(&self, program: &Path) -> Vec<String> {
+        let roles_with = |accepts: &dyn Fn(&ClusterFile) -> bool| -> Vec<String> {
+            let files = self.start_files().into_iter().filter(|(.., file)| accepts(file));
+            files.filter_map(|(role, ..)| role).collect()
+        };
+        let starts_it =
+            |line: &str| uses_program_variable(&substitute_program(line, program, true));
+        // A release may have further programs, which any command can name.
+        let on_host = roles_with(&|file| {
+            file.image.is_none()
+                && (download::is_release_spec(program)
+                    || download::is_in_release_cache(program)
+                    || file.start_commands().iter().any(|it| starts_it(it.1)))
+        });
+        match on_host.is_empty() {
+            true => roles_with(&|file| file.image.as_ref() == self.images().first()),
+            false => on_host,
+        }
+    }
+
     /// Returns whether a node would start `program`.
     fn starts_program(&self, program: &Path) -> bool {
         self.host_start_commands()

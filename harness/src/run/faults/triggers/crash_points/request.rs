@@ -1,6 +1,10 @@
 //! Describes a crash that waits for a crash point, the decision to inject it, and its effect.
 
+use std::sync::{Arc, Mutex};
+
 use tokio::time::Instant;
+
+use crate::run::faults::triggers::start_sweep::StartSweep;
 
 /// The nodes that a pending crash hits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,6 +27,8 @@ pub(crate) struct CrashRequest {
     pub(crate) armed_at: Instant,
     /// Time at which the crash is given up.
     pub(crate) deadline: Instant,
+    /// Set if the node is starting, and this chooses the point.
+    pub(crate) sweep: Option<Arc<Mutex<StartSweep>>>,
 }
 
 /// The decision to crash at a point.

@@ -42,7 +42,7 @@ impl SelectorFixture {
 
     fn power_failure(&self, reach: CrashReach, armed_for_ms: u64) -> CrashRequest {
         let (armed_at, deadline) = (self.at(self.ms), self.at(self.ms + armed_for_ms));
-        CrashRequest { cuts_power: true, reach, nodes: Vec::new(), armed_at, deadline }
+        CrashRequest { cuts_power: true, reach, nodes: Vec::new(), armed_at, deadline, sweep: None }
     }
 
     fn kill(&self) -> CrashRequest {

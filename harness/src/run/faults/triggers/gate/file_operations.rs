@@ -124,7 +124,7 @@ mod tests {
     fn power_failure(reach: CrashReach, nodes: &[&str]) -> CrashRequest {
         let (armed_at, nodes) = (Instant::now(), nodes.iter().map(ToString::to_string).collect());
         let deadline = armed_at + Duration::from_secs(3_600);
-        CrashRequest { cuts_power: true, reach, nodes, armed_at, deadline }
+        CrashRequest { cuts_power: true, reach, nodes, armed_at, deadline, sweep: None }
     }
 
     #[test]

@@ -1,0 +1,99 @@
+//! Checks that an upgrade went through all its stages.
+
+use super::{EvidenceCheckInputs, RunEvidence};
+use crate::check::upgrade::{UpgradeOutage, UpgradeRecord, describe_stage_limit};
+
+const REMEDY: &str = "look for the cause in the node logs";
+
+pub(super) fn check_upgrade(context: &EvidenceCheckInputs<'_>, evidence: &mut RunEvidence) {
+    let Some(record) = UpgradeRecord::from_history(context.history) else { return };
+    let remedy = |stage: &str| {
+        describe_stage_limit(stage).map_or(REMEDY.into(), |limit| format!("{REMEDY}; {limit}"))
+    };
+    if let Some(message) = record.describe_unverified() {
+        let stage = record.stage_at(u64::MAX).map_or("", |stage| &stage.name);
+        evidence.record_missing_essential_evidence(message, remedy(stage));
+    }
+    let mut unserved: Vec<&UpgradeOutage> =
+        record.outages.iter().filter(|it| it.served_ms.is_none()).collect();
+    // A store that serves without its leader can do without any one node.
+    let fails_over = |outage: &UpgradeOutage| {
+        let mut of_role = record.outages.iter().filter(|it| it.role == outage.role);
+        of_role.any(|it| it.was_leader && it.served_ms.is_some())
+    };
+    unserved.sort_by_key(|it| !fails_over(it));
+    if let Some(outage @ UpgradeOutage { node, limit_ms, .. }) = unserved.first() {
+        let message = format!(
+            "the upgrade's stage `mixed` was not tested without {node}: no write was acknowledged \
+             in the {} s for which it was down",
+            limit_ms / 1_000
+        );
+        match fails_over(outage) {
+            true => evidence.record_missing_essential_evidence(message, remedy("mixed")),
+            false => evidence.record_untested(
+                format!("writes while {node} was down (none was acknowledged)"),
+                message,
+                "`squall gate` compares this with the old version alone",
+            ),
+        }
+    }
+    for what in record.untested {
+        let message = format!("the upgrade did not test {what}");
+        evidence.record_untested(what, message, "try other seeds");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::check::timeline::Timeline;
+    use crate::history::History;
+
+    /// Returns the upgrade's gaps in a run with the stages `old` and `mixed`, and these events.
+    fn gaps(events: &[Value]) -> Vec<(bool, String)> {
+        let planned = json!({"event": "planned", "variant": "calm", "stages": ["old", "mixed"], "first_fault": 0});
+        let mut text = json!({"squall_history": 1, "nodes": ["n1", "n2"]}).to_string();
+        for (time, value) in [planned].iter().chain(events).enumerate() {
+            let event = json!({"time": time, "type": "info", "process": "harness", "f": "upgrade", "value": value});
+            text += &format!("\n{event}");
+        }
+        let history = History::read(text.as_bytes()).unwrap();
+        let evidence =
+            RunEvidence::from_history(&history, &Timeline::from_history(&history)).unwrap();
+        let own = evidence.gaps.into_iter().filter(|gap| gap.message.starts_with("the upgrade"));
+        own.map(|gap| (gap.withholds_valid, gap.message)).collect()
+    }
+
+    fn both_stages() -> Vec<Value> {
+        let of = |stage| {
+            ["stage-began", "stage-verified"].map(|it| json!({"event": it, "stage": stage}))
+        };
+        ["old", "mixed"].map(of).concat()
+    }
+
+    #[test]
+    fn a_stage_that_lacks_any_of_its_events_is_named_and_withholds_valid() {
+        assert_eq!(gaps(&both_stages()), []);
+        for (missing, stage) in ["old", "old", "mixed", "mixed"].into_iter().enumerate() {
+            let mut events = both_stages();
+            events.remove(missing);
+            let [(true, message)] = &gaps(&events)[..] else { panic!("without event {missing}") };
+            assert!(message.contains(&format!("stage `{stage}` was not verified")), "{message}");
+            assert_eq!(message.ends_with("not reached: `mixed`"), stage == "old");
+        }
+    }
+
+    #[test]
+    fn an_outage_without_writes_withholds_valid_only_if_that_role_fails_over() {
+        let outage = |role, was_leader, served_ms: Option<u64>| json!({"event": "outage", "node": "n1", "role": role, "was_leader": was_leader, "served_ms": served_ms, "limit_ms": 10_000});
+        for (role, was_leader, withholds) in
+            [("db", true, true), ("db", false, false), ("lock", true, false)]
+        {
+            let outages = vec![outage("db", false, None), outage(role, was_leader, Some(5))];
+            let gaps = gaps(&[both_stages(), outages].concat());
+            assert_eq!(Vec::from_iter(gaps.iter().map(|it| it.0)), [withholds], "{gaps:?}");
+        }
+    }
+}

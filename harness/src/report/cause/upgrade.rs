@@ -1,0 +1,58 @@
+//! Relates a violation to the stages and the version changes of an upgrade.
+
+use squall_checker::check::timeline::InjectionRecord;
+use squall_checker::check::upgrade::describe_stage_limit;
+use squall_checker::check::{CheckResult, ViolationClass};
+use squall_checker::escape::printable;
+
+use super::fault::{RunFaults, ViolationSite, end_ns, is_on_node, start_ns};
+
+/// Maximum length of the list of version changes, in characters.
+const CHANGES_CHARS_MAX: usize = 300;
+
+fn version_change(fault: &InjectionRecord) -> Option<&str> {
+    fault.resolved.as_ref()?["says"].as_str()
+}
+
+impl<'a> RunFaults<'a> {
+    /// Returns the last version change before a violation, if possible on one of its nodes. Returns
+    /// `None` if any fault but the upgrade's restarts has come since, or since the data was intact.
+    pub(super) fn version_change_behind(
+        &self,
+        site: &ViolationSite<'_>,
+    ) -> Option<&'a InjectionRecord> {
+        let upgrade = self.upgrade.as_ref()?;
+        let stage_ns = upgrade.stage_at(site.found_ns)?.began_ns?;
+        let is_involved = |it: &InjectionRecord| {
+            site.nodes.iter().chain(&site.other_nodes).any(|node| is_on_node(it, node))
+        };
+        let changes = self.begun_by(site.found_ns).filter(|it| version_change(it).is_some());
+        let change =
+            changes.max_by_key(|it| (start_ns(it).0 >= stage_ns, is_involved(it), start_ns(it)))?;
+        let since_ns = start_ns(change).0.min(site.intact_ns);
+        let is_restart = |it: &InjectionRecord| {
+            it.id >= upgrade.first_fault && (it.kind == "restart" || version_change(it).is_some())
+        };
+        let mut others = self.begun_by(site.found_ns).filter(|it| !is_restart(it));
+        others.all(|it| end_ns(it).0 < since_ns).then_some(change)
+    }
+
+    /// Names the stage in which a violation first showed, at `found_ns`, with its version changes so far. For
+    /// a node that did not start, it says how to declare a limit.
+    pub(super) fn describe_stage(&self, found_ns: u64, result: &CheckResult) -> Vec<String> {
+        let Some(stage) = self.upgrade.as_ref().and_then(|it| it.stage_at(found_ns)) else {
+            return Vec::new();
+        };
+        let in_stage = self.begun_by(found_ns).filter(|it| Some(start_ns(it).0) >= stage.began_ns);
+        let changes = in_stage.filter_map(version_change).collect::<Vec<_>>().join("; ");
+        let after = if changes.is_empty() { "" } else { ", after " };
+        let changes = printable(&changes, CHANGES_CHARS_MAX);
+        let class = result.most_severe_finding().and_then(|finding| finding.class);
+        let may_be_refusal =
+            matches!(class, Some(ViolationClass::Crash | ViolationClass::Liveness));
+        let limit = describe_stage_limit(&stage.name).filter(|_| may_be_refusal);
+        let line =
+            format!("it first showed in the upgrade's stage `{}`{after}{changes}", stage.name);
+        [line].into_iter().chain(limit).collect()
+    }
+}

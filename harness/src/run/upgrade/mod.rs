@@ -1,0 +1,227 @@
+//! Runs the stages of an upgrade, and verifies each one (`plan/upgrade`).
+
+mod restarts;
+
+use std::cell::Cell;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use anyhow::Context;
+use rand::seq::SliceRandom;
+use squall_checker::check::upgrade::{UPGRADE_EVENT, UpgradeEvent};
+use tokio::time::{Instant, sleep};
+
+use super::drivers::RunDrivers;
+use super::faults::FaultEngine;
+use super::faults::activity::ClientActivity;
+use super::final_reads::ReadRound;
+use super::lifeline::RunStopReason;
+use super::min_evidence::wait_while;
+use super::phases::SandboxedRun;
+use crate::codec;
+use crate::plan::upgrade::generate::UpgradedStore;
+use crate::plan::upgrade::versions::NodeVersions;
+use crate::plan::upgrade::{NodeVersion, StageName, UpgradePlan, UpgradeStage, UpgradeStep};
+use crate::seed::generator;
+
+/// The old version, and the peers of a node that falls behind, get up to twice their time for this
+/// many writes. Many stores take no snapshot before that.
+const WRITES_FOR_SNAPSHOT: u64 = 300;
+
+/// Why a stage has ended early.
+enum StageError {
+    Stopped(RunStopReason),
+    /// The store did not get through the stage, for this reason.
+    Unverified(String),
+}
+
+impl<E: Into<RunStopReason>> From<E> for StageError {
+    fn from(reason: E) -> StageError {
+        StageError::Stopped(reason.into())
+    }
+}
+
+type StageResult<T = ()> = Result<T, StageError>;
+
+struct UpgradeRunner<'a> {
+    run: &'a SandboxedRun,
+    plan: &'a UpgradePlan,
+    activity: &'a ClientActivity,
+    faults: &'a Arc<FaultEngine>,
+    drivers: &'a RunDrivers<'a>,
+    versions: &'a NodeVersions,
+    /// The nodes that run the program, in the order in which they are chosen.
+    nodes: Vec<String>,
+    next_fault_id: Cell<u64>,
+    /// The limit of every wait for a store that has all its nodes.
+    bound: Duration,
+}
+
+impl SandboxedRun {
+    /// Runs the stages until one is not verified.
+    pub(super) async fn run_upgrade(
+        &self,
+        plan: &UpgradePlan,
+        (activity, faults, drivers): (&ClientActivity, &Arc<FaultEngine>, &RunDrivers<'_>),
+    ) -> Result<(), RunStopReason> {
+        let run_plan = &self.pool.plan;
+        let versions = self.cluster.program_versions().context("the upgrade has no old program")?;
+        let roles = UpgradedStore::new(&run_plan.system, &plan.from).roles;
+        let mut nodes: Vec<String> = roles.into_iter().flat_map(|role| role.nodes).collect();
+        nodes.shuffle(&mut generator(run_plan.seed, "upgrade.nodes"));
+        let first_fault = run_plan.schedule.iter().map(|it| it.id + 1).max().unwrap_or(0);
+        let (next_fault_id, bound) =
+            (first_fault.into(), Duration::from_millis(run_plan.timing.recovery_bound_ms));
+        let runner = UpgradeRunner {
+            run: self,
+            plan,
+            activity,
+            faults,
+            drivers,
+            versions,
+            nodes,
+            next_fault_id,
+            bound,
+        };
+        let stages = plan.stages.iter().map(|stage| stage.name.to_string()).collect();
+        runner.record(&UpgradeEvent::Planned {
+            variant: plan.variant.to_string(),
+            stages,
+            first_fault,
+        });
+        for planned in &plan.stages {
+            let stage = planned.name.to_string();
+            self.pool.phase.send_replace(planned.name.into());
+            runner.record(&UpgradeEvent::StageBegan { stage: stage.clone() });
+            match runner.run_stage(planned).await {
+                Ok(()) => runner.record(&UpgradeEvent::StageVerified { stage }),
+                Err(StageError::Stopped(reason)) => return Err(reason),
+                Err(StageError::Unverified(reason)) => {
+                    runner.record(&UpgradeEvent::StageFailed { stage, reason });
+                    break;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl UpgradeRunner<'_> {
+    fn record(&self, event: &UpgradeEvent) {
+        self.run.pool.history.record_info(UPGRADE_EVENT.into(), codec::to_value(event));
+    }
+
+    fn has_client(&self) -> bool {
+        self.run.pool.plan.system.has_client()
+    }
+
+    async fn run_stage(&self, stage: &UpgradeStage) -> StageResult {
+        let mut crash = None;
+        for step in &stage.steps {
+            match step {
+                UpgradeStep::CrashNextStart { power, together } => {
+                    crash = Some((*power, *together))
+                }
+                UpgradeStep::Switch { to, nodes, role } => {
+                    self.switch((*nodes, role), *to, crash.take()).await?
+                }
+                UpgradeStep::CatchUp { version, role, for_ms, leads } => {
+                    self.catch_up((*version, role), Duration::from_millis(*for_ms), *leads).await?;
+                }
+                UpgradeStep::Read => self.verify(stage).await?,
+                UpgradeStep::Faults => self.run_faults().await?,
+            }
+        }
+        let versions =
+            [NodeVersion::Old, NodeVersion::New].map(|it| !self.nodes_with(it, "").is_empty());
+        match (stage.name, versions) {
+            (StageName::Old | StageName::RolledBack, [true, false])
+            | (StageName::Mixed, [true, true])
+            | (StageName::New, [false, true]) => self.verify(stage).await,
+            _ => Err(StageError::Unverified("the plan's steps leave other versions".into())),
+        }
+    }
+
+    /// Returns the nodes that run `version`, of one `role` unless that is empty.
+    fn nodes_with(&self, version: NodeVersion, role: &str) -> Vec<String> {
+        let is_wanted = |node: &&String| {
+            let is_of_role = self.run.cluster.role_of(node).is_some_and(|it| it.name == role);
+            self.versions.version_of(node) == version && (role.is_empty() || is_of_role)
+        };
+        self.nodes.iter().filter(is_wanted).cloned().collect()
+    }
+
+    async fn run_faults(&self) -> StageResult {
+        self.record(&UpgradeEvent::FaultsBegan);
+        let warm_up = Duration::from_millis(self.run.pool.plan.timing.warm_up_ms);
+        self.run.run_schedule(self.faults, Instant::now() - warm_up).await?;
+        self.faults.heal_all().await?;
+        self.faults.check_no_leftovers().await?;
+        self.wait_for_recovery(&self.run.cluster.member_names(), "the faults").await
+    }
+
+    /// Waits until `nodes` are ready, and the store has acknowledged a write, after `event`.
+    async fn wait_for_recovery(&self, nodes: &[String], event: &str) -> StageResult {
+        let cluster = &self.run.cluster;
+        for node in nodes {
+            let ready = self.unless_crashed(cluster.wait_ready(node, "restart", self.bound));
+            if ready.await?.is_none() {
+                return Err(StageError::Unverified(format!(
+                    "{node} did not become ready after {event}"
+                )));
+            }
+        }
+        match self.wait_for_write(self.bound).await? {
+            Some(_) => Ok(()),
+            None => Err(StageError::Unverified(format!("no write was acknowledged after {event}"))),
+        }
+    }
+
+    /// Returns how long it takes until a new write is acknowledged, if that is less than `limit`.
+    async fn wait_for_write(&self, limit: Duration) -> StageResult<Option<Duration>> {
+        let began = Instant::now();
+        let is_waiting = || self.activity.has_no_successful_write_since(began);
+        self.unless_crashed(wait_while(began + limit, is_waiting)).await?;
+        Ok((!is_waiting()).then(|| began.elapsed()))
+    }
+
+    async fn unless_crashed<T>(&self, work: impl Future<Output = T>) -> StageResult<T> {
+        let done = self.run.cluster.await_unless_node_crashes(Duration::ZERO, work).await;
+        done.ok_or_else(|| StageError::Unverified("a node exited unexpectedly".into()))
+    }
+
+    /// Lets the store serve for `time`, and longer if it needs that for `n_writes`.
+    async fn serve(&self, time: Duration, n_writes: u64) {
+        let (began, wanted) = (Instant::now(), self.activity.n_acknowledged_writes() + n_writes);
+        sleep(time).await;
+        let lacks_writes = || self.has_client() && self.activity.n_acknowledged_writes() < wanted;
+        wait_while(began + 2 * time.max(Duration::from_secs(2)), lacks_writes).await;
+    }
+
+    /// Lets the store serve, and reads everything that was written so far.
+    async fn verify(&self, stage: &UpgradeStage) -> StageResult {
+        let (pool, cluster) = (&self.run.pool, &self.run.cluster);
+        let n_writes = if stage.name == StageName::Old { WRITES_FOR_SNAPSHOT } else { 0 };
+        self.unless_crashed(self.serve(Duration::from_millis(stage.for_ms), n_writes)).await?;
+        self.wait_for_recovery(&[], "its last step").await?;
+        let failure = if self.has_client() {
+            let keys = pool.history.written_keys().map(|it| it.clone()).unwrap_or_default();
+            let round = ReadRound { is_under_load: true, ..ReadRound::new(self.bound) };
+            pool.read_all_keys(
+                (cluster.system(), &self.run.members_serving_clients()),
+                &keys,
+                round,
+            )
+            .await?;
+            let n_unread = pool.final_read_progress.given_up.load(Ordering::Relaxed);
+            (n_unread > 0).then(|| format!("{n_unread} of its reads got no result"))
+        } else {
+            let has_evaluated = self.unless_crashed(self.drivers.wait_for_evaluation()).await?;
+            (!has_evaluated).then(|| "no driver evaluated an assertion in it".into())
+        };
+        let stopped = cluster.member_names().into_iter().find(|node| !cluster.is_running(node));
+        let failure = stopped.map(|node| format!("{node} is not running")).or(failure);
+        failure.map_or(Ok(()), |reason| Err(StageError::Unverified(reason)))
+    }
+}
