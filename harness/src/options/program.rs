@@ -73,7 +73,7 @@ impl ProgramArgs {
         let mut programs = Vec::new();
         for run in runs {
             // A program from `[usual]` gives way to that of a job.
-            let (plan, own) = (run.to_plan()?, &run.program.program);
+            let (plan, own) = (run.planner()?.plan(1)?, &run.program.program);
             if let Some(own) = own {
                 TestedProgram::from_user_path(own, &plan.system)?;
             }

@@ -318,7 +318,8 @@ impl GateCheck {
         if self.squall.is_some() {
             (run.test.bug, run.upgrade.schema_bug) = (None, false);
         }
-        self.validate_plan(&run.to_plan()?)
+        // The versions of an upgrade are checked once `--program` has been applied.
+        self.validate_plan(&run.planner()?.plan(1)?)
     }
 
     fn validate_plan(&self, plan: &RunPlan) -> anyhow::Result<()> {

@@ -134,7 +134,11 @@ fn check_calm_writes(runs: &GateCheckMeasurements) -> Option<RequirementResult> 
     let unserved =
         compared.iter().filter(|it| it.1.served_ms.is_none()).min_by_key(|it| it.0.stalled);
     let (outcome, found) = match unserved {
-        None if compared.is_empty() => return None,
+        None if runs_of(Calm, &runs.new).next().is_none() => return None,
+        None if compared.is_empty() => (
+            GateOutcome::Passed,
+            "that the old version acknowledged none either, or the run has no client".into(),
+        ),
         None => (GateOutcome::Passed, format!("some in all {} outages", compared.len())),
         Some((run, UpgradeOutage { node, limit_ms, .. })) => {
             let found = format!("none in the {} s for which {node} was down", limit_ms / 1_000);

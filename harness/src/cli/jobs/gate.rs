@@ -122,6 +122,10 @@ fn assign_programs(gate: &mut GateFile, args: &GateArgs) -> Result<()> {
         if !check.names_program() {
             check.program = program;
         }
+        let name = format!("check `{}`", check.name);
+        run_args(&&mut **check)
+            .to_plan()
+            .map_err(|error| usage(format!("{name}: {error:#}"), ""))?;
     }
     Ok(())
 }

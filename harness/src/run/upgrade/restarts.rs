@@ -110,15 +110,20 @@ impl UpgradeRunner<'_> {
         let mut serves = self.restart(&self.same_version(vec![node.clone()]), lag, None).await?;
         let (role, back) = (self.role_of(&node), Instant::now());
         sleep(CATCH_UP_MIN).await;
-        // Without a known leader, each peer is restarted once, so that the store needs the node.
         let peers: Vec<&String> = role.nodes.iter().filter(|it| leads && **it != node).collect();
         let mut leaders = self.leaders(&role).await;
-        for peer in peers.repeat(if role.has_leader { ELECTIONS_PER_PEER } else { 1 }) {
+        // The node's group is unknown, so each leader of a group is restarted once. Without any known
+        // leader, each peer is, so that the store needs the node.
+        let mut turns = peers.clone();
+        turns.retain(|it| !role.has_groups || leaders.contains(it));
+        let has_one_leader = role.has_leader && !role.has_groups;
+        for peer in turns.repeat(if has_one_leader { ELECTIONS_PER_PEER } else { 1 }) {
             if !serves || leaders.contains(&node) {
                 break;
             }
-            let victim = leaders.first().unwrap_or(peer);
-            let rivals = peers.iter().filter(|it| **it != victim && !leaders.is_empty());
+            let leader = leaders.first().filter(|_| has_one_leader);
+            let victim = leader.unwrap_or(peer);
+            let rivals = peers.iter().filter(|it| **it != victim && leader.is_some());
             let rivals: Vec<String> =
                 rivals.take(peers.len() / 2).map(ToString::to_string).collect();
             self.hold_back(&rivals).await?;
@@ -152,6 +157,27 @@ impl UpgradeRunner<'_> {
         served.map(drop)
     }
 
+    /// Returns how long it takes until `groups` have new leaders and a write is acknowledged, if that
+    /// is less than `limit`. A write alone may have gone to another group.
+    async fn wait_for_service(
+        &self,
+        role: &NodeRole,
+        groups: &[String],
+        limit: Duration,
+    ) -> StageResult<Option<Duration>> {
+        let (began, mut vacant) = (Instant::now(), groups.to_vec());
+        while !vacant.is_empty() {
+            if began.elapsed() >= limit {
+                return Ok(None);
+            }
+            self.unless_crashed(sleep(LEADER_POLL_INTERVAL)).await?;
+            let leaders = leaders_by_group(&self.run.cluster, &role.nodes).await;
+            vacant.retain(|group| !leaders.contains_key(group));
+        }
+        let served = self.wait_for_write(limit.saturating_sub(began.elapsed())).await?;
+        Ok(served.map(|_| began.elapsed()))
+    }
+
     async fn stop(&self, restart: &NodeRestart) -> anyhow::Result<()> {
         let grace = STOP_GRACE + self.returns(&restart.nodes[0]);
         self.faults.stop_nodes(restart, if self.plan.kills { Duration::ZERO } else { grace }).await
@@ -169,6 +195,11 @@ impl UpgradeRunner<'_> {
         let role = self.role_of(&nodes[0]);
         let mut outage = UpgradeOutage::default();
         outage.was_leader = self.leaders(&role).await.contains(&nodes[0]);
+        let cluster = &self.run.cluster;
+        let groups = match role.has_groups {
+            true => cluster.system().led_groups(cluster.member(&nodes[0])).await,
+            false => Vec::new(),
+        };
         self.stop(restart).await?;
         let mut serves = true;
         if !self.has_client() {
@@ -176,7 +207,8 @@ impl UpgradeRunner<'_> {
         } else if nodes.len() == 1 && role.nodes.len() > 1 {
             outage.limit_ms = plan.outage_limit_ms();
             // The node has to start again even if another has crashed.
-            let served = self.wait_for_write(Duration::from_millis(outage.limit_ms)).await;
+            let served =
+                self.wait_for_service(&role, &groups, Duration::from_millis(outage.limit_ms)).await;
             if let Ok(served) = served {
                 serves = served.is_some();
                 outage.served_ms = served.and_then(|it| it.as_millis().try_into().ok());
