@@ -16,19 +16,22 @@ pub(super) fn check_upgrade(context: &EvidenceCheckInputs<'_>, evidence: &mut Ru
     }
     let mut unserved: Vec<&UpgradeOutage> =
         record.outages.iter().filter(|it| it.served_ms.is_none()).collect();
-    // A store that serves without its leader can do without any one node.
-    let fails_over = |outage: &UpgradeOutage| {
-        let mut of_role = record.outages.iter().filter(|it| it.role == outage.role);
-        of_role.any(|it| it.was_leader && it.served_ms.is_some())
+    // The store could do without the node at another time, or without the leader of its role.
+    let is_dispensable = |outage: &UpgradeOutage| {
+        let mut served = record.outages.iter().filter(|it| it.served_ms.is_some());
+        served.any(|it| match it.was_leader {
+            true => it.role == outage.role,
+            false => it.node == outage.node && !outage.was_leader,
+        })
     };
-    unserved.sort_by_key(|it| !fails_over(it));
+    unserved.sort_by_key(|it| !is_dispensable(it));
     if let Some(outage @ UpgradeOutage { node, limit_ms, .. }) = unserved.first() {
         let message = format!(
             "the upgrade's stage `mixed` was not tested without {node}: no write was acknowledged \
              in the {} s for which it was down",
             limit_ms / 1_000
         );
-        match fails_over(outage) {
+        match is_dispensable(outage) {
             true => evidence.record_missing_essential_evidence(message, remedy("mixed")),
             false => evidence.record_untested(
                 format!("writes while {node} was down (none was acknowledged)"),
@@ -86,14 +89,22 @@ mod tests {
     }
 
     #[test]
-    fn an_outage_without_writes_withholds_valid_only_if_that_role_fails_over() {
-        let outage = |role, was_leader, served_ms: Option<u64>| json!({"event": "outage", "node": "n1", "role": role, "was_leader": was_leader, "served_ms": served_ms, "limit_ms": 10_000});
-        for (role, was_leader, withholds) in
-            [("db", true, true), ("db", false, false), ("lock", true, false)]
-        {
-            let outages = vec![outage("db", false, None), outage(role, was_leader, Some(5))];
+    fn an_outage_without_writes_withholds_valid_only_if_the_store_can_do_without_the_node() {
+        let outage = |node: &str, was_leader, served_ms: Option<u64>| {
+            let role = node.split('-').next();
+            json!({"event": "outage", "node": node, "role": role, "was_leader": was_leader,
+                "served_ms": served_ms, "limit_ms": 10_000})
+        };
+        for (led, served, served_led, withholds) in [
+            (false, "db-2", true, true),
+            (false, "db-1", false, true),
+            (false, "db-2", false, false),
+            (false, "lock-1", true, false),
+            (true, "db-1", false, false),
+        ] {
+            let outages = vec![outage("db-1", led, None), outage(served, served_led, Some(5))];
             let gaps = gaps(&[both_stages(), outages].concat());
-            assert_eq!(Vec::from_iter(gaps.iter().map(|it| it.0)), [withholds], "{gaps:?}");
+            assert_eq!(Vec::from_iter(gaps.iter().map(|it| it.0)), [withholds], "{served}");
         }
     }
 }

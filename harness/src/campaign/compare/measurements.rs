@@ -78,6 +78,9 @@ pub(crate) struct RunMeasurements {
     /// The stages and outages of an upgrade.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) upgrade: Option<UpgradeRecord>,
+    /// The sentences that name the stage of an upgrade's violation.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) violation_stage: Vec<String>,
     /// Whether the harness stalled for so long that a store's silence proves nothing.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) stalled: bool,
@@ -299,6 +302,8 @@ struct VerdictFileFields {
     findings: Vec<SavedFinding>,
     #[serde(default)]
     damage: serde_json::Value,
+    #[serde(default)]
+    cause: serde_json::Value,
 }
 
 impl VerdictFileFields {
@@ -376,6 +381,7 @@ fn measure_run_dir(dir: &RunDirectory) -> Option<RunMeasurements> {
         violated,
         reason,
         unstarted,
+        violation_stage: codec::from_value(&file.cause["stage"]).unwrap_or_default(),
         lost_without_fault,
         witness,
         ..measured

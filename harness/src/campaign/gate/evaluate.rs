@@ -155,7 +155,7 @@ pub(super) fn evaluate_check(
         }
         results.push(control);
         results.extend(check_upgrade_completed(runs));
-        results.extend(check_variants(check, runs));
+        results.extend(check_variants(check, runs, results[0].outcome));
     }
     results.extend(check_minimums(check, runs));
     let required = check.sometimes.iter().filter(|_| !runs.has_violation());

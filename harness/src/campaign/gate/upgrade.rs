@@ -5,7 +5,7 @@ use clap::ValueEnum;
 use squall_checker::check::upgrade::{UpgradeOutage, UpgradeRecord, describe_stage_limit};
 
 use super::evaluate::{GateCheckMeasurements, GateOutcome, RequirementResult};
-use super::file::GateCheck;
+use super::file::{ExpectedVerdict, GateCheck};
 use crate::campaign::compare::RunMeasurements;
 use crate::plan::upgrade::UpgradeVariant::{self, Calm, Crash, FullStop};
 
@@ -91,31 +91,35 @@ fn runs_of(
     records.filter(move |it| it.1.variant == variant.to_string())
 }
 
-/// Requires a verdict for each variant, and writes throughout a calm upgrade.
+/// Requires a verdict for each variant, and writes throughout a calm upgrade. `of_violation` is
+/// the outcome for a violation, which depends on the controls.
 pub(super) fn check_variants(
     check: &GateCheck,
     runs: &GateCheckMeasurements,
+    of_violation: GateOutcome,
 ) -> Vec<RequirementResult> {
     let mut variants = check.variants();
     variants.retain(|it| *it != FullStop || !runs.has_no_full_stop);
-    let mut outcome = GateOutcome::Passed;
-    let describe = |variant: &UpgradeVariant| {
+    let result = |variant: &UpgradeVariant| {
         let of_variant = runs_of(*variant, &runs.new).map(|it| it.0);
-        let result = match of_variant.max_by_key(|run| run.violated) {
-            Some(RunMeasurements { violated: Some(true), .. }) => "a violation",
-            Some(RunMeasurements { violated: Some(false), .. }) => "no violation",
-            run => {
-                outcome = GateOutcome::Unknown;
-                run.and_then(|it| it.reason.as_deref()).unwrap_or("no verdict")
+        let (outcome, found) = match of_variant.max_by_key(|run| run.violated) {
+            Some(RunMeasurements { violated: Some(true), violation_stage, .. }) => {
+                (of_violation, [&["a violation".into()], &violation_stage[..]].concat().join("; "))
             }
+            Some(RunMeasurements { violated: Some(false), .. }) => {
+                (GateOutcome::Passed, "no violation".into())
+            }
+            run => (
+                GateOutcome::Unknown,
+                run.and_then(|it| it.reason.clone())
+                    .map_or("no verdict".into(), |why| format!("no verdict: {why}")),
+            ),
         };
-        format!("{variant}: {result}")
+        RequirementResult::new(outcome, format!("a valid `{variant}` upgrade"), found)
     };
-    let found = variants.iter().map(describe).collect::<Vec<_>>().join("; ");
-    let asked = "a verdict for each variant of the upgrade";
-    let verdicts = (!variants.is_empty() && !runs.has_violation() || variants.len() > 1)
-        .then(|| RequirementResult::new(outcome, asked, found));
-    verdicts.into_iter().chain(check_calm_writes(runs)).collect()
+    // A check that expects a violation ends with the first.
+    let verdicts = variants.iter().filter(|_| check.expect == ExpectedVerdict::Valid).map(result);
+    verdicts.chain(check_calm_writes(runs)).collect()
 }
 
 /// Compares the outages of each role's leaders, and of its other nodes, with those of the control.

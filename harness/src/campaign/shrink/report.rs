@@ -47,7 +47,7 @@ pub(crate) fn describe_size(plan: &RunPlan) -> String {
     let faults = plural(plan.schedule.len() as u64, "fault");
     let nodes = plural(plan.system.nodes().into(), "node");
     let clients = plural(plan.workload.clients().into(), "client");
-    let seconds = plan.timing.total_ms() as f64 / 1_000.0;
+    let seconds = plan.expected_ms() as f64 / 1_000.0;
     format!("{faults}, {nodes} and {clients}, lasting {seconds:.1} s")
 }
 

@@ -174,7 +174,7 @@ impl UpgradePlan {
         let of_stage = |stage: &UpgradeStage| {
             let of_step = |step: &UpgradeStep| match step {
                 UpgradeStep::Switch { .. } => switch_ms,
-                UpgradeStep::CrashNextStart { .. } => 8 * STEP_MS,
+                UpgradeStep::CrashNextStart { .. } => 20 * STEP_MS,
                 UpgradeStep::CatchUp { for_ms, leads, .. } => {
                     for_ms + switch_ms * if *leads { 3 } else { 1 }
                 }

@@ -6,6 +6,7 @@ use squall_checker::check::{CheckResult, ViolationClass};
 use squall_checker::escape::printable;
 
 use super::fault::{RunFaults, ViolationSite, end_ns, is_on_node, start_ns};
+use crate::report::formatting::plural;
 
 /// Maximum length of the list of version changes, in characters.
 const CHANGES_CHARS_MAX: usize = 300;
@@ -43,8 +44,18 @@ impl<'a> RunFaults<'a> {
         let Some(stage) = self.upgrade.as_ref().and_then(|it| it.stage_at(found_ns)) else {
             return Vec::new();
         };
-        let in_stage = self.begun_by(found_ns).filter(|it| Some(start_ns(it).0) >= stage.began_ns);
-        let changes = in_stage.filter_map(version_change).collect::<Vec<_>>().join("; ");
+        let in_stage =
+            || self.begun_by(found_ns).filter(|it| Some(start_ns(it).0) >= stage.began_ns);
+        let mut changes: Vec<String> =
+            in_stage().filter_map(version_change).map(Into::into).collect();
+        let first_fault = self.upgrade.as_ref().map_or(0, |it| it.first_fault);
+        let crashes =
+            in_stage().filter(|it| it.id >= first_fault && ["kill", "power"].contains(&&*it.kind));
+        let n_crashes = crashes.count() as u64;
+        changes.extend(
+            (n_crashes > 0).then(|| format!("the first start had {}", plural(n_crashes, "crash"))),
+        );
+        let changes = changes.join("; ");
         let after = if changes.is_empty() { "" } else { ", after " };
         let changes = printable(&changes, CHANGES_CHARS_MAX);
         let class = result.most_severe_finding().and_then(|finding| finding.class);

@@ -345,7 +345,7 @@ fn describe_active_faults(timeline: &Timeline, violation: &ViolationInterval) ->
     }
     match (active.is_empty(), last) {
         (false, _) => to_sentence(&format!("faults active at that time: {}", active.join(", "))),
-        (true, None) => "No fault was active before or during the violation.".to_owned(),
+        (true, None) => format!("No fault had begun by {}.", seconds(violation.to_ns)),
         (true, Some(last)) => format!(
             "No fault was active. The previous fault, {}, was healed at {}.",
             name(last),

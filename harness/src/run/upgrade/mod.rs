@@ -2,7 +2,7 @@
 
 mod restarts;
 
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -54,6 +54,8 @@ struct UpgradeRunner<'a> {
     /// The nodes that run the program, in the order in which they are chosen.
     nodes: Vec<String>,
     next_fault_id: Cell<u64>,
+    /// The first node without which the store acknowledged no write.
+    first_unserved: OnceCell<String>,
     /// The limit of every wait for a store that has all its nodes.
     bound: Duration,
 }
@@ -82,6 +84,7 @@ impl SandboxedRun {
             versions,
             nodes,
             next_fault_id,
+            first_unserved: OnceCell::new(),
             bound,
         };
         let stages = plan.stages.iter().map(|stage| stage.name.to_string()).collect();
@@ -99,11 +102,14 @@ impl SandboxedRun {
                 Err(StageError::Stopped(reason)) => return Err(reason),
                 Err(StageError::Unverified(reason)) => {
                     runner.record(&UpgradeEvent::StageFailed { stage, reason });
-                    break;
+                    return Ok(());
                 }
             }
         }
-        Ok(())
+        match runner.repeat_first_unserved_outage().await {
+            Err(StageError::Stopped(reason)) => Err(reason),
+            _ => Ok(()),
+        }
     }
 }
 

@@ -143,6 +143,12 @@ impl UpgradeRunner<'_> {
         Ok(())
     }
 
+    /// Now that all nodes run one version, shows whether the store always needs that node.
+    pub(super) async fn repeat_first_unserved_outage(&self) -> StageResult {
+        let Some(node) = self.first_unserved.get() else { return Ok(()) };
+        self.restart(&self.same_version(vec![node.clone()]), Duration::ZERO, None).await.map(drop)
+    }
+
     /// Lets `nodes` miss a write, so that they lose an election that follows at once. They are then
     /// still starting, which the store must claim to survive.
     async fn hold_back(&self, nodes: &[String]) -> StageResult {
@@ -211,6 +217,9 @@ impl UpgradeRunner<'_> {
                 self.wait_for_service(&role, &groups, Duration::from_millis(outage.limit_ms)).await;
             if let Ok(served) = served {
                 serves = served.is_some();
+                if !serves {
+                    self.first_unserved.get_or_init(|| nodes[0].clone());
+                }
                 outage.served_ms = served.and_then(|it| it.as_millis().try_into().ok());
                 (outage.node, outage.role) = (nodes[0].clone(), role.name);
                 self.record(&UpgradeEvent::Outage(outage));
