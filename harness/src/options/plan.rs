@@ -164,7 +164,7 @@ pub(crate) struct PlanArgs {
     keys_at_once: Option<u32>,
 
     /// Number of operations on a key before its clients move to a new key [default: 200; 30 with
-    /// `--faults crash-points`]
+    /// `--faults crash-points` or `--upgrade-from`]
     #[arg(long, value_name = "NUM", help_heading = "Clients")]
     ops_per_key: Option<u32>,
 

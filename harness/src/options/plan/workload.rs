@@ -138,8 +138,12 @@ impl Planner {
             feeds::resolve_workload_and_feeds(name, self.feeds, system, self.workload.is_none());
         let has_crash_points = FaultProfile::named(self.faults_spec())
             .is_some_and(|it| it.aim == TargetPolicy::CrashPoint);
+        // Later writes would hide the loss of the last writes before a crash or a version change.
+        let needs_resting_keys = has_crash_points || self.options.upgrade.upgrade_from.is_some();
         let options = match self.ops_per_key {
-            None if has_crash_points => Options { ops_per_key: OPS_PER_KEY_AT_CRASHES, ..options },
+            None if needs_resting_keys => {
+                Options { ops_per_key: OPS_PER_KEY_AT_CRASHES, ..options }
+            }
             _ => options,
         };
         let has_chosen_operations = self.cas.is_some() || self.deletes.is_some();

@@ -61,6 +61,7 @@ fn the_faults_come_while_the_versions_are_mixed_and_some_runs_kill() {
         assert_eq!(RunPlan::from_toml(&plan.to_toml()).as_ref(), Ok(&plan));
         let upgrade = plan.upgrade.as_ref().unwrap();
         assert!(plan.has_episodes() && upgrade.stages[1].steps.contains(&UpgradeStep::Faults));
+        assert_eq!(plan.workload.options().ops_per_key, 30);
         n_kills += u32::from(upgrade.kills);
     }
     assert_eq!(n_kills, 4);
