@@ -21,6 +21,10 @@ use crate::systems::SystemPlan;
 /// has served enough operations, so they need no padding.
 const CALM_PHASE_MS: u64 = 1_000;
 
+/// What a run of default length takes off those two phases, to pay for the final reads of the aimed
+/// clients' keys.
+const DEFAULT_CUTS_MS: [u64; 2] = [500, 300];
+
 impl Planner {
     /// Returns the recipe for the episodes, or `None` if other faults are selected. `kinds` are the
     /// kinds of the profile that the system supports.
@@ -77,6 +81,10 @@ impl Planner {
         let total_ms = plan.timing.total_ms();
         let (warm_up_ms, recovery_ms) = (warm_up_ms.min(CALM_PHASE_MS), recovery_ms.min(needed_ms));
         let storm_ms = total_ms - warm_up_ms - recovery_ms;
+        let [warm_up_cut_ms, recovery_cut_ms] =
+            if self.time.is_none() { DEFAULT_CUTS_MS } else { [0; 2] };
+        let warm_up_ms = warm_up_ms.saturating_sub(warm_up_cut_ms);
+        let recovery_ms = recovery_ms.saturating_sub(recovery_cut_ms);
         plan.timing = RunTiming { warm_up_ms, storm_ms, recovery_ms, ..plan.timing };
         plan.add_aimed_clients();
         plan.generate_episodes(recipe);
