@@ -579,7 +579,9 @@ mod tests {
     #[test]
     fn a_failing_control_makes_the_upgrade_inconclusive() {
         let mut check = parse_check("");
-        check.run = "--plan timed-kills.json --upgrade-from /old".into();
+        check.run = "raft --upgrade-from /old".into();
+        // Its runs have no stages.
+        check.squall = Some("/earlier/squall".into());
         let evaluate = |new, old| {
             let runs = |violated| vec![measured_run(Some(violated), 1.0)];
             evaluate_check(

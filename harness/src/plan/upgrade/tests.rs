@@ -93,7 +93,7 @@ fn declared_limits_remove_what_the_store_does_not_support() {
 
 #[test]
 fn only_the_roles_that_run_the_program_take_part() {
-    let roles = "[role.db]\ncount = 2\nport = 1\nrun = '$PROGRAM'\n[role.lock]\ncount = 1\nport = 2\nrun = 'sleep 9'\nclients = false";
+    let roles = "[role.db]\ncount = 2\nclients = true\nport = 1\nrun = '$PROGRAM'\n[role.lock]\ncount = 1\nport = 2\nrun = 'sleep 9'\nclients = false";
     let outline = outline(roles, "--seed 1 --upgrade-variant calm");
     assert_eq!(outline, "old | mixed leaderdb | new leaderdb | rolled-back followerdb followerdb");
 }
