@@ -128,6 +128,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
             "serde_json",
             "sha2",
             "shlex",
+            "simple-dns",
             "strsim",
             "strum",
             "tar",

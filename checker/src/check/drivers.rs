@@ -85,7 +85,7 @@ pub(super) fn check_drivers(history: &History, timeline: &Timeline) -> Vec<RuleF
         }
     }
     if findings.is_empty() {
-        findings.extend(summarize(&AssertionOutcome::from_reports(history), &exits));
+        findings.extend(summarize(&AssertionOutcome::from_reports(history), &exits, timeline));
     }
     findings
 }
@@ -103,6 +103,15 @@ fn check_exit(exit: &DriverExit, at_ns: u64, timeline: &Timeline) -> Option<Rule
     let found = match exit.ending {
         DriverEnding::Stopped => return None,
         DriverEnding::NotStarted => finding(Verdict::HarnessError, "cannot start"),
+        DriverEnding::FailedEarly => {
+            let what =
+                format!("exited with {code} before any fault, assertion or response from a node");
+            let advice = "its directory is read-only, so keep files in `$SHARED`; its environment \
+                          has only `PATH` and Squall's variables, so set others in the command";
+            // A brief report keeps the first and the last line.
+            let output = std::iter::once(advice.to_owned()).chain(output);
+            return Some(finding(Verdict::HarnessError, &what).with_evidence(output));
+        }
         DriverEnding::Killed => finding(Verdict::Unknown, "was killed, but not by Squall"),
         DriverEnding::TimedOut => finding(Verdict::Unknown, "did not end within its `timeout`"),
         DriverEnding::Exited if *command == DriverCommand::Check => {
@@ -165,8 +174,24 @@ fn relay_verdict(verdict: Verdict, output: &[String]) -> Option<RuleFinding> {
     (verdict != Verdict::Valid).then_some(finding)
 }
 
+/// Describes the longest time for which a node was down, paused or cut off. A timeout that is longer
+/// was not tested.
+fn describe_longest_outage(timeline: &Timeline) -> Option<String> {
+    let outages = timeline.injected().filter(|it| {
+        let isolates = || it.asked.iter().any(|asked| asked.to_string().contains("\"isolate-"));
+        it.bit == Some(true) && (["kill", "pause", "power"].contains(&&*it.kind) || isolates())
+    });
+    let durations =
+        outages.filter_map(|it| Some((it.heal_asked_ns?.saturating_sub(it.applied_ns?), &it.kind)));
+    durations.max().map(|(for_ns, kind)| format!("longest outage: {} ({kind})", seconds(for_ns)))
+}
+
 /// Returns the `VALID` finding of a run whose drivers and assertions showed something.
-fn summarize(assertions: &[AssertionOutcome], exits: &[DriverExit]) -> Option<RuleFinding> {
+fn summarize(
+    assertions: &[AssertionOutcome],
+    exits: &[DriverExit],
+    timeline: &Timeline,
+) -> Option<RuleFinding> {
     let (goals, invariants): (Vec<_>, Vec<_>) =
         assertions.iter().partition(|it| it.is_coverage_goal());
     let n_held = invariants.iter().filter(|it| it.hit).count();
@@ -184,7 +209,8 @@ fn summarize(assertions: &[AssertionOutcome], exits: &[DriverExit]) -> Option<Ru
         (count(DriverCommand::Finally), "`finally` passed".into()),
         (count(DriverCommand::Check), "`check` passed".into()),
     ];
-    let facts: Vec<String> = facts.into_iter().filter(|it| it.0 > 0).map(|it| it.1).collect();
+    let mut facts: Vec<String> = facts.into_iter().filter(|it| it.0 > 0).map(|it| it.1).collect();
+    facts.extend(describe_longest_outage(timeline).filter(|_| !exits.is_empty()));
     let rule = command_rule(DriverCommand::Run);
     (!facts.is_empty()).then(|| RuleFinding::new(rule, Verdict::Valid, facts.join("; ")))
 }

@@ -64,8 +64,24 @@ pub enum DriverEvent {
         /// How many reports were recorded.
         limit: usize,
     },
+    /// Squall began to start the drivers.
+    DriversBegin {},
     /// A command ended.
     DriverExit(DriverExit),
+    /// What the copies of `run` were seen to do. It is missing if Squall could not watch the network.
+    DriverActivity {
+        /// Whether a copy printed anything.
+        has_printed: bool,
+        /// Whether a node sent data while only the drivers could have asked for it.
+        has_heard: bool,
+    },
+    /// A command that did not fail printed a stack trace.
+    StackTrace {
+        /// The execution, such as `driver 2`.
+        source: String,
+        /// The error and its innermost frame.
+        error: String,
+    },
     /// The services hold these files in their test templates, each named as `TEMPLATE/NAME`.
     TestCommands {
         /// The commands, whether or not the run chose them.
@@ -156,6 +172,23 @@ impl AssertionReport {
     pub fn is_evaluation_by_driver(&self) -> bool {
         self.condition.is_some() && self.source.starts_with(DRIVER_SOURCE_PREFIX)
     }
+
+    /// Returns whether this is an evaluation that could have failed.
+    pub fn is_check(&self) -> bool {
+        self.condition.is_some()
+            && matches!(self.kind, AssertionKind::Always | AssertionKind::AlwaysOrUnreachable)
+    }
+
+    /// Returns whether a driver, another test command or an auxiliary service reported the assertion.
+    pub fn is_from_test(&self) -> bool {
+        [DRIVER_SOURCE_PREFIX, AUXILIARY_PREFIX].iter().any(|it| self.source.starts_with(it))
+            || self.source.ends_with(TEST_SOURCE_SUFFIX)
+    }
+
+    /// Returns whether this evaluation shows a driver at work. A false `sometimes` does not.
+    pub fn shows_progress(&self) -> bool {
+        self.is_evaluation_by_driver() && (self.is_check() || self.condition == Some(true))
+    }
 }
 
 /// The end of one execution of a command.
@@ -201,6 +234,8 @@ pub enum DriverEnding {
     Killed,
     /// Its program or one of its libraries could not be loaded.
     NotStarted,
+    /// A copy of `run` failed before any fault, assertion or response from a node.
+    FailedEarly,
 }
 
 impl DriverExit {

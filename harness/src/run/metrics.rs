@@ -26,10 +26,14 @@ pub(super) struct MetricsCollector {
 }
 
 impl MetricsCollector {
-    pub(super) fn start(cluster: Arc<NodeCluster>) -> MetricsCollector {
+    /// The nodes of a cluster file have no metrics, and polls would fill the accept queue of a paused one.
+    pub(super) fn start(cluster: Arc<NodeCluster>, is_cluster_file: bool) -> MetricsCollector {
         let metrics: Arc<Mutex<MetricsByNode>> = Arc::default();
         let into = Arc::clone(&metrics);
         let collector = tasks::spawn(async move {
+            if is_cluster_file {
+                return;
+            }
             loop {
                 tokio::time::sleep(POLL_INTERVAL).await;
                 for member in cluster.nodes() {

@@ -120,11 +120,9 @@ pub fn run_in_sandbox(run_dir: &Path, args: &SandboxArgs) -> Result<i32> {
         plan.overlay,
     )
     .context("cannot set up the sandbox's network")?;
-    if plan.system.settings().is_from_cluster_file() {
-        services::define_names(&star, &services)?;
-    }
     // From here on the process is multi-threaded. This thread and all that it starts are in the
     // clients' network namespace.
+    services::define_names(&star, &plan.system)?;
     let switch = StopSignal::new();
     lifeline::listen_to_parent(switch.clone())
         .context("cannot listen for messages from the parent process")?;

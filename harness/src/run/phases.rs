@@ -105,7 +105,7 @@ impl SandboxedRun {
     pub(super) async fn run_phases(&self) -> Result<(), RunStopReason> {
         let timeout = Duration::from_millis(self.pool.plan.timing.start_bound_ms);
         self.pool.await_unless_run_stops(self.start_cluster(timeout)).await??;
-        if self.self_test_only {
+        if self.self_test_only && self.pool.plan.system.has_client() {
             self.flush_after_setup().await?;
             return self.pool.await_unless_run_stops(self.run_client_self_test()).await?;
         }
@@ -114,6 +114,8 @@ impl SandboxedRun {
         drivers.set_up_tests(&self.cluster).await?;
         self.flush_after_setup().await?;
         self.observe_started_cluster().await?;
+        let drivers = drivers.start()?;
+        drivers.wait_for_first_response().await;
         let activity = ClientActivity::new(self.pool.plan.workload.clients());
         let serving = self.members_serving_clients();
         let mut feeds = FeedTasks::start(&self.pool.plan, &self.dir, &serving, &self.pool.history)
@@ -124,9 +126,9 @@ impl SandboxedRun {
             DroppedKeyWatch::start(&self.pool, self.cluster.system(), &serving).await;
         self.pool.read_opening_balances((self.cluster.system(), &serving)).await?;
         let load = self.start_load(&activity);
-        let drivers = drivers.start()?;
         let service = ServiceWatch::start(&self.pool, (self.cluster.system(), &serving), &activity);
-        let metrics = MetricsCollector::start(Arc::clone(&self.cluster));
+        let is_cluster_file = self.pool.plan.system.settings().is_from_cluster_file();
+        let metrics = MetricsCollector::start(Arc::clone(&self.cluster), is_cluster_file);
         let health = health::spawn_health_checks(&self.cluster, &self.network);
         let custom_faults = load_custom_faults(&self.pool.plan, &self.dir, self.cluster.nodes())?;
         let faults = FaultEngine::new(
@@ -160,7 +162,14 @@ impl SandboxedRun {
         dropped_keys.finish().await;
         let finished = async {
             let is_in_time = finished?;
+            let bound = Duration::from_millis(self.pool.plan.timing.recovery_bound_ms);
             drivers.run_final_commands().await?;
+            self.pool
+                .await_unless_run_stops(self.cluster.wait_until_services_stay_up(bound))
+                .await?;
+            if self.self_test_only {
+                return self.pool.await_unless_run_stops(self.run_client_self_test()).await?;
+            }
             // A restart might repair a store that has not recovered, and so hide that.
             if is_in_time { self.restart_and_read_again(&faults, &keys).await } else { Ok(()) }
         };
@@ -473,6 +482,7 @@ impl SandboxedRun {
             self.pool.history.record_info(NEED_NOT_SERVE.into(), exempt.into());
         }
         let timeout = Duration::from_millis(self.pool.plan.timing.recovery_bound_ms);
+        self.pool.await_unless_run_stops(self.cluster.wait_until_services_stay_up(timeout)).await?;
         let is_any_ready = self.wait_for_ready_nodes("recovery", timeout).await?;
         // Even if the fault phase ran late, clients get at least half of the recovery time to show
         // that the cluster serves again.

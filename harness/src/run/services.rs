@@ -7,6 +7,7 @@ use anyhow::{Context, Result};
 
 use crate::plan::RunPlan;
 use crate::results::RunDirectory;
+use crate::sandbox::dns::{self, DnsRecords};
 use crate::sandbox::network::ServiceEndpoints;
 use crate::sandbox::volumes::{VOLUMES_DIR, create_dir};
 use crate::sandbox::{NetworkEndpoint, SandboxNetwork, user};
@@ -25,8 +26,11 @@ pub(super) fn service_endpoints(services: &[ClusterService]) -> ServiceEndpoints
     }
 }
 
-/// Defines the user `node`, and the host names of all nodes and services.
-pub(super) fn define_names(network: &SandboxNetwork, services: &[ClusterService]) -> Result<()> {
+/// Defines the user `node`, and the host names of all nodes and services. With services or images,
+/// it also starts the name servers.
+pub(super) fn define_names(network: &SandboxNetwork, system: &SystemPlan) -> Result<()> {
+    let SystemPlan::ClusterFile(file) = system else { return Ok(()) };
+    let services = system.services();
     let names_of = |end: &NetworkEndpoint| {
         let own = services.iter().filter(|it| it.id == end.id).flat_map(|it| it.host_names());
         // A service may be called `n2` without being the second node.
@@ -39,8 +43,19 @@ pub(super) fn define_names(network: &SandboxNetwork, services: &[ClusterService]
     };
     let lines: Vec<_> = network.nodes.iter().chain(&network.auxiliary).map(names_of).collect();
     let lines = lines.iter().filter(|(names, _)| !names.is_empty());
-    user::mount_etc_files(lines.map(|(names, address)| (&**names, *address)))
-        .context("cannot set up user and host names in the sandbox")
+    user::mount_etc_files(lines.clone().map(|(names, address)| (&**names, *address)))
+        .context("cannot set up user and host names in the sandbox")?;
+    if services.is_empty() && file.cluster.images().is_empty() {
+        return Ok(());
+    }
+    let mut records = DnsRecords::new();
+    for (names, address) in lines {
+        names
+            .split(' ')
+            .for_each(|it| records.entry(it.to_lowercase()).or_default().push(*address));
+    }
+    let ends = network.nodes.iter().chain(&network.auxiliary).chain([&network.clients]);
+    dns::serve_names(ends.map(|it| &*it.namespace), records).context("cannot start a name server")
 }
 
 /// The named volumes of a run, and its copies of the sources of bind mounts.

@@ -34,13 +34,13 @@ use serde::{Deserialize, Serialize};
 
 use super::account::ContainerUser;
 use super::exec::report_start_failure;
-use super::id_namespace;
 use super::launch::NodeCommandLine;
 use super::mounts::LAUNCHER_PATH;
 use super::programs::NodeProgramsSpec;
 use super::sdk;
 use super::user::{self, sync_tree};
 use super::volumes::{ContainerMount, TreeCopier};
+use super::{dns, id_namespace};
 use crate::codec;
 use crate::image::id_map::IdSubstitutes;
 use crate::image::rootfs::{ImageRootfs, proc_fd_path as fd_path};
@@ -251,9 +251,12 @@ impl ContainerSpec {
     /// Mounts the files that name the node and its peers. As in Docker, the container may change
     /// them, and the changes last until it restarts.
     fn bind_host_name_files(&self, rootfs: &ImageRootfs, host_name: &str) -> Result<()> {
-        let of_sandbox = |name: &'static str| (name, fs::read(Path::new("/etc").join(name)).ok());
-        let own = ("hostname", Some(format!("{host_name}\n").into_bytes()));
-        for (name, contents) in [own, of_sandbox("hosts"), of_sandbox("resolv.conf")] {
+        let hosts = fs::read_to_string("/etc/hosts").ok();
+        for (name, contents) in [
+            ("hostname", Some(format!("{host_name}\n"))),
+            ("hosts", hosts.as_deref().map(dns::without_shared_aliases)),
+            ("resolv.conf", Some(dns::RESOLV_CONF.to_owned())),
+        ] {
             let target = Path::new("/etc").join(name);
             let is_mounted = self.mounts.iter().any(|mount| mount.target == target);
             let Some(contents) = contents.filter(|_| !is_mounted) else { continue };

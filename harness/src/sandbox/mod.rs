@@ -22,6 +22,7 @@
 mod account;
 pub(crate) mod container;
 pub mod disks;
+pub(crate) mod dns;
 pub mod enter;
 pub(crate) mod exec;
 pub mod exposed;

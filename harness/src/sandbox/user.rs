@@ -26,7 +26,7 @@ const NODE_USER_ID: u32 = 1000;
 const COMMANDS_HOME: &str = "/tmp";
 
 /// Directory of the generated `/etc` files. It is on a tmpfs, so the host is not modified.
-const ETC_FILES_DIR: &str = "/run/squall";
+pub(super) const ETC_FILES_DIR: &str = "/run/squall";
 
 /// A shell command to run as the user `node`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

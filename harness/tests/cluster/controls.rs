@@ -5,6 +5,7 @@
 
 #![expect(clippy::print_stderr, reason = "a long table reports each control as it ends")]
 
+mod applications;
 mod default_runs;
 mod faults;
 mod recovery;

@@ -65,6 +65,7 @@ fn a_failed_assertion_is_invalid_and_a_false_sometimes_is_not() {
         &[
             (&[("run", "tell always a true; tell sometimes b false")], 0, "never true in this run"),
             (&[("run", "tell always a false; exit 1")], 1, "INVALID assertion failed: `a`"),
+            (&[("run", "echo oops; exit 1")], 255, "its directory is read-only"),
         ],
     );
 }
@@ -76,14 +77,15 @@ fn each_way_in_which_a_command_ends_has_its_verdict() {
     expect_cases(
         &squall,
         &[
-            (&[("run", "true")], 3, "no assertion was evaluated"),
-            (&[("run", "echo oops; exit 3")], 1, "INVALID driver failed"),
+            (&[("run", "true")], 3, "nothing was checked"),
+            (&[("run", "tell sometimes a true; exit 3")], 1, "INVALID driver failed"),
+            (&[("run", "echo oops; exit 3")], 255, "oops"),
             (&[("run", "./missing")], 255, "cannot start"),
             (&[("run", "python3 -c 'import missing'")], 255, "No module named"),
             (&[("run", "python3 missing.py | cat"), ("finally", "true")], 255, "drivers/*.log"),
             (&[("run", "bash -c 'if fi'")], 255, "syntax error"),
             (&[("run", "cd missing && true")], 255, "cannot start"),
-            (&[("run", "sleep 99"), ("finally", "true")], 0, "stopped the drivers before"),
+            (&[("run", "echo; sleep 99"), ("finally", "true")], 0, "stopped the drivers before"),
             (
                 &[("run", "say always a false | python3 -m json.tool >> $SQUALL_ASSERTIONS")],
                 1,

@@ -1,4 +1,4 @@
-//! Checks that drivers evaluated something, and were still at work after the last heal.
+//! Checks that the drivers were at work, and that something could have failed after the last heal.
 //!
 //! An SDK reports only the first pass of an assertion in each process. Silence therefore cannot tell
 //! a driver that works from one that hangs.
@@ -7,20 +7,16 @@ use std::collections::BTreeSet;
 
 use super::load::verified_last_heal_ns;
 use super::{EvidenceCheckInputs, RunEvidence};
+use crate::check::timeline::{NodeExit, Timeline};
 use crate::check::{assertions, drivers};
 use crate::escape::printable;
 use crate::history::History;
 use crate::history::driver_events::{
-    AUXILIARY_PREFIX, DRIVER_FIELD, DriverCommand, DriverEnding, DriverEvent, TEST_SOURCE_SUFFIX,
+    AssertionReport, DRIVER_FIELD, DriverCommand, DriverEnding, DriverEvent, DriverExit,
 };
 
 /// Maximum length of a list of test commands, in characters.
 const LIST_CHARS_MAX: usize = 300;
-
-/// Returns whether `source` is an auxiliary service, or a test command other than a driver.
-fn is_beside_the_cluster(source: &str) -> bool {
-    source.starts_with(AUXILIARY_PREFIX) || source.ends_with(TEST_SOURCE_SUFFIX)
-}
 
 /// Notes the test commands about which the run says nothing.
 fn note_tests_not_run(history: &History, evidence: &mut RunEvidence) {
@@ -58,6 +54,93 @@ fn note_tests_not_run(history: &History, evidence: &mut RunEvidence) {
     }
 }
 
+/// What the history says about the drivers.
+struct DriverRecords {
+    reports: Vec<(u64, AssertionReport)>,
+    exits: Vec<(u64, DriverExit)>,
+    began_ns: u64,
+    /// Whether a copy of `run` printed, and whether one heard from a node, if that was recorded.
+    activity: Option<(bool, bool)>,
+}
+
+impl DriverRecords {
+    fn new(history: &History, timeline: &Timeline) -> DriverRecords {
+        let mut records = DriverRecords {
+            reports: assertions::reports(history).collect(),
+            exits: drivers::exits(history).collect(),
+            began_ns: timeline.phases.iter().find(|it| it.1 == "warm-up").map_or(0, |it| it.0),
+            activity: None,
+        };
+        for mark in &history.marks {
+            match mark.driver_event() {
+                Some(DriverEvent::DriversBegin {}) => records.began_ns = mark.event.time,
+                Some(DriverEvent::DriverActivity { has_printed, has_heard }) => {
+                    records.activity = Some((has_printed, has_heard));
+                }
+                _ => {}
+            }
+        }
+        records
+    }
+
+    fn successes(&self, since_ns: u64) -> impl Iterator<Item = &DriverExit> {
+        self.exits.iter().filter(move |it| it.0 >= since_ns && it.1.is_success()).map(|it| &it.1)
+    }
+
+    fn has_passed(&self, command: DriverCommand) -> bool {
+        self.successes(0).any(|exit| exit.command == command)
+    }
+
+    fn has_reported(&self, since_ns: u64, accepts: impl Fn(&AssertionReport) -> bool) -> bool {
+        self.reports.iter().any(|(at_ns, report)| *at_ns >= since_ns && accepts(report))
+    }
+
+    /// Returns the command that generates the load.
+    fn load(&self) -> DriverCommand {
+        let has_drivers = self.exits.iter().any(|(_, it)| it.command == DriverCommand::Run);
+        if has_drivers { DriverCommand::Run } else { DriverCommand::Anytime }
+    }
+
+    /// An `anytime_` command can show that the store has recovered, but not that the drivers work.
+    fn has_progress(&self, since_ns: u64) -> bool {
+        let is_anytime = |it: &DriverExit| it.command == DriverCommand::Anytime;
+        let load = self.load();
+        self.has_reported(since_ns, AssertionReport::shows_progress)
+            || (self.has_passed(load)
+                && self.successes(since_ns).any(|it| it.command == load || is_anytime(it)))
+    }
+
+    /// Returns whether a driver or a test command passed a check.
+    fn has_checked(&self, since_ns: u64) -> bool {
+        // A singleton driver is a whole test, with its own check.
+        let is_check = |exit: &DriverExit| {
+            matches!(exit.command, DriverCommand::Check | DriverCommand::Anytime)
+                || exit.test.iter().any(|test| test.contains("/singleton_driver_"))
+        };
+        self.has_reported(since_ns, |it| it.is_check() && it.is_from_test())
+            || self.successes(since_ns).any(is_check)
+    }
+
+    /// Returns whether a node evaluated an `always` that its start does not explain.
+    fn has_reached_node_check(&self, nodes: &[String], timeline: &Timeline) -> bool {
+        let is_reached = |(at_ns, it): &(u64, AssertionReport)| {
+            let has_restarted = |exit: &NodeExit| exit.node == it.source && exit.time_ns <= *at_ns;
+            it.is_check()
+                && nodes.contains(&it.source)
+                && *at_ns >= self.began_ns
+                && !timeline.exits.iter().any(has_restarted)
+        };
+        self.activity.is_none_or(|(_, has_heard)| has_heard) && self.reports.iter().any(is_reached)
+    }
+
+    /// Returns whether no copy of `run` showed any sign of life.
+    fn is_silent(&self) -> bool {
+        self.activity == Some((false, false))
+            && !self.has_passed(DriverCommand::Run)
+            && !self.has_reported(0, AssertionReport::is_evaluation_by_driver)
+    }
+}
+
 /// Without a client, missing evidence makes the run `VACUOUS`. With one, it is only noted, because
 /// the client has its own requirements.
 pub(super) fn check_driver_activity(context: &EvidenceCheckInputs<'_>, evidence: &mut RunEvidence) {
@@ -65,70 +148,64 @@ pub(super) fn check_driver_activity(context: &EvidenceCheckInputs<'_>, evidence:
     if !header.has_only_drivers() && !header.extra.contains_key(DRIVER_FIELD) {
         return;
     }
-    let applied = timeline.injected_under_load().filter(|fault| fault.was_applied());
-    let first_fault_ns = applied.filter_map(|fault| fault.began_ns()).min().unwrap_or(0);
-    // What a test command or an auxiliary service saw before the faults says nothing about them.
-    let evaluations: Vec<_> = assertions::reports(history)
-        .filter(|(_, it)| it.condition.is_some())
-        .filter(|(at_ns, it)| *at_ns >= first_fault_ns || !is_beside_the_cluster(&it.source))
-        .collect();
-    let successes: Vec<_> = drivers::exits(history)
-        .filter(|(at_ns, it)| it.is_success() && (*at_ns >= first_fault_ns || it.test.is_none()))
-        .collect();
-    let has_passed = |command| successes.iter().any(|(_, exit)| exit.command == command);
-    let has_final_check =
-        has_passed(DriverCommand::Finally) || has_passed(DriverCommand::Eventually);
-    // A singleton driver is a whole test, with its own check.
-    let is_singleton = |test: &String| test.contains("/singleton_driver_");
-    let has_other_check = has_passed(DriverCommand::Check)
-        || has_passed(DriverCommand::Anytime)
-        || successes.iter().any(|(_, exit)| exit.test.iter().any(is_singleton));
     note_tests_not_run(history, evidence);
-    if evaluations.is_empty() && !has_final_check && !has_other_check {
-        let is_early = assertions::reports(history).any(|(_, it)| it.condition.is_some());
-        let message = match is_early {
-            true => "assertions were evaluated only before the first fault",
-            false => "no assertion was evaluated, and neither `finally` nor `check` passed",
-        };
-        let remedy = "append assertions to `$SQUALL_ASSERTIONS`, as in docs/drivers.md";
+    let records = DriverRecords::new(history, timeline);
+    let has_final_check =
+        records.has_passed(DriverCommand::Finally) || records.has_passed(DriverCommand::Eventually);
+    let has_node_check = records.has_reached_node_check(&header.nodes, timeline);
+    let has_any_check = has_final_check || has_node_check || records.has_checked(records.began_ns);
+    let was_stopped = (records.exits.iter())
+        .any(|(_, it)| it.command == DriverCommand::Run && it.ending == DriverEnding::Stopped);
+    if was_stopped && !records.has_progress(0) && (has_final_check || !header.has_only_drivers()) {
+        evidence.record_missing_minor_evidence(
+            "Squall stopped the drivers before any had finished or satisfied an assertion",
+            "if they check something at their end, use a longer `--time`",
+        );
+    }
+    if !has_any_check {
+        let message = "nothing was checked: the workload reached no `always` assertion, and neither \
+                       `finally` nor `check` passed";
+        let remedy = "add one of them, as in docs/drivers.md; if the driver has an `always`, see \
+                      its log in `drivers/` for why it did not get there";
         return match header.has_only_drivers() {
             true => evidence.record_missing_essential_evidence(message, remedy),
             false => evidence.record_missing_minor_evidence(message, remedy),
         };
     }
-    let reported = evaluations.iter().filter(|(_, it)| it.is_evaluation_by_driver());
-    // An `anytime_` command can show that the store has recovered, but not that the drivers work.
-    let has_drivers = drivers::exits(history).any(|(_, it)| it.command == DriverCommand::Run);
-    let load = if has_drivers { DriverCommand::Run } else { DriverCommand::Anytime };
-    let finished = successes.iter().filter(|(_, it)| {
-        it.command == load || (it.command == DriverCommand::Anytime && has_passed(load))
-    });
-    let mut times = reported.map(|it| it.0).chain(finished.map(|it| it.0)).peekable();
-    let was_stopped = drivers::exits(history)
-        .any(|(_, it)| it.command == DriverCommand::Run && it.ending == DriverEnding::Stopped);
-    if was_stopped && times.peek().is_none() && (has_final_check || !header.has_only_drivers()) {
-        evidence.record_missing_minor_evidence(
-            "Squall stopped the drivers before any had finished or evaluated an assertion",
-            "if they check something at their end, use a longer `--time`",
-        );
-    }
     if !header.has_only_drivers() {
         return;
     }
-    let load_ends = drivers::exits(history).filter(|(_, it)| it.command == load);
-    if load_ends.map(|it| it.0).max().is_some_and(|end_ns| end_ns < first_fault_ns) {
-        return evidence.record_missing_essential_evidence(
-            "the workload had ended before the first fault began",
-            "make it run for longer",
-        );
-    }
+    let applied = timeline.injected_under_load().filter(|fault| fault.was_applied());
+    let first_fault_ns = applied.filter_map(|fault| fault.began_ns()).min().unwrap_or(0);
+    let load_ends = records.exits.iter().filter(|(_, it)| it.command == records.load());
     let Some(healed_ns) = verified_last_heal_ns(timeline, evidence) else { return };
-    if !has_final_check && !times.any(|at_ns| at_ns >= healed_ns) {
-        let when = if healed_ns > 0 { " after the last heal" } else { "" };
-        evidence.record_missing_essential_evidence(
-            format!("no driver evaluated an assertion or finished{when}"),
-            "add `finally`, or let the driver exit with 0 after some operations; if the store \
-             does not recover, see the logs in `drivers/` and `nodes/`",
-        );
-    }
+    let when = if healed_ns > 0 { " after the last heal" } else { "" };
+    let logs = "if the store does not recover, see the logs in `drivers/` and `nodes/`";
+    let (message, remedy) = if load_ends.map(|it| it.0).max().is_some_and(|it| it < first_fault_ns)
+    {
+        (
+            "the workload had ended before the first fault began".into(),
+            "make it run for longer".into(),
+        )
+    } else if records.is_silent() {
+        (
+            "no copy of `run` printed, asserted, exited or heard from a node".into(),
+            "check that it sends requests, and give each one a timeout".into(),
+        )
+    } else if has_final_check {
+        return;
+    } else if !has_node_check && !records.has_checked(healed_ns.max(records.began_ns)) {
+        (
+            format!("no driver evaluated an `always` assertion{when}"),
+            format!("add `finally`, or let the driver check as it goes; {logs}"),
+        )
+    } else if !records.has_progress(healed_ns) {
+        (
+            format!("no driver satisfied an assertion or finished{when}"),
+            format!("add `finally`, or let the driver exit with 0 after some operations; {logs}"),
+        )
+    } else {
+        return;
+    };
+    evidence.record_missing_essential_evidence(message, remedy);
 }

@@ -53,17 +53,51 @@ fn the_verdict_agrees_with_the_manual_for_every_combination_of_events() {
         }
         let has_failed = (kind.starts_with("always") && condition == Some(false))
             || (kind == "unreachable" && condition.is_some());
-        let has_reported = source != "n1" && reported_ms == AFTER_HEAL_MS;
+        let is_check = kind.starts_with("always") && condition.is_some();
         let has_finished = code == 0 && ended_ms == AFTER_HEAL_MS;
         let expected = match finally {
             _ if has_failed || code == 3 || finally == finals[2] => Verdict::Invalid,
             _ if code == 127 => Verdict::HarnessError,
             Some(("timed-out", _)) => Verdict::Unknown,
             Some(_) => Verdict::Valid,
-            None if condition.is_some() && (has_reported || has_finished) => Verdict::Valid,
+            None if is_check && source == "n1" && has_finished => Verdict::Valid,
+            None if is_check && source != "n1" && reported_ms == AFTER_HEAL_MS => Verdict::Valid,
             None => Verdict::Vacuous,
         };
         assert_eq!(check_run(&run).verdict, expected, "{:?}", run.events);
+    }
+}
+
+#[test]
+fn a_node_s_assertion_counts_only_if_the_workload_reached_it() {
+    for (reported_ms, has_heard, exited_ms, expected) in [
+        (200, true, 2_000, Verdict::Valid),
+        (50, true, 2_000, Verdict::Vacuous),
+        (200, false, 2_000, Verdict::Vacuous),
+        (1_600, true, 1_500, Verdict::Vacuous),
+    ] {
+        let mut run = run_without_client(&["run"]);
+        run.add_harness_event("drivers-begin", 100, json!({}));
+        run.add_harness_event("assertion", reported_ms, assertion("n1", "always", Some(true)));
+        let killed = json!({"node": "n1", "expected": true, "status": "SIGKILL"});
+        run.add_harness_event("exit", exited_ms, killed);
+        run.add_harness_event("driver-exit", AFTER_HEAL_MS, exit("run", "exited", 0));
+        let activity = json!({"has_printed": true, "has_heard": has_heard});
+        run.add_harness_event("driver-activity", 3_000, activity);
+        assert_eq!(check_run(&run).verdict, expected, "{:?}", run.events);
+    }
+}
+
+#[test]
+fn finally_needs_a_sign_of_life_from_run() {
+    for (has_printed, has_heard) in [(false, false), (true, false), (false, true)] {
+        let mut run = run_without_client(&["run", "finally"]);
+        run.add_harness_event("driver-exit", 3_000, exit("run", "stopped", 143));
+        let activity = json!({"has_printed": has_printed, "has_heard": has_heard});
+        run.add_harness_event("driver-activity", 3_000, activity);
+        run.add_harness_event("driver-exit", 3_500, exit("finally", "exited", 0));
+        let expected = if has_printed || has_heard { Verdict::Valid } else { Verdict::Vacuous };
+        assert_eq!(check_run(&run).verdict, expected);
     }
 }
 

@@ -9,6 +9,8 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 use clap::Parser;
+use squall_checker::escape::printable;
+use squall_checker::verdict::Verdict;
 
 use super::run::{self, RunArgs};
 use crate::codec;
@@ -19,7 +21,7 @@ use crate::report::formatting::wrap_line;
 use crate::report::rerun::ClusterFileRun;
 use crate::report::stdout;
 use crate::results::RunDirectory;
-use crate::run::client_check::SelfTestStep;
+use crate::run::client_check::{SelfTestOutcome, SelfTestStep};
 use crate::systems::SystemPlan;
 use crate::systems::cluster_file::ClusterFileSettings;
 use crate::systems::recovery_times::StoreRecoveryTimes;
@@ -58,13 +60,6 @@ pub(in crate::cli) fn run_self_test(
     let SelfTestCli { run } = SelfTestCli::try_parse_from(argv)?;
     let planner = run.planner()?;
     let mut plan = planner.plan(1)?;
-    if !plan.system.has_client() {
-        let command = crate::command_line::SquallCommand::new("run").path(&file);
-        return Err(exit::usage(
-            "the self-test examines a client, but this cluster file has only `[driver]`",
-            format!("try the drivers with `{}`", command.option("--faults", "none")),
-        ));
-    }
     let allowance_ms =
         plan.system.settings().recovery_times().map_or(0, StoreRecoveryTimes::timeout_extension_ms);
     let wait_ms = wait_ms.unwrap_or(DEFAULT_RECOVERY_TIMEOUT_MS + allowance_ms);
@@ -80,10 +75,13 @@ pub(in crate::cli) fn run_self_test(
     };
     let text = fs::read_to_string(dir.client_self_test_file())
         .context("cannot read the results of the client self-test")?;
-    let results: Vec<SelfTestStep> =
+    let mut results: Vec<SelfTestStep> =
         codec::from_json(&text).context("cannot read the results of the client self-test")?;
+    if !plan.system.has_client() {
+        results.insert(0, check_drivers(&dir)?);
+    }
     if json {
-        stdout::print(&format!("{text}\n"));
+        stdout::print(&format!("{}\n", codec::to_pretty_json(&results)));
     } else {
         results.iter().for_each(|results| stdout::print(&format!("{results}\n")));
     }
@@ -113,6 +111,23 @@ pub(in crate::cli) fn run_self_test(
         });
     }
     Ok(exit::VALID)
+}
+
+/// Reports how the drivers fared before the self-test killed any node.
+fn check_drivers(dir: &RunDirectory) -> Result<SelfTestStep> {
+    let checked = crate::checking::check_history_file(&dir.history())?.judgement;
+    let result = match checked.most_severe_finding().filter(|it| it.verdict != Verdict::Valid) {
+        None => SelfTestOutcome::Fine,
+        Some(finding) => {
+            let lines = [&finding.message].into_iter().chain(&finding.evidence);
+            let lines = Vec::from_iter(lines.map(|line| printable(line, usize::MAX)));
+            SelfTestOutcome::Wrong(lines.join("\n             "))
+        }
+    };
+    Ok(SelfTestStep {
+        tried: "without faults, the drivers check something, and pass".into(),
+        result,
+    })
 }
 
 /// Prints a reminder if the clients of the plan's cluster file have not passed the self-test.

@@ -6,6 +6,7 @@ pub(super) mod crash_points;
 pub(crate) mod debug_build;
 pub(super) mod known_bugs;
 pub(crate) mod losses;
+pub(super) mod quoted_errors;
 pub(crate) mod refusals;
 pub(crate) mod roles;
 pub(super) mod sandbox_notes;

@@ -33,6 +33,9 @@ pub(in crate::report) fn find_untested(
     let lacks =
         |family: &str| !faults.iter().any(|it| it.bit && families_of(&it.kind).contains(&family));
     let file = history.header.as_ref().and_then(cluster_file_settings);
+    let n_roles = file.as_ref().map_or(1, |it| it.roles().len());
+    let mut exempt = file.as_ref().map(|it| it.cluster.services()).unwrap_or_default();
+    exempt.retain(|it| it.is_auxiliary() && !it.table.once && !it.is_workload);
     let (is_file, promises_level) =
         (file.is_some(), file.is_some_and(|it| it.cluster.promises.isolation().is_some()));
     let succeeded = |is_wanted: &dyn Fn(&Operation) -> bool| {
@@ -44,7 +47,7 @@ pub(in crate::report) fn find_untested(
         ("kills", lacks(NODE_CRASHES)),
         (
             "failover (no `leader` to watch)",
-            is_file && n_nodes > 1 && evidence.leader_changes.is_none(),
+            is_file && n_nodes > n_roles && evidence.leader_changes.is_none(),
         ),
         (PAUSES, lacks(PAUSES)),
         (POWER_FAILURES, lacks(POWER_FAILURES)),
@@ -72,6 +75,7 @@ pub(in crate::report) fn find_untested(
         }
         nodes => Some(format!("faults on {}", nodes.join(" and "))),
     });
+    all.extend(exempt.iter().map(|it| format!("faults on {} (no role)", it.name)));
     let idle =
         evidence.workloads.iter().filter(|it| (1..WRITES_MIN).contains(&it.acknowledged_writes));
     all.extend(idle.map(|it| {

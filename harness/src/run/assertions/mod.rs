@@ -35,6 +35,9 @@ const REPORTS_MAX: usize = 20_000;
 /// Maximum number of recorded failures. The first one has already decided the verdict.
 const FAILURES_MAX: usize = 100;
 
+/// Maximum number of the nodes' assertions that are recorded again under the workload.
+const NODE_CHECKS_MAX: usize = 1_000;
+
 /// Records each distinct outcome of each assertion once.
 pub(crate) struct AssertionLog {
     history: RecorderHandle,
@@ -49,8 +52,30 @@ struct AssertionLogState {
     n_failures: usize,
     has_omitted: bool,
     sources_with_losses: HashSet<String>,
-    /// Whether a driver has evaluated an assertion since [`AssertionLog::expect_new_evaluation`].
-    has_driver_evaluated: bool,
+    /// The `always` assertions that each node has evaluated since the drivers began.
+    node_checks: Option<HashSet<(String, String)>>,
+    ever: AssertionEvidence,
+    /// The evidence since [`AssertionLog::expect_new_evidence`].
+    recent: AssertionEvidence,
+}
+
+/// What the assertions of the drivers and test commands have shown in some period.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct AssertionEvidence {
+    pub(super) has_evaluated: bool,
+    pub(super) has_progress: bool,
+    pub(super) has_checked: bool,
+}
+
+impl AssertionEvidence {
+    /// Returns whether `report` adds anything.
+    fn add(&mut self, report: &AssertionReport) -> bool {
+        let before = *self;
+        self.has_evaluated |= report.is_evaluation_by_driver();
+        self.has_progress |= report.shows_progress();
+        self.has_checked |= report.is_check() && report.is_from_test();
+        *self != before
+    }
 }
 
 impl AssertionLog {
@@ -65,7 +90,13 @@ impl AssertionLog {
 
     fn record(&self, report: AssertionReport) {
         let (mut state, is_failure) = (self.state(), report.is_failure());
-        let is_awaited = report.is_evaluation_by_driver() && !state.has_driver_evaluated;
+        state.ever.add(&report);
+        let is_node_check = report.is_check() && !report.is_from_test();
+        let node_checks = state.node_checks.as_mut().filter(|_| is_node_check);
+        let is_awaited = node_checks.is_some_and(|all| {
+            all.len() < NODE_CHECKS_MAX
+                && all.insert((report.source.clone(), report.message.clone()))
+        }) | state.recent.add(&report);
         let key = (report.message.clone(), report.kind, report.condition);
         if state.recorded.contains(&key) && !is_awaited {
             return;
@@ -81,7 +112,6 @@ impl AssertionLog {
         }
         state.recorded.insert(key);
         state.n_failures += usize::from(is_failure);
-        state.has_driver_evaluated |= is_awaited;
         let message = report.message.clone();
         self.history.record_event(&DriverEvent::Assertion(report));
         if is_failure {
@@ -117,12 +147,28 @@ impl AssertionLog {
         let _ = self.is_setup_complete.subscribe().wait_for(|is_complete| *is_complete).await;
     }
 
-    /// Makes the next evaluation by a driver count as new, even if it repeats an earlier one.
-    pub(super) fn expect_new_evaluation(&self) {
-        self.state().has_driver_evaluated = false;
+    /// Records that the drivers begin. What nodes evaluate from now on is recorded again.
+    pub(super) fn begin_workload(&self) {
+        let mut state = self.state();
+        self.history.record_event(&DriverEvent::DriversBegin {});
+        (state.node_checks, state.ever, state.recent) =
+            (Some(HashSet::new()), Default::default(), Default::default());
     }
 
-    pub(super) fn has_driver_evaluated(&self) -> bool {
-        self.state().has_driver_evaluated
+    /// Makes the next evidence count as new, even if it repeats an earlier report.
+    pub(super) fn expect_new_evidence(&self) {
+        self.state().recent = AssertionEvidence::default();
+    }
+
+    pub(super) fn recent_evidence(&self) -> AssertionEvidence {
+        self.state().recent
+    }
+
+    pub(super) fn all_evidence(&self) -> AssertionEvidence {
+        self.state().ever
+    }
+
+    pub(super) fn has_node_check(&self) -> bool {
+        self.state().node_checks.as_ref().is_some_and(|all| !all.is_empty())
     }
 }

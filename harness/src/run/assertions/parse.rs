@@ -36,7 +36,8 @@ struct SdkLine<'a> {
 struct SdkAssertion<'a> {
     message: String,
     assert_type: String,
-    condition: Option<bool>,
+    #[serde(borrow)]
+    condition: Option<&'a RawValue>,
     hit: Option<bool>,
     must_hit: Option<bool>,
     #[serde(borrow)]
@@ -114,7 +115,11 @@ impl SdkAssertion<'_> {
         let condition = match kind {
             _ if self.hit == Some(false) => None,
             AssertionKind::Reachable | AssertionKind::Unreachable => Some(true),
-            _ => Some(self.condition.ok_or("missing field `condition`")?),
+            _ => {
+                let text = self.condition.ok_or("missing field `condition`")?.get();
+                let advice = "`condition` must be true or false; in Python, use `bool()`";
+                Some(text.parse().map_err(|_| advice)?)
+            }
         };
         let message = shorten(&self.message, TEXT_CHARS_MAX);
         let mut report = AssertionReport::new(source.to_owned(), message, kind, condition);

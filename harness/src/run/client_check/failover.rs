@@ -29,7 +29,7 @@ impl ClientSelfTest<'_> {
         let (mut steps, failover) = self.check_failovers(role).await;
         let needs_takeover = !steps.is_empty();
         let mut restart = self.full_restart.get().copied().filter(|_| role.serves_clients);
-        if !role.name.is_empty() {
+        if !role.name.is_empty() || self.serving.is_empty() {
             let measured = self.measure_restart(role).await;
             restart = restart.max(measured.as_ref().ok().copied());
             let result = measured.err().unwrap_or(SelfTestOutcome::Fine);
@@ -198,7 +198,7 @@ impl ClientSelfTest<'_> {
     }
 
     async fn kill(&self, node: &str) -> Result<(), SelfTestOutcome> {
-        self.cluster.expect_exit(node);
+        self.cluster.prepare_kill(node).await;
         if let Some(pid) = self.cluster.target(node).init_pid {
             signal(pid, Signal::Kill).map_err(|it| SelfTestOutcome::NotExamined(it.to_string()))?;
         }
@@ -239,6 +239,9 @@ impl ClientSelfTest<'_> {
     /// Waits until `key` has been written, and further keys if the store has groups. Tries the nodes
     /// in turn, but only `leader` if that serves all keys. Returns `false` on timeout.
     async fn await_writes(&self, key: &str, leader: Option<&Member>) -> bool {
+        if self.serving.is_empty() {
+            return true;
+        }
         let has_groups = self.cluster.roles().iter().any(|role| role.has_groups);
         let writers = match leader.filter(|it| !has_groups && self.serving.contains(it)) {
             Some(leader) => std::slice::from_ref(leader),

@@ -41,6 +41,8 @@ pub(crate) async fn run_self_test(
     let has_leaders = plan.system.capabilities().contains(&Capability::Leader);
     let mut serving = cluster.members().to_vec();
     serving.retain(|member| cluster.system().serves_clients(member));
+    // Without a client, only readiness and leaders show when the store has recovered.
+    serving.retain(|_| plan.system.has_client());
     let redirects = RedirectSurvey::run(cluster, &serving).await;
     let member = match &redirects.owner {
         Some(owner) => owner.clone(),
@@ -68,6 +70,13 @@ pub(crate) async fn run_self_test(
         recovery_timeout: wait,
         has_redirects: redirects.owner.is_some(),
     };
+    if !plan.system.has_client() {
+        let mut steps = Vec::new();
+        for role in cluster.roles() {
+            steps.extend(bench.check_recovery_of_role(role).await);
+        }
+        return steps;
+    }
     let mut steps = vec![
         self_test_step(
             "reads return the values that were written",

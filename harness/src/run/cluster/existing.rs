@@ -31,6 +31,7 @@ impl NodeCluster {
                 tail: Arc::default(),
                 group: NodeCgroup::create(&RunCgroups::default(), &member.id)?,
                 state: Default::default(),
+                starting: Default::default(),
             };
             slots.insert(member.id.clone(), slot);
         }

@@ -17,6 +17,7 @@ mod sockets;
 mod startup;
 
 use std::collections::BTreeSet;
+use std::io::BufRead;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -62,6 +63,8 @@ pub struct NodeCluster {
     failure: watch::Sender<Option<String>>,
     /// Whether a node has exited although no fault explains it.
     has_crashed: watch::Sender<bool>,
+    /// When the recovery phase began.
+    healed_at: OnceLock<std::time::Instant>,
     /// Total number of node starts so far.
     n_starts: AtomicU64,
     /// The nodes' adjustable clocks, if the run has clock faults.
@@ -90,6 +93,8 @@ struct NodeResources {
     tail: Arc<Mutex<LogTail>>,
     group: NodeCgroup,
     state: Mutex<NodeLifecycleState>,
+    /// Held during a start, so that a service's restart does not race with a fault.
+    starting: tokio::sync::Mutex<()>,
 }
 
 impl NodeCluster {
@@ -126,6 +131,7 @@ impl NodeCluster {
                 tail: Arc::default(),
                 group: NodeCgroup::create(cgroups, &node.id)?,
                 state: Mutex::default(),
+                starting: Default::default(),
             };
             slots.insert(node.id.clone(), slot);
             nodes.push(member);
@@ -164,6 +170,7 @@ impl NodeCluster {
             disks: None,
             failure: watch::Sender::new(None),
             has_crashed: watch::Sender::new(false),
+            healed_at: OnceLock::new(),
             n_starts: AtomicU64::new(0),
             clocks: None,
             history,
@@ -376,6 +383,14 @@ impl NodeCluster {
             .iter()
             .cloned()
             .collect()
+    }
+
+    /// Passes each line of a node's log to `on_line`, without its timestamp.
+    pub(crate) fn read_log(&self, node: &str, mut on_line: impl FnMut(&str)) {
+        let Ok(log) = std::fs::File::open(&self.node_resources(node).log) else { return };
+        for line in std::io::BufReader::new(log).lines().map_while(Result::ok) {
+            on_line(line.trim_start().split_once(' ').unwrap_or_default().1);
+        }
     }
 
     /// Returns a node's name and address.

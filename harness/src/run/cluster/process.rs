@@ -41,9 +41,16 @@ impl NodeCluster {
     /// If the process cannot be started. The message includes the output of the process that sets
     /// up the node's sandbox.
     pub async fn start(self: &Arc<Self>, node: &str) -> Result<()> {
-        if self.is_running(node) {
-            bail!("{node} is already running");
+        let _turn = self.node_resources(node).starting.lock().await;
+        match self.is_running(node) {
+            true if self.with_state(node, |node| node.service.is_restarted) => Ok(()),
+            true => bail!("{node} is already running"),
+            false => self.launch(node, false).await,
         }
+    }
+
+    /// Starts the process of `node`, whose lock `starting` the caller holds.
+    pub(super) async fn launch(self: &Arc<Self>, node: &str, is_by_policy: bool) -> Result<()> {
         if self.has_run(node) {
             self.mark_restarting(node);
         }
@@ -113,6 +120,7 @@ impl NodeCluster {
             let watcher = tasks::spawn(Arc::clone(self).supervise(node.to_owned(), child, pump));
             state.has_run = true;
             state.service.record_start();
+            state.service.is_restarted = is_by_policy;
             state.process =
                 Some(NodeProcess { init_pid, exit_expected, is_being_removed: false, watcher });
         });
@@ -126,9 +134,12 @@ impl NodeCluster {
     }
 
     /// Records that a fault is about to kill the node or may make it exit. The exit is then not
-    /// reported as a crash.
+    /// reported as a crash, and only the fault's heal starts the node again.
     pub fn expect_exit(&self, node: &str) {
-        self.update_process(node, |process| process.exit_expected = true);
+        self.with_state(node, |node| {
+            node.service.is_restart_due = false;
+            node.process.iter_mut().for_each(|process| process.exit_expected = true);
+        });
     }
 
     /// Returns whether a fault is about to kill the node, or may make it exit.
@@ -195,13 +206,14 @@ impl NodeCluster {
         self.stop_log_scan();
         // Removing a process from the node's state keeps its exit from being recorded.
         let take_process = |node: &mut NodeLifecycleState| {
-            node.service.is_in_setup = false;
+            (node.service.is_in_setup, node.service.is_restart_due) = (false, false);
             node.process.take()
         };
-        let stopping: Vec<NodeProcess> = self
-            .nodes_and_services()
-            .filter_map(|node| self.with_state(&node.id, take_process))
-            .collect();
+        let mut stopping: Vec<NodeProcess> = Vec::new();
+        for node in self.nodes_and_services().filter(|it| self.slots.contains_key(&it.id)) {
+            let _turn = self.node_resources(&node.id).starting.lock().await;
+            stopping.extend(self.with_state(&node.id, take_process));
+        }
         for NodeProcess { init_pid, .. } in &stopping {
             // Ignore errors: the node may have just exited.
             let _ =
@@ -230,8 +242,12 @@ impl NodeCluster {
             Some(program) => format!("{} in the program `{program}`", describe_exit(code)),
             None => describe_exit(code),
         };
+        let (policy, has_met_fault) = (self.service(&node), self.history.has_recorded_fault());
         let (ended, service) = self.with_state(&node, |node| {
             (node.exit_status, node.service.exit_code) = (Some(status.clone()), Some(code));
+            if let Some((policy, process)) = policy.zip(node.process.as_ref()) {
+                node.service.record_exit(policy, (process, code), has_met_fault);
+            }
             (node.process.take(), node.service)
         });
         // `stop_all` has removed the process, so this exit is not recorded.
@@ -243,7 +259,7 @@ impl NodeCluster {
         // fault.
         let is_requested = ended.exit_expected || ended.is_being_removed;
         let disk_full = !is_requested && is_disk_full(&self.slots[&node].run_dir);
-        let expected = is_requested || disk_full;
+        let expected = is_requested || disk_full || service.is_restart_due;
         let status = status
             + if disk_full {
                 ", because the disk that holds the run directory is full"

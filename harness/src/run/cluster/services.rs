@@ -1,16 +1,21 @@
-//! Supervises the services of a cluster file: restarts during the set-up, and the exits of auxiliary
-//! services.
+//! Supervises the services of a cluster file: their restarts, and the exits of auxiliary services.
+//!
+//! `restart` applies to every exit during the set-up. Afterwards, it applies only to exits that
+//! Squall did not ask for, and that are no violation.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, bail};
 use serde_json::json;
+use squall_checker::history::mark::HarnessObservation;
 use squall_nemeses::deadline::AdaptiveDeadline;
 use squall_nemeses::process::{Signal, signal};
 use tokio::time::sleep;
 
 use super::NodeCluster;
+use super::node_state::NodeProcess;
+use crate::report::SERVICE_RESTART_EVENT;
 use crate::report::stdout::print_note;
 use crate::systems::Member;
 use crate::systems::cluster_file::ClusterService;
@@ -18,16 +23,15 @@ use crate::systems::cluster_file::service_table::RestartPolicy;
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The `f` of the harness event that records a restart during the set-up.
-const SERVICE_RESTART: &str = "service-restart";
-
 /// The pause before the first restart, which doubles up to [`BACKOFF_MAX`].
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
 
-/// The set-up lasts until each service with `restart` has run for this long. Otherwise one that is
-/// still failing to start would be reported as a crash.
+/// The set-up and the recovery last until each service with `restart` has run for this long.
 const STABLE_AFTER: Duration = Duration::from_secs(3);
+
+/// How often the set-up tries a program that does not exist. Another service may be installing it.
+const MISSING_PROGRAM_STARTS_MAX: u32 = 4;
 
 /// Number of log lines in the message about a service that did not start.
 const QUOTED_LINES: usize = 3;
@@ -40,23 +44,64 @@ pub(crate) struct ServiceState {
     pub(super) exit_code: Option<i32>,
     started_at: Option<Instant>,
     n_starts: u32,
+    pub(super) is_restart_due: bool,
+    /// Whether `restart` started the current process.
+    pub(super) is_restarted: bool,
+    /// When the latest process that failed by itself after the set-up had started, and how long it ran.
+    last_failure: Option<(Instant, Duration)>,
+    /// Whether the service has been reported as not recovering.
+    has_given_up: bool,
 }
 
 impl ServiceState {
     pub(super) fn record_start(&mut self) {
         (self.exit_code, self.started_at) = (None, Some(Instant::now()));
+        self.is_restart_due = false;
         self.n_starts += 1;
     }
 
-    /// Returns whether `service` has exited and is about to be started again.
-    fn will_restart(self, service: &ClusterService) -> bool {
-        let applies = |code| match service.table.restart {
+    /// Records that the `process` of `service` exited with `code`, and decides on a restart.
+    pub(super) fn record_exit(
+        &mut self,
+        service: &ClusterService,
+        (process, code): (&NodeProcess, i32),
+        has_met_fault: bool,
+    ) {
+        let applies = match service.table.restart {
             Some(RestartPolicy::Always) => code != 0 || !service.table.once,
             Some(RestartPolicy::OnFailure) => code != 0,
             Some(RestartPolicy::No) | None => false,
         };
-        self.is_in_setup && self.exit_code.is_some_and(applies)
+        let is_allowed = if self.is_in_setup {
+            !matches!(code, 126 | 127) || self.n_starts < MISSING_PROGRAM_STARTS_MAX
+        } else {
+            let is_requested = process.exit_expected || process.is_being_removed;
+            let is_exempt = is_requested || service.table.store || service.is_workload;
+            !is_exempt && !is_fatal_signal(code) && (code == 0 || has_met_fault)
+        };
+        self.is_restart_due = applies && is_allowed;
+        if self.is_restart_due && !self.is_in_setup && code != 0 {
+            self.last_failure = self.started_at.map(|at| (at, at.elapsed()));
+        }
     }
+
+    /// Returns whether the service is still failing, or may be about to fail again. `healed_at` is
+    /// the time from which no fault explains a failure.
+    fn is_unstable(self, healed_at: Instant) -> bool {
+        let failure = self.last_failure.filter(|(started_at, _)| *started_at >= healed_at);
+        let needed = failure.map_or(STABLE_AFTER, |(_, ran_for)| STABLE_AFTER.max(2 * ran_for));
+        match self.exit_code {
+            Some(code) => self.is_restart_due && code != 0,
+            None if self.is_restarted && self.last_failure.is_none() => false,
+            None => self.started_at.is_some_and(|at| at.elapsed() < needed),
+        }
+    }
+}
+
+/// Returns whether an exit code stands for a signal other than a request to shut down.
+fn is_fatal_signal(code: i32) -> bool {
+    let requests = [libc::SIGHUP, libc::SIGINT, libc::SIGTERM];
+    (1..=libc::SIGSYS).contains(&(code - 128)) && !requests.contains(&(code - 128))
 }
 
 impl NodeCluster {
@@ -94,19 +139,31 @@ impl NodeCluster {
 
     /// Returns whether a node or service is not running, and is not about to be restarted.
     pub(super) fn has_ended(&self, id: &str) -> bool {
-        let (state, has_process) = self.with_state(id, |it| (it.service, it.process.is_some()));
-        let will_restart = self.service(id).is_some_and(|service| state.will_restart(service));
-        !has_process && !will_restart && !self.is_running(id)
+        self.with_state(id, |it| it.process.is_none() && !it.service.is_restart_due)
+            && !self.is_running(id)
     }
 
     /// Handles the exit of `id`, and returns true, unless it may be a crash.
     pub(super) fn handle_service_exit(&self, id: &str, state: ServiceState) -> bool {
         let Some(service) = self.service(id) else { return false };
         let is_finished = service.is_auxiliary() && state.exit_code == Some(0);
-        if state.will_restart(service) || is_finished {
+        if (state.is_restart_due && state.is_in_setup) || is_finished {
             return true;
         }
-        if service.is_auxiliary() && state.is_in_setup {
+        if service.is_optional() && (state.is_in_setup || service.table.once) {
+            return true;
+        }
+        // Without a port, a node counts as ready although it may be about to fail, or be a job.
+        let has_no_port = self.system.port_of(self.member(id)).is_none_or(|port| port == 0);
+        let is_unproven = has_no_port && !service.table.store && !self.history.has_recorded_fault();
+        if is_unproven && state.exit_code == Some(0) && !state.is_restart_due {
+            let advice =
+                format!("if it is a job, add `once = true` to `[service.{}]`", service.name);
+            let message = format!("the service `{}` exited with 0; {advice}", service.name);
+            self.failure.send_replace(Some(message));
+            return true;
+        }
+        if state.is_in_setup && (service.is_auxiliary() || is_unproven) {
             self.failure.send_replace(Some(self.describe_failed_start(service, "failed")));
             return true;
         }
@@ -138,32 +195,70 @@ impl NodeCluster {
         parts.join("; ")
     }
 
-    /// Starts `service` again whenever its `restart` field says so, until the set-up is complete.
-    pub(super) async fn restart_during_setup(self: Arc<Self>, service: ClusterService) {
+    /// Starts `service` again whenever a restart is due.
+    pub(super) async fn honour_restart_policy(self: Arc<Self>, service: ClusterService) {
         let (id, mut backoff) = (&service.id, BACKOFF_MIN);
         let state = || self.with_state(id, |node| node.service);
-        while state().is_in_setup {
-            if !state().will_restart(&service) {
+        while service.may_restart() {
+            let ServiceState { is_restart_due, is_in_setup, started_at, .. } = state();
+            if !is_restart_due {
+                let is_stable = started_at.is_some_and(|at| at.elapsed() > STABLE_AFTER);
+                backoff = if is_stable { BACKOFF_MIN } else { backoff };
                 sleep(POLL_INTERVAL).await;
                 continue;
             }
             let why = self.exit_description(id);
-            if backoff == BACKOFF_MIN {
+            let said =
+                self.log_tail(id).into_iter().rfind(|it| it.starts_with(char::is_alphanumeric));
+            if is_in_setup && backoff == BACKOFF_MIN {
                 print_note(&format!("restarting `{}` during the set-up: {why}", service.name));
             }
             sleep(backoff).await;
             backoff = (2 * backoff).min(BACKOFF_MAX);
-            if state().is_in_setup {
-                self.history
-                    .record_info(SERVICE_RESTART.into(), json!({ "service": id, "why": why }));
-                if let Err(error) = self.start(id).await {
+            let _turn = self.node_resources(id).starting.lock().await;
+            if state().is_restart_due {
+                let name = (!is_in_setup).then_some(&service.name);
+                let event = json!({ "service": id, "why": why, "name": name, "said": said });
+                self.history.record_info(SERVICE_RESTART_EVENT.into(), event);
+                if let Err(error) = self.launch(id, true).await {
                     return drop(self.failure.send_replace(Some(format!("{error:#}"))));
                 }
             }
         }
     }
 
-    /// Ends the set-up: from now on, no service is restarted, and an unexpected exit is a crash.
+    /// Like [`NodeCluster::expect_exit`], but first waits for a restart that is in progress.
+    pub(crate) async fn prepare_kill(&self, node: &str) {
+        let _turn = self.node_resources(node).starting.lock().await;
+        self.expect_exit(node);
+    }
+
+    /// Waits until the services with `restart` keep running, and records those that do not within
+    /// `timeout`. Call it after the last heal.
+    pub(crate) async fn wait_until_services_stay_up(&self, timeout: Duration) {
+        let (began, limit) = (Instant::now(), AdaptiveDeadline::for_process_tree(timeout));
+        let healed_at = *self.healed_at.get_or_init(|| began);
+        for ClusterService { id, .. } in self.services().iter().filter(|it| it.may_restart()) {
+            let state = || self.with_state(id, |node| node.service);
+            while state().is_unstable(healed_at) && !state().has_given_up {
+                // Only a failure after the limit proves that the service has not recovered.
+                if limit.is_over() && state().is_restart_due {
+                    self.with_state(id, |node| node.service.has_given_up = true);
+                    self.history.record_finding(HarnessObservation::Ready {
+                        node: id.clone(),
+                        at: "recovery".into(),
+                        ok: false,
+                        after_ms: u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX),
+                        log_tail: self.log_tail(id),
+                        reason: Some(self.exit_description(id) + " after every restart"),
+                    });
+                }
+                sleep(POLL_INTERVAL).await;
+            }
+        }
+    }
+
+    /// Ends the set-up: from now on, an unexpected exit can be a crash.
     ///
     /// # Errors
     /// If a service keeps exiting for its timeout, which defaults to `timeout`.
@@ -171,14 +266,13 @@ impl NodeCluster {
         for service in self.services() {
             let (id, timeout) = (&service.id, service.start_timeout(timeout));
             let limit = AdaptiveDeadline::for_process_tree(timeout);
-            let may_restart = service.table.restart.is_some_and(|it| it != RestartPolicy::No);
             let try_finish = |state: &mut ServiceState| {
                 let is_stable = match state.exit_code {
                     None => state.started_at.is_some_and(|at| at.elapsed() >= STABLE_AFTER),
                     Some(0) if service.is_auxiliary() => true,
-                    Some(_) => !state.will_restart(service),
+                    Some(_) => !state.is_restart_due,
                 };
-                state.is_in_setup = may_restart && !is_stable;
+                state.is_in_setup = service.may_restart() && !is_stable;
                 (!state.is_in_setup).then_some(state.n_starts)
             };
             let n_starts = loop {
@@ -202,6 +296,7 @@ impl NodeCluster {
 
     /// Ends an auxiliary service: by SIGTERM, and after `grace` by SIGKILL.
     pub(crate) async fn stop_service(&self, id: &str, grace: Duration) {
+        self.with_state(id, |node| node.service.is_restart_due = false);
         for request in [Signal::Terminate, Signal::Kill] {
             let Some(init_pid) = self.target(id).init_pid else { return };
             let _ = signal(init_pid, request);

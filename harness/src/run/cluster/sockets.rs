@@ -9,7 +9,33 @@ use super::NodeCluster;
 /// The `TCP_LISTEN` state as `/proc/net/tcp` prints it (include/net/tcp_states.h).
 const TCP_LISTEN: &str = "0A";
 
+/// The flag of a listening socket in `/proc/net/unix` (`__SO_ACCEPTCON`).
+const UNIX_LISTEN: &str = "00010000";
+
+/// From where a service can be reached.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum ListeningScope {
+    /// It does not seem to be a server.
+    Nowhere,
+    /// It has only Unix or loopback sockets, or has not opened its `port`.
+    Private,
+    Network,
+}
+
 impl NodeCluster {
+    pub(super) fn listening_scope(&self, node: &str) -> ListeningScope {
+        let Some(pid) = self.target(node).init_pid else { return ListeningScope::Nowhere };
+        let port = self.system.port_of(self.member(node)).filter(|port| *port != 0);
+        let tcp = Vec::from_iter(socket_tables(pid).flat_map(|it| parse_listen_addresses(&it)));
+        if tcp.iter().any(|at| !at.ip().is_loopback() && port.is_none_or(|it| it == at.port())) {
+            return ListeningScope::Network;
+        }
+        let unix = std::fs::read_to_string(format!("/proc/{pid}/net/unix")).unwrap_or_default();
+        let has_unix = unix.lines().any(|it| it.split_whitespace().nth(3) == Some(UNIX_LISTEN));
+        let is_server = port.is_some() || has_unix || !tcp.is_empty();
+        if is_server { ListeningScope::Private } else { ListeningScope::Nowhere }
+    }
+
     /// Explains why a listening node is unreachable, or returns `None` if its address is not the
     /// cause.
     pub(super) fn find_listen_mismatch(&self, node: &str) -> Option<String> {

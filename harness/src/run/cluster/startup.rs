@@ -13,6 +13,7 @@ use super::NodeCluster;
 use super::programs::ProgramOnNode;
 use super::ready::SLOW_START_NOTICE;
 use super::services::POLL_INTERVAL;
+use super::sockets::ListeningScope;
 use crate::report::stdout::print_note;
 use crate::systems::NodeStatus;
 use crate::systems::cluster_file::ClusterService;
@@ -84,7 +85,7 @@ impl NodeCluster {
         timeout: Duration,
     ) -> Result<()> {
         let (ClusterService { name, id, table, .. }, member) = (service, self.member(&service.id));
-        tasks::spawn(Arc::clone(self).restart_during_setup(service.clone()));
+        tasks::spawn(Arc::clone(self).honour_restart_policy(service.clone()));
         if let Err(why) = self.system.run_post_start(member, timeout).await {
             // The command also fails if the service's own process has just failed.
             let _ = self.wait_for_exit(id, Duration::from_millis(300)).await;
@@ -93,11 +94,28 @@ impl NodeCluster {
         reach(StartStage::Started);
         let limit = AdaptiveDeadline::for_process_tree(timeout);
         let mut notice_at = Some(Instant::now() + SLOW_START_NOTICE);
+        let awaits_health =
+            |it: &ClusterService| it.table.depends_on.get(name) == Some(&StartCondition::Healthy);
+        // A service may never open a port, or only once its dependants are running.
+        let port_limit = (table.store || self.services().iter().any(awaits_health))
+            .then(|| AdaptiveDeadline::for_process_tree(timeout / 2));
         while !self.has_ended(id) {
+            let before = self.listening_scope(id);
+            let is_private = || {
+                port_limit.as_ref().is_some_and(|it| !it.is_over())
+                    && before != ListeningScope::Network
+                    && before.max(self.listening_scope(id)) != ListeningScope::Nowhere
+            };
             let why = match table.once {
                 true => "it is still running; if it never ends, remove its `once`".into(),
                 false => match self.system.check_health(member).await {
                     Some(Err(why)) => why,
+                    // Many entry points first run a temporary server for their own use.
+                    Some(Ok(())) if is_private() => {
+                        tokio::time::sleep(10 * POLL_INTERVAL).await;
+                        "its health check passes, but other services cannot connect to it yet"
+                            .into()
+                    }
                     Some(Ok(())) => {
                         reach(StartStage::Healthy);
                         return Ok(());
@@ -149,7 +167,10 @@ impl NodeCluster {
             let service = self.service(node);
             let timeout = service.map_or(timeout, |service| service.start_timeout(timeout));
             if let Some(service) = service {
-                self.wait_for_service(service, reach, timeout).await?;
+                match self.wait_for_service(service, reach, timeout).await {
+                    Err(why) if service.is_optional() => print_note(&format!("note: {why}")),
+                    result => result?,
+                }
             }
             if self.is_auxiliary(node) {
                 return Ok(NodeStatus::default());

@@ -36,6 +36,8 @@ pub(super) struct DriverProgress {
     pub(super) longest_success: Option<Duration>,
     /// Whether an execution has exited with 0 in this phase.
     pub(super) has_finished: bool,
+    /// Whether an `anytime_` command has passed in this phase.
+    pub(super) has_passed_check: bool,
     pub(super) has_failed: bool,
 }
 
@@ -63,12 +65,15 @@ impl DriverCopies {
                 it.longest_success = it.longest_success.max(Some(began.elapsed()));
             });
         }
+        if exit.is_success() && exit.command == DriverCommand::Anytime {
+            self.progress.send_modify(|it| it.has_passed_check = true);
+        }
         if exit.is_success() || exit.ending == DriverEnding::Stopped {
             return true;
         }
         self.progress.send_modify(|it| it.has_failed = true);
         match exit.ending {
-            DriverEnding::NotStarted => {
+            DriverEnding::NotStarted | DriverEnding::FailedEarly => {
                 self.stop_signal.stop(RunStopReason::HarnessError("a driver cannot start".into()));
             }
             DriverEnding::Exited => {

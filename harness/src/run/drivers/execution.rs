@@ -1,9 +1,10 @@
 //! Gives a command of `[driver]` its files and variables, and records its outcome.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -15,6 +16,8 @@ use tokio::time::Instant;
 
 use super::output::DriverOutput;
 use super::process::execute_driver;
+use super::responses::ResponseWatch;
+use super::stack_traces::StackTraceScanner;
 use super::test_runner::TestExecution;
 use crate::results::RunDirectory;
 use crate::run::assertions::{AssertionChannel, AssertionFileKind, AssertionLog};
@@ -31,6 +34,9 @@ pub(super) const NOT_EXECUTABLE_CODES: [i32; 2] = [126, 127];
 /// A message about a missing module counts as a failure to start only this soon after the start.
 const LOADING_TIME_MAX: Duration = Duration::from_secs(10);
 
+/// Maximum number of stack traces in a history.
+const STACK_TRACES_MAX: usize = 20;
+
 /// The settings and handles that all commands of one run share.
 pub(super) struct DriverContext {
     pub(super) table: DriverTable,
@@ -42,6 +48,12 @@ pub(super) struct DriverContext {
     pub(super) is_sandboxed: bool,
     pub(super) assertions: Arc<AssertionLog>,
     pub(super) history: RecorderHandle,
+    /// Set when the copies of `run` start, unless the cluster was already running.
+    pub(super) responses: OnceLock<ResponseWatch>,
+    /// Whether a copy of `run` has printed anything.
+    pub(super) has_printed: AtomicBool,
+    /// The types of errors whose stack traces have been recorded.
+    pub(super) traced_errors: Mutex<BTreeSet<String>>,
 }
 
 /// A command, or one copy of `run`, which may be executed repeatedly.
@@ -67,6 +79,24 @@ impl DriverContext {
         match self.is_sandboxed {
             true => Path::new(sdk::SOURCES_DIR).into(),
             false => self.dir.driver_logs().join("assertions"),
+        }
+    }
+
+    /// Returns whether the store cannot have caused a failure so far.
+    fn is_store_untouched(&self) -> bool {
+        !self.history.has_recorded_fault()
+            && !self.assertions.all_evidence().has_evaluated
+            && self.responses.get().is_some_and(|responses| !responses.has_any())
+    }
+
+    /// Records the stack traces of `source` whose type of error is new.
+    pub(super) fn record_stack_traces(&self, source: &str, found: StackTraceScanner) {
+        let mut known = self.traced_errors.lock().expect("no holder of this lock panics");
+        for (kind, error) in found.errors {
+            if known.len() < STACK_TRACES_MAX && known.insert(kind) {
+                let source = source.to_owned();
+                self.history.record_event(&DriverEvent::StackTrace { source, error });
+            }
         }
     }
 }
@@ -161,7 +191,16 @@ impl DriverSlot {
         let is_own_exit = ending == DriverEnding::Exited;
         let is_quiet =
             ending == DriverEnding::Stopped || (is_own_exit && code == 0 && !is_unloadable);
-        let ending = if is_own_exit && is_unloadable { DriverEnding::NotStarted } else { ending };
+        if *command == DriverCommand::Run && !output.tail().is_empty() {
+            context.has_printed.store(true, Ordering::Relaxed);
+        }
+        if is_quiet {
+            context.record_stack_traces(source, output.take_stack_traces());
+        } else if is_own_exit && is_unloadable {
+            ending = DriverEnding::NotStarted;
+        } else if is_own_exit && *command == DriverCommand::Run && context.is_store_untouched() {
+            ending = DriverEnding::FailedEarly;
+        }
         let mut exit = DriverExit::new(*command, source.clone(), seed, ending, code);
         exit.said = said;
         (exit.service, exit.test) = test.map(|it| (it.service_name().to_owned(), it.path)).unzip();

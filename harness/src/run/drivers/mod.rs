@@ -2,16 +2,20 @@
 //! (docs/drivers.md). It works the same whether or not Squall started the cluster.
 
 mod copies;
+mod evidence;
 mod execution;
 mod history_copy;
 mod output;
 mod process;
+mod responses;
+mod stack_traces;
 mod test_runner;
 mod test_selection;
 mod workload_service;
 
 use std::fs;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -27,14 +31,10 @@ use self::workload_service::supervise_workload;
 use super::client_pool::ClientPool;
 use super::cluster::NodeCluster;
 use super::lifeline::RunStopReason;
-use super::min_evidence::wait_while;
 use crate::results::RunDirectory;
 use crate::systems::test_commands::{TestCommandKind, TestTemplateFile};
 use crate::systems::{Member, System, SystemPlan};
 use crate::tasks;
-
-/// How long a driver may be silent at the end of an upgrade's stage before it is started again.
-const RENEWAL_DELAY: Duration = Duration::from_secs(2);
 
 /// The drivers of a run. Without `[driver]`, all its methods return at once.
 pub(super) struct RunDrivers<'a> {
@@ -44,6 +44,8 @@ pub(super) struct RunDrivers<'a> {
     cluster: Option<Arc<NodeCluster>>,
     copies: DriverCopies,
     tasks: tokio::sync::Mutex<JoinSet<()>>,
+    /// Whether a node has responded while only the drivers were sending requests.
+    has_heard: AtomicBool,
 }
 
 impl<'a> RunDrivers<'a> {
@@ -53,10 +55,10 @@ impl<'a> RunDrivers<'a> {
         (system, members): (&dyn System, &[Member]),
         dir: &RunDirectory,
     ) -> Result<RunDrivers<'a>> {
-        let (progress, tests, context, cluster, tasks) = Default::default();
+        let (progress, tests, context, cluster, tasks, has_heard) = Default::default();
         let (stop_signal, assertions) = (pool.switch.clone(), Arc::clone(&pool.assertions));
         let copies = DriverCopies { progress, tests, stop_signal, assertions };
-        let mut drivers = RunDrivers { pool, context, cluster, copies, tasks };
+        let mut drivers = RunDrivers { pool, context, cluster, copies, tasks, has_heard };
         let SystemPlan::ClusterFile(file) = &pool.plan.system else { return Ok(drivers) };
         let Some(table) = file.cluster.driver() else { return Ok(drivers) };
         let context = Arc::new(DriverContext {
@@ -68,6 +70,9 @@ impl<'a> RunDrivers<'a> {
             is_sandboxed: !file.cluster.describes_existing_cluster(),
             assertions: Arc::clone(&pool.assertions),
             history: pool.history.clone(),
+            responses: Default::default(),
+            has_printed: Default::default(),
+            traced_errors: Default::default(),
         });
         if !context.is_sandboxed {
             context.assertions.record_loss_to_stub();
@@ -127,6 +132,8 @@ impl<'a> RunDrivers<'a> {
     /// Starts the commands that run during the faults.
     pub(super) fn start(mut self) -> Result<RunDrivers<'a>> {
         let Some(context) = &self.context else { return Ok(self) };
+        self.pool.assertions.begin_workload();
+        self.watch_responses(context);
         let (tasks, selection) =
             (self.tasks.get_mut(), self.copies.tests.as_ref().map(|it| &it.selection));
         let n_copies = match selection {
@@ -170,69 +177,6 @@ impl<'a> RunDrivers<'a> {
         Ok(self)
     }
 
-    /// Returns whether the verdict depends on a sign of life from `run`, and there is none in this
-    /// phase.
-    fn lacks_evidence(&self) -> bool {
-        let progress = self.copies.progress.borrow();
-        let has_sign_of_life = progress.has_finished
-            || progress.has_failed
-            || self.pool.assertions.has_driver_evaluated();
-        let has_singleton = self.tests().is_some_and(|tests| tests.selection.has_singleton());
-        let has_copies = self.context.as_ref().is_some_and(|it| it.table.has_workload());
-        // A singleton driver may report only at its end, for which `stop` waits.
-        has_copies && !has_singleton && !self.pool.plan.system.has_client() && !has_sign_of_life
-    }
-
-    /// Waits a limited time until a driver is at work, so that the faults do not hit its set-up.
-    pub(super) async fn wait_for_warm_up(&self) {
-        if self.pool.plan.has_faults() {
-            let limit = Duration::from_millis(self.pool.plan.timing.extra_warm_up_max_ms() / 2);
-            wait_while(Instant::now() + limit, || self.lacks_evidence()).await;
-        }
-    }
-
-    /// Call it when all faults are healed. The returned future completes when a driver has reported
-    /// or finished since then, or at the recovery bound.
-    pub(super) fn start_recovery(&self) -> impl Future<Output = ()> {
-        let has_evaluated = self.pool.assertions.has_driver_evaluated();
-        if self.pool.plan.has_faults() {
-            self.pool.assertions.expect_new_evaluation();
-            self.copies.progress.send_modify(|progress| progress.has_finished = false);
-        }
-        async move {
-            let finally =
-                self.context.as_ref().and_then(|it| it.table.line(DriverCommand::Finally));
-            let has_final_check =
-                finally.is_some() || self.tests().is_some_and(|it| it.selection.last.is_some());
-            if !has_final_check && has_evaluated && self.lacks_evidence() {
-                self.renew_endless_driver();
-            }
-            let deadline = Instant::now() + self.recovery_bound();
-            wait_while(deadline, || !has_final_check && self.lacks_evidence()).await;
-        }
-    }
-
-    /// Returns whether a driver evaluates an assertion within the recovery bound.
-    pub(super) async fn wait_for_evaluation(&self) -> bool {
-        let assertions = &self.pool.assertions;
-        let (has_evaluated, began) = (assertions.has_driver_evaluated(), Instant::now());
-        assertions.expect_new_evaluation();
-        wait_while(began + RENEWAL_DELAY, || !assertions.has_driver_evaluated()).await;
-        if has_evaluated && !assertions.has_driver_evaluated() {
-            self.renew_endless_driver();
-        }
-        wait_while(began + self.recovery_bound(), || !assertions.has_driver_evaluated()).await;
-        assertions.has_driver_evaluated()
-    }
-
-    /// An SDK is silent after its first pass, so only a fresh process can report. Do not call this
-    /// for a driver that has never reported, as it may be saving its checks for its end.
-    fn renew_endless_driver(&self) {
-        self.copies
-            .progress
-            .send_modify(|it| it.n_renewals += u32::from(it.longest_success.is_none()));
-    }
-
     fn recovery_bound(&self) -> Duration {
         Duration::from_millis(self.pool.plan.timing.recovery_bound_ms)
     }
@@ -257,6 +201,7 @@ impl<'a> RunDrivers<'a> {
     /// Ends all drivers. If they are known to finish by themselves, they get time for that.
     pub(super) async fn stop(&self) {
         let mut copies = self.tasks.lock().await;
+        self.listen_again().await;
         self.order(DriverOrder::Finish);
         if let Some(patience) = self.patience() {
             let ended = timeout(patience, async { while copies.join_next().await.is_some() {} });
@@ -264,6 +209,7 @@ impl<'a> RunDrivers<'a> {
         }
         self.order(DriverOrder::Stop);
         while copies.join_next().await.is_some() {}
+        self.record_activity();
     }
 
     /// Runs the last test command, `finally`, and then `check`.

@@ -11,6 +11,7 @@ use regex::Regex;
 use squall_checker::verdict::Verdict;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
 
+use super::stack_traces::StackTraceScanner;
 use crate::run::record::RunClock;
 use crate::secrets::{excerpt, hide_in_file};
 
@@ -50,6 +51,7 @@ struct KeptOutput {
     log: File,
     log_bytes: u64,
     tail: VecDeque<String>,
+    stack_traces: StackTraceScanner,
     /// The most severe verdict on standard output, and the lines from there on.
     verdict: Option<(Verdict, Vec<String>)>,
 }
@@ -59,7 +61,8 @@ impl DriverOutput {
     pub(super) fn new(path: &Path, clock: &RunClock) -> std::io::Result<DriverOutput> {
         let log = File::options().create(true).append(true).open(path)?;
         let log_bytes = log.metadata()?.len();
-        let state = KeptOutput { log, log_bytes, tail: VecDeque::new(), verdict: None };
+        let (tail, stack_traces, verdict) = Default::default();
+        let state = KeptOutput { log, log_bytes, tail, stack_traces, verdict };
         Ok(DriverOutput { clock: clock.clone(), state: Mutex::new(state) })
     }
 
@@ -111,6 +114,7 @@ impl DriverOutput {
         if let Some((_, lines)) = state.verdict.as_mut().filter(|it| it.1.len() < VERDICT_LINES) {
             lines.extend(is_stdout.then(|| line.clone()));
         }
+        state.stack_traces.read_line(&line);
         if state.tail.len() == TAIL_LINES {
             state.tail.pop_front();
         }
@@ -119,6 +123,10 @@ impl DriverOutput {
 
     pub(super) fn tail(&self) -> Vec<String> {
         self.state().tail.iter().cloned().collect()
+    }
+
+    pub(super) fn take_stack_traces(&self) -> StackTraceScanner {
+        std::mem::take(&mut self.state().stack_traces)
     }
 
     pub(super) fn verdict(&self) -> Option<(Verdict, Vec<String>)> {

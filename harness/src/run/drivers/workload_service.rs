@@ -10,6 +10,7 @@ use squall_checker::history::driver_events::{
 
 use super::execution::{DriverContext, NOT_EXECUTABLE_CODES};
 use super::process::STOP_GRACE;
+use super::stack_traces::StackTraceScanner;
 use crate::run::cluster::NodeCluster;
 use crate::systems::cluster_file::ClusterService;
 
@@ -39,6 +40,11 @@ pub(super) async fn supervise_workload(
         _ => DriverEnding::Exited,
     };
     let source = format!("{DRIVER_SOURCE_PREFIX}{name}");
+    if is_stopped || code == 0 {
+        let mut found = StackTraceScanner::default();
+        cluster.read_log(&id, |line| found.read_line(line));
+        context.record_stack_traces(&source, found);
+    }
     let mut exit = DriverExit::new(DriverCommand::Run, source, 0, ending, code);
     exit.output = if is_stopped || code == 0 { Vec::new() } else { cluster.log_tail(&id) };
     exit.service = Some(name);

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::thread::Thread;
 
 use serde_json::Value;
-use squall_checker::history::mark::{FaultStageEvent, HarnessObservation};
+use squall_checker::history::mark::{FaultStageEvent, HarnessObservation, InjectionStage};
 use squall_workloads::{ClientOutcome, ObservedValue, StoreRequest};
 use tokio::sync::{Semaphore, oneshot};
 
@@ -94,6 +94,7 @@ pub struct RecorderHandle {
     writer: Thread,
     clock: RunClock,
     written_keys: Arc<OnceLock<Mutex<BTreeSet<Arc<str>>>>>,
+    first_fault: Arc<OnceLock<()>>,
 }
 
 impl RecorderHandle {
@@ -103,7 +104,13 @@ impl RecorderHandle {
         writer: Thread,
         clock: RunClock,
     ) -> RecorderHandle {
-        RecorderHandle { queue, capacity, writer, clock, written_keys: Arc::default() }
+        let (written_keys, first_fault) = Default::default();
+        RecorderHandle { queue, capacity, writer, clock, written_keys, first_fault }
+    }
+
+    /// Returns whether the first fault has begun.
+    pub(crate) fn has_recorded_fault(&self) -> bool {
+        self.first_fault.get().is_some()
     }
 
     /// Makes [`RecorderHandle::written_keys`] cover all further operations.
@@ -163,6 +170,9 @@ impl RecorderHandle {
     /// Records that a fault of `kind` entered a stage, and returns the timestamp. Never blocks.
     pub fn record_fault(&self, kind: &str, stage: FaultStageEvent) -> u64 {
         let time_ns = self.clock.now_ns();
+        if stage.stage != InjectionStage::Skipped {
+            self.first_fault.get_or_init(|| ());
+        }
         self.push(RecorderEntry::Fault { time_ns, kind: kind.to_owned(), stage: Box::new(stage) });
         time_ns
     }

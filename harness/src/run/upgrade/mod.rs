@@ -223,8 +223,8 @@ impl UpgradeRunner<'_> {
             let n_unread = pool.final_read_progress.given_up.load(Ordering::Relaxed);
             (n_unread > 0).then(|| format!("{n_unread} of its reads got no result"))
         } else {
-            let has_evaluated = self.unless_crashed(self.drivers.wait_for_evaluation()).await?;
-            (!has_evaluated).then(|| "no driver evaluated an assertion in it".into())
+            let has_checked = self.unless_crashed(self.drivers.wait_for_check()).await?;
+            (!has_checked).then(|| "no driver evaluated an `always` assertion in it".into())
         };
         let stopped = cluster.member_names().into_iter().find(|node| !cluster.is_running(node));
         let failure = stopped.map(|node| format!("{node} is not running")).or(failure);

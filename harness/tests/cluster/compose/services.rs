@@ -53,7 +53,7 @@ fn a_set_up_that_fails_is_a_harness_error_that_names_the_service() {
 
 #[test]
 #[ignore = "nightly: needs BusyBox"]
-fn an_exit_is_a_restart_during_the_set_up_and_a_crash_after_it() {
+fn an_exit_is_a_restart_during_the_set_up_and_a_crash_before_the_first_fault() {
     let Some(squall) = setup_or_skip() else { return };
     let script = "test -e /again || { touch /again; exit 1; }; \
                   until wget -qO- n1/etc/passwd && test -e $FILES/results/latest/shared; do sleep 0.1; done; exit 7";
@@ -61,6 +61,26 @@ fn an_exit_is_a_restart_during_the_set_up_and_a_crash_after_it() {
     let said = run_with(&squall, 1, &fields, "--faults=none --time=3s");
     assert!(said.contains("restarting `flaky` during the set-up"), "{said}");
     assert!(said.contains("service-flaky") && said.contains("exit status 7"), "{said}");
+}
+
+#[test]
+#[ignore = "needs BusyBox"]
+fn a_dependant_waits_for_the_real_server_and_finds_all_replicas_by_dns() {
+    let Some(squall) = setup_or_skip() else { return };
+    let fields = r#"aliases = ['replicas']
+[service.slow]
+run = 'httpd -f -p 127.0.0.1:80 & sleep 1; kill $!; wait; exec httpd -f'
+health = 'wget -qO- 127.0.0.1/etc/passwd'
+[service.warm-up]
+once = true
+optional = true
+run = 'false'
+[service.job]
+once = true
+depends_on = { slow = 'healthy', warm-up = 'completed' }
+run = """wget -qO- slow/etc/passwd && ping -c1 replicas &&
+  test $(nslookup -type=a replicas 127.0.0.11 | grep -c 'Address.* 10.77') = 2""""#;
+    assert!(run_with(&squall, 0, fields, QUIET).contains("`warm-up` failed"));
 }
 
 #[test]

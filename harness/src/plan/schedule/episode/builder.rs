@@ -122,6 +122,10 @@ impl<'a> EpisodeBuilder<'a> {
         self.plan.system.settings().is_existing_cluster()
     }
 
+    pub(super) fn has_drivers(&self) -> bool {
+        self.plan.system.driver().is_some_and(|driver| driver.has_workload())
+    }
+
     pub(super) fn n_injections(&self) -> usize {
         self.schedule.len()
     }

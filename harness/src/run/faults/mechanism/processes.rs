@@ -155,10 +155,10 @@ pub(in crate::run::faults) async fn kill_node(
     node: &str,
     finish_disk_io: bool,
 ) -> Result<Option<ProbeEvidence>> {
+    cluster.prepare_kill(node).await;
     let Some(init_pid) = cluster.target(node).init_pid else {
         return Ok(None);
     };
-    cluster.expect_exit(node);
     let disk = cluster.disk(node).cloned();
     // A process blocked on a FUSE request dies only once the request is answered (fuse(4)), but
     // before it sees the reply.

@@ -21,6 +21,12 @@ pub(crate) struct ServiceTable {
     /// Whether the service runs once and finishes. The set-up waits until it has exited with 0.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) once: bool,
+    /// For a service without a role: whether the run goes on if it fails during the set-up.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) optional: bool,
+    /// Whether the service is a store, whose unexpected exit is a violation whatever `restart` says.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) store: bool,
     /// The container image. Defaults to that of the role.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) image: Option<String>,
@@ -79,7 +85,7 @@ pub(crate) struct ServiceTable {
     /// Commands that run inside the service after its first start.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) post_start: Vec<PostStartHook>,
-    /// When to start the service again if it exits before the set-up is complete.
+    /// When to start the service again after it has exited by itself.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) restart: Option<RestartPolicy>,
     /// Features that the service needs, but Squall lacks. Squall refuses to run such a service.
@@ -120,7 +126,7 @@ pub(crate) enum StartCondition {
     Completed,
 }
 
-/// When a service is started again during the set-up.
+/// When a service is started again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum RestartPolicy {
@@ -222,6 +228,8 @@ impl ServiceTable {
             aliases post_start unsupported
         );
         self.once |= base.once;
+        self.optional |= base.optional;
+        self.store |= base.store;
         self.stdin_open |= base.stdin_open;
     }
 

@@ -1,6 +1,28 @@
 //! Finds what is probably a mistake in a valid cluster file.
 
+use std::sync::LazyLock;
+
+use regex::Regex;
+
 use crate::systems::cluster_file::{ClusterFile, ClusterFileSettings};
+
+/// A command substitution, whose exit code nobody expects to see.
+static SUBSTITUTION: LazyLock<Regex> =
+    LazyLock::new(|| Regex::new(r"\$\([^()]*\)|`[^`]*`").expect("the pattern is valid"));
+
+/// A pipeline that ends in a filter, which succeeds whatever it reads.
+static PIPE_TO_FILTER: LazyLock<Regex> = LazyLock::new(|| {
+    let filters =
+        "tee|cat|head|tail|sed|sort|uniq|tr|cut|wc|nl|ts|logger|column|awk|grep -v|jq [^-]";
+    let pattern = format!(r"(?m)[^|]\|&?\s*(?:\S*/)?({filters})(?:[^\w|;\n-][^|;\n]*)?(?:;|$)");
+    Regex::new(&pattern).expect("the pattern is valid")
+});
+
+/// Returns the filter at the end of a pipeline in `line`, if the line hides an exit code that way.
+fn find_hiding_filter(line: &str) -> Option<String> {
+    let line = Some(SUBSTITUTION.replace_all(line, "")).filter(|it| !it.contains("pipefail"))?;
+    Some(PIPE_TO_FILTER.captures(&line)?[1].split(' ').next()?.to_owned())
+}
 
 impl ClusterFileSettings {
     pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
@@ -19,7 +41,15 @@ impl ClusterFileSettings {
                  name; for the field, move the line above the first table"
             )
         });
-        misplaced.chain(is_unrelated.then(|| unrelated.into()))
+        let commands = file.driver().into_iter().flat_map(|it| it.commands());
+        let piped = commands.filter_map(|(command, line)| {
+            Some(format!(
+                "warning: `driver.{command}` pipes into `{}`, which hides a failure; remove the \
+                 pipe, as Squall keeps the output in `drivers/`",
+                find_hiding_filter(line)?
+            ))
+        });
+        misplaced.chain(piped).chain(is_unrelated.then(|| unrelated.into()))
     }
 }
 
@@ -35,6 +65,22 @@ mod tests {
             let file = ClusterFileSettings::read("/x.toml".as_ref(), &text, 3).unwrap();
             assert!(file.warnings().next().unwrap().contains("`survives` is below `[settings]`"));
             assert_eq!(file.warnings().count(), n_warnings, "{run}");
+        }
+    }
+
+    #[test]
+    fn a_pipe_is_a_mistake_only_if_it_ends_in_a_filter() {
+        for (line, expected) in [
+            ("python3 a.py | tee $SHARED/$(date +%s).log", Some("tee")),
+            ("a 2>&1 |/usr/bin/cat; b", Some("cat")),
+            ("a | grep -v DEBUG", Some("grep")),
+            ("a | tee log | grep -q OK", None),
+            ("curl x | python3 check.py", None),
+            ("a | truncate-check || cat log", None),
+            ("test $(a | wc -l) = 3", None),
+            ("bash -o pipefail -c 'a | tee log'", None),
+        ] {
+            assert_eq!(find_hiding_filter(line).as_deref(), expected, "{line}");
         }
     }
 

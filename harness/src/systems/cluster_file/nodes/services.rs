@@ -8,7 +8,7 @@ use squall_checker::history::driver_events::AUXILIARY_PREFIX;
 use crate::spelling::suggest_or_list;
 use crate::systems::SystemPlan;
 use crate::systems::cluster_file::format::CommandVariables;
-use crate::systems::cluster_file::service_table::ServiceTable;
+use crate::systems::cluster_file::service_table::{RestartPolicy, ServiceTable};
 use crate::systems::cluster_file::{ClusterFile, START_TIMEOUT_MS};
 
 /// Least time allowed for the `setup_complete` signal.
@@ -29,6 +29,14 @@ pub(crate) struct ClusterService {
 impl ClusterService {
     pub(crate) fn is_auxiliary(&self) -> bool {
         self.table.role.is_none()
+    }
+
+    pub(crate) fn is_optional(&self) -> bool {
+        self.table.optional && self.is_auxiliary()
+    }
+
+    pub(crate) fn may_restart(&self) -> bool {
+        self.table.restart.is_some_and(|it| it != RestartPolicy::No)
     }
 
     pub(crate) fn hostname(&self) -> &str {
@@ -154,6 +162,7 @@ impl ClusterFile {
                 let unnamed = || Some((id.clone(), role.service.clone()?));
                 let Some((name, mut table)) = own.next().or_else(unnamed) else { continue };
                 table.role = Some(role_name.clone());
+                table.store |= role.clients && self.protocol().is_some();
                 let identity = CommandVariables::default()
                     .with("NODE", id.clone())
                     .with("ID", number.to_string())

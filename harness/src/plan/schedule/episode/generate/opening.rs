@@ -14,6 +14,12 @@ use super::{EpisodeWalk, SymbolicNode};
 use crate::plan::fault_info;
 use crate::plan::schedule::aim::FaultAim;
 
+/// The longest outage for the timeouts of an application, which are usually at most 5 s.
+const TIMEOUT_OUTAGE_MS: u64 = 6_000;
+
+/// The share of the fault phase that these outages may take together.
+const TIMEOUT_OUTAGES_PERCENT: u64 = 55;
+
 impl EpisodeWalk<'_> {
     pub(super) fn open_run(&mut self) {
         let recipe = self.recipe;
@@ -32,6 +38,9 @@ impl EpisodeWalk<'_> {
             let for_ms = if self.action_of(kind) == Solo { share_ms } else { 1 };
             self.add_solo_episode(kind, Some(0), for_ms);
         }
+        if self.steps.has_drivers() && !self.steps.is_existing_cluster() {
+            self.add_outages_beyond_timeouts();
+        }
         let mut restarted = None;
         for aim in 0..self.aims.len() {
             if restarted != Some(aim) {
@@ -40,6 +49,27 @@ impl EpisodeWalk<'_> {
         }
         if self.mix.allows("wipe") && custom.iter().all(|kind| *kind != "wipe") {
             self.add_solo_episode("wipe", None, 200);
+        }
+    }
+
+    /// Takes out a node of each role for several seconds. A pause is best, because the requests that
+    /// time out still take effect afterwards.
+    fn add_outages_beyond_timeouts(&mut self) {
+        let kinds = ["pause", "partition", "kill"];
+        let Some(kind) = kinds.into_iter().find(|kind| self.mix.allows(kind)) else { return };
+        let mut aims = Vec::from_iter(0..self.aims.len());
+        aims.retain(|aim| self.aims[*aim].program.is_none());
+        let share_ms = self.steps.fault_phase_ms() * TIMEOUT_OUTAGES_PERCENT / 100;
+        let for_ms = TIMEOUT_OUTAGE_MS.min(share_ms / aims.len().max(1) as u64);
+        for aim in aims {
+            if self.has_room() {
+                let after = self.next_moment(false);
+                self.steps.aim_at(&self.aims[aim]);
+                let step = self.steps.add(kind, StepScope::One(StepTarget::Leader), after);
+                self.steps.end_after(&step, for_ms..=for_ms);
+                self.cursor = Some((step, Healed));
+                self.finish_episode();
+            }
         }
     }
 
@@ -73,6 +103,7 @@ impl EpisodeWalk<'_> {
         let kind = match kinds.last() {
             _ if !self.has_room() => return None,
             Some(&"partition") if isolates => "partition",
+            Some(_) if self.steps.has_drivers() && kinds[0] == "kill" => "kill",
             Some(_) => kinds[self.steps.rng.random_range(0..kinds.len())],
             None => return None,
         };
