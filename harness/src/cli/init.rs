@@ -253,7 +253,12 @@ pub(super) fn run_init(args: &InitArgs) -> Result<u8> {
 
 fn init_from_compose(args: &InitArgs, path: &Path) -> Result<u8> {
     let converted = compose::convert(path, &args.out)?;
-    write_files(args, &[(DEFAULT_FILE, &converted.text)])?;
+    // The user may have completed the driver already.
+    let driver = converted.driver.filter(|(name, _)| !args.out.join(name).exists());
+    write_files(
+        args,
+        &Vec::from_iter([(DEFAULT_FILE, &*converted.text)].into_iter().chain(driver)),
+    )?;
     let notes = converted.notes.iter().map(|note| format!("note: {note}"));
     for line in converted.summary.iter().cloned().chain(notes) {
         stdout::print(&format!("  {}\n", printable(&line, usize::MAX)));

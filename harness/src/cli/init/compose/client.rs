@@ -4,9 +4,10 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use super::application::ImportedApplication;
 use super::images::SdkUse;
 use super::model::literal;
-use super::products::{ProductKind, has_name};
+use super::products::{ProductKind, has_application_word, has_name};
 use super::roles::GuessedRole;
 use super::translate::ImportedService;
 use crate::server_url::WireProtocol;
@@ -53,6 +54,7 @@ pub(super) struct ProposedClient {
 #[derive(Debug, Default)]
 pub(super) struct ProposedWorkload {
     pub(super) client: Option<ProposedClient>,
+    pub(super) application: Option<ImportedApplication>,
     /// The services that hold test commands.
     pub(super) test_holders: Vec<String>,
     /// The services whose own processes report assertions.
@@ -68,8 +70,13 @@ impl ProposedWorkload {
         !self.test_holders.is_empty() || !self.sdk_services.is_empty()
     }
 
+    /// Returns the service and the port for the skeleton of a driver, if the project needs one.
+    pub(super) fn skeleton_target(&self) -> Option<&(String, u16)> {
+        self.application.as_ref()?.entry.as_ref().filter(|_| !self.has_drivers())
+    }
+
     pub(super) fn is_missing(&self) -> bool {
-        self.client.is_none() && !self.has_drivers()
+        self.client.is_none() && !self.has_drivers() && self.skeleton_target().is_none()
     }
 }
 
@@ -141,13 +148,31 @@ fn guess_ports(role: &mut GuessedRole, services: &mut [ImportedService], preferr
     }
 }
 
-/// Proposes the workload, completes the roles, and moves the store's role to the front, where
-/// `--program` replaces its image.
+/// Sets `store` in the nodes that are stores. Without an application, a server counts as one unless
+/// it is a proxy, is named like an application, or only uses a well-known store.
+fn mark_stores(services: &mut [ImportedService], has_application: bool) {
+    let all = services.to_vec();
+    for service in services.iter_mut().filter(|it| it.table.role.is_some()) {
+        let is_agent = service.ports.is_empty()
+            && all.iter().all(|it| !it.uses(service))
+            && all.iter().any(|it| it.is_store() && service.uses(it));
+        let is_other = is_agent || has_application_word(&service.name);
+        let is_server = !has_application && !is_other && !service.is_a(ProductKind::Proxy);
+        service.table.store = service.is_store() || is_server;
+    }
+}
+
+/// Proposes the workload, completes the roles, and moves the role of the store or the application to
+/// the front, where `--program` replaces its image.
 pub(super) fn propose_workload(
     roles: &mut [GuessedRole],
     services: &mut [ImportedService],
 ) -> ProposedWorkload {
-    let mut workload = find_drivers(services);
+    let application = ImportedApplication::find(services);
+    mark_stores(services, application.is_some());
+    let own = application.as_ref().map(|it| it.own.clone());
+    let entry = application.as_ref().and_then(|it| it.entry.clone());
+    let mut workload = ProposedWorkload { application, ..find_drivers(services) };
     let first = |role: &GuessedRole| &services[role.members[0]];
     let kind = |role: &GuessedRole| first(role).product().map(|product| product.kind);
     let uses = |role: &GuessedRole, other: &GuessedRole| {
@@ -161,7 +186,9 @@ pub(super) fn propose_workload(
     };
     let ranks = roles.iter().map(|role| {
         let rank = match kind(role) {
-            Some(ProductKind::Store(_)) if !is_backing(role) => 0,
+            _ if own.as_ref().is_some_and(|own| own.contains(&first(role).name)) => -1,
+            Some(ProductKind::Store(_)) if !is_backing(role) && !first(role).is_cache() => 0,
+            None if !first(role).table.store => 2,
             Some(ProductKind::Proxy) => 3,
             Some(ProductKind::Coordinator)
                 if role.members.len() > 1
@@ -189,20 +216,40 @@ pub(super) fn propose_workload(
             Some(ProposedClient { protocol, store: store_name, login, lacks_password });
         store_port = first(store).product().map(|product| product.port);
     }
-    let proxy = roles.iter().position(|role| kind(role) == Some(ProductKind::Proxy));
-    let is_patroni = [&first(store).name, first(store).repository()]
-        .iter()
-        .any(|it| has_name(it, "patroni spilo"));
+    let client = workload.client.as_ref().map(|it| it.protocol).zip(store_port);
+    let is_front = |role: &GuessedRole| match &entry {
+        Some((name, _)) => role.members.iter().any(|it| services[*it].name == *name),
+        None => {
+            kind(role) == Some(ProductKind::Proxy)
+                && client.is_none_or(|(protocol, port)| !first(role).is_http_proxy(protocol, port))
+        }
+    };
+    let front = roles.iter().position(is_front);
+    let preferred = entry.as_ref().map(|it| it.1).or(store_port);
     for (index, role) in roles.iter_mut().enumerate() {
-        role.serves_clients = index == proxy.unwrap_or(0);
+        role.serves_clients = index == front.unwrap_or(0);
         if role.serves_clients {
-            let why = if proxy.is_some() { "a proxy" } else { "the store" };
+            let why = match front {
+                _ if own.is_some() => "the front of the application",
+                Some(_) => "a proxy",
+                None => "the store",
+            };
             role.comments.push(format!("Clients use this role, because it looks like {why}."));
         }
-        guess_ports(role, services, store_port.filter(|_| role.serves_clients));
-        if index == 0 && is_patroni && store_port.is_some() {
+        guess_ports(role, services, preferred.filter(|_| role.serves_clients));
+        let first = &services[role.members[0]];
+        let is_patroni =
+            [&first.name, first.chosen_repository()].iter().any(|it| has_name(it, "patroni spilo"));
+        if is_patroni && first.is_a(ProductKind::Store(WireProtocol::Postgres)) {
             role.leader = Some("http://$IP:8008/primary");
             role.comments.push("`leader` asks Patroni's API on its default port.".into());
+        }
+        if first.is_cache() {
+            role.comments.push("It looks like a cache, which may lose its data.".into());
+        } else if first.is_store() {
+            let name = &role.name;
+            role.comments.push("If it syncs each write, test power failures too:".into());
+            role.comments.push(format!("squall run --faults power@{name} --flush-after-setup"));
         }
     }
     workload

@@ -30,6 +30,19 @@ pub(super) struct ImageFacts {
     pub(super) ports: Vec<u16>,
     pub(super) has_health_check: bool,
     pub(super) has_tests: bool,
+    /// The words of its entry point and command, and their working directory.
+    start: (Vec<String>, PathBuf),
+}
+
+impl ImageFacts {
+    /// Returns the files that the image's own command, or one with these `words`, may name.
+    pub(super) fn find_scripts(&self, words: &[&str]) -> Vec<PathBuf> {
+        let words = self.start.0.iter().map(String::as_str).chain(words.iter().copied());
+        let dirs = [&self.start.1, Path::new("/usr/local/bin")];
+        let paths = words.flat_map(|word| dirs.map(|dir| Path::new("/").join(dir).join(word)));
+        let paths = paths.filter_map(|it| Some(self.root.join(it.strip_prefix("/").ok()?)));
+        paths.filter(|it| it.symlink_metadata().is_ok_and(|it| it.is_file())).collect()
+    }
 }
 
 /// A service's use of the Antithesis SDKs, from least to most.
@@ -59,6 +72,10 @@ pub(super) fn inspect_images(
                     ports: config.ports.clone(),
                     has_health_check: config.health.first().is_some_and(|it| it != "NONE"),
                     has_tests: has_test_commands(&root, TESTS_DIR.as_ref()),
+                    start: (
+                        [&config.entry_point[..], &config.command].concat(),
+                        config.folder.clone(),
+                    ),
                     root,
                 });
             }

@@ -6,14 +6,19 @@
 //! translate   the keys of one service, as fields of `[service.NAME]`
 //! images      what the images add: ports, test commands and the use of an SDK
 //! roles       which services are nodes, and of which role
+//! application the project's own services, if they use its stores
 //! client      the built-in client or the drivers
+//! differences what Docker would do otherwise
 //! variables   references to the environment and to env files, instead of their values
 //! render      the text of the file, with a comment on each guess
 //! ```
 
+mod application;
 mod client;
+mod differences;
 mod images;
 mod model;
+mod mounted_text;
 mod products;
 mod render;
 mod resolve;
@@ -39,6 +44,8 @@ use crate::systems::cluster_file::ClusterFile;
 /// A generated cluster file, and what its user must know.
 pub(super) struct ComposeConversion {
     pub(super) text: String,
+    /// The name and the text of a driver that the user must complete.
+    pub(super) driver: Option<(&'static str, &'static str)>,
     /// One line for each role, for the other services and for the workload.
     pub(super) summary: Vec<String>,
     pub(super) notes: Vec<String>,
@@ -84,6 +91,7 @@ fn convert_services(
 ) -> ComposeConversion {
     let mut roles = roles::assign_roles(&mut services);
     let mut workload = client::propose_workload(&mut roles, &mut services);
+    let differences = differences::describe_differences(&services);
     // The guesses above need the values.
     let mut references = VariableReferences::default();
     for (service, marked) in services.iter_mut().zip(marked) {
@@ -93,6 +101,7 @@ fn convert_services(
         client.login.extend(client::login(client.protocol, &services[roles[0].members[0]]));
     }
     let mut notes = Vec::from_iter(project.notes.iter().cloned().chain(ignored_keys(&services)));
+    notes.extend(differences);
     for (names, what) in [
         (Vec::from_iter(references.secrets.keys().cloned()), "each run reads these `[secrets]`"),
         (Vec::from_iter(references.copied.clone()), "the cluster file may have the values of"),
@@ -112,6 +121,8 @@ fn convert_services(
         steps.push("provide the images");
     }
     steps.extend(workload.is_missing().then_some("add a client as the file shows"));
+    let driver = workload.skeleton_target().map(|_| application::DRIVER_SKELETON);
+    steps.extend(driver.map(|_| "write a check in squall-driver.py"));
     let client = workload.client.as_ref().filter(|_| !workload.has_drivers());
     steps.extend(client.filter(|it| it.lacks_password).map(|_| "set `connection.password`"));
     let refusal = refusal(&services).or_else(|| {
@@ -121,7 +132,7 @@ fn convert_services(
         let error = error.split_once(": `").map_or(error.clone(), |(_, rest)| format!("`{rest}"));
         Some(usage(format!("the cluster file needs a correction: {error}"), ""))
     });
-    ComposeConversion { text, summary, notes, steps, refusal }
+    ComposeConversion { text, driver, summary, notes, steps, refusal }
 }
 
 /// Returns a note for each key that Squall ignores, with the services that have it.

@@ -100,6 +100,7 @@ pub(super) struct ComposeHealthCheck {
 #[derive(Debug, Deserialize)]
 pub(super) struct ComposeDependency {
     pub(super) condition: String,
+    pub(super) required: Option<bool>,
 }
 
 /// Returns the text that a string in the JSON stands for. Compose prints `$` as `$$`.

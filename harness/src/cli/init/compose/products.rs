@@ -32,7 +32,7 @@ const PRODUCTS: [KnownProduct; 14] = [
     product("pgbouncer", ProductKind::Proxy, 6432),
     product("proxysql", ProductKind::Proxy, 6033),
     product(
-        "proxy pgpool nginx envoy traefik maxscale balancer lb gateway router",
+        "proxy pgpool nginx envoy traefik caddy maxscale balancer lb gateway router",
         ProductKind::Proxy,
         0,
     ),
@@ -49,6 +49,30 @@ const PRODUCTS: [KnownProduct; 14] = [
     product("s3", ProductKind::Store(S3), 8333),
 ];
 
+/// Stores and brokers for which Squall has no built-in client, and words for any store.
+const OTHER_STORES: &str = "mongo cassandra scylla elasticsearch opensearch solr meilisearch \
+    clickhouse couchdb couchbase neo4j influxdb mssql sqlserver memcached kafka redpanda rabbitmq \
+    nats activemq pulsar mosquitto pgvector postgis db database cache broker";
+
+/// A name with one of these words is that of a store's user, as in `kafka-consumer`.
+const APPLICATION_WORDS: [&str; 12] = [
+    "api",
+    "app",
+    "backend",
+    "connect",
+    "consumer",
+    "frontend",
+    "postgrest",
+    "producer",
+    "publisher",
+    "rest",
+    "web",
+    "worker",
+];
+
+const HTTP_PROXIES: &str = "nginx traefik caddy";
+pub(super) const HTTP_PORTS: [u16; 5] = [80, 8080, 8000, 443, 8443];
+
 /// Ports that many unrelated servers use.
 const AMBIGUOUS_PORTS: [u16; 3] = [0, 4000, 9000];
 
@@ -61,6 +85,11 @@ pub(super) fn has_name(text: &str, names: &str) -> bool {
     let mut words = text.split(|it: char| !it.is_ascii_alphanumeric());
     names.split(' ').any(|name| name.len() > 3 && text.contains(name))
         || words.any(|word| names.split(' ').any(|name| name == word))
+}
+
+pub(super) fn has_application_word(name: &str) -> bool {
+    let mut words = name.split(|it: char| !it.is_ascii_alphabetic());
+    words.any(|word| APPLICATION_WORDS.contains(&&*word.to_lowercase()))
 }
 
 impl ImportedService {
@@ -111,15 +140,61 @@ impl ImportedService {
         self.command_words().into_iter().chain(texts).collect::<Vec<_>>().join(" ")
     }
 
-    /// Several programs may come from one image, so its name counts last.
-    pub(super) fn product(&self) -> Option<&'static KnownProduct> {
+    /// Returns the name of the image, unless Compose has made it from the name of the project.
+    pub(super) fn chosen_repository(&self) -> &str {
+        let is_made = self.repository().ends_with(&format!("-{}", self.origin.to_lowercase()));
+        if is_made && self.build.is_some() { "" } else { self.repository() }
+    }
+
+    /// Returns the names that may tell which server this is. Several programs may come from one
+    /// image, so its name comes last.
+    fn server_names(&self) -> Vec<String> {
         let is_sentinel = self.command_words().contains(&"--sentinel");
-        let image = self.repository().rsplit('/').next().unwrap_or_default();
+        let image = self.chosen_repository().rsplit('/').next().unwrap_or_default();
         let names = [if is_sentinel { "sentinel" } else { &self.name }, &self.program(), image];
+        names.into_iter().filter(|name| !has_application_word(name)).map(str::to_owned).collect()
+    }
+
+    fn is_named(&self, names: &str) -> bool {
+        self.server_names().iter().any(|name| has_name(name, names))
+    }
+
+    pub(super) fn is_a(&self, kind: ProductKind) -> bool {
+        self.product().is_some_and(|product| product.kind == kind)
+    }
+
+    /// Returns whether this is a well-known database, broker or coordinator.
+    pub(super) fn is_store(&self) -> bool {
+        let is_known = self.product().map(|it| it.kind != ProductKind::Proxy);
+        is_known.unwrap_or_else(|| self.is_named(OTHER_STORES))
+    }
+
+    pub(super) fn is_cache(&self) -> bool {
+        let evicts = self.option("maxmemory-policy").is_some_and(|it| it != "noeviction");
+        self.is_store() && (evicts || self.is_named("cache"))
+    }
+
+    /// Returns whether this proxy forwards HTTP, and not the `protocol` of a store at `port`.
+    pub(super) fn is_http_proxy(&self, protocol: WireProtocol, port: u16) -> bool {
+        let has_signs =
+            self.is_named(HTTP_PROXIES) || self.ports.iter().any(|it| HTTP_PORTS.contains(it));
+        protocol == S3 || (has_signs && !self.ports.contains(&port))
+    }
+
+    pub(super) fn product(&self) -> Option<&'static KnownProduct> {
+        let names = self.server_names();
         let by_name =
             names.iter().find_map(|name| PRODUCTS.iter().find(|it| has_name(name, it.names)));
         let is_listed = |port| self.ports.contains(port) && !AMBIGUOUS_PORTS.contains(port);
-        by_name.or_else(|| PRODUCTS.iter().find(|product| is_listed(&product.port)))
+        let by_port = PRODUCTS.iter().find(|product| is_listed(&product.port));
+        by_name.or(by_port.filter(|_| !has_application_word(&self.name)))
+    }
+
+    /// Returns the port of a local URL in the health check.
+    pub(super) fn health_port(&self) -> Option<u16> {
+        let check = self.table.health.as_ref()?.to_words().join(" ");
+        let (_, rest) = check.split_once("localhost:").or(check.split_once("127.0.0.1:"))?;
+        rest.split(|it: char| !it.is_ascii_digit()).next()?.parse().ok()
     }
 
     /// Returns the port on which the service most likely listens, and the reason. `preferred` is
@@ -129,9 +204,12 @@ impl ImportedService {
         let usual = self.product().map(|product| product.port).filter(|port| *port > 0);
         let listed = usual.into_iter().chain(preferred).find(|port| self.ports.contains(port));
         let exposed = self.image.as_ref().map(|it| &it.ports[..]).filter(|ports| ports.len() == 1);
+        // A worker often has the image of a server.
+        let exposed = exposed.filter(|_| self.table.store || self.command_words().is_empty());
         let guesses = [
             (stated, "its command has it"),
             (listed.or(self.ports.first().copied()), "the Compose file lists it"),
+            (self.health_port().filter(|it| Some(*it) == preferred), "its health check has it"),
             (usual.or(preferred), "it is the default of this server"),
             (exposed.map(|ports| ports[0]), "the image exposes it"),
         ];

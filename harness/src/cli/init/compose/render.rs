@@ -2,6 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
+use super::application::DRIVER_SKELETON;
 use super::client::ProposedWorkload;
 use super::resolve::ResolvedProject;
 use super::roles::GuessedRole;
@@ -12,7 +13,7 @@ use crate::server_url::WireProtocol;
 use crate::systems::test_commands::TESTS_DIR;
 
 /// The fields of a service in the order in which they are written.
-const FIELD_ORDER: &str = "role once unsupported image hostname aliases address port user workdir \
+const FIELD_ORDER: &str = "role store once optional unsupported image hostname aliases address port user workdir \
     stdin_open entrypoint command restart health health_timeout start_timeout post_start depends_on \
     env config mounts";
 
@@ -205,6 +206,14 @@ impl ClusterFileText {
             ]);
             self.line("[driver]");
             self.field("services", &json!(sdk_services));
+        } else if let Some((service, port)) = workload.skeleton_target() {
+            let name = DRIVER_SKELETON.0;
+            self.paragraph(&[format!(
+                "This is an application, which a built-in client would bypass. Runs are VACUOUS until \
+                 you write a check in {name} (docs/drivers.md)."
+            )]);
+            self.line("[driver]");
+            self.field("run", &format!("python3 {name} http://{service}:{port}").into());
         } else if !candidates.is_empty() {
             self.paragraph(&["If a missing image has test commands, or is itself the workload, enable one of these:"]);
             self.comment(&format!("driver.tests = \"{TESTS_DIR}\""));
@@ -227,12 +236,7 @@ pub(super) fn render_file(
     let mut text = ClusterFileText::default();
     let name = project.path.file_name().unwrap_or_default().to_string_lossy();
     text.comment(&format!("Written by `squall init` from {name}; see docs/compose.md. The comments explain each guess."));
-    text.comment(match workload.has_drivers() {
-        true => "Set `takes_over` to the store's failover time, so that faults last long enough.",
-        false => {
-            "With a client, `squall doctor squall.toml` tests this file and measures its times."
-        }
-    });
+    text.comment("`squall doctor squall.toml` tests this file and measures its times.");
     notes.iter().for_each(|note| text.comment(&format!("Note: {note}")));
     if !missing.is_empty() {
         text.paragraph(&[
@@ -254,8 +258,9 @@ pub(super) fn render_file(
         &services.iter().filter(|it| it.is_omitted).map(|it| json!(it.name)).collect(),
     );
     text.paragraph(&[
-        "Add the faults that the store claims to survive:",
+        "Add the faults that every store here claims to survive, such as power failures:",
         "survives = [\"power\", \"clock\"]",
+        "usual.flush_after_setup = true",
     ]);
     if let Some(why) = &workload.setup_signal {
         text.paragraph(&[format!("Wait for `setup_complete`, because {why}.")]);
@@ -297,6 +302,11 @@ pub(super) fn summarize(
         ("run once", names(&|it| it.table.once && !it.is_omitted)),
         ("no faults", names(&|it| it.table.role.is_none() && !it.table.once && !it.is_omitted)),
         ("omitted", names(&|it| it.is_omitted)),
+        ("application", workload.application.iter().map(|it| it.describe()).collect()),
+        (
+            "driver",
+            workload.skeleton_target().iter().map(|it| format!("{}:{}", it.0, it.1)).collect(),
+        ),
         ("test commands in", workload.test_holders.clone()),
         ("workload", workload.sdk_services.clone()),
         ("built-in client", client.map(|it| it.protocol.name().to_owned()).collect()),

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use super::products::{ProductKind, has_name};
+use super::images::SdkUse;
+use super::products::{ProductKind, has_application_word, has_name};
 use super::translate::ImportedService;
 use crate::systems::cluster_file::service_table::{RestartPolicy, StartCondition};
 
@@ -11,8 +12,10 @@ const DASHBOARD_NAMES: &str = "grafana prometheus pushgateway alertmanager jaege
     cadvisor portainer tidb-vision ui";
 
 /// The last words in the names of services that run once.
-const JOB_WORDS: &str =
-    "init initdb initializer setup migrate migration migrations configurator job";
+const JOB_WORDS: &str = "init initdb initializer setup migrate migration migrations migrator seeder bootstrap configurator job";
+
+/// Parts of the commands that make servers a cluster.
+const JOIN_WORDS: &str = "cluster join meet replicaof slaveof replication initiate add_node";
 
 /// The last words in the names of services that use the store.
 const CLIENT_WORDS: &str =
@@ -71,22 +74,68 @@ fn stem(name: &str) -> Vec<String> {
 impl ImportedService {
     /// Returns whether the settings of this service have a name or the address of `other`.
     fn mentions(&self, other: &ImportedService) -> bool {
-        let (text, address) = (self.settings_text(), other.table.address.map(|it| it.to_string()));
+        let address = other.table.address.map(|it| it.to_string());
         let names =
             [&other.name].into_iter().chain(&other.table.hostname).chain(&other.table.aliases);
         let names: Vec<&String> = names.chain(&address).collect();
+        // Programs, users and databases are often named like a service.
+        let is_login = |key: &str| {
+            has_name(key, "user pass") || key.ends_with("_DB") || key.ends_with("_DATABASE")
+        };
+        let values = self.table.env.iter().filter(|(key, it)| !is_login(key) || it.contains(':'));
+        let values = values.map(|it| it.1).chain(self.table.config.values()).map(String::as_str);
+        let text = Vec::from_iter(self.command_words().into_iter().skip(1).chain(values)).join(" ");
         // A host name may follow `//`, but is not part of a path.
         let text = text.replace("//", " ");
         let words = text.split(|it: char| !it.is_ascii_alphanumeric() && !"-_./".contains(it));
         let mut words = words.filter_map(|word| word.split('/').next());
-        self.name != other.name && words.any(|word| names.iter().any(|name| *name == word))
+        // As in `minio{1...4}` and `redis-$i`.
+        let prefix = other.name.strip_suffix(|it: char| it.is_ascii_digit());
+        let is_in_range =
+            |prefix| ["{", "$"].iter().any(|it| text.contains(&format!("{prefix}{it}")));
+        self.name != other.name
+            && (words.any(|word| names.iter().any(|name| *name == word))
+                || names.iter().any(|name| self.mounted.hosts.contains(*name))
+                || prefix.is_some_and(is_in_range))
+    }
+
+    /// Returns whether its name, its settings or its mounted files speak of forming a cluster.
+    fn has_join_words(&self) -> bool {
+        let texts = [&self.name, &self.settings_text(), &self.mounted.text];
+        texts.iter().any(|text| has_name(text, JOIN_WORDS))
+    }
+
+    /// Returns whether something shows that two similar services are nodes of one cluster. Less is
+    /// needed if their names are alike.
+    fn belongs_with(&self, other: &ImportedService, all: &[ImportedService]) -> bool {
+        let stems = [stem(&self.name), stem(&other.name)];
+        let are_namesakes = stems[0] == stems[1] || stems.iter().any(Vec::is_empty);
+        let links = |third: &ImportedService| {
+            let is_coordinator = third.is_a(ProductKind::Coordinator);
+            let is_job = third.table.once || third.looks_like_a_job();
+            let is_shared = self.uses(third) && other.uses(third) && !is_job;
+            let uses_both = third.uses(self) && third.uses(other);
+            let joins = is_job && third.has_join_words();
+            let is_proxy = third.is_a(ProductKind::Proxy);
+            let sets_up = is_job && !has_name(&third.name, "migrat");
+            (is_shared && (is_coordinator || are_namesakes))
+                || (uses_both
+                    && (is_coordinator || joins || (are_namesakes && (is_proxy || sets_up))))
+        };
+        let is_clustered = |it: &ImportedService| {
+            it.option("cluster-enabled") == Some("yes") || it.option("replSet").is_some()
+        };
+        self.origin == other.origin
+            || self.mentions(other)
+            || (are_namesakes && (self.uses(other) || (is_clustered(self) && is_clustered(other))))
+            || all.iter().any(links)
     }
 
     pub(super) fn uses(&self, other: &ImportedService) -> bool {
         self.table.depends_on.contains_key(&other.name) || self.mentions(other)
     }
 
-    fn has_same_image(&self, other: &ImportedService) -> bool {
+    pub(super) fn has_same_image(&self, other: &ImportedService) -> bool {
         let name =
             |it: &ImportedService| it.repository().replace(|it: char| it.is_ascii_digit(), "");
         name(self) == name(other) || (self.build.is_some() && self.build == other.build)
@@ -96,11 +145,14 @@ impl ImportedService {
         self.product().zip(other.product()).is_none_or(|(one, other)| one == other)
     }
 
-    fn is_dashboard(&self) -> bool {
+    pub(super) fn is_dashboard(&self) -> bool {
         // A console without a port is a command-line tool, which may set up the store.
-        [&self.name, self.repository()].iter().any(|name| {
-            has_name(name, DASHBOARD_NAMES) || (has_name(name, "console") && !self.ports.is_empty())
-        })
+        let is_own_front_end = self.build.is_some() && has_name(&self.name, "ui dashboard console");
+        !is_own_front_end
+            && [&self.name, self.chosen_repository()].iter().any(|name| {
+                has_name(name, DASHBOARD_NAMES)
+                    || (has_name(name, "console") && !self.ports.is_empty())
+            })
     }
 
     pub(super) fn is_named_like_a_client(&self) -> bool {
@@ -144,12 +196,18 @@ fn why_auxiliary(
         it.table.depends_on.get(&service.name) == Some(&StartCondition::Healthy)
     };
     let is_leaf = is_alone && !is_used && service.ports.is_empty();
+    let is_used_by_server = all.iter().any(|it| it.uses(service) && !it.is_named_like_a_client());
     let is_client = service.is_named_like_a_client()
-        && (service.holds_tests()
-            || !all.iter().any(|it| it.uses(service) && !it.is_named_like_a_client()));
+        && (service.holds_tests() || (!is_used_by_server && service.published.is_empty()));
+    // A worker may have assertions too, but the workload has an image of its own.
+    let runs_sdk = || {
+        !has_application_word(&service.name)
+            && all.iter().all(|it| it.name == service.name || !it.has_same_image(service))
+            && service.sdk_use(&mut Default::default()) > SdkUse::None
+    };
     // If all services come from one image, they all hold its test commands.
     let is_only_holder = || all.iter().all(|it| it.origin == service.origin || !it.holds_tests());
-    let is_proxy = service.product().is_some_and(|product| product.kind == ProductKind::Proxy);
+    let is_proxy = service.is_a(ProductKind::Proxy);
     let ends_with = |programs| service.last_program().is_some_and(|it| is_among(it, programs));
     let reasons = [
         (service.table.once, "another service waits until it has completed", true),
@@ -159,22 +217,16 @@ fn why_auxiliary(
             true,
         ),
         (is_leaf && ends_with(CLI_PROGRAMS), "its command ends with a command-line client", true),
-        (
-            is_leaf && ends_with("sleep tail done"),
-            "it has no ports, and its command ends by waiting or in a loop",
-            false,
-        ),
         (service.is_exempt_from_faults, "a label exempts it from faults", false),
-        (service.is_dashboard(), "its name suggests a dashboard or monitoring", false),
-        (is_client, "its name suggests a client", false),
+        (is_client, "its name suggests the workload", false),
         (
             service.holds_tests() && !is_proxy && (is_leaf || (!is_used && is_only_holder())),
             "it holds test commands",
             false,
         ),
         (
-            is_leaf && service.product().is_none() && all.iter().any(|other| service.uses(other)),
-            "it has no ports, and only uses other services",
+            is_leaf && !service.is_store() && runs_sdk(),
+            "it has no ports, and uses an Antithesis SDK",
             false,
         ),
     ];
@@ -199,30 +251,38 @@ fn group_by_name(services: &[ImportedService]) -> Vec<Vec<usize>> {
     groups
 }
 
-/// Merges groups that run the same program, if their names do not tell them apart, as with `alice`
-/// and `bob`, or with `redis` and `replica`.
-fn merge_by_program(groups: Vec<Vec<usize>>, services: &[ImportedService]) -> Vec<Vec<usize>> {
-    let mut merged: Vec<(Vec<usize>, bool)> = Vec::new();
-    for group in groups {
-        let (one, is_single) = (&services[group[0]], group.len() == 1);
-        let fits = |(members, are_single): &&mut (Vec<usize>, bool)| {
-            let other = &services[members[0]];
-            let are_alike =
-                (is_single || *are_single) && one.table.env.keys().eq(other.table.env.keys());
-            one.has_same_image(other)
+/// Returns the nodes of each role, given those with similar names. Services with other names may
+/// join them if they run the same program, as `alice` and `bob` do, or `redis` and `replica`.
+fn find_roles(groups: &[Vec<usize>], services: &[ImportedService]) -> Vec<Vec<usize>> {
+    let group_of = |index: usize| groups.iter().find(|group| group.contains(&index));
+    let are_alike = |first: usize, second: usize| {
+        let (one, other) = (&services[first], &services[second]);
+        let has_single =
+            [first, second].iter().any(|it| group_of(*it).is_some_and(|it| it.len() == 1));
+        let has_same_variables = has_single && one.table.env.keys().eq(other.table.env.keys());
+        group_of(first) == group_of(second)
+            || (one.has_same_image(other)
                 && one.program() == other.program()
                 && one.may_be_same_product(other)
-                && (are_alike || stem(&one.name).is_empty() || stem(&other.name).is_empty())
+                && (has_same_variables
+                    || stem(&one.name).is_empty()
+                    || stem(&other.name).is_empty()))
+    };
+    let mut roles: Vec<Vec<usize>> = Vec::new();
+    for index in groups.concat() {
+        let is_peer = |peer: &usize| {
+            let (one, other) = (&services[index], &services[*peer]);
+            are_alike(index, *peer)
+                && (one.belongs_with(other, services) || other.belongs_with(one, services))
         };
-        match merged.iter_mut().find(fits) {
-            Some((members, are_single)) => {
-                members.extend(group);
-                *are_single &= is_single;
-            }
-            None => merged.push((group, is_single)),
-        }
+        let (joined, others): (Vec<_>, _) =
+            roles.into_iter().partition(|it| it.iter().any(is_peer));
+        roles = others;
+        roles.push([joined.concat(), vec![index]].concat());
     }
-    merged.into_iter().map(|(members, _)| members).collect()
+    roles.iter_mut().for_each(|role| role.sort_unstable());
+    roles.sort();
+    roles
 }
 
 /// Returns a name for the role of `members` that is not among the `taken` ones.
@@ -239,6 +299,9 @@ fn role_name(members: &[&ImportedService], taken: &mut BTreeSet<String>) -> Stri
     {
         let is_word = !name.is_empty() && part.starts_with(char::is_alphabetic);
         name.extend([if is_word { "-" } else { "" }, &part]);
+    }
+    if members.len() == 1 && members[0].name.replace('-', "") == name.replace('-', "") {
+        name.clone_from(&members[0].name);
     }
     name.truncate(36);
     let numbered = (2..).map(|number| format!("{name}-{number}"));
@@ -267,17 +330,19 @@ pub(super) fn assign_roles(services: &mut [ImportedService]) -> Vec<GuessedRole>
         let what = if is_once { "Runs once" } else { "No role, so no fault targets it" };
         services[index].comments.push(format!("{what}: {why}."));
     }
-    groups.retain(|group| !group.is_empty());
     let mut taken = BTreeSet::new();
     let mut roles = Vec::new();
-    for members in merge_by_program(groups, services) {
+    for members in find_roles(&groups, services) {
         let own: Vec<&ImportedService> = members.iter().map(|index| &services[*index]).collect();
         let name = role_name(&own, &mut taken);
         let names = own.iter().map(|it| it.name.as_str()).collect::<Vec<_>>().join(", ");
         let comment = match own.len() {
-            1 => format!("No other service resembles {names}."),
+            1 => format!(
+                "Nothing shows that {names} forms a cluster with others. If it does, give them all \
+                 one role."
+            ),
             _ => format!(
-                "One role for {names}: their images, and their names or programs, are alike."
+                "One role for {names}: they are alike, and name each other or share another service."
             ),
         };
         members.iter().for_each(|index| services[*index].table.role = Some(name.clone()));

@@ -13,6 +13,7 @@ use super::model::{
     ComposeFileGrant, ComposeHealthCheck, ComposeMount, ComposeService, duration_ms, literal,
     template,
 };
+use super::mounted_text::MountedText;
 use super::resolve::ResolvedProject;
 use crate::exit::usage;
 use crate::parse::path::{normalize, relative_path};
@@ -31,6 +32,15 @@ const HARMLESS_KEYS: &str = "annotations attach blkio_config cap_add cap_drop cg
 
 /// How the names of further harmless keys begin.
 const HARMLESS_PREFIXES: [&str; 3] = ["cpu", "mem", "x-"];
+
+/// Keys that Squall refuses, unless they ask for what every service has.
+const USUAL_MODES: [(&str, &str); 5] = [
+    ("network_mode", "bridge"),
+    ("network_mode", "default"),
+    ("ipc", "private"),
+    ("ipc", "shareable"),
+    ("cgroup", "private"),
+];
 
 /// Keys whose effect is already in the rest of the JSON.
 const RESOLVED_KEYS: [&str; 4] = ["env_file", "extends", "label_file", "profiles"];
@@ -53,6 +63,10 @@ pub(super) struct ImportedService {
     pub(super) build: Option<String>,
     /// The TCP ports in `ports` and `expose`.
     pub(super) ports: Vec<u16>,
+    /// Those of them that are in `ports`.
+    pub(super) published: Vec<u16>,
+    /// The text of the small files in the bind mounts.
+    pub(super) mounted: MountedText,
     /// The sources of the bind mounts on this machine, each with its target.
     pub(super) binds: Vec<(PathBuf, PathBuf)>,
     /// The properties of the image; `None` if it is missing.
@@ -135,7 +149,10 @@ fn connect_services(project: &ResolvedProject, all: &mut [ImportedService]) {
             }
         }
     }
-    for ImportedService { name, table, .. } in all {
+    for ImportedService { name, origin, table, .. } in all {
+        let services = project.model.services.values();
+        let mut dependencies = services.filter_map(|it| it.depends_on.get(origin));
+        table.optional = table.once && dependencies.all(|it| it.required == Some(false));
         let mut seen =
             BTreeSet::from_iter(table.hostname.clone().into_iter().chain([name.clone()]));
         table.aliases.retain(|alias| seen.insert(alias.clone()));
@@ -201,6 +218,7 @@ impl ServiceTranslator<'_> {
         from.healthcheck.iter().for_each(|check| self.translate_health_check(check));
         self.translate_lifecycle();
         self.sort_other_keys();
+        self.to.mounted = MountedText::read(self.to.binds.iter().map(|bind| &*bind.0));
         self.to
     }
 
@@ -249,7 +267,8 @@ impl ServiceTranslator<'_> {
         let exposed =
             from.expose.iter().map(|it| it.as_str().map_or(it.to_string(), str::to_owned));
         let exposed = exposed.filter_map(|port| port.trim_end_matches("/tcp").parse::<u16>().ok());
-        self.to.ports = published.chain(exposed).collect();
+        self.to.published = published.collect();
+        self.to.ports = self.to.published.iter().copied().chain(exposed).collect();
     }
 
     fn add_mount(&mut self, target: &str, mount: MountTable) {
@@ -411,6 +430,7 @@ impl ServiceTranslator<'_> {
                 || HARMLESS_PREFIXES.iter().any(|prefix| key.starts_with(prefix));
             match value.as_str() {
                 _ if is_harmless => self.ignore(key),
+                Some(value) if USUAL_MODES.contains(&(key, value)) => self.ignore(key),
                 Some(value) => self.refuse(format!("{key}: {value}")),
                 None => self.refuse(key.clone()),
             }
