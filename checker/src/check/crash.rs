@@ -92,7 +92,13 @@ fn crash_cause(log_tail: &[String]) -> Option<String> {
         Some(&line[begin..])
     });
     let has_traceback = || log_tail.iter().any(|line| line.contains(TRACEBACK));
-    let raised = || log_tail.last().filter(|_| has_traceback()).map(String::as_str);
+    let raised = || {
+        log_tail
+            .iter()
+            .rfind(|it| !it.trim().is_empty())
+            .filter(|_| has_traceback())
+            .map(String::as_str)
+    };
     fatal.or_else(raised).map(|fatal| printable(fatal, CAUSE_CHARS_MAX))
 }
 

@@ -74,6 +74,9 @@ pub enum DriverEvent {
         has_printed: bool,
         /// Whether a node sent data while only the drivers could have asked for it.
         has_heard: bool,
+        /// Whether the nodes only refused connections, both at the start and after the recovery.
+        #[serde(default)]
+        is_refused: bool,
     },
     /// A command that did not fail printed a stack trace.
     StackTrace {

@@ -386,6 +386,8 @@ impl SandboxedRun {
 
     /// Runs the client self-test on the client thread and writes its results to the run directory.
     async fn run_client_self_test(&self) -> Result<(), RunStopReason> {
+        // The self-test kills nodes, which services with `restart` need not survive.
+        self.pool.history.mark_first_fault();
         let (cluster, plan) = (Arc::clone(&self.cluster), self.pool.plan.clone());
         let custom_faults = load_custom_faults(&plan, &self.dir, cluster.nodes())?;
         let self_test =

@@ -14,6 +14,7 @@ import urllib.request
 import uuid
 
 SWITCHES = sys.argv[2:]
+PORT = 7001 if "wrong-port" in SWITCHES else 7000
 
 
 def report(kind, message, condition):
@@ -23,7 +24,7 @@ def report(kind, message, condition):
 
 
 def call(host, item="", timeout=1.0):
-    with urllib.request.urlopen(f"http://{host}:7000/{item}", timeout=timeout) as response:
+    with urllib.request.urlopen(f"http://{host}:{PORT}/{item}", timeout=timeout) as response:
         return response.read().decode().split()
 
 

@@ -61,6 +61,7 @@ struct DriverRecords {
     began_ns: u64,
     /// Whether a copy of `run` printed, and whether one heard from a node, if that was recorded.
     activity: Option<(bool, bool)>,
+    is_refused: bool,
 }
 
 impl DriverRecords {
@@ -70,11 +71,13 @@ impl DriverRecords {
             exits: drivers::exits(history).collect(),
             began_ns: timeline.phases.iter().find(|it| it.1 == "warm-up").map_or(0, |it| it.0),
             activity: None,
+            is_refused: false,
         };
         for mark in &history.marks {
             match mark.driver_event() {
                 Some(DriverEvent::DriversBegin {}) => records.began_ns = mark.event.time,
-                Some(DriverEvent::DriverActivity { has_printed, has_heard }) => {
+                Some(DriverEvent::DriverActivity { has_printed, has_heard, is_refused }) => {
+                    records.is_refused = is_refused;
                     records.activity = Some((has_printed, has_heard));
                 }
                 _ => {}
@@ -161,6 +164,20 @@ pub(super) fn check_driver_activity(context: &EvidenceCheckInputs<'_>, evidence:
             "Squall stopped the drivers before any had finished or satisfied an assertion",
             "if they check something at their end, use a longer `--time`",
         );
+    }
+    let is_unheard = records.activity.is_some_and(|(_, has_heard)| !has_heard);
+    let address = "check the address and the port in the driver, and its log in `drivers/`";
+    if records.is_refused {
+        let message =
+            "the nodes refused the drivers' connections, at the start and after the recovery";
+        return evidence.record_missing_essential_evidence(message, address);
+    }
+    if is_unheard
+        && header.has_only_drivers()
+        && !records.has_reported(0, AssertionReport::is_check)
+    {
+        let untested = "the drivers' requests (no node was seen to respond)".into();
+        evidence.record_untested(untested, "no node was seen to respond to the drivers", address);
     }
     if !has_any_check {
         let message = "nothing was checked: the workload reached no `always` assertion, and neither \

@@ -9,11 +9,13 @@ use tokio::time::{Instant, sleep};
 
 use super::RunDrivers;
 use super::execution::DriverContext;
-use super::responses::ResponseWatch;
+use super::responses::{NodeReaction, ResponseWatch};
 use crate::run::min_evidence::wait_while;
 
 /// How long Squall holds back its own requests, to see whether a node responds to the drivers.
 const LISTENING_TIME_MAX: Duration = Duration::from_secs(5);
+
+const LISTENING_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Time for the responses to Squall's own last requests to arrive.
 const QUIET_DELAY: Duration = Duration::from_millis(300);
@@ -48,40 +50,46 @@ impl RunDrivers<'_> {
             || self.pool.assertions.recent_evidence().has_evaluated
     }
 
-    async fn listen_while(&self, condition: impl Fn() -> bool) {
-        let Some(responses) = self.responses() else { return };
-        wait_while(Instant::now() + LISTENING_TIME_MAX, || {
-            let (goes_on, has_new) = (condition(), responses.take_new());
-            self.has_heard.fetch_or(has_new, Ordering::Relaxed);
-            goes_on && !has_new && self.pool.switch.reason().is_none()
-        })
-        .await;
+    async fn listen_while(&self, condition: impl Fn() -> bool) -> NodeReaction {
+        let (deadline, mut most) = (Instant::now() + LISTENING_TIME_MAX, NodeReaction::Nothing);
+        while let Some(responses) = self.responses() {
+            let goes_on = condition() && self.pool.switch.reason().is_none();
+            most = most.max(responses.take_new());
+            if !goes_on || most == NodeReaction::Data || Instant::now() >= deadline {
+                break;
+            }
+            sleep(LISTENING_INTERVAL).await;
+        }
+        most
     }
 
     /// Waits until a node responds to a copy of `run`. Call it before Squall sends any request.
     pub(in crate::run) async fn wait_for_first_response(&self) {
-        self.listen_while(|| !self.has_sign_of_life()).await;
+        let _ = self.first_reaction.set(self.listen_while(|| !self.has_sign_of_life()).await);
     }
 
     /// Listens once more if the verdict may depend on it. Call it after Squall's last request.
-    pub(super) async fn listen_again(&self) {
-        let (assertions, ever) = (&self.pool.assertions, self.pool.assertions.all_evidence());
-        let is_silent =
-            !ever.has_evaluated && self.copies.progress.borrow().longest_success.is_none();
-        let matters = is_silent || (assertions.has_node_check() && !ever.has_checked);
-        let is_open = !self.has_heard.load(Ordering::Relaxed) && self.needs_evidence();
-        if let Some(responses) = self.responses().filter(|_| matters && is_open) {
-            sleep(QUIET_DELAY).await;
-            responses.take_new();
-            self.listen_while(|| true).await;
-        }
+    pub(super) async fn listen_again(&self) -> NodeReaction {
+        let matters = match self.first_reaction.get() {
+            Some(NodeReaction::Nothing) => !self.pool.assertions.all_evidence().has_checked,
+            first => first == Some(&NodeReaction::Refusal),
+        };
+        let Some(responses) = self.responses().filter(|_| matters && self.needs_evidence()) else {
+            return NodeReaction::Nothing;
+        };
+        sleep(QUIET_DELAY).await;
+        responses.take_new();
+        self.listen_while(|| true).await
     }
 
-    pub(super) fn record_activity(&self) {
+    pub(super) fn record_activity(&self, last: NodeReaction) {
         if let Some(context) = self.context.as_ref().filter(|_| self.responses().is_some()) {
-            let [has_printed, has_heard] =
-                [&context.has_printed, &self.has_heard].map(|it| it.load(Ordering::Relaxed));
-            context.history.record_event(&DriverEvent::DriverActivity { has_printed, has_heard });
+            let reactions = [self.first_reaction.get().copied().unwrap_or_default(), last];
+            context.history.record_event(&DriverEvent::DriverActivity {
+                has_printed: context.has_printed.load(Ordering::Relaxed),
+                has_heard: reactions.contains(&NodeReaction::Data),
+                is_refused: reactions == [NodeReaction::Refusal; 2],
+            });
         }
     }
 

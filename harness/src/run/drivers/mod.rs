@@ -14,8 +14,7 @@ mod test_selection;
 mod workload_service;
 
 use std::fs;
-use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -26,6 +25,7 @@ use tokio::time::{Instant, timeout};
 
 use self::copies::{DriverCopies, DriverOrder};
 use self::execution::{DriverContext, DriverProgram, DriverSlot};
+use self::responses::NodeReaction;
 use self::test_runner::TestRunner;
 use self::workload_service::supervise_workload;
 use super::client_pool::ClientPool;
@@ -44,8 +44,8 @@ pub(super) struct RunDrivers<'a> {
     cluster: Option<Arc<NodeCluster>>,
     copies: DriverCopies,
     tasks: tokio::sync::Mutex<JoinSet<()>>,
-    /// Whether a node has responded while only the drivers were sending requests.
-    has_heard: AtomicBool,
+    /// How the nodes reacted to the drivers, before Squall sent any request.
+    first_reaction: OnceLock<NodeReaction>,
 }
 
 impl<'a> RunDrivers<'a> {
@@ -55,10 +55,10 @@ impl<'a> RunDrivers<'a> {
         (system, members): (&dyn System, &[Member]),
         dir: &RunDirectory,
     ) -> Result<RunDrivers<'a>> {
-        let (progress, tests, context, cluster, tasks, has_heard) = Default::default();
+        let (progress, tests, context, cluster, tasks, first_reaction) = Default::default();
         let (stop_signal, assertions) = (pool.switch.clone(), Arc::clone(&pool.assertions));
         let copies = DriverCopies { progress, tests, stop_signal, assertions };
-        let mut drivers = RunDrivers { pool, context, cluster, copies, tasks, has_heard };
+        let mut drivers = RunDrivers { pool, context, cluster, copies, tasks, first_reaction };
         let SystemPlan::ClusterFile(file) = &pool.plan.system else { return Ok(drivers) };
         let Some(table) = file.cluster.driver() else { return Ok(drivers) };
         let context = Arc::new(DriverContext {
@@ -201,7 +201,7 @@ impl<'a> RunDrivers<'a> {
     /// Ends all drivers. If they are known to finish by themselves, they get time for that.
     pub(super) async fn stop(&self) {
         let mut copies = self.tasks.lock().await;
-        self.listen_again().await;
+        let last_reaction = self.listen_again().await;
         self.order(DriverOrder::Finish);
         if let Some(patience) = self.patience() {
             let ended = timeout(patience, async { while copies.join_next().await.is_some() {} });
@@ -209,7 +209,7 @@ impl<'a> RunDrivers<'a> {
         }
         self.order(DriverOrder::Stop);
         while copies.join_next().await.is_some() {}
-        self.record_activity();
+        self.record_activity(last_reaction);
     }
 
     /// Runs the last test command, `finally`, and then `check`.

@@ -5,18 +5,31 @@
 
 use std::net::Ipv4Addr;
 use std::os::fd::OwnedFd;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard};
 
 use rustix::net::{AddressFamily, RecvFlags, SocketFlags, SocketType, eth, recv, socket_with};
 
 /// Room for the longest IP and TCP headers.
 const HEADER_BYTES_MAX: usize = 120;
 
+const TCP_RESET: u8 = 0x04;
+
+/// The most that the nodes have sent in some period.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum NodeReaction {
+    #[default]
+    Nothing,
+    /// A TCP reset, as from a closed port.
+    Refusal,
+    Data,
+}
+
 /// A raw socket that receives a copy of each incoming IP packet.
 pub(super) struct ResponseWatch {
     socket: OwnedFd,
     nodes: Vec<Ipv4Addr>,
-    has_any: AtomicBool,
+    /// The most that has been sent since the watch began, and since [`ResponseWatch::take_new`].
+    seen: Mutex<[NodeReaction; 2]>,
 }
 
 impl ResponseWatch {
@@ -24,53 +37,64 @@ impl ResponseWatch {
     pub(super) fn open(nodes: Vec<Ipv4Addr>) -> std::io::Result<ResponseWatch> {
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
         let socket = socket_with(AddressFamily::PACKET, SocketType::DGRAM, flags, Some(eth::IP))?;
-        Ok(ResponseWatch { socket, nodes, has_any: AtomicBool::new(false) })
+        Ok(ResponseWatch { socket, nodes, seen: Mutex::default() })
     }
 
-    /// Reads the queued packets, and returns whether one of them is a response. The kernel drops
-    /// packets while the queue is full.
-    pub(super) fn take_new(&self) -> bool {
-        let (mut packet, mut has_new) = ([0; HEADER_BYTES_MAX], false);
+    /// Reads the queued packets. The kernel drops packets while the queue is full.
+    fn read(&self) -> MutexGuard<'_, [NodeReaction; 2]> {
+        let mut seen = self.seen.lock().expect("no holder of this lock panics");
+        let mut packet = [0; HEADER_BYTES_MAX];
         while let Ok((len, _)) = recv(&self.socket, &mut packet, RecvFlags::empty()) {
-            has_new |= sender_of_data(&packet[..len]).is_some_and(|it| self.nodes.contains(&it));
+            let own = classify(&packet[..len]).filter(|it| self.nodes.contains(&it.0));
+            *seen = seen.map(|most| most.max(own.map(|it| it.1).unwrap_or_default()));
         }
-        self.has_any.fetch_or(has_new, Ordering::Relaxed);
-        has_new
+        seen
+    }
+
+    pub(super) fn take_new(&self) -> NodeReaction {
+        std::mem::take(&mut self.read()[1])
     }
 
     /// Returns whether any process has had a response since the watch began.
     pub(super) fn has_any(&self) -> bool {
-        self.take_new() || self.has_any.load(Ordering::Relaxed)
+        self.read()[0] == NodeReaction::Data
     }
 }
 
-/// Returns the source of a UDP packet, or of a TCP packet with a payload (RFC 791, RFC 9293).
-fn sender_of_data(packet: &[u8]) -> Option<Ipv4Addr> {
+/// Returns the source and the meaning of an IPv4 packet (RFC 791, RFC 9293).
+fn classify(packet: &[u8]) -> Option<(Ipv4Addr, NodeReaction)> {
     let header: &[u8; 20] = packet.first_chunk()?;
     let ip_len = 4 * usize::from(header[0] & 0xf);
-    let has_data = match i32::from(header[9]) {
-        libc::IPPROTO_TCP => {
-            let tcp_len = 4 * usize::from(packet.get(ip_len + 12)? >> 4);
-            usize::from(u16::from_be_bytes([header[2], header[3]])) > ip_len + tcp_len
+    let total_len = usize::from(u16::from_be_bytes([header[2], header[3]]));
+    let reaction = match (i32::from(header[9]), packet.get(ip_len + 12..)) {
+        (libc::IPPROTO_UDP, _) => NodeReaction::Data,
+        (libc::IPPROTO_TCP, Some([_, flags, ..])) if flags & TCP_RESET != 0 => {
+            NodeReaction::Refusal
         }
-        protocol => protocol == libc::IPPROTO_UDP,
+        (libc::IPPROTO_TCP, Some([words, ..]))
+            if total_len > ip_len + 4 * usize::from(words >> 4) =>
+        {
+            NodeReaction::Data
+        }
+        _ => NodeReaction::Nothing,
     };
-    has_data.then(|| Ipv4Addr::new(header[12], header[13], header[14], header[15]))
+    Some((Ipv4Addr::new(header[12], header[13], header[14], header[15]), reaction))
 }
 
 #[cfg(test)]
 mod tests {
+    use super::NodeReaction::{Data, Nothing, Refusal};
     use super::*;
 
     #[test]
     fn a_handshake_or_a_reset_is_no_response() {
-        for (protocol, total_len, expected) in
-            [(6, 52, false), (6, 53, true), (17, 30, true), (1, 80, false)]
+        for (protocol, total_len, flags, expected) in
+            [(6, 52, 0x12, Nothing), (6, 52, 0x14, Refusal), (6, 53, 0, Data), (17, 30, 0, Data)]
         {
             let mut packet = [0; 53];
-            (packet[0], packet[3], packet[9], packet[12], packet[32]) =
-                (0x45, total_len, protocol, 10, 0x80);
-            assert_eq!(sender_of_data(&packet), expected.then_some([10, 0, 0, 0].into()));
+            (packet[0], packet[3], packet[9], packet[12]) = (0x45, total_len, protocol, 10);
+            (packet[32], packet[33]) = (0x80, flags);
+            assert_eq!(classify(&packet), Some(([10, 0, 0, 0].into(), expected)));
         }
     }
 }

@@ -108,6 +108,11 @@ impl RecorderHandle {
         RecorderHandle { queue, capacity, writer, clock, written_keys, first_fault }
     }
 
+    /// Notes that a fault begins, without recording it.
+    pub(crate) fn mark_first_fault(&self) {
+        self.first_fault.get_or_init(|| ());
+    }
+
     /// Returns whether the first fault has begun.
     pub(crate) fn has_recorded_fault(&self) -> bool {
         self.first_fault.get().is_some()
@@ -171,7 +176,7 @@ impl RecorderHandle {
     pub fn record_fault(&self, kind: &str, stage: FaultStageEvent) -> u64 {
         let time_ns = self.clock.now_ns();
         if stage.stage != InjectionStage::Skipped {
-            self.first_fault.get_or_init(|| ());
+            self.mark_first_fault();
         }
         self.push(RecorderEntry::Fault { time_ns, kind: kind.to_owned(), stage: Box::new(stage) });
         time_ns

@@ -8,6 +8,7 @@ import json
 import os
 import sys
 import time
+import urllib.error
 import urllib.request
 
 URL = sys.argv[1]
@@ -24,25 +25,31 @@ def always(condition: bool, message: str, **details: object) -> None:
     report("always", message, condition, **details)
 
 
-def request(path: str, body: bytes | None = None) -> bytes | None:
-    """Returns the response, or None after an error. A write that failed may still take effect."""
+def request(method: str, path: str, body: str = "") -> tuple[int, str]:
+    """Returns the status, or 0 after an error, and the body. A failed write may still take effect."""
+    message = urllib.request.Request(URL + path, body.encode() or None, method=method)
     try:
-        with urllib.request.urlopen(URL + path, body, timeout=2) as response:
-            return bytes(response.read())
+        with urllib.request.urlopen(message, timeout=2) as response:
+            return response.status, response.read().decode(errors="replace")
+    except urllib.error.HTTPError as error:
+        return error.code, ""
     except (OSError, http.client.HTTPException) as error:  # Faults cause these.
-        print(path, error)
-        return None
+        print(method, path, error)
+        return 0, ""
 
 
 def work(name: str) -> None:
     """Writes something that has the unique `name`, and checks a promise of the application."""
-    report("sometimes", "a request succeeds", request("/") is not None)
+    report("sometimes", "a request succeeds", request("GET", "/")[0] == 200)
     # For example:
-    # if request("/orders", name.encode()) is not None and (orders := request("/orders")) is not None:
-    #     always(name.encode() in orders, "an accepted order is listed", order=name)
-    # To check all orders at the end, append them to a file in $SHARED, and add `finally`.
+    # if request("PUT", f"/orders/{name}", "{}")[0] == 200:
+    #     status, _ = request("GET", f"/orders/{name}")
+    #     if status in (200, 404):
+    #         always(status == 200, "an accepted order exists", order=name)
+    # A crash may lose an order later. To see that, append the accepted ones to a file in $SHARED.
+    # Then add a `finally` command, which checks that there are some, and that all of them exist.
 
 
 for number in range(20):
-    work(f"{os.environ['SEED']}-{number}-")
+    work(f"{os.environ['SEED']}-{number}")
     time.sleep(0.05)

@@ -11,7 +11,7 @@ const NOTHING: &str = "nothing was checked";
 
 /// The switches of the store, the fields of `[driver]`, another service, the command, the exit code,
 /// and a part of the output. A service is its program, its switches, and after `;` its fields.
-const CONTROLS: [(&str, &str, &str, &str, i32, &str); 25] = [
+const CONTROLS: [(&str, &str, &str, &str, i32, &str); 27] = [
     ("", "run = 'APP driver always'", "", KILLS, 0, "longest outage"),
     ("forgets", "run = 'APP driver always endless'", "", KILLS, 1, "listed once"),
     ("wedged", "run = 'APP driver always'", "", KILLS, 3, "assertion after the last heal"),
@@ -58,6 +58,8 @@ const CONTROLS: [(&str, &str, &str, &str, i32, &str); 25] = [
         "127",
     ),
     ("", "run = 'true'", "audit", KILLS, 255, "add `once = true`"),
+    ("", "run = 'APP driver wrong-port', finally = 'APP audit'", "", KILLS, 3, "nodes refused"),
+    ("", "run = 'APP driver always'", "worker; restart = 'always'", "doctor", 0, "role worker"),
 ];
 
 fn cluster_file(switches: &str, driver: &str, service: &str) -> String {
@@ -79,7 +81,7 @@ fn cluster_file(switches: &str, driver: &str, service: &str) -> String {
 }
 
 #[test]
-#[ignore = "nightly: runs 25 clusters"]
+#[ignore = "nightly: runs 27 clusters"]
 fn an_application_gets_the_verdict_that_it_has_earned() {
     if sandbox_or_skip().is_none() {
         return;

@@ -67,6 +67,7 @@ impl ImportedApplication {
                 !is_proxy(it),
                 is_far,
                 !HTTP_PORTS.contains(port),
+                !has_name(&it.name, "web app api server"),
             )
         });
         let names = |all: &[&ImportedService]| all.iter().map(|it| it.name.clone()).collect();

@@ -10,6 +10,7 @@ use super::model::literal;
 use super::products::{ProductKind, has_application_word, has_name};
 use super::roles::GuessedRole;
 use super::translate::ImportedService;
+use crate::command_line::SquallCommand;
 use crate::server_url::WireProtocol;
 
 /// For each field of `[connection]`, the variables from which common images take it.
@@ -249,7 +250,8 @@ pub(super) fn propose_workload(
         } else if first.is_store() {
             let name = &role.name;
             role.comments.push("If it syncs each write, test power failures too:".into());
-            role.comments.push(format!("squall run --faults power@{name} --flush-after-setup"));
+            let run = SquallCommand::new("run").option("--faults", format!("power@{name}"));
+            role.comments.push(run.arg("--flush-after-setup").to_string());
         }
     }
     workload

@@ -49,10 +49,10 @@ const PRODUCTS: [KnownProduct; 14] = [
     product("s3", ProductKind::Store(S3), 8333),
 ];
 
-/// Stores and brokers for which Squall has no built-in client, and words for any store.
+/// Stores and brokers for which Squall has no built-in client.
 const OTHER_STORES: &str = "mongo cassandra scylla elasticsearch opensearch solr meilisearch \
     clickhouse couchdb couchbase neo4j influxdb mssql sqlserver memcached kafka redpanda rabbitmq \
-    nats activemq pulsar mosquitto pgvector postgis db database cache broker";
+    nats activemq pulsar mosquitto pgvector postgis";
 
 /// A name with one of these words is that of a store's user, as in `kafka-consumer`.
 const APPLICATION_WORDS: [&str; 12] = [
@@ -166,12 +166,15 @@ impl ImportedService {
     /// Returns whether this is a well-known database, broker or coordinator.
     pub(super) fn is_store(&self) -> bool {
         let is_known = self.product().map(|it| it.kind != ProductKind::Proxy);
-        is_known.unwrap_or_else(|| self.is_named(OTHER_STORES))
+        let is_generic = has_name(&self.name, "db database cache broker");
+        is_known.unwrap_or_else(|| {
+            self.is_named(OTHER_STORES) || (is_generic && !has_application_word(&self.name))
+        })
     }
 
     pub(super) fn is_cache(&self) -> bool {
         let evicts = self.option("maxmemory-policy").is_some_and(|it| it != "noeviction");
-        self.is_store() && (evicts || self.is_named("cache"))
+        self.is_store() && (evicts || has_name(&self.name, "cache") || self.is_named("memcached"))
     }
 
     /// Returns whether this proxy forwards HTTP, and not the `protocol` of a store at `port`.

@@ -84,6 +84,7 @@ fn an_application_gets_a_driver_and_all_its_services_get_faults() {
         ("web=a>db db=mongo front:81=nginx>web", "web, on top of db; driver: front:81"),
         ("redis-worker:5=a>cache cache=redis", "on top of cache; driver: redis-worker:5"),
         ("a1=redis>a2 a2=redis backup=x>a1", "role backup: backup; built-in client: redis"),
+        ("a:1=a=run=db>pg web:2=a>pg pg=postgres", "a, web, on top of pg; driver: web:2"),
         ("cache=redis", "role cache: cache"),
     ] {
         let summary = summary_of(services);
