@@ -83,6 +83,9 @@ if sys.argv[1:] not in ([], ["no-sync"]):
 nodes = {}
 for line in sys.stdin:
     op = json.loads(line)
+    if op["f"] not in ("read", "write") or "key" not in op:
+        print(json.dumps({"failed": "not implemented"}), flush=True)
+        continue
     try:
         if op["node"] not in nodes or not nodes[op["node"]].is_fresh():
             nodes[op["node"]] = Server(op["node"], op["timeout"])
