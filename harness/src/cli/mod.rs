@@ -177,6 +177,9 @@ enum CliCommand {
         /// Heal leftover faults instead of starting a run
         #[arg(long)]
         end: bool,
+        /// The risks that the user accepts
+        #[arg(long)]
+        allow: Vec<crate::systems::SideEffect>,
         /// The run directory or, with `--end`, the nodes of the cluster
         place: Vec<String>,
     },
@@ -270,6 +273,12 @@ struct DoctorArgs {
     /// Program under test in the client self-test, as for `squall run`
     #[arg(long, value_name = "PATH", requires = "file")]
     program: Option<PathBuf>,
+    /// For the hosts of a running cluster: also try a partition that blocks nothing
+    #[arg(long, requires = "file")]
+    live: bool,
+    /// For those hosts: the risks to accept, as for `squall run`
+    #[arg(long, value_name = "EFFECTS", value_delimiter = ',', requires = "file")]
+    allow: Vec<crate::systems::SideEffect>,
     /// Exit when the parent process exits
     #[arg(long, hide = true)]
     of_run: bool,
@@ -354,11 +363,11 @@ fn dispatch(subcommand: CliCommand) -> anyhow::Result<u8> {
         CliCommand::Inside { orders, folder: dir } => {
             forward_exit_code(crate::run::run_in_sandbox(&dir, &orders))
         }
-        CliCommand::Live { end: true, place: targets } => {
+        CliCommand::Live { end: true, place: targets, .. } => {
             forward_exit_code(crate::run::live::heal_faults_from_earlier_run(&targets))
         }
-        CliCommand::Live { place: targets, .. } => {
-            forward_exit_code(crate::run::live::run_worker(targets.concat().as_ref()))
+        CliCommand::Live { place: targets, allow, .. } => {
+            forward_exit_code(crate::run::live::run_worker(targets.concat().as_ref(), &allow))
         }
         CliCommand::Groups { run } => forward_exit_code(groups::run_keeper(&run)),
         CliCommand::Burn { doors: cgroup_files } => burn_cpu(&cgroup_files),
@@ -428,7 +437,7 @@ fn run_doctor(args: &DoctorArgs) -> anyhow::Result<u8> {
         let options: Vec<String> =
             nodes.chain(settings).chain(args.program.as_deref().map(program_arg)).collect();
         let file = self_test::require_existing(file)?;
-        return self_test::run_self_test(file, &options, args.wait, args.json);
+        return self_test::run_self_test(file, &options, args);
     }
     // Cgroups are the only thing that a run can leave on the host, if its cleanup process is killed
     // too.

@@ -1,4 +1,4 @@
-//! Tests faults over SSH, on three hosts that `hosts.sh` starts, each with sshd and etcd.
+//! Tests faults over SSH, on three hosts without systemd that `hosts.sh` starts, each with sshd and etcd.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -52,6 +52,14 @@ impl SshHosts {
         hosts.expect("init ssh", 0, "--live");
         (1..=3)
             .for_each(|it| hosts.edit("ssh.toml", &format!("db{it}:"), &format!("10.7.0.{it}:")));
+        for (old, new) in [
+            ("unit=etcd", "unit="),
+            ("{ unit_pids; }", "{ pgrep -x etcd; }"),
+            ("{ stop_unit; }", "{ : keep down; }"),
+            ("{ start_unit; }", "{ /usr/local/bin/start-store; }"),
+        ] {
+            hosts.edit("ssh-faults.sh", old, new);
+        }
         Some(hosts)
     }
 
@@ -223,10 +231,10 @@ fn a_host_that_cannot_carry_out_a_fault_is_named_and_a_short_fault_is_no_evidenc
     );
     hosts.expect(RUN_PLAN, 3, "ended early");
     // A service manager starts the node again, while the command still holds.
-    hosts.edit("ssh-faults.sh", "systemctl stop etcd;", "(sleep 1.5; start) > /dev/null 2>&1 &");
+    hosts.edit("ssh-faults.sh", ": keep down;", "(sleep 1.5; start) > /dev/null 2>&1 &");
     hosts.write_plan(3_000, &[json!({"kill": {"target": "leader"}})]);
     hosts.expect(RUN_PLAN, 3, "succeeds before the heal");
-    hosts.edit("ssh-faults.sh", "systemctl start --no-block etcd;", "false;");
+    hosts.edit("ssh-faults.sh", "/usr/local/bin/start-store;", "false;");
     hosts.expect(RUN_PLAN, 255, "repair the node by hand");
 }
 

@@ -4,7 +4,7 @@
 set -eu
 dir=$PWD
 
-# Each host has its own namespaces, a user `tester`, a firewall that accepts all, and a `systemctl`.
+# Each host has its own namespaces, a user `tester`, and a firewall that accepts all. It has no systemd.
 if [ $# = 1 ]; then
   until ip link show eth0 > /dev/null 2>&1; do sleep 0.02; done
   ip address add "10.7.0.$1/24" dev eth0
@@ -19,16 +19,15 @@ if [ $# = 1 ]; then
   cp "$dir/key.pub" /run/authorized_keys
   nft "add table inet own; add chain inet own early { type filter hook prerouting priority -900; policy accept; }"
   nft "add rule inet own early accept"
-  cat > /usr/local/bin/systemctl << END
+  cat > /usr/local/bin/start-store << END
 #!/bin/sh
-[ \$1 = start ] || exit 0
 setsid -f etcd --name n$1 --data-dir /run/etcd --listen-peer-urls http://10.7.0.$1:2380 \\
   --initial-cluster n1=http://10.7.0.1:2380,n2=http://10.7.0.2:2380,n3=http://10.7.0.3:2380 \\
   --initial-advertise-peer-urls http://10.7.0.$1:2380 --listen-client-urls http://10.7.0.$1:2379 \\
   --advertise-client-urls http://10.7.0.$1:2379 >> /run/etcd.log 2>&1
 END
-  chmod +x /usr/local/bin/systemctl
-  /usr/local/bin/systemctl start
+  chmod +x /usr/local/bin/start-store
+  /usr/local/bin/start-store
   /usr/sbin/sshd -f /dev/null -h "$dir/key" -o AuthorizedKeysFile=/run/authorized_keys \
     -o StrictModes=no -o KexAlgorithms=curve25519-sha256
   # Reaps orphans.

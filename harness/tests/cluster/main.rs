@@ -63,6 +63,7 @@ mod side_effects;
 mod spares;
 mod sql;
 mod strangers;
+mod systemd_hosts;
 mod topology;
 mod transactions;
 mod triggers;

@@ -29,8 +29,8 @@ const DRIVER_WARNING: &str = "Squall can neither prefix the keys of a driver nor
 /// The option with which the user accepts harm to a running server.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub(in crate::cli) struct AllowArgs {
-    /// With `--live` and a built-in client: go on although the run may harm other users of the
-    /// server in these ways, separated by commas
+    /// With `--live`: go on although the run may harm the servers or their other users in these
+    /// ways, separated by commas
     #[arg(long, value_name = "EFFECTS", value_delimiter = ',', requires = "live")]
     allow: Vec<SideEffect>,
 }
@@ -218,7 +218,7 @@ pub(in crate::cli) fn run_live(
         Ok(dir) => dir,
         Err(error) => return settings.clean_up_running_servers().and(Err(error)),
     };
-    let recorded = record_live_run(&plan, &dir, &signals);
+    let recorded = record_live_run((&plan, allow), &dir, &signals);
     drop(signals);
     let (marker, path) = (dir.live_data_marker(), dir.root().to_owned());
     let result = recorded.and_then(|()| check(dir));
@@ -258,11 +258,18 @@ fn heal_earlier_runs(plan: &RunPlan, signals: &SignalReceiver) -> Result<()> {
 }
 
 /// Executes a run against a live cluster and records its history, without checking it.
-fn record_live_run(plan: &RunPlan, dir: &RunDirectory, signals: &SignalReceiver) -> Result<()> {
+fn record_live_run(
+    (plan, allow): (&RunPlan, &AllowArgs),
+    dir: &RunDirectory,
+    signals: &SignalReceiver,
+) -> Result<()> {
     let nodes = &existing_cluster_settings(&plan.system)?.cluster.nodes;
     let root = std::fs::canonicalize(dir.root()).context("cannot find the run directory")?;
     let secrets = plan.system.read_secrets()?;
-    let (mut child, mut lifeline) = spawn_worker(&["__live".as_ref(), root.as_ref()])?;
+    let allowed = allow.live_run_args(true);
+    let mut args = vec!["__live".as_ref(), root.as_os_str()];
+    args.extend(allowed[1..].iter().map(std::ffi::OsStr::new));
+    let (mut child, mut lifeline) = spawn_worker(&args)?;
     let ended = signals.wait_for(&mut child, |_| {
         // A broken pipe means that the worker is already exiting.
         let _ = lifeline.write_all(b"stop\n");

@@ -13,6 +13,7 @@ use squall_checker::escape::printable;
 use squall_checker::verdict::Verdict;
 
 use super::run::{self, RunArgs};
+use crate::cli::DoctorArgs;
 use crate::codec;
 use crate::exit;
 use crate::hash::sha256_hex;
@@ -41,14 +42,14 @@ struct SelfTestCli {
 /// slow gets extra time.
 const DEFAULT_RECOVERY_TIMEOUT_MS: u64 = 45_000;
 
-/// Tests that the client programs of a cluster file work, and prints the results. `wait_ms` is the
-/// time allowed for a restart or a failover, and `options` are further options of `squall run`.
+/// Tests that the client programs of a cluster file work, and prints the results. `options` are
+///  further options of `squall run`.
 pub(in crate::cli) fn run_self_test(
     file: &Path,
     options: &[String],
-    wait_ms: Option<u64>,
-    json: bool,
+    args: &DoctorArgs,
 ) -> Result<u8> {
+    let (wait_ms, json) = (args.wait, args.json);
     let argv = ["--faults=none", "--time=2s", "--seed=1", "--examine"];
     let file = file
         .to_str()
@@ -60,6 +61,10 @@ pub(in crate::cli) fn run_self_test(
     let SelfTestCli { run } = SelfTestCli::try_parse_from(argv)?;
     let planner = run.planner()?;
     let mut plan = planner.plan(1)?;
+    if plan.system.has_host_faults() {
+        let argv = [&file].into_iter().chain(options);
+        return check_hosts(&SelfTestCli::try_parse_from(argv)?.run.planner()?.plan(1)?, args);
+    }
     let allowance_ms =
         plan.system.settings().recovery_times().map_or(0, StoreRecoveryTimes::timeout_extension_ms);
     let wait_ms = wait_ms.unwrap_or(DEFAULT_RECOVERY_TIMEOUT_MS + allowance_ms);
@@ -113,21 +118,32 @@ pub(in crate::cli) fn run_self_test(
     Ok(exit::VALID)
 }
 
-/// Reports how the drivers fared before the self-test killed any node.
+/// Inspects the hosts of a running cluster, as a run of `plan` would.
+fn check_hosts(plan: &RunPlan, args: &DoctorArgs) -> Result<u8> {
+    let problem = crate::run::live::inspect_hosts(plan, &args.allow, args.live)?.err();
+    let step = SelfTestStep {
+        tried: "each host can carry out the file's faults".into(),
+        result: problem.map_or(SelfTestOutcome::Fine, SelfTestOutcome::Wrong),
+    };
+    let text = if args.json { codec::to_pretty_json(&[&step]) } else { step.to_string() };
+    stdout::print(&(text + "\n"));
+    stdout::print_note("the client was not tested, which needs a cluster that Squall starts");
+    Ok(if step.has_failed() { exit::INVALID } else { exit::VALID })
+}
+
+/// Checks the history of a self-test that began with the drivers.
 fn check_drivers(dir: &RunDirectory) -> Result<SelfTestStep> {
     let checked = crate::checking::check_history_file(&dir.history())?.judgement;
     let result = match checked.most_severe_finding().filter(|it| it.verdict != Verdict::Valid) {
         None => SelfTestOutcome::Fine,
         Some(finding) => {
             let lines = [&finding.message].into_iter().chain(&finding.evidence);
-            let lines = Vec::from_iter(lines.map(|line| printable(line, usize::MAX)));
+            let lines =
+                Vec::from_iter(lines.map(|line| printable(&line.replace('\t', " "), usize::MAX)));
             SelfTestOutcome::Wrong(lines.join("\n             "))
         }
     };
-    Ok(SelfTestStep {
-        tried: "without faults, the drivers check something, and pass".into(),
-        result,
-    })
+    Ok(SelfTestStep { tried: "the drivers check something, and nothing fails".into(), result })
 }
 
 /// Prints a reminder if the clients of the plan's cluster file have not passed the self-test.

@@ -80,7 +80,12 @@ impl FaultEngine {
         let restart_ms = plan.system.settings().recovery_times().map_or(0, |it| it.restart_ms);
         let recovery = Duration::from_millis(restart_ms + StorePace::from_plan(plan).patience_ms);
         Arc::new(FaultEngine {
-            mechanisms: mechanism::all_injectors(cluster, network, &membership, &commands),
+            mechanisms: mechanism::all_injectors(
+                cluster,
+                network,
+                &membership,
+                (&commands, activity),
+            ),
             recent_faults: RecentFaults::new(recovery),
             exclusive: RwLock::default(),
             nodes_that_always_serve: OnceLock::new(),

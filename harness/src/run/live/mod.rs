@@ -25,7 +25,7 @@ use super::dropped_keys::DroppedKeyWatch;
 use super::faults::FaultEngine;
 use super::faults::activity::ClientActivity;
 use super::faults::mechanism::commands::CommandInjector;
-use super::faults::mechanism::hosts::confirm_hosts_are_ready;
+use super::faults::mechanism::host_inspection::confirm_hosts_are_ready;
 use super::faults::stages::{StageEvent, record_stage};
 use super::final_reads::ReadRound;
 use super::header::build_header;
@@ -40,7 +40,7 @@ use crate::report::stdout;
 use crate::results::RunDirectory;
 use crate::results::run_outcome::NOT_SERVING;
 use crate::systems::cluster_file::{ClusterFileSettings, CustomFaultRunner, CustomFaultStep};
-use crate::systems::{Member, System, SystemPlan};
+use crate::systems::{Member, SideEffect, System, SystemPlan};
 
 /// Timeout for the nodes to become ready at the start of the run.
 const INITIAL_READY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -51,7 +51,7 @@ const READY_POLL_INTERVAL: Duration = Duration::from_millis(200);
 ///
 /// # Errors
 /// If the harness fails. The history recorded so far is kept.
-pub(crate) fn run_worker(run_dir: &Path) -> Result<i32> {
+pub(crate) fn run_worker(run_dir: &Path, allowed: &[SideEffect]) -> Result<i32> {
     let run_dir = RunDirectory::from_path(run_dir);
     let plan = super::read_plan(&run_dir)?;
     crate::log::to_file(&run_dir.log())?;
@@ -63,9 +63,31 @@ pub(crate) fn run_worker(run_dir: &Path) -> Result<i32> {
     watch_stdin_for_stop(stop_signal.clone())
         .context("cannot listen for messages from the parent process")?;
     let runtime = super::build_runtime()?;
-    runtime.block_on(run_and_record(plan, run_dir, stop_signal))?;
+    runtime.block_on(run_and_record((plan, allowed), run_dir, stop_signal))?;
     runtime.shutdown_background();
     Ok(0)
+}
+
+/// Checks the hosts as before the first fault of `plan`, and returns the first problem.
+///
+/// # Errors
+/// If the plan's nodes or commands cannot be resolved.
+pub(crate) fn inspect_hosts(
+    plan: &RunPlan,
+    allowed: &[SideEffect],
+    may_change: bool,
+) -> Result<Result<(), String>> {
+    let settings = existing_cluster_settings(&plan.system)?;
+    plan.system.install_secrets()?;
+    let members = settings.resolve_existing_cluster_nodes()?;
+    let mut runner = settings.build_custom_fault_runner(&members, None, false)?;
+    runner.allow(allowed);
+    let (runner, names) = (Arc::new(runner), Vec::from_iter(members.into_iter().map(|it| it.id)));
+    Ok(super::build_runtime()?.block_on(confirm_hosts_are_ready(
+        &runner,
+        plan,
+        (&names, may_change),
+    )))
 }
 
 /// Heals the faults that an earlier run left active (`squall __live --end`).
@@ -138,15 +160,17 @@ fn watch_stdin_for_stop(stop_signal: StopSignal) -> std::io::Result<()> {
 }
 
 async fn run_and_record(
-    plan: RunPlan,
+    (plan, allowed): (RunPlan, &[SideEffect]),
     run_dir: RunDirectory,
     stop_signal: StopSignal,
 ) -> Result<()> {
     let settings = existing_cluster_settings(&plan.system)?;
     let members = settings.resolve_existing_cluster_nodes()?;
     let system: Arc<dyn System> = plan.open_system()?.into();
-    let own =
+    let mut own =
         settings.build_custom_fault_runner(&members, None, plan.workload.sql_shape().is_some())?;
+    own.allow(allowed);
+    own.print_note = stdout::print_note;
     let clock = RunClock::start();
     let description = format!(
         "{}, {} of an existing cluster",
@@ -190,7 +214,7 @@ impl LiveRun {
             .await?
             .map_err(RunStopReason::HarnessError)?;
         let names = self.cluster.member_names();
-        let hosts = confirm_hosts_are_ready(&self.runner, &self.pool.plan, &names);
+        let hosts = confirm_hosts_are_ready(&self.runner, &self.pool.plan, (&names, true));
         let no_fault = |why| RunStopReason::HarnessError(format!("no fault was injected: {why}"));
         self.pool.await_unless_run_stops(hosts).await?.map_err(no_fault)?;
         let (nodes, n_clients) =

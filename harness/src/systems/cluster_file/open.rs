@@ -56,6 +56,8 @@ impl ClusterFileSettings {
             faults,
             held: self.cluster.extensions().held_faults.clone(),
             slots: Default::default(),
+            print_note: |_| {},
+            has_ready_check: self.cluster.ready.is_some(),
             variables,
             path: described.path,
             files,

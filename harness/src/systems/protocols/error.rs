@@ -17,7 +17,7 @@ pub(crate) const UNSUPPORTED: &str = "unsupported";
 
 pub(super) const MALFORMED: &str = "malformed-reply";
 pub(super) const CONNECTION_LOST: &str = "connection-lost";
-pub(super) const TIMEOUT: &str = "timeout";
+pub(crate) const TIMEOUT: &str = "timeout";
 
 /// Why a request or a login did not succeed.
 #[derive(Debug)]

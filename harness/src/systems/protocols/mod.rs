@@ -28,6 +28,7 @@ use squall_workloads::{BoxFuture, ObservedValue, StoreRequest};
 use tokio::time::Instant;
 
 pub(super) use self::client::ProtocolClient;
+pub(super) use self::error::TIMEOUT;
 pub(super) use self::error::{ProtocolError, UNSUPPORTED};
 pub(super) use self::identify::explain_wrong_protocol;
 use self::side_effects::ConnectionLimit;

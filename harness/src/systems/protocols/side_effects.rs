@@ -15,6 +15,7 @@ pub(crate) enum SideEffect {
     Eviction,
     Connections,
     Retention,
+    Watchdog,
 }
 
 /// What a live run demands of its servers, and what it may do to them.

@@ -2,19 +2,54 @@
 # Usage: bash ssh-faults.sh HOST FUNCTION [ARGUMENT...]
 # Runs one of the functions below on HOST, as root. Nothing is copied to its disk (docs/running-cluster.md).
 
-# Edit these three functions for your store. Only functions reach the host, not variables.
-pids() { pgrep -x etcd; }                     # prints the IDs of all its processes
-keep_down() { systemctl stop etcd; }          # runs after SIGKILL, to prevent a restart
-start() { systemctl start --no-block etcd; }  # must not stay in the foreground
+# The systemd unit of your store.
+unit=etcd
 
 # Put the user, the key, the port or a jump host here or into ~/.ssh/config.
 options=(-o BatchMode=yes -o StrictHostKeyChecking=yes -o ConnectTimeout=5
-  -o ServerAliveInterval=1 -o ServerAliveCountMax=3)
+  -o ServerAliveInterval=1 -o ServerAliveCountMax=3 -o LogLevel=ERROR)
+
+# For hosts without systemd, leave `unit` empty and replace the bodies of these three functions.
+pids() { unit_pids; }      # prints the IDs of all the store's processes
+keep_down() { stop_unit; } # runs after SIGKILL, to prevent a restart
+start() { start_unit; }    # must not stay in the foreground
 
 # Squall takes exit code 255 for a broken command, and never for the effect of a fault.
 fail() {
   echo "error: $*" >&2
   exit 255
+}
+
+show() { systemctl show --value "${@/#/--property=}" -- "$unit"; }
+
+unit_pids() {
+  local group
+  group=$(show ControlGroup) && [[ $group ]] &&
+    find /sys/fs/cgroup{,/unified,/systemd}"$group" -name cgroup.procs -exec cat {} + 2> /dev/null | sort -un
+}
+
+stop_unit() { systemctl stop --job-mode=ignore-dependencies -- "$unit"; }
+
+# Adds the running units that systemd may stop together with the unit $1 to `bound`.
+find_bound_units() {
+  local other
+  for other in $(systemctl show --value --property=BoundBy,RequiredBy,ConsistsOf -- "$1"); do
+    [[ " ${bound[*]} " != *" $other "* && $other != *.target ]] && systemctl -q is-active "$other" &&
+      bound+=("$other") && find_bound_units "$other"
+  done
+}
+
+# `reset-failed` also resets the start limit.
+start_unit() {
+  systemctl reset-failed -- "$unit" "${bound[@]}" 2> /dev/null
+  systemctl start --no-block -- "$unit" "${bound[@]}"
+}
+
+# Prints why the unit does not run, and the command that starts it.
+describe_unit() {
+  echo "$unit is $(show SubState) ($(show Result), status $(show ExecMainStatus));" \
+    "repair it with \`ssh $host 'sudo systemctl reset-failed $unit; sudo systemctl start $unit'\`;" \
+    "$(journalctl -qo cat -n 1 "_SYSTEMD_UNIT=$(show Id)" 2> /dev/null)"
 }
 
 # Says that the fault has begun. Returns when Squall heals it, is gone, or is silent for 3 s.
@@ -59,28 +94,100 @@ reaches() {
   local said
   spare_controller "$1"
   said=$(LC_ALL=C timeout 0.5 bash -c ": < /dev/tcp/$1/$2" 2>&1) && return
-  (($? == 124)) && echo "no answer from $1:$2" >&2 && return 1
-  [[ $said == *refused* ]] || fail "$said"
+  (($? == 124)) || { [[ $said == *refused* ]] && return; fail "$said"; }
+  echo "no answer from $1:$2 (behind a firewall, probe the port that the nodes use among themselves)" >&2
+  return 1
 }
 
+require_unit() {
+  local state
+  state=$(show LoadState 2>&1) || fail "cannot ask systemd: $state"
+  [[ $state == loaded ]] || fail "the unit $unit is $state; set \`unit\` in ssh-faults.sh"
+}
+
+# Prints the addresses of this host, and both ends of each socket of the store and of the server at
+# port $1. A closed connection has no process, so it counts if it has a port on which they listen.
+sockets() {
+  local pid port own ports=: all
+  [[ -z $unit ]] || require_unit
+  all=$(ss -Htuanp) && ip -o address | awk '{ sub("/.*", "", $4); print "address", $4 }' ||
+    fail "\`ss\` and \`ip\` are needed; install iproute2"
+  echo "controller $controller"
+  own=$(for pid in $(pids; ss -Htlnp "sport = :$1" | grep -o 'pid=[0-9]*' | cut -c5-); do
+    grep -F "pid=$pid," <<< "$all"
+  done)
+  for port in $(awk '$2 == "LISTEN" { sub(".*:", "", $5); print $5 }' <<< "$own"); do ports+=$port:; done
+  {
+    echo "$own"
+    awk -v ports="$ports" 'function has(end) { sub(".*:", "", end); return index(ports, ":" end ":") }
+      $2 == "TIME-WAIT" && (has($5) || has($6))' <<< "$all"
+  } | awk 'NF { sub(":[^:]*$", "", $5); sub(":[^:]*$", "", $6); print "socket", $5, $6 }' | sort -u
+}
+
+# Finds the store's processes, unless killing or pausing them is unsafe. $1 is the value of `--allow`.
 find_processes() {
+  local pid risk
   processes=$(pids)
-  [[ $processes ]] || fail "\`pids\` finds no process"
+  [[ $processes ]] || fail "${unit:-\`pids\`} has no process"
+  for pid in $processes; do
+    ((pid != $$ && pid != 1)) || fail "process $pid is among those of the store, but is not the store"
+    risk+=$(find "/proc/$pid/fd" -lname '/dev/*watchdog*' -printf 'has %l open' -quit 2> /dev/null)
+  done
+  [[ $unit && $(show FailureAction SuccessAction StartLimitAction) =~ reboot|poweroff|halt|kexec ]] &&
+    risk="has the action \`${BASH_REMATCH[0]}\` in its unit"
+  [[ -z $risk || ,$1, == *,watchdog,* ]] ||
+    fail "the store $risk, so a kill or a pause may reboot this host; to go on, add \`--allow watchdog\`"
+}
+
+# Checks that the store runs, and that it could be started again. It changes nothing.
+inspect() {
+  local said
+  if [[ $unit ]]; then
+    require_unit
+    [[ $(show ActiveState) =~ ^(active|reloading)$ ]] || fail "$(describe_unit)"
+    [[ $(show CanStart CanStop) != *no* && $(show Transient) == no && -e $(show FragmentPath) ]] ||
+      fail "$unit could not be started again: it is transient, has no file, or refuses manual starts or stops"
+    # The unit is active, so this only tests the permission.
+    said=$(systemctl start --no-block --job-mode=ignore-dependencies -- "$unit" 2>&1) || fail "$said"
+  fi
+  find_processes "$1"
+}
+
+# None of the processes must react to the death of another, or fork meanwhile.
+stop_processes() {
+  kill -STOP $processes
+  processes=$(pids)
+  kill -STOP $processes
+} 2> /dev/null
+
+restart() {
+  local said
+  kill -CONT $processes 2> /dev/null
+  [[ $unit ]] || { start < /dev/null > /dev/null 2>&1 || fail "\`start\` exited with $?"; return; }
+  said=$(start < /dev/null 2>&1) || fail "${said//$'\n'/ } $(describe_unit)"
+  # A unit that fails at once may need a few automatic restarts to give up.
+  for _ in {1..10}; do
+    sleep 0.3
+    [[ $(show ActiveState) != failed ]] || fail "$(describe_unit)"
+    [[ $(show Result) == success && $(show NRestarts) != [1-9]* ]] && return
+  done
+  return 0
 }
 
 crash() {
-  find_processes
-  trap 'start < /dev/null > /dev/null 2>&1 || fail "\`start\` exited with $?"' EXIT
-  kill -STOP $processes # so that none of them reacts to the death of another
+  find_processes "$1"
+  [[ -z $unit ]] || find_bound_units "$unit"
+  trap restart EXIT
+  stop_processes
   kill -KILL $processes
   keep_down < /dev/null >&2 || fail "\`keep_down\` exited with $?"
   hold
 }
 
 pause() {
-  find_processes
+  find_processes "$1"
   trap 'kill -CONT $processes 2> /dev/null' EXIT
-  kill -STOP $processes
+  stop_processes
   hold
 }
 
@@ -90,15 +197,27 @@ runs() {
   for pid in $(pids); do
     grep -qs '^State:\s*[RSD]' "/proc/$pid/status" && return
   done
-  echo "no process of the store is running" >&2
+  if [[ $unit && -z $pid ]]; then describe_unit; else echo "no process of the store is running"; fi >&2
   return 1
 }
 
-# The functions travel as the first line of input, where `pgrep -f` cannot match them. The heartbeat
-# follows. A `sudo` that refuses exits with 1, which must not look like a failed check.
+# Drops what a login prints before the host has confirmed that it got the script.
+after_confirmation() {
+  while read -r line; do [[ $line == *squall-script-received ]] && exec cat; done
+  return 1
+}
+
+# The host's bash reads two lines: one that becomes root, and the functions, where `pgrep -f` cannot
+# match them. The heartbeat follows.
 host=$1
-script="$(declare -f); controller=\$1; PATH=\$PATH:/usr/sbin:/sbin; $(printf '%q ' "${@:2}")"
-remote='sudo=; [ "$(id -u)" = 0 ] || { sudo="sudo -n"; $sudo bash -c : || exit 255; }
-exec $sudo bash -c '\''read -r line; eval "$line"'\'' squall ${SSH_CLIENT%% *}'
+login='set -- "${SSH_CLIENT%% *}"; [ "$(id -u)" = 0 ] || exec sudo -n bash -s "$1"'
+script="$(declare -p unit host; declare -f); controller=\$1; PATH=\$PATH:/usr/sbin:/sbin
+echo squall-script-received; $(printf '%q ' "${@:2}")"
 exec 3<&0
-exec ssh -T "${options[@]}" "$host" "$remote" < <(printf 'eval %q\n' "$script"; exec cat <&3)
+ssh -T "${options[@]}" "$host" bash < <(printf '%s\neval %q; exit\n' "$login" "$script"; exec cat <&3) |
+  after_confirmation
+codes=("${PIPESTATUS[@]}")
+((codes[1] == 0)) && exit "${codes[0]}"
+# A `sudo` that refuses exits with 1, which must not look like a failed check.
+((codes[0] != 0)) || fail "$host did not run the script; does its login start another program?"
+exit 255

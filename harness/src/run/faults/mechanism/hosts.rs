@@ -2,29 +2,31 @@
 //! file. Their `check` commands are the probes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use squall_nemeses::{DesiredState, FaultMechanism, ProbeEvidence, ResolvedFault};
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 
+use super::host_inspection::{find_addresses, select_other_addresses};
 use super::{FaultStateUpdate, FaultToVerify, Injector, InjectorFuture};
-use crate::plan::RunPlan;
+use crate::report::stdout::print_note;
 use crate::run::cluster::NodeCluster;
 use crate::run::faults::probe::FaultVerification;
-use crate::systems::SystemPlan;
+use crate::run::serving::NodeReplyLog;
 use crate::systems::cluster_file::CheckExpectation::{self, Healed, Intact, Lasts, TakesEffect};
 use crate::systems::cluster_file::{
     CustomFaultRunner, FaultCheck, HOST_FAULTS, HeldCommand, command_evidence,
 };
 
-const PARTITION: &str = HOST_FAULTS[0];
+pub(super) const PARTITION: &str = HOST_FAULTS[0];
 const KILL: &str = HOST_FAULTS[1];
 const PAUSE: &str = HOST_FAULTS[2];
 
-/// An address that no host has (RFC 5737). Blocking it tries a partition's command harmlessly.
-const UNUSED_ADDRESS: &str = "192.0.2.1";
+/// A node that does not pass `ready` within this time has stopped responding.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// One `hold` command that a desired state needs.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,8 +42,15 @@ pub(super) struct HostInjector {
     cluster: Arc<NodeCluster>,
     runner: Arc<CustomFaultRunner>,
     holds: Mutex<BTreeMap<HostHold, HeldCommand>>,
-    /// The latest kill or pause of each node that has not been seen running since.
-    unhealed: Mutex<BTreeMap<String, &'static str>>,
+    /// The latest kill or pause of each node. A restarted node may fail again.
+    latest_hits: Mutex<BTreeMap<String, &'static str>>,
+    /// The addresses of each node that partitions block besides its `$IP`.
+    other_addresses: std::sync::Mutex<BTreeMap<String, BTreeSet<IpAddr>>>,
+    replies: Arc<NodeReplyLog>,
+    /// When each killed or paused node was seen to be out.
+    out_since: Mutex<BTreeMap<String, Instant>>,
+    /// The first heal that failed. No host is harmed after it.
+    failed_heal: std::sync::OnceLock<String>,
 }
 
 fn failure(node: &str, why: String) -> ProbeEvidence {
@@ -49,7 +58,7 @@ fn failure(node: &str, why: String) -> ProbeEvidence {
 }
 
 /// Runs all `checks` at once, and returns their evidence in the same order.
-async fn run_checks(
+pub(super) async fn run_checks(
     runner: &Arc<CustomFaultRunner>,
     checks: Vec<FaultCheck>,
 ) -> Vec<ProbeEvidence> {
@@ -63,62 +72,114 @@ async fn run_checks(
     BTreeMap::from_iter(tasks.join_all().await).into_values().collect()
 }
 
-fn first_failure(evidence: Vec<ProbeEvidence>) -> Result<(), String> {
+pub(super) fn first_failure(evidence: Vec<ProbeEvidence>) -> Result<(), String> {
     let failed = evidence.into_iter().find_map(|it| it.answered.filter(|_| !it.ok));
     failed.map_or(Ok(()), |it| Err(it.said))
 }
 
-fn link_check((node, other): (&String, &String), expected: CheckExpectation) -> FaultCheck {
+pub(super) fn link_check(
+    (node, other): (&String, &String),
+    expected: CheckExpectation,
+) -> FaultCheck {
     FaultCheck { other: Some(other.clone()), ..FaultCheck::new((PARTITION, node), expected) }
 }
 
-/// Confirms that no held fault is in effect, and that the hosts can carry out their faults.
-///
-/// # Errors
-/// The first problem, with its host.
-pub(in crate::run) async fn confirm_hosts_are_ready(
-    runner: &Arc<CustomFaultRunner>,
-    plan: &RunPlan,
-    nodes: &[String],
-) -> Result<(), String> {
-    let mut kinds = plan.fault_kinds();
-    if let (SystemPlan::ClusterFile(file), false) = (&plan.system, kinds.is_empty()) {
-        // A short run has only some kinds. A paused node looks ready, as it accepts connections.
-        let is_claimed = |kind: &&str| !file.cluster.is_disclaimed(kind);
-        kinds.extend(HOST_FAULTS.into_iter().filter(is_claimed));
-    }
-    let is_cut = kinds.remove(PARTITION) && runner.is_held(PARTITION);
-    if is_cut {
-        let holds = nodes.iter().map(|node| runner.hold((PARTITION, node), UNUSED_ADDRESS));
-        for mut hold in holds.collect::<Result<Vec<_>, _>>()? {
-            hold.wait_until_begun().await?;
-            hold.release();
-            hold.wait_until_healed().await?;
-        }
-        for node in nodes {
-            let others = nodes.iter().filter(|other| *other != node);
-            let checks = others.map(|other| link_check((node, other), Intact)).collect();
-            first_failure(run_checks(runner, checks).await)?;
-        }
-    }
-    for kind in kinds.into_iter().filter(|kind| runner.is_held(kind)) {
-        let checks = nodes.iter().map(|node| FaultCheck::new((kind, node), Intact)).collect();
-        first_failure(run_checks(runner, checks).await)?;
-    }
-    Ok(())
-}
-
 impl HostInjector {
-    pub(super) fn new(cluster: &Arc<NodeCluster>, runner: &Arc<CustomFaultRunner>) -> HostInjector {
-        let (cluster, runner) = (Arc::clone(cluster), Arc::clone(runner));
-        HostInjector { cluster, runner, holds: Mutex::default(), unhealed: Mutex::default() }
+    pub(super) fn new(
+        cluster: &Arc<NodeCluster>,
+        runner: &Arc<CustomFaultRunner>,
+        replies: &Arc<NodeReplyLog>,
+    ) -> HostInjector {
+        let (cluster, runner, replies) =
+            (Arc::clone(cluster), Arc::clone(runner), Arc::clone(replies));
+        let (holds, latest_hits, other_addresses, out_since, failed_heal) = Default::default();
+        HostInjector {
+            cluster,
+            runner,
+            holds,
+            latest_hits,
+            other_addresses,
+            replies,
+            out_since,
+            failed_heal,
+        }
+    }
+
+    fn blocked_addresses(&self, node: &str) -> Vec<String> {
+        let others = self.other_addresses.lock().expect("no holder of this lock panics");
+        let others = others.get(node).into_iter().flatten().map(IpAddr::to_string);
+        self.runner.variable(node, "IP").map(str::to_owned).into_iter().chain(others).collect()
+    }
+
+    /// Looks for further addresses that the store uses.
+    async fn learn_addresses(&self) -> Result<(), String> {
+        let nodes = self.cluster.member_names();
+        let found = find_addresses(&self.runner, &nodes).await?;
+        let mut all = self.other_addresses.lock().expect("no holder of this lock panics");
+        for node in &nodes {
+            let known = all.entry(node.clone()).or_default();
+            *known = select_other_addresses(&self.runner, (&found, node), known);
+        }
+        Ok(())
+    }
+
+    /// Fails if the store has a connection that one of the `cuts` does not block.
+    async fn confirm_cuts(&self, cuts: Vec<&(String, String)>) -> Result<(), String> {
+        if cuts.is_empty() {
+            return Ok(());
+        }
+        let found = find_addresses(&self.runner, &self.cluster.member_names()).await?;
+        for (from, to) in cuts {
+            let (blocked, used) = (self.blocked_addresses(from), found.used_between(from, to));
+            if let Some(open) = used.iter().find(|it| !blocked.contains(&it.to_string())) {
+                let [from, to] = [from, to].map(|it| self.runner.host(it).unwrap_or(it));
+                return Err(format!(
+                    "`hold` of `fault.partition` on {to} did not block {open}, by which the store \
+                     reaches {from}"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails if the node of a kill or pause responds. Its command may have hit another process.
+    async fn confirm_out(&self, check: &FaultCheck) -> Result<(), String> {
+        let FaultCheck { fault: kind, node, expected, .. } = check;
+        let responds = if *expected == Lasts {
+            let since = self.out_since.lock().await.get(node).copied();
+            since.is_some_and(|since| self.replies.served_at(node) > Some(since.into()))
+        } else {
+            self.out_since.lock().await.insert(node.clone(), Instant::now());
+            let status = self.cluster.system().status(self.cluster.member(node));
+            (kind == KILL || self.runner.has_ready_check)
+                && matches!(tokio::time::timeout(RESPONSE_TIMEOUT, status).await, Ok(Ok(it)) if it.ready)
+        };
+        let (host, what) = (
+            self.runner.host(node).unwrap_or(node),
+            ["passed its readiness check", "served clients"],
+        );
+        match responds {
+            true => Err(format!(
+                "`hold` of `fault.{kind}` did not stop the store on {host}, which {}",
+                what[usize::from(*expected == Lasts)]
+            )),
+            false => Ok(()),
+        }
+    }
+
+    /// Tells the user at once about a failed heal in `evidence`.
+    fn report_failed_heal(&self, evidence: &[ProbeEvidence]) {
+        if let Err(why) = first_failure(evidence.to_vec()) {
+            print_note(&format!("warning: a heal failed: {why}"));
+            self.failed_heal.get_or_init(|| why);
+        }
     }
 
     fn holds_for(&self, state: &DesiredState) -> BTreeSet<HostHold> {
         let hold = |kind, node: &String, block| HostHold { kind, node: node.clone(), block };
         let cuts = state.cuts.iter().map(|(_, node)| {
             let blocked = state.cuts.iter().filter(|(_, to)| to == node);
-            let addresses = blocked.filter_map(|(from, _)| self.runner.variable(from, "IP"));
+            let addresses = blocked.flat_map(|(from, _)| self.blocked_addresses(from));
             hold(PARTITION, node, Vec::from_iter(addresses).join(","))
         });
         let kills = state.down.iter().map(|node| hold(KILL, node, String::new()));
@@ -131,7 +192,8 @@ impl HostInjector {
         let (mut holds, mut failures) = (self.holds.lock().await, Vec::new());
         for hold in wanted {
             if hold.kind != PARTITION {
-                self.unhealed.lock().await.insert(hold.node.clone(), hold.kind);
+                self.latest_hits.lock().await.insert(hold.node.clone(), hold.kind);
+                self.out_since.lock().await.remove(&hold.node);
             }
             match self.runner.hold((hold.kind, &hold.node), &hold.block) {
                 Ok(command) => drop(holds.insert((*hold).clone(), command)),
@@ -154,6 +216,7 @@ impl HostInjector {
                 .extend(command.wait_until_healed().await.err().map(|it| failure(&hold.node, it)));
         }
         holds.retain(|hold, _| kept.contains(hold));
+        self.report_failed_heal(&failures);
         failures
     }
 
@@ -199,7 +262,7 @@ impl HostInjector {
         checks
     }
 
-    /// Runs the checks of [`HostInjector::checks`], and notes which nodes are running again.
+    /// Runs the checks of [`HostInjector::checks`], and confirms what the broken parts must show.
     async fn probe(
         &self,
         fault: &DesiredState,
@@ -207,12 +270,21 @@ impl HostInjector {
         broken: CheckExpectation,
     ) -> Vec<ProbeEvidence> {
         let checks = self.checks(fault, state, broken);
-        let evidence = run_checks(&self.runner, checks.clone()).await;
-        for (check, _) in checks.iter().zip(&evidence).filter(|(_, evidence)| evidence.ok) {
-            if check.expected == Healed && check.fault != PARTITION {
-                self.unhealed.lock().await.remove(&check.node);
+        let cuts = self.confirm_cuts(fault.cuts.intersection(&state.cuts).collect());
+        let (mut evidence, cuts) = tokio::join!(run_checks(&self.runner, checks.clone()), cuts);
+        for (check, proof) in checks.iter().zip(&mut evidence) {
+            let is_process = check.fault != PARTITION && proof.ok;
+            if check.expected == Healed && !proof.ok {
+                self.report_failed_heal(std::slice::from_ref(proof));
+            } else if is_process
+                && check.expected != Healed
+                && self.runner.inspect_command(&check.fault).is_some()
+                && let Err(why) = self.confirm_out(check).await
+            {
+                *proof = failure(&check.node, why);
             }
         }
+        evidence.extend(cuts.err().map(|why| failure("", why)));
         evidence
     }
 
@@ -238,7 +310,19 @@ impl Injector for HostInjector {
 
     fn apply<'a>(&'a self, update: &'a mut FaultStateUpdate) -> InjectorFuture<'a, ()> {
         Box::pin(async {
-            let (before, after) = (self.holds_for(&update.before), self.holds_for(&update.after));
+            let before = self.holds_for(&update.before);
+            if !update.after.cuts.is_subset(&update.before.cuts) {
+                update
+                    .evidence
+                    .extend(self.learn_addresses().await.err().map(|it| failure("", it)));
+            }
+            let after = self.holds_for(&update.after);
+            let adds_fault = !(update.after.cuts.is_subset(&update.before.cuts)
+                && update.after.down.is_subset(&update.before.down)
+                && update.after.paused.is_subset(&update.before.paused));
+            if let Some(why) = self.failed_heal.get().filter(|_| adds_fault) {
+                anyhow::bail!("no further fault was injected, because a heal failed: {why}");
+            }
             let (pauses, others): (Vec<_>, Vec<_>) =
                 after.difference(&before).partition(|hold| hold.kind == PAUSE);
             self.cluster.set_stopped_hosts(&update.before.down | &update.after.down);
@@ -307,8 +391,8 @@ impl Injector for HostInjector {
         // An interrupted heal may have left commands behind.
         Box::pin(async {
             let mut evidence = self.release_all_but(&BTreeSet::new()).await;
-            let unhealed = self.unhealed.lock().await.clone();
-            let checks = unhealed.iter().map(|(node, kind)| FaultCheck::new((kind, node), Intact));
+            let hits = self.latest_hits.lock().await.clone();
+            let checks = hits.iter().map(|(node, kind)| FaultCheck::new((kind, node), Intact));
             evidence.extend(run_checks(&self.runner, checks.collect()).await);
             Ok(first_failure(evidence).err())
         })

@@ -10,7 +10,9 @@ pub(crate) mod clocks;
 pub(in crate::run) mod commands;
 mod cuts;
 pub(super) mod disks;
-pub(in crate::run) mod hosts;
+mod host_addresses;
+pub(in crate::run) mod host_inspection;
+mod hosts;
 mod limits;
 mod links;
 pub(super) mod processes;
@@ -43,6 +45,7 @@ use super::membership::MembershipInjector;
 use super::network::RunNetwork;
 use super::probe::FaultVerification;
 use crate::run::cluster::NodeCluster;
+use crate::run::faults::activity::ClientActivity;
 
 /// The boxed future that an injector's methods return.
 pub(super) type InjectorFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T>> + Send + 'a>>;
@@ -61,11 +64,14 @@ pub(super) fn all_injectors(
     cluster: &Arc<NodeCluster>,
     network: Option<&Arc<RunNetwork>>,
     membership: &Arc<MembershipInjector>,
-    commands: &CommandInjector,
+    (commands, activity): (&CommandInjector, &ClientActivity),
 ) -> Vec<Arc<dyn Injector>> {
     let custom_faults: Arc<dyn Injector> = Arc::new(commands.clone());
     let Some(network) = network else {
-        let hosts = commands.runner.iter().map(|it| Arc::new(HostInjector::new(cluster, it)) as _);
+        let hosts = commands
+            .runner
+            .iter()
+            .map(|it| Arc::new(HostInjector::new(cluster, it, &activity.replies)) as _);
         return hosts.chain([custom_faults]).collect();
     };
     vec![

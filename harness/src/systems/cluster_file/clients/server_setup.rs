@@ -12,8 +12,8 @@ use crate::exit::usage;
 use crate::server_url::{S3_FORM, WireProtocol};
 use crate::systems::cluster_file::{ClusterFile, ClusterFileAdapter, ClusterFileSettings};
 use crate::systems::protocols::{
-    ProtocolError, ProtocolSettings, REDIRECT, ServerEndpoint, ServerFacts, explain_wrong_protocol,
-    key_prefix, row_table_name, table_names,
+    ProtocolError, ProtocolSettings, REDIRECT, ServerEndpoint, ServerFacts, TIMEOUT,
+    explain_wrong_protocol, key_prefix, row_table_name, table_names,
 };
 use crate::systems::{LiveTerms, Member, WorkloadRequirements};
 
@@ -22,6 +22,9 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// Dropping a table waits for the transactions of connections that the server has not seen close.
 const CLEAN_UP_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A server that is silent for this long, such as a paused one, does not get that time.
+const CLEAN_UP_ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long all nodes that Squall started must give an error that has a fix before the run ends. A
 /// new user or database may still be on its way to a node.
@@ -330,7 +333,13 @@ impl ClusterFileSettings {
         let mut result = Ok(());
         for member in self.resolve_existing_cluster_nodes()? {
             let endpoint = cluster.endpoint(&adapter.to_redirect_target(&member));
-            match block_on(endpoint.clean_up(settings, CLEAN_UP_TIMEOUT))? {
+            let removal = async {
+                match endpoint.inspect(settings, CLEAN_UP_ANSWER_TIMEOUT).await {
+                    Err(error) if error.kind == TIMEOUT => Err(error),
+                    _ => endpoint.clean_up(settings, CLEAN_UP_TIMEOUT).await,
+                }
+            };
+            match block_on(removal)? {
                 Err(error) if !error.is_from_replica && error.kind != REDIRECT => {
                     let cause = format!("{}: {error}", adapter.server_name(&member));
                     result = result.and(Err(usage(cause, error.fix.clone().unwrap_or_default())));

@@ -51,6 +51,10 @@ pub(in crate::systems::cluster_file) struct FaultTable {
     /// fault when its input ends. Squall writes a newline to it twice a second.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     hold: Option<String>,
+    /// With `hold`, for a running cluster: a command that must succeed on each node before the first
+    /// fault. That of `partition` prints the host's addresses and the store's sockets.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    inspect: Option<String>,
     /// A health check that exits with 0 while the fault is not in effect. Squall uses it to verify
     /// that the fault took effect and that it was healed. If omitted, Squall trusts the other
     /// commands, and reports the fault as not verified.
@@ -60,18 +64,21 @@ pub(in crate::systems::cluster_file) struct FaultTable {
 
 type FaultTables = BTreeMap<String, FaultTable>;
 
-/// The faults of a file, and the names of those whose `start` stands for `hold`.
-type FaultsAndHolds = (BTreeMap<String, CustomFault>, BTreeSet<String>);
+/// The faults whose `start` stands for `hold`, each with its `inspect` command.
+pub(crate) type HeldFaults = BTreeMap<String, Option<String>>;
+
+type FaultsAndHolds = (BTreeMap<String, CustomFault>, HeldFaults);
 
 impl FaultTable {
     pub(in crate::systems::cluster_file) fn deserialize_all<'de, D: Deserializer<'de>>(
         input: D,
     ) -> Result<FaultTables, D::Error> {
         let tables = FaultTables::deserialize(input)?;
-        for (name, FaultTable { start, end, hold, .. }) in &tables {
+        for (name, FaultTable { start, end, hold, inspect, .. }) in &tables {
             let wrong = match (start.as_ref().or(end.as_ref()), hold) {
                 (Some(_), Some(_)) => "has `hold`, which replaces `start` and `end`",
                 (_, None) if start.is_none() => "needs `start` or `hold`",
+                (_, None) if inspect.is_some() => "has `inspect`, which needs `hold`",
                 _ => continue,
             };
             return Err(serde::de::Error::custom(format!("`fault.{name}` {wrong}")));
@@ -80,10 +87,12 @@ impl FaultTable {
     }
 
     pub(in crate::systems::cluster_file) fn into_parts(tables: FaultTables) -> FaultsAndHolds {
-        let held = tables.iter().filter(|it| it.1.hold.is_some()).map(|it| it.0.clone()).collect();
-        let faults = tables.into_iter().map(|(name, FaultTable { start, end, hold, check })| {
-            (name, CustomFault { start: start.or(hold).unwrap_or_default(), end, check })
-        });
+        let held = tables.iter().filter(|(_, table)| table.hold.is_some());
+        let held = held.map(|(name, table)| (name.clone(), table.inspect.clone())).collect();
+        let faults =
+            tables.into_iter().map(|(name, FaultTable { start, end, hold, check, .. })| {
+                (name, CustomFault { start: start.or(hold).unwrap_or_default(), end, check })
+            });
         (faults.collect(), held)
     }
 
@@ -92,8 +101,9 @@ impl FaultTable {
     ) -> FaultTables {
         let tables = faults.into_iter().map(|(name, CustomFault { start, end, check })| {
             let (start, hold) =
-                if held.contains(&name) { (None, Some(start)) } else { (Some(start), None) };
-            (name, FaultTable { start, end, hold, check })
+                if held.contains_key(&name) { (None, Some(start)) } else { (Some(start), None) };
+            let inspect = held.get(&name).cloned().flatten();
+            (name, FaultTable { start, end, hold, inspect, check })
         });
         tables.collect()
     }
@@ -127,6 +137,10 @@ impl ClusterFile {
             if fault.commands().any(|line| line.trim().is_empty()) {
                 return Err(format!("`fault.{name}` has an empty command"));
             }
+            let has_inspect = self.extensions().held_faults.get(name).is_some_and(Option::is_some);
+            if has_inspect && !self.describes_existing_cluster() {
+                return Err(format!("`fault.{name}.inspect` needs a running cluster in `nodes`"));
+            }
             if self.has_host_fault(name) {
                 self.validate_host_fault(name, fault)?;
                 continue;
@@ -151,7 +165,7 @@ impl ClusterFile {
 
     /// Returns whether the fault `name` has a `hold` command.
     pub(crate) fn is_held(&self, name: &str) -> bool {
-        self.extensions().held_faults.contains(name)
+        self.extensions().held_faults.contains_key(name)
     }
 
     /// Returns whether the file's commands carry out the built-in fault `kind` on a running cluster.

@@ -1,19 +1,19 @@
 //! Runs the commands that start, hold, heal and check the faults of a cluster file.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use squall_nemeses::{AdminRequestResult, ProbeEvidence};
 
-use super::custom_faults::{CustomFault, NODE_VARIABLES};
+use super::custom_faults::{CustomFault, HeldFaults, NODE_VARIABLES};
 use super::hold::HeldCommand;
 use crate::results::unverified::{UNVERIFIED_HOLD, UNVERIFIED_SUCCESS};
 use crate::runner::ProcessPolicy::KeepBackground;
-use crate::systems::Member;
 use crate::systems::cluster_file::format::CommandVariables;
 use crate::systems::cluster_file::probe;
+use crate::systems::{Member, SideEffect};
 
 /// Timeout of a fault's `start` or `end` command, and of the beginning and the end of its `hold`.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
@@ -22,6 +22,9 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 const EFFECT_TIMEOUT: Duration = Duration::from_secs(10);
 const HEAL_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Delay after which the user is told that a healed fault's `check` still fails.
+const SLOW_HEAL_NOTICE: Duration = Duration::from_secs(3);
 
 /// Delay between two runs of the `check` command.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -32,8 +35,11 @@ type FaultSlot = Arc<tokio::sync::Mutex<Option<HeldCommand>>>;
 /// Runs the commands that start and heal a cluster file's custom faults.
 pub(crate) struct CustomFaultRunner {
     pub(in crate::systems::cluster_file) faults: BTreeMap<String, CustomFault>,
-    /// The faults whose `start` is a `hold` command.
-    pub(in crate::systems::cluster_file) held: BTreeSet<String>,
+    pub(in crate::systems::cluster_file) held: HeldFaults,
+    /// Whether the file has `ready`. Without it, a paused node looks ready.
+    pub(crate) has_ready_check: bool,
+    /// Tells the user about a slow heal.
+    pub(crate) print_note: fn(&str),
     /// Command variables by node name. The empty name holds those of cluster-wide faults.
     pub(in crate::systems::cluster_file) variables: BTreeMap<String, CommandVariables>,
     pub(in crate::systems::cluster_file) path: String,
@@ -103,7 +109,28 @@ impl CustomFaultRunner {
     }
 
     pub(crate) fn is_held(&self, name: &str) -> bool {
-        self.held.contains(name)
+        self.held.contains_key(name)
+    }
+
+    /// Passes the risks that the user accepts to the commands, as `$ALLOW`.
+    pub(crate) fn allow(&mut self, effects: &[SideEffect]) {
+        let names = Vec::from_iter(effects.iter().map(SideEffect::to_string)).join(",");
+        for variables in self.variables.values_mut() {
+            *variables = std::mem::take(variables).with("ALLOW", names.clone());
+        }
+    }
+
+    pub(crate) fn inspect_command(&self, name: &str) -> Option<&str> {
+        self.held.get(name)?.as_deref()
+    }
+
+    /// Runs a fault's `inspect` command for `node`, if it has one, and returns its output.
+    pub(crate) async fn inspect(&self, (name, node): (&str, &str)) -> Result<String, String> {
+        let Some(line) = self.inspect_command(name) else { return Ok(String::new()) };
+        let (variables, location) = (self.hold_variables(node, None), (&*self.path, &*self.files));
+        let place = self.describe_place(" on ", node);
+        let output = probe::run_command(line, &variables, location, CHECK_TIMEOUT).await;
+        output.map_err(|why| format!("`inspect` of `fault.{name}`{place}: {why}"))
     }
 
     /// Fails if the `hold` command of a custom fault has exited.
@@ -178,7 +205,7 @@ impl CustomFaultRunner {
         self.variables.get(node)?.iter().find(|it| it.0 == name).map(|it| it.1.as_str())
     }
 
-    fn host(&self, node: &str) -> Option<&str> {
+    pub(crate) fn host(&self, node: &str) -> Option<&str> {
         self.variable(node, "HOST").or_else(|| self.variable(node, "IP"))
     }
 
@@ -214,6 +241,7 @@ impl CustomFaultRunner {
             Healed => HEAL_TIMEOUT + self.extra_timeout,
         };
         let (began, seconds) = (Instant::now(), timeout.as_secs());
+        let mut notice = Some(SLOW_HEAL_NOTICE).filter(|_| *expected == Healed);
         loop {
             let is_last = began.elapsed() >= timeout;
             let location = (&*self.path, &*self.files);
@@ -234,6 +262,11 @@ impl CustomFaultRunner {
                     format!("{check} fails, although Squall holds no such fault: {why}")
                 }
                 (Err(why), Healed) => {
+                    if notice.take_if(|after| began.elapsed() > *after).is_some() {
+                        (self.print_note)(&format!(
+                            "warning: {check} still fails after the heal: {why}"
+                        ));
+                    }
                     format!("{check} still fails {seconds} s after the fault ended: {why}")
                 }
             };

@@ -81,12 +81,12 @@ impl ClusterFile {
             let own = service.templates_mut().into_iter();
             all.extend(own.map(|(field, text)| (format!("service.{name}.{field}"), text)));
         }
+        let mut held = BTreeMap::from_iter(&mut more.held_faults);
         for (name, fault) in &mut self.fault {
+            let inspect = held.remove(name);
             let steps = vec![
-                (
-                    if more.held_faults.contains(name) { "hold" } else { "start" },
-                    Some(&mut fault.start),
-                ),
+                (if inspect.is_some() { "hold" } else { "start" }, Some(&mut fault.start)),
+                ("inspect", inspect.and_then(Option::as_mut)),
                 ("end", fault.end.as_mut()),
                 ("check", fault.check.as_mut()),
             ];

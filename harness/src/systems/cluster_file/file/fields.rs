@@ -4,7 +4,7 @@
 //! therefore a private type, `ClusterFileDocument`, and [`ClusterFile`] is a facade over it. Add a
 //! new field to the `extensions` block, and read it through [`ClusterFile::extensions`].
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use schemars::JsonSchema;
@@ -60,8 +60,7 @@ macro_rules! cluster_file_fields {
             $(pub(crate) $extension: $extension_type,)*
             /// The fields that [`HttpTable`] lacks; see [`ClusterFile::request_table`].
             pub(in crate::systems::cluster_file) http: RequestTable,
-            /// The faults whose `start` is written as `hold`.
-            pub(crate) held_faults: BTreeSet<String>,
+            pub(crate) held_faults: crate::systems::cluster_file::custom_faults::HeldFaults,
             /// Empty, except in the copy that runs the commands. It is never serialized.
             pub(in crate::systems::cluster_file) secret_values: SecretValues,
         }

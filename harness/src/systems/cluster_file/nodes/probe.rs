@@ -28,7 +28,7 @@ pub(in crate::systems::cluster_file) const READY_TIMEOUT: Duration = Duration::f
 pub(in crate::systems::cluster_file) const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A failed command's output is truncated to this many characters.
-const OUTPUT_CHARS_MAX: usize = 200;
+const OUTPUT_CHARS_MAX: usize = 400;
 
 /// The result of a readiness or leader probe.
 pub(in crate::systems::cluster_file) type NodeProbeResult = Result<(), ProbeError>;
