@@ -82,8 +82,8 @@ impl FaultEngine {
     pub(in crate::run) async fn start_nodes(&self, restart: &NodeRestart) -> Result<()> {
         self.record_restart(restart, InjectionStage::HealAsked, None);
         let mut starts = JoinSet::new();
-        for node in restart.nodes.iter().cloned() {
-            let cluster = Arc::clone(&self.cluster);
+        for node in &restart.nodes {
+            let (cluster, node) = (Arc::clone(&self.cluster), node.clone());
             starts.spawn(async move { cluster.start(&node).await });
         }
         join_fault_tasks(starts).await?;

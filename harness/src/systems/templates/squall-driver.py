@@ -26,7 +26,7 @@ def always(condition: bool, message: str, **details: object) -> None:
 
 
 def request(method: str, path: str, body: str = "") -> tuple[int, str]:
-    """Returns the status, or 0 after an error, and the body. A failed write may still take effect."""
+    """Returns the status, or 0 after an error, and the body. A failed write may take effect."""
     message = urllib.request.Request(URL + path, body.encode() or None, method=method)
     try:
         with urllib.request.urlopen(message, timeout=2) as response:

@@ -24,8 +24,8 @@ async fn inspect_all(
     nodes: &[String],
 ) -> Result<Vec<(String, String)>, String> {
     let mut tasks = JoinSet::new();
-    for node in nodes.iter().cloned() {
-        let (runner, kind) = (Arc::clone(runner), kind.to_owned());
+    for node in nodes {
+        let (runner, kind, node) = (Arc::clone(runner), kind.to_owned(), node.clone());
         tasks.spawn(async move { (node.clone(), runner.inspect((&kind, &node)).await) });
     }
     let outputs = BTreeMap::from_iter(tasks.join_all().await);
