@@ -17,10 +17,10 @@ from pathlib import Path
 from typing import Any
 
 IP, PEERS, BUG = sys.argv[1], sys.argv[2].split(","), sys.argv[3]
-ELECTION_S, SNAPSHOT_EVERY = 0.5, 50
+ELECTION_S, SNAPSHOT_EVERY, LATE_SYNC_EVERY = 0.5, 50, 15
 lock = threading.Lock()
 connections: dict[str, http.client.HTTPConnection] = {}
-unsynced, serving = threading.Event(), threading.Event()
+serving = threading.Event()
 directory = os.open(".", os.O_RDONLY)
 
 
@@ -66,15 +66,15 @@ def append(entry: list[Any]) -> None:
     if entry[0] != state["index"] + 1:
         raise OSError("a gap in the log")
     os.write(log, json.dumps(entry).encode() + b"\n")
-    if BUG == "late-sync":
-        unsynced.set()
-    else:
+    if BUG != "late-sync" or entry[0] % LATE_SYNC_EVERY == 0:
         os.fsync(log)
     state["index"], state["data"][entry[1]] = entry[0], entry[2]
 
 
 def snapshot_if_due() -> None:
     """Takes a snapshot at fixed indexes. Call this with the lock, and before every append."""
+    if BUG == "late-sync":
+        return  # A snapshot would make the unsynced entries durable, and so hide the bug.
     if state["index"] % SNAPSHOT_EVERY == 0 and state["index"] > state.get("saved", 0):
         state["saved"] = state["index"]
         save(state, BUG)
@@ -83,12 +83,9 @@ def snapshot_if_due() -> None:
 
 
 def maintain() -> None:
-    """Syncs the log late, and takes snapshots."""
+    """Takes snapshots."""
     while True:
-        time.sleep(0.3 if BUG == "late-sync" else 0.02)
-        if unsynced.is_set():
-            unsynced.clear()
-            os.fsync(log)
+        time.sleep(0.02)
         with lock:
             snapshot_if_due()
 

@@ -147,6 +147,7 @@ struct CrashPointStats {
     n_cluster_failures: u64,
     first_seen_at: Option<Instant>,
     seen_at: Option<Instant>,
+    previously_seen_at: Option<Instant>,
     /// Whether this is a sync that a serving store performs, so that it will probably recur.
     is_recurring_sync: bool,
     /// Whether a crash has waited for this site in vain.
@@ -155,7 +156,7 @@ struct CrashPointStats {
 
 impl CrashPointStats {
     fn record_reached(&mut self, now: Instant) {
-        (self.n_seen, self.seen_at) = (self.n_seen + 1, Some(now));
+        (self.n_seen, self.previously_seen_at) = (self.n_seen + 1, self.seen_at.replace(now));
         self.first_seen_at.get_or_insert(now);
     }
 
@@ -301,6 +302,10 @@ impl CrashPointSelector {
         let is_infrequent =
             self.sites.values().any(|other| other.n_seen > site.n_seen * INFREQUENT_SITE_FACTOR);
         let is_new = site.n_tried(request) == 0;
+        // Nodes that sync periodically often do so together, and then the first has kept the data.
+        let follows_peer = self.nodes.len() > 1
+            && site.previously_seen_at.is_some_and(|at| now - at < SERVICE_TIME_MIN)
+            && now - self.waiting_since(request) < 2 * self.peer_wait(request);
         let choice = match self.recovering_since {
             Some(_) => CrashChoice {
                 hits_all: request.reach == CrashReach::All || (wants_cluster_try && is_new),
@@ -330,9 +335,17 @@ impl CrashPointSelector {
                 || self.is_untried(now, point, request)
                 || self.has_waited_enough(now, point, request)
         };
-        let can_wait = choice.hits_all && point.is_sync && !is_infrequent && !choice.is_early;
-        let is_deferred = can_wait && self.would_peers_keep_the_data(now, point, request);
+        let can_wait = choice.hits_all && point.is_sync && !choice.is_early;
+        let is_deferred = can_wait
+            && match is_infrequent {
+                true => follows_peer,
+                false => self.would_peers_keep_the_data(now, point, request),
+            };
         (is_due && !is_deferred).then_some(choice)
+    }
+
+    fn peer_wait(&self, request: &CrashRequest) -> Duration {
+        UNSYNCED_PEERS_WAIT.min((request.deadline - self.waiting_since(request)) / 4)
     }
 
     /// Returns whether too many other nodes have already performed the sync `point`. The standard
@@ -343,9 +356,8 @@ impl CrashPointSelector {
         point: &CrashPoint,
         request: &CrashRequest,
     ) -> bool {
-        let since = self.waiting_since(request);
-        let step = UNSYNCED_PEERS_WAIT.min((request.deadline - since) / 4);
-        let n_needed = match now - since {
+        let step = self.peer_wait(request);
+        let n_needed = match now - self.waiting_since(request) {
             waited if waited < step => self.nodes.len().saturating_sub(1),
             waited if waited < 2 * step => self.nodes.len() / 2,
             _ => 0,

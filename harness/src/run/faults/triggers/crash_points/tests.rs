@@ -172,6 +172,19 @@ fn a_crash_of_all_nodes_prefers_a_sync_that_the_other_nodes_have_not_performed()
 }
 
 #[test]
+fn a_crash_of_all_nodes_skips_a_periodic_sync_that_a_peer_has_just_performed() {
+    let mut fixture = SelectorFixture::with_busy_leader(&LOG[..1]);
+    let of_peer = ("n2", FileAction::Sync, Path::new("wal/1"));
+    fixture.selector.record_file_operation(fixture.at(1_999), of_peer, Some("n1"));
+    let request = fixture.power_failure(CrashReach::All, 9_000);
+    let is_chosen = [2_010, 2_300].map(|ms| {
+        let point = fixture.record(ms, FileAction::Sync, "wal/1");
+        fixture.selector.choose(fixture.at(ms), &point, &request).is_some()
+    });
+    assert_eq!(is_chosen, [false, true]);
+}
+
+#[test]
 fn a_sync_that_does_not_recur_delays_only_one_crash() {
     let mut fixture = SelectorFixture::with_busy_leader(&LOG);
     fixture.record(2_000, FileAction::Sync, "once");
