@@ -74,7 +74,7 @@ pub enum DriverEvent {
         has_printed: bool,
         /// Whether a node sent data while only the drivers could have asked for it.
         has_heard: bool,
-        /// Whether the nodes only refused connections, both at the start and after the recovery.
+        /// Whether connections or look-ups only failed, both at the start and after the recovery.
         #[serde(default)]
         is_refused: bool,
     },

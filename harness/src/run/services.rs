@@ -26,8 +26,8 @@ pub(super) fn service_endpoints(services: &[ClusterService]) -> ServiceEndpoints
     }
 }
 
-/// Defines the user `node`, and the host names of all nodes and services. With services or images,
-/// it also starts the name servers.
+/// Defines the user `node`, and the host names of all nodes and services. With services, images
+/// or drivers, it also starts the name servers.
 pub(super) fn define_names(network: &SandboxNetwork, system: &SystemPlan) -> Result<()> {
     let SystemPlan::ClusterFile(file) = system else { return Ok(()) };
     let services = system.services();
@@ -45,7 +45,7 @@ pub(super) fn define_names(network: &SandboxNetwork, system: &SystemPlan) -> Res
     let lines = lines.iter().filter(|(names, _)| !names.is_empty());
     user::mount_etc_files(lines.clone().map(|(names, address)| (&**names, *address)))
         .context("cannot set up user and host names in the sandbox")?;
-    if services.is_empty() && file.cluster.images().is_empty() {
+    if services.is_empty() && file.cluster.images().is_empty() && file.cluster.driver().is_none() {
         return Ok(());
     }
     let mut records = DnsRecords::new();

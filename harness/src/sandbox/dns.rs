@@ -14,7 +14,7 @@ use squall_nemeses::netns;
 
 use crate::seed::generator;
 
-const SERVER: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::new(127, 0, 0, 11), 53);
+pub(crate) const SERVER: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::new(127, 0, 0, 11), 53);
 
 /// The same values as Docker's.
 pub(super) const RESOLV_CONF: &str = "nameserver 127.0.0.11\noptions ndots:0\n";

@@ -70,8 +70,9 @@ def gateway():
 def worker():
     """Exits whenever it loses the store."""
     if "locks" in SWITCHES:
+        time.sleep(6 if "late" in SWITCHES and os.path.exists("lock") else 0)
         os.mkdir("lock")
-    while True:
+    for _ in range(20 if "recycles" in SWITCHES else sys.maxsize):
         try:
             call("store", timeout=0.3)
         except OSError:

@@ -4,10 +4,11 @@
 //! a driver that works from one that hangs.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use super::load::verified_last_heal_ns;
 use super::{EvidenceCheckInputs, RunEvidence};
-use crate::check::timeline::{NodeExit, Timeline};
+use crate::check::timeline::Timeline;
 use crate::check::{assertions, drivers};
 use crate::escape::printable;
 use crate::history::History;
@@ -59,6 +60,8 @@ struct DriverRecords {
     reports: Vec<(u64, AssertionReport)>,
     exits: Vec<(u64, DriverExit)>,
     began_ns: u64,
+    /// 0 in a history without `activity`, which may lack the assertions of restarted nodes.
+    ended_ns: u64,
     /// Whether a copy of `run` printed, and whether one heard from a node, if that was recorded.
     activity: Option<(bool, bool)>,
     is_refused: bool,
@@ -70,6 +73,7 @@ impl DriverRecords {
             reports: assertions::reports(history).collect(),
             exits: drivers::exits(history).collect(),
             began_ns: timeline.phases.iter().find(|it| it.1 == "warm-up").map_or(0, |it| it.0),
+            ended_ns: 0,
             activity: None,
             is_refused: false,
         };
@@ -77,7 +81,7 @@ impl DriverRecords {
             match mark.driver_event() {
                 Some(DriverEvent::DriversBegin {}) => records.began_ns = mark.event.time,
                 Some(DriverEvent::DriverActivity { has_printed, has_heard, is_refused }) => {
-                    records.is_refused = is_refused;
+                    (records.is_refused, records.ended_ns) = (is_refused, mark.event.time);
                     records.activity = Some((has_printed, has_heard));
                 }
                 _ => {}
@@ -124,16 +128,24 @@ impl DriverRecords {
             || self.successes(since_ns).any(is_check)
     }
 
-    /// Returns whether a node evaluated an `always` that its start does not explain.
-    fn has_reached_node_check(&self, nodes: &[String], timeline: &Timeline) -> bool {
-        let is_reached = |(at_ns, it): &(u64, AssertionReport)| {
-            let has_restarted = |exit: &NodeExit| exit.node == it.source && exit.time_ns <= *at_ns;
-            it.is_check()
-                && nodes.contains(&it.source)
-                && *at_ns >= self.began_ns
-                && !timeline.exits.iter().any(has_restarted)
+    /// Returns whether a node evaluated an `always` that its start does not explain, and whether
+    /// some node has evaluated such an assertion since its last restart.
+    fn node_checks(&self, nodes: &[String], timeline: &Timeline) -> (bool, bool) {
+        let checks = self.reports.iter().filter(|(at_ns, it)| {
+            it.is_check() && nodes.contains(&it.source) && *at_ns >= self.began_ns
+        });
+        let exits_in = |report: &AssertionReport, period: Range<u64>| {
+            let mut exits = timeline.exits.iter();
+            exits.any(|exit| exit.node == report.source && period.contains(&exit.time_ns))
         };
-        self.activity.is_none_or(|(_, has_heard)| has_heard) && self.reports.iter().any(is_reached)
+        let reached = checks.clone().filter(|(at_ns, it)| !exits_in(it, 0..*at_ns));
+        let reached = BTreeSet::from_iter(reached.map(|it| &it.1.message));
+        let mut current = checks.filter(|(at_ns, it)| !exits_in(it, *at_ns..self.ended_ns));
+        let has_heard = self.activity.is_none_or(|(_, has_heard)| has_heard);
+        (
+            has_heard && !reached.is_empty(),
+            has_heard && current.any(|it| reached.contains(&it.1.message)),
+        )
     }
 
     /// Returns whether no copy of `run` showed any sign of life.
@@ -155,7 +167,7 @@ pub(super) fn check_driver_activity(context: &EvidenceCheckInputs<'_>, evidence:
     let records = DriverRecords::new(history, timeline);
     let has_final_check =
         records.has_passed(DriverCommand::Finally) || records.has_passed(DriverCommand::Eventually);
-    let has_node_check = records.has_reached_node_check(&header.nodes, timeline);
+    let (has_node_check, has_current_node_check) = records.node_checks(&header.nodes, timeline);
     let has_any_check = has_final_check || has_node_check || records.has_checked(records.began_ns);
     let was_stopped = (records.exits.iter())
         .any(|(_, it)| it.command == DriverCommand::Run && it.ending == DriverEnding::Stopped);
@@ -168,8 +180,8 @@ pub(super) fn check_driver_activity(context: &EvidenceCheckInputs<'_>, evidence:
     let is_unheard = records.activity.is_some_and(|(_, has_heard)| !has_heard);
     let address = "check the address and the port in the driver, and its log in `drivers/`";
     if records.is_refused {
-        let message =
-            "the nodes refused the drivers' connections, at the start and after the recovery";
+        let message = "no node responded to the drivers: their connections were refused or their \
+                       host names unknown, at the start and after the recovery";
         return evidence.record_missing_essential_evidence(message, address);
     }
     if is_unheard
@@ -211,9 +223,10 @@ pub(super) fn check_driver_activity(context: &EvidenceCheckInputs<'_>, evidence:
         )
     } else if has_final_check {
         return;
-    } else if !has_node_check && !records.has_checked(healed_ns.max(records.began_ns)) {
+    } else if !has_current_node_check && !records.has_checked(healed_ns.max(records.began_ns)) {
+        let nodes = if has_node_check { ", and no node since its last restart" } else { "" };
         (
-            format!("no driver evaluated an `always` assertion{when}"),
+            format!("no driver evaluated an `always` assertion{when}{nodes}"),
             format!("add `finally`, or let the driver check as it goes; {logs}"),
         )
     } else if !records.has_progress(healed_ns) {

@@ -70,15 +70,18 @@ fn the_verdict_agrees_with_the_manual_for_every_combination_of_events() {
 
 #[test]
 fn a_node_s_assertion_counts_only_if_the_workload_reached_it() {
-    for (reported_ms, has_heard, exited_ms, expected) in [
-        (200, true, 2_000, Verdict::Valid),
-        (50, true, 2_000, Verdict::Vacuous),
-        (200, false, 2_000, Verdict::Vacuous),
-        (1_600, true, 1_500, Verdict::Vacuous),
+    for (times_ms, has_heard, exited_ms, expected) in [
+        ([200, 2_100], true, 2_000, Verdict::Valid),
+        ([200, 300], true, 2_000, Verdict::Vacuous),
+        ([50, 2_100], true, 2_000, Verdict::Vacuous),
+        ([200, 2_100], false, 2_000, Verdict::Vacuous),
+        ([1_600, 2_100], true, 1_500, Verdict::Vacuous),
     ] {
         let mut run = run_without_client(&["run"]);
         run.add_harness_event("drivers-begin", 100, json!({}));
-        run.add_harness_event("assertion", reported_ms, assertion("n1", "always", Some(true)));
+        for reported_ms in times_ms {
+            run.add_harness_event("assertion", reported_ms, assertion("n1", "always", Some(true)));
+        }
         let killed = json!({"node": "n1", "expected": true, "status": "SIGKILL"});
         run.add_harness_event("exit", exited_ms, killed);
         run.add_harness_event("driver-exit", AFTER_HEAL_MS, exit("run", "exited", 0));

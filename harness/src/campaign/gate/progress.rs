@@ -55,11 +55,11 @@ pub(super) fn print_line(label: &str, elapsed: Duration, state: &str) {
     stdout::print_note(&format!("  {label}  {:>4} s  {state}", elapsed.as_secs()));
 }
 
-/// Returns whether the clients of the latest run in `out` have invoked an operation.
+/// Returns whether the clients or the drivers of the latest run in `out` have begun.
 fn has_operations(out: &Path) -> bool {
     let history = File::open(RunDirectory::from_path(out.join(LATEST)).history());
     history.is_ok_and(|history| {
         let mut lines = BufReader::new(history.take(HEAD_BYTES)).lines().map_while(Result::ok);
-        lines.any(|line| line.contains(r#""type":"invoke""#))
+        lines.any(|line| line.contains(r#""type":"invoke""#) || line.contains("drivers-begin"))
     })
 }

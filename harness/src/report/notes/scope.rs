@@ -33,7 +33,18 @@ pub(in crate::report) fn find_untested(
     let lacks =
         |family: &str| !faults.iter().any(|it| it.bit && families_of(&it.kind).contains(&family));
     let file = history.header.as_ref().and_then(cluster_file_settings);
-    let n_roles = file.as_ref().map_or(1, |it| it.roles().len());
+    let mut roles = file.as_ref().map(|it| it.roles()).unwrap_or_default();
+    let n_roles = roles.len().max(1);
+    let crashes =
+        faults.iter().filter(|it| it.bit && families_of(&it.kind).contains(&NODE_CRASHES));
+    let killed = crashes.filter_map(|it| it.resolved.as_ref()?["resolved"]["nodes"].as_array());
+    let killed = Vec::from_iter(killed.flatten().filter_map(|it| it.as_str()));
+    roles.retain(|it| {
+        !killed.is_empty()
+            && n_roles > 1
+            && it.nodes.iter().all(|node| !killed.contains(&&**node))
+            && it.nodes.iter().any(|node| !evidence.spared_nodes.contains(node))
+    });
     let mut exempt = file.as_ref().map(|it| it.cluster.services()).unwrap_or_default();
     exempt.retain(|it| it.is_auxiliary() && !it.table.once && !it.is_workload);
     let (is_file, promises_level) =
@@ -66,6 +77,7 @@ pub(in crate::report) fn find_untested(
         ("listings (all failed)", have_all_listings_failed(history)),
     ];
     let mut all = Vec::from_iter(common.into_iter().filter(|it| it.1).map(|it| it.0.to_owned()));
+    all.extend(roles.iter().map(|it| format!("kills of {}", it.name)));
     all.extend(describe_hidden_transfers(history));
     all.extend(evidence.gaps.iter().filter_map(|it| it.untested.clone()));
     all.extend(match &evidence.spared_nodes[..] {

@@ -110,6 +110,7 @@ impl AssertionLines {
                 self.record_loss(why);
             }
         }
+        self.log.end_process(&self.source);
     }
 
     pub(super) fn record_loss(&self, reason: String) {

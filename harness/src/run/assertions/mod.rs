@@ -16,7 +16,7 @@ mod plain_file;
 #[cfg(test)]
 mod tests;
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -52,8 +52,9 @@ struct AssertionLogState {
     n_failures: usize,
     has_omitted: bool,
     sources_with_losses: HashSet<String>,
-    /// The `always` assertions that each node has evaluated since the drivers began.
-    node_checks: Option<HashSet<(String, String)>>,
+    /// The `always` assertions that each node has evaluated since the drivers began, and whether its
+    /// current process has.
+    node_checks: Option<HashMap<(String, String), bool>>,
     ever: AssertionEvidence,
     /// The evidence since [`AssertionLog::expect_new_evidence`].
     recent: AssertionEvidence,
@@ -94,8 +95,9 @@ impl AssertionLog {
         let is_node_check = report.is_check() && !report.is_from_test();
         let node_checks = state.node_checks.as_mut().filter(|_| is_node_check);
         let is_awaited = node_checks.is_some_and(|all| {
-            all.len() < NODE_CHECKS_MAX
-                && all.insert((report.source.clone(), report.message.clone()))
+            let key = (report.source.clone(), report.message.clone());
+            (all.len() < NODE_CHECKS_MAX || all.contains_key(&key))
+                && all.insert(key, true) != Some(true)
         }) | state.recent.add(&report);
         let key = (report.message.clone(), report.kind, report.condition);
         if state.recorded.contains(&key) && !is_awaited {
@@ -152,7 +154,7 @@ impl AssertionLog {
         let mut state = self.state();
         self.history.record_event(&DriverEvent::DriversBegin {});
         (state.node_checks, state.ever, state.recent) =
-            (Some(HashSet::new()), Default::default(), Default::default());
+            (Some(HashMap::new()), Default::default(), Default::default());
     }
 
     /// Makes the next evidence count as new, even if it repeats an earlier report.
@@ -168,7 +170,15 @@ impl AssertionLog {
         self.state().ever
     }
 
-    pub(super) fn has_node_check(&self) -> bool {
-        self.state().node_checks.as_ref().is_some_and(|all| !all.is_empty())
+    /// Makes the checks of the next process of `source` count as new.
+    fn end_process(&self, source: &str) {
+        let mut state = self.state();
+        let own = state.node_checks.iter_mut().flatten().filter(|(key, _)| key.0 == source);
+        own.for_each(|(_, is_current)| *is_current = false);
+    }
+
+    /// Returns whether a node has evaluated an `always`: with `is_current`, since its last start.
+    pub(super) fn has_node_check(&self, is_current: bool) -> bool {
+        self.state().node_checks.iter().flatten().any(|(_, own)| *own || !is_current)
     }
 }

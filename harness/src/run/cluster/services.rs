@@ -30,6 +30,9 @@ const BACKOFF_MAX: Duration = Duration::from_secs(2);
 /// The set-up and the recovery last until each service with `restart` has run for this long.
 const STABLE_AFTER: Duration = Duration::from_secs(3);
 
+/// The same for a service that was started again after the set-up. It may fail late in its start.
+const RECOVERED_AFTER: Duration = Duration::from_secs(10);
+
 /// How often the set-up tries a program that does not exist. Another service may be installing it.
 const MISSING_PROGRAM_STARTS_MAX: u32 = 4;
 
@@ -44,6 +47,8 @@ pub(crate) struct ServiceState {
     pub(super) exit_code: Option<i32>,
     started_at: Option<Instant>,
     n_starts: u32,
+    /// Whether the service was killed or has failed after the set-up, and has not exited with 0 since.
+    is_recovering: bool,
     pub(super) is_restart_due: bool,
     /// Whether `restart` started the current process.
     pub(super) is_restarted: bool,
@@ -80,6 +85,7 @@ impl ServiceState {
             !is_exempt && !is_fatal_signal(code) && (code == 0 || has_met_fault)
         };
         self.is_restart_due = applies && is_allowed;
+        self.is_recovering = !self.is_in_setup && code != 0 && !service.table.store;
         if self.is_restart_due && !self.is_in_setup && code != 0 {
             self.last_failure = self.started_at.map(|at| (at, at.elapsed()));
         }
@@ -89,10 +95,11 @@ impl ServiceState {
     /// the time from which no fault explains a failure.
     fn is_unstable(self, healed_at: Instant) -> bool {
         let failure = self.last_failure.filter(|(started_at, _)| *started_at >= healed_at);
-        let needed = failure.map_or(STABLE_AFTER, |(_, ran_for)| STABLE_AFTER.max(2 * ran_for));
+        let least = if self.is_recovering { RECOVERED_AFTER } else { STABLE_AFTER };
+        let needed = failure.map_or(least, |(_, ran_for)| least.max(2 * ran_for));
         match self.exit_code {
             Some(code) => self.is_restart_due && code != 0,
-            None if self.is_restarted && self.last_failure.is_none() => false,
+            None if self.is_restarted && !self.is_recovering => false,
             None => self.started_at.is_some_and(|at| at.elapsed() < needed),
         }
     }
@@ -143,6 +150,10 @@ impl NodeCluster {
             && !self.is_running(id)
     }
 
+    fn has_no_port(&self, id: &str) -> bool {
+        self.system.port_of(self.member(id)).is_none_or(|port| port == 0)
+    }
+
     /// Handles the exit of `id`, and returns true, unless it may be a crash.
     pub(super) fn handle_service_exit(&self, id: &str, state: ServiceState) -> bool {
         let Some(service) = self.service(id) else { return false };
@@ -154,7 +165,7 @@ impl NodeCluster {
             return true;
         }
         // Without a port, a node counts as ready although it may be about to fail, or be a job.
-        let has_no_port = self.system.port_of(self.member(id)).is_none_or(|port| port == 0);
+        let has_no_port = self.has_no_port(id);
         let is_unproven = has_no_port && !service.table.store && !self.history.has_recorded_fault();
         if is_unproven && state.exit_code == Some(0) && !state.is_restart_due {
             let advice =
@@ -163,7 +174,8 @@ impl NodeCluster {
             self.failure.send_replace(Some(message));
             return true;
         }
-        if state.is_in_setup && (service.is_auxiliary() || is_unproven) {
+        let is_missing = has_no_port && matches!(state.exit_code, Some(126 | 127));
+        if state.is_in_setup && (service.is_auxiliary() || is_unproven || is_missing) {
             self.failure.send_replace(Some(self.describe_failed_start(service, "failed")));
             return true;
         }
@@ -266,10 +278,13 @@ impl NodeCluster {
         for service in self.services() {
             let (id, timeout) = (&service.id, service.start_timeout(timeout));
             let limit = AdaptiveDeadline::for_process_tree(timeout);
+            // A worker may exit after each batch of jobs.
+            let may_finish =
+                service.is_auxiliary() || (self.has_no_port(id) && !service.table.store);
             let try_finish = |state: &mut ServiceState| {
                 let is_stable = match state.exit_code {
                     None => state.started_at.is_some_and(|at| at.elapsed() >= STABLE_AFTER),
-                    Some(0) if service.is_auxiliary() => true,
+                    Some(0) if may_finish => true,
                     Some(_) => !state.is_restart_due,
                 };
                 state.is_in_setup = service.may_restart() && !is_stable;

@@ -122,20 +122,22 @@ impl RunDrivers<'_> {
         }
         let has_final_check = self.has(DriverCommand::Finally)
             || self.tests().is_some_and(|it| it.selection.last.is_some());
-        let has_other_check = move || {
+        let has_other_check = move |is_current| {
             self.has(DriverCommand::Check)
                 || progress.borrow().has_passed_check
-                || (assertions.has_node_check() && !assertions.all_evidence().has_checked)
+                || (assertions.has_node_check(is_current) && !assertions.all_evidence().has_checked)
         };
         let lacks_evidence = move || {
             let recent = assertions.recent_evidence();
             let has_progress = recent.has_progress || progress.borrow().has_finished;
-            let is_enough = has_progress && (recent.has_checked || has_other_check());
+            let is_enough = has_progress && (recent.has_checked || has_other_check(true));
             !has_final_check && !is_enough && self.needs_evidence()
         };
         async move {
             let ever = assertions.all_evidence();
-            if lacks_evidence() && (ever.has_checked || (ever.has_progress && has_other_check())) {
+            if lacks_evidence()
+                && (ever.has_checked || (ever.has_progress && has_other_check(false)))
+            {
                 self.renew_slow_driver();
             }
             wait_while(Instant::now() + self.recovery_bound(), lacks_evidence).await;

@@ -9,17 +9,20 @@ use std::sync::{Mutex, MutexGuard};
 
 use rustix::net::{AddressFamily, RecvFlags, SocketFlags, SocketType, eth, recv, socket_with};
 
+use crate::sandbox::dns;
+
 /// Room for the longest IP and TCP headers.
 const HEADER_BYTES_MAX: usize = 120;
 
 const TCP_RESET: u8 = 0x04;
+const DNS_NAME_ERROR: u8 = 3;
 
 /// The most that the nodes have sent in some period.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum NodeReaction {
     #[default]
     Nothing,
-    /// A TCP reset, as from a closed port.
+    /// A TCP reset from any address, as from a closed port, or the answer that a name does not exist.
     Refusal,
     Data,
 }
@@ -45,7 +48,8 @@ impl ResponseWatch {
         let mut seen = self.seen.lock().expect("no holder of this lock panics");
         let mut packet = [0; HEADER_BYTES_MAX];
         while let Ok((len, _)) = recv(&self.socket, &mut packet, RecvFlags::empty()) {
-            let own = classify(&packet[..len]).filter(|it| self.nodes.contains(&it.0));
+            let own = classify(&packet[..len])
+                .filter(|it| it.1 == NodeReaction::Refusal || self.nodes.contains(&it.0));
             *seen = seen.map(|most| most.max(own.map(|it| it.1).unwrap_or_default()));
         }
         seen
@@ -61,12 +65,16 @@ impl ResponseWatch {
     }
 }
 
-/// Returns the source and the meaning of an IPv4 packet (RFC 791, RFC 9293).
+/// Returns the source and the meaning of an IPv4 packet (RFC 791, RFC 9293, RFC 1035).
 fn classify(packet: &[u8]) -> Option<(Ipv4Addr, NodeReaction)> {
     let header: &[u8; 20] = packet.first_chunk()?;
     let ip_len = 4 * usize::from(header[0] & 0xf);
     let total_len = usize::from(u16::from_be_bytes([header[2], header[3]]));
+    let source = Ipv4Addr::new(header[12], header[13], header[14], header[15]);
+    let is_name_error = source == *dns::SERVER.ip()
+        && packet.get(ip_len + 11).is_some_and(|flags| flags & 0xf == DNS_NAME_ERROR);
     let reaction = match (i32::from(header[9]), packet.get(ip_len + 12..)) {
+        (libc::IPPROTO_UDP, _) if is_name_error => NodeReaction::Refusal,
         (libc::IPPROTO_UDP, _) => NodeReaction::Data,
         (libc::IPPROTO_TCP, Some([_, flags, ..])) if flags & TCP_RESET != 0 => {
             NodeReaction::Refusal
@@ -78,7 +86,7 @@ fn classify(packet: &[u8]) -> Option<(Ipv4Addr, NodeReaction)> {
         }
         _ => NodeReaction::Nothing,
     };
-    Some((Ipv4Addr::new(header[12], header[13], header[14], header[15]), reaction))
+    Some((source, reaction))
 }
 
 #[cfg(test)]

@@ -7,11 +7,12 @@ use crate::common::{Squall, require_python, sandbox_or_skip};
 
 const APP: &str = "python3 -S $FILES/app.py";
 const KILLS: &str = "run --faults kill@store --time 5s";
+const REFUSED: &str = "no node responded";
 const NOTHING: &str = "nothing was checked";
 
 /// The switches of the store, the fields of `[driver]`, another service, the command, the exit code,
 /// and a part of the output. A service is its program, its switches, and after `;` its fields.
-const CONTROLS: [(&str, &str, &str, &str, i32, &str); 27] = [
+const CONTROLS: [(&str, &str, &str, &str, i32, &str); 33] = [
     ("", "run = 'APP driver always'", "", KILLS, 0, "longest outage"),
     ("forgets", "run = 'APP driver always endless'", "", KILLS, 1, "listed once"),
     ("wedged", "run = 'APP driver always'", "", KILLS, 3, "assertion after the last heal"),
@@ -58,7 +59,27 @@ const CONTROLS: [(&str, &str, &str, &str, i32, &str); 27] = [
         "127",
     ),
     ("", "run = 'true'", "audit", KILLS, 255, "add `once = true`"),
-    ("", "run = 'APP driver wrong-port', finally = 'APP audit'", "", KILLS, 3, "nodes refused"),
+    ("", "run = 'APP driver wrong-port', finally = 'APP audit'", "", KILLS, 3, REFUSED),
+    ("", "run = 'IP=localhost APP driver', finally = 'APP audit'", "", KILLS, 3, REFUSED),
+    ("", "run = 'IP=typo APP driver', finally = 'APP audit'", "", KILLS, 3, REFUSED),
+    ("asserts wedged", "run = 'APP driver'", "", KILLS, 3, "no node since its last restart"),
+    (
+        "",
+        "run = 'APP driver always'",
+        "worker locks late; restart = 'always'",
+        KILLS,
+        1,
+        "every restart",
+    ),
+    ("", "run = 'APP driver always'", "worker recycles; restart = 'always'", "run", 0, "VALID"),
+    (
+        "",
+        "run = 'APP driver always'",
+        "gateway",
+        "run --faults kill@store,pause@gateway",
+        0,
+        "kills of gateway",
+    ),
     ("", "run = 'APP driver always'", "worker; restart = 'always'", "doctor", 0, "role worker"),
 ];
 
@@ -81,7 +102,7 @@ fn cluster_file(switches: &str, driver: &str, service: &str) -> String {
 }
 
 #[test]
-#[ignore = "nightly: runs 27 clusters"]
+#[ignore = "nightly: runs 33 clusters"]
 fn an_application_gets_the_verdict_that_it_has_earned() {
     if sandbox_or_skip().is_none() {
         return;

@@ -1,7 +1,7 @@
 //! Recognizes a project whose own services use its stores. A built-in client would bypass those
 //! services, so such a project needs a driver.
 
-use super::products::{HTTP_PORTS, ProductKind, has_name};
+use super::products::{HTTP_PORTS, ProductKind, has_application_word, has_name};
 use super::translate::ImportedService;
 
 /// The name and the text of the driver that the user completes.
@@ -45,8 +45,10 @@ impl ImportedApplication {
         // Beside a cluster, a service without ports is more likely a backup job or an agent.
         let is_user = |it: &&ImportedService| {
             let is_served = nodes().any(|proxy| is_proxy(proxy) && proxy.uses(it));
-            let is_built = it.build.is_some() && has_data;
-            (uses_store(it) || is_built) && (!is_replicated || is_served || !it.ports.is_empty())
+            // Its code may have the store's name.
+            let is_own = it.build.is_some() || (has_application_word(&it.name) && !is_replicated);
+            (uses_store(it) || (is_own && has_data))
+                && (!is_replicated || is_served || !it.ports.is_empty())
         };
         own.iter().copied().find(is_user)?;
         let is_front = |it: &ImportedService| {
@@ -72,7 +74,7 @@ impl ImportedApplication {
         });
         let names = |all: &[&ImportedService]| all.iter().map(|it| it.name.clone()).collect();
         Some(ImportedApplication {
-            entry: entry.map(|(it, port)| (it.name.clone(), port)),
+            entry: entry.map(|(it, port)| (it.origin.clone(), port)),
             own: names(&own),
             stores: names(&stores),
         })

@@ -150,13 +150,14 @@ fn guess_ports(role: &mut GuessedRole, services: &mut [ImportedService], preferr
 }
 
 /// Sets `store` in the nodes that are stores. Without an application, a server counts as one unless
-/// it is a proxy, is named like an application, or only uses a well-known store.
+/// it is a proxy, is named like an application, or is unused beside a well-known store.
 fn mark_stores(services: &mut [ImportedService], has_application: bool) {
     let all = services.to_vec();
     for service in services.iter_mut().filter(|it| it.table.role.is_some()) {
+        let is_alone = all.iter().filter(|it| it.table.role == service.table.role).count() == 1;
         let is_agent = service.ports.is_empty()
             && all.iter().all(|it| !it.uses(service))
-            && all.iter().any(|it| it.is_store() && service.uses(it));
+            && all.iter().any(|it| it.is_store() && (is_alone || service.uses(it)));
         let is_other = is_agent || has_application_word(&service.name);
         let is_server = !has_application && !is_other && !service.is_a(ProductKind::Proxy);
         service.table.store = service.is_store() || is_server;
@@ -219,7 +220,7 @@ pub(super) fn propose_workload(
     }
     let client = workload.client.as_ref().map(|it| it.protocol).zip(store_port);
     let is_front = |role: &GuessedRole| match &entry {
-        Some((name, _)) => role.members.iter().any(|it| services[*it].name == *name),
+        Some((name, _)) => role.members.iter().any(|it| services[*it].origin == *name),
         None => {
             kind(role) == Some(ProductKind::Proxy)
                 && client.is_none_or(|(protocol, port)| !first(role).is_http_proxy(protocol, port))

@@ -85,6 +85,7 @@ fn an_application_gets_a_driver_and_all_its_services_get_faults() {
         ("redis-worker:5=a>cache cache=redis", "on top of cache; driver: redis-worker:5"),
         ("a1=redis>a2 a2=redis backup=x>a1", "role backup: backup; built-in client: redis"),
         ("a:1=a=run=db>pg web:2=a>pg pg=postgres", "a, web, on top of pg; driver: web:2"),
+        ("web:5=a redis=redis", "web, on top of redis; driver: web:5"),
         ("cache=redis", "role cache: cache"),
     ] {
         let summary = summary_of(services);

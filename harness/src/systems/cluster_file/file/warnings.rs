@@ -3,6 +3,7 @@
 use std::sync::LazyLock;
 
 use regex::Regex;
+use squall_checker::history::driver_events::DriverCommand;
 
 use crate::systems::cluster_file::{ClusterFile, ClusterFileSettings};
 
@@ -16,6 +17,11 @@ static PIPE_TO_FILTER: LazyLock<Regex> = LazyLock::new(|| {
         "tee|cat|head|tail|sed|sort|uniq|tr|cut|wc|nl|ts|logger|column|awk|grep -v|jq [^-]";
     let pattern = format!(r"(?m)[^|]\|&?\s*(?:\S*/)?({filters})(?:[^\w|;\n-][^|;\n]*)?(?:;|$)");
     Regex::new(&pattern).expect("the pattern is valid")
+});
+
+/// The end of a line that succeeds whatever its command did.
+static SUCCESSFUL_ENDING: LazyLock<Regex> = LazyLock::new(|| {
+    Regex::new(r"(&|(?:;|\|\|)\s*(?:true|echo [^;|&>\n]*))\s*$").expect("the pattern is valid")
 });
 
 /// Returns the filter at the end of a pipeline in `line`, if the line hides an exit code that way.
@@ -43,6 +49,15 @@ impl ClusterFileSettings {
         });
         let commands = file.driver().into_iter().flat_map(|it| it.commands());
         let piped = commands.filter_map(|(command, line)| {
+            let ending = SUCCESSFUL_ENDING.find(line).map(|it| it.as_str().trim());
+            let is_checked = line.contains("set -e") || line.contains("exit");
+            let hides =
+                |it: &&str| *it == "&" || (command == DriverCommand::Finally && !is_checked);
+            if let Some(ending) = ending.filter(hides) {
+                return Some(format!(
+                    "warning: `driver.{command}` ends with `{ending}`, which hides a failure"
+                ));
+            }
             Some(format!(
                 "warning: `driver.{command}` pipes into `{}`, which hides a failure; remove the \
                  pipe, as Squall keeps the output in `drivers/`",
@@ -81,6 +96,22 @@ mod tests {
             ("bash -o pipefail -c 'a | tee log'", None),
         ] {
             assert_eq!(find_hiding_filter(line).as_deref(), expected, "{line}");
+        }
+    }
+
+    #[test]
+    fn an_ending_that_hides_the_exit_code_gets_a_warning() {
+        for (field, n_warnings) in [
+            ("finally = 'a; echo done'", 1),
+            ("finally = 'a || true'", 1),
+            ("run = 'a &'", 1),
+            ("finally = 'a && echo done'", 0),
+            ("finally = 'set -e; a; echo done'", 0),
+            ("run = 'a || true'", 0),
+        ] {
+            let text = format!("port = 1\nrun = 'x $PEERS'\ndriver.{field}");
+            let file = ClusterFileSettings::read("/x.toml".as_ref(), &text, 3).unwrap();
+            assert_eq!(file.warnings().count(), n_warnings, "{field}");
         }
     }
 
