@@ -41,6 +41,20 @@ pub struct UpgradeOutage {
     pub served_ms: Option<u64>,
     /// How long Squall would wait for that write.
     pub limit_ms: u64,
+    /// The stage, which follows from the order of the events. It is empty after the last stage.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub stage: String,
+}
+
+impl UpgradeOutage {
+    /// Says how a cluster file declares that its store need not serve in this outage.
+    pub fn describe_limits(&self) -> String {
+        let stage = if self.stage == "rolled-back" { &self.stage } else { "mixed" };
+        let limit = describe_stage_limit(stage).unwrap_or_default();
+        format!(
+            "{limit}; if an old node cannot follow a new leader, add `upgrade.followers_first = true`"
+        )
+    }
 }
 
 /// A planned stage of an upgrade.
@@ -99,8 +113,9 @@ impl UpgradeRecord {
                     it.failure = Some(text(reason));
                 }
                 (UpgradeEvent::FaultsBegan, _) => record.faults_began_ns = Some(time_ns),
-                (UpgradeEvent::Outage(it), _) => {
-                    record.outages.push(UpgradeOutage { node: text(it.node), ..it });
+                (UpgradeEvent::Outage(it), stage) => {
+                    let stage = stage.map(|it| it.name.clone()).unwrap_or_default();
+                    record.outages.push(UpgradeOutage { node: text(it.node), stage, ..it });
                 }
                 (UpgradeEvent::Untested { what }, _) => record.untested.push(text(what)),
                 _ => {}

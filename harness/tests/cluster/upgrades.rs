@@ -66,7 +66,7 @@ fn a_refused_rollback_is_quoted_with_the_line_that_makes_the_upgrade_valid() {
     assert_has(&page, &["n2 was upgraded from 1.0 to 2.0", "rolled-back"]);
     write(&squall, "squall.toml", &format!("upgrade.rollback = false\n{CLUSTER_FILE}"));
     let text = upgrade(&squall, "calm", 0);
-    assert_has(&text, &["stages completed: old, mixed, new ", "3 faults: 3 upgrades;"]);
+    assert_has(&text, &["stages completed: old, mixed, new ", "6 faults: 3 upgrades, 3 restarts;"]);
     let history = fs::read_to_string(squall.latest().join("history.jsonl")).expect("a history");
     assert_has(&history, &["n2 was upgraded from 1.0 to 2.0", "SIGTERM"]);
 }
@@ -86,6 +86,15 @@ fn a_full_stop_shows_an_ignored_data_directory_also_in_a_replay_of_its_history()
 fn a_crash_in_the_first_start_shows_a_migration_that_is_not_crash_safe() {
     let Some(squall) = pair("migration") else { return };
     assert_has(&upgrade(&squall, "crash", 1), &["the log is missing", "stage `new`"]);
+}
+
+#[test]
+#[ignore = "nightly: runs a real cluster"]
+fn a_calm_upgrade_with_the_leader_last_shows_that_old_nodes_reject_a_new_leader() {
+    let Some(squall) = pair("appends") else { return };
+    write(&squall, "squall.toml", &format!("upgrade.rollback = false\n{CLUSTER_FILE}"));
+    let line = "run squall.toml --upgrade-from old/store --upgrade-variant calm --seed 2";
+    assert_has(&run(&squall, line, 3), &["`mixed` acknowledged no write", "followers_first"]);
 }
 
 #[test]

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""A small Raft store in two versions, with eight upgrade bugs.
+"""A small Raft store in two versions, with nine upgrade bugs.
 
 A test writes two copies, with its own values for VERSION and BUG. Each version reads both log
 formats, and rewrites the log in its own when it starts.
@@ -14,7 +14,7 @@ import sys
 import time
 
 VERSION = 1
-BUG = ""  # misread, dropped, default, migration, downgrade, snapshot, messages or directory
+BUG = ""  # misread, dropped, default, migration, downgrade, snapshot, messages, appends, directory
 ONE_WAY = False  # whether the old version refuses the data of the new one
 
 if sys.argv[1] == "--version":
@@ -128,7 +128,7 @@ class Node:
         self.save(["term", term, vote])
 
     def send(self, peer, kind, **fields):
-        message = json.dumps({KIND: kind, "term": self.term, **fields}).encode()
+        message = json.dumps({KIND: kind, "term": self.term, "by": VERSION, **fields}).encode()
         try:
             self.socket.sendto(message, (peer, 9000))
         except OSError:
@@ -210,6 +210,8 @@ class Node:
     def on_append(self, peer, message):
         self.role = "follower"
         self.wait_for_leader()
+        if BUG == "appends" and message["by"] > VERSION:
+            return None
         at = message["at"]
         if at <= self.base:
             return self.send(peer, "stored", index=self.base, is_behind=False)

@@ -1,5 +1,7 @@
 //! Checks that an upgrade went through all its stages.
 
+use std::collections::BTreeSet;
+
 use super::{EvidenceCheckInputs, RunEvidence};
 use crate::check::upgrade::{UpgradeOutage, UpgradeRecord, describe_stage_limit};
 
@@ -24,17 +26,22 @@ pub(super) fn check_upgrade(context: &EvidenceCheckInputs<'_>, evidence: &mut Ru
             false => it.node == outage.node && !outage.was_leader,
         })
     };
-    unserved.sort_by_key(|it| !is_dispensable(it));
-    if let Some(outage @ UpgradeOutage { node, limit_ms, .. }) = unserved.first() {
+    unserved.sort_by_key(|it| (it.stage.is_empty(), !is_dispensable(it)));
+    if let Some(outage @ UpgradeOutage { node, limit_ms, stage, .. }) = unserved.first() {
+        let nodes = BTreeSet::from_iter(unserved.iter().map(|it| &*it.node));
+        let nodes = Vec::from_iter(nodes).join(" or ");
         let message = format!(
-            "the upgrade's stage `mixed` was not tested without {node}: no write was acknowledged \
-             in the {} s for which it was down",
+            "the upgrade's stage `{stage}` acknowledged no write in the {} s for which {node} was \
+             down",
             limit_ms / 1_000
         );
         match is_dispensable(outage) {
-            true => evidence.record_missing_essential_evidence(message, remedy("mixed")),
+            true => evidence.record_missing_essential_evidence(
+                message,
+                format!("{REMEDY}; {}", outage.describe_limits()),
+            ),
             false => evidence.record_untested(
-                format!("writes while {node} was down (none was acknowledged)"),
+                format!("writes while {nodes} was down (none was acknowledged)"),
                 message,
                 "`squall gate` compares this with the old version alone",
             ),

@@ -103,12 +103,19 @@ impl GateCheckResult {
     /// Replaces the result with that of `runs`.
     pub(super) fn update(&mut self, check: &GateCheck, runs: &GateCheckMeasurements) {
         (self.outcome, self.answers) = evaluate_check(check, runs);
-        let reasons = self.answers.iter().map(RequirementResult::reason);
+        let mut answers = Vec::from_iter(&self.answers);
+        // An upgrade has many requirements, which would bury the one that failed.
+        let upgrades = Vec::from_iter(runs.new.iter().flat_map(|run| &run.upgrade));
+        answers.sort_by_key(|it| !upgrades.is_empty() && it.outcome != GateOutcome::Failed);
+        let reasons = answers.into_iter().map(RequirementResult::reason);
         self.reasons =
             runs.is_interrupted.then(|| INTERRUPTED.into()).into_iter().chain(reasons).collect();
         self.caveats =
             RunMeasurements::describe_unverified_faults(runs.new.iter()).into_iter().collect();
-        let untested = runs.new.iter().flat_map(|run| &run.upgrade).flat_map(|it| &it.untested);
+        let mut stages = upgrades.iter().flat_map(|it| &it.stages);
+        let lacks_rollback = !upgrades.is_empty() && stages.all(|it| it.name != "rolled-back");
+        let untested = upgrades.iter().flat_map(|it| &it.untested).map(String::as_str);
+        let untested = untested.chain(lacks_rollback.then_some("a rollback"));
         self.caveats.extend(untested.map(|what| format!("the upgrade did not test {what}")));
         self.examples = runs.examples.iter().map(|run| GateExampleRun::from_dir(run)).collect();
         self.system = runs.new.iter().find_map(|run| run.details.system.clone());

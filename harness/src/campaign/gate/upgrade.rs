@@ -2,7 +2,7 @@
 //! control is the same run with only the old version.
 
 use clap::ValueEnum;
-use squall_checker::check::upgrade::{UpgradeOutage, UpgradeRecord, describe_stage_limit};
+use squall_checker::check::upgrade::{UpgradeOutage, UpgradeRecord};
 
 use super::evaluate::{GateCheckMeasurements, GateOutcome, RequirementResult};
 use super::file::{ExpectedVerdict, GateCheck};
@@ -144,13 +144,11 @@ fn check_calm_writes(runs: &GateCheckMeasurements) -> Option<RequirementResult> 
             "that the old version acknowledged none either, or the run has no client".into(),
         ),
         None => (GateOutcome::Passed, format!("some in all {} outages", compared.len())),
-        Some((run, UpgradeOutage { node, limit_ms, .. })) => {
+        Some((run, outage @ UpgradeOutage { node, limit_ms, .. })) => {
             let found = format!("none in the {} s for which {node} was down", limit_ms / 1_000);
             match run.stalled {
                 true => (GateOutcome::Unknown, format!("{found}, but the machine stalled")),
-                false => {
-                    (GateOutcome::Failed, format!("{found}; {}", describe_stage_limit("mixed")?))
-                }
+                false => (GateOutcome::Failed, format!("{found}; {}", outage.describe_limits())),
             }
         }
     };

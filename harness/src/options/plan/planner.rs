@@ -15,8 +15,8 @@ use crate::options::run_options::RunOptions;
 use crate::options::usual::usual_options;
 use crate::plan::schedule::outage::excessive_quorum_loss_ms;
 use crate::plan::schedule::profiles;
-use crate::plan::upgrade::UpgradePlan;
 use crate::plan::upgrade::generate::UpgradedStore;
+use crate::plan::upgrade::{UpgradePlan, UpgradeVariant};
 use crate::plan::{LASTING_KEYS_DEFAULT, NodeBinding, PlanOptions, RunPlan, RunTiming};
 use crate::report::stdout;
 use crate::seed::random_seed;
@@ -203,6 +203,9 @@ impl Planner {
         plan.upgrade = upgrade;
         if let Some(recipe) = &episodes {
             self.add_episodes(&mut plan, recipe);
+        } else if self.options.upgrade.upgrade_variant == Some(UpgradeVariant::FullStop) {
+            // Their last writes before the stop are never overwritten.
+            plan.add_aimed_clients();
         }
         plan.disk_rules = self.disk_rules.map_or(plan.system.disk_rules(), DurabilityRules::from);
         match &mut plan.system {

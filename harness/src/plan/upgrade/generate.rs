@@ -7,7 +7,7 @@ use rand::seq::SliceRandom;
 use squall_nemeses::DeploymentFeatures;
 
 use super::NodeVersion::{New, Old};
-use super::UpgradeStep::{CatchUp, CrashNextStart, Faults, Read, Switch};
+use super::UpgradeStep::{CatchUp, CrashNextStart, Faults, Read, Restart, Switch};
 use super::UpgradeVariant::{Calm, Crash, FullStop, Mixed};
 use super::{
     NodeVersion, StageName, SwitchedNodes, UpgradePlan, UpgradeStage, UpgradeStep, UpgradeVariant,
@@ -95,6 +95,9 @@ impl<'a> UpgradedStore<'a> {
         let mut up = self.switches(seed, New, is_rolling);
         if variant == Mixed {
             up = self.with_catch_ups(up, LAG_MS_MIN.max(total_ms / 12));
+        }
+        if variant == Calm && !self.limits.followers_first {
+            up = with_mixed_majorities(&up);
         }
         if variant == Crash {
             let crash = CrashNextStart { power: self.survives("power"), together };
@@ -184,4 +187,26 @@ impl<'a> UpgradedStore<'a> {
         let path = path.unwrap_or_else(|| self.from.to_owned());
         path.strip_prefix(cluster_dir(self.system)).unwrap_or(&path).to_owned()
     }
+}
+
+/// Makes a leader of each version depend on a follower of the other, as one of the two directions
+/// may be broken. While a version has a bare majority, one of its followers is restarted.
+fn with_mixed_majorities(switches: &[UpgradeStep]) -> Vec<UpgradeStep> {
+    let mut steps = Vec::new();
+    for of_role in switches.chunk_by(PartialEq::eq) {
+        let majority = of_role.len() / 2 + 1;
+        for (n_new, switch) in of_role.iter().enumerate() {
+            if let (Switch { role, nodes, .. }, true) = (switch, n_new > 0) {
+                let restart = |version, nodes| Restart { version, nodes, role: role.clone() };
+                if n_new == majority {
+                    steps.push(restart(Old, SwitchedNodes::Leader));
+                    steps.push(restart(New, SwitchedNodes::Follower));
+                } else if of_role.len() - n_new == majority && *nodes == SwitchedNodes::Leader {
+                    steps.push(restart(Old, SwitchedNodes::Follower));
+                }
+            }
+            steps.push(switch.clone());
+        }
+    }
+    steps
 }

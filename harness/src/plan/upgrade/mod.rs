@@ -122,6 +122,16 @@ pub(crate) enum UpgradeStep {
         #[serde(default, skip_serializing_if = "String::is_empty")]
         role: String,
     },
+    /// Restarts nodes without changing their version.
+    Restart {
+        /// The version that they run.
+        version: NodeVersion,
+        /// Which of them.
+        nodes: SwitchedNodes,
+        /// Their role. Defaults to all roles that run the program.
+        #[serde(default, skip_serializing_if = "String::is_empty")]
+        role: String,
+    },
     /// Crashes the nodes of the next `switch` at each crash point of their start.
     CrashNextStart {
         /// Whether power failures take turns with the kills.
@@ -147,7 +157,7 @@ pub(crate) enum UpgradeStep {
     Faults,
 }
 
-/// The nodes that change their version in one step.
+/// The nodes that one step restarts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum SwitchedNodes {
@@ -173,7 +183,7 @@ impl UpgradePlan {
     fn expected_ms(&self, switch_ms: u64) -> u64 {
         let of_stage = |stage: &UpgradeStage| {
             let of_step = |step: &UpgradeStep| match step {
-                UpgradeStep::Switch { .. } => switch_ms,
+                UpgradeStep::Switch { .. } | UpgradeStep::Restart { .. } => switch_ms,
                 UpgradeStep::CrashNextStart { .. } => 20 * STEP_MS,
                 UpgradeStep::CatchUp { for_ms, leads, .. } => {
                     for_ms + switch_ms * if *leads { 3 } else { 1 }

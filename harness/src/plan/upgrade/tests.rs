@@ -22,6 +22,7 @@ fn try_plan(fields: &str, args: &str) -> anyhow::Result<RunPlan> {
 fn outline(fields: &str, args: &str) -> String {
     let step = |step: &UpgradeStep| match step {
         UpgradeStep::Switch { nodes, role, .. } => format!(" {nodes:?}{role}"),
+        UpgradeStep::Restart { version, nodes, .. } => format!(" ({version:?} {nodes:?})"),
         UpgradeStep::CatchUp { version, leads, .. } => {
             format!(" lag-{version:?}{}", if *leads { "!" } else { "" })
         }
@@ -39,9 +40,11 @@ fn each_variant_has_its_stages() {
     let of = |fields, variant| outline(fields, &format!("--seed 1 --upgrade-variant {variant}"));
     assert_eq!(
         of("", "calm"),
-        "old | mixed leader leader | new leader | rolled-back follower follower follower"
+        "old | mixed leader (old follower) leader (old leader) (new follower) | new leader | \
+         rolled-back follower follower follower"
     );
     assert_eq!(of("", "full-stop"), "old | new all | rolled-back all");
+    assert!(try_plan("", "--upgrade-variant full-stop").unwrap().aimed_clients);
     assert_eq!(of("survives = ['power']", "crash"), "old | new power all read faults");
     assert_eq!(
         of("", "crash"),

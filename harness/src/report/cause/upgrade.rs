@@ -62,8 +62,10 @@ impl<'a> RunFaults<'a> {
         let may_be_refusal =
             matches!(class, Some(ViolationClass::Crash | ViolationClass::Liveness));
         let limit = describe_stage_limit(&stage.name).filter(|_| may_be_refusal);
-        let line =
-            format!("it first showed in the upgrade's stage `{}`{after}{changes}", stage.name);
+        let line = format!(
+            "a violation first showed in the upgrade's stage `{}`{after}{changes}",
+            stage.name
+        );
         [line].into_iter().chain(limit).collect()
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use rand::seq::SliceRandom;
-use squall_checker::check::upgrade::{UPGRADE_EVENT, UpgradeEvent};
+use squall_checker::check::upgrade::{UPGRADE_EVENT, UpgradeEvent, UpgradeOutage};
 use tokio::time::{Instant, sleep};
 
 use super::drivers::RunDrivers;
@@ -54,8 +54,8 @@ struct UpgradeRunner<'a> {
     /// The nodes that run the program, in the order in which they are chosen.
     nodes: Vec<String>,
     next_fault_id: Cell<u64>,
-    /// The first node without which the store acknowledged no write.
-    first_unserved: OnceCell<String>,
+    /// The first outage in which the store acknowledged no write.
+    first_unserved: OnceCell<UpgradeOutage>,
     /// The limit of every wait for a store that has all its nodes.
     bound: Duration,
 }
@@ -131,6 +131,9 @@ impl UpgradeRunner<'_> {
                 }
                 UpgradeStep::Switch { to, nodes, role } => {
                     self.switch((*nodes, role), *to, crash.take()).await?
+                }
+                UpgradeStep::Restart { version, nodes, role } => {
+                    self.restart_unchanged(self.choose((*nodes, role), *version).await).await?
                 }
                 UpgradeStep::CatchUp { version, role, for_ms, leads } => {
                     self.catch_up((*version, role), Duration::from_millis(*for_ms), *leads).await?;

@@ -56,6 +56,31 @@ impl UpgradeRunner<'_> {
         Vec::new()
     }
 
+    /// Returns `which` nodes among those of `role` that run `version`.
+    pub(super) async fn choose(
+        &self,
+        (which, role): (SwitchedNodes, &str),
+        version: NodeVersion,
+    ) -> Vec<String> {
+        let mut nodes = self.nodes_with(version, role);
+        let Some(first) = nodes.first() else { return nodes };
+        if which == SwitchedNodes::All {
+            nodes.sort();
+        } else {
+            let leaders = self.leaders(&self.role_of(first)).await;
+            nodes.sort_by_key(|node| leaders.contains(node) != (which == SwitchedNodes::Leader));
+            nodes.truncate(1);
+        }
+        nodes
+    }
+
+    pub(super) async fn restart_unchanged(&self, nodes: Vec<String>) -> StageResult {
+        if !nodes.is_empty() {
+            self.restart(&self.same_version(nodes), Duration::ZERO, None).await?;
+        }
+        Ok(())
+    }
+
     /// Restarts `which` nodes of `role` with the version `to`. `crash` says whether their start is
     /// crashed by power failures too, and on all of them.
     pub(super) async fn switch(
@@ -73,14 +98,9 @@ impl UpgradeRunner<'_> {
                 (NodeVersion::New, "rollback", format!("rolled back from {new} to {old}"))
             }
         };
-        let mut nodes = self.nodes_with(from, role);
-        let Some(first) = nodes.first() else { return Ok(()) };
-        if which == SwitchedNodes::All {
-            nodes.sort();
-        } else {
-            let leaders = self.leaders(&self.role_of(first)).await;
-            nodes.sort_by_key(|node| leaders.contains(node) != (which == SwitchedNodes::Leader));
-            nodes.truncate(1);
+        let nodes = self.choose((which, role), from).await;
+        if nodes.is_empty() {
+            return Ok(());
         }
         nodes.iter().for_each(|node| self.versions.set_version(node, to));
         // A node that joins later gets the version of the whole cluster.
@@ -143,10 +163,15 @@ impl UpgradeRunner<'_> {
         Ok(())
     }
 
-    /// Now that all nodes run one version, shows whether the store always needs that node.
+    /// Now that all nodes run one version, shows whether the store always needs that node, or
+    /// its leader.
     pub(super) async fn repeat_first_unserved_outage(&self) -> StageResult {
-        let Some(node) = self.first_unserved.get() else { return Ok(()) };
-        self.restart(&self.same_version(vec![node.clone()]), Duration::ZERO, None).await.map(drop)
+        let Some(UpgradeOutage { node, was_leader, .. }) = self.first_unserved.get() else {
+            return Ok(());
+        };
+        let leaders = self.leaders(&self.role_of(node)).await;
+        let successor = leaders.first().filter(|_| *was_leader && !leaders.contains(node));
+        self.restart_unchanged(vec![successor.unwrap_or(node).clone()]).await
     }
 
     /// Lets `nodes` miss a write, so that they lose an election that follows at once. They are then
@@ -217,11 +242,11 @@ impl UpgradeRunner<'_> {
                 self.wait_for_service(&role, &groups, Duration::from_millis(outage.limit_ms)).await;
             if let Ok(served) = served {
                 serves = served.is_some();
-                if !serves {
-                    self.first_unserved.get_or_init(|| nodes[0].clone());
-                }
                 outage.served_ms = served.and_then(|it| it.as_millis().try_into().ok());
                 (outage.node, outage.role) = (nodes[0].clone(), role.name);
+                if !serves {
+                    self.first_unserved.get_or_init(|| outage.clone());
+                }
                 self.record(&UpgradeEvent::Outage(outage));
             }
         }
