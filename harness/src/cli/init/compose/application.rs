@@ -46,7 +46,8 @@ impl ImportedApplication {
         let is_user = |it: &&ImportedService| {
             let is_served = nodes().any(|proxy| is_proxy(proxy) && proxy.uses(it));
             // Its code may have the store's name.
-            let is_own = it.build.is_some() || (has_application_word(&it.name) && !is_replicated);
+            let is_web = |port| HTTP_PORTS.contains(port) || has_application_word(&it.name);
+            let is_own = it.build.is_some() || (it.ports.iter().any(is_web) && !is_replicated);
             (uses_store(it) || (is_own && has_data))
                 && (!is_replicated || is_served || !it.ports.is_empty())
         };
@@ -63,12 +64,19 @@ impl ImportedApplication {
             let is_tls = [443, 8443].contains(port);
             let is_unlikely = (is_tls || DEBUGGER_PORTS.contains(port)) && it.ports.len() > 1;
             let is_far = !is_proxy(it) && !uses_store(it);
+            let is_inner = own
+                .iter()
+                .any(|other| other.uses(it) && !other.published.is_empty() && uses_store(other));
+            let is_in_url = it.table.env.iter().any(|(key, value)| {
+                has_name(key, "http url uri") && value.contains(&format!(":{port}"))
+            });
             (
                 !it.published.contains(port),
                 is_unlikely,
                 !is_proxy(it),
                 is_far,
-                !HTTP_PORTS.contains(port),
+                is_inner,
+                !HTTP_PORTS.contains(port) && !is_in_url,
                 !has_name(&it.name, "web app api server"),
             )
         });

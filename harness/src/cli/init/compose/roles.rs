@@ -11,7 +11,7 @@ const DASHBOARD_NAMES: &str = "grafana prometheus pushgateway alertmanager jaege
     dashboard exporter adminer pgadmin phpmyadmin redisinsight commander mongo-express kafdrop akhq \
     cadvisor portainer tidb-vision ui";
 
-/// The last words in the names of services that run once.
+/// Words in the names of services that run once.
 const JOB_WORDS: &str = "init initdb initializer setup migrate migration migrations migrator seeder bootstrap configurator job";
 
 /// Parts of the commands that make servers a cluster.
@@ -163,8 +163,9 @@ impl ImportedService {
 
     fn looks_like_a_job(&self) -> bool {
         let (words, text) = (without_index(&self.name), self.settings_text());
-        let ends = words.first().into_iter().chain(words.last());
-        ends.into_iter().any(|word| is_among(word, JOB_WORDS) || word.starts_with("creat"))
+        let is_job_word = |word: &String| is_among(word, JOB_WORDS) || word.starts_with("creat");
+        words.iter().any(is_job_word)
+            && words.last().is_none_or(|last| !is_among(last, "worker consumer"))
             && self.ports.is_empty()
             && self.table.health.is_none()
             && self.table.restart != Some(RestartPolicy::Always)
@@ -172,12 +173,18 @@ impl ImportedService {
     }
 }
 
-/// Leaves out dashboards and monitoring, unless the store's settings name them.
+/// Leaves out dashboards and monitoring, unless the store's settings name them, or they are the
+/// front end of an application.
 pub(super) fn omit_dashboards(services: &mut [ImportedService]) {
     let all = services.to_vec();
     let others = || all.iter().filter(|it| !it.is_dashboard());
     for service in services.iter_mut().filter(|it| it.is_dashboard() && others().count() > 0) {
-        if !others().any(|other| other.mentions(service)) {
+        let is_back_end = |it: &ImportedService| {
+            !it.is_store() && others().any(|store| store.is_store() && it.uses(store))
+        };
+        let is_front_end = has_name(&service.name, "ui")
+            && others().filter(|it| service.uses(it)).map(is_back_end).min() == Some(true);
+        if !is_front_end && !others().any(|other| other.mentions(service)) {
             service.is_omitted = true;
             service.comments.push("Omitted: its name suggests a dashboard or monitoring.".into());
         }

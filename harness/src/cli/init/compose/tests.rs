@@ -86,6 +86,15 @@ fn an_application_gets_a_driver_and_all_its_services_get_faults() {
         ("a1=redis>a2 a2=redis backup=x>a1", "role backup: backup; built-in client: redis"),
         ("a:1=a=run=db>pg web:2=a>pg pg=postgres", "a, web, on top of pg; driver: web:2"),
         ("web:5=a redis=redis", "web, on top of redis; driver: web:5"),
+        ("a:1=a>db b:2=b>a,db db=mongo", "driver: b:2"),
+        (
+            "a:1=a>db a-ui:2=b>a db=mongo",
+            "role a-ui: a-ui; application: a, on top of db; driver: a:1",
+        ),
+        (
+            "a:1=a>db db-init-set=x>db db=mongo",
+            "run once: db-init-set; application: a, on top of db; driver: a:1",
+        ),
         ("cache=redis", "role cache: cache"),
     ] {
         let summary = summary_of(services);
