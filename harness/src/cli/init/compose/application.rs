@@ -75,9 +75,9 @@ impl ImportedApplication {
                 is_unlikely,
                 !is_proxy(it),
                 is_far,
-                is_inner,
                 !HTTP_PORTS.contains(port) && !is_in_url,
                 !has_name(&it.name, "web app api server"),
+                is_inner,
             )
         });
         let names = |all: &[&ImportedService]| all.iter().map(|it| it.name.clone()).collect();
