@@ -120,15 +120,18 @@ impl EpisodeBuilder<'_> {
         }
     }
 
-    /// Makes the isolation `step` a bridge, in which every node still reaches a majority.
-    pub(in super::super) fn make_bridge(&mut self, step: &AddedStep) {
+    /// Gives the isolation `step` the shape that `from_order` makes of the role's shuffled nodes.
+    pub(in super::super) fn shape_cut(
+        &mut self,
+        step: &AddedStep,
+        from_order: impl FnOnce(Vec<String>) -> PartitionShape,
+    ) {
         let mut order = self.aim.role.nodes.clone();
         shuffle(&mut order, &mut self.rng);
+        let shape = from_order(order);
         for injection in self.injections_mut(step) {
             injection.cut_from.clear();
-            injection.fault = Fault::Partition(PartitionFault {
-                shape: PartitionShape::Bridge { order: order.clone() },
-            });
+            injection.fault = Fault::Partition(PartitionFault { shape: shape.clone() });
         }
     }
 

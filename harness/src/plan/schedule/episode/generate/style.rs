@@ -1,7 +1,10 @@
 //! The styles of schedules. Many short faults find the bugs that need a sequence of events. Others need
 //! a rare race, and show only if one condition lasts or one episode recurs.
 
-use self::LastingCondition::{Bridge, SkewedClock, SlowLinks, SlowReplica};
+use squall_nemeses::fault::partition::PartitionShape;
+
+use self::LastingCondition::{Bridge, OneWayCut, SkewedClock, SlowLinks, SlowReplica};
+use super::super::FaultMilestone::Healed;
 use super::super::FaultMoment;
 use super::super::builder::{AddedStep, StepScope};
 use super::super::classes::StepAction::{Cut, DegradeLinks, SkewClock};
@@ -15,6 +18,9 @@ const REPETITIONS: u32 = 16;
 /// The store serves undisturbed under a new held fault for this fraction of the fault phase. Races
 /// between clients are most frequent while all nodes work at full speed.
 const CALM_FRACTION: u64 = 6;
+
+/// The store serves under a passing condition for this fraction of the fault phase.
+const PASSING_FRACTION: u64 = 10;
 
 /// How a run goes on after its opening.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,6 +42,7 @@ pub(super) enum LastingCondition {
     SlowReplica,
     SkewedClock,
     Bridge,
+    OneWayCut,
 }
 
 impl ScheduleStyle {
@@ -65,6 +72,17 @@ impl ScheduleStyle {
         }
     }
 
+    /// Returns the conditions that each get an episode of their own. With the held ones, any two
+    /// consecutive styles then have a slow replica and a bridge. Repetitions need all their time.
+    fn passing_conditions(self) -> &'static [LastingCondition] {
+        match self {
+            ScheduleStyle::HeldDelay => &[Bridge, OneWayCut],
+            ScheduleStyle::Varied => &[OneWayCut],
+            ScheduleStyle::HeldBridge => &[SlowReplica],
+            ScheduleStyle::Repeated => &[],
+        }
+    }
+
     /// Returns the conditions that last for one episode, each with its chance in percent.
     pub(super) fn episode_conditions(self) -> &'static [(LastingCondition, u32)] {
         match self {
@@ -81,7 +99,7 @@ impl LastingCondition {
         match self {
             SlowLinks | SlowReplica => "delay",
             SkewedClock => "clock",
-            Bridge => "partition",
+            Bridge | OneWayCut => "partition",
         }
     }
 
@@ -90,7 +108,7 @@ impl LastingCondition {
             SlowLinks => return true,
             SkewedClock => 1,
             SlowReplica => 2,
-            Bridge => 3,
+            Bridge | OneWayCut => 3,
         };
         aim.program.is_none() && !aim.is_cut_named() && aim.role.nodes.len() >= nodes_min
     }
@@ -106,10 +124,26 @@ impl EpisodeWalk<'_> {
             }
             self.hold_conditions(|condition| condition == SkewedClock);
             self.add_first_crash();
-            self.hold_conditions(|condition| condition != SkewedClock);
+            self.hold_conditions(|condition| matches!(condition, SlowLinks | SlowReplica));
+            for condition in self.style.passing_conditions() {
+                self.add_passing_condition(*condition);
+            }
+            self.hold_conditions(|condition| condition == Bridge);
         }
         let is_repeated = self.style == ScheduleStyle::Repeated;
         while self.has_room() && ((is_repeated && self.repeat_episode()) || self.add_episode()) {}
+    }
+
+    /// Lets a store without a leader serve for a while with quorums that differ from node to node.
+    fn add_passing_condition(&mut self, condition: LastingCondition) {
+        if !self.has_leader() && self.has_room() && self.can_have(condition) {
+            let (after, for_ms) =
+                (self.next_moment(false), self.steps.stretch_ms(PASSING_FRACTION));
+            let step = self.add_condition(condition, after);
+            self.steps.end_after(&step, for_ms..=for_ms);
+            self.cursor = Some((step, Healed));
+            self.finish_episode();
+        }
     }
 
     /// Starts those held faults of the style that `accepts` accepts.
@@ -126,7 +160,7 @@ impl EpisodeWalk<'_> {
                 self.held.push(match condition {
                     SlowLinks | SlowReplica => DegradeLinks,
                     SkewedClock => SkewClock,
-                    Bridge => Cut,
+                    Bridge | OneWayCut => Cut,
                 });
                 // A leader orders the requests, so its store needs the time for failovers.
                 if matches!(condition, SkewedClock | Bridge) && !self.has_leader() {
@@ -175,7 +209,15 @@ impl EpisodeWalk<'_> {
         let step = self.steps.add(condition.kind(), scope, after);
         match condition {
             SlowLinks | SlowReplica => self.steps.make_links_slow(&step),
-            Bridge => self.steps.make_bridge(&step),
+            Bridge => self.steps.shape_cut(&step, |order| PartitionShape::Bridge { order }),
+            OneWayCut => {
+                // Either one node cannot send, or it cannot receive.
+                let is_mute = self.chance(50);
+                self.steps.shape_cut(&step, |mut first| {
+                    let others = first.split_off(1);
+                    PartitionShape::OneWay { muted: if is_mute { first } else { others } }
+                });
+            }
             SkewedClock => {}
         }
         step

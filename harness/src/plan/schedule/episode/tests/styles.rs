@@ -40,6 +40,19 @@ fn any_four_runs_of_a_series_have_all_styles() {
 }
 
 #[test]
+fn a_store_without_a_leader_serves_under_asymmetric_faults_early() {
+    let slow_replica = r#"{"delay":{"on":{"#;
+    let by_style: [&[&str]; 4] =
+        [&[slow_replica, "bridge", "one-way"], &["one-way"], &[slow_replica, "bridge"], &[]];
+    for (plan, parts) in plans_of_seeds(0..12, "", "").iter().zip(by_style.iter().cycle()) {
+        let early = plan.schedule.iter().filter(|it| step(it).number < 5);
+        let lasting = early.filter(|it| step(it).until.is_none() && it.for_ms >= 1_000);
+        let texts = String::from_iter(lasting.map(|it| to_json(&it.fault)));
+        assert!(parts.iter().all(|part| texts.contains(part)), "seed {}: {texts}", plan.seed);
+    }
+}
+
+#[test]
 fn held_faults_vary_and_last_to_the_end() {
     let mut texts = String::new();
     for plan in plans_of_seeds(0..40, &format!("returns = '1s'\n{CLAIMS}"), "") {
