@@ -142,6 +142,16 @@ impl SimulatedDisk {
         Arc::clone(&self.0)
     }
 
+    /// Lets ext4's periodic journal commit overtake a blocked sync of a file. Earlier removals and
+    /// truncations then become durable before the file's data. Does nothing under other rules.
+    ///
+    /// # Errors
+    /// If the disk's backing store fails.
+    pub fn commit_journal_during_file_sync(&self) -> Result<()> {
+        let committed = self.0.lock_fs().commit_journal_during_file_sync();
+        committed.map_err(Error::wrap_os_error("commit the journal of a disk"))
+    }
+
     /// Replaces the disk's active faults. This does not cut the power; [`SimulatedDisk::cut_power`]
     /// does.
     pub fn set_faults(&self, faults: DiskFaultState) {

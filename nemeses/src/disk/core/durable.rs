@@ -52,6 +52,16 @@ impl CrashSimulatingFs {
         }
     }
 
+    /// Commits the journal if the sync of a file has begun and not finished.
+    pub(in crate::disk) fn commit_journal_during_file_sync(&mut self) -> io::Result<()> {
+        let mut syncing =
+            self.unfinished_syncs.keys().flatten().filter_map(|it| self.inodes.get(it));
+        let is_due = self.rules == DurabilityRules::Ext4Ordered
+            && !self.ignores_syncs
+            && syncing.any(|inode| !inode.is_directory());
+        if is_due { self.commit_journal() } else { Ok(()) }
+    }
+
     fn is_probe_inode(&self, ino: Ino) -> bool {
         self.names.get(ROOT, OsStr::new(probe::FILE)) == Some(ino)
     }

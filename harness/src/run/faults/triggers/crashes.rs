@@ -135,6 +135,12 @@ impl FaultTriggers {
                     sleep(POLL_INTERVAL).await;
                 }
             }
+            // An infrequent sync is often that of a snapshot, whose predecessor may be gone too early.
+            for disk in self.cluster.nodes().iter().filter_map(|node| self.cluster.disk(&node.id)) {
+                if let Err(error) = disk.commit_journal_during_file_sync() {
+                    tracing::warn!("{error}");
+                }
+            }
         }
         sleep_until(began + CRASH_POINT_DELAY).await;
     }
