@@ -6,12 +6,16 @@ Every run is VACUOUS until `work` calls `always`.
 import http.client
 import json
 import os
+import ssl
 import sys
 import time
 import urllib.error
 import urllib.request
 
 URL = sys.argv[1]
+# A certificate rarely has the name that its service has in the sandbox.
+TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+TLS.check_hostname, TLS.verify_mode = False, ssl.CERT_NONE
 
 
 def report(assert_type: str, message: str, condition: bool, **details: object) -> None:
@@ -29,7 +33,7 @@ def request(method: str, path: str, body: str = "") -> tuple[int, str]:
     """Returns the status, or 0 after an error, and the body. A failed write may take effect."""
     message = urllib.request.Request(URL + path, body.encode() or None, method=method)
     try:
-        with urllib.request.urlopen(message, timeout=2) as response:
+        with urllib.request.urlopen(message, timeout=2, context=TLS) as response:
             return response.status, response.read().decode(errors="replace")
     except urllib.error.HTTPError as error:
         return error.code, ""

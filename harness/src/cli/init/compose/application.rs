@@ -1,7 +1,7 @@
 //! Recognizes a project whose own services use its stores. A built-in client would bypass those
 //! services, so such a project needs a driver.
 
-use super::products::{HTTP_PORTS, ProductKind, has_application_word, has_name};
+use super::products::{HTTP_PORTS, HTTPS_PORTS, ProductKind, has_application_word, has_name};
 use super::translate::ImportedService;
 
 /// The name and the text of the driver that the user completes.
@@ -61,12 +61,15 @@ impl ImportedApplication {
             it.ports.iter().copied().chain(unlisted).map(move |port| (it, port))
         });
         let entry = entries.min_by_key(|(it, port)| {
-            let is_tls = [443, 8443].contains(port);
+            let is_tls = HTTPS_PORTS.contains(port);
             let is_unlikely = (is_tls || DEBUGGER_PORTS.contains(port)) && it.ports.len() > 1;
             let is_far = !is_proxy(it) && !uses_store(it);
             let is_inner = own
                 .iter()
                 .any(|other| other.uses(it) && !other.published.is_empty() && uses_store(other));
+            let is_gateway = has_name(&it.name, "gateway")
+                && !is_inner
+                && own.iter().any(|other| other.name != it.name && it.uses(other));
             let is_in_url = it.table.env.iter().any(|(key, value)| {
                 has_name(key, "http url uri") && value.contains(&format!(":{port}"))
             });
@@ -74,9 +77,10 @@ impl ImportedApplication {
                 !it.published.contains(port),
                 is_unlikely,
                 !is_proxy(it),
+                !is_gateway,
                 is_far,
                 !HTTP_PORTS.contains(port) && !is_in_url,
-                !has_name(&it.name, "web app api server"),
+                !has_name(&it.name, "web webui app api server"),
                 is_inner,
             )
         });

@@ -72,6 +72,7 @@ const APPLICATION_WORDS: [&str; 12] = [
 
 const HTTP_PROXIES: &str = "nginx traefik caddy";
 pub(super) const HTTP_PORTS: [u16; 5] = [80, 8080, 8000, 443, 8443];
+pub(super) const HTTPS_PORTS: [u16; 2] = [443, 8443];
 
 /// Ports that many unrelated servers use.
 const AMBIGUOUS_PORTS: [u16; 3] = [0, 4000, 9000];

@@ -4,6 +4,7 @@ use serde_json::{Map, Value, json};
 
 use super::application::DRIVER_SKELETON;
 use super::client::ProposedWorkload;
+use super::products::HTTPS_PORTS;
 use super::resolve::ResolvedProject;
 use super::roles::GuessedRole;
 use super::translate::ImportedService;
@@ -213,7 +214,8 @@ impl ClusterFileText {
                  you write a check in {name} (docs/drivers.md)."
             )]);
             self.line("[driver]");
-            self.field("run", &format!("python3 {name} http://{service}:{port}").into());
+            let scheme = if HTTPS_PORTS.contains(port) { "https" } else { "http" };
+            self.field("run", &format!("python3 {name} {scheme}://{service}:{port}").into());
         } else if !candidates.is_empty() {
             self.paragraph(&["If a missing image has test commands, or is itself the workload, enable one of these:"]);
             self.comment(&format!("driver.tests = \"{TESTS_DIR}\""));

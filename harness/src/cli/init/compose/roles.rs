@@ -9,7 +9,7 @@ use crate::systems::cluster_file::service_table::{RestartPolicy, StartCondition}
 
 const DASHBOARD_NAMES: &str = "grafana prometheus pushgateway alertmanager jaeger zipkin kibana \
     dashboard exporter adminer pgadmin phpmyadmin redisinsight commander mongo-express kafdrop akhq \
-    cadvisor portainer tidb-vision ui";
+    cadvisor portainer tidb-vision ui gui";
 
 /// Words in the names of services that run once.
 const JOB_WORDS: &str = "init initdb initializer setup migrate migration migrations migrator seeder bootstrap configurator job";
@@ -147,7 +147,8 @@ impl ImportedService {
 
     pub(super) fn is_dashboard(&self) -> bool {
         // A console without a port is a command-line tool, which may set up the store.
-        let is_own_front_end = self.build.is_some() && has_name(&self.name, "ui dashboard console");
+        let is_own_front_end =
+            self.build.is_some() && has_name(&self.name, "ui gui dashboard console");
         !is_own_front_end
             && [&self.name, self.chosen_repository()].iter().any(|name| {
                 has_name(name, DASHBOARD_NAMES)

@@ -95,6 +95,7 @@ fn an_application_gets_a_driver_and_all_its_services_get_faults() {
             "a:1=a>db db-init-set=x>db db=mongo",
             "run once: db-init-set; application: a, on top of db; driver: a:1",
         ),
+        ("a:80=a webui:80=b db=redis", "driver: webui:80"),
         ("cache=redis", "role cache: cache"),
     ] {
         let summary = summary_of(services);
@@ -107,6 +108,19 @@ fn an_application_gets_a_driver_and_all_its_services_get_faults() {
     assert_eq!(stores, [("web".into(), false), ("db".into(), true)]);
     assert!(!file.has_client() && converted.text.contains("--faults power@db"));
     assert!(converted.text.contains(converted.driver.unwrap().0));
+}
+
+#[test]
+fn the_driver_enters_at_the_gateway_of_an_application_with_its_scheme() {
+    let own = |name: &str, peer: &str| {
+        let (env, ports) =
+            (json!({ "URL": format!("tcp://{peer}:1") }), json!([{ "target": 443 }]));
+        json!({ "image": name, "build": { "context": name }, "environment": env, "ports": ports })
+    };
+    let (orders, gateway) = (own("orders", "db"), own("gateway", "orders"));
+    let services = json!({ "orders": orders, "gateway": gateway, "db": { "image": "mysql" } });
+    let text = converted(services).text;
+    assert!(text.contains("https://gateway:443"), "{text}");
 }
 
 #[test]
