@@ -48,7 +48,8 @@ pub(crate) fn describe_size(plan: &RunPlan) -> String {
     let nodes = plural(plan.system.nodes().into(), "node");
     let clients = plural(plan.workload.clients().into(), "client");
     let seconds = plan.expected_ms() as f64 / 1_000.0;
-    format!("{faults}, {nodes} and {clients}, lasting {seconds:.1} s")
+    let upgrade = if plan.upgrade.is_some() { "an upgrade, " } else { "" };
+    format!("{upgrade}{faults}, {nodes} and {clients}, lasting {seconds:.1} s")
 }
 
 /// Returns the lines that give the minimised plan, its rate and the command that runs it.
