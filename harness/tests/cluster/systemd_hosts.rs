@@ -59,3 +59,15 @@ fn banners_tcsh_and_the_input_log_of_sudo_make_no_difference() {
 fn units_are_restored_however_squall_ends() {
     run_case("interruptions", LISTED);
 }
+
+#[test]
+#[ignore = "nightly: needs systemd, sshd and Redis"]
+fn a_heal_restores_sockets_and_bound_units_while_sshd_restarts() {
+    run_case("companions", LISTED);
+}
+
+#[test]
+#[ignore = "nightly: needs systemd, sshd and Redis"]
+fn datagrams_that_get_around_a_partition_are_seen() {
+    run_case("datagrams", LISTED);
+}

@@ -25,7 +25,7 @@ use super::dropped_keys::DroppedKeyWatch;
 use super::faults::FaultEngine;
 use super::faults::activity::ClientActivity;
 use super::faults::mechanism::commands::CommandInjector;
-use super::faults::mechanism::host_inspection::confirm_hosts_are_ready;
+use super::faults::mechanism::host_inspection::{confirm_hosts_are_ready, report_stopped_store};
 use super::faults::stages::{StageEvent, record_stage};
 use super::final_reads::ReadRound;
 use super::header::build_header;
@@ -46,6 +46,9 @@ use crate::systems::{Member, SideEffect, System, SystemPlan};
 const INITIAL_READY_TIMEOUT: Duration = Duration::from_secs(10);
 
 const READY_POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// How often the host of a node that is not ready is asked whether its store runs.
+const HOST_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs the plan in `run_dir` (`squall __live`). The process must still be single-threaded.
 ///
@@ -318,6 +321,7 @@ impl LiveRun {
     async fn wait_until_ready(&self, phase: &str, timeout: Duration) -> Result<(), String> {
         let (mut result, began) = (Ok(()), Instant::now());
         for (member, address) in self.members.iter().zip(&self.settings().cluster.nodes) {
+            let (mut host_message, mut asked_at) = (None, Instant::now());
             let reason = loop {
                 let why = match self.system.status(member).await {
                     Ok(status) if status.ready => break None,
@@ -327,8 +331,15 @@ impl LiveRun {
                 if began.elapsed() > timeout {
                     break Some(why);
                 }
+                if host_message.is_none() && asked_at.elapsed() > HOST_POLL_INTERVAL {
+                    host_message = report_stopped_store(&self.runner, &member.id).await;
+                    asked_at = Instant::now();
+                }
                 tokio::time::sleep(READY_POLL_INTERVAL).await;
             };
+            let no_log = || "Squall cannot read the log of a running cluster".to_owned();
+            let log_tail =
+                Vec::from_iter(reason.is_some().then(|| host_message.unwrap_or_else(no_log)));
             let reason = reason.map(|why| {
                 format!(
                     "node {address} does not respond ({why}); start it, or remove it from `nodes`"
@@ -343,7 +354,7 @@ impl LiveRun {
                 ok: reason.is_none(),
                 after_ms: u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX),
                 reason,
-                log_tail: Vec::new(),
+                log_tail,
             });
         }
         result

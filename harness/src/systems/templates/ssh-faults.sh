@@ -28,42 +28,75 @@ unit_pids() {
     find /sys/fs/cgroup{,/unified,/systemd}"$group" -name cgroup.procs -exec cat {} + 2> /dev/null | sort -un
 }
 
-stop_unit() { systemctl stop --job-mode=ignore-dependencies -- "$unit"; }
+stop_unit() { systemctl stop --job-mode=ignore-dependencies -- "${triggers[@]}" "$unit"; }
+
+# Adds the running sockets, timers and paths that would start the unit to `triggers`.
+find_triggers() {
+  local other
+  for other in $(show TriggeredBy); do systemctl -q is-active "$other" && triggers+=("$other"); done
+}
 
 # Adds the running units that systemd may stop together with the unit $1 to `bound`.
 find_bound_units() {
   local other
-  for other in $(systemctl show --value --property=BoundBy,RequiredBy,ConsistsOf -- "$1"); do
-    [[ " ${bound[*]} " != *" $other "* && $other != *.target ]] && systemctl -q is-active "$other" &&
+  for other in $(systemctl show --value --property=BoundBy,RequiredBy,ConsistsOf,PropagatesStopTo -- "$1"); do
+    [[ " ${bound[*]} " != *" $other "* ]] && systemctl -q is-active "$other" &&
       bound+=("$other") && find_bound_units "$other"
   done
 }
 
 # `reset-failed` also resets the start limit.
 start_unit() {
-  systemctl reset-failed -- "$unit" "${bound[@]}" 2> /dev/null
-  systemctl start --no-block -- "$unit" "${bound[@]}"
+  local other all=("${triggers[@]}" "$unit")
+  for other in "${bound[@]}"; do
+    # Starting an active target would start the units that someone has stopped on purpose.
+    [[ $other == *.target ]] && systemctl -q is-active "$other" || all+=("$other")
+  done
+  systemctl reset-failed -- "${all[@]}" 2> /dev/null
+  systemctl start --no-block -- "${all[@]}"
 }
 
 # Prints why the unit does not run, and the command that starts it.
 describe_unit() {
+  local last
+  last=$(journalctl -qo cat -n 1 "_SYSTEMD_UNIT=$(show Id)" 2> /dev/null)
   echo "$unit is $(show SubState) ($(show Result), status $(show ExecMainStatus));" \
-    "repair it with \`ssh $host 'sudo systemctl reset-failed $unit; sudo systemctl start $unit'\`;" \
-    "$(journalctl -qo cat -n 1 "_SYSTEMD_UNIT=$(show Id)" 2> /dev/null)"
+    "repair it with \`ssh $host 'sudo systemctl reset-failed $unit; sudo systemctl start $unit'\`${last:+; $last}"
 }
 
 # Says that the fault has begun. Returns when Squall heals it, is gone, or is silent for 3 s.
 hold() {
   echo begun
-  while true; do
+  until [[ $signalled ]]; do
     read -r -t 3 _ && continue
     (($? > 128)) && fail "no heartbeat from Squall for 3 s"
     return 0
   done
 }
 
+# Runs the command $1 when the shell exits. A restart of sshd sends signals, which must not interrupt it.
+heal_with() {
+  trap signalled=1 HUP INT TERM PIPE
+  trap "trap '' HUP INT TERM PIPE; $1" EXIT
+}
+
 spare_controller() {
   [[ ,$1, != *",$controller,"* ]] || fail "Squall connects from $controller, which is a node"
+}
+
+# Prints rules for the table $1 that record which addresses still reach the store's ports. `ss` does
+# not show the peers of unconnected UDP sockets, or of connections that end with a reset.
+watch_rules() {
+  local ports family
+  ports=$(ss -Htulnp | grep -Ff <(pids | sed 's/.*/pid=&,/') |
+    awk '{ sub(".*:", "", $5); print $1 " . " $5 }' | sort -u | paste -sd,)
+  [[ $ports ]] || return 0
+  echo "add chain $1 watch { type filter hook input priority 500; }"
+  for family in ip ip6; do
+    echo "add set $1 squall_seen_$family { typeof $family daddr . $family saddr; flags dynamic; }"
+    echo "add rule $1 watch meta l4proto . th dport { $ports }" \
+      "add @squall_seen_$family { $family daddr . $family saddr }"
+  done
 }
 
 # Drops all packets from the addresses in $1. The table belongs to this `nft` process, so the kernel
@@ -82,6 +115,7 @@ partition() {
   exec 3> >(HOME=/nonexistent exec nft -i > /dev/null)
   trap "exec 3>&-; wait $!" EXIT
   echo "$rules" >&3
+  watch_rules "$table" >&3 2> /dev/null &
   for _ in {1..100}; do
     [[ $(nft list table "$table" 2> /dev/null) == *drop* ]] && hold && return
     sleep 0.02
@@ -108,7 +142,7 @@ require_unit() {
 # Prints the addresses of this host, and both ends of each socket of the store and of the server at
 # port $1. A closed connection has no process, so it counts if it has a port on which they listen.
 sockets() {
-  local pid port own ports=: all
+  local pid port table own ports=: all
   [[ -z $unit ]] || require_unit
   all=$(ss -Htuanp) && ip -o address | awk '{ sub("/.*", "", $4); print "address", $4 }' ||
     fail "\`ss\` and \`ip\` are needed; install iproute2"
@@ -122,6 +156,10 @@ sockets() {
     awk -v ports="$ports" 'function has(end) { sub(".*:", "", end); return index(ports, ":" end ":") }
       $2 == "TIME-WAIT" && (has($5) || has($6))' <<< "$all"
   } | awk 'NF { sub(":[^:]*$", "", $5); sub(":[^:]*$", "", $6); print "socket", $5, $6 }' | sort -u
+  for table in $(nft list tables 2> /dev/null | grep -o 'squall_[0-9]*$'); do
+    nft list table inet "$table" 2> /dev/null | sed -n '/^\sset /,/^\s}/p' |
+      grep -Eo '[0-9a-f]*[.:][0-9a-f.:]+ \. [0-9a-f.:]+' | awk '{ print "socket", $1, $3 }'
+  done
 }
 
 # Finds the store's processes, unless killing or pausing them is unsafe. $1 is the value of `--allow`.
@@ -133,7 +171,7 @@ find_processes() {
     ((pid != $$ && pid != 1)) || fail "process $pid is among those of the store, but is not the store"
     risk+=$(find "/proc/$pid/fd" -lname '/dev/*watchdog*' -printf 'has %l open' -quit 2> /dev/null)
   done
-  [[ $unit && $(show FailureAction SuccessAction StartLimitAction) =~ reboot|poweroff|halt|kexec ]] &&
+  [[ $unit && $(show FailureAction SuccessAction StartLimitAction OnFailure) =~ reboot|poweroff|halt|kexec ]] &&
     risk="has the action \`${BASH_REMATCH[0]}\` in its unit"
   [[ -z $risk || ,$1, == *,watchdog,* ]] ||
     fail "the store $risk, so a kill or a pause may reboot this host; to go on, add \`--allow watchdog\`"
@@ -163,7 +201,10 @@ stop_processes() {
 restart() {
   local said
   kill -CONT $processes 2> /dev/null
-  [[ $unit ]] || { start < /dev/null > /dev/null 2>&1 || fail "\`start\` exited with $?"; return; }
+  if [[ -z $unit ]]; then
+    (trap - HUP INT TERM PIPE; start) < /dev/null > /dev/null 2>&1 || fail "\`start\` exited with $?"
+    return 0
+  fi
   said=$(start < /dev/null 2>&1) || fail "${said//$'\n'/ } $(describe_unit)"
   # A unit that fails at once may need a few automatic restarts to give up.
   for _ in {1..10}; do
@@ -176,8 +217,8 @@ restart() {
 
 crash() {
   find_processes "$1"
-  [[ -z $unit ]] || find_bound_units "$unit"
-  trap restart EXIT
+  [[ -z $unit ]] || { find_triggers; find_bound_units "$unit"; }
+  heal_with restart
   stop_processes
   kill -KILL $processes
   keep_down < /dev/null >&2 || fail "\`keep_down\` exited with $?"
@@ -186,7 +227,7 @@ crash() {
 
 pause() {
   find_processes "$1"
-  trap 'kill -CONT $processes 2> /dev/null' EXIT
+  heal_with 'kill -CONT $processes 2> /dev/null'
   stop_processes
   hold
 }

@@ -106,6 +106,58 @@ heals() {
   [ "$(grep -c '"stage":"applied"' results/latest/history.jsonl)" = 1 ]
 }
 
+add_unit() { printf '%s\n' '[Unit]' DefaultDependencies=no "${@:3}" | on "$1" "cat > /units/$2; systemctl daemon-reload"; }
+
+# hold HOST FUNCTION [ARGUMENT...]: begins a fault, which lasts until the file `held` is removed.
+hold() {
+  : > held
+  while [ -e held ] && echo; do sleep 0.2; done | bash ssh-faults.sh "$@" > held 2>&1 &
+  until grep -q begun held; do kill -0 $!; sleep 0.05; done
+}
+eventually() {
+  for _ in {1..100}; do "$@" && return; sleep 0.1; done
+  return 1
+}
+
+# A kill stops the unit's socket. Its heal restores all units, even while sshd restarts.
+companions() {
+  all 'systemctl stop sentinel'
+  edit_unit 2 '1a PropagatesStopTo=agent.service'
+  add_unit 2 agent.service '[Service]' 'ExecStart=/bin/sleep 999'
+  add_unit 2 store.target BindsTo=redis-server.service After=redis-server.service
+  add_unit 2 redis-server.socket '[Socket]' ListenStream=7777
+  companions=(redis-server.socket redis-server agent store.target)
+  on 2 "systemctl stop redis-server; systemctl start ${companions[*]}"
+  for _ in 1 2 3; do
+    hold h2 crash
+    on 2 '! systemctl -q is-active redis-server.socket'
+    on 2 'systemctl restart sshd'
+    wait $! || true
+    for name in "${companions[@]}"; do eventually on 2 "systemctl -q is-active $name"; done
+    eventually ssh h2 true
+  done
+}
+
+# `ss` never shows the peer of this store.
+datagrams() {
+  add_unit 2 udp.service '[Service]' \
+    "ExecStart=/usr/bin/python3 -c \"import socket, time; s = socket.socket(10, 2); s.bind(('', 7777)); time.sleep(999)\""
+  on 2 'systemctl start udp'
+  eventually on 2 'ss -Hunl | grep -q :7777'
+  set_unit udp
+  hold h2 partition 10.61.0.1
+  is_seen() {
+    on 1 "bash -c 'echo > /dev/udp/${1}2/7777'"
+    bash ssh-faults.sh h2 sockets 7777 < /dev/null > out && grep -qx "socket ${1}2 ${1}1" out
+  }
+  eventually is_seen 10.62.0.
+  eventually is_seen fd61::
+  if is_seen 10.61.0.; then exit 1; fi
+  rm held
+  wait $!
+  [ -z "$(on 2 'nft list ruleset')" ]
+}
+
 logins() {
   all 'systemctl stop sentinel; echo "Defaults log_input" >> /etc/sudoers.d/tester; echo error: private > /run/banner'
   on 1 'printf "printf hello; echo hello >&2" > /home/tester/.bashrc'

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use tokio::task::JoinSet;
 
 use super::host_addresses::{HostAddresses, own_addresses};
-use super::hosts::{PARTITION, first_failure, link_check, run_checks};
+use super::hosts::{KILL, PARTITION, first_failure, link_check, run_checks};
 use crate::plan::RunPlan;
 use crate::report::stdout::print_note_once;
 use crate::systems::SystemPlan;
@@ -61,6 +61,18 @@ pub(super) fn select_other_addresses(
         ));
     }
     others
+}
+
+/// Prints and returns the host's message if the store of `node` does not run. A store may fail
+/// some time after a heal has started it.
+pub(in crate::run) async fn report_stopped_store(
+    runner: &Arc<CustomFaultRunner>,
+    node: &str,
+) -> Option<String> {
+    let check = runner.is_held(KILL).then(|| FaultCheck::new((KILL, node), Intact))?;
+    let why = first_failure(run_checks(runner, vec![check]).await).err()?;
+    print_note_once(&format!("warning: {why}"));
+    Some(why)
 }
 
 /// Confirms that no held fault is in effect, and that the hosts can carry out their faults. With

@@ -22,7 +22,7 @@ use crate::systems::cluster_file::{
 };
 
 pub(super) const PARTITION: &str = HOST_FAULTS[0];
-const KILL: &str = HOST_FAULTS[1];
+pub(super) const KILL: &str = HOST_FAULTS[1];
 const PAUSE: &str = HOST_FAULTS[2];
 
 /// A node that does not pass `ready` within this time has stopped responding.
