@@ -5,7 +5,10 @@ use std::fs;
 
 use serde_json::Value;
 
-use crate::common::{Squall, disks_or_skip, exit_code, is_long, require_python, sandbox_or_skip};
+use crate::common::{
+    Squall, disks_or_skip, exclusive_disks_or_skip, exit_code, is_long, require_python,
+    sandbox_or_skip,
+};
 
 /// Each bug, the faults that expose it, and what its failure is said to need.
 const BUGS: [(&str, &str, &str); 5] = [
@@ -120,7 +123,8 @@ fn an_accepted_failure_passes_until_another_appears() {
 #[test]
 #[ignore = "nightly: runs 100 clusters"]
 fn the_fault_that_triggers_a_planted_bug_is_named() {
-    let Some(squall) = disks_or_skip() else { return };
+    // The script runs five clusters at once.
+    let Some(squall) = exclusive_disks_or_skip() else { return };
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/cause_runs.py");
     let runs: u64 = if is_long() { 100 } else { 20 };
     let mut measure = std::process::Command::new("python3");

@@ -339,7 +339,8 @@ fn every_job_tells_two_assertions_apart() {
     let compare =
         ["compare", "db.toml", "--profiles=none", "--time=1s", "--repetitions=1", "--out=c"];
     let output = squall.run(&compare).text();
-    assert!(output.contains("runs in which `rule 2` failed"), "{output}");
+    let tables = fs::read_to_string(squall.dir().join("c/compare.txt")).unwrap();
+    assert!(tables.contains("runs in which `rule 2` failed"), "{tables}");
     assert!(!output.contains("none declares"), "{output}");
     let cells = fs::read(squall.dir().join("c/compare.json")).unwrap();
     let cells = serde_json::from_slice::<Value>(&cells).unwrap()["cells"].take();

@@ -253,7 +253,15 @@ pub fn open_fuse() -> std::io::Result<std::fs::File> {
 
 /// Like `sandbox_or_skip`, but also skips the test if FUSE disks are unavailable.
 pub fn disks_or_skip() -> Option<Squall> {
-    let squall = sandbox_or_skip()?;
+    require_disks(sandbox_or_skip()?)
+}
+
+/// Like `disks_or_skip`, but no other test runs a cluster at the same time.
+pub fn exclusive_disks_or_skip() -> Option<Squall> {
+    require_disks(exclusive_sandbox_or_skip()?)
+}
+
+fn require_disks(squall: Squall) -> Option<Squall> {
     match open_fuse() {
         Ok(_) => Some(squall),
         Err(error) => {
