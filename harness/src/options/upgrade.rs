@@ -110,7 +110,12 @@ fn short_names([old, new]: [(&Path, &str); 2]) -> [String; 2] {
     let n_shared = old.0.iter().zip(new.0).take_while(|(old, new)| old == new).count();
     let own_part =
         |path: &Path| PathBuf::from_iter(path.iter().skip(n_shared)).display().to_string();
-    differing.map_or_else(|| [old.0, new.0].map(own_part), Into::into)
+    // The path of an image is its SHA-256 digest, and its version is the name that the user gave.
+    let name = |(path, version): (&Path, &str)| match own_part(path) {
+        digest if digest.len() == 64 && old.1 != new.1 => version.to_owned(),
+        part => part,
+    };
+    differing.map_or_else(|| [old, new].map(name), Into::into)
 }
 
 /// Returns the `squall run` arguments that repeat a saved run's upgrade.
@@ -131,6 +136,8 @@ mod tests {
         assert_eq!(names("s3db 1.0", "s3db 2.0"), ["1.0", "2.0"]);
         assert_eq!(names("Redis v=7.2.4 sha=00:1", "Valkey v=8.0.1 sha=00:0"), ["7.2.4", "8.0.1"]);
         assert_eq!(names("db 1.0", "db 1.0"), ["old/db", "new/db"]);
+        let [old, new] = ["1", "2"].map(|it| Path::new("/images").join(it.repeat(64)));
+        assert_eq!(short_names([(&old, "a.tar"), (&new, "b.tar")]), ["a.tar", "b.tar"]);
         assert_eq!(short_names([(Path::new("/db"), "db 1.0"); 2]), ["", ""]);
     }
 }
