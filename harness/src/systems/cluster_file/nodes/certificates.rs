@@ -124,7 +124,10 @@ impl CertificateAuthority {
         let subject = format!("/CN={name}");
         let request_args =
             ["req", "-new", "-subj", &subject, "-keyout", "key.pem", "-out", "request"];
-        run_openssl(dir, &[&request_args[..], &NEW_KEY_ARGS].concat())?;
+        // A node may read its files at any time, so it keeps its key, and the certificate is renamed.
+        if !dir.join("request").exists() {
+            run_openssl(dir, &[&request_args[..], &NEW_KEY_ARGS].concat())?;
+        }
         let authority = |file: &str| self.dir.join(file).display().to_string();
         let (authority, key) = (authority("ca.pem"), authority("ca.key"));
         let days = format!("-days={days}");
@@ -143,9 +146,10 @@ impl CertificateAuthority {
             "-extfile",
             "names",
             "-out",
-            "cert.pem",
+            "cert.new",
         ];
-        run_openssl(dir, &sign_args)
+        run_openssl(dir, &sign_args)?;
+        fs::rename(dir.join("cert.new"), dir.join("cert.pem")).context("cannot replace cert.pem")
     }
 
     /// Performs a TLS handshake with `node` as a client would, and checks its certificate.
