@@ -174,6 +174,24 @@ fn a_renamed_status_inside_a_response_is_offered() {
 }
 
 #[test]
+fn a_failure_in_the_response_of_a_completion_event_is_not_dropped() {
+    let file = |first: &str, second: &str, seen: u8| {
+        let lines = [
+            format!(r#"write 1 "response":{first}"#),
+            format!(r#"write 2 "response":{second}"#),
+            format!(r#"read null "response":{{"fazit":"ok","value":{seen}}}"#),
+        ];
+        to_file(&lines, true).replace(r#""type":"ok""#, r#""type":"return""#)
+    };
+    for (seen, expected) in [(1, Valid), (2, Invalid)] {
+        let text = file(r#"{"fazit":"ok"}"#, r#"{"fazit":"fail"}"#, seen);
+        assert_decided_by(&text, "outcome=response.fazit", expected);
+        assert_eq!(verdict(&file(r#""ok""#, r#""fail""#, seen), ""), Unknown);
+    }
+    assert_eq!(verdict(&file(r#"{"rev":"403"}"#, r#"{"rev":"404"}"#, 2), ""), Valid);
+}
+
+#[test]
 fn each_array_of_an_object_is_offered() {
     let rows = sequence(&["write 1", r#"cas 2 "expect":1"#, "read 2"]).trim().replace('\n', ",\n");
     let text = format!(r#"{{"test":"t","ops":[{rows}],"nemesis":[{{"at":4,"fault":"kill"}}]}}"#);

@@ -17,7 +17,7 @@ use crate::formats::normalize::is_batch_read;
 use crate::formats::text::ReadDiagnostics;
 use crate::history::error::{HistoryReadError, ReadErrorKind};
 use crate::history::event::EventType;
-use crate::history::extra_fields::ExtraFields;
+use crate::history::extra_fields::{ExtraFields, object_fields};
 use crate::history::names::NameTable;
 use crate::history::operation::Outcome;
 use crate::history::pairing::NON_CLIENT_PROCESSES;
@@ -247,6 +247,20 @@ impl<'a> EventCollector<'a> {
                         || is_overruled
                         || self.means_not_found_or_mismatch(&unquote(value))
                 }
+                // A write's completion event keeps the value and drops the response.
+                Some(FieldRole::Result)
+                    if function == Some("write")
+                        && !self.layout.is_one_line_per_operation
+                        && value.starts_with('{') =>
+                {
+                    for (inner, value) in object_fields(value.as_bytes()).unwrap_or_default() {
+                        if parse_status_word(value.get()).is_some() {
+                            let path = format!("{name}.{}", inner.as_str().trim_start_matches(':'));
+                            self.extra_fields.push(self.line, &path, value.get());
+                        }
+                    }
+                    false
+                }
                 Some(_) => false,
             };
             if is_kept {
@@ -469,7 +483,10 @@ impl<'a> EventCollector<'a> {
             _ if f == Some("write") && is_whole => (argument.or(value), result),
             _ if f == Some("write") => {
                 let may_refuse = |it: &&str| {
-                    it.contains("false") || self.means_not_found_or_mismatch(&unquote(it))
+                    it.contains("false")
+                        || phase == EventPhase::Completed(EventType::Ok)
+                            && parse_status_word(it).is_some_and(|it| it != EventType::Ok)
+                        || self.means_not_found_or_mismatch(&unquote(it))
                 };
                 (argument.or(value), result.filter(may_refuse).or(value))
             }
@@ -507,6 +524,15 @@ impl<'a> EventCollector<'a> {
             None => Ok(ValueId::NONE),
         };
         Ok((intern(invoked)?, intern(returned)?))
+    }
+}
+
+/// Parses a JSON string such as `"ok"` or `"timeout"`. A number may be a revision, so it is no status.
+fn parse_status_word(json: &str) -> Option<EventType> {
+    (json.starts_with('"') && json.contains(char::is_alphabetic)).then_some(())?;
+    match EventPhase::from_synonym(&unquote(json))? {
+        EventPhase::Completed(kind) => Some(kind),
+        _ => None,
     }
 }
 
