@@ -20,7 +20,9 @@ pub(super) fn check_faults_were_healed(timeline: &Timeline) -> Vec<RuleFinding> 
             let (name, probe) = (injection.name(), injection.probe.as_ref());
             if let Some(output) = probe.and_then(failed_fault_command_output) {
                 let message = format!("{name} could not be healed: {output}");
-                let remedy = format!("{REMEDY_PREFIX}fix the fault's command in the cluster file");
+                let remedy = format!(
+                    "{REMEDY_PREFIX}fix the fault's command in the cluster file, or what it calls"
+                );
                 return RuleFinding::new(RULE, Verdict::HarnessError, message)
                     .with_evidence([remedy]);
             }

@@ -19,7 +19,10 @@ pub(super) fn check_fault_commands(context: &EvidenceCheckInputs<'_>, evidence: 
                 true => {
                     ("did not last", "check the connection to the host, and what restarts its node")
                 }
-                false => ("had no effect", "fix the fault's command in the cluster file"),
+                false => (
+                    "had no effect",
+                    "fix the fault's command in the cluster file, or what it calls",
+                ),
             };
             let message = format!("{} {what}: {output}", injection.name());
             evidence.record_missing_essential_evidence(message, remedy);

@@ -111,16 +111,17 @@ partition() {
     [[ $address == *:* ]] && family=ip6 || family=ip
     rules+="; add rule $table cut $family saddr $address drop"
   done
+  # One line is one transaction, so no partition begins without these rules.
+  rules+=$(watch_rules "$table" | sed 's/^/; /' | tr -d '\n')
   # Without a home directory, `nft -i` saves no command history.
   exec 3> >(HOME=/nonexistent exec nft -i > /dev/null)
   trap "exec 3>&-; wait $!" EXIT
   echo "$rules" >&3
-  watch_rules "$table" >&3 2> /dev/null &
   for _ in {1..100}; do
     [[ $(nft list table "$table" 2> /dev/null) == *drop* ]] && hold && return
     sleep 0.02
   done
-  fail "nft cannot add a table with an owner, which needs nftables 0.9.9 and Linux 5.12"
+  fail "nft rejected the rules of the partition, which need nftables 0.9.9 and Linux 5.12"
 }
 
 # Succeeds if packets get to port $2 of the address $1 and back, even if nothing listens there.

@@ -156,6 +156,10 @@ datagrams() {
   rm held
   wait $!
   [ -z "$(on 2 'nft list ruleset')" ]
+  # A host that cannot watch the traffic gets no partition.
+  sed -i 's/flags dynamic/flags unsupported/' ssh-faults.sh
+  if bash ssh-faults.sh h2 partition 10.61.0.1 < /dev/null > out 2>&1; then exit 1; fi
+  grep -q 'nft rejected the rules' out
 }
 
 logins() {
