@@ -186,8 +186,16 @@ fn a_failure_in_the_response_of_a_completion_event_is_not_dropped() {
     for (seen, expected) in [(1, Valid), (2, Invalid)] {
         let text = file(r#"{"fazit":"ok"}"#, r#"{"fazit":"fail"}"#, seen);
         assert_decided_by(&text, "outcome=response.fazit", expected);
-        assert_eq!(verdict(&file(r#""ok""#, r#""fail""#, seen), ""), Unknown);
+        assert_eq!(verdict(&file(r#""ok""#, r#""fail""#, seen), ""), expected);
     }
+    // Where reads return their values in the same field, it is not the status.
+    let rows = [
+        r#"write 1 "response":"ok""#,
+        r#"read null "response":1"#,
+        r#"write 2 "response":"fail""#,
+        r#"read null "response":2"#,
+    ];
+    assert_eq!(verdict(&to_file(&rows.map(str::to_owned), true), ""), Unknown);
     assert_eq!(verdict(&file(r#"{"rev":"403"}"#, r#"{"rev":"404"}"#, 2), ""), Valid);
 }
 
