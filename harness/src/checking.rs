@@ -151,10 +151,10 @@ pub(crate) fn note_if_server_is_child_process(run_dir: &RunDirectory) -> Option<
     let plan = RunPlan::from_json(&codec::read_file(run_dir.plan()).ok()?).ok();
     let has_programs =
         plan.is_some_and(|it| it.system.roles().iter().any(|role| !role.programs.is_empty()));
-    let started = program.starts.filter(|_| !has_programs)?.describe();
+    let started = program.starts.as_ref().filter(|_| !has_programs)?.describe();
     Some(format!(
         "clients were not served by {}, but by another program on the node: {started}",
-        program.path.display()
+        program.code_path().display()
     ))
 }
 

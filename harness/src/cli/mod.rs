@@ -233,6 +233,11 @@ enum CliCommand {
         #[arg(required = true)]
         words: Vec<std::ffi::OsString>,
     },
+    #[command(name = "__version", hide = true)]
+    Version {
+        /// The program to ask for its version, inside a sandbox
+        program: PathBuf,
+    },
     #[command(name = "__store-client", hide = true)]
     StoreClient(DeferredArgs<store_client::StoreClientArgs>),
     #[command(name = "__simulate", hide = true)]
@@ -309,7 +314,7 @@ pub fn main() -> ExitCode {
     }
     image::set_progress_callback(stdout::print_note);
     image::users::allow_self_reexec();
-    reaper::HAS_REAPER.store(true, std::sync::atomic::Ordering::Relaxed);
+    reaper::HAS_SUBCOMMANDS.store(true, std::sync::atomic::Ordering::Relaxed);
     run_and_report(|| dispatch(cli.verb))
 }
 
@@ -406,6 +411,10 @@ fn dispatch(subcommand: CliCommand) -> anyhow::Result<u8> {
         }
         CliCommand::Exact { what, words: argv } => {
             crate::exact::run_internal_subcommand(&what, &argv)
+        }
+        CliCommand::Version { program } => {
+            stdout::print(&crate::systems::version_query::enter_sandbox_and_query(&program)?);
+            Ok(exit::VALID)
         }
         CliCommand::StoreClient(args) => store_client::run_store_client(&args),
         CliCommand::Simulate => sim::run_batch_worker(),

@@ -61,7 +61,7 @@ impl UpgradeArgs {
         let from = TestedProgram::from_user_path(path, system).map_err(|error| {
             usage(format!("{error:#}").replace("--program", "--upgrade-from"), "")
         })?;
-        let (path, version) = identify(system, program);
+        let (path, version) = identify(system, program, &from);
         let names = short_names([(&from.path, &from.version), (&path, &version)]);
         Ok(Some(RollingUpgrade { from, schema_bug: self.schema_bug, names }))
     }
@@ -76,7 +76,7 @@ impl UpgradeArgs {
         program: Option<&TestedProgram>,
     ) -> Result<()> {
         let Some(upgrade) = self.resolve_upgrade(&plan.system, program)? else { return Ok(()) };
-        let new = identify(&plan.system, program).1;
+        let new = identify(&plan.system, program, &upgrade.from).1;
         let can_roll_back =
             plan.system.settings().check_upgrade_and_rollback_support(&upgrade.from.version, &new);
         let can_roll_back = can_roll_back.map_err(|why| usage(why, ""))?;
@@ -87,15 +87,24 @@ impl UpgradeArgs {
     }
 }
 
-/// Returns the path and the version of the program under test. A cluster file may have neither.
-fn identify(system: &SystemPlan, program: Option<&TestedProgram>) -> (PathBuf, String) {
-    let named = program.map(|it| (it.path.clone(), it.version.clone()));
-    let (path, version) =
-        named.unwrap_or_else(|| system.settings().default_program().unwrap_or_default());
+/// Returns the path and the version of the program that replaces `old`. A cluster file may have neither.
+fn identify(
+    system: &SystemPlan,
+    program: Option<&TestedProgram>,
+    old: &TestedProgram,
+) -> (PathBuf, String) {
+    if let Some(program) = program {
+        return (program.path.clone(), program.version.clone());
+    }
+    let Ok(default) = TestedProgram::default_for(system) else { return Default::default() };
+    // An upgrade replaces either the script or its interpreter.
+    let path = if old.script.is_some() { &default.path } else { default.code_path() };
+    if !default.version.is_empty() {
+        return (path.to_owned(), default.version);
+    }
     // The default program of a cluster file has not been asked for its version.
-    let ask = || Some(TestedProgram::from_user_path(&path, system).ok()?.version);
-    let version = (program.is_none() && version.is_empty()).then(ask).flatten().unwrap_or(version);
-    (path, version)
+    let asked = TestedProgram::from_user_path(path, system);
+    (path.to_owned(), asked.map(|it| it.version).unwrap_or_default())
 }
 
 /// Returns the first words with a digit in which the versions of two programs differ, or else the

@@ -25,12 +25,12 @@ use squall_nemeses::with_descendants;
 
 use crate::supervise::spawn_unblocked;
 
-/// Whether this program has the subcommand `__reap`. A program that uses the library does not.
-pub(crate) static HAS_REAPER: AtomicBool = AtomicBool::new(false);
+/// Whether this program has subcommands such as `__reap`. A program that uses the library does not.
+pub(crate) static HAS_SUBCOMMANDS: AtomicBool = AtomicBool::new(false);
 
 /// Wraps `command`, whose environment was cleared, so that its daemons end with Squall.
 pub(crate) fn with_reaper(command: Command) -> Command {
-    if std::process::id() == 1 || !HAS_REAPER.load(Ordering::Relaxed) {
+    if std::process::id() == 1 || !HAS_SUBCOMMANDS.load(Ordering::Relaxed) {
         return command;
     }
     let mut proxy = Command::new("/proc/self/exe");

@@ -16,12 +16,19 @@ use std::thread::JoinHandle;
 
 use anyhow::{Context, Result, bail};
 use nix::sched::CloneFlags;
-use nix::unistd::{getegid, geteuid};
+use nix::unistd::{Gid, Uid, getegid, geteuid};
 
 use super::id_namespace::write_id_maps;
 use super::mounts::{self, MountTreeSpec};
 use crate::image::id_map::IdSubstitutes;
 use crate::supervise::{ChildExit, SignalReceiver, spawn_unblocked};
+
+/// The namespaces of a sandbox, apart from its user namespace.
+pub(super) const NAMESPACES: CloneFlags = CloneFlags::CLONE_NEWNS
+    .union(CloneFlags::CLONE_NEWNET)
+    .union(CloneFlags::CLONE_NEWPID)
+    .union(CloneFlags::CLONE_NEWUTS)
+    .union(CloneFlags::CLONE_NEWIPC);
 
 /// Prefix of the line with which the sandbox reports frozen nodes.
 const HELD_PREFIX: &str = "held ";
@@ -205,11 +212,7 @@ impl SandboxArgs {
 /// If a step fails. A refused `unshare` is instead reported to the parent as `refused`.
 pub fn enter(run_dir: &Path, args: &SandboxArgs, use_user_namespace: bool) -> Result<i32> {
     mark_descriptors_cloexec().context("cannot mark inherited file descriptors close-on-exec")?;
-    let mut flags = CloneFlags::CLONE_NEWNS
-        | CloneFlags::CLONE_NEWNET
-        | CloneFlags::CLONE_NEWPID
-        | CloneFlags::CLONE_NEWUTS
-        | CloneFlags::CLONE_NEWIPC;
+    let mut flags = NAMESPACES;
     let (uid, gid) = (geteuid(), getegid());
     if use_user_namespace {
         flags |= CloneFlags::CLONE_NEWUSER;
@@ -220,14 +223,12 @@ pub fn enter(run_dir: &Path, args: &SandboxArgs, use_user_namespace: bool) -> Re
     }
     // Must follow `unshare`: becoming root of a new user namespace may clear the death signal.
     die_with_parent()?;
-    if use_user_namespace && !uid.is_root() {
-        let mapped = fs::write("/proc/self/setgroups", "deny")
-            .and_then(|()| fs::write("/proc/self/uid_map", format!("0 {uid} 1\n")))
-            .and_then(|()| fs::write("/proc/self/gid_map", format!("0 {gid} 1\n")));
-        if let Err(error) = mapped {
-            send_to_parent(&format!("refused cannot map user IDs: {error}"))?;
-            return Ok(1);
-        }
+    if use_user_namespace
+        && !uid.is_root()
+        && let Err(error) = map_to_root(uid, gid)
+    {
+        send_to_parent(&format!("refused cannot map user IDs: {error}"))?;
+        return Ok(1);
     }
     send_to_parent("unshared")?;
     if !wait_for_parent_start_message() {
@@ -241,6 +242,13 @@ pub fn enter(run_dir: &Path, args: &SandboxArgs, use_user_namespace: bool) -> Re
         .context("cannot start the sandbox's init process")?;
     let status = inside.wait().context("cannot wait for the sandbox's init process")?;
     Ok(super::launch::shell_exit_code(status))
+}
+
+/// Makes this process root of its new user namespace. `uid` and `gid` are its IDs outside.
+pub(super) fn map_to_root(uid: Uid, gid: Gid) -> std::io::Result<()> {
+    fs::write("/proc/self/setgroups", "deny")?;
+    fs::write("/proc/self/uid_map", format!("0 {uid} 1\n"))?;
+    fs::write("/proc/self/gid_map", format!("0 {gid} 1\n"))
 }
 
 /// Waits for the parent to send `go\n` on stdin, and returns `false` on EOF. Reads byte by byte, so
@@ -262,7 +270,7 @@ fn send_to_parent(text: &str) -> Result<()> {
 /// Marks all descriptors except stdin, stdout and stderr close-on-exec, so that inherited ones (a
 /// CI pipe, an editor's socket) do not leak into nodes.
 #[allow(unsafe_code, reason = "no safe wrapper exists for close_range(2)")]
-fn mark_descriptors_cloexec() -> std::io::Result<()> {
+pub(super) fn mark_descriptors_cloexec() -> std::io::Result<()> {
     // SAFETY: with CLOSE_RANGE_CLOEXEC the call closes nothing and touches no memory; it only sets
     // a flag on descriptors.
     let result =
@@ -300,7 +308,7 @@ pub fn init_sandbox(run_dir: &Path, binaries: &[PathBuf], writable_dirs: &[PathB
     die_with_parent()?;
     let squall = fs::read_link("/proc/self/exe").context("cannot locate the running executable")?;
     mounts::build_mount_tree(&MountTreeSpec {
-        writable: run_dir,
+        writable: Some(run_dir),
         squall: Some(&squall),
         also_writable: writable_dirs,
         files: binaries,

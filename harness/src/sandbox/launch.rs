@@ -222,7 +222,7 @@ pub fn run_node_init(spec_json: &str) -> Result<i32> {
     let files: Vec<PathBuf> = files.into_iter().collect();
     let sdk_dir = DetachedSdkDir::from_node(&launch.node)?;
     mounts::build_mount_tree(&MountTreeSpec {
-        writable: &launch.folder,
+        writable: Some(&launch.folder),
         squall: None,
         also_writable: container.as_ref().map_or(&[], |it| it.volumes_dir.as_slice()),
         files: &files,

@@ -36,6 +36,7 @@ pub mod overlay;
 pub mod pids;
 pub(crate) mod programs;
 pub(crate) mod quoting;
+pub(crate) mod read_only;
 pub(crate) mod scratch;
 pub(crate) mod sdk;
 pub mod time;

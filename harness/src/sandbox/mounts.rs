@@ -41,7 +41,7 @@ const DEVICES: [&str; 5] = ["null", "zero", "full", "random", "urandom"];
 /// Describes the mount tree of a sandbox or node.
 pub(super) struct MountTreeSpec<'a> {
     /// The main writable host directory.
-    pub(super) writable: &'a Path,
+    pub(super) writable: Option<&'a Path>,
     /// The binary to copy to [`SQUALL_PATH`]. A node gets the sandbox's copy instead, read-only,
     /// because copying would take most of the time of its restart.
     pub(super) squall: Option<&'a Path>,
@@ -69,12 +69,8 @@ pub(super) struct MountTreeSpec<'a> {
 pub(super) fn build_mount_tree(spec: &MountTreeSpec<'_>) -> Result<()> {
     mount::mount_change("/", MountPropagationFlags::REC | MountPropagationFlags::PRIVATE)
         .context("cannot make the mount tree private")?;
-    let writable = clone_mount(spec.writable)?;
-    let open = spec
-        .also_writable
-        .iter()
-        .map(|path| Ok((path, clone_mount(path)?)))
-        .collect::<Result<Vec<_>>>()?;
+    let writable = spec.writable.into_iter().chain(spec.also_writable.iter().map(PathBuf::as_path));
+    let open = writable.map(|path| Ok((path, clone_mount(path)?))).collect::<Result<Vec<_>>>()?;
     let kept = spec
         .persistent_scratch
         .iter()
@@ -84,7 +80,8 @@ pub(super) fn build_mount_tree(spec: &MountTreeSpec<'_>) -> Result<()> {
         |path: &Path| File::open(path).with_context(|| format!("cannot open {}", path.display()));
     let squall = spec.squall.map(open_file).transpose()?;
     let own_files = [SQUALL_PATH, LAUNCHER_PATH].map(PathBuf::from);
-    let files = spec.files.iter().chain(own_files.iter().filter(|_| squall.is_none()));
+    let files =
+        spec.files.iter().chain(own_files.iter().filter(|it| squall.is_none() && it.exists()));
     let devices = if spec.minimal_dev { clone_device_mounts()? } else { Vec::new() };
     // The set removes duplicate paths.
     let reachable: BTreeSet<&PathBuf> =
@@ -136,8 +133,6 @@ pub(super) fn build_mount_tree(spec: &MountTreeSpec<'_>) -> Result<()> {
         attach_dir(detached, path)?;
         set_read_only(path, true, true)?;
     }
-    attach_dir(&writable, spec.writable)?;
-    set_read_only(spec.writable, false, false)?;
     for (path, detached) in &open {
         attach_dir(detached, path)?;
         set_read_only(path, false, false)?;

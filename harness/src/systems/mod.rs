@@ -22,6 +22,7 @@ pub(crate) mod store_client;
 pub(crate) mod test_commands;
 mod transaction;
 mod transaction_steps;
+pub(crate) mod version_query;
 pub(crate) mod wire;
 
 use std::collections::BTreeMap;

@@ -4,33 +4,26 @@
 //! directory, in the history's header and in the report.
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
-use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
 use serde::{Deserialize, Serialize};
 use squall_checker::history::mark::HistoryHeader;
 
-use super::{SystemPlan, etcd, is_executable};
+use super::version_query::{VersionAnswer, query_in_sandbox};
+use super::{SystemPlan, is_executable};
 use crate::codec;
 use crate::download::{self, CachedRelease};
 use crate::exit::usage;
 use crate::hash::sha256;
 use crate::image::{self, CachedImage};
 use crate::results::{RunDirectory, versioned_json};
-use crate::runner::{ProcessPolicy, RunningCommand};
 
 /// The history header field that holds the [`TestedProgram`] which the user specified.
 pub(crate) const PROGRAM_FIELD: &str = "program";
 
 /// Name of the format version field in `program.json`.
 pub(crate) const PROGRAM_FORMAT: &str = "squall_program";
-
-/// Timeout of `PROGRAM --version`.
-const VERSION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The identity of the program under test.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -46,6 +39,9 @@ pub(crate) struct TestedProgram {
     /// The published release that contains the program, as the user specified it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) release: Option<String>,
+    /// The store's own code, if this program is an interpreter.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) script: Option<TestedScript>,
     /// If this program is only a wrapper, such as a shell script, the program that it started to
     /// serve the clients.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -53,6 +49,13 @@ pub(crate) struct TestedProgram {
     /// The unpacked images of those roles that do not run this program, by image name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) other_images: BTreeMap<String, PathBuf>,
+}
+
+/// A script or jar that an interpreter runs.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct TestedScript {
+    pub(crate) path: PathBuf,
+    pub(crate) sha256: String,
 }
 
 /// A program that was launched by the program under test, such as by a wrapper script.
@@ -63,7 +66,6 @@ pub(crate) struct WrappedProgram {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) script: Option<String>,
     pub(crate) sha256: String,
-    /// The hash of the script when the run was read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     script_sha256: Option<String>,
 }
@@ -75,6 +77,9 @@ pub(crate) struct ListeningProcess {
     pub(crate) sha256: String,
     /// The process's `argv`, including the program name.
     pub(crate) args: Vec<String>,
+    /// The code that the process runs, if it is an interpreter.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) script: Option<TestedScript>,
 }
 
 /// Name of the format version field in `serving.json`.
@@ -90,7 +95,12 @@ impl TestedProgram {
             SystemPlan::ClusterFile(settings) => settings.unpack_other_images(&path)?,
             _ => BTreeMap::new(),
         };
+        let script = match system {
+            SystemPlan::ClusterFile(settings) => settings.script_run_by(&path),
+            _ => None,
+        };
         Ok(TestedProgram {
+            script,
             path,
             version,
             sha256,
@@ -145,32 +155,57 @@ impl TestedProgram {
 
     /// Formats the path, version and a hash prefix, which is enough to tell two builds apart.
     pub(crate) fn describe(&self) -> String {
-        let hash = self.sha256.get(..12).unwrap_or(&self.sha256);
         let space = if self.version.is_empty() { "" } else { " " };
-        let starts =
-            self.starts.as_ref().map(|it| format!("; clients were served by {}", it.describe()));
-        let starts = starts.unwrap_or_default();
-        format!("{}{space}{}, SHA-256 {hash}…{starts}", self.path.display(), self.version)
+        let name = format!("{}{space}{}", self.path.display(), self.version);
+        let mut text = with_short_hash(name, &self.sha256);
+        if let Some(script) = &self.script {
+            text = format!(
+                "{}, run by {text}",
+                with_short_hash(script.path.display(), &script.sha256)
+            );
+        }
+        if let Some(started) = &self.starts {
+            text += &format!("; clients were served by {}", started.describe());
+        }
+        text
+    }
+
+    /// Returns the file that has the store's code: the script, or else the program.
+    pub(crate) fn code_path(&self) -> &Path {
+        self.script.as_ref().map_or(&self.path, |script| &script.path)
+    }
+
+    /// Returns whether the two programs or their scripts are known to have different contents.
+    pub(crate) fn differs_from(&self, other: &TestedProgram) -> bool {
+        let scripts = self.script.as_ref().zip(other.script.as_ref());
+        self.sha256 != other.sha256
+            || scripts.is_some_and(|(own, other)| own.sha256 != other.sha256)
     }
 
     /// Records which program really serves clients, in case this one is only a wrapper script.
     /// `listener` is the process found listening on the node's port. Changes nothing if that is
     /// this program itself.
     pub(crate) fn with_listening_process(self, listener: ListeningProcess) -> TestedProgram {
-        let ListeningProcess { path, sha256, args } = listener;
+        let ListeningProcess { path, sha256, args, script } = listener;
         // A script appears among its interpreter's arguments, and `argv[0]` can be anything. A
         // default program was found by file name, so only file names are compared.
         let is_same = match self.named {
             true => args.iter().skip(1).any(|arg| Path::new(arg) == self.path),
             false => args.iter().any(|arg| Path::new(arg).file_name() == self.path.file_name()),
         };
+        let is_same = is_same || sha256 == self.sha256;
+        let is_known = |script: &TestedScript| {
+            script.sha256 == self.sha256 || self.script.iter().any(|it| it.sha256 == script.sha256)
+        };
         // An unpacked image is a directory that contains every program it launches.
-        if sha256 == self.sha256 || is_same || self.path.is_dir() {
+        if self.path.is_dir() || script.as_ref().map_or(is_same, is_known) {
             return self;
         }
-        let script = args.into_iter().nth(1).filter(|arg| arg.contains('/') && !arg.contains('='));
-        let script = script.filter(|arg| !arg.starts_with('-') && !arg.contains("://"));
-        let script_sha256 = script.as_ref().and_then(|it| crate::hash::sha256(Path::new(it)).ok());
+        if is_same && self.script.is_none() {
+            return TestedProgram { script, ..self };
+        }
+        let (script, script_sha256) =
+            script.map(|it| (it.path.display().to_string(), it.sha256)).unzip();
         TestedProgram {
             starts: Some(WrappedProgram { path, script, sha256, script_sha256 }),
             ..self
@@ -190,12 +225,21 @@ impl WrappedProgram {
         files.into_iter().flatten().find(is_modified).map(|(file, _)| file)
     }
 
-    /// Formats the path, the script and a hash prefix.
+    /// Formats the script and the program, each with a hash prefix.
     pub(crate) fn describe(&self) -> String {
-        let hash = self.sha256.get(..12).unwrap_or(&self.sha256);
-        let script = self.script.iter().map(|script| format!(" {script}")).collect::<String>();
-        format!("{}{script}, SHA-256 {hash}…", self.path.display())
+        let program = with_short_hash(self.path.display(), &self.sha256);
+        match (&self.script, &self.script_sha256) {
+            (Some(script), Some(hash)) => {
+                format!("{}, run by {program}", with_short_hash(script, hash))
+            }
+            (Some(script), None) => format!("{script}, run by {program}"),
+            (None, _) => program,
+        }
     }
+}
+
+fn with_short_hash(name: impl std::fmt::Display, sha256: &str) -> String {
+    format!("{name}, SHA-256 {}…", sha256.get(..12).unwrap_or(sha256))
 }
 
 /// An executable, container image or published release that the user named. It has not yet been
@@ -206,27 +250,34 @@ pub(crate) struct UnvalidatedProgram {
     /// the system, so that is decided later.
     release: Option<CachedRelease>,
     path: PathBuf,
-    /// The output of `--version`, or the reason why that failed.
-    version_output: Result<String, String>,
+    /// The output of `--version`, or the reason why that failed. `None` if it was not run.
+    version_output: Option<Result<String, String>>,
     sha256: String,
 }
 
 impl UnvalidatedProgram {
     /// Identifies what `path` refers to: a published release, a container image or a local
-    /// executable. An executable is run to get its version.
+    /// executable. An executable is run inside a sandbox to get its version.
     ///
     /// # Errors
     /// A one-sentence usage error.
     pub(crate) fn from_path(path: &Path) -> Result<UnvalidatedProgram> {
+        UnvalidatedProgram::identify(path, query_in_sandbox)
+    }
+
+    fn identify(
+        path: &Path,
+        query_version: fn(&Path) -> Option<VersionAnswer>,
+    ) -> Result<UnvalidatedProgram> {
         if download::is_release_spec(path) {
             let release = download::open_release(
                 path.to_str().context("the release name is not valid UTF-8")?,
             )?;
-            let (path, output) = (PathBuf::from(release.name()), Ok(String::new()));
+            let path = PathBuf::from(release.name());
             return Ok(UnvalidatedProgram {
                 release: Some(release),
                 path,
-                version_output: output,
+                version_output: None,
                 sha256: String::new(),
             });
         }
@@ -236,7 +287,7 @@ impl UnvalidatedProgram {
             return Ok(UnvalidatedProgram {
                 release: None,
                 path: dir,
-                version_output: Ok(image.name),
+                version_output: Some(Ok(image.name)),
                 sha256: image.id,
             });
         }
@@ -263,9 +314,11 @@ impl UnvalidatedProgram {
         if path.to_str().is_none() {
             return fails("the path is not valid UTF-8".into());
         }
-        let output = match spawn_version_command(&path, &etcd::environment()) {
-            Ok(child) => wait_for_output(child).map_err(|error| format!("{error:#}")),
-            Err(error) => return fails(format!("{error:#}")),
+        let output = match query_version(&path) {
+            Some(VersionAnswer::Printed(output)) => Some(Ok(output)),
+            Some(VersionAnswer::Failed(why)) => Some(Err(why)),
+            Some(VersionAnswer::CannotStart(why)) => return fails(why),
+            None => None,
         };
         match sha256(&path) {
             Ok(sha256) => {
@@ -299,10 +352,11 @@ impl UnvalidatedProgram {
             ));
         }
         let version = match output {
-            Ok(output) => system.settings().parse_version(output),
+            None => Ok(String::new()),
+            Some(Ok(output)) => system.settings().parse_version(output),
             // Not every database supports `--version`.
-            Err(_) if system.settings().is_from_cluster_file() => Ok(String::new()),
-            Err(why) => Err(anyhow!("{why}")),
+            Some(Err(_)) if system.settings().is_from_cluster_file() => Ok(String::new()),
+            Some(Err(why)) => Err(anyhow!("{why}")),
         };
         let version = version.map_err(|error| {
             let name = system.name();
@@ -328,69 +382,6 @@ fn resolve_parent_dirs(path: PathBuf) -> PathBuf {
         (Some(dir), Some(name)) => dir.join(name),
         _ => path,
     }
-}
-
-/// Runs `PROGRAM --version` for at most 5 s and returns the start of its output.
-///
-/// # Errors
-/// If the program does not start, fails or times out.
-pub(super) fn query_version(
-    program: &Path,
-    environment: &BTreeMap<String, String>,
-) -> Result<String> {
-    wait_for_output(spawn_version_command(program, environment)?)
-}
-
-fn spawn_version_command(
-    program: &Path,
-    environment: &BTreeMap<String, String>,
-) -> Result<RunningCommand> {
-    let mut command = Command::new(program);
-    command.arg("--version").env_clear().envs(environment);
-    RunningCommand::capture(&mut command, Stdio::null(), ProcessPolicy::KillGroup).map_err(
-        |error| anyhow!("cannot start the program: {}", explain_spawn_error(program, &error)),
-    )
-}
-
-/// Explains a failed `exec` from the file's first bytes, as `ENOENT` and `ENOEXEC` say little.
-fn explain_spawn_error(program: &Path, error: &std::io::Error) -> String {
-    let mut head = Vec::new();
-    let _ = File::open(program).and_then(|file| file.take(4_096).read_to_end(&mut head));
-    let head = String::from_utf8_lossy(&head);
-    let first = head.lines().next().unwrap_or_default();
-    let interpreter = first.strip_prefix("#!").and_then(|line| line.split_whitespace().next());
-    let is_elf = head.starts_with("\x7fELF");
-    match (error.kind(), interpreter) {
-        (std::io::ErrorKind::NotFound, Some(interpreter)) => {
-            let interpreter = squall_checker::escape::printable(interpreter, 200);
-            format!("the script's interpreter `{interpreter}` does not exist")
-        }
-        (std::io::ErrorKind::NotFound, None) if is_elf => {
-            "the program was built for a different system, and its dynamic loader is missing (run \
-             `file` on it to see which loader it needs)"
-                .into()
-        }
-        _ if error.raw_os_error() != Some(nix::libc::ENOEXEC) => error.to_string(),
-        _ if is_elf => {
-            "the program was built for a different CPU architecture, or is corrupt".into()
-        }
-        _ => "the file is neither an executable nor a script that starts with `#!`".into(),
-    }
-}
-
-fn wait_for_output(mut running: RunningCommand) -> Result<String> {
-    let status =
-        running.finish_blocking(VERSION_TIMEOUT).map_err(|it| anyhow!("`--version` {it}"))?;
-    if status.success() {
-        return Ok(running.stdout.head());
-    }
-    let stderr = running.stderr.head();
-    let stderr = stderr.lines().next().unwrap_or_default().trim();
-    let colon = if stderr.is_empty() { "" } else { ": " };
-    bail!(
-        "`--version` failed with {status}{colon}{}",
-        squall_checker::escape::printable(stderr, 200)
-    )
 }
 
 /// Extracts `0.1.0` from `squall 0.1.0`, the `--version` output of Squall's built-in stores.
@@ -420,14 +411,19 @@ mod tests {
         SystemPlan::Raft(super::super::raft::RaftSettings::default())
     }
 
+    /// The test program cannot make a sandbox, and these programs need none.
+    fn identify_as_raft(path: &Path) -> Result<TestedProgram> {
+        let query = |path: &Path| Some(super::super::version_query::query_directly(path));
+        UnvalidatedProgram::identify(path, query)?.validate_for_system(&raft())
+    }
+
     /// Returns the error message for a program file with this content and mode.
     fn rejection_message(text: &str, mode: u32) -> String {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("store");
         std::fs::write(&path, text).unwrap();
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(mode)).unwrap();
-        let error =
-            TestedProgram::from_user_path(&path, &raft()).expect_err("it is not a program of raft");
+        let error = identify_as_raft(&path).expect_err("it is not a program of raft");
         assert_eq!(crate::exit::code_for_error(&error), crate::exit::USAGE);
         format!("{error:#}")
     }
@@ -472,23 +468,34 @@ mod tests {
             sha256: "aa".into(),
             named,
             release: None,
+            script: None,
             starts: None,
             other_images: BTreeMap::new(),
         };
         let served = |named, path: &str, args: &[&str]| {
+            let script = args.iter().find(|it| it.ends_with(".py"));
+            let script = script.map(|it| TestedScript { path: it.into(), sha256: "cc".into() });
             let args = args.iter().map(|arg| (*arg).to_owned()).collect();
-            let serving = ListeningProcess { path: path.into(), sha256: "bb".into(), args };
+            let serving = ListeningProcess { path: path.into(), sha256: "bb".into(), args, script };
             program(named).with_listening_process(serving).starts.map(|it| it.describe())
         };
         let old = served(true, "/old/store", &["/old/store", "--port=/1"]);
         assert_eq!(old.as_deref(), Some("/old/store, SHA-256 bb…"));
         assert!(served(true, "/old/store", &["/new/store"]).is_some(), "it takes its name");
         let script = served(true, "/bin/python3", &["python3", "/old/store.py"]);
-        assert_eq!(script.as_deref(), Some("/bin/python3 /old/store.py, SHA-256 bb…"));
+        assert_eq!(
+            script.as_deref(),
+            Some("/old/store.py, SHA-256 cc…, run by /bin/python3, SHA-256 bb…")
+        );
         // The program is itself the script, or was found by file name.
         assert_eq!(served(true, "/bin/python3", &["python3", "/new/store"]), None);
         assert_eq!(served(false, "/lib/store-3/store", &["store"]), None);
-        let same = ListeningProcess { path: "/link".into(), sha256: "aa".into(), args: Vec::new() };
+        let same = ListeningProcess {
+            path: "/link".into(),
+            sha256: "aa".into(),
+            args: Vec::new(),
+            script: None,
+        };
         assert_eq!(program(true).with_listening_process(same).starts, None);
     }
 
@@ -499,8 +506,7 @@ mod tests {
         std::fs::write(&path, "#!/bin/sh\necho squall 0.9.9\n").unwrap();
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).unwrap();
         let detour = dir.path().join("..").join(dir.path().file_name().unwrap());
-        let program =
-            TestedProgram::from_user_path(&detour.join("squall"), &raft()).expect("it is one");
+        let program = identify_as_raft(&detour.join("squall")).expect("it is one");
         assert_eq!(program.path, path.canonicalize().unwrap());
         assert_eq!((program.version.as_str(), program.named), ("0.9.9", true));
         std::fs::write(&path, "abc").unwrap();

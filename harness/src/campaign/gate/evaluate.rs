@@ -185,9 +185,9 @@ pub(super) fn evaluate_check(
     let programs: BTreeSet<&TestedProgram> =
         runs.new.iter().flat_map(|run| &run.details.program).collect();
     // A run that does not start cannot tell which server a wrapper script launches.
-    let hashes: BTreeSet<&String> = programs.iter().map(|program| &program.sha256).collect();
+    let has_changed = programs.iter().any(|one| programs.iter().any(|it| it.differs_from(one)));
     let served_by: BTreeSet<_> = programs.iter().flat_map(|program| &program.starts).collect();
-    if hashes.len() > 1 || served_by.len() > 1 {
+    if has_changed || served_by.len() > 1 {
         let names: Vec<String> = programs.iter().map(|program| program.describe()).collect();
         let found = format!("{}: {}", plural(names.len() as u64, "program"), names.join("; "));
         let expected = "the same program in all runs";

@@ -69,12 +69,13 @@ fn describe_programs(checks: &[GateCheckResult]) -> Vec<(&'static str, String)> 
     let mut all: Vec<(&str, &TestedProgram)> = Vec::new();
     for (role, program) in new.chain(old) {
         let is_same = |it: &(&str, &TestedProgram)| {
-            (it.0, &it.1.path, &it.1.sha256) == (role, &program.path, &program.sha256)
+            it.0 == role && it.1.code_path() == program.code_path() && !it.1.differs_from(program)
         };
         all.extend((!all.iter().any(is_same)).then_some((role, program)));
     }
     let describe = |program: &TestedProgram| {
-        let changed = std::fs::metadata(&program.path).and_then(|found| found.modified()).ok();
+        let changed =
+            std::fs::metadata(program.code_path()).and_then(|found| found.modified()).ok();
         let modified = changed
             .map(|at| DateTime::<Utc>::from(at).format(", modified %Y-%m-%d %H:%M").to_string());
         escape_text(&program.describe()) + &modified.unwrap_or_default()

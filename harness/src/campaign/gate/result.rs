@@ -171,8 +171,9 @@ pub(crate) fn gate_account(checks: &[GateCheckResult]) -> JobAccount {
 /// Returns the program of `runs`. Without a version, it gets the one in the description of its system.
 fn tested_program(runs: &[RunMeasurements]) -> Option<TestedProgram> {
     let details = || runs.iter().map(|run| &run.details);
-    let program =
-        details().filter_map(|it| it.program.clone()).max_by_key(|it| it.starts.is_some())?;
+    let program = details()
+        .filter_map(|it| it.program.clone())
+        .max_by_key(|it| (it.starts.is_some(), it.script.is_some()))?;
     let version = details().find_map(|it| version_in_description(it.system.as_deref()?));
     Some(match version.filter(|_| program.version.is_empty()) {
         Some(version) => TestedProgram { version: version.to_owned(), ..program },

@@ -124,7 +124,7 @@ impl RunToReplay {
     }
 
     /// Prints the commands that a replay runs, unless the input is one of the user's own runs. Call
-    /// this before anything is run, including a program's `--version`.
+    /// this before anything is run.
     pub(crate) fn show_commands(&self, input: &CheckInput, program: &ProgramArgs) {
         if input.run_dir().is_some_and(|dir| !dir.is_unpacked()) {
             return;
@@ -292,8 +292,7 @@ impl RunToReplay {
         let current = self.program_to_test(args)?;
         if let Some(original) = &self.original_program {
             let current = current.clone().map_or_else(|| TestedProgram::default_for(system), Ok);
-            if let Some(current) = current.ok().filter(|current| current.sha256 != original.sha256)
-            {
+            if let Some(current) = current.ok().filter(|current| current.differs_from(original)) {
                 stdout::print_note(&format!("testing a different program: {}", current.describe()));
                 stdout::print_note(&format!("  the original run tested {}", original.describe()));
             }

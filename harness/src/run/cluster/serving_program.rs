@@ -2,13 +2,14 @@
 //! wrapper, but the verdict is about the program that the wrapper runs.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use super::NodeCluster;
 use super::sockets::listening_sockets;
 use crate::hash::sha256;
 use crate::secrets::hide_in_file;
-use crate::systems::program::ListeningProcess;
+use crate::systems::cluster_file::possible_scripts;
+use crate::systems::program::{ListeningProcess, TestedScript};
 
 impl NodeCluster {
     /// Returns the program that listens on the node's port, or `None` if it cannot be determined.
@@ -29,12 +30,27 @@ impl NodeCluster {
         let (_, process) = processes.filter(|(_, process)| owns_socket(process)).min()?;
         let args = fs::read(process.join("cmdline")).ok()?;
         let args = args.split(|byte| *byte == 0).filter(|arg| !arg.is_empty());
+        let args: Vec<String> = args.map(|arg| String::from_utf8_lossy(arg).into()).collect();
         let exe = process.join("exe");
         Some(ListeningProcess {
             path: fs::read_link(&exe).ok()?,
             // Hash via `/proc/PID/exe`, which is the running binary even if the file was replaced.
             sha256: sha256(&exe).ok()?,
-            args: args.map(|arg| hide_in_file(&String::from_utf8_lossy(arg))).collect(),
+            script: find_script(&process, &args),
+            args: args.iter().map(|arg| hide_in_file(arg)).collect(),
         })
     }
+}
+
+/// Returns the code that the process with this directory in `/proc` runs, if it is an interpreter.
+fn find_script(process: &Path, args: &[String]) -> Option<TestedScript> {
+    let current_dir = fs::read_link(process.join("cwd")).ok()?;
+    possible_scripts(args).into_iter().find_map(|name| {
+        let path: PathBuf = current_dir.join(name).components().collect();
+        let in_node = process.join("root").join(path.strip_prefix("/").ok()?);
+        if !in_node.is_file() {
+            return None;
+        }
+        Some(TestedScript { path, sha256: sha256(&in_node).ok()? })
+    })
 }

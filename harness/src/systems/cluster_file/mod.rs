@@ -73,6 +73,7 @@ use self::readiness::ClientPortTracker;
 use self::redirect_targets::RedirectTargets;
 use self::redirects::FollowerRefusals;
 pub(crate) use self::redirects::{BAD_REDIRECT, REDIRECT_LIMIT};
+pub(crate) use self::relative_paths::possible_scripts;
 use self::requests::RequestProtocol;
 pub(crate) use self::requests::{ERROR_IN_RESPONSE, RequestTransport, UNMATCHED_RESPONSE};
 pub(crate) use self::service_checks::is_kernel_path;

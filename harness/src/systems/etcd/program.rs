@@ -7,14 +7,17 @@ use anyhow::{Context, Result, anyhow, bail};
 use squall_checker::sorting;
 
 use super::super::find_program;
-use super::super::program::query_version;
+use super::super::version_query::{VersionAnswer, query_directly};
 
 const MISSING: &str = "`etcd` was not found; install it with `apt-get install etcd-server`";
 
 /// Returns the path and version of the installed etcd binary.
 pub(super) fn find_etcd() -> Result<(PathBuf, String)> {
     let program = find_program("etcd").ok_or_else(|| anyhow!(MISSING))?;
-    let version = query_version(&program, &environment()).and_then(|output| parse_version(&output));
+    let version = match query_directly(&program) {
+        VersionAnswer::Printed(output) => parse_version(&output),
+        VersionAnswer::Failed(why) | VersionAnswer::CannotStart(why) => Err(anyhow!(why)),
+    };
     let version = version.with_context(|| format!("cannot use {}", program.display()))?;
     Ok((program, version))
 }
@@ -49,6 +52,8 @@ pub(super) fn is_upgrade_reversible(from_version: &str, to_version: &str) -> Res
         Some((numbers.next()?, numbers.next()?))
     };
     match (numbers(from_version), numbers(to_version)) {
+        // Without a sandbox, no program is asked for its version.
+        _ if from_version.is_empty() || to_version.is_empty() => Ok(false),
         (Some(old), Some(new)) if old == new => Ok(true),
         (Some((old_major, old)), Some((major, new))) if major == old_major && new == old + 1 => {
             Ok(false)

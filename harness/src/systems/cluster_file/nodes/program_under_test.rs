@@ -7,12 +7,14 @@
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
-use super::relative_paths::{program_words, relative_path};
+use super::relative_paths::{foreground_command, possible_scripts, program_words, relative_path};
 use crate::download;
+use crate::hash::sha256;
 use crate::image::CachedImage;
 use crate::systems::cluster_file::commands::is_config_file;
 use crate::systems::cluster_file::{ClusterFile, ClusterFileSettings};
 use crate::systems::find_program;
+use crate::systems::program::TestedScript;
 
 /// Name of the variable that holds the path of the program under test.
 pub(in crate::systems::cluster_file) const PROGRAM: &str = "PROGRAM";
@@ -123,6 +125,23 @@ impl ClusterFileSettings {
             self.name,
             rest.trim_end().replace('\\', "\\\\").replace('"', "\\\"")
         ))
+    }
+
+    /// Returns the script that the nodes' command gives to `program`, if that is an interpreter.
+    pub(crate) fn script_run_by(&self, program: &Path) -> Option<TestedScript> {
+        let lines = self.cluster.host_start_commands();
+        let mut words = shlex::split(foreground_command(lines.first()?)?)?;
+        if uses_program_variable(words.first()?) {
+            words[0] = program.to_str()?.to_owned();
+        }
+        if Path::new(&words[0]).file_name() != program.file_name() {
+            return None;
+        }
+        let paths = possible_scripts(&words).into_iter();
+        let mut paths =
+            paths.map(|it| self.files.join(it.replace("${FILES}", ".").replace("$FILES", ".")));
+        let path: PathBuf = paths.find(|it| it.is_file())?.components().collect();
+        Some(TestedScript { sha256: sha256(&path).ok()?, path })
     }
 
     /// Returns the file names under which to look for the server binary in a downloaded release,
@@ -275,6 +294,36 @@ mod tests {
             let text = format!("port = 1\nclient = 'c'\nrun = {run:?}");
             let file = ClusterFileSettings::read(Path::new("/db/store.toml"), &text, 1).unwrap();
             assert!(file.default_program().unwrap().0.ends_with("sh"), "{run}");
+        }
+    }
+
+    #[test]
+    fn the_script_is_identified_and_no_filter_is() {
+        use crate::systems::SystemPlan;
+        use crate::systems::program::TestedProgram;
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("my store.sh"), "abc").unwrap();
+        std::fs::write(dir.path().join("filter.sh"), "").unwrap();
+        for run in [
+            "exec sh -e \"$FILES/my store.sh\" $IP",
+            "STORE 2>&1 | awk '{ print }' | sh filter.sh",
+            "STORE |\n  tr a b >log &\nwait",
+            "{ mkdir a; STORE; } | cut -c1",
+            "(mkdir a; STORE) | cut -c1",
+            "while true; do STORE; sleep 1; done | cut -c1",
+            "STORE | while read line; do date; done | cut -c1",
+            "mkdir a; cat filter.sh | STORE | cut -c1",
+            "ls | wc # a | b\nmkdir a || STORE",
+        ] {
+            let run = run.replace("STORE", "sh './my store.sh'");
+            let text = format!("port = 1\nclient = 'c'\nrun = '''{run} '''");
+            let file = ClusterFileSettings::read(&dir.path().join("x.toml"), &text, 1).unwrap();
+            let program =
+                TestedProgram::default_for(&SystemPlan::ClusterFile(file.into())).unwrap();
+            let script =
+                format!("{}/my store.sh, SHA-256 ba7816bf8f01…, run by ", dir.path().display());
+            assert!(program.describe().starts_with(&script), "{run}: {}", program.describe());
+            assert!(program.path.ends_with("sh"), "{run}");
         }
     }
 

@@ -57,12 +57,74 @@ fn simple_commands(script: &str) -> Vec<Vec<Range<usize>>> {
 /// Returns the command of `script` that keeps a node running, from its program on: the last one,
 /// unless that only waits or handles the output of another.
 pub(in crate::systems::cluster_file) fn foreground_command(script: &str) -> Option<&str> {
-    const BYSTANDERS: &str = "cat done echo esac exit fi grep sleep tail tee true wait }";
-    simple_commands(script).into_iter().rev().find_map(|words| {
-        let program = words.iter().find(|it| !is_prefix(&script[(*it).clone()]))?;
-        let is_bystander = is_in(BYSTANDERS, &script[program.clone()]);
-        Some(&script[program.start..words.last()?.end]).filter(|_| !is_bystander)
-    })
+    const BYSTANDERS: &str =
+        "cat done echo envsubst esac exit fi grep printf sed sleep tail tee true wait yes }";
+    let mut foreground = None;
+    let mut previous_end = 0;
+    // Whether the current pipeline has had its program, so that the rest of it are filters.
+    let mut has_program = false;
+    // The word that ends a filter of several commands, such as a `while` loop.
+    let mut filter_end = None;
+    for words in simple_commands(script) {
+        let (Some(first), Some(last)) = (words.first(), words.last()) else { continue };
+        let between = TOKEN.find_iter(&script[previous_end..first.start]);
+        let follows_pipe = between.filter(|it| it.as_str() == "|").count() == 1;
+        previous_end = last.end;
+        let first = &script[first.clone()];
+        if filter_end.is_some() {
+            filter_end.take_if(|end| *end == first);
+        } else if follows_pipe && has_program {
+            filter_end = match first {
+                "while" => Some("done"),
+                "{" => Some("}"),
+                _ => None,
+            };
+        } else if !is_in("done esac fi }", first) {
+            let program = words.iter().find(|it| !is_prefix(&script[(*it).clone()]));
+            let program = program.filter(|it| !is_in(BYSTANDERS, &script[(*it).clone()]));
+            // The loop of `while true; do store; sleep 1; done | filter` has a program.
+            has_program = program.is_some() || (has_program && is_in("sleep wait", first));
+            foreground = program.map(|it| &script[it.start..last.end]).or(foreground);
+        }
+    }
+    foreground
+}
+
+/// Returns the index of the word that names the code to run, if `words` call an interpreter.
+fn code_operand(words: &[&str]) -> Option<usize> {
+    let name = words.first()?.trim_matches(['"', '\'']).rsplit('/').next()?;
+    let name = name.split(|it: char| it.is_ascii_digit()).next()?;
+    if !is_in(INTERPRETERS, name) {
+        return None;
+    }
+    let mut words = words.iter().copied().enumerate().skip(1);
+    while let Some((index, word)) = words.next() {
+        match word {
+            "-c" => break,
+            _ if OPTIONS_WITH_VALUE.contains(&word) => drop(words.next()),
+            _ if word.starts_with('-') || (word == "run" && is_in("bun deno", name)) => {}
+            // Options often come in a variable, as in `java $JAVA_OPTS -jar x.jar`.
+            _ if word.starts_with('$') && word.ends_with("OPTS") => {}
+            _ => return Some(index),
+        }
+    }
+    None
+}
+
+/// Returns the paths that may have the code which the command `words` gives to an interpreter.
+pub(crate) fn possible_scripts(words: &[String]) -> Vec<String> {
+    let words: Vec<&str> = words.iter().map(String::as_str).collect();
+    let Some(index) = code_operand(&words) else { return Vec::new() };
+    let code = words[index];
+    match words[index - 1] {
+        "-m" => ["/__main__.py", ".py"].map(|end| code.replace('.', "/") + end).into(),
+        "-cp" | "-classpath" => {
+            let class = words[index + 1..].iter().find(|it| !it.starts_with('-'));
+            let class = class.unwrap_or(&"").replace('.', "/");
+            code.split(':').flat_map(|it| [it.to_owned(), format!("{it}/{class}.class")]).collect()
+        }
+        _ => ["", "/__main__.py", ".js", "/index.js"].map(|end| code.to_owned() + end).into(),
+    }
 }
 
 fn is_in(list: &str, word: &str) -> bool {
@@ -86,24 +148,14 @@ pub(in crate::systems::cluster_file) fn relative_path(word: &str) -> Option<Stri
 pub(in crate::systems::cluster_file) fn program_words(script: &str) -> Vec<Range<usize>> {
     let mut found = Vec::new();
     for words in simple_commands(script) {
-        let mut words = words.into_iter().map(|range| (&script[range.clone()], range));
-        let Some((program, range)) = words.find(|it| !is_prefix(it.0)) else { continue };
-        found.extend(program.contains('/').then_some(range));
-        let name = program.trim_matches(['"', '\'']).rsplit('/').next().unwrap_or_default();
-        let name = name.split(|it: char| it.is_ascii_digit()).next().unwrap_or_default();
-        while let Some((word, range)) = words.next().filter(|_| is_in(INTERPRETERS, name)) {
-            match word {
-                "-c" | "-m" => break,
-                _ if OPTIONS_WITH_VALUE.contains(&word) => drop(words.next()),
-                _ if word.starts_with('-') || (word == "run" && is_in("bun deno", name)) => {}
-                // Options often come in a variable, as in `java $JAVA_OPTS -jar x.jar`.
-                _ if word.starts_with('$') && word.ends_with("OPTS") => {}
-                _ => {
-                    found.push(range);
-                    break;
-                }
-            }
+        let ranges =
+            Vec::from_iter(words.into_iter().skip_while(|it| is_prefix(&script[it.clone()])));
+        let words = Vec::from_iter(ranges.iter().map(|range| &script[range.clone()]));
+        if words.first().is_some_and(|program| program.contains('/')) {
+            found.push(ranges[0].clone());
         }
+        let code = code_operand(&words).filter(|index| !words[..*index].contains(&"-m"));
+        found.extend(code.map(|index| ranges[index].clone()));
     }
     found.retain(|range| relative_path(&script[range.clone()]).is_some());
     found
