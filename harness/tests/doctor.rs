@@ -268,6 +268,12 @@ fn without_iptables_the_main_job_still_runs() {
         );
     }
     assert!(!report.works(Feature::Nfqueue));
+    let nat = expect_unavailable(&report, Feature::Nat);
+    assert_eq!(nat.detail, "iptables-restore is missing");
+    assert_eq!(
+        remedy_commands(nat),
+        remedy_commands(expect_unavailable(&report, Feature::IptablesNft))
+    );
     let without_program =
         [Feature::Nftables, Feature::PolicyRules].iter().any(|feature| report.works(*feature));
     assert_eq!(report.can_run, without_program, "{:?}", report.missing);

@@ -9,7 +9,7 @@ use super::report::Remedy;
 /// Suggests how to install the missing program or device file that `feature` needs.
 pub(super) fn suggest_install(feature: Feature, host: &HostSettings) -> Vec<Remedy> {
     let (why, packages, fallback_advice) = match feature {
-        Feature::IptablesLegacy | Feature::IptablesNft | Feature::Nfqueue => {
+        Feature::IptablesLegacy | Feature::IptablesNft | Feature::Nfqueue | Feature::Nat => {
             let fedora =
                 if feature == Feature::IptablesLegacy { "iptables-legacy" } else { "iptables-nft" };
             let alpine =

@@ -2,7 +2,7 @@
 
 use std::io::Write;
 use std::net::Ipv4Addr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use nix::mount::{MsFlags, mount};
@@ -43,6 +43,7 @@ pub(super) fn probe_link_faults() -> Result<String, ProbeFailure> {
 /// Tests NAT support: sets up a load balancer for a dummy node, then applies and heals its faults
 /// (a conntrack flush and port exhaustion).
 pub(super) fn probe_nat() -> Result<String, ProbeFailure> {
+    find_iptables()?;
     in_network_sandbox(|| {
         let setup = BalancerConfig {
             router: netns::own_namespace()?,
@@ -74,13 +75,18 @@ fn back_end_failure(back_end: BackEnd, error: &str) -> ProbeFailure {
     ProbeFailure::from_message("cannot cut a link", reason)
 }
 
+fn find_iptables() -> Result<PathBuf, ProbeFailure> {
+    find_executable("iptables-legacy-restore")
+        .or_else(|_| find_executable("iptables-nft-restore"))
+        .or_else(|_| find_executable("iptables-restore"))
+}
+
 const QUEUE_RULES: &str =
     "*filter\n:SQUALL-DOCTOR - [0:0]\n-A SQUALL-DOCTOR -j NFQUEUE --queue-num 0\nCOMMIT\n";
 
 /// Loads a rule that sends packets to netfilter queue 0 and binds a socket to that queue.
 pub(super) fn probe_nfqueue() -> Result<String, ProbeFailure> {
-    let program = find_executable("iptables-legacy-restore")
-        .or_else(|_| find_executable("iptables-nft-restore"))?;
+    let program = find_iptables()?;
     in_network_sandbox(|| {
         load_iptables_rules(&program, QUEUE_RULES)?;
         NetlinkSocket::open_netfilter()?
