@@ -10,6 +10,7 @@ use super::faults::FaultEngine;
 use super::final_reads::ReadRound;
 use super::lifeline::RunStopReason;
 use super::phases::{SandboxedRun, UNREADY_READ_TIMEOUT};
+use super::serving::ServiceProber;
 
 impl SandboxedRun {
     /// Does nothing if a node is down, because a restart might repair it and hide that.
@@ -34,5 +35,17 @@ impl SandboxedRun {
             self.run_final_reads(keys, round).await.map(drop)
         };
         self.await_or_give_up_after_crash(reads).await.unwrap_or(Ok(()))
+    }
+
+    /// Waits for up to `bound` until a write succeeds. A store may serve reads before it has a
+    /// leader, and the user's last commands expect a store that has recovered.
+    pub(super) async fn wait_for_writes_after_restart(
+        &self,
+        bound: Duration,
+    ) -> Result<(), RunStopReason> {
+        let nodes = self.members_serving_clients();
+        let prober = ServiceProber::new(&self.pool, self.cluster.system());
+        let written = tokio::time::timeout(bound, prober.write_until_served(&nodes));
+        self.pool.await_unless_run_stops(self.await_or_give_up_after_crash(written)).await.map(drop)
     }
 }

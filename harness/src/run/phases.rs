@@ -163,15 +163,25 @@ impl SandboxedRun {
         let finished = async {
             let is_in_time = finished?;
             let bound = Duration::from_millis(self.pool.plan.timing.recovery_bound_ms);
+            let services = || {
+                self.pool.await_unless_run_stops(self.cluster.wait_until_services_stay_up(bound))
+            };
+            // A restart might repair a store that has not recovered, and so hide that.
+            if is_in_time && self.pool.plan.last_restart().is_some() {
+                services().await?;
+                self.restart_and_read_again(&faults, &keys).await?;
+                if drivers.has_final_commands() {
+                    services().await?;
+                    self.wait_for_writes_after_restart(bound).await?;
+                }
+            }
+            // These come last, because they may remove the test data.
             drivers.run_final_commands().await?;
-            self.pool
-                .await_unless_run_stops(self.cluster.wait_until_services_stay_up(bound))
-                .await?;
+            services().await?;
             if self.self_test_only {
                 return self.pool.await_unless_run_stops(self.run_client_self_test()).await?;
             }
-            // A restart might repair a store that has not recovered, and so hide that.
-            if is_in_time { self.restart_and_read_again(&faults, &keys).await } else { Ok(()) }
+            Ok(())
         };
         let finished = finished.await;
         progress.abort();

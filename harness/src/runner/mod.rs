@@ -233,6 +233,13 @@ impl RunningCommand {
         limit.apply(deadline, self.wait()).await.unwrap_or_else(|| self.time_out(limit.duration))
     }
 
+    /// After the command has finished, waits until no background job holds its output.
+    pub(crate) async fn wait_for_background_jobs(&self) {
+        while self.stdout.is_open() || self.stderr.is_open() {
+            tokio::time::sleep(self.pause()).await;
+        }
+    }
+
     /// Like [`RunningCommand::finish`], but blocks the thread. `timeout` grows under load.
     pub(crate) fn finish_blocking(&mut self, timeout: Duration) -> io::Result<ExitStatus> {
         self.finish_while(timeout, || Ok(()))

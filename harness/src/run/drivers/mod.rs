@@ -242,6 +242,12 @@ impl<'a> RunDrivers<'a> {
         }
         Ok(())
     }
+
+    /// Returns whether [`RunDrivers::run_final_commands`] may have something to run.
+    pub(super) fn has_final_commands(&self) -> bool {
+        let mut commands = self.context.iter().flat_map(|context| context.table.commands());
+        self.tests().is_some() || commands.any(|(command, _)| command != DriverCommand::Run)
+    }
 }
 
 impl Drop for RunDrivers<'_> {

@@ -18,7 +18,7 @@ use squall_checker::check::serving::ReplyClass;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use self::probe::ServiceProber;
+pub(super) use self::probe::ServiceProber;
 pub(crate) use self::replies::NodeReplyLog;
 use super::client_pool::ClientPool;
 use super::faults::activity::ClientActivity;
@@ -86,12 +86,7 @@ impl ServiceWatch {
         let has_retries = (0..pool.plan.workload.clients())
             .any(|client| !pool.plan.client_retry(client).is_none());
         let shared = Arc::new(ServiceWatchState {
-            prober: ServiceProber {
-                system: Arc::clone(system),
-                workload: pool.workload.clone(),
-                history: pool.history.clone(),
-                operation_timeout: Duration::from_millis(timing.operation_timeout_ms),
-            },
+            prober: ServiceProber::new(pool, system),
             nodes: nodes.to_vec(),
             replies: if has_retries { Arc::default() } else { Arc::clone(&activity.replies) },
             activity: Arc::clone(activity),

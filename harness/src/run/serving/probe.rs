@@ -16,6 +16,7 @@ use tokio::time::timeout;
 use super::replies::classify_outcome;
 use crate::codec;
 use crate::plan::WorkloadInstance;
+use crate::run::client_pool::ClientPool;
 use crate::run::record::RecorderHandle;
 use crate::systems::{Member, System};
 
@@ -28,8 +29,11 @@ const WRITE_SEARCH_MAX: u64 = 1_000;
 /// The probes of the `sql` workload insert into the groups below this one, which nothing else uses.
 const FIRST_SQL_GROUP: i64 = -1_000;
 
+/// The first number of the writes that are not recorded. No recorded probe gets this far.
+const FIRST_UNRECORDED_NUMBER: u64 = 100_000;
+
 /// Sends the service probes of a run and records them in its history.
-pub(super) struct ServiceProber {
+pub(in crate::run) struct ServiceProber {
     pub(super) system: Arc<dyn System>,
     pub(super) workload: WorkloadInstance,
     pub(super) history: RecorderHandle,
@@ -37,6 +41,30 @@ pub(super) struct ServiceProber {
 }
 
 impl ServiceProber {
+    pub(in crate::run) fn new(pool: &ClientPool, system: &Arc<dyn System>) -> ServiceProber {
+        ServiceProber {
+            system: Arc::clone(system),
+            workload: pool.workload.clone(),
+            history: pool.history.clone(),
+            operation_timeout: pool.operation_timeout(),
+        }
+    }
+
+    /// Writes to fresh keys through one node after another, until a write succeeds. Records nothing.
+    pub(in crate::run) async fn write_until_served(&self, nodes: &[Member]) {
+        for (number, node) in (FIRST_UNRECORDED_NUMBER..).zip(nodes.iter().cycle()) {
+            let Some(request) = write_request(&self.workload, number) else { return };
+            let mut client = self.system.client(node, "write-probe");
+            let prepared = client.prepare(&request, IdempotencyKey(number), self.operation_timeout);
+            if prepared.await.is_ok()
+                && let (_, None) = self.send(&mut *client, &request).await
+            {
+                return;
+            }
+            tokio::time::sleep(super::PROBE_INTERVAL).await;
+        }
+    }
+
     /// Sends the probe with the run-wide unique `number` to `node`. Clients with the same `name`
     /// share a client program. The probe is not sent if `give_up` completes before the client is
     /// ready.

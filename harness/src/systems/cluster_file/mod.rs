@@ -482,9 +482,14 @@ impl System for ClusterFileAdapter {
             let timeout = self.settings.timeout_with_recovery_time(SETUP_TIMEOUT);
             if let Some(setup) = &self.settings.cluster.setup {
                 let variables = self.variables(first, all);
-                let paths = (&*self.path, &*self.settings.files);
-                let done = probe::run_command(setup, &variables, paths, timeout).await;
-                done.map_err(|error| anyhow!("`setup`: {error}"))?;
+                let shell = variables.shell(setup, &self.path, &self.settings.files);
+                let done = probe::run_setup(setup, shell, timeout).await;
+                if !done.map_err(|error| anyhow!("`setup`: {error}"))? {
+                    (work.print_note)(
+                        "warning: a background job of `setup` did not finish; if the store needs \
+                         its work, end `setup` with `wait`",
+                    );
+                }
             }
             self.watch_leaders(all);
             self.wait_for_client_port(members, timeout).await?;

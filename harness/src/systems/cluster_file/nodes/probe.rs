@@ -3,6 +3,9 @@
 //! A command costs a process, and the harness polls every few milliseconds. Concurrent and closely
 //! spaced probes therefore share one result.
 
+use rustix::process::Signal;
+use squall_nemeses::deadline::AdaptiveDeadline;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io::ErrorKind;
@@ -12,6 +15,7 @@ use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use crate::deadline::await_with_deadline;
 use crate::runner::{ProcessPolicy, RunningCommand, TimeLimit};
 use crate::secrets::{excerpt, hide};
 use crate::systems::cluster_file::format::{CommandVariables, NodeProbe};
@@ -26,6 +30,9 @@ pub(in crate::systems::cluster_file) const READY_TIMEOUT: Duration = Duration::f
 
 /// Timeout for a leader probe; short, because the result goes stale quickly.
 pub(in crate::systems::cluster_file) const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long the background jobs of `setup` may take.
+const SETUP_JOBS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A failed command's output is truncated to this many characters.
 const OUTPUT_CHARS_MAX: usize = 400;
@@ -152,15 +159,38 @@ pub(in crate::systems::cluster_file) async fn run_command(
 /// Like [`run_command`], for the `shell` that runs `line`, and with a policy for its processes.
 pub(in crate::systems::cluster_file) async fn run_shell(
     line: &str,
-    mut shell: Command,
+    shell: Command,
     policy: ProcessPolicy,
     timeout: Duration,
 ) -> Result<String, ProbeError> {
+    Ok(run_to_success(line, shell, policy, timeout).await?.stdout.head())
+}
+
+/// Runs `setup`, and gives the background jobs that hold its output a few seconds before they are
+/// killed. Returns whether they finished.
+pub(in crate::systems::cluster_file) async fn run_setup(
+    line: &str,
+    shell: Command,
+    timeout: Duration,
+) -> Result<bool, ProbeError> {
+    let setup = run_to_success(line, shell, ProcessPolicy::KeepBackground, timeout).await?;
+    let deadline = AdaptiveDeadline::for_process_tree(SETUP_JOBS_TIMEOUT);
+    let finished = await_with_deadline(&deadline, setup.wait_for_background_jobs()).await;
+    setup.signal_group(Signal::KILL);
+    Ok(finished.is_some())
+}
+
+async fn run_to_success(
+    line: &str,
+    mut shell: Command,
+    policy: ProcessPolicy,
+    timeout: Duration,
+) -> Result<RunningCommand, ProbeError> {
     let mut running = RunningCommand::capture(&mut shell, Stdio::null(), policy)
         .map_err(|error| ProbeError::Failed(format!("cannot start a shell: {error}")))?;
     let name = format!("the command `{}`", abbreviate_command(line));
     match running.finish(TimeLimit::new(None, timeout)).await {
-        Ok(status) if status.success() => Ok(running.stdout.head()),
+        Ok(status) if status.success() => Ok(running),
         Ok(status) => {
             let quote = quote_error_line(&[&running.stderr.tail(), &running.stdout.tail()]);
             Err(ProbeError::Failed(format!("{name} failed with {status}{quote}")))
