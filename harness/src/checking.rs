@@ -230,11 +230,18 @@ pub(crate) fn read_traces(run_dir: &RunDirectory, history: &History) -> NodeTrac
 /// nothing if the run had no faults. A write error is only logged, because the file is not
 /// essential.
 pub(crate) fn write_replay_plan(run_dir: &RunDirectory, history: &History) {
-    let Some(plan) =
+    let Some(mut plan) =
         codec::read_file(run_dir.plan()).ok().and_then(|text| RunPlan::from_json(&text).ok())
     else {
         return;
     };
+    let planned_system = plan.system.clone();
+    plan.require_operations_tested_in(history);
+    if plan.system != planned_system
+        && let Err(error) = std::fs::write(run_dir.plan(), plan.to_json())
+    {
+        tracing::warn!(%error, "cannot update plan.json");
+    }
     let replay = plan.replay(history);
     if !replay.schedule.is_empty()
         && let Err(error) = std::fs::write(run_dir.replay_plan_file(), replay.to_json())

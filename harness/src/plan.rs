@@ -21,6 +21,7 @@ pub(crate) mod scope;
 mod script;
 mod settings;
 mod site;
+pub(crate) mod skippable;
 #[cfg(test)]
 pub(crate) mod tests;
 mod text;

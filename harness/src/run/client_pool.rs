@@ -36,6 +36,7 @@ use crate::client::final_reads::NodeFinalReads;
 use crate::codec;
 use crate::plan::FinalReadGenerator;
 use crate::plan::listings::ListingGenerator;
+use crate::plan::skippable::skipped_operation_suffix;
 use crate::plan::{FINAL_PHASE, QuietPeriodWriteFilter, RunPlan, RunWorkload, WorkloadInstance};
 use crate::report::progress::{ProgressTick, RunProgress};
 use crate::report::stdout;
@@ -201,7 +202,7 @@ impl ClientPool {
                     return Err(why);
                 }
                 let name = match missing.and_then(|missing| missing.operation) {
-                    Some(operation) => format!("{name} with `{operation}`"),
+                    Some(operation) => name.to_owned() + &skipped_operation_suffix(operation),
                     None => name.to_owned(),
                 };
                 self.record_skipped_workload(&name, format!("{why:#}"));
@@ -213,7 +214,7 @@ impl ClientPool {
 
     fn record_skipped_workload(&self, name: &str, reason: String) {
         let reason = reason.split_whitespace().collect::<Vec<_>>().join(" ");
-        stdout::print_note(&format!("skipped the workload {name}: {reason}"));
+        stdout::print_note(&format!("warning: skipped the workload {name}: {reason}"));
         let record = SkippedWorkload { workload: name.into(), reason };
         self.history.record_info(LEFT_OUT_WORKLOAD.into(), codec::to_value(&record));
     }

@@ -184,8 +184,13 @@ impl GateExecutor<'_> {
         // Continuing after the violation wastes time, unless the check has limits to measure.
         run.mode.stop_on_violation =
             check.expect == ExpectedVerdict::Invalid && !check.has_limits() && live_args.is_empty();
+        let mut args = run.to_args();
+        // Another build of Squall may not have the flag.
+        if check.squall.is_none() {
+            args.push("--require-operations".into());
+        }
         let spec = ChildRunSpec {
-            args: run.to_args().into_iter().chain(live_args).map(Into::into).collect(),
+            args: args.into_iter().chain(live_args).map(Into::into).collect(),
             programs_dir: check.programs.clone().filter(|_| version == TestedVersion::New),
             squall: check.squall.clone(),
             ..ChildRunSpec::default()

@@ -69,6 +69,7 @@ pub(crate) fn reconstruct_plan(history: &History, args: &[String]) -> Result<Rec
             plan
         }
     };
+    plan.require_operations_tested_in(history);
     let origin_ns = plan.schedule_origin_ns(history, &timeline).unwrap_or(began_ns);
     restore_schedule(&mut plan, (history, &timeline), origin_ns, &mut omissions);
     for (_, step) in recorded_episode_steps(history).iter().filter(|_| plan.aimed_clients) {

@@ -81,6 +81,10 @@ pub(in crate::cli) struct RunArgs {
     #[arg(long, value_name = "KINDS", hide = true, requires = "plan")]
     asked: Option<String>,
 
+    /// Fail if the server lacks an entry of `operations`
+    #[arg(long, hide = true)]
+    require_operations: bool,
+
     /// Only record the run; the calling process checks the history and identifies the program
     #[arg(long, hide = true)]
     only_record: bool,
@@ -108,6 +112,17 @@ impl RunArgs {
             (program.program, mode.stop_on_violation, mode.hold) = Default::default();
         }
         Ok(planner)
+    }
+
+    /// Decides whether `plan` may skip an entry of `operations` that the server lacks.
+    fn choose_required_operations(&self, planner: &Planner, plan: &mut RunPlan) {
+        let is_stored = self.options.plan.is_some();
+        let is_decided_by_parent = is_stored && (self.supervised || self.only_record);
+        if self.require_operations || !is_decided_by_parent {
+            let is_named =
+                planner.workload.is_some() || planner.cas.is_some() || planner.deletes.is_some();
+            plan.set_operations_required(self.require_operations || is_stored || is_named);
+        }
     }
 
     /// Returns the directory in which run directories are created.
@@ -170,6 +185,7 @@ pub(in crate::cli) fn run_test(args: &RunArgs) -> Result<u8> {
         stdout::enable_brief_output();
     }
     let mut first = planner.plan(planner.first_seed()?)?;
+    args.choose_required_operations(planner, &mut first);
     live::validate_live_flag(&first, args.live)?;
     // The servers of a plan file may be someone else's choice.
     if options.plan.is_none() || options.test.system.is_some() {
@@ -470,7 +486,8 @@ fn run_repeatedly(args: &RunArgs, planner: &Planner, first_seed: u64, n_runs: u3
     let (mut runs, keep_going) = (VerdictTally::default(), planner.options.mode.keep_going);
     let mut pool = RunPool::new()?;
     for number in 0..n_runs {
-        let plan = planner.plan_with_upgrade(seed_for_run(first_seed, number.into()))?;
+        let mut plan = planner.plan_with_upgrade(seed_for_run(first_seed, number.into()))?;
+        args.choose_required_operations(planner, &mut plan);
         stdout::print_note(&format!("run {} of {n_runs}, seed {}", number + 1, plan.seed));
         pool.spawn_with_inherited_output(
             (),

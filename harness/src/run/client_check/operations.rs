@@ -68,7 +68,7 @@ impl ClientSelfTest<'_> {
             let (name, is_declared) = (operation.name(), declared.contains(&operation));
             match self.try_operation(member, operation, is_declared).await {
                 Ok(()) => implemented.push(name),
-                Err(OperationDefect::Missing(why)) if file.implies_operations() => {
+                Err(OperationDefect::Missing(why)) if file.protocol().is_some() => {
                     notes.push(format!("{why}, so runs do not test `{name}`"));
                 }
                 Err(OperationDefect::Missing(why) | OperationDefect::Incorrect(why))

@@ -190,6 +190,10 @@ impl ClusterFile {
         if is_chosen(earlier) && !is_chosen(self) {
             self.choose_guarantee(earlier.promises.clone());
         }
+        self.usual
+            .extensions
+            .skippable_operations
+            .clone_from(&earlier.extensions().skippable_operations);
         self.usual.extensions.run_id.clone_from(&earlier.extensions().run_id);
         self.usual.extensions.live_terms.clone_from(&earlier.extensions().live_terms);
         self.usual.extensions.server_version.clone_from(&earlier.extensions().server_version);

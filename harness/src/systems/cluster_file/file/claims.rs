@@ -83,9 +83,24 @@ impl ClusterFile {
         }
     }
 
-    /// Returns whether the operations are those of a built-in client, and not the user's choice.
-    pub(crate) fn implies_operations(&self) -> bool {
-        self.protocol().is_some() && self.extensions().operations.is_empty()
+    /// Returns whether a run goes on without `operation` if the server lacks it.
+    pub(crate) fn may_skip(&self, operation: OptionalOperation) -> bool {
+        let more = self.extensions();
+        let is_skippable =
+            more.skippable_operations.iter().any(|it| it.as_update() == Some(operation));
+        self.protocol().is_some() && (more.operations.is_empty() || is_skippable)
+    }
+
+    /// Lets a built-in client skip those entries of `operations` that satisfy `is_skippable`.
+    pub(crate) fn set_skippable_operations(
+        &mut self,
+        is_skippable: impl Fn(OptionalOperation) -> bool,
+    ) {
+        if self.protocol().is_some() {
+            let more = &mut self.usual.extensions;
+            more.skippable_operations.clone_from(&more.operations);
+            more.skippable_operations.retain(|it| it.as_update().is_some_and(&is_skippable));
+        }
     }
 
     /// Returns whether some reads of registers are sent as listings.

@@ -239,6 +239,10 @@ cluster_file_fields! { released {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<serde_json::Value>")]
     live_terms: Option<crate::systems::LiveTerms>,
+    /// The entries of `operations` that a built-in client skips if the server lacks them. Squall
+    /// writes this field into plans.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    skippable_operations: Vec<DeclaredOperation>,
     /// The version that a running server reported. Squall writes this field into plans.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     server_version: Option<String>,

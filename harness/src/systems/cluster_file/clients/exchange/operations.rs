@@ -26,7 +26,7 @@ use crate::systems::cluster_file::OptionalOperation;
 pub(super) const TRIAL_VALUE: i64 = 424_242;
 
 /// The error for a workload that the server of a built-in client does not implement, and that the
-/// user did not ask for. The run goes on without that workload.
+/// run does not require. The run goes on without that workload.
 #[derive(Debug, thiserror::Error)]
 #[error("{why}")]
 pub(crate) struct MissingFeature {
@@ -95,7 +95,7 @@ impl OpeningExchange<'_> {
         let Err(error) = self.try_operations().await else { return Ok(()) };
         let cluster = &self.system.settings.cluster;
         let declared = self.work.declared_operations.first().map(|it| it.name());
-        let is_asked_for = declared.is_some() && !cluster.implies_operations();
+        let is_asked_for = self.work.declared_operations.iter().any(|it| !cluster.may_skip(*it));
         let why = match (error.downcast_ref::<UnsupportedRequest>(), cluster.protocol()) {
             _ if self.is_first || is_asked_for => return Err(error),
             (Some(UnsupportedRequest { why, .. }), Some(_)) => why.clone(),

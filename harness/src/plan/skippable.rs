@@ -1,0 +1,33 @@
+//! Decides whether a run needs all `operations` of a built-in client.
+//!
+//! A default run may skip those that the server lacks. Its replays may skip only the same ones, or a
+//! server could seem fixed because it no longer has the operation that was broken.
+
+use squall_checker::history::History;
+use squall_checker::history::parts::LEFT_OUT_WORKLOAD;
+
+use super::RunPlan;
+use crate::systems::SystemPlan;
+
+/// Returns the end of the name under which a history lists a workload that lacked `operation`.
+pub(crate) fn skipped_operation_suffix(operation: &str) -> String {
+    format!(" with `{operation}`")
+}
+
+impl RunPlan {
+    pub(crate) fn set_operations_required(&mut self, are_required: bool) {
+        if let SystemPlan::ClusterFile(file) = &mut self.system {
+            file.cluster.set_skippable_operations(|_| !are_required);
+        }
+    }
+
+    /// Requires all operations but those that the run with this `history` skipped.
+    pub(crate) fn require_operations_tested_in(&mut self, history: &History) {
+        let SystemPlan::ClusterFile(file) = &mut self.system else { return };
+        file.cluster.set_skippable_operations(|operation| {
+            let suffix = skipped_operation_suffix(operation.name());
+            let skipped = history.harness_events(LEFT_OUT_WORKLOAD);
+            skipped.filter_map(|it| it.value["workload"].as_str()).any(|it| it.ends_with(&suffix))
+        });
+    }
+}
