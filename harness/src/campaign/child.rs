@@ -12,6 +12,7 @@ use anyhow::{Context, Result};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
+use crate::options::plan::peer_trial::pass_results_to_child;
 use crate::server_url::credentials::pass_to_child;
 use crate::supervise::{ChildExit, SignalReceiver, spawn_unblocked};
 
@@ -55,6 +56,7 @@ impl ChildRun {
             // once.
             .process_group(0);
         pass_to_child(&mut command);
+        pass_results_to_child(&mut command);
         if let Some(programs) = spec.programs_dir {
             let others = std::env::var_os("PATH").unwrap_or_default();
             let all = std::iter::once(programs).chain(std::env::split_paths(&others));

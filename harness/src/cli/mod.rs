@@ -249,6 +249,17 @@ enum CliCommand {
     },
 }
 
+impl CliCommand {
+    fn may_start_nodes(&self) -> bool {
+        use CliCommand::{Bisect, Compare, Doctor, Fuzz, Gate, Replay, Run, Shrink};
+        match self {
+            Gate(args) => !args.dry_run,
+            Run(_) | Replay(_) | Shrink(_) | Bisect(_) | Doctor(_) | Fuzz(_) | Compare(_) => true,
+            _ => false,
+        }
+    }
+}
+
 #[derive(Debug, clap::Args)]
 struct DoctorArgs {
     /// Cluster file whose clients to self-test, to verify that they report the outcome of each
@@ -333,6 +344,9 @@ fn run_and_report(
 }
 
 fn dispatch(subcommand: CliCommand) -> anyhow::Result<u8> {
+    if subcommand.may_start_nodes() {
+        crate::options::plan::peer_trial::allow_trials();
+    }
     match subcommand {
         CliCommand::Run(args) => run::run_test(&args),
         CliCommand::Template(args) => init::run_init(&args),

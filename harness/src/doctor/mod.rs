@@ -74,6 +74,16 @@ pub fn remedy_command(feature: Feature, options: &Options) -> Option<String> {
     }
 }
 
+/// Returns why this machine cannot redirect the clocks of nodes, or `None` if it can.
+pub(crate) fn why_clock_faults_fail() -> Option<String> {
+    match supervise::run_named_probe(Feature::Ptrace.name(), &Options::default()) {
+        ProbeOutcome::Fails(failure) if failure.stage == ProbeFailureKind::Refused => {
+            Some(format!("clock faults need ptrace ({failure}); see `squall doctor`"))
+        }
+        _ => None,
+    }
+}
+
 /// Probes which link faults the kernel network supports on this machine, in the same way as a run.
 ///
 /// # Errors

@@ -7,6 +7,7 @@ mod faults;
 mod file;
 mod merge;
 mod nodes;
+pub(crate) mod peer_trial;
 mod planner;
 mod recognize;
 mod saved;
@@ -66,7 +67,8 @@ pub(crate) struct PlanArgs {
     /// With roles or programs, `kill@NAME` or `PROFILE@NAME` aims at one, and `partition@A:B`
     /// separates two roles
     /// [default: the faults that the cluster file sets, otherwise the `episodes` profile for a
-    /// cluster file and the `storm` profile for a built-in system]
+    /// cluster file and the `storm` profile for a built-in system. Unless their times are set, quorum
+    /// and raft also get link faults and clock skew in `squall run`]
     #[arg(long, value_name = "KINDS", help_heading = "Faults")]
     pub(crate) faults: Option<String>,
 
@@ -208,8 +210,8 @@ pub(crate) struct PlanArgs {
     bind: Option<NodeBinding>,
 
     /// Number of nodes in the cluster, or in roles of a cluster file: `5`, or `master=5,volume=2`
-    /// [default: 5 for quorum; 1 for a cluster file with `protocol` that runs a stock server and
-    /// names no other address; otherwise 3]
+    /// [default: 5 for quorum; 1 for a cluster file with `protocol` whose nodes would be unrelated
+    /// servers; otherwise 3]
     #[
         arg(
             long, value_name = "[ROLE=]NUM", value_delimiter = ',', value_parser = parse_node_count,

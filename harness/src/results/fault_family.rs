@@ -9,7 +9,7 @@ pub(crate) const NODE_CRASHES: &str = "node crashes";
 pub(crate) const POWER_FAILURES: &str = "power failures";
 pub(crate) const CLOCK_FAULTS: &str = "clock faults";
 pub(crate) const PAUSES: &str = "pauses";
-const LINK_FAULTS: &str = "link faults";
+pub(crate) const LINK_FAULTS: &str = "link faults";
 const DISK_FAULTS: &str = "other disk faults";
 
 /// The families that a job names if it did not test them.

@@ -30,6 +30,7 @@ pub(crate) mod live;
 mod metrics;
 mod min_evidence;
 mod online;
+pub(crate) mod peer_trial;
 mod phases;
 pub mod record;
 mod services;

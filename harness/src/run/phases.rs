@@ -104,6 +104,9 @@ impl SandboxedRun {
     /// Runs all phases, or returns why the run stopped early.
     pub(super) async fn run_phases(&self) -> Result<(), RunStopReason> {
         let timeout = Duration::from_millis(self.pool.plan.timing.start_bound_ms);
+        if std::env::var_os(super::peer_trial::TRIAL_VARIABLE).is_some() {
+            return self.pool.await_unless_run_stops(self.run_peer_trial(timeout)).await?;
+        }
         self.pool.await_unless_run_stops(self.start_cluster(timeout)).await??;
         if self.self_test_only && self.pool.plan.system.has_client() {
             self.flush_after_setup().await?;
@@ -330,7 +333,7 @@ impl SandboxedRun {
         }
     }
 
-    async fn start_cluster(&self, timeout: Duration) -> Result<(), RunStopReason> {
+    pub(super) async fn start_cluster(&self, timeout: Duration) -> Result<(), RunStopReason> {
         let (mut starts, results) = (JoinSet::new(), watch::Sender::default());
         for member in self.cluster.members().iter().chain(self.cluster.auxiliary()) {
             let (cluster, node) = (Arc::clone(&self.cluster), member.id.clone());

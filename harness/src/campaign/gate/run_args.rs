@@ -60,8 +60,12 @@ impl GateCheck {
             run.test.seed = Some(seed);
         } else if run.plan.is_none() {
             run.test.seed = Some(seed);
-            run.test.faults =
-                self.needs_single_faults(&run).then(|| DEFAULT.into()).or(run.test.faults);
+            // The printed command must have the gate's faults too.
+            let has_other_default =
+                run.planner().is_ok_and(|it| it.is_default_run_of_built_in_store());
+            if has_other_default || self.needs_single_faults(&run) {
+                run.test.faults = Some(DEFAULT.into());
+            }
         }
         let old = self.old_version_program().filter(|_| version == TestedVersion::Old);
         if old.is_some() {

@@ -39,7 +39,7 @@ pub(in crate::cli) struct GateArgs {
 
     /// Validate the file and print the runs that it defines, without running them
     #[arg(long)]
-    dry_run: bool,
+    pub(in crate::cli) dry_run: bool,
 
     #[command(flatten)]
     live: LiveJobArgs,

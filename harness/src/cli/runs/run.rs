@@ -342,6 +342,11 @@ fn execute_run(
     provided.no_disks = plan.needs_disks().then(disks::unavailable_reason).flatten();
     let no_disks = unsupported_disk_faults(plan, provided.no_disks.as_deref());
     provided.left_out.extend(no_disks.into_iter().chain(unsupported_faults));
+    if plan.has_clock_faults()
+        && let Some(why) = crate::doctor::why_clock_faults_fail()
+    {
+        provided.left_out.insert("clock".into(), why);
+    }
     let mut adapted = plan.clone();
     adapted.kill_where_power_is_unsupported(&provided.left_out);
     if let Some(refusal) =

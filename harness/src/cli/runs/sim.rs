@@ -100,8 +100,14 @@ impl SimPlanSource<'_> {
         let run = SquallCommand::new("run");
         match self {
             SimPlanSource::Plan(_, path) => run.path_option("--plan", path),
-            SimPlanSource::Generated(_) => {
-                run.typed(&TypedArguments::from_process::<SimArgs>().without(&["--jobs", "--runs"]))
+            SimPlanSource::Generated(planner) => {
+                let run = run.typed(
+                    &TypedArguments::from_process::<SimArgs>().without(&["--jobs", "--runs"]),
+                );
+                if planner.is_default_run_of_built_in_store() {
+                    return run.option("--faults", planner.faults_spec());
+                }
+                run
             }
         }
     }

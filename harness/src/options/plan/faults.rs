@@ -20,7 +20,7 @@ use crate::plan::schedule::aim::{FaultAim, split_aim};
 use crate::plan::schedule::episode::EPISODES;
 use crate::plan::schedule::episode::mix::claimed_kinds;
 use crate::plan::schedule::profiles::{self, FaultProfile};
-use crate::plan::schedule::{FaultDuration, ScheduleRecipe, TargetPolicy};
+use crate::plan::schedule::{FaultDuration, ScheduleRecipe, TargetPolicy, links_and_clocks};
 use crate::plan::{
     FaultInjection, RunPlan, RunTiming, fault_info, omission_reason, unsupported_reason,
     why_links_cannot_degrade,
@@ -71,6 +71,32 @@ impl FaultChoice {
 }
 
 impl Planner {
+    /// Returns whether `squall run` adds link faults and clock skew to `storm` for these options.
+    pub(crate) fn is_default_run_of_built_in_store(&self) -> bool {
+        matches!(self.store, SystemPlan::Quorum(_) | SystemPlan::Raft(_))
+            && self.fault_choice.is_default
+            && self.time.is_none()
+            && !self.has_fixed_fault_times()
+            && !self.options.mode.exact
+            && self.options.plan.is_none()
+            && self.options.upgrade.upgrade_from.is_none()
+    }
+
+    /// Adds the link faults and the clock skew that `plan` can take without a change of its network.
+    pub(super) fn add_link_and_clock_faults(&self, plan: &mut RunPlan) {
+        let deployment = plan.deployment_features();
+        let no_links =
+            why_links_cannot_degrade(Some(plan.network_kind()), deployment, plan.overlay);
+        let kinds = links_and_clocks::KINDS.iter().filter_map(|kind| fault_info(kind).ok());
+        let kinds: Vec<&str> = kinds
+            .filter(|info| info.mechanism != FaultMechanism::Links || no_links.is_none())
+            .filter(|info| omission_reason(info, &plan.system, deployment).is_none())
+            .map(|info| info.name)
+            .collect();
+        let intensity = self.fault_intensity.as_ref().map(|range| &range.0);
+        plan.add_link_and_clock_faults(&kinds, intensity);
+    }
+
     /// Returns the fault selection, such as `all` or a profile name.
     pub(crate) fn faults_spec(&self) -> &str {
         self.faults_and_aim().0

@@ -4,11 +4,15 @@ use anyhow::Result;
 use serde::{Serialize, Serializer};
 use squall_nemeses::Topology;
 
+use super::peer_trial::are_nodes_unrelated;
 use super::{PlanArgs, Planner};
 use crate::exit::usage;
+use crate::options::run_options::RunOptions;
 use crate::report::stdout;
 use crate::systems::SystemPlan;
 use crate::systems::cluster_file::ClusterFileSettings;
+
+const UNRELATED: &str = "three nodes neither contacted each other nor shared a write";
 
 /// One value of `--nodes`: `5` or `master=5`.
 #[derive(Debug, Clone, PartialEq)]
@@ -64,6 +68,38 @@ pub(super) fn apply_usual_nodes(
     resize(file, counts)
 }
 
+/// What is known about whether the nodes of a cluster file work together.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum PeerKnowledge {
+    /// The file or the options decide the number of nodes, so no trial is needed.
+    FromOptions,
+    Related,
+    Unrelated,
+    /// The trial was not made, or had no result.
+    Unobserved,
+}
+
+/// Gives `file` one node if it may describe a single server, and a trial confirms that.
+pub(super) fn size_by_observation(
+    file: &mut ClusterFileSettings,
+    options: &RunOptions,
+) -> PeerKnowledge {
+    if file.nodes == 1 || !file.cluster.may_be_single_server(&file.files) {
+        return PeerKnowledge::FromOptions;
+    }
+    match are_nodes_unrelated(file, options) {
+        Some(true) => {
+            file.nodes = 1;
+            stdout::print_note_once(&format!(
+                "one node: {UNRELATED}, so replication is not tested; `--nodes` sets the number"
+            ));
+            PeerKnowledge::Unrelated
+        }
+        Some(false) => PeerKnowledge::Related,
+        None => PeerKnowledge::Unobserved,
+    }
+}
+
 impl Planner {
     /// Returns why the number of nodes is fixed, or `None` if it is only a default. Tells the
     /// user once if the default is one node.
@@ -75,6 +111,10 @@ impl Planner {
             }
             SystemPlan::ClusterFile(file) if !file.role_sizes().is_empty() => {
                 Some("the sizes of the roles")
+            }
+            _ if self.peers == PeerKnowledge::Unrelated => Some(UNRELATED),
+            _ if self.peers == PeerKnowledge::Unobserved => {
+                Some("the default, unless a run finds the nodes unrelated")
             }
             SystemPlan::ClusterFile(file) if file.nodes == 1 => {
                 let why = file.cluster.single_server_reason(&file.files)?;

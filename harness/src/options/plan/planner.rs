@@ -9,6 +9,7 @@ use squall_nemeses::{DeploymentFeatures, Topology};
 
 use super::cluster_file::locate_in_usual_table;
 use super::faults::FaultChoice;
+use super::nodes::{PeerKnowledge, size_by_observation};
 use super::{PlanArgs, read_plan};
 use crate::exit::usage;
 use crate::options::run_options::RunOptions;
@@ -47,6 +48,8 @@ pub(crate) struct Planner {
     pub(super) fault_choice: FaultChoice,
     /// The plan of `--plan`.
     saved: Option<RunPlan>,
+    scope: UsualScope,
+    pub(super) peers: PeerKnowledge,
 }
 
 impl Deref for Planner {
@@ -83,7 +86,7 @@ impl Planner {
     /// A usage error if a file is invalid, or an option does not fit the system.
     pub(crate) fn new(given: &RunOptions, scope: UsualScope) -> Result<Planner> {
         let has_system = given.plan.is_none() || given.test.system.is_some();
-        let file = has_system.then(|| given.test.read_cluster_file()).transpose()?.flatten();
+        let mut file = has_system.then(|| given.test.read_cluster_file()).transpose()?.flatten();
         let usual = file.as_ref().and_then(|it| usual_options(&it.cluster, &it.files).ok());
         let usual = usual.unwrap_or_default();
         let mut options = given.or(&given.applicable_defaults(&usual, scope));
@@ -95,9 +98,19 @@ impl Planner {
         let (saved, layout) = (saved.transpose()?, options.test.topology.load_topology());
         let locate = |error| locate_in_usual_table(error, given.test.system_name());
         let layout = layout.map_err(locate)?;
+        let mut peers = PeerKnowledge::FromOptions;
+        let is_sized = saved.is_some()
+            || layout.is_some()
+            || !given.test.nodes.is_empty()
+            || !usual.test.nodes.is_empty();
+        if let Some(file) = &mut file
+            && !is_sized
+        {
+            peers = size_by_observation(file, &options);
+        }
         let store = match &saved {
             Some(plan) => plan.system.clone(),
-            None => options.test.system_plan(file, layout.as_ref()).map_err(locate)?,
+            None => options.test.system_plan(file, layout.as_ref(), peers).map_err(locate)?,
         };
         if let Some(upgrade) = saved.as_ref().and_then(|plan| plan.upgrade.as_ref()) {
             options.upgrade.upgrade_from.get_or_insert_with(|| upgrade.old_program(&store));
@@ -106,7 +119,17 @@ impl Planner {
             options.test.clear_faults();
         }
         let fault_choice = FaultChoice::new(given, &options, &store);
-        Ok(Planner { given: given.clone(), usual, options, store, layout, fault_choice, saved })
+        Ok(Planner {
+            given: given.clone(),
+            usual,
+            options,
+            store,
+            layout,
+            fault_choice,
+            saved,
+            scope,
+            peers,
+        })
     }
 
     /// Returns the seed that is given, or else a random one.
@@ -201,6 +224,10 @@ impl Planner {
         plan.balancer = self.topology.lb;
         plan.overlay = self.topology.overlay;
         plan.upgrade = upgrade;
+        // The measurements and limits of jobs assume the faults of `storm`.
+        if self.scope == UsualScope::All && self.is_default_run_of_built_in_store() {
+            self.add_link_and_clock_faults(&mut plan);
+        }
         if let Some(recipe) = &episodes {
             self.add_episodes(&mut plan, recipe);
         } else if self.options.upgrade.upgrade_variant == Some(UpgradeVariant::FullStop) {

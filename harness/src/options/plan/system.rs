@@ -10,6 +10,7 @@ use super::PlanArgs;
 use super::cluster_file::{
     default_system, is_cluster_file, read_cluster_file, reject_connection_string,
 };
+use super::nodes::PeerKnowledge;
 use crate::exit::usage;
 use crate::options::run_options::RunOptions;
 use crate::parse::database;
@@ -37,6 +38,7 @@ impl PlanArgs {
         &self,
         file: Option<ClusterFileSettings>,
         topology: Option<&Topology>,
+        peers: PeerKnowledge,
     ) -> Result<SystemPlan> {
         self.check_node_counts(file.is_some())?;
         let bug = self.bug.as_deref().map(str::parse).transpose();
@@ -46,7 +48,8 @@ impl PlanArgs {
             (_, Some(mut file)) => {
                 self.resize_cluster(&mut file, topology)?;
                 self.reject_flags_of_other_systems("a cluster file")?;
-                file.warnings().for_each(|warning| stdout::print_note_once(&warning));
+                file.warnings(peers == PeerKnowledge::Related)
+                    .for_each(|warning| stdout::print_note_once(&warning));
                 SystemPlan::ClusterFile(Box::new(file))
             }
             ("quorum", None) => {

@@ -9,6 +9,7 @@ pub(crate) mod aim;
 mod combos;
 pub(crate) mod crash_points;
 pub mod episode;
+pub(crate) mod links_and_clocks;
 pub mod outage;
 pub mod packet;
 pub mod profiles;

@@ -51,8 +51,8 @@ pub const DEFAULT: &str = "storm";
 /// The profile that the others vary.
 const STORM: FaultProfile = FaultProfile {
     name: "storm",
-    about: "the default for built-in systems: faults that every store should tolerate \
-             (partitions, kills, pauses, leadership transfers, membership changes)",
+    about: "faults that every store should tolerate (partitions, kills, pauses, leadership \
+             transfers, membership changes); a default run of quorum or raft adds delay, rate and clock",
     kinds: &["partition", "kill", "pause", "transfer", "membership"],
     aim: TargetPolicy::Drawn,
     every_ms: None,

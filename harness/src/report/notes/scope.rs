@@ -2,6 +2,7 @@
 
 use squall_checker::check::evidence::RunEvidence;
 use squall_checker::history::History;
+use squall_checker::history::mark::LEFT_OUT;
 use squall_checker::history::operation::{OpFunction, Operation, Outcome};
 use squall_checker::history::values::ValueId;
 use squall_checker::verdict::Verdict;
@@ -11,7 +12,7 @@ use crate::report::cause::LISTING_EVENT;
 use crate::report::rerun::cluster_file_settings;
 use crate::report::stats::FaultStats;
 use crate::results::fault_family::{
-    CLOCK_FAULTS, NODE_CRASHES, PARTITIONS, PAUSES, POWER_FAILURES, families_of,
+    CLOCK_FAULTS, LINK_FAULTS, NODE_CRASHES, PARTITIONS, PAUSES, POWER_FAILURES, families_of,
 };
 
 /// A workload with fewer acknowledged writes has hardly been tested.
@@ -47,6 +48,10 @@ pub(in crate::report) fn find_untested(
     });
     let mut exempt = file.as_ref().map(|it| it.cluster.services()).unwrap_or_default();
     exempt.retain(|it| it.is_auxiliary() && !it.table.once && !it.is_workload);
+    let is_single_server = n_nodes == 1
+        && file.as_ref().is_some_and(|it| {
+            it.cluster.protocol().is_some() && !it.cluster.describes_existing_cluster()
+        });
     let (is_file, promises_level) =
         (file.is_some(), file.is_some_and(|it| it.cluster.promises.isolation().is_some()));
     let succeeded = |is_wanted: &dyn Fn(&Operation) -> bool| {
@@ -55,6 +60,7 @@ pub(in crate::report) fn find_untested(
     let has_registers = is_file && succeeded(&|it| it.f == OpFunction::Write);
     let common = [
         (PARTITIONS, n_nodes > 1 && lacks(PARTITIONS)),
+        ("replication", is_single_server),
         ("kills", lacks(NODE_CRASHES)),
         (
             "failover (no `leader` to watch)",
@@ -63,6 +69,7 @@ pub(in crate::report) fn find_untested(
         (PAUSES, lacks(PAUSES)),
         (POWER_FAILURES, lacks(POWER_FAILURES)),
         (CLOCK_FAULTS, lacks(CLOCK_FAULTS)),
+        (LINK_FAULTS, n_nodes > 1 && !is_file && lacks(LINK_FAULTS)),
         ("compare-and-set", has_registers && !succeeded(&|it| it.f == OpFunction::Cas)),
         (
             "deletes",
@@ -77,6 +84,13 @@ pub(in crate::report) fn find_untested(
         ("listings (all failed)", have_all_listings_failed(history)),
     ];
     let mut all = Vec::from_iter(common.into_iter().filter(|it| it.1).map(|it| it.0.to_owned()));
+    // A fault that the machine lacks is named unless its family is.
+    let left_out = history.header.as_ref().and_then(|it| it.extra.get(LEFT_OUT)?.as_object());
+    for kind in left_out.into_iter().flat_map(|it| it.keys()) {
+        if !all.iter().any(|named| families_of(kind).contains(&named.as_str())) {
+            all.push(format!("{kind} (unavailable here)"));
+        }
+    }
     all.extend(roles.iter().map(|it| format!("kills of {}", it.name)));
     all.extend(describe_hidden_transfers(history));
     all.extend(evidence.gaps.iter().filter_map(|it| it.untested.clone()));

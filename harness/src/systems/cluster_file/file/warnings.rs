@@ -31,10 +31,12 @@ fn find_hiding_filter(line: &str) -> Option<String> {
 }
 
 impl ClusterFileSettings {
-    pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
+    /// `has_peers` says that the nodes were seen to work together.
+    pub(crate) fn warnings(&self, has_peers: bool) -> impl Iterator<Item = String> {
         let file = &self.cluster;
         // A Maelstrom node learns its peers from its first message.
         let is_unrelated = self.nodes > 1
+            && !has_peers
             && !file.describes_existing_cluster()
             && !file.run.contains("maelstrom")
             && file.has_unrelated_nodes(&self.files);
@@ -78,8 +80,10 @@ mod tests {
             let text =
                 format!("protocol = 'redis'\nrun = '{run}'\nport = 1\nsettings.survives = [1]");
             let file = ClusterFileSettings::read("/x.toml".as_ref(), &text, 3).unwrap();
-            assert!(file.warnings().next().unwrap().contains("`survives` is below `[settings]`"));
-            assert_eq!(file.warnings().count(), n_warnings, "{run}");
+            assert!(
+                file.warnings(false).next().unwrap().contains("`survives` is below `[settings]`")
+            );
+            assert_eq!(file.warnings(false).count(), n_warnings, "{run}");
         }
     }
 
@@ -111,7 +115,7 @@ mod tests {
         ] {
             let text = format!("port = 1\nrun = 'x $PEERS'\ndriver.{field}");
             let file = ClusterFileSettings::read("/x.toml".as_ref(), &text, 3).unwrap();
-            assert_eq!(file.warnings().count(), n_warnings, "{field}");
+            assert_eq!(file.warnings(false).count(), n_warnings, "{field}");
         }
     }
 
@@ -120,7 +124,7 @@ mod tests {
         for (run, n_warnings) in [("x $IP", 1), ("x $PEERS_DB", 0), ("x $N_DB", 0)] {
             let text = format!("client = 'c'\n[role.db]\ncount = 3\nport = 1\nrun = '{run}'");
             let file = ClusterFileSettings::read("/x.toml".as_ref(), &text, 3).unwrap();
-            assert_eq!(file.warnings().count(), n_warnings, "{run}");
+            assert_eq!(file.warnings(false).count(), n_warnings, "{run}");
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Decides whether the nodes of a cluster file would be unrelated servers. Only for a stock server
-//! does the file prove that, because any other program may find its peers by itself.
+//! does the file prove that, because any other program may find its peers by itself. Those
+//! are observed instead (`options/plan/peer_trial.rs`).
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -12,6 +13,9 @@ use crate::systems::is_executable;
 
 /// Files from this size on are taken for programs or data, not scripts.
 const SCRIPT_BYTES_MAX: u64 = 1 << 20;
+
+/// The same for [`ClusterFile::may_be_single_server`].
+const PLAIN_SCRIPT_BYTES_MAX: u64 = 64 << 10;
 
 /// The programs and images that talk only to the peers in their configuration.
 const STOCK_SERVERS: &str = "dragonfly keydb-server kvrocks mariadb mariadbd mariadbd-safe minio \
@@ -49,9 +53,23 @@ fn names_other_nodes(text: &str) -> bool {
     let words = lower.split(|it: char| !it.is_ascii_alphanumeric() && !"_-\\".contains(it));
     let mut parts = words.filter(|it| !it.starts_with('-')).flat_map(|it| it.split('-'));
     PEER_HINTS.split(' ').any(|it| lower.contains(it))
-        || parts.any(|it| it.strip_prefix('n').is_some_and(|number| number.parse::<u8>().is_ok()))
+        || parts.any(is_node_name)
         || text.split(|it: char| !it.is_ascii_digit() && it != '.').any(is_other_address)
         || CommandVariables::with_one_empty_variable("N").expand(text) != text
+}
+
+/// Returns whether `text` has `PEERS`, `$N` or a name such as `n1`.
+fn names_peers_plainly(text: &str) -> bool {
+    // A word that begins with `-`, as in `head -n1`, is an option.
+    let words = text.split(|it: char| !it.is_ascii_alphanumeric() && !"_-".contains(it));
+    let mut parts = words.filter(|it| !it.starts_with('-')).flat_map(|it| it.split('-'));
+    text.contains("PEERS")
+        || parts.any(is_node_name)
+        || CommandVariables::with_one_empty_variable("N").expand(text) != text
+}
+
+fn is_node_name(word: &str) -> bool {
+    word.strip_prefix('n').is_some_and(|number| number.parse::<u8>().is_ok())
 }
 
 /// Returns whether one of the commands of a shell script is a stock server. A program that the
@@ -142,6 +160,26 @@ impl ClusterFile {
         let sql = "an SQL server without `promises`, whose commands name no other address";
         let stock = "a stock server whose commands and configuration name no other address";
         self.is_stock(dir).then_some(stock).or(self.assumes_single_primary().then_some(sql))
+    }
+
+    /// Returns whether the file has a built-in client, and neither its commands nor their scripts in
+    /// `dir` plainly name a peer. Squall 0.2.1 gave exactly these files one node, so they may rely on it.
+    pub(crate) fn may_be_single_server(&self, dir: &Path) -> bool {
+        if self.protocol().is_none() || self.has_roles() || self.describes_existing_cluster() {
+            return false;
+        }
+        let mut file = self.clone();
+        let mut texts: Vec<String> =
+            file.templates_mut().into_iter().map(|it| it.1.clone()).collect();
+        // A node's own file is named as in `$NODE.conf`.
+        let of_node = |text: &String| text.replace("${NODE}", "n2").replace("$NODE", "n2");
+        let lines = texts.iter().map(of_node).chain(self.program.clone());
+        let scripts = lines.flat_map(|line| referenced_files(&line, dir, |_| None));
+        let is_small =
+            |path: &PathBuf| path.metadata().is_ok_and(|it| it.len() < PLAIN_SCRIPT_BYTES_MAX);
+        let scripts: Vec<PathBuf> = scripts.filter(is_small).collect();
+        texts.extend(scripts.iter().filter_map(|path| std::fs::read_to_string(path).ok()));
+        !texts.iter().any(|text| names_peers_plainly(text))
     }
 
     /// Returns whether the nodes run a stock server, and no compiled file of the user's.

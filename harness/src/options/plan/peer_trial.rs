@@ -1,0 +1,86 @@
+//! Finds out whether a cluster file that names no peer describes a single server, by starting three
+//! nodes in a run of their own (`run/peer_trial.rs`).
+//!
+//! A command makes each trial once, and passes the results on to its runs.
+
+use std::collections::BTreeMap;
+use std::process::Command;
+use std::sync::{Mutex, MutexGuard};
+
+use super::PlanArgs;
+use crate::codec;
+use crate::hash::sha256_hex;
+use crate::options::run_options::RunOptions;
+use crate::report::stdout;
+use crate::results::LATEST;
+use crate::run::peer_trial::{RESULT_FILE, TRIAL_VARIABLE};
+use crate::runner::{TRANSFER_TIMEOUT, run_tool};
+use crate::systems::cluster_file::ClusterFileSettings;
+
+const RESULTS_VARIABLE: &str = "SQUALL_PEER_TRIAL_RESULTS";
+
+/// The options of a trial, besides those that say how to start the store. An SQL server with several
+/// nodes needs a named guarantee.
+const TRIAL_ARGS: &str = "run --supervised --examine --only-record --nodes=3 --faults=none --workload=register --promises=linearizable";
+
+/// The result of each trial, by the hash of its options.
+type TrialResults = BTreeMap<String, Option<bool>>;
+
+/// `None` in commands that must start no node, such as `squall plan`.
+static RESULTS: Mutex<Option<TrialResults>> = Mutex::new(None);
+
+fn lock_results() -> MutexGuard<'static, Option<TrialResults>> {
+    RESULTS.lock().expect("no holder of this lock panics")
+}
+
+/// Lets this process make trials.
+pub(crate) fn allow_trials() {
+    let inherited = std::env::var(RESULTS_VARIABLE).unwrap_or_default();
+    *lock_results() = Some(codec::from_json(&inherited).unwrap_or_default());
+}
+
+pub(crate) fn pass_results_to_child(command: &mut Command) {
+    if let Some(results) = lock_results().as_ref().filter(|it| !it.is_empty()) {
+        command.env(RESULTS_VARIABLE, codec::to_json(results));
+    }
+}
+
+/// Returns whether the nodes that `options` start from `file` are unrelated servers, or `None` if
+/// that cannot be observed.
+pub(super) fn are_nodes_unrelated(
+    file: &ClusterFileSettings,
+    options: &RunOptions,
+) -> Option<bool> {
+    let mut results = lock_results();
+    let Some(results) = results.as_mut() else {
+        stdout::print_note_once(
+            "a run first observes three nodes, and tests only one if they are unrelated servers; \
+             `--nodes` fixes the number",
+        );
+        return None;
+    };
+    let mut test = PlanArgs::default();
+    test.system = Some(options.test.system_name().to_owned());
+    test.set = options.test.set.clone();
+    let store =
+        RunOptions { test, program: options.program.clone(), ..RunOptions::default() }.to_args();
+    *results.entry(sha256_hex(codec::to_json(&store))).or_insert_with(|| {
+        stdout::print_note_once(&format!(
+            "{} names no peers; observing whether three nodes find each other",
+            file.name
+        ));
+        run_trial(&store)
+    })
+}
+
+/// A trial that fails has no result. The run that follows reports the error.
+fn run_trial(store_args: &[String]) -> Option<bool> {
+    let out = tempfile::tempdir().ok()?;
+    let mut command = Command::new("/proc/self/exe");
+    command.args(TRIAL_ARGS.split(' ')).args(store_args).arg("--out").arg(out.path());
+    command.env(TRIAL_VARIABLE, "1");
+    // The run may have to download its program, and has its own limits for the rest.
+    run_tool(&mut command, TRANSFER_TIMEOUT).ok()?;
+    let result = codec::read_file(out.path().join(LATEST).join(RESULT_FILE)).ok()?;
+    codec::from_json(&result).ok()
+}
