@@ -1,4 +1,4 @@
-//! Implements `squall init`, which writes a starter cluster file and the files that it needs.
+//! Implements `squall init`, which writes a cluster file with its scripts, or a gate file.
 
 mod compose;
 mod from_image;
@@ -15,13 +15,17 @@ use clap::builder::{EnumValueParser, PossibleValue, TypedValueParser};
 use squall_checker::escape::printable;
 
 use crate::codec;
-use crate::command_line::SquallCommand;
+use crate::command_line::{SquallCommand, shell_quote_path};
 use crate::exit::{self, usage};
+use crate::options::init_template::InitTemplate;
 use crate::options::usual::cluster_file_schema;
 use crate::report::stdout;
+use crate::systems::cluster_file::ClusterFile;
 
 /// The cluster file that `squall run` finds by itself.
 const DEFAULT_FILE: &str = "squall.toml";
+
+const GATE_FILE: &str = "gate.toml";
 
 /// Arguments of `squall init`.
 #[derive(Debug, clap::Args)]
@@ -45,7 +49,7 @@ pub(super) struct InitArgs {
 /// The starting point for a new cluster file: a template, a container image or a Compose file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum InitSource {
-    Template(ClusterTemplate),
+    Template(InitTemplate),
     Image(String),
     Compose(PathBuf),
 }
@@ -63,7 +67,7 @@ impl TypedValueParser for InitSourceParser {
         argument: Option<&clap::Arg>,
         word: &OsStr,
     ) -> Result<InitSource, clap::Error> {
-        let template = EnumValueParser::<ClusterTemplate>::new().parse_ref(command, argument, word);
+        let template = EnumValueParser::<InitTemplate>::new().parse_ref(command, argument, word);
         match (template, word.to_str()) {
             (Ok(template), _) => Ok(InitSource::Template(template)),
             (Err(_), Some(word)) if crate::server_url::ServerUrl::has_known_scheme(word) => {
@@ -85,68 +89,9 @@ impl TypedValueParser for InitSourceParser {
 
     fn possible_values(&self) -> Option<Box<dyn Iterator<Item = PossibleValue> + '_>> {
         Some(Box::new(
-            ClusterTemplate::value_variants().iter().filter_map(ValueEnum::to_possible_value),
+            InitTemplate::value_variants().iter().filter_map(ValueEnum::to_possible_value),
         ))
     }
-}
-
-/// The template from which `squall init` creates its files.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-enum ClusterTemplate {
-    /// etcd
-    Etcd,
-    /// Redis with replicas
-    Redis,
-    /// Redis with Sentinel for failover
-    Sentinel,
-    /// Redis Cluster with three shards
-    RedisCluster,
-    /// PostgreSQL with replicas
-    Postgres,
-    /// PostgreSQL with failover to a standby
-    Standby,
-    /// PostgreSQL with Patroni and etcd: several programs on each node
-    Patroni,
-    /// SeaweedFS: masters, volume servers and a filer
-    Seaweedfs,
-    /// An S3 store, with SeaweedFS as the example
-    S3,
-    /// One MySQL or MariaDB server
-    Mysql,
-    /// MariaDB with Galera
-    Galera,
-    /// ZooKeeper
-    Zookeeper,
-    /// NATS with JetStream
-    Nats,
-    /// NATS with JetStream, with power failures on all nodes
-    NatsPower,
-    /// MongoDB as a replica set
-    Mongodb,
-    /// MongoDB with two shards, and chunks that move between them
-    MongodbSharded,
-    /// RabbitMQ with quorum queues
-    Rabbitmq,
-    /// An example gRPC store with deadlines, retries and idempotency keys
-    Grpc,
-    /// An example store with two-phase commit
-    TwoPhase,
-    /// A node written for Jepsen's Maelstrom
-    Maelstrom,
-    /// Your own workload and assertions, with a buggy bank on PostgreSQL as the example
-    Driver,
-    /// A running cluster on several machines, with faults over SSH and etcd as the example
-    Ssh,
-    /// Any store with an HTTP API
-    Http,
-    /// Any store that takes a line of text over TCP
-    Tcp,
-    /// Any store with a command-line client
-    Command,
-    /// Any store, with a client written in Python
-    Python,
-    /// Any store, with a client written as a shell script
-    Sh,
 }
 
 /// The name and contents of an embedded template file.
@@ -174,7 +119,7 @@ static NATS_POWER: LazyLock<String> = LazyLock::new(|| {
 });
 
 /// Returns the files of a template, with the cluster file first.
-fn template_files(template: Option<ClusterTemplate>) -> Vec<TemplateFile> {
+fn template_files(template: Option<InitTemplate>) -> Vec<TemplateFile> {
     match template {
         None => {
             vec![
@@ -182,49 +127,50 @@ fn template_files(template: Option<ClusterTemplate>) -> Vec<TemplateFile> {
                 ("store.py", include_str!("../systems/templates/broken-store.py")),
             ]
         }
-        Some(ClusterTemplate::Etcd) => vec![file!("etcd.toml"), file!("etcd-client.py")],
-        Some(ClusterTemplate::Redis) => vec![file!("redis.toml")],
-        Some(ClusterTemplate::RedisCluster) => vec![file!("redis-cluster.toml")],
-        Some(ClusterTemplate::Sentinel) => vec![file!("sentinel.toml")],
-        Some(ClusterTemplate::Postgres) => {
+        Some(InitTemplate::Etcd) => vec![file!("etcd.toml"), file!("etcd-client.py")],
+        Some(InitTemplate::Redis) => vec![file!("redis.toml")],
+        Some(InitTemplate::RedisCluster) => vec![file!("redis-cluster.toml")],
+        Some(InitTemplate::Sentinel) => vec![file!("sentinel.toml")],
+        Some(InitTemplate::Postgres) => {
             vec![file!("postgres.toml"), file!("postgres-feed.py")]
         }
-        Some(ClusterTemplate::Standby) => vec![file!("standby.toml")],
-        Some(ClusterTemplate::Patroni) => vec![file!("patroni.toml")],
-        Some(ClusterTemplate::Seaweedfs) => vec![file!("seaweedfs.toml")],
-        Some(ClusterTemplate::Galera) => vec![file!("galera.toml")],
-        Some(ClusterTemplate::Mysql) => vec![file!("mysql.toml")],
-        Some(ClusterTemplate::S3) => vec![file!("s3.toml")],
-        Some(ClusterTemplate::Zookeeper) => {
+        Some(InitTemplate::Standby) => vec![file!("standby.toml")],
+        Some(InitTemplate::Patroni) => vec![file!("patroni.toml")],
+        Some(InitTemplate::Seaweedfs) => vec![file!("seaweedfs.toml")],
+        Some(InitTemplate::Galera) => vec![file!("galera.toml")],
+        Some(InitTemplate::Mysql) => vec![file!("mysql.toml")],
+        Some(InitTemplate::S3) => vec![file!("s3.toml")],
+        Some(InitTemplate::Zookeeper) => {
             vec![file!("zookeeper.toml"), file!("zookeeper-client.py")]
         }
-        Some(ClusterTemplate::Nats) => vec![file!("nats.toml"), file!("nats-client.py")],
-        Some(ClusterTemplate::NatsPower) => {
+        Some(InitTemplate::Nats) => vec![file!("nats.toml"), file!("nats-client.py")],
+        Some(InitTemplate::NatsPower) => {
             vec![("nats-power.toml", &NATS_POWER), file!("nats-client.py")]
         }
-        Some(ClusterTemplate::Mongodb) => vec![file!("mongodb.toml"), file!("mongodb-client.py")],
-        Some(ClusterTemplate::MongodbSharded) => {
+        Some(InitTemplate::Mongodb) => vec![file!("mongodb.toml"), file!("mongodb-client.py")],
+        Some(InitTemplate::MongodbSharded) => {
             vec![file!("mongodb-sharded.toml"), file!("mongodb-client.py")]
         }
-        Some(ClusterTemplate::Rabbitmq) => {
+        Some(InitTemplate::Rabbitmq) => {
             vec![file!("rabbitmq.toml"), file!("rabbitmq-client.py")]
         }
-        Some(ClusterTemplate::Grpc) => {
+        Some(InitTemplate::Grpc) => {
             vec![file!("grpc.toml"), file!("grpc-store.py"), file!("grpc-client.py")]
         }
-        Some(ClusterTemplate::TwoPhase) => {
+        Some(InitTemplate::TwoPhase) => {
             vec![file!("two-phase.toml"), file!("two-phase.py"), file!("two-phase-client.py")]
         }
-        Some(ClusterTemplate::Maelstrom) => vec![file!("maelstrom.toml"), file!("node.py")],
-        Some(ClusterTemplate::Driver) => vec![file!("driver.toml"), file!("bank.sh")],
-        Some(ClusterTemplate::Ssh) => {
+        Some(InitTemplate::Maelstrom) => vec![file!("maelstrom.toml"), file!("node.py")],
+        Some(InitTemplate::Driver) => vec![file!("driver.toml"), file!("bank.sh")],
+        Some(InitTemplate::Ssh) => {
             vec![file!("ssh.toml"), file!("ssh-faults.sh"), file!("etcd-client.py")]
         }
-        Some(ClusterTemplate::Http) => vec![file!("http.toml"), STORE],
-        Some(ClusterTemplate::Tcp) => vec![file!("tcp.toml"), LINE_STORE],
-        Some(ClusterTemplate::Command) => vec![file!("command.toml"), file!("kv.sh"), LINE_STORE],
-        Some(ClusterTemplate::Python) => vec![file!("python.toml"), file!("client.py"), STORE],
-        Some(ClusterTemplate::Sh) => vec![file!("sh.toml"), file!("client.sh"), STORE],
+        Some(InitTemplate::Http) => vec![file!("http.toml"), STORE],
+        Some(InitTemplate::Tcp) => vec![file!("tcp.toml"), LINE_STORE],
+        Some(InitTemplate::Command) => vec![file!("command.toml"), file!("kv.sh"), LINE_STORE],
+        Some(InitTemplate::Python) => vec![file!("python.toml"), file!("client.py"), STORE],
+        Some(InitTemplate::Sh) => vec![file!("sh.toml"), file!("client.sh"), STORE],
+        Some(InitTemplate::Gate) => vec![(GATE_FILE, include_str!("init/built-in-gate.toml"))],
     }
 }
 
@@ -241,14 +187,35 @@ pub(super) fn run_init(args: &InitArgs) -> Result<u8> {
             return Ok(print_next_step(args, &name, &[]));
         }
         Some(InitSource::Compose(path)) => return init_from_compose(args, path),
+        Some(InitSource::Template(InitTemplate::Gate)) => return init_gate(args),
         Some(InitSource::Template(template)) => Some(*template),
         None => None,
     };
     let files = template_files(template);
     write_files(args, &files)?;
-    let is_ssh = template == Some(ClusterTemplate::Ssh);
+    let is_ssh = template == Some(InitTemplate::Ssh);
     let steps = is_ssh.then_some("enter your hosts and your store in the first two");
     Ok(print_next_step(args, files[0].0, steps.as_slice()))
+}
+
+fn init_gate(args: &InitArgs) -> Result<u8> {
+    let cluster_file = args.out.join(DEFAULT_FILE);
+    let mut next = SquallCommand::new("gate").path(args.out.join(GATE_FILE));
+    if cluster_file.is_file() {
+        // The paths in a gate file are relative to the current directory.
+        let path = shell_quote_path(cluster_file.strip_prefix(".").unwrap_or(&cluster_file));
+        let path = path.replace('\\', "\\\\").replace('"', "\\\"");
+        let text = include_str!("init/cluster-file-gate.toml").replace(DEFAULT_FILE, &path);
+        write_files(args, &[(GATE_FILE, &text)])?;
+        let store = ClusterFile::from_toml(&fs::read_to_string(cluster_file).unwrap_or_default());
+        if store.is_ok_and(|it| it.describes_existing_cluster()) {
+            next = next.arg("--live");
+        }
+    } else {
+        write_files(args, &template_files(Some(InitTemplate::Gate)))?;
+    }
+    stdout::print(&format!("next, run: {next}\n"));
+    Ok(exit::VALID)
 }
 
 fn init_from_compose(args: &InitArgs, path: &Path) -> Result<u8> {
@@ -275,7 +242,7 @@ fn print_next_step(args: &InitArgs, name: &str, steps: &[&str]) -> u8 {
     if name != DEFAULT_FILE || args.out != Path::new(".") {
         run = run.path(args.out.join(name));
     }
-    if args.kind == Some(InitSource::Template(ClusterTemplate::Ssh)) {
+    if args.kind == Some(InitSource::Template(InitTemplate::Ssh)) {
         run = run.arg("--live");
     }
     let first: String = steps.iter().flat_map(|step| [step, ", "]).collect();
@@ -331,8 +298,8 @@ mod tests {
 
     #[test]
     fn every_template_is_a_cluster_file_with_all_that_it_names() {
-        let templates = ClusterTemplate::value_variants().iter().copied().map(Some).chain([None]);
-        for template in templates {
+        let templates = InitTemplate::value_variants().iter().copied().map(Some).chain([None]);
+        for template in templates.filter(|it| *it != Some(InitTemplate::Gate)) {
             let folder = tempfile::tempdir().unwrap();
             let args = InitArgs {
                 kind: template.map(InitSource::Template),

@@ -3,6 +3,7 @@
 
 pub(crate) mod checking;
 pub(crate) mod history_file;
+pub(crate) mod init_template;
 pub(crate) mod near_misses;
 pub(crate) mod plan;
 pub(crate) mod program;

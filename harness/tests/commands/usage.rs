@@ -200,3 +200,33 @@ fn no_connection_string_gets_its_password_printed() {
     let hint = "`postgres://app:PASSWORD@db:7/test`";
     assert_usage_error(&["run", "host=db port=7 user=app password=x dbname=test"], &[hint]);
 }
+
+#[test]
+fn a_job_whose_file_is_missing_names_the_command_that_writes_it() {
+    let squall = Squall::new();
+    for (job, file, init) in [
+        ("gate", "gate.toml", "init gate"),
+        ("fuzz", "squall.toml", "init"),
+        ("compare", "mongodb.toml", "init mongodb"),
+        ("run", "sub/etcd.toml", "init etcd --out sub"),
+    ] {
+        let refused = squall.run(&[job, file]);
+        assert_eq!(exit_code(&refused), 254);
+        assert!(refused.stderr.contains(&format!("squall {init}` writes")), "{}", refused.stderr);
+        assert_eq!(exit_code(&squall.run(&Vec::from_iter(init.split(' ')))), 0);
+        assert!(squall.dir().join(file).is_file(), "{file}");
+    }
+}
+
+#[test]
+fn a_new_gate_tests_the_cluster_file_beside_it_or_else_the_built_in_stores() {
+    let squall = Squall::new();
+    squall.run(&["init", "--out", "my \"db\""]);
+    for (dir, expected) in
+        [(".", "run raft --seed=1 --faults=storm"), ("my \"db\"", "run 'my \"db\"/squall.toml'")]
+    {
+        assert_eq!(exit_code(&squall.run(&["init", "gate", "--out", dir])), 0);
+        let runs = squall.run(&["gate", &format!("{dir}/gate.toml"), "--dry-run", "--seed=1"]);
+        assert!(runs.stdout.contains(expected), "{}", runs.text());
+    }
+}

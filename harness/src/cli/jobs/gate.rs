@@ -16,6 +16,7 @@ use crate::campaign::{expected_duration, write_reports};
 use crate::cli::live::LiveJobArgs;
 use crate::codec;
 use crate::exit::{self, usage};
+use crate::options::init_template::init_command;
 use crate::options::program::ProgramArgs;
 use crate::plan::RunTiming;
 use crate::report::formatting::{escape_text, plural};
@@ -26,7 +27,7 @@ use crate::seed::seed_for_run;
 /// Arguments of `squall gate`.
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct GateArgs {
-    /// TOML file that defines the checks; see docs/release.md
+    /// TOML file that defines the checks; `squall init gate` writes one
     #[arg(value_name = "FILE")]
     file: PathBuf,
 
@@ -53,6 +54,10 @@ pub(in crate::cli) struct GateArgs {
 /// Runs the gate's checks. Returns 1 if any failed, 2 if any was inconclusive, and 0 otherwise.
 pub(in crate::cli) fn run_release_gate(args: &GateArgs) -> Result<u8> {
     let named = args.file.display();
+    if args.file != Path::new("-") && matches!(args.file.try_exists(), Ok(false)) {
+        let init = init_command(Some("gate"), &args.file);
+        return Err(usage(format!("{named}: no such file; `{init}` writes gate.toml"), ""));
+    }
     let text = GateFile::read_source(&args.file)
         .map_err(|error| usage(format!("{named}: {error}"), ""))?;
     let mut gate = GateFile::from_toml(&text)

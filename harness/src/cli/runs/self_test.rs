@@ -17,6 +17,7 @@ use crate::cli::DoctorArgs;
 use crate::codec;
 use crate::exit;
 use crate::hash::sha256_hex;
+use crate::options::init_template::advise_on_missing_cluster_file;
 use crate::plan::RunPlan;
 use crate::report::formatting::wrap_line;
 use crate::report::rerun::ClusterFileRun;
@@ -211,7 +212,7 @@ pub(in crate::cli) fn require_existing(file: &Path) -> Result<&Path> {
     }
     if !file.exists() {
         let message = format!("{}: no such file", file.display());
-        return Err(exit::usage(message, "create a cluster file with `squall init`"));
+        return Err(exit::usage(message, advise_on_missing_cluster_file(file)));
     }
     Ok(file)
 }

@@ -10,6 +10,7 @@ use super::nodes::apply_usual_nodes;
 use super::recognize::InputFileKind;
 use crate::codec::SourceDocument;
 use crate::exit::{UsageError, usage};
+use crate::options::init_template::advise_on_missing_cluster_file;
 use crate::options::usual::{is_usual_field, usual_options};
 use crate::plan::schedule::profiles::FaultProfile;
 use crate::server_url::connection_strings::equivalent_url;
@@ -56,6 +57,13 @@ pub(super) fn read_cluster_file(path: &Path) -> Result<ClusterFileSettings> {
         return Err(usage("invalid URL: its scheme must end with `://`", "see docs/protocols.md"));
     }
     let file_error = |what: &str, hint: &str| usage(format!("{}: {what}", path.display()), hint);
+    if matches!(path.try_exists(), Ok(false)) {
+        // The advice is no hint, because jobs replace that with their own.
+        return Err(file_error(
+            &format!("no such file; {}", advise_on_missing_cluster_file(path)),
+            "",
+        ));
+    }
     let text = read_text(path, BYTES_MAX).map_err(|error| file_error(&error, ""))?;
     let mut settings = ClusterFileSettings::read(path, &text, ClusterFileSettings::DEFAULT_NODES)
         .map_err(|error| match InputFileKind::detect(&text) {
