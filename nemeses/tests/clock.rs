@@ -300,8 +300,10 @@ fn follows_scripts_and_launchers_to_the_real_program() {
     let mut fixture = fixture();
     fixture.page.set(&jump_hours(7)).unwrap();
     let reader = rust_reader();
-    let line: Vec<&OsStr> =
-        std::iter::once(reader.get_program()).chain(reader.get_args()).collect();
+    // The link keeps the checkout's path, which may need quoting, out of the scripts.
+    let program = fixture.dir.path().join("reader");
+    std::os::unix::fs::symlink(reader.get_program(), &program).unwrap();
+    let line: Vec<&OsStr> = std::iter::once(program.as_os_str()).chain(reader.get_args()).collect();
     let line = line.join(OsStr::new(" "));
     let line = line.to_str().unwrap();
 

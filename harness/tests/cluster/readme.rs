@@ -1,9 +1,11 @@
-//! Runs the README's cluster file unchanged, and the mistakes and lists that are nearest to it.
+//! Runs the README's tour and its cluster file, and the mistakes and lists that are nearest to that.
 
 use std::fs;
 use std::process::Command;
 
-use crate::common::{Squall, exit_code, sandbox_or_skip};
+use crate::common::{
+    Squall, exclusive_sandbox_or_skip, exit_code, sandbox_or_skip, search_path, with_seed,
+};
 
 const README: &str = include_str!("../../../README.md");
 const RUN: &str = "run own/squall.toml --faults none --time 2s --rate 100";
@@ -27,7 +29,7 @@ fn project(edit: impl Fn(&str) -> String) -> Option<Squall> {
     Some(squall)
 }
 
-fn run(squall: &Squall, line: &str, expected: i32) -> String {
+pub(crate) fn run(squall: &Squall, line: &str, expected: i32) -> String {
     let output = squall.run(&Vec::from_iter(line.split(' ')));
     assert_eq!(exit_code(&output), expected, "{line}: {}", output.text());
     output.text()
@@ -74,4 +76,46 @@ fn a_campaign_without_a_system_says_first_and_last_that_it_ignores_the_cluster_f
         squall.run(&["fuzz", "--runs=1", "--", "--faults=none", "--time=2s", "--rate=200"]);
     assert!(output.stderr.starts_with("squall.toml is not tested"), "{}", output.text());
     assert!(output.stdout.lines().last().unwrap().starts_with("squall.toml was not tested"));
+}
+
+/// Executes the tour in one shell, in a directory that has only the build. `edit` changes each line.
+fn follow_tour(squall: &Squall, edit: impl Fn(&str) -> String) {
+    let clone = squall.dir().join("my café");
+    fs::create_dir_all(clone.join("target/debug")).expect("a directory");
+    std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_squall"), clone.join("target/debug/squall"))
+        .expect("a link");
+    let block = README.split("```sh\n").nth(2).and_then(|it| it.split("```").next());
+    let lines = block.expect("the tour").lines();
+    let script = String::from_iter(lines.map(|it| edit(it) + "\nprintf '%s ' $? >>codes\n"));
+    let mut shell = Command::new("sh");
+    shell
+        .args(["-c", &format!("exec 2>&1\n{script}")])
+        .current_dir(&clone)
+        .env("PATH", search_path());
+    let output = shell.output().expect("a shell");
+    let codes = fs::read_to_string(clone.join("codes")).expect("the exit codes");
+    assert_eq!(codes, "0 1 0 1 0 0 0 0 ", "{}", String::from_utf8_lossy(&output.stdout));
+}
+
+#[test]
+#[ignore = "slow: runs every job"]
+fn the_tour_works_with_short_budgets() {
+    let Some(squall) = sandbox_or_skip() else { return };
+    follow_tour(&squall, |line| {
+        with_seed(line)
+            .replace("--r 1 --w 1", "--r 1 --w 1 --time 8s")
+            .replace("--runs 1", "--runs 1 --time 2s --faults none")
+            .replace("--budget 1m", "--runs 2")
+            .replace(
+                "&& squall gate",
+                "&& sed -i 's/^runs.*/runs = 1/' gate.toml && squall gate --seed 1",
+            )
+    });
+}
+
+#[test]
+#[ignore = "nightly: takes five minutes"]
+fn the_tour_works_as_it_is_printed() {
+    let Some(squall) = exclusive_sandbox_or_skip() else { return };
+    follow_tour(&squall, str::to_owned);
 }
