@@ -311,7 +311,7 @@ mod tests {
         let BuildOutcome::Program(program) = tree.build(&all[2], &system, &signals).unwrap() else {
             panic!()
         };
-        assert_eq!(program.version, "0.2");
+        assert!(fs::read_to_string(&program.path).unwrap().contains("squall 0.2"));
         drop(tree);
         assert!(!program.path.exists());
         let edited = fs::read_to_string(home.path().join("store")).unwrap();

@@ -365,7 +365,7 @@ expect = "invalid"
         assert_eq!((gate.checks[0].n_runs(), gate.checks[0].expect), (5, ExpectedVerdict::Valid));
         assert_eq!(
             gate.checks[1].run_options(7, TestedVersion::New).to_args().join(" "),
-            "quorum --seed=7 --r=1 --w=1"
+            "quorum --seed=7 --faults=storm --r=1 --w=1"
         );
     }
 
