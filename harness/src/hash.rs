@@ -10,7 +10,10 @@ use sha2::{Digest, Sha256};
 
 const OWN_EXECUTABLE: &str = "/proc/self/exe";
 
-/// Number of builds of Squall whose hashes the cache holds at most.
+/// A program of this size takes long enough to hash that a job should not repeat it for each run.
+const CACHED_BYTES_MIN: u64 = 16 << 20;
+
+/// Number of programs whose hashes the cache holds at most.
 const CACHE_SLOTS: u64 = 61;
 
 pub(crate) fn to_hex(hash: &[u8]) -> String {
@@ -27,16 +30,18 @@ pub(crate) fn file_stamp(it: &Metadata) -> String {
     format!("{:?}", (it.dev(), it.ino(), it.size(), it.mtime_nsec(), it.ctime(), it.ctime_nsec()))
 }
 
-/// Returns the hash of a file. Most runs record that of Squall itself, so it is cached.
+/// Returns the hash of a file. Those of Squall itself and of large programs are cached.
 pub(crate) fn sha256(path: &Path) -> Result<String> {
     // The running executable may have been replaced on disk since it started.
     let is_this = std::env::current_exe().is_ok_and(|this| this == path);
     let hash = File::open(if is_this { OWN_EXECUTABLE.as_ref() } else { path }).and_then(|file| {
         let own = fs::metadata(OWN_EXECUTABLE).ok().map(|it| file_stamp(&it));
-        match own == Some(file_stamp(&file.metadata()?)) {
-            true => hash_once(file, &crate::cache_dir::cache_root().join("builds")),
-            false => hash_contents(file),
+        let metadata = file.metadata()?;
+        let is_large_program = metadata.size() >= CACHED_BYTES_MIN && metadata.mode() & 0o111 != 0;
+        if is_large_program || own == Some(file_stamp(&metadata)) {
+            return hash_once(file, &crate::cache_dir::cache_root().join("builds"));
         }
+        hash_contents(file)
     });
     hash.with_context(|| format!("cannot read {}", path.display()))
 }

@@ -25,8 +25,14 @@ pub(crate) use self::document::{SCHEMA, SourceDocument};
 pub(crate) use self::print::{to_json, to_pretty_json, to_value};
 
 /// The fields that Squall writes into a plan's copy of a cluster file. Users are not offered them.
-pub(crate) const INTERNAL_FIELDS: [&str; 5] =
-    ["chosen_settings", "live_terms", "promises_source", "run_id", "server_version"];
+pub(crate) const INTERNAL_FIELDS: [&str; 6] = [
+    "chosen_settings",
+    "live_terms",
+    "promises_source",
+    "run_id",
+    "server_version",
+    "skippable_operations",
+];
 
 /// A deserialisation error, as a message that includes its location.
 #[derive(Debug)]

@@ -32,6 +32,9 @@ const INTERPRETERS: &str = ". bash bun dash deno dotnet elixir escript java juli
 /// The options of interpreters that take the next word.
 const OPTIONS_WITH_VALUE: [&str; 6] = ["-W", "-X", "-o", "--add-opens", "--import", "--require"];
 
+/// Options of an interpreter that name code or settings which it loads before the script.
+const LIBRARY_OPTIONS: &str = "-r -I --loader --experimental-loader --preload --env-file";
+
 /// Returns the byte ranges of the words of each simple command in a shell script.
 fn simple_commands(script: &str) -> Vec<Vec<Range<usize>>> {
     let (mut commands, mut words, mut delimiter, mut at) = (Vec::new(), Vec::new(), None, 0);
@@ -113,8 +116,16 @@ fn code_operand(words: &[&str]) -> Option<usize> {
 
 /// Returns the paths that may have the code which the command `words` gives to an interpreter.
 pub(crate) fn possible_scripts(words: &[String]) -> Vec<String> {
-    let words: Vec<&str> = words.iter().map(String::as_str).collect();
-    let Some(index) = code_operand(&words) else { return Vec::new() };
+    let mut words: Vec<&str> = words.iter().map(String::as_str).collect();
+    // Python's `-I` takes no value.
+    let is_python = words.first().is_some_and(|it| it.contains("python"));
+    let index = loop {
+        let Some(index) = code_operand(&words) else { return Vec::new() };
+        if is_python || !is_in(LIBRARY_OPTIONS, words[index - 1]) {
+            break index;
+        }
+        words.drain(index - 1..=index);
+    };
     let code = words[index];
     match words[index - 1] {
         "-m" => ["/__main__.py", ".py"].map(|end| code.replace('.', "/") + end).into(),
