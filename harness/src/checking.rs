@@ -53,6 +53,7 @@ impl Report {
     ) -> Report {
         let check = || (check_history_with(history, traces, options), Cow::Borrowed(history));
         Report::from_chosen_history(history, sections, (options, None, false), check)
+            .with_traces(traces)
     }
 
     /// Builds a report from the result of `run_check` and the history's statistics.
@@ -84,6 +85,7 @@ impl Report {
             (options, level, !file.initial_is_known),
             check,
         )
+        .with_traces(traces)
     }
 
     /// Builds a report from the result of `run_check`, which also says how it read `history`. The
@@ -99,6 +101,7 @@ impl Report {
             let account =
                 explain_violation(&chosen, &mut result, (options, level), initial_state_unknown);
             let mut cause = ViolationDiagnosis::find(&chosen, &result, &account);
+            cause.try_weaker_check(&chosen, &result, options);
             // No job looks at the violations of another tool's history.
             if chosen.header.is_some() {
                 let kinds = violation_kinds(&chosen, (&result, &account), (options, level));

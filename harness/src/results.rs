@@ -384,6 +384,11 @@ impl RunDirectory {
         self.root.join("witness.html")
     }
 
+    /// Path of the diagram of a violation other than the verdict's, by its index in the outcome.
+    pub(crate) fn violation_diagram(&self, index: usize) -> PathBuf {
+        self.root.join(format!("witness-{}.svg", index + 1))
+    }
+
     /// Path of `spacetime.svg`, the message diagram. It exists only after a trace rule violation.
     pub fn spacetime_picture(&self) -> PathBuf {
         self.root.join("spacetime.svg")

@@ -70,23 +70,28 @@ impl RecoveryPromise {
     }
 }
 
-/// Names the last fault on a `node` that was last well at `well_ns`, or else the last fault of all.
-pub(super) fn describe_last_fault(timeline: &Timeline, node: Option<&str>, well_ns: u64) -> String {
-    let fault = match node {
-        Some(node) => last_fault_on(timeline, node, well_ns),
-        None => timeline.injected().max_by_key(|it| it.began_ns()),
-    };
-    let Some(fault) = fault else {
-        return node.map_or_else(
-            || "there was no fault".to_owned(),
-            |it| format!("no fault targeted {it}"),
-        );
-    };
-    let (place, began) = (
-        String::from_iter(node.map(|it| format!(" on {it}"))),
-        fault.applied_ns.or(fault.began_ns()).unwrap_or_default(),
-    );
-    format!("the last fault{place} was fault {} (`{}`) at {}", fault.id, fault.kind, seconds(began))
+/// Names the last fault on a `node` that was last well at `well_ns`.
+pub(super) fn describe_last_fault(timeline: &Timeline, node: &str, well_ns: u64) -> String {
+    match last_fault_on(timeline, node, well_ns) {
+        Some(fault) => format!("the last fault on {node} was {}", name_with_start(fault)),
+        None => format!("no fault targeted {node}"),
+    }
+}
+
+/// Names the fault whose start is closest to the last write, at `write_ns`.
+pub(super) fn describe_fault_nearest_to(timeline: &Timeline, write_ns: u64) -> String {
+    match timeline.injected().min_by_key(|it| start_ns(it).abs_diff(write_ns)) {
+        Some(fault) => format!("the fault closest to that write was {}", name_with_start(fault)),
+        None => "there was no fault".to_owned(),
+    }
+}
+
+fn start_ns(fault: &InjectionRecord) -> u64 {
+    fault.applied_ns.or(fault.began_ns()).unwrap_or_default()
+}
+
+fn name_with_start(fault: &InjectionRecord) -> String {
+    format!("fault {} (`{}`) at {}", fault.id, fault.kind, seconds(start_ns(fault)))
 }
 
 /// Returns the last fault on `node`. A fault that targeted the node and was not over when the node

@@ -3,13 +3,11 @@
 
 use std::collections::BTreeSet;
 
-use maud::{Markup, html};
 use quick_junit::{NonSuccessKind, TestCase, TestCaseStatus, TestSuite};
 use serde::{Deserialize, Serialize};
 use squall_checker::verdict::Verdict;
 
 use crate::report::formatting::{escape_text, format_count, plural};
-use crate::report::page::to_sentence;
 use crate::results::fault_family::{COMMON_FAMILIES, families_of};
 
 /// What a job, or a part of one, has done.
@@ -127,16 +125,6 @@ impl JobAccount {
         lists.map(|(title, list)| format!("{title}: {list}")).collect::<Vec<_>>().join("; ")
     }
 
-    /// Renders the paragraph that follows the heading of a job's page.
-    pub(crate) fn render_html(&self) -> Markup {
-        html! {
-            p.lead {
-                "Conclusive runs: " (format_count(self.conclusive)) " of " (format_count(self.ran)) ". "
-                (to_sentence(&self.describe_coverage()))
-            }
-        }
-    }
-
     /// Starts a JUnit test suite. That of an interrupted job begins with an error.
     pub(crate) fn start_junit_suite(&self, name: &str) -> TestSuite {
         let mut suite = TestSuite::new(name);
@@ -148,7 +136,6 @@ impl JobAccount {
                 .set_description(interruption);
             suite.add_test_case(TestCase::new("the job finished", status));
         }
-        suite.set_system_out(self.describe_coverage());
         suite
     }
 }
@@ -158,6 +145,11 @@ fn list_families<'a>(families: impl IntoIterator<Item = &'a String> + Copy) -> S
     let all = || families.into_iter().map(String::as_str);
     let common = COMMON_FAMILIES.into_iter().filter(|family| all().any(|it| it == *family));
     let others = all().filter(|family| !COMMON_FAMILIES.contains(family));
+    let others = others.map(|family| match family {
+        "transfer" => "leader transfers",
+        "membership" => "membership changes",
+        other => other,
+    });
     escape_text(&common.chain(others).collect::<Vec<_>>().join(", "))
 }
 

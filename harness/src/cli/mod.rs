@@ -30,7 +30,7 @@ use crate::doctor;
 use crate::exit;
 use crate::image;
 use crate::options::program::program_arg;
-use crate::report::stdout;
+use crate::report::{json_output, stdout};
 use crate::runner::reaper;
 use crate::sandbox::enter::SandboxArgs;
 use crate::sandbox::groups;
@@ -312,6 +312,10 @@ pub fn main() -> ExitCode {
         Ok(cli) => cli,
         Err(error) => {
             let code = if error.use_stderr() { exit::USAGE } else { exit::VALID };
+            if code == exit::USAGE && argv.iter().any(|word| word == "--json") {
+                let message = error.to_string().lines().next().map(str::to_owned);
+                stdout::print(&json_output::exit_document(code, message));
+            }
             // If even the error cannot be printed, there is nothing left to do.
             let _ = match error.kind() {
                 clap::error::ErrorKind::DisplayHelp => screens::print_help(&argv),
@@ -333,14 +337,17 @@ pub fn main() -> ExitCode {
 fn run_and_report(
     command: impl FnOnce() -> anyhow::Result<u8> + std::panic::UnwindSafe,
 ) -> ExitCode {
-    ExitCode::from(match std::panic::catch_unwind(command) {
-        Ok(Ok(code)) => code,
+    let (code, error) = match std::panic::catch_unwind(command) {
+        Ok(Ok(code)) => (code, None),
         Ok(Err(error)) => {
             stdout::print_error(&error);
-            exit::code_for_error(&error)
+            (exit::code_for_error(&error), Some(format!("{error:#}")))
         }
-        Err(_) => exit::HARNESS_ERROR, // The panic hook has already printed the location.
-    })
+        // The panic hook has already printed the location.
+        Err(_) => (exit::HARNESS_ERROR, Some("Squall panicked".to_owned())),
+    };
+    json_output::finish(code, error);
+    ExitCode::from(code)
 }
 
 fn dispatch(subcommand: CliCommand) -> anyhow::Result<u8> {

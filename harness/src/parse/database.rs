@@ -28,6 +28,9 @@ pub(crate) fn unknown_system_hint(name: &str) -> String {
         return format!("`{init}` creates a cluster file from a Compose file");
     }
     let name = name.to_ascii_lowercase();
+    if let Some((size @ ("n" | "r" | "w"), value)) = name.split_once('=') {
+        return format!("quorum sizes are options of the store `quorum`, as in `--{size} {value}`");
+    }
     let template = INIT_TEMPLATES.iter().find(|(_, names)| names.contains(&name.as_str()));
     if let Some((kind, _)) = template {
         let init = SquallCommand::new("init").arg(kind);

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use squall_checker::check::NodeTraceAvailability;
 use squall_checker::check::assertions::AssertionOutcome;
 use squall_checker::check::drivers::{command_rule, timed_violations};
 use squall_checker::check::evidence::{RunEvidence, fault_rejection_message};
@@ -17,6 +18,7 @@ use super::client_limits::client_limit_hints;
 use super::losses::{self, PowerLoss};
 use super::outages::Outages;
 use super::quotes::NodeQuotation;
+use super::summary::setting::ConfigurationAdvice;
 use super::{Report, ReportSections};
 use crate::codec;
 use crate::plan::upgrade::versions::{RollingUpgrade, UPGRADE_FIELD};
@@ -32,6 +34,8 @@ pub(super) struct ReportEvidence {
     pub(super) untested: Option<Vec<String>>,
     /// Whether the run went through all its phases, with no node crashing.
     pub(super) has_reached_end: bool,
+    /// Whether the check had the traces of the nodes.
+    pub(super) has_traces: bool,
     pub(super) outages: Outages,
     pub(super) losses: Vec<PowerLoss>,
     /// The store's response to each fault that it refused, by fault number.
@@ -41,6 +45,9 @@ pub(super) struct ReportEvidence {
     /// Advice for a run that its clients limited.
     pub(super) client_hints: Vec<String>,
     pub(super) cause: ViolationDiagnosis,
+    pub(super) setting: Option<ConfigurationAdvice>,
+    /// The SVG of each violation that the verdict does not show, with its index in the outcome.
+    pub(super) further_diagrams: Vec<(usize, String)>,
     /// Names the variant, the versions and the verified stages of an upgrade.
     pub(super) upgrade: Option<String>,
     /// The notes that even the shortest report shows.
@@ -83,6 +90,9 @@ impl ReportEvidence {
             ignored_fields: Vec::new(),
             client_hints: client_limit_hints(history, &timeline),
             cause: ViolationDiagnosis::default(),
+            has_traces: false,
+            setting: None,
+            further_diagrams: Vec::new(),
             upgrade: describe_upgrade(history),
             warnings: Vec::new(),
             quotations: Vec::new(),
@@ -97,6 +107,12 @@ impl ReportEvidence {
 }
 
 impl Report {
+    /// Records whether the check had the traces of the nodes.
+    pub(crate) fn with_traces(mut self, traces: NodeTraceAvailability<'_>) -> Report {
+        self.objects.evidence.has_traces = matches!(traces, NodeTraceAvailability::AtHand(_));
+        self
+    }
+
     /// Attaches the names of the unrecognised fields in the input file.
     pub(crate) fn with_ignored_fields(mut self, names: &[String]) -> Report {
         self.objects.evidence.ignored_fields = names.to_vec();

@@ -19,7 +19,9 @@ mod objects;
 pub(crate) mod outages;
 pub(crate) mod outcome;
 mod quotes;
+pub(crate) mod result_summary;
 pub(crate) mod run_page;
+mod run_summary;
 pub(crate) mod serve;
 mod spacetime;
 pub mod stats;
@@ -54,10 +56,10 @@ pub(crate) use self::notes::{debug_build, losses, refusals, roles, strict_disk_r
 use self::objects::CheckedObjects;
 use self::stats::RunStats;
 pub use self::summary::RunListEntry;
-use self::terminal::{brief, follow_up, stats_text, text};
+use self::terminal::{follow_up, stats_text, text};
 #[doc(hidden)]
 pub use self::terminal::{hints, progress, stdout};
-pub(crate) use self::terminal::{rerun, table};
+pub(crate) use self::terminal::{json_output, rerun, table};
 use crate::exit;
 use crate::results::DiagramFiles;
 use crate::results::RenderedReport;
@@ -204,6 +206,16 @@ impl Report {
     ) -> Report {
         let mut objects = CheckedObjects::new(history, &result.examination, sections);
         objects.evidence.cause = cause;
+        objects.evidence.setting = summary::setting::find_permissive_setting(
+            history,
+            &result,
+            &objects.evidence.cause,
+            &stats.faults,
+        );
+        if sections.pictures {
+            objects.evidence.further_diagrams =
+                objects.evidence.cause.draw_further_violations(history);
+        }
         let listings =
             (result.verdict == Verdict::Invalid).then(|| cause::note_on_listings(history));
         objects.evidence.warnings.extend(listings.flatten().map(str::to_owned));
@@ -266,30 +278,9 @@ impl Report {
         text::format_verdict(self, witness, &TextReportLimits::COMPACT)
     }
 
-    /// Returns the default output of `squall run`: the verdict, the most useful hints, and
-    /// `report_link_line`, which names the HTML report.
-    pub(crate) fn terminal_summary(
-        &self,
-        witness: &WitnessLocation,
-        run_dir: &RunDirectory,
-        report_link_line: &str,
-    ) -> String {
-        let paragraphs = text::verdict_paragraphs(self, witness, &TextReportLimits::COMPACT);
-        let link = report_link_line.trim_start();
-        let mut hints = hints::format_brief_hints(self, run_dir);
-        // The numbers of operations and faults matter more than a second hint.
-        let n_lines = (hints.concat() + link).lines().count();
-        if brief::lines_from(brief::ParagraphImportance::Counts, &paragraphs) + n_lines
-            > brief::LINES_MAX
-        {
-            hints.truncate(1);
-        }
-        let end = hints.concat() + link;
-        // The hints make room for the explanation of a violation.
-        let n_essential = brief::lines_from(brief::ParagraphImportance::Context, &paragraphs);
-        let is_full = n_essential + end.lines().count() > brief::LINES_MAX;
-        let end = if is_full && self.judgement.verdict == Verdict::Invalid { link } else { &end };
-        brief::fit_to_lines(paragraphs, brief::LINES_MAX.saturating_sub(end.lines().count())) + end
+    /// Returns the contents of `verdict.json`.
+    pub(crate) fn verdict_json(&self) -> String {
+        json::render_verdict_json(self)
     }
 
     /// Returns the statistics as a compact block set off by an empty line; empty if there are none.
@@ -329,7 +320,7 @@ impl Report {
         let quoted: String = quotations.iter().map(quotes::NodeQuotation::to_paragraph).collect();
         let witness = witness::files::witness_files(&self.judgement, cause);
         CheckResultFiles {
-            verdict: json::render_verdict_json(self),
+            verdict: self.verdict_json(),
             report: anstream::adapter::strip_str(&(verdict + &numbers)).to_string(),
             witness: witness.map(|(text, history)| (text + &quoted, history)),
             picture: self.picture.clone(),
@@ -343,6 +334,10 @@ impl Report {
         let script =
             violation.and_then(|it| witness::sql_script::sql_script(self.header.as_ref(), it));
         dir.write_witness_sql(script.as_deref())?;
+        for (number, svg) in &self.objects.evidence.further_diagrams {
+            let path = dir.violation_diagram(*number);
+            std::fs::write(&path, svg).map_err(|cause| ResultsError::Io { path, cause })?;
+        }
         dir.write_check_result(&self.files())
     }
 }

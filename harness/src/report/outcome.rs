@@ -22,7 +22,12 @@ impl Report {
             (outcome.ending, outcome.message) = (RunEnding::ClusterUnhealthy, NOT_SERVING.into());
         }
         let caveat = self.judgement.notes.iter().find(|it| *it == STRICT_DISK_RULES_NOTE);
-        RunOutcome { caveat: caveat.map(|it| to_sentence(&it.replace('`', ""))), ..outcome }
+        let setting = self.objects.evidence.setting.as_ref().map(|it| it.describe());
+        RunOutcome {
+            setting,
+            caveat: caveat.map(|it| to_sentence(&it.replace('`', ""))),
+            ..outcome
+        }
     }
 }
 
@@ -45,7 +50,13 @@ pub(crate) fn outcome_of(
             (ending, String::from_iter(result.most_severe_finding().map(|it| &*it.message)))
         }
     };
-    RunOutcome { verdict: Some(result.verdict), ending, message, violations, caveat: None }
+    RunOutcome {
+        verdict: Some(result.verdict),
+        ending,
+        message,
+        violations,
+        ..RunOutcome::default()
+    }
 }
 
 fn describe_harness_error(error: &RuleFinding) -> (RunEnding, String) {

@@ -12,6 +12,7 @@ use squall_checker::trace::NodeTraces;
 use super::hints::{self, ReportingSubcommand};
 use super::stats::TimeToFirstSuccess;
 use super::{Report, WitnessLocation};
+use crate::report::result_summary::SummaryLength;
 use crate::results::RunDirectory;
 use fixture::RunFixture;
 
@@ -61,32 +62,25 @@ fn only_a_run_that_a_debug_build_recorded_warns_about_its_latencies() {
     assert!(build_report(&fixture).files().report.contains("debug build"));
 }
 
+fn short_form(report: &Report) -> String {
+    let dir = RunDirectory::from_path("results/20300101T000000Z-example-seed1");
+    strip_styles(&report.summary(&dir.display_path(), Some(&dir)).to_text(SummaryLength::Short))
+}
+
 #[test]
 fn the_default_output_fits_on_one_screen_and_keeps_the_verdict_and_its_cause() {
     let brief = |fixture: &RunFixture| {
-        let results = tempfile::tempdir_in("/tmp").unwrap();
-        let run_dir = RunDirectory::create(results.path(), "quorum", 7).unwrap();
-        let link = "\nreport: report.html#why\n";
-        let text = strip_styles(&build_report(fixture).terminal_summary(
-            &WitnessLocation::in_run_dir(&run_dir),
-            &run_dir,
-            link,
-        ));
-        assert!(text.lines().count() <= 16 && text.ends_with(link), "{text}");
-        assert!(
-            text.contains(" operations: ")
-                && (text.contains("\nhint: ") || text.contains("\nINVALID ")),
-            "{text}"
-        );
+        let text = short_form(&build_report(fixture));
+        assert!(text.contains(" operations: ") && text.contains("faults: "), "{text}");
         assert!(!text.contains("p99") && !text.contains("retransmits"), "{text}");
         text
     };
     let mut fixture = RunFixture::valid();
     let valid = brief(&fixture);
-    assert!(valid.contains("\nVALID ") && valid.contains("observed: "), "{valid}");
+    assert!(valid.contains("\nVALID ") && valid.lines().count() <= 8, "{valid}");
     fixture.add_stale_read("k3");
     let invalid = brief(&fixture);
-    assert!(invalid.contains("\nINVALID ") && invalid.contains("witness.txt"), "{invalid}");
+    assert!(invalid.contains("\nINVALID ") && invalid.lines().count() <= 12, "{invalid}");
 
     let mut fixture = RunFixture::valid();
     let mut log_tail = vec!["a long line of the log ".repeat(20); 30];
@@ -95,7 +89,7 @@ fn the_default_output_fits_on_one_screen_and_keeps_the_verdict_and_its_cause() {
         json!({"node": "n4", "expected": false, "status": "exit status 1", "log_tail": log_tail});
     fixture.add_event(2_700, "harness", "exit", exit);
     let crash = brief(&fixture);
-    assert!(crash.contains("the cause") && crash.contains("more in report.txt"), "{crash}");
+    assert!(crash.contains("the cause"), "{crash}");
 }
 
 #[test]
@@ -385,8 +379,7 @@ fn the_default_output_of_a_recorded_violation_has_its_damage_within_fifteen_line
         let history = History::read(text.as_bytes()).unwrap();
         let report =
             Report::from_history(&history, NodeTraceAvailability::AtHand(&NodeTraces::default()));
-        let dir = RunDirectory::from_path("results/20300101T000000Z-example-seed1");
-        let text = report.terminal_summary(&WitnessLocation::in_run_dir(&dir), &dir, "report: x\n");
+        let text = short_form(&report);
         assert!(text.lines().count() <= 15 && text.contains(damage), "{text}");
     }
 }

@@ -1,5 +1,8 @@
 //! Groups fault kinds into the families by which reports say what was tested.
 
+use std::collections::BTreeSet;
+
+use squall_checker::check::timeline::Timeline;
 use squall_nemeses::FaultMechanism;
 
 use crate::parse::fault::fault_info;
@@ -10,7 +13,7 @@ pub(crate) const POWER_FAILURES: &str = "power failures";
 pub(crate) const CLOCK_FAULTS: &str = "clock faults";
 pub(crate) const PAUSES: &str = "pauses";
 pub(crate) const LINK_FAULTS: &str = "link faults";
-const DISK_FAULTS: &str = "other disk faults";
+pub(crate) const DISK_FAULTS: &str = "other disk faults";
 
 /// The families that a job names if it did not test them.
 pub(crate) const COMMON_FAMILIES: [&str; 7] =
@@ -32,4 +35,19 @@ pub(crate) fn families_of(kind: &str) -> Vec<&str> {
         (_, Ok(FaultMechanism::Disks)) => vec![DISK_FAULTS],
         _ => vec![kind],
     }
+}
+
+/// Returns whether crashes had several of the `n_nodes` down at once, or else the only one.
+pub(crate) fn had_concurrent_kills(timeline: &Timeline, n_nodes: usize) -> bool {
+    let crashes = timeline
+        .injected()
+        .filter(|it| it.bit == Some(true) && families_of(&it.kind).contains(&NODE_CRASHES));
+    let crashes = Vec::from_iter(crashes);
+    crashes.iter().filter_map(|it| it.applied_ns).any(|now_ns| {
+        let active = crashes.iter().filter(|it| {
+            it.applied_ns <= Some(now_ns) && it.heal_asked_ns.is_none_or(|ns| now_ns <= ns)
+        });
+        let down = active.filter_map(|it| it.resolved.as_ref()?["resolved"]["nodes"].as_array());
+        BTreeSet::from_iter(down.flatten().filter_map(|it| it.as_str())).len() >= n_nodes.min(2)
+    })
 }

@@ -376,6 +376,7 @@ impl ClientPool {
         keys: &BTreeSet<Arc<str>>,
         round: ReadRound,
     ) -> Result<(), RunStopReason> {
+        self.final_read_progress.start_round();
         let mut parts = self.final_read_generators(keys);
         // The final reads of queues and locks change them.
         parts.retain(|part| {

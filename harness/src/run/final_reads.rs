@@ -73,6 +73,13 @@ pub(super) struct FinalReadProgress {
 }
 
 impl FinalReadProgress {
+    /// Forgets the earlier rounds, which read the same keys.
+    pub(super) fn start_round(&self) {
+        for counter in [&self.total, &self.done, &self.given_up] {
+            counter.store(0, Ordering::Relaxed);
+        }
+    }
+
     /// Returns the text for the progress line.
     pub(super) fn describe(&self) -> String {
         let (done, all) = (self.done.load(Ordering::Relaxed), self.total.load(Ordering::Relaxed));

@@ -24,9 +24,9 @@ fn a_comparison_recommends_the_setting_that_loses_no_writes() {
     let output =
         squall.run(&[&args[..], &["--repetitions", "1", "--seed", "3", "--out", "c"]].concat());
     assert_eq!(exit_code(&output), 0, "{}", output.text());
-    let last =
-        output.stdout.trim_end().lines().rfind(|it| !it.starts_with(' ')).unwrap_or_default();
-    assert!(last.starts_with("Use quorum: "), "{}", output.text());
+    let mut last = output.stdout.lines().rev().filter(|it| !it.starts_with(' '));
+    assert_eq!(last.next(), Some("report: c/compare.html"));
+    assert!(last.next().unwrap().starts_with("Use quorum: "), "{}", output.text());
     assert!(output.stdout.lines().count() <= 24, "{}", output.text());
     assert_eq!(output.stdout.contains("debug build"), cfg!(debug_assertions), "{}", output.text());
     let compared = read_json(&squall, "c/compare.json");

@@ -65,6 +65,7 @@ mod side_effects;
 mod spares;
 mod sql;
 mod strangers;
+mod summaries;
 mod systemd_hosts;
 mod topology;
 mod transactions;

@@ -26,7 +26,7 @@ fn a_strict_quorum_is_valid_under_every_fault_and_when_rechecked() {
     for kind in ["partition", "kill", "pause"] {
         assert!(history.contains(&format!(r#""f":"{kind}""#)), "{kind} was injected");
     }
-    assert!(run.stdout.trim_end().ends_with("/report.html#why"), "{}", run.stdout);
+    assert!(run.stdout.trim_end().ends_with("/report.html"), "{}", run.stdout);
     assert!(fs::read_to_string(dir.join("doctor.json")).unwrap().contains("\"findings\""));
     let page = || fs::read_to_string(dir.join("report.html")).expect("each run has a page");
     let first = page();
@@ -230,6 +230,6 @@ fn the_default_output_has_at_most_twenty_lines_and_report_txt_has_the_rest() {
     let run = wait_for_output(squall.spawn_with_env(&args, &[("COLUMNS", "80")]));
     assert!(run.stdout.lines().count() + run.stderr.lines().count() <= 20, "{}", run.text());
     assert!(exit_code(&run) == 0 && !run.stdout.contains("p99"), "{}", run.text());
-    assert!(run.stdout.ends_with("/report.html#why\n"), "{}", run.text());
+    assert!(run.stdout.ends_with("/report.html\n"), "{}", run.text());
     assert!(fs::read_to_string(squall.latest().join("report.txt")).unwrap().contains("p99"));
 }

@@ -65,8 +65,9 @@ fn a_loss_is_proved_before_an_earlier_stale_read() {
                 || text.contains("INVALID register `gone` lost a write"),
             "{text}"
         );
+        let proof = text.split(" also, ").next().unwrap();
         assert!(
-            text.contains("finished writing 777") && !text.contains("finished writing 1 "),
+            proof.contains("finished writing 777") && !proof.contains("finished writing 1 "),
             "{text}"
         );
         let example = &damage["lost_writes"]["counterexample"];

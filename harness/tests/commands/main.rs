@@ -26,6 +26,7 @@ mod plans;
 mod reference;
 mod saved_runs;
 mod sim;
+mod summaries;
 mod transaction_files;
 mod trends;
 mod usage;

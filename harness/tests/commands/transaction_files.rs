@@ -98,7 +98,7 @@ fn the_verdict_is_the_same_for_plain_array_gzip_and_piped_input() {
             let other = squall.run(&[&args[..], &[file]].concat());
             assert_eq!(verdict(&other), verdict(&plain), "{file}");
         }
-        let script = format!("cat plain.jsonl | \"$0\" {} -", args.join(" "));
+        let script = format!("cat plain.jsonl | \"$0\" {} --verbose -", args.join(" "));
         let shell_args = ["-c", &script, env!("CARGO_BIN_EXE_squall")];
         let child = squall.spawn_program(Path::new("/bin/sh"), &shell_args, &[]);
         let piped = wait_for_output(child);

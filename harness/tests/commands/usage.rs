@@ -112,7 +112,7 @@ fn checks_a_truncated_history_and_refuses_garbage_with_its_line_number() {
 
     let cut = check("cut.jsonl", &format!("{good}{{\"index\":4,\"time\":5,\"ty"));
     assert_eq!(exit_code(&cut), 0, "{}", cut.text());
-    assert!(cut.text().contains("cut"), "it is said: {}", cut.text());
+    assert!(cut.text().contains("is truncated"), "it is said: {}", cut.text());
 
     let garbage = check("garbage.jsonl", &good.replacen("{\"index\":2", "garbage", 1));
     assert_eq!(exit_code(&garbage), 254, "{}", garbage.text());

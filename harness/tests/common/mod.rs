@@ -37,9 +37,16 @@ pub fn is_long() -> bool {
 /// A fixture that runs the `squall` binary in its own temporary directory.
 pub struct Squall {
     dir: TestDir,
-    /// Whether `squall run` gets `--verbose`, so that a test can search the whole report.
+    /// Whether commands with a summary get `--verbose`, so that a test can search the whole report.
     is_verbose: bool,
     _permit: ClusterPermit,
+}
+
+fn needs_verbose_for_full_report(args: &[&str]) -> bool {
+    matches!(args, ["run" | "check" | "replay" | "fuzz" | "merge" | "gate", ..])
+        && !args.iter().any(|it| {
+            ["--verbose", "--numbers", "--verify"].iter().any(|flag| it.starts_with(flag))
+        })
 }
 
 /// Exit status and captured output of a command.
@@ -69,10 +76,10 @@ impl Squall {
 
     fn with_permit(permit: ClusterPermit) -> Squall {
         let dir = TestDir::new();
-        Squall { dir, is_verbose: false, _permit: permit }
+        Squall { dir, is_verbose: true, _permit: permit }
     }
 
-    /// Turns off `--verbose`, so that `squall run` prints its default output.
+    /// Turns off `--verbose`, so that commands print their summaries.
     pub fn with_default_output(self) -> Squall {
         Squall { is_verbose: false, ..self }
     }
@@ -128,7 +135,7 @@ impl Squall {
     fn command(&self, program: &Path, args: &[&str]) -> Command {
         let mut command = Command::new(program);
         let mut args = args.to_vec();
-        if self.is_verbose && args.first() == Some(&"run") {
+        if self.is_verbose && needs_verbose_for_full_report(&args) {
             args.insert(1, "--verbose");
         }
         if env!("CARGO_CRATE_NAME") == "cluster" && draws_a_seed(&args) {
@@ -240,7 +247,7 @@ pub fn exclusive_sandbox_or_skip() -> Option<Squall> {
 fn require_sandbox(squall: Squall) -> Option<Squall> {
     static CAN_SANDBOX: OnceLock<bool> = OnceLock::new();
     if *CAN_SANDBOX.get_or_init(|| exit_code(&squall.run(&["doctor"])) == 0) {
-        return Some(Squall { is_verbose: true, ..squall });
+        return Some(squall);
     }
     skip("this machine cannot make the sandbox; see `squall doctor`");
     None

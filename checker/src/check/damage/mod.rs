@@ -120,6 +120,8 @@ pub struct Damage<'a> {
     pub collection_reads: (u64, u64),
     /// Whether further writes may be lost unseen, as one that is overwritten can be.
     pub may_hide_losses: bool,
+    /// Whether a register had the same value twice, so that a stale read of it can pass for fresh.
+    pub may_hide_stale_reads: bool,
     /// Whether the budget ended before all objects were examined.
     pub is_cut_short: bool,
     /// Whether the objects may have held values before the history began.

@@ -6,7 +6,7 @@
 
 use std::ops::Range;
 
-use rustc_hash::FxHashMap;
+use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::loss::{FinalState, NodeLags};
 use super::min_tree::MinTree;
@@ -170,6 +170,11 @@ impl<'a> Damage<'a> {
             register.accesses.iter().filter(|it| it.wrote().is_some()).nth(1).is_some();
         self.may_hide_losses |= !writes.is_empty()
             && (is_overwritten || has_delete || state.reads.is_empty() || state.may_miss_losses);
+        // A register begins without a value, to which a delete returns it.
+        let mut values = FxHashSet::from_iter([ValueId::NULL]);
+        let mut written = register.accesses.iter().filter_map(ObjectAccess::wrote);
+        self.may_hide_stale_reads =
+            self.may_hide_stale_reads || written.any(|value| !values.insert(value));
         self.add_stale_reads((objects, position), reads.iter().copied().zip(settled_ns), &others);
         self.add_lost_updates(register, reads);
     }

@@ -42,6 +42,9 @@ pub struct WorkloadWriteCoverage {
     pub objects: ObjectKind,
     /// Number of writes that the store acknowledged.
     pub acknowledged_writes: u64,
+    /// Number of objects that an acknowledged write changed.
+    #[serde(skip)]
+    pub acknowledged_objects: u64,
     /// Number of objects that a write changed or may have changed.
     pub changed_objects: u64,
     /// Number of changed objects that need a final read and have none.
@@ -60,6 +63,7 @@ struct WritesAndFinalReads<'a> {
     acknowledged_writes: u64,
     /// Each changed object, with the index of its first change.
     changed: BTreeMap<&'a str, usize>,
+    acknowledged: BTreeSet<&'a str>,
     read: BTreeSet<&'a str>,
 }
 
@@ -85,6 +89,9 @@ pub(super) fn check_final_reads_cover_writes(
         tally.acknowledged_writes += u64::from(access.is_write() && is_ok);
         for object in access.changes.iter().filter(|_| operation.outcome != Outcome::Fail) {
             tally.changed.entry(object).or_insert(index);
+            if is_ok {
+                tally.acknowledged.insert(object);
+            }
         }
         if is_ok && operation.invoked_ns >= final_ns {
             tally.read.extend(access.reads.iter().map(|object| &**object));
@@ -116,6 +123,7 @@ pub(super) fn check_final_reads_cover_writes(
             workload: workload.clone(),
             objects: *kind,
             acknowledged_writes: tally.acknowledged_writes,
+            acknowledged_objects: tally.acknowledged.len() as u64,
             changed_objects: tally.changed.len() as u64,
             unread_objects: unread.len() as u64,
         });

@@ -14,6 +14,9 @@ use crate::check::timeline::InjectionRecord;
 /// time if that is longer. An election may outlast a quick restart.
 const AFTERMATH_MS_MIN: u64 = 2_000;
 
+/// How long after its request was carried out a leader change may be seen.
+const HANDOVER_NS: u64 = 1_000_000_000;
+
 /// The faults of a run that hit a leader.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
@@ -21,7 +24,7 @@ pub struct LeaderFaultCount {
     /// Number of faults that stopped or paused a leader or one of its programs, or cut it off from
     /// other nodes.
     pub faults: u64,
-    /// Number of those faults after which another node took over.
+    /// Number of those faults after which another node took over, without being asked to.
     pub failovers: u64,
     /// Number of those faults that cut a leader off from all other nodes.
     pub isolations: u64,
@@ -67,7 +70,8 @@ impl LeaderFaults {
             let until_ns = healed_ns.saturating_add(aftermath_ms.saturating_mul(1_000_000));
             hits.insert(began_ns, (fault.id, until_ns));
         }
-        for change_ns in &claims.changes_ns {
+        for change_ns in claims.changes_ns.iter().filter(|ns| !is_requested(context, claims, **ns))
+        {
             let mut earlier = hits.range(..=change_ns).map(|(_, hit)| hit);
             self.failovers.extend(earlier.rfind(|(_, until)| until >= change_ns).map(|hit| hit.0));
         }
@@ -78,6 +82,29 @@ impl LeaderFaults {
             [&self.faults, &self.failovers, &self.isolations].map(|ids| ids.len() as u64);
         LeaderFaultCount { faults, failovers, isolations }
     }
+}
+
+/// Returns whether the leader change at `change_ns` is one that Squall asked for: a transfer to the new
+/// leader, or the removal of the old one.
+fn is_requested(
+    context: &EvidenceCheckInputs<'_>,
+    claims: &LeadershipClaims<'_>,
+    change_ns: u64,
+) -> bool {
+    context.timeline.injected().any(|fault| {
+        let subject = match fault.kind.as_str() {
+            "transfer" => claims.latest_leader_at(change_ns.saturating_add(1)),
+            "membership" | "shrink" | "replace" => {
+                claims.latest_leader_at(change_ns.saturating_sub(1))
+            }
+            _ => return false,
+        };
+        let targets = fault.resolved.as_ref().and_then(|it| it["resolved"]["nodes"].as_array());
+        let period = fault.asked_ns.zip(fault.applied_ns);
+        period.is_some_and(|(from_ns, to_ns)| {
+            (from_ns..to_ns.saturating_add(HANDOVER_NS)).contains(&change_ns)
+        }) && targets.into_iter().flatten().any(|node| node.as_str() == subject)
+    })
 }
 
 /// Returns whether a fault stopped `node`, or was a partition around it. A partition without a target

@@ -77,7 +77,7 @@ impl Divergence {
             "node {stuck} has disagreed with {other} on {object}{more} since {}, and did not catch up in {} without writes; {}",
             seconds(since_ns),
             seconds(bound_ns),
-            describe_last_fault(timeline, Some(&stuck), since_ns)
+            describe_last_fault(timeline, &stuck, since_ns)
         );
         let unproved = if verdict == Verdict::Invalid { Verdict::Valid } else { verdict };
         let promise = RecoveryPromise { field: REPLICAS_CONVERGE, rule: RULE };

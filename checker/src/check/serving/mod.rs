@@ -252,7 +252,7 @@ impl<'a> ServiceHistory<'a> {
         };
         let since_ns = last_ns(ReplyClass::Served).or_else(|| last_ns(ReplyClass::Refused));
         let since_ns = since_ns.unwrap_or_default();
-        let fault = describe_last_fault(self.timeline, Some(name), since_ns);
+        let fault = describe_last_fault(self.timeline, name, since_ns);
         format!("node {name} stopped serving clients after {}; {fault}", seconds(since_ns))
     }
 

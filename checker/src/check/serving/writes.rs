@@ -5,7 +5,7 @@ use super::window::RecoveryWindow;
 use super::{ERROR_CHARS_MAX, ReplyClass, ServiceHistory};
 use crate::check::evidence::WorkloadTable;
 use crate::check::recovery::{
-    ACCEPTS_WRITES_AGAIN, RecoveryPromise, describe_last_fault, recovery_bound_ns,
+    ACCEPTS_WRITES_AGAIN, RecoveryPromise, describe_fault_nearest_to, recovery_bound_ns,
 };
 use crate::escape::printable;
 use crate::finding::RuleFinding;
@@ -58,7 +58,7 @@ impl ServiceHistory<'_> {
             printable(self.history.node(last).unwrap_or("some node"), ERROR_CHARS_MAX),
             late.len() + late_probes.count(),
             seconds(waited_ns),
-            describe_last_fault(self.timeline, None, 0)
+            describe_fault_nearest_to(self.timeline, last.returned_ns)
         );
         let errors = self.nodes.iter().filter_map(|node| {
             let error = probes

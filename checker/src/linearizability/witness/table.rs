@@ -61,7 +61,8 @@ impl LinearizabilityWitness {
         text
     }
 
-    fn table_row(&self, operation: &WitnessRow) -> [String; 6] {
+    #[doc(hidden)]
+    pub fn table_row(&self, operation: &WitnessRow) -> [String; 6] {
         let value = printable(&operation.value, SHOWN_CHARS_MAX);
         let description = if !self.descriptions.is_empty() {
             self.description(operation.invoke_line).unwrap_or_default().to_owned()

@@ -7,7 +7,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use squall_checker::check::STALL_MS;
 use squall_checker::check::assertions::AssertionOutcome;
-use squall_checker::check::damage::Damage;
+use squall_checker::check::damage::{Damage, MissOutcome};
 use squall_checker::check::evidence::RunEvidence;
 use squall_checker::check::timeline::Timeline;
 use squall_checker::check::upgrade::UpgradeRecord;
@@ -31,6 +31,7 @@ use crate::codec;
 use crate::report::debug_build;
 use crate::report::outages::{OutageStats, Outages};
 use crate::report::stats::{RunStats, TimeToFirstSuccess};
+use crate::results::fault_family::had_concurrent_kills;
 use crate::results::saved_verdict::{SavedFinding, read_last_error_line};
 use crate::results::unverified::{count_effective_faults, is_unverified};
 use crate::results::{self, LATEST, RunDirectory};
@@ -40,6 +41,8 @@ use crate::systems::program::TestedProgram;
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct RunMeasurements {
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) had_concurrent_kills: bool,
     /// Whether the run had a violation; `None` if it was inconclusive.
     pub(crate) violated: Option<bool>,
     /// Whether the checker rejected the run, but under power failures that the store does not claim
@@ -255,10 +258,13 @@ impl StalenessMetrics {
             stale: range.stale,
         });
         let missed = Damage::count(history);
+        // As in a run's report, such reads add nothing to the proven losses.
+        let may_all_be_losses = missed.lost().next().is_some()
+            && missed.stale.iter().all(|it| it.outcome != MissOutcome::Kept);
         StalenessMetrics {
             violations: gaps.gamma_ns.len() as u64 + gaps.lost_writes + impossible_reads,
-            reads: reads.all + missed.collection_reads.0,
-            stale_reads: reads.stale + missed.collection_reads.1,
+            reads: missed.n_reads,
+            stale_reads: if may_all_be_losses { 0 } else { missed.stale.len() as u64 },
             missed: reads.missed,
             visibility: buckets.collect(),
             lost_writes: missed.lost().count() as u64,
@@ -398,6 +404,10 @@ fn measure_history(history: &History, trace_metrics: TraceMetrics) -> RunMeasure
     let per_operation = |count: Option<f64>| count.map(|count| count / operations.max(1) as f64);
     let evidence = RunEvidence::from_history(history, &timeline).unwrap_or_default();
     RunMeasurements {
+        had_concurrent_kills: had_concurrent_kills(
+            &timeline,
+            history.header.as_ref().map_or(0, |it| it.nodes.len()),
+        ),
         leader_changes: evidence.leader_changes,
         writes_during_faults: evidence.writes_during_faults,
         upgrade: UpgradeRecord::from_history(history),

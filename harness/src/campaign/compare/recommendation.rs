@@ -60,14 +60,18 @@ impl RequiredGuarantee {
 
     /// Returns whether a run in `cell` violated the guarantee.
     fn was_violated_in(self, cell: &ComparisonCell) -> bool {
-        let missed =
-            |run: &super::RunMeasurements| run.staleness.stale_reads + run.staleness.unseen_writes;
+        let missed = |run: &super::RunMeasurements| {
+            run.staleness.stale_reads + run.staleness.lost_writes + run.staleness.unseen_writes
+        };
         match self {
             RequiredGuarantee::Linearizable => cell.count_violating_and_conclusive_runs().0 > 0,
             RequiredGuarantee::FreshReads => cell.sum_over_runs(missed) > 0,
             RequiredGuarantee::Register(wanted) => cell.runs.iter().any(|run| {
                 let counts = [
-                    (RegisterGuarantees::REGULAR, run.staleness.stale_reads),
+                    (
+                        RegisterGuarantees::REGULAR,
+                        run.staleness.stale_reads + run.staleness.lost_writes,
+                    ),
                     (RegisterGuarantees::DURABLE, run.staleness.lost_writes),
                     (RegisterGuarantees::READ_YOUR_WRITES, run.staleness.read_your_writes),
                     (RegisterGuarantees::MONOTONIC_READS, run.staleness.monotonic_reads),

@@ -44,8 +44,6 @@ pub(crate) struct ComparisonResults {
     pub(crate) scaling: Vec<ClientScalingSeries>,
     /// Why a configuration has no row with power failures.
     pub(super) why_no_power: Option<String>,
-    /// Whether the configurations are running clusters.
-    pub(super) is_live: bool,
     /// The runs of `survey` and `scaling`.
     pub(super) other_runs: JobAccount,
     /// The number of runs that the comparison still needs.
@@ -59,8 +57,7 @@ impl ComparisonResults {
     /// # Errors
     /// If a configuration cannot be run.
     pub(crate) fn new(options: &CompareOptions) -> Result<ComparisonResults> {
-        let is_live = !options.live_args.is_empty();
-        let mut results = ComparisonResults { is_live, ..ComparisonResults::default() };
+        let mut results = ComparisonResults::default();
         for variant in &options.variants {
             for faults in &options.faults {
                 let run = options.run_options(variant, faults, 0);

@@ -218,7 +218,7 @@ fn check_minimums(check: &GateCheck, runs: &GateCheckMeasurements) -> Vec<Requir
     let minimums: [(_, _, RunCount, _); 2] = [
         (
             check.min_failovers,
-            ("failover", ""),
+            ("leader change", ""),
             |run| run.leader_changes,
             "the store's leader is not watched",
         ),
@@ -489,7 +489,10 @@ mod tests {
         assert_eq!(evaluate(&[(Some(true), Some(0), 0)]).0, GateOutcome::Failed);
         let (outcome, reasons) = evaluate(&[half, (None, Some(9), 900)]);
         assert_eq!(outcome, GateOutcome::Unknown);
-        assert!(reasons.contains("at least 4 failovers, found 2 in 1 conclusive run"), "{reasons}");
+        assert!(
+            reasons.contains("at least 4 leader changes, found 2 in 1 conclusive run"),
+            "{reasons}"
+        );
         assert!(evaluate(&[(Some(false), None, 900)]).1.contains("leader is not watched"));
     }
 

@@ -16,6 +16,7 @@ use crate::campaign::live::{live_run_args, reason_to_stop};
 use crate::plan::upgrade::UpgradeVariant;
 use crate::report::stdout;
 use crate::results::LATEST;
+use crate::systems::cluster_file::CONCURRENT_KILLS;
 
 /// What a gate's checks are run for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,9 +77,12 @@ pub(crate) fn run_checks(
             return (executor.results, ended);
         }
         let conclusive = || runs.new.iter().filter(|run| run.violated.is_some());
-        let took_effect =
-            |kind: &str| conclusive().any(|run| run.effective_faults.contains_key(kind));
-        let untested = check.describe_untested_claims(seed, runs.new.len() as u32, &took_effect);
+        let took_effect = |kind: &str| match kind {
+            CONCURRENT_KILLS => conclusive().any(|run| run.had_concurrent_kills),
+            kind => conclusive().any(|run| run.effective_faults.contains_key(kind)),
+        };
+        let untested =
+            check.describe_untested_claims(seed, runs.new.len() as u32, Some(&took_effect));
         result.caveats.splice(
             ..0,
             check.describe_omitted_variants(runs.has_no_full_stop).into_iter().chain(untested),

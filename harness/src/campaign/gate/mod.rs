@@ -14,7 +14,7 @@ mod result;
 mod run_args;
 mod upgrade;
 
-pub(crate) use self::evaluate::{GateOutcome, RequirementResult};
+pub(crate) use self::evaluate::GateOutcome;
 pub(crate) use self::execute::{GatePurpose, run_checks};
 pub(crate) use self::file::{BugDemoInfo, ExpectedVerdict, GateCheck, GateFile, TestedVersion};
 pub(crate) use self::result::{GateCheckResult, gate_account};

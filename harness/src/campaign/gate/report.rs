@@ -1,23 +1,26 @@
-//! Renders the results of a release gate as terminal text, Markdown, HTML and JUnit XML.
+//! Builds the summary of a release gate, and renders its files.
 
-use std::fmt::Write;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use chrono::{DateTime, Utc};
-use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus};
+use squall_checker::verdict::Verdict;
 
 use maud::{Markup, html};
 
+use super::file::ExpectedVerdict;
 use crate::build;
 use crate::campaign::compare::RunMeasurements;
-use crate::campaign::gate::{GateCheckResult, GateOutcome, RequirementResult, gate_account};
+use crate::campaign::gate::{GateCheckResult, GateOutcome, gate_account};
 use crate::report::debug_build;
-use crate::report::formatting::{escape_text, plural, wrap_text};
+use crate::report::formatting::{escape_text, plural};
 use crate::report::links::run_links;
-use crate::report::markdown::{markdown_code, markdown_text};
 use crate::report::markup::keep_backticks;
 use crate::report::page::{PageKind, html_table, render_document, text_cells, to_sentence};
+use crate::report::result_summary::{
+    EntryOutcome, ResultSummary, SummaryEntry, SummaryLength, SummaryLine,
+};
 use crate::systems::program::TestedProgram;
 
 fn outcome_label(outcome: GateOutcome) -> &'static str {
@@ -98,90 +101,123 @@ fn describe_system(check: &GateCheckResult) -> Option<String> {
     Some(format!("tested {system}{version}{old}"))
 }
 
-/// Returns the lines that explain a check's outcome: its reasons, then what it tested.
-fn detail_lines(check: &GateCheckResult) -> impl Iterator<Item = String> {
-    let faults = (check.account.ran > 0).then(|| check.account.describe_coverage());
-    check.reasons.iter().chain(&check.caveats).cloned().chain(faults).chain(describe_system(check))
-}
-
 /// Returns the warning to show if a debug build executed any of the runs.
 fn debug_build_warning(checks: &[GateCheckResult]) -> Option<&'static str> {
     let mut runs = checks.iter().flat_map(|check| &check.runs);
     runs.any(|run| run.debug_build).then_some(debug_build::WARNING)
 }
 
-/// Renders the verdict, and each check with its reasons, as terminal text.
-pub(crate) fn render_text(checks: &[GateCheckResult]) -> String {
-    let mut text = format!("{}\n", headline(checks));
-    text.push_str(&wrap_text(&gate_account(checks).describe_coverage(), "", "  "));
+/// The entries are the checks, in their order.
+pub(crate) fn summarize(checks: &[GateCheckResult]) -> ResultSummary {
+    let verdict = match checks.iter().map(|check| check.outcome).max() {
+        Some(GateOutcome::Failed) => Verdict::Invalid,
+        Some(GateOutcome::Passed) => Verdict::Valid,
+        Some(GateOutcome::Unknown) | None => Verdict::Unknown,
+    };
+    let mut summary = ResultSummary::new(verdict, "", headline(checks));
+    summary.entries = checks.iter().map(check_entry).collect();
+    let lines = &mut summary.context;
     for (role, program) in describe_programs(checks) {
-        let _ = writeln!(text, "{role}: {program}");
+        lines.push(SummaryLine::new(format!("{role}: {program}")));
     }
-    text.extend(debug_build_warning(checks).map(|warning| wrap_text(warning, "", "")));
-    text.push('\n');
-    for check in checks {
-        let _ = writeln!(text, "{:<8} {}", outcome_label(check.outcome), escape_text(&check.name));
-        for line in detail_lines(check) {
-            text.push_str(&wrap_text(&escape_text(&line), "         ", "         "));
-        }
-        for example in &check.examples {
-            text.push_str(&wrap_text(&escape_text(&example.sentence), "         ", "         "));
-            let _ = writeln!(text, "         {}", escape_text(&example.run.display().to_string()));
-        }
+    lines.push(SummaryLine::new(gate_account(checks).describe_coverage()));
+    if let Some(warning) = debug_build_warning(checks) {
+        let is_detail = checks.iter().all(|check| !check.has_limits);
+        lines.push(SummaryLine { is_detail, ..SummaryLine::new(warning) });
     }
-    text
+    lines.push(SummaryLine::detail(format!("checked with Squall {}", build::ID)));
+    summary
 }
 
-/// Renders the results as Markdown for a pull request or a CI job summary.
-pub(crate) fn render_markdown(checks: &[GateCheckResult]) -> String {
-    let programs: String = describe_programs(checks)
-        .iter()
-        .map(|(role, it)| format!("{}: {}\n\n", capitalize(role), markdown_code(it, false)))
-        .collect();
-    let faults = markdown_text(&to_sentence(&gate_account(checks).describe_coverage()), false);
-    let mut text = format!(
-        "## {}\n\n{faults}\n\n{programs}| check | result | details |\n|---|---|---|\n",
-        headline(checks)
-    );
-    let cell = |text: &str| markdown_text(text, true);
-    for check in checks {
-        let examples = check.examples.iter().map(|it| {
-            format!("{} {}", cell(&it.sentence), markdown_code(&it.run.to_string_lossy(), true))
-        });
-        let reasons = detail_lines(check).map(|line| cell(&line));
-        let reasons: Vec<String> = reasons.chain(examples).collect();
-        let (name, word) = (cell(&check.name), outcome_label(check.outcome));
-        let _ = writeln!(text, "| {name} | {word} | {} |", reasons.join("<br>"));
+fn check_entry(check: &GateCheckResult) -> SummaryEntry {
+    let has_passed = check.outcome == GateOutcome::Passed;
+    let mut lines = Vec::new();
+    let mut add = |text: &str, is_detail: bool| {
+        lines.push(SummaryLine { is_detail, ..SummaryLine::new(escape_text(text)) })
+    };
+    for reason in &check.reasons {
+        let mut met = check.answers.iter().filter(|it| it.outcome == GateOutcome::Passed);
+        add(reason, met.any(|it| it.reason() == *reason));
     }
-    let _ = writeln!(text, "\nChecked with Squall {}.", build::ID);
-    text.extend(debug_build_warning(checks).map(|warning| format!("\n{warning}\n")));
-    text
+    for example in &check.examples {
+        example.describe().iter().for_each(|line| add(line, has_passed));
+    }
+    describe_stages(check).iter().chain(&check.caveats).for_each(|line| add(line, false));
+    if check.account.ran > 0 {
+        add(&check.account.describe_coverage(), true);
+    }
+    describe_system(check).iter().for_each(|line| add(line, has_passed));
+    let has_other_command = has_passed || !check.examples.is_empty() || check.account.interrupted;
+    add(&format!("first run: `{}`", check.command), has_other_command);
+    let name = escape_text(&check.name);
+    let runs = plural(check.runs.len() as u64, "run");
+    SummaryEntry {
+        outcome: match check.outcome {
+            GateOutcome::Passed => EntryOutcome::Passed,
+            GateOutcome::Unknown => EntryOutcome::Inconclusive,
+            GateOutcome::Failed => EntryOutcome::Failed(Verdict::Invalid),
+        },
+        label: outcome_label(check.outcome),
+        title: match check.runs.iter().filter(|run| run.violated.is_none()).count() {
+            _ if !has_passed => name.clone(),
+            _ if check.expect == ExpectedVerdict::Invalid => {
+                format!("{name} ({runs}, with the expected violation)")
+            }
+            0 => format!("{name} ({runs})"),
+            n_inconclusive => format!("{name} ({runs}, {n_inconclusive} inconclusive)"),
+        },
+        test_name: name,
+        lines,
+    }
+}
+
+/// Names the stages that the check's upgrades completed, with the variants that did.
+fn describe_stages(check: &GateCheckResult) -> Option<String> {
+    let mut variants_by_stages: BTreeMap<String, BTreeSet<&str>> = BTreeMap::new();
+    for upgrade in check.runs.iter().flat_map(|run| &run.upgrade) {
+        let stages =
+            Vec::from_iter(upgrade.stages.iter().filter(|it| it.is_verified).map(|it| &*it.name));
+        let stages = if stages.is_empty() { "none".into() } else { stages.join(", ") };
+        variants_by_stages.entry(stages).or_default().insert(&upgrade.variant);
+    }
+    let parts = variants_by_stages.into_iter().map(|(stages, variants)| {
+        format!("{stages} ({} upgrade)", Vec::from_iter(variants).join(" and "))
+    });
+    let text = Vec::from_iter(parts).join("; ");
+    (!text.is_empty()).then(|| format!("stages completed: {text}"))
+}
+
+/// Renders `gate.txt`.
+pub(crate) fn render_text(checks: &[GateCheckResult]) -> String {
+    summarize(checks).to_text(SummaryLength::Long)
+}
+
+pub(crate) fn render_markdown(checks: &[GateCheckResult]) -> String {
+    summarize(checks).to_markdown(None)
 }
 
 /// Renders the results as an HTML page with the metrics of each run. `title` names what was
 /// checked, and links are relative to `report_dir`.
 pub(crate) fn render_html(checks: &[GateCheckResult], title: &str, report_dir: &Path) -> String {
     let worst = checks.iter().map(|check| check.outcome).max().unwrap_or(GateOutcome::Unknown);
-    let (sign, token, verdict) = match worst {
-        GateOutcome::Passed => ("✓", "good", "PASSED"),
-        GateOutcome::Unknown => ("?", "unknown", "UNKNOWN"),
-        GateOutcome::Failed => ("✕", "bad", "FAILED"),
-    };
+    let summary = summarize(checks);
+    let mut worst_first = Vec::from_iter(checks.iter().zip(&summary.entries));
+    worst_first.sort_by_key(|(check, _)| std::cmp::Reverse(check.outcome));
     let main = html! {
         main {
             p.crumb { b { "squall" } span { "gate" } span { (title) } span { "Squall " (build::ID) } }
-            h1 { span class=(token) { (sign) " " (verdict) } b { (headline(checks)) "." } }
-            (gate_account(checks).render_html())
-            @for (role, program) in describe_programs(checks) {
-                p { (capitalize(role)) ": " code { (program) } }
-            }
+            (summary.to_html(&outcome_label(worst).to_uppercase()))
             section.checks {
                 h2 { "Checks" }
-                @for check in checks { (render_requirements(check, report_dir)) }
+                @for (check, entry) in &worst_first {
+                    (entry.to_html(&html! {
+                        @for example in &check.examples { p.links { (run_links(report_dir, &example.run)) } }
+                    }))
+                }
             }
             section.aligned {
                 h2 { "Runs" }
-                @for check in checks.iter().filter(|check| check.account.ran > 0) {
+                @for (check, _) in worst_first.iter().filter(|(check, _)| check.account.ran > 0) {
                     h3 { (escape_text(&check.name)) } (render_runs_table(check))
                 }
                 p.note { "Times are in ms. Latencies are measured during the fault phase." }
@@ -192,38 +228,6 @@ pub(crate) fn render_html(checks: &[GateCheckResult], title: &str, report_dir: &
     let main =
         keep_backticks(main, checks.iter().flat_map(|it| it.system.iter().chain([&it.name])));
     render_document("squall gate", PageKind::Static, &main)
-}
-
-/// Renders a check's requirements, measurements and links to example runs.
-fn render_requirements(check: &GateCheckResult, out: &Path) -> Markup {
-    let pill = |outcome: GateOutcome| {
-        let token = match outcome {
-            GateOutcome::Passed => "✓ passed",
-            GateOutcome::Unknown => "? unknown",
-            GateOutcome::Failed => "✕ failed",
-        };
-        let color = ["good", "unknown", "bad"][outcome as usize];
-        html! { span class=(format!("pill {color}")) { (token) } }
-    };
-    let row = |answer: &RequirementResult| {
-        let [asked, measured] =
-            text_cells([escape_text(&answer.asked), escape_text(&answer.measured)]);
-        ([asked, measured, pill(answer.outcome)], answer.outcome == GateOutcome::Failed)
-    };
-    html! {
-        h3 { (escape_text(&check.name)) " " (pill(check.outcome)) }
-        @if let Some(interruption) = check.account.describe_interruption() { p { (to_sentence(&interruption)) } }
-        @if !check.answers.is_empty() {
-            (html_table(["expected", "found", "result"], check.answers.iter().map(row)))
-        }
-        @for note in &check.caveats { p { (to_sentence(&escape_text(note))) } }
-        @for example in &check.examples {
-            p.links { (escape_text(&example.sentence)) (run_links(out, &example.run)) }
-        }
-        @if check.account.ran > 0 { p.note { (to_sentence(&check.account.describe_coverage())) } }
-        @if let Some(system) = describe_system(check) { p.note { (to_sentence(&escape_text(&system))) } }
-        p.note { "First run: " code { (escape_text(&check.command)) } }
-    }
 }
 
 fn render_runs_table(check: &GateCheckResult) -> Markup {
@@ -255,7 +259,7 @@ fn render_runs_table(check: &GateCheckResult) -> Markup {
     let new = check.runs.iter().enumerate().map(|(number, run)| ("", number, run));
     let old = check.old.iter().enumerate().map(|(number, run)| ("old version, ", number, run));
     html_table(
-        ["run", "verdict", "read outage", "write outage", "read p99", "write p99"],
+        ["run", "verdict", "read outage ms", "write outage ms", "read p99 ms", "write p99 ms"],
         new.chain(old).map(row),
     )
 }
@@ -266,30 +270,6 @@ fn render_runs_table(check: &GateCheckResult) -> Markup {
 /// Fails if XML serialisation fails.
 pub(crate) fn render_junit(checks: &[GateCheckResult]) -> Result<String> {
     let mut suite = gate_account(checks).start_junit_suite("squall gate");
-    for check in checks {
-        let mut status = match check.outcome {
-            GateOutcome::Passed => TestCaseStatus::success(),
-            GateOutcome::Unknown => TestCaseStatus::non_success(NonSuccessKind::Error),
-            GateOutcome::Failed => TestCaseStatus::non_success(NonSuccessKind::Failure),
-        };
-        let examples =
-            check.examples.iter().map(|it| format!("{} {}", it.sentence, it.run.display()));
-        let details: Vec<String> =
-            detail_lines(check).chain(examples).map(|line| escape_text(&line)).collect();
-        if check.outcome != GateOutcome::Passed {
-            // CI shows only the start of a message, so requirements that were met are left out.
-            let unmet = check.answers.iter().filter(|it| it.outcome != GateOutcome::Passed);
-            let mut messages: Vec<String> = unmet.map(RequirementResult::reason).collect();
-            if messages.is_empty() || check.account.interrupted {
-                messages.clone_from(&check.reasons);
-            }
-            status.set_message(escape_text(&messages.join("; ")));
-            status.set_description(details.join("\n"));
-        }
-        let mut case = TestCase::new(escape_text(&check.name), status);
-        case.set_system_out(details.join("\n"));
-        suite.add_test_case(case);
-    }
     suite.add_property(("squall", build::ID));
     for (role, program) in describe_programs(checks) {
         suite.add_property((
@@ -297,13 +277,13 @@ pub(crate) fn render_junit(checks: &[GateCheckResult]) -> Result<String> {
             program.as_str(),
         ));
     }
-    let mut report = Report::new("squall");
-    report.add_test_suite(suite);
-    report.to_string().context("cannot write the JUnit XML report")
+    summarize(checks).to_junit(suite)
 }
 
 #[cfg(test)]
 mod tests {
+    use quick_junit::Report;
+
     use super::*;
 
     #[test]
@@ -320,6 +300,7 @@ mod tests {
             outcome,
             reasons: vec!["the reason".into()],
             answers: Vec::new(),
+            has_limits: false,
             caveats: Vec::new(),
             examples: Vec::new(),
             runs: Vec::new(),
@@ -333,21 +314,21 @@ mod tests {
             render_text(&[passed.clone(), unknown.clone()])
                 .starts_with("The release gate is inconclusive")
         );
-        insta::assert_snapshot!(render_text(&[passed.clone(), unknown.clone(), failed.clone()]), @r"
-        The release must not ship: 1 of 3 checks failed
+        let summary = summarize(&[passed.clone(), unknown.clone(), failed.clone()]);
+        insta::assert_snapshot!(summary.to_text(SummaryLength::Short), @r"
+        passed   raft survives (0 runs)
+            the reason
+        unknown  writes are fast
+            the reason
+        FAILED   reads are fast
+            the reason
         faults tested: none; not tested: partitions, node crashes, power failures,
           pauses, clock faults, link faults, other disk faults
-
-        passed   raft survives
-                 the reason
-        unknown  writes are fast
-                 the reason
-        FAILED   reads are fast
-                 the reason
+        The release must not ship: 1 of 3 checks failed
         ");
         let hostile = check("<script>|", GateOutcome::Passed);
         assert!(
-            render_markdown(std::slice::from_ref(&hostile)).contains("| &lt;script>\\| | passed |")
+            render_markdown(std::slice::from_ref(&hostile)).contains("**passed &lt;script>\\|")
         );
         let page = render_html(&[failed.clone(), hostile], "gate.toml", Path::new("."));
         assert!(page.contains("FAILED") && !page.contains("<script"));

@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use serde::Serialize;
+use serde_json::Value;
 
 use super::evaluate::{GateCheckMeasurements, GateOutcome, RequirementResult, evaluate_check};
 use super::file::{ExpectedVerdict, GateCheck, TestedVersion};
 use crate::campaign::JobAccount;
 use crate::campaign::compare::RunMeasurements;
+use crate::codec;
 use crate::report::RunListEntry;
 use crate::results::RunDirectory;
 use crate::systems::program::TestedProgram;
@@ -33,6 +35,9 @@ pub(crate) struct GateCheckResult {
     pub(crate) account: JobAccount,
     #[serde(skip)]
     pub(super) expect: ExpectedVerdict,
+    /// Whether the check limits outages or latency.
+    #[serde(skip)]
+    pub(super) has_limits: bool,
     pub(crate) outcome: GateOutcome,
     /// Explanation of the outcome, one sentence per requirement.
     pub(crate) reasons: Vec<String>,
@@ -57,6 +62,11 @@ pub(crate) struct GateExampleRun {
     pub(crate) run: PathBuf,
     /// The run's result, in one sentence.
     pub(crate) sentence: String,
+    /// The damage and the cause, in the words of the run's own summary.
+    #[serde(skip)]
+    findings: Vec<String>,
+    #[serde(skip)]
+    replay: Option<String>,
 }
 
 impl GateExampleRun {
@@ -66,7 +76,28 @@ impl GateExampleRun {
         let run = dir.display_path();
         let sentence =
             RunListEntry::from_run_dir(&dir).map(|card| card.sentence).unwrap_or_default();
-        GateExampleRun { run, sentence }
+        let report = codec::read_file(dir.report_data()).unwrap_or_default();
+        let report: Value = codec::from_json(&report).unwrap_or_default();
+        let mut findings: Vec<String> = codec::from_value(&report["summary"]).unwrap_or_default();
+        if findings.is_empty() {
+            findings.push(sentence.clone());
+        }
+        if run.parent().is_some_and(|it| it.to_string_lossy().ends_with("-old")) {
+            findings[0].insert_str(0, "with the old version: ");
+        }
+        let commands = report["next"].as_array().into_iter().flatten();
+        let replay =
+            commands.filter_map(|it| it["command"].as_str()).find(|it| it.contains(" replay "));
+        GateExampleRun { run, sentence, findings, replay: replay.map(str::to_owned) }
+    }
+
+    /// Returns the findings of the run, and how to see them again.
+    pub(super) fn describe(&self) -> Vec<String> {
+        let next = match &self.replay {
+            Some(command) => format!("replay: `{command}`"),
+            None => format!("run directory: {}", self.run.display()),
+        };
+        self.findings.iter().cloned().chain([next]).collect()
     }
 }
 
@@ -90,6 +121,7 @@ impl GateCheckResult {
             old_program: None,
             account,
             expect: check.expect,
+            has_limits: check.has_limits(),
             outcome: GateOutcome::Unknown,
             reasons: vec![INTERRUPTED.into()],
             answers: Vec::new(),

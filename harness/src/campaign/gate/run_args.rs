@@ -91,7 +91,7 @@ impl GateCheck {
         &self,
         seed: u64,
         n_runs: u32,
-        took_effect: &dyn Fn(&str) -> bool,
+        took_effect: Option<&dyn Fn(&str) -> bool>,
     ) -> Option<String> {
         let is_limited = self.needs_single_faults(&self.written_options().ok()?);
         let why = "limits on outages and latency assume single faults; add a check without limits";

@@ -6,6 +6,7 @@ use std::fmt;
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
 
+use super::rate::MeasuredRate;
 use crate::campaign::replay::LogAppendTrigger;
 use crate::campaign::{AttemptOutcome, Reproducer, TargetFailure};
 use crate::exit::{self, usage};
@@ -214,6 +215,7 @@ pub(crate) fn replay_in_simulator(
         hits += u32::from(is_hit);
         first = first.or(is_hit.then_some(seed));
     }
+    MeasuredRate { hits, runs, level: Some(ReplayLevel::Simulator) }.set_as_json_document();
     let interval = confidence_interval(wilson_interval(hits, runs));
     stdout::print(&format!(
         "the violation reproduced in {hits} of {} ({interval})\n",

@@ -8,3 +8,4 @@ pub(crate) mod tally;
 mod triggered;
 
 pub(crate) use self::triggered::LogAppendTrigger;
+pub(crate) mod rate;

@@ -1,7 +1,13 @@
 //! Counts how often the runs of a replay reproduce the original violation.
 
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
 use crate::campaign::AttemptOutcome;
-use crate::report::formatting::{confidence_interval, plural};
+use crate::campaign::TargetFailure;
+use crate::report::formatting::{confidence_interval, escape_text, plural};
+use crate::results::RunDirectory;
+use crate::results::run_outcome::RunOutcome;
 use crate::statistics::wilson_interval;
 
 /// Counts the outcomes of the replayed runs.
@@ -13,6 +19,10 @@ pub(crate) struct ReplayTally {
     /// Number of runs whose verdict was `valid` or `invalid`, rather than `unknown` or missing.
     pub(crate) n_conclusive: u32,
     undecided: u32,
+    /// The first run that reproduced the violation, and the first with each other violation.
+    first_hit: Option<PathBuf>,
+    other_failures: BTreeMap<String, PathBuf>,
+    last_run: Option<PathBuf>,
 }
 
 impl ReplayTally {
@@ -22,6 +32,17 @@ impl ReplayTally {
         self.n_other_violations += u32::from(matches!(outcome, AttemptOutcome::Other(_)));
         self.n_conclusive += u32::from(is_decided);
         self.undecided += u32::from(!is_decided);
+    }
+
+    /// Remembers the directory of a run, if it is the first of its kind.
+    pub(crate) fn keep_example(&mut self, outcome: &AttemptOutcome, run_dir: Option<&Path>) {
+        let Some(run_dir) = run_dir else { return };
+        self.last_run = Some(run_dir.to_owned());
+        if let AttemptOutcome::Other(key) = outcome {
+            self.other_failures.entry(key.to_string()).or_insert_with(|| run_dir.to_owned());
+        } else if *outcome == AttemptOutcome::Hit && self.first_hit.is_none() {
+            self.first_hit = Some(run_dir.to_owned());
+        }
     }
 
     pub(crate) fn describe(&self, target_rule: Option<&str>) -> String {
@@ -41,12 +62,42 @@ impl ReplayTally {
                 plural(self.n_other_violations.into(), "other run")
             ));
         }
+        for (failure, run_dir) in &self.other_failures {
+            text += &format!("  {}\n", escape_text(&format!("{failure}: {}", run_dir.display())));
+        }
         if self.undecided > 0 {
             let verb = if self.undecided == 1 { "was" } else { "were" };
             let runs = plural(self.undecided.into(), "more run");
             text.push_str(&format!("{runs} {verb} inconclusive\n"));
         }
-        text
+        text + &report_line(self.first_hit.as_deref().or(self.last_run.as_deref()))
+    }
+}
+
+/// Names the page of a run, if it has one.
+pub(crate) fn report_line(run_dir: Option<&Path>) -> String {
+    let page = run_dir.map(|it| RunDirectory::from_path(it).report_page()).filter(|it| it.exists());
+    String::from_iter(page.map(|it| format!("report: {}\n", escape_text(&it.to_string_lossy()))))
+}
+
+/// Says whether a single replay showed the `target`, which is the failure of the original run.
+pub(crate) fn describe_recurrence(
+    run: &RunOutcome,
+    target: Option<&TargetFailure>,
+    was_interrupted: bool,
+) -> String {
+    let Some(failure) = target.map(|it| it.key.without_needs()) else {
+        return "the original has no recorded violation to reproduce".into();
+    };
+    match AttemptOutcome::new(run, target) {
+        AttemptOutcome::Hit => format!("the same failure recurred: {failure}"),
+        AttemptOutcome::Other(other) => {
+            format!("the original failure ({failure}) did not recur, but another occurred: {other}")
+        }
+        AttemptOutcome::Clean if !was_interrupted => format!(
+            "the failure ({failure}) did not recur in this run; `--runs 10` tries more often"
+        ),
+        _ => format!("this run does not show whether the failure ({failure}) recurs"),
     }
 }
 
@@ -62,8 +113,8 @@ mod tests {
             tally.add_run(&outcome);
         }
         assert_eq!(
-            tally,
-            ReplayTally { hits: 1, n_other_violations: 1, n_conclusive: 3, undecided: 2 }
+            (tally.hits, tally.n_other_violations, tally.n_conclusive, tally.undecided),
+            (1, 1, 3, 2)
         );
         let text = tally.describe(Some("linearizability"));
         assert!(
@@ -76,7 +127,12 @@ mod tests {
 
     #[test]
     fn a_single_run_is_counted_in_the_singular() {
-        let tally = ReplayTally { hits: 0, n_other_violations: 1, n_conclusive: 1, undecided: 1 };
+        let tally = ReplayTally {
+            n_other_violations: 1,
+            n_conclusive: 1,
+            undecided: 1,
+            ..ReplayTally::default()
+        };
         let text = tally.describe(None);
         assert!(!text.contains("runs") && !text.contains("were"), "{text}");
     }

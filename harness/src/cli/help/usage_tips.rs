@@ -3,7 +3,9 @@
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 use crate::cli::Cli;
+use crate::command_line::SquallCommand;
 use crate::options::near_misses::{intended_argument, remove_suggestions};
+use crate::options::plan::PlanArgs;
 use crate::parse::database;
 
 /// Tips for options that users pass to a command that does not have them, such as `--budget` to
@@ -30,6 +32,11 @@ const GENERIC_TEMPLATES_TIP: &str =
 /// Replaces clap's suggestions in `error` with a tip of Squall's, where one is known.
 pub(in crate::cli) fn with_tip(mut error: clap::Error, argv: &[String]) -> clap::Error {
     use ErrorKind::{InvalidSubcommand, InvalidValue, UnknownArgument};
+    if error.kind() == ErrorKind::ValueValidation
+        && let Some(tip) = tip_for_list(&error, argv)
+    {
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+    }
     if !matches!(error.kind(), InvalidSubcommand | InvalidValue | UnknownArgument) {
         return error;
     }
@@ -47,7 +54,11 @@ pub(in crate::cli) fn with_tip(mut error: clap::Error, argv: &[String]) -> clap:
             .iter()
             .find(|(of, name, _)| *of == command.get_name() && name == typed)
             .map(|(.., tip)| (*tip).to_owned())
+            .or_else(|| tip_for_other_spelling(typed, &command))
             .or(near_miss),
+        (InvalidSubcommand, ..) if argv.get(1).is_some_and(|it| it.starts_with("repro")) => {
+            Some("`squall replay` reproduces a saved run or history".into())
+        }
         (InvalidValue, _, Some(kind)) if command.get_name() == "init" => {
             Some(match database::unknown_system_hint(kind) {
                 tip if tip.starts_with("`squall init") => tip,
@@ -61,6 +72,46 @@ pub(in crate::cli) fn with_tip(mut error: clap::Error, argv: &[String]) -> clap:
         error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
     }
     error
+}
+
+/// Recognizes an option in forms such as `-r` and `R=1`, and an option of `squall run` in a job.
+fn tip_for_other_spelling(typed: &str, command: &clap::Command) -> Option<String> {
+    let (name, value) = typed.split_once('=').unwrap_or((typed, ""));
+    let name = name.trim_start_matches('-').to_lowercase();
+    let has_it =
+        |command: &clap::Command| command.get_arguments().any(|it| it.get_long() == Some(&name));
+    let value = if typed.contains('=') { format!(" {value}") } else { String::new() };
+    if has_it(command) {
+        return Some(format!("did you mean `--{name}{value}`?"));
+    }
+    if !has_it(&<PlanArgs as clap::Args>::augment_args(clap::Command::new("run"))) {
+        return None;
+    }
+    let place = match command.get_name() {
+        "fuzz" => "after `--`, as in `squall fuzz quorum -- --r 1 --w 1`",
+        "replay" | "shrink" => "at the end, after `--`",
+        "compare" => {
+            "into each configuration, as in `squall compare 'raft --nodes 3' 'raft --nodes 5'`"
+        }
+        "gate" => "into the `run` of a check",
+        _ => return None,
+    };
+    Some(format!("`--{name}` is an option of the runs; put it {place}"))
+}
+
+/// Turns `compare --n 3,5` into a configuration for each value.
+fn tip_for_list(error: &clap::Error, argv: &[String]) -> Option<String> {
+    let option = error.get(ContextKind::InvalidArg)?.to_string();
+    let option = option.split(' ').next().filter(|it| ["--n", "--r", "--w"].contains(it))?;
+    let list = error.get(ContextKind::InvalidValue)?.to_string();
+    let values: Vec<u32> =
+        list.replace("..", ",").split(',').map(|it| it.parse().ok()).collect::<Option<_>>()?;
+    if argv.get(1)? != "compare" || values.len() < 2 {
+        return None;
+    }
+    let command =
+        SquallCommand::new("compare").args(values.iter().map(|it| format!("quorum {option} {it}")));
+    Some(format!("name each configuration: `{command}`"))
 }
 
 /// Returns a warning if a duration has no unit, since `--budget 6` rarely means six seconds.

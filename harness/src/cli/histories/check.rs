@@ -25,6 +25,8 @@ use crate::model_program::{self, ModelProgram};
 use crate::options::checking::{CheckDeadline, CheckerArgs};
 use crate::options::history_file::{self, HistoryArgs, HistoryFileContents};
 use crate::report::hints::{self, ReportingSubcommand};
+use crate::report::json_output::{self, JsonArgs};
+use crate::report::result_summary::SummaryLength;
 use crate::report::{Report, ReportSections, WitnessLocation, stdout};
 use crate::results::{CheckInput, RunDirectory};
 
@@ -41,9 +43,12 @@ pub(in crate::cli) struct CheckArgs {
     #[arg(long, value_name = "DIR", default_value = "results")]
     out: PathBuf,
 
-    /// Also print latencies, faults and node statistics
+    /// Print the full report, with all evidence, latencies, faults and node statistics
     #[arg(long, visible_alias = "verbose")]
     numbers: bool,
+
+    #[command(flatten)]
+    json: JsonArgs,
 
     #[command(flatten)]
     wishes: CheckOutputArgs,
@@ -76,6 +81,7 @@ impl CheckArgs {
             input: input.into(),
             out: "results".into(),
             numbers: false,
+            json: JsonArgs::default(),
             wishes: CheckOutputArgs::default(),
             verify: None,
             judging: CheckerArgs::default(),
@@ -107,11 +113,20 @@ pub(in crate::cli) struct CheckOutputArgs {
 }
 
 /// The arguments of `squall check` that do not affect the verdict.
-const INPUT_AND_OUTPUTS: [&str; 6] =
-    [TypedArguments::POSITIONAL, "--out", "--numbers", "--picture", "--report", "--proof"];
+const INPUT_AND_OUTPUTS: [&str; 7] = [
+    TypedArguments::POSITIONAL,
+    "--out",
+    "--json",
+    "--numbers",
+    "--picture",
+    "--report",
+    "--proof",
+];
 
 /// Checks the run or history file named in `args`, or verifies a proof for it.
 pub(in crate::cli) fn run_check(args: &CheckArgs) -> Result<u8> {
+    args.json.apply()?;
+    stdout::set_verbose(args.numbers);
     memory::enable_oom_message();
     args.judging.reject_conflicting_level()?;
     let input = history_file::resolve_input(&args.input, &args.out)?;
@@ -220,17 +235,21 @@ pub(in crate::cli) fn check_and_print_verdict(
     if let Some(path) = &outputs.proof {
         proof::write_proof(path, &input.history_path(), history, &report.judgement, &check_args)?;
     }
-    if let Some(dir) = input.run_dir().filter(|_| stdout::is_brief()) {
-        stdout::print(&report.terminal_summary(&witness_at, dir, &link));
-    } else {
+    json_output::set_document(|| report.verdict_json());
+    if stdout::is_verbose() {
         stdout::print(&report.verdict_text(&witness_at));
-        if command_run != (ReportingSubcommand::Check { numbers: false }) {
-            stdout::print(&report.statistics_text());
-            // Timings go to stderr, since stdout must be identical on every machine.
-            stdout::print_note(&format!("checked in {:.2} s", deadline.elapsed().as_secs_f64()));
-        }
+        stdout::print(&report.statistics_text());
+        // Timings go to stderr, since stdout must be identical on every machine.
+        stdout::print_note(&format!("checked in {:.2} s", deadline.elapsed().as_secs_f64()));
         stdout::print(&hints::format_hints(&report, command_run, display_path, input.run_dir()));
         stdout::print(&link);
+    } else {
+        let mut summary = report.summary(display_path, input.run_dir());
+        if link.is_empty() {
+            summary.next.extend(report.offer_page(display_path, input.run_dir()));
+        }
+        stdout::print(&summary.to_text(SummaryLength::Short));
+        stdout::print(link.trim_start());
     }
     if let (ReportingSubcommand::Run, Some(dir)) = (command_run, input.run_dir()) {
         save_binary_history(dir, history);

@@ -115,7 +115,5 @@ fn write_report_file(path: &Path, page: &RenderedReport) -> Result<()> {
 
 /// Formats the final line of output, which links to the report.
 fn report_link_line(path: &Path) -> String {
-    let fragment =
-        if path.extension().is_some_and(|extension| extension == "html") { "#why" } else { "" };
-    format!("\nreport: {}{fragment}\n", escape_text(&path.display().to_string()))
+    format!("\nreport: {}\n", escape_text(&path.display().to_string()))
 }

@@ -20,6 +20,7 @@ use crate::options::run_options::RunOptions;
 use crate::parse::duration::parse_time_ms;
 use crate::plan::schedule::profiles;
 use crate::report::formatting::plural;
+use crate::report::json_output::{self, JsonArgs};
 use crate::report::stdout;
 use crate::sandbox::disks;
 use crate::systems::quorum::VersionSchemeOption;
@@ -164,6 +165,9 @@ pub(in crate::cli) struct CompareArgs {
     /// resumed if nothing has changed [default: results/compare-SEED]
     #[arg(long, visible_alias = "to", value_name = "DIR")]
     out: Option<PathBuf>,
+
+    #[command(flatten)]
+    json: JsonArgs,
 }
 
 /// The value of an option that is either `on` or `off`.
@@ -189,16 +193,19 @@ fn parse_range(text: &str) -> Result<QuorumSizeRange, String> {
 /// Runs or resumes the comparison and prints its tables. Violations are measurements here and do not
 /// affect the exit code.
 pub(in crate::cli) fn run_compare(args: &CompareArgs) -> Result<u8> {
+    args.json.apply()?;
     let seed = job::choose_seed(args.seed, args.out.as_deref().filter(|_| !args.live))?;
     stdout::print_note(&format!("seed {seed}"));
     let options = options_from_args(args, seed)?;
     let mut results = ComparisonResults::new(&options)?;
     let goal = choose_goal(&options, &results, args.guarantee.as_deref())?;
+    job::ensure_writable(&options.out)?;
     let open = || JobJournal::open(&options.out, seed, options.identity(args.guarantee.as_deref()));
     let mut runner = MeasuringRunner::new(&options.out, (!args.live).then(open).transpose()?)?;
     let key_movement = measure_quorum_key_movement(&options.variants);
     let write = |results: &ComparisonResults, with_theory: bool| {
         let report = ComparisonReport::new(results, &goal, &options, with_theory, key_movement);
+        json_output::set_document(|| report::render_json(&report));
         let render = if args.verbose { report::render_text } else { report::render_brief };
         (render(&report), write_reports(&options.out, &report::render_files(&report)))
     };
@@ -209,6 +216,7 @@ pub(in crate::cli) fn run_compare(args: &CompareArgs) -> Result<u8> {
     let (text, written) = write(&results, true);
     crate::cli::clean::mention_kept_data(&options.out);
     let account = results.account();
+    stdout::print(&text);
     let finished = job::finish(
         runner,
         &account,
@@ -216,7 +224,6 @@ pub(in crate::cli) fn run_compare(args: &CompareArgs) -> Result<u8> {
         (!args.live).then_some(seed),
         &options.out.join("compare.html"),
     );
-    stdout::print(&text);
     finished.and(ended)?;
     Ok(exit::code_for_verdict(account.limit_verdict(Verdict::Valid), account.interrupted))
 }
@@ -320,7 +327,7 @@ pub(in crate::cli) fn options_from_args(args: &CompareArgs, seed: u64) -> Result
             let why = why.filter(|_| planner.usual.test.named_faults().is_none());
             let plans = planner.first_plans(seed, options.repetitions);
             planner
-                .describe_untested_claims(&plans, why, &|_| true)
+                .describe_untested_claims(&plans, why, None)
                 .inspect(|it| stdout::print_note_once(it));
         }
     }

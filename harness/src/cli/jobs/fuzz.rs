@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use squall_checker::verdict::Verdict;
 
+use super::job;
 use super::triage::TriageFileArgs;
 use crate::campaign::fuzz::triage::TriageFile;
 use crate::campaign::fuzz::{
@@ -28,6 +29,8 @@ use crate::options::run_options::RunOptions;
 use crate::parse::database;
 use crate::parse::duration::parse_time_ms;
 use crate::report::formatting::{escape_text, wrap_text};
+use crate::report::json_output::{self, JsonArgs};
+use crate::report::result_summary::SummaryLength;
 use crate::report::stdout;
 use crate::seed::random_seed;
 use crate::systems::SYSTEMS;
@@ -112,6 +115,13 @@ pub(in crate::cli) struct FuzzArgs {
     /// `squall run` options to apply to every run: `squall fuzz raft -- --nodes 5`
     #[arg(last = true, value_name = "OPTIONS")]
     with: Vec<String>,
+
+    /// Also print coverage, failure rates and every way to reproduce a failure
+    #[arg(long, help_heading = None)]
+    verbose: bool,
+
+    #[command(flatten)]
+    json: JsonArgs,
 }
 
 /// Arguments of `squall merge`.
@@ -133,11 +143,19 @@ pub(in crate::cli) struct MergeArgs {
     /// text, Markdown, HTML, JSON and JUnit XML
     #[arg(long, visible_alias = "to", value_name = "DIR")]
     out: Option<PathBuf>,
+
+    /// Also print coverage, failure rates and every way to reproduce a failure
+    #[arg(long, help_heading = None)]
+    verbose: bool,
+
+    #[command(flatten)]
+    json: JsonArgs,
 }
 
 /// Runs a fuzzing campaign and returns the exit code for its verdict. With `--shard`, returns 0
 /// once this machine has finished its share and had a conclusive run, even if it found violations.
 pub(in crate::cli) fn run_fuzz(args: &FuzzArgs) -> Result<u8> {
+    args.json.apply()?;
     if !args.systems.is_empty() || !Path::new("squall.toml").is_file() {
         return run_fuzz_campaign(args);
     }
@@ -187,12 +205,14 @@ fn run_fuzz_campaign(args: &FuzzArgs) -> Result<u8> {
     (tuning.simulated, tuning.guided) = (args.sim, args.guided);
     (tuning.corpus, tuning.keep_bytes) = (args.corpus.clone(), args.keep);
     (tuning.live_args, tuning.triage) = (live_args(args, &options)?, triage.clone());
+    job::ensure_writable(&options.out)?;
     let publish = |result: &CampaignResult| match shard {
         Some(_) => Ok(()),
         None => write_summaries(result, &options.out),
     };
     let mut campaign = fuzz::run_campaign_since(began, &options, &tuning, &publish)?;
     if let Some(shard) = shard {
+        json_output::set_document(|| codec::to_pretty_json(&campaign.result));
         stdout::print(&report::render_shard_summary(&campaign.result, &options.out));
         let has_no_share = args.runs.is_some_and(|runs| runs <= shard.index.into());
         let is_done = campaign.result.has_conclusive_run() && !campaign.result.account.interrupted;
@@ -212,11 +232,13 @@ fn run_fuzz_campaign(args: &FuzzArgs) -> Result<u8> {
         has_earlier_campaigns = prior.has_earlier_campaigns;
         campaign.result = campaign.result.with_new_failures_marked(|name| prior.contains(name));
     }
-    report_campaign_result(&campaign.result, Some(&options.out))?;
     if args.live.live {
         crate::cli::clean::mention_kept_data(&options.out);
     }
-    if let Some(archive_dir) = options.out.parent().filter(|_| has_earlier_campaigns) {
+    if let Some(archive_dir) = options.out.parent()
+        && has_earlier_campaigns
+        && campaign.result.verdict == Verdict::Invalid
+    {
         let command = SquallCommand::new("report").path(archive_dir);
         stdout::print(&wrap_text(
             &format!("to see when each failure first appeared: `{command}`"),
@@ -224,6 +246,7 @@ fn run_fuzz_campaign(args: &FuzzArgs) -> Result<u8> {
             "  ",
         ));
     }
+    report_campaign_result(&campaign.result, Some(&options.out), args.verbose)?;
     Ok(exit::code_for_verdict(campaign.result.effective_verdict(), campaign.interrupted))
 }
 
@@ -249,14 +272,16 @@ fn live_args(args: &FuzzArgs, options: &FuzzOptions) -> Result<Vec<String>> {
 
 /// Combines the shards of a campaign into one verdict.
 pub(in crate::cli) fn run_merge(args: &MergeArgs) -> Result<u8> {
+    args.json.apply()?;
     let triage = args.triage.read()?;
+    args.out.as_deref().map(job::ensure_writable).transpose()?;
     let campaign = fuzz::merge_shards(&args.folders, args.expect, args.out.as_deref())?;
     let result = evaluate(campaign, triage, args.out.as_deref());
     let result = match PriorFailures::load(&args.folders, args.out.as_deref()) {
         Some(prior) => result.with_new_failures_marked(|name| prior.contains(name)),
         None => result,
     };
-    report_campaign_result(&result, args.out.as_deref())?;
+    report_campaign_result(&result, args.out.as_deref(), args.verbose)?;
     Ok(exit::code_for_verdict(result.effective_verdict(), false))
 }
 
@@ -278,7 +303,12 @@ fn evaluate(
 
 /// Prints a campaign's result, writes the summary files to `out_dir`, and reports to GitHub Actions
 /// if running there.
-fn report_campaign_result(result: &CampaignResult, out_dir: Option<&Path>) -> Result<()> {
+fn report_campaign_result(
+    result: &CampaignResult,
+    out_dir: Option<&Path>,
+    is_verbose: bool,
+) -> Result<()> {
+    json_output::set_document(|| codec::to_pretty_json(result));
     let markdown = report::render_markdown(result);
     out_dir.map(|out_dir| write_summaries(result, out_dir)).transpose()?;
     if let Some(summary) = std::env::var_os("GITHUB_STEP_SUMMARY") {
@@ -291,7 +321,7 @@ fn report_campaign_result(result: &CampaignResult, out_dir: Option<&Path>) -> Re
     if non_empty_env("GITHUB_ACTIONS").is_some() {
         stdout::print(&report::render_github_annotations(result));
     }
-    stdout::print(&report::render_text(result));
+    stdout::print(&report::summarize(result).to_text(SummaryLength::from_verbose_flag(is_verbose)));
     if let Some(out_dir) = out_dir {
         stdout::print(&format!(
             "report: {}\n",
@@ -303,7 +333,7 @@ fn report_campaign_result(result: &CampaignResult, out_dir: Option<&Path>) -> Re
 
 fn write_summaries(result: &CampaignResult, out_dir: &Path) -> Result<()> {
     let files = [
-        ("summary.txt", anstream::adapter::strip_str(&report::render_text(result)).to_string()),
+        ("summary.txt", report::render_text(result)),
         ("summary.md", report::render_markdown(result)),
         ("summary.json", codec::to_pretty_json(result) + "\n"),
         ("junit.xml", report::render_junit(result)?),

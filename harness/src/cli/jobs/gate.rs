@@ -9,8 +9,8 @@ use super::job;
 use crate::campaign::compare::{JobJournal, MeasuringRunner};
 use crate::campaign::gate::report;
 use crate::campaign::gate::{
-    GateCheck, GateCheckResult, GateFile, GateOutcome, GatePurpose, TestedVersion, gate_account,
-    needs_download, run_checks,
+    GateCheck, GateCheckResult, GateFile, GatePurpose, TestedVersion, gate_account, needs_download,
+    run_checks,
 };
 use crate::campaign::{expected_duration, write_reports};
 use crate::cli::live::LiveJobArgs;
@@ -20,6 +20,8 @@ use crate::options::init_template::init_command;
 use crate::options::program::ProgramArgs;
 use crate::plan::RunTiming;
 use crate::report::formatting::{escape_text, plural};
+use crate::report::json_output::{self, JsonArgs};
+use crate::report::result_summary::SummaryLength;
 use crate::report::stdout;
 use crate::results::versioned_json;
 use crate::seed::seed_for_run;
@@ -49,10 +51,18 @@ pub(in crate::cli) struct GateArgs {
     /// this directory is resumed if nothing has changed [default: results/gate-SEED]
     #[arg(long, visible_alias = "to", value_name = "DIR")]
     out: Option<PathBuf>,
+
+    /// Also print the measurements and the faults of each check
+    #[arg(long, help_heading = None)]
+    verbose: bool,
+
+    #[command(flatten)]
+    json: JsonArgs,
 }
 
 /// Runs the gate's checks. Returns 1 if any failed, 2 if any was inconclusive, and 0 otherwise.
 pub(in crate::cli) fn run_release_gate(args: &GateArgs) -> Result<u8> {
+    args.json.apply()?;
     let named = args.file.display();
     if args.file != Path::new("-") && matches!(args.file.try_exists(), Ok(false)) {
         let init = init_command(Some("gate"), &args.file);
@@ -76,6 +86,7 @@ pub(in crate::cli) fn run_release_gate(args: &GateArgs) -> Result<u8> {
     }
     stdout::print_note(&describe_expected_duration(&gate, seed));
     let out = args.out.clone().unwrap_or_else(|| format!("results/gate-{seed}").into());
+    job::ensure_writable(&out)?;
     let journal = JobJournal::open(&out, seed, gate.identity())?;
     let mut runner = MeasuringRunner::new(&out, Some(journal))?;
     let write = |checks: &[GateCheckResult]| {
@@ -84,17 +95,14 @@ pub(in crate::cli) fn run_release_gate(args: &GateArgs) -> Result<u8> {
     };
     let (checks, ended) = run_checks(&gate, seed, GatePurpose::Release, &mut runner, &write);
     let (written, account) = (write(&checks), gate_account(&checks));
-    stdout::print(&report::render_text(&checks));
+    let summary = report::summarize(&checks);
+    stdout::print(&summary.to_text(SummaryLength::from_verbose_flag(args.verbose)));
     let ended =
         ended.and(job::finish(runner, &account, written, Some(seed), &out.join("gate.html")));
     if args.live.live {
         crate::cli::clean::mention_kept_data(&out);
     }
-    let verdict = match checks.iter().map(|check| check.outcome).max() {
-        Some(GateOutcome::Failed) => Verdict::Invalid,
-        Some(GateOutcome::Passed) => Verdict::Valid,
-        Some(GateOutcome::Unknown) | None => Verdict::Unknown,
-    };
+    let verdict = summary.verdict;
     match ended {
         Err(error) if verdict == Verdict::Invalid => {
             stdout::print_note(&format!("error: {error:#}"))
@@ -167,9 +175,7 @@ fn print_runs(check: &GateCheck, seed: u64) {
         }
     }
     check.describe_omitted_variants(false).inspect(|it| stdout::print_note(it));
-    check
-        .describe_untested_claims(seed, check.n_runs(), &|_| true)
-        .inspect(|it| stdout::print_note(it));
+    check.describe_untested_claims(seed, check.n_runs(), None).inspect(|it| stdout::print_note(it));
 }
 
 /// Describes how long the release gate's checks will take. If the plan for a run cannot be
@@ -209,6 +215,7 @@ fn write_gate_reports(checks: &[GateCheckResult], out_dir: &Path, description: &
         fields
     };
     let entries: Vec<_> = checks.iter().map(entry).collect();
+    json_output::set_document(|| codec::to_pretty_json(&entries));
     let files = [
         ("gate.txt", report::render_text(checks)),
         ("gate.md", report::render_markdown(checks)),

@@ -8,17 +8,19 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use rustix::fs::{MemfdFlags, memfd_create};
-use serde::{Deserialize, Serialize};
 use squall_checker::verdict::Verdict;
 
 use crate::campaign::fuzz::known::{KnownFailure, KnownFailureList};
 use crate::campaign::replay::levels::{self, ReplayLevel};
 use crate::campaign::replay::location::{ClusterDirArgs, ClusterDirNeeds};
 use crate::campaign::replay::original::RunToReplay;
+use crate::campaign::replay::rate::{MeasuredRate, RATE_FORMAT_FIELD};
 use crate::campaign::replay::tally::ReplayTally;
+use crate::campaign::replay::tally::{describe_recurrence, report_line};
 use crate::campaign::{
     AttemptOutcome, ChildRun, ChildRunSpec, Reproducer, TargetArgs, TargetFailure,
 };
+use crate::cli::runs::series::{RunInSeries, RunSeries};
 use crate::cli::{exact, network};
 use crate::command_line::SquallCommand;
 use crate::exact::VmRecording;
@@ -26,10 +28,10 @@ use crate::exit::{self, usage};
 use crate::options::history_file::{self, HistoryArgs};
 use crate::options::program::ProgramArgs;
 use crate::plan::RunPlan;
-use crate::report::formatting::plural;
+use crate::report::formatting::{escape_text, plural, wrap_line};
+use crate::report::json_output::{self, JsonArgs};
 use crate::report::stdout;
-use crate::results::run_outcome::RunOutcome;
-use crate::results::{CheckInput, LATEST, RunDirectory, versioned_json};
+use crate::results::{CheckInput, RunDirectory, versioned_json};
 use crate::statistics::{runs_needed_to_rule_out_rate, wilson_interval};
 use crate::supervise::SignalReceiver;
 
@@ -146,38 +148,20 @@ pub(in crate::cli) struct ReplayArgs {
     /// replay FILE -- etcd --serializable`
     #[arg(last = true, value_name = "OPTIONS")]
     with: Vec<String>,
-}
 
-/// Name of the field that holds the format version of `rate.json`.
-const RATE_FORMAT_FIELD: &str = "squall_rate";
+    /// Print the full report of a single replay, or the result of each of several
+    #[arg(long, help_heading = None)]
+    verbose: bool,
 
-/// A measured reproduction rate, stored as `rate.json` in the run directory.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-struct MeasuredRate {
-    hits: u32,
-    runs: u32,
-    /// How the faults were replayed for this measurement: for example, at their recorded times or
-    /// regenerated from the seed.
-    level: Option<ReplayLevel>,
-}
-
-impl std::str::FromStr for MeasuredRate {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<MeasuredRate, String> {
-        let rate = text
-            .split_once('/')
-            .and_then(|(hits, runs)| Some((hits.parse::<u32>().ok()?, runs.parse::<u32>().ok()?)));
-        let rate = rate.filter(|(hits, runs)| (1..=*runs).contains(hits));
-        let (hits, runs) =
-            rate.ok_or("expected FAILURES/RUNS with at least one failure, such as 9/20")?;
-        Ok(MeasuredRate { hits, runs, level: None })
-    }
+    #[command(flatten)]
+    json: JsonArgs,
 }
 
 /// Replays a run. Returns 1 if any violation occurred, or 2 if none did but parts of the run could
 /// not be replayed.
 pub(in crate::cli) fn run_replay(args: &ReplayArgs) -> Result<u8> {
+    args.json.apply()?;
+    stdout::set_verbose(args.verbose);
     let input = history_file::resolve_input(&args.input, &args.out)?;
     if args.exact
         && !args.until_fail
@@ -211,6 +195,7 @@ pub(in crate::cli) fn run_replay(args: &ReplayArgs) -> Result<u8> {
     });
     let plan = levels::plan_for_replay_level(level, &original.plan, &input, &args.history)?;
     if args.print_plan {
+        json_output::set_document(|| plan.to_json());
         stdout::print(&plan.to_json());
         return Ok(exit::VALID);
     }
@@ -233,7 +218,12 @@ pub(in crate::cli) fn run_replay(args: &ReplayArgs) -> Result<u8> {
     let mut run_args = original.select_program_under_test(&args.program, &input)?;
     run_args.extend(original.upgrade_args());
     run_args.extend(args.allow.live_run_args(is_live).into_iter().map(Into::into));
-    let mut replay = ReplaySession { args, plan, run_args, level, target, signals: None };
+    if args.verbose {
+        run_args.push("--verbose".into());
+    }
+    super::job::ensure_writable(&args.out)?;
+    let series = RunSeries::new(&args.out);
+    let mut replay = ReplaySession { args, plan, run_args, level, target, series, signals: None };
     if level == ReplayLevel::Best {
         let target = TargetFailure::from_run_or_usage_error(&input, (&args.history, &args.target))?;
         let mut reproducer = Reproducer::new(&args.out, replay.run_args.clone(), target)?;
@@ -323,10 +313,17 @@ fn verify_fix(
     known: Option<&(KnownFailureList, KnownFailure)>,
 ) -> Result<u8> {
     let (least, _) = wilson_interval(before.hits, before.runs);
-    let needed = known.map(|(_, known)| known.clean_runs_needed());
+    if let Some((_, known)) = known.filter(|(_, known)| known.clean > 0) {
+        stdout::print_note(&format!(
+            "the corpus has already counted {}",
+            plural(known.clean.into(), "valid run")
+        ));
+    }
+    let needed = known.map(|(_, known)| known.clean_runs_remaining().max(1));
     let code = replay.confirm_bug_is_fixed(
         before,
         needed.unwrap_or_else(|| runs_needed_to_rule_out_rate(least)),
+        known.map_or(0, |(_, known)| known.clean),
     )?;
     if let (exit::VALID, Some((list, known))) = (code, known) {
         list.mark_fixed(&known.key)?;
@@ -418,6 +415,7 @@ struct ReplaySession<'a> {
     level: ReplayLevel,
     /// The failure of the original run, if it had one.
     target: Option<TargetFailure>,
+    series: RunSeries,
     signals: Option<SignalReceiver>,
 }
 
@@ -427,11 +425,14 @@ impl ReplaySession<'_> {
         let signals = self.take_or_install_signal_receiver()?;
         let ended = self.spawn_child_run(None)?.wait(&signals)?;
         let code = ended.status.code().and_then(|code| u8::try_from(code).ok());
-        let is_named = self.args.target.named().is_some() && code == Some(exit::INVALID);
-        if let Some(target) = self.target.as_ref().filter(|_| is_named) {
-            let is_hit = target.find_in(&RunOutcome::from_latest_run(&self.args.out)).is_some();
-            let outcome = if is_hit { "failed again" } else { "did not fail this time" };
-            stdout::print_note(&format!("{} {outcome}", target.key));
+        let run = self.series.add_latest_run(ended.interrupted);
+        if let Some(dir) = &run.directory {
+            if let Ok(verdict) = fs::read_to_string(RunDirectory::from_path(dir).verdict()) {
+                json_output::set_document(|| verdict);
+            }
+            let sentence =
+                describe_recurrence(&run.outcome, self.target.as_ref(), ended.interrupted);
+            stdout::print(&wrap_line(&escape_text(&sentence)));
         }
         // A run that is interrupted before it handles signals has no exit code.
         Ok(code.unwrap_or(if ended.interrupted { exit::INTERRUPTED } else { exit::HARNESS_ERROR }))
@@ -450,20 +451,26 @@ impl ReplaySession<'_> {
         let signals = self.take_or_install_signal_receiver()?;
         let mut tally = ReplayTally::default();
         for number in 1..=max_runs {
-            let (is_interrupted, run) = self.run_quietly(&signals)?;
+            let (is_interrupted, RunInSeries { outcome: run, directory, .. }) =
+                self.run_quietly(&signals)?;
             if is_interrupted {
                 stdout::print(&tally.describe(target_rule.as_deref()));
+                if !self.args.until_fail {
+                    self.measured_rate(&tally).set_as_json_document();
+                }
                 let is_found = tally.hits + tally.n_other_violations > 0;
                 return Ok(if is_found { exit::INVALID } else { exit::INTERRUPTED });
             }
             let outcome = AttemptOutcome::new(&run, self.target.as_ref());
             tally.add_run(&outcome);
+            tally.keep_example(&outcome, directory.as_deref());
             stdout::print_note(&format!(
                 "finished run {number} of {max_runs}; runs that reproduced the violation so far: {}",
                 tally.hits
             ));
             if outcome == AttemptOutcome::Hit && self.args.until_fail {
                 stdout::print(&format!("reproduced the violation in run {number}\n"));
+                stdout::print(&report_line(directory.as_deref()));
                 return Ok(exit::INVALID);
             }
         }
@@ -483,11 +490,15 @@ impl ReplaySession<'_> {
         )
     }
 
+    fn measured_rate(&self, tally: &ReplayTally) -> MeasuredRate {
+        MeasuredRate { hits: tally.hits, runs: tally.n_conclusive, level: Some(self.level) }
+    }
+
     /// Saves the measured rate for a later `--fixed`.
     fn save_reproduction_rate(&self, input: &CheckInput, tally: &ReplayTally) {
+        let rate = self.measured_rate(tally);
+        rate.set_as_json_document();
         let Some(dir) = input.run_dir() else { return };
-        let rate =
-            MeasuredRate { hits: tally.hits, runs: tally.n_conclusive, level: Some(self.level) };
         if let Err(error) =
             versioned_json::write(&dir.reproduction_rate_file(), RATE_FORMAT_FIELD, &rate)
         {
@@ -501,11 +512,13 @@ impl ReplaySession<'_> {
         &mut self,
         rate_before_fix: MeasuredRate,
         n_runs_needed: u32,
+        n_earlier_runs: u32,
     ) -> Result<u8> {
         let signals = self.take_or_install_signal_receiver()?;
         let (mut valid, mut inconclusive) = (0, 0);
         while valid < n_runs_needed && inconclusive < n_runs_needed + 10 {
-            let (is_interrupted, run) = self.run_quietly(&signals)?;
+            let (is_interrupted, RunInSeries { outcome: run, directory, .. }) =
+                self.run_quietly(&signals)?;
             if is_interrupted {
                 stdout::print(&format!(
                     "interrupted: no violation in {valid} of the {n_runs_needed} runs needed to confirm \
@@ -525,6 +538,7 @@ impl ReplaySession<'_> {
                             None => ("not fixed", "a violation", run.describe()),
                         };
                     stdout::print(&format!("{result}: run {number} found {found}: {message}\n"));
+                    stdout::print(&report_line(directory.as_deref()));
                     return Ok(exit::INVALID);
                 }
                 Some(Verdict::Valid) => valid += 1,
@@ -540,7 +554,8 @@ impl ReplaySession<'_> {
             ));
             return Ok(exit::UNKNOWN);
         }
-        let (valid, runs) = (plural(valid.into(), "valid run"), plural(runs.into(), "run"));
+        let (valid, runs) =
+            (plural((n_earlier_runs + valid).into(), "valid run"), plural(runs.into(), "run"));
         stdout::print(&format!(
             "no violation in {valid}: the old failure rate ({hits} of {runs}) is ruled out with \
              95 % confidence\n"
@@ -553,14 +568,12 @@ impl ReplaySession<'_> {
     ///
     /// # Errors
     /// A usage error if the run refused to start, as all others would.
-    fn run_quietly(&self, signals: &SignalReceiver) -> Result<(bool, RunOutcome)> {
+    fn run_quietly(&mut self, signals: &SignalReceiver) -> Result<(bool, RunInSeries)> {
         let out = &self.args.out;
         fs::create_dir_all(out).with_context(|| format!("cannot create {}", out.display()))?;
         let cannot_redirect = "cannot redirect the run's output";
         let mut log =
             File::from(memfd_create("run", MemfdFlags::CLOEXEC).context(cannot_redirect)?);
-        let latest = || fs::read_link(out.join(LATEST)).ok();
-        let previous = latest();
         let output = log.try_clone().context(cannot_redirect)?;
         let ended = self.spawn_child_run(Some(output))?.wait(signals)?;
         if ended.status.code() == Some(exit::USAGE.into()) && !ended.interrupted {
@@ -572,9 +585,13 @@ impl ReplaySession<'_> {
             let (message, hint) = error.split_once("\nhint: ").unwrap_or((error, ""));
             return Err(usage(message.trim(), hint.trim().replace("\n  ", " ")));
         }
-        // If the run made no directory, `latest` is an earlier run, perhaps the original one.
-        let run = (latest() != previous).then(|| RunOutcome::from_latest_run(out));
-        Ok((ended.interrupted, run.unwrap_or_default()))
+        let run = self.series.add_latest_run(ended.interrupted).clone();
+        if self.args.verbose
+            && let Some(dir) = &run.directory
+        {
+            stdout::print_note(&format!("{}: {}", dir.display(), run.outcome.describe()));
+        }
+        Ok((ended.interrupted, run))
     }
 
     fn spawn_child_run(&self, output: Option<File>) -> Result<ChildRun> {

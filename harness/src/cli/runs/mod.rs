@@ -8,6 +8,7 @@ pub(super) mod network;
 pub(super) mod plan;
 pub(super) mod run;
 pub(super) mod self_test;
+pub(super) mod series;
 pub(super) mod sim;
 pub(super) mod tally;
 pub(super) mod unsupported_faults;

@@ -74,7 +74,11 @@ pub(in crate::cli) fn select_network(plan: &mut RunPlan) -> Result<BTreeMap<Stri
     if plan.topology.is_none() || kind == NetworkKind::Switch {
         plan.network = Some(kind);
     }
-    abilities.iter().for_each(|abilities| stdout::print_note(&describe_kernel_backend(abilities)));
+    if stdout::is_verbose()
+        && let Some(abilities) = &abilities
+    {
+        stdout::print_note(&describe_kernel_backend(abilities));
+    }
     Ok(unsupported)
 }
 

@@ -15,6 +15,7 @@ use squall_checker::verdict::Verdict;
 use squall_nemeses::FaultMechanism;
 
 use super::self_test::warn_if_self_test_not_passed;
+use super::series::RunSeries;
 use super::tally::VerdictTally;
 use super::unsupported_faults::FaultRequestSource;
 use crate::campaign::{ChildRunSpec, RunPool};
@@ -31,6 +32,7 @@ use crate::plan::upgrade::versions::{RollingUpgrade, UPGRADE_FORMAT};
 use crate::plan::{RunPlan, fault_info};
 use crate::report::formatting::inflect;
 use crate::report::hints::ReportingSubcommand;
+use crate::report::json_output::JsonArgs;
 use crate::report::stdout;
 use crate::results::results_error_to_anyhow;
 use crate::results::versioned_json;
@@ -96,6 +98,9 @@ pub(in crate::cli) struct RunArgs {
     /// The arguments that the user gave to the parent process, as JSON
     #[arg(long, value_name = "JSON", hide = true)]
     typed: Option<String>,
+
+    #[command(flatten)]
+    json: JsonArgs,
 }
 
 impl RunArgs {
@@ -139,7 +144,7 @@ impl RunArgs {
             None if self.supervised => {
                 TypedArguments::from_process::<RunArgs>().without(&["--out"])
             }
-            None => TypedArguments::from_process::<RunArgs>(),
+            None => TypedArguments::from_process::<RunArgs>().without(&["--json"]),
         }
     }
 
@@ -176,14 +181,13 @@ fn print_plan_notes(planner: &Planner, plan: &RunPlan) {
 
 /// Executes and checks one or more runs, and returns the exit code.
 pub(in crate::cli) fn run_test(args: &RunArgs) -> Result<u8> {
+    args.json.apply()?;
     if args.supervised {
         enter::die_with_parent()?;
     }
     let planner = &args.planner()?;
     let options = &planner.options;
-    if !options.mode.verbose {
-        stdout::enable_brief_output();
-    }
+    stdout::set_verbose(options.mode.verbose);
     let mut first = planner.plan(planner.first_seed()?)?;
     args.choose_required_operations(planner, &mut first);
     live::validate_live_flag(&first, args.live)?;
@@ -356,7 +360,10 @@ fn execute_run(
         dir.discard();
         return Err(refusal);
     }
-    print_unsupported_faults(&provided.left_out);
+    // The summary lists what a default run could not test.
+    if stdout::is_verbose() || !planner.is_default_run_of_built_in_store() {
+        print_unsupported_faults(&provided.left_out);
+    }
     let orders = SandboxArgs {
         // Without a terminal, nobody can inspect the frozen nodes.
         hold_ms: planner
@@ -490,6 +497,7 @@ fn stop_host_diagnostics(process: Option<Child>) {
 fn run_repeatedly(args: &RunArgs, planner: &Planner, first_seed: u64, n_runs: u32) -> Result<u8> {
     let (mut runs, keep_going) = (VerdictTally::default(), planner.options.mode.keep_going);
     let mut pool = RunPool::new()?;
+    let mut series = RunSeries::new(&args.out);
     for number in 0..n_runs {
         let mut plan = planner.plan_with_upgrade(seed_for_run(first_seed, number.into()))?;
         args.choose_required_operations(planner, &mut plan);
@@ -501,6 +509,7 @@ fn run_repeatedly(args: &RunArgs, planner: &Planner, first_seed: u64, n_runs: u3
         )?;
         let Some(ended) = pool.wait_next()? else { break };
         let code = ended.status.code().and_then(|code| u8::try_from(code).ok());
+        series.add_latest_run(ended.interrupted);
         if ended.interrupted {
             // A second Ctrl-C kills the run, which then has no exit code.
             return Ok(code.filter(|&code| code == exit::INVALID).unwrap_or(exit::INTERRUPTED));

@@ -223,13 +223,14 @@ impl Planner {
         squall_nemeses::FAULTS.iter().filter(|it| file.cluster.claims_to_survive(it.name)).collect()
     }
 
-    /// Names the entries of `survives` that none of `plans` tests, or that never `took_effect`. `why`
+    /// Names the entries of `survives` that never `took_effect` or, before the runs, that none of
+    /// `plans` has. `why`
     /// replaces the usual reason.
     pub(crate) fn describe_untested_claims(
         &self,
         plans: &[RunPlan],
         why: Option<&str>,
-        took_effect: &dyn Fn(&str) -> bool,
+        took_effect: Option<&dyn Fn(&str) -> bool>,
     ) -> Option<String> {
         let SystemPlan::ClusterFile(file) = &self.store else { return None };
         let has_episodes = plans.iter().any(RunPlan::has_episodes);
@@ -237,10 +238,16 @@ impl Planner {
             file.cluster.extensions().survives.iter().any(|it| it == CONCURRENT_KILLS);
         let is_planned =
             |it: &&FaultInfo| plans.iter().any(|plan| plan.fault_kinds().contains(it.name));
-        let (planned, missing): (Vec<&FaultInfo>, Vec<_>) =
-            self.survived_kinds().into_iter().partition(is_planned);
-        let idle = planned.iter().filter(|it| !took_effect(it.name));
-        let idle = idle.map(|it| format!("{} (took effect in no conclusive run)", it.name));
+        let has_taken_effect = |kind: &str| took_effect.map(|took_effect| took_effect(kind));
+        let open =
+            self.survived_kinds().into_iter().filter(|it| has_taken_effect(it.name) != Some(true));
+        let (planned, missing): (Vec<&FaultInfo>, Vec<_>) = open.partition(is_planned);
+        let planned = planned
+            .iter()
+            .map(|it| it.name)
+            .chain((lists_kills && has_episodes).then_some(CONCURRENT_KILLS));
+        let idle = planned.filter(|kind| has_taken_effect(kind) == Some(false));
+        let idle = idle.map(|kind| format!("{kind} (took effect in no conclusive run)"));
         let (mut kinds, mut parts) = (Vec::new(), Vec::from_iter(idle));
         for info in missing {
             match omission_reason(info, &self.store, plans.first()?.deployment_features()) {
@@ -248,7 +255,9 @@ impl Planner {
                 None => kinds.push(info.name),
             }
         }
-        kinds.extend((lists_kills && !has_episodes).then_some(CONCURRENT_KILLS));
+        if lists_kills && !has_episodes && has_taken_effect(CONCURRENT_KILLS) != Some(true) {
+            kinds.push(CONCURRENT_KILLS);
+        }
         let usual = match (file.cluster.describes_existing_cluster(), has_episodes) {
             (true, _) => "a running cluster has only the faults that its file defines",
             (_, true) => {
@@ -274,8 +283,7 @@ impl Planner {
             self.warn_about_limited_rate();
             self.warn_about_short_faults(plan);
             let plans = self.first_plans(plan.seed, self.options.mode.runs.unwrap_or(1));
-            self.describe_untested_claims(&plans, None, &|_| true)
-                .inspect(|it| stdout::print_note(it));
+            self.describe_untested_claims(&plans, None, None).inspect(|it| stdout::print_note(it));
         }
     }
 

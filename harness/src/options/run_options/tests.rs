@@ -127,7 +127,6 @@ fn a_survived_fault_that_the_cluster_cannot_have_gets_its_own_reason() {
     std::fs::write(&file, "port = 1\nrun = 'x'\nclient = 'x'\nsurvives = ['loss']").unwrap();
     let planner = RunOptions::parse(&[file.to_str().unwrap(), "--nodes=1"]).unwrap().planner();
     let planner = planner.unwrap();
-    let note =
-        planner.describe_untested_claims(&planner.first_plans(1, 1), None, &|_| true).unwrap();
+    let note = planner.describe_untested_claims(&planner.first_plans(1, 1), None, None).unwrap();
     assert!(note.contains("loss (this fault needs at least 2 nodes"), "{note}");
 }

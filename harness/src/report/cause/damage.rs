@@ -83,7 +83,9 @@ impl HistoryDamage {
                 kind,
                 count: count as u64,
                 of: if is_loss { damage.n_writes } else { damage.n_reads },
-                at_least: damage.is_cut_short || is_loss && damage.may_hide_losses,
+                at_least: damage.is_cut_short
+                    || (is_loss && damage.may_hide_losses)
+                    || (kind == DamageKind::StaleRead && damage.may_hide_stale_reads),
                 max_age_ns: windows.iter().filter_map(|window| window.max_age_ns).max(),
                 missing_from_final_reads: Some(damage.n_lacking)
                     .filter(|n| is_about_final_reads && *n > n_lost),
@@ -132,7 +134,7 @@ impl HistoryDamage {
 
     /// Returns the totals that reports show, the worst first. Outdated values that may all be losses
     /// add nothing to the proven ones.
-    fn totals(&self) -> impl Iterator<Item = &DamageTotal> {
+    pub(super) fn totals(&self) -> impl Iterator<Item = &DamageTotal> {
         let is_news = |it: &&DamageTotal| {
             self.lost_writes.is_none() || self.has_stale_reads() || it.is_decisive()
         };
@@ -166,18 +168,33 @@ impl HistoryDamage {
         self.totals().filter_map(DamageTotal::further_witness)
     }
 
+    /// Returns the kind, the count, the time, the nodes, the age and the cause of each window.
+    pub(in crate::report) fn window_rows(&self) -> Vec<[String; 6]> {
+        let row = |total: &DamageTotal, window: &DamageWindow| {
+            [
+                total.noun().to_owned(),
+                format_count(window.count),
+                window.when.clone(),
+                list_nodes(&window.nodes.iter().map(String::as_str).collect()),
+                window.max_age_ns.map(format_duration).unwrap_or_default(),
+                if self.has_faults { window.cause.describe() } else { String::new() },
+            ]
+        };
+        self.totals().flat_map(|total| total.windows.iter().map(move |it| row(total, it))).collect()
+    }
+
     /// Describes the `windows_max` largest windows of `total`, and its counterexample unless the
-    /// verdict has it. The `is_brief` sentences name no candidates for the cause.
+    /// verdict has it.
     pub(in crate::report) fn details(
         &self,
         total: &DamageTotal,
         windows_max: usize,
-        is_brief: bool,
     ) -> Vec<String> {
         let mut largest: Vec<&DamageWindow> = total.windows.iter().collect();
         // Usual staleness has the most reads, and must not crowd out what is worse.
         largest.sort_by_key(|it| {
             std::cmp::Reverse((
+                self.has_faults && it.cause.precedes_faults(),
                 it.max_age_ns.is_some() && it.max_age_ns == total.max_age_ns,
                 it.count,
             ))
@@ -191,9 +208,11 @@ impl HistoryDamage {
             let age = window.max_age_ns.filter(|_| total.windows.len() > 1);
             let age =
                 age.map(|ns| format!(", up to {} old", format_duration(ns))).unwrap_or_default();
-            let has_cause = self.has_faults && !(is_brief && window.cause.is_open());
-            let why =
-                if has_cause { format!("; {}", window.cause.describe()) } else { String::new() };
+            let why = if self.has_faults {
+                format!("; {}", window.cause.describe())
+            } else {
+                String::new()
+            };
             format!("{} {verb}{by} {}{age}{why}", format_count(window.count), window.when)
         };
         let more = (!rest.is_empty()).then(|| {
@@ -209,7 +228,7 @@ impl HistoryDamage {
 
 impl DamageTotal {
     /// Returns whether the counterexample of the verdict shows this damage.
-    pub(super) fn is_decisive(&self) -> bool {
+    pub(in crate::report) fn is_decisive(&self) -> bool {
         self.counterexample.as_ref().is_some_and(|it| it.further.is_none())
     }
 
@@ -218,7 +237,7 @@ impl DamageTotal {
     }
 
     /// Describes the damage in a few words, such as `14 acknowledged writes lost`.
-    pub(super) fn headline(&self) -> String {
+    pub(in crate::report) fn headline(&self) -> String {
         let least = if self.at_least { "at least " } else { "" };
         let (noun, what) = match self.kind {
             DamageKind::UnwrittenValue => ("read", " returned a value that no write had stored"),
@@ -229,15 +248,32 @@ impl DamageTotal {
         format!("{least}{}{what}", plural(self.count, noun))
     }
 
+    /// Returns what to call this damage, such as `stale reads`.
+    pub(super) fn noun(&self) -> &'static str {
+        match self.kind {
+            DamageKind::LostWrite => "lost writes",
+            _ if self.windows.iter().any(DamageWindow::has_stale_read) => "stale reads",
+            _ => "outdated reads",
+        }
+    }
+
     pub(in crate::report) fn describe(&self) -> String {
+        match self.windows.len() {
+            ..=1 => self.describe_extent(),
+            count => self.describe_with(&format!(", in {count} windows")),
+        }
+    }
+
+    /// Like [`DamageTotal::describe`], without the number of windows.
+    pub(in crate::report) fn describe_extent(&self) -> String {
+        self.describe_with("")
+    }
+
+    fn describe_with(&self, windows: &str) -> String {
         let least = if self.at_least { "at least " } else { "" };
         let was = if self.count == 1 { "was" } else { "were" };
         let share = |noun: &str| {
             format!("{least}{} of {}", format_count(self.count), plural(self.of, noun))
-        };
-        let windows = match self.windows.len() as u64 {
-            ..=1 => String::new(),
-            count => format!(", in {count} windows"),
         };
         let age = self
             .max_age_ns
@@ -261,7 +297,7 @@ impl DamageTotal {
                 format!("{} {was} stale{age}{windows}{missing}", share("read"))
             }
             _ => format!(
-                "{} {was} outdated{age}{windows}; it is open whether writes were lost",
+                "{} {was} outdated{age}{windows}; the missed writes may be lost",
                 share("read")
             ),
         }

@@ -40,6 +40,9 @@ const TAKEOVER_NS: u64 = 1_000_000_000;
 /// A fault that ended this long before the first write involved is not singled out.
 const LINGER_NS: u64 = 1_500_000_000;
 
+/// A leader change further than this from the damage is not cited.
+const NEAR_NS: u64 = 3_000_000_000;
+
 const CANDIDATES_MAX: usize = 4;
 
 /// Maximum length of a fault's kind or target, in characters.
@@ -85,6 +88,17 @@ pub(super) struct ViolationSite<'a> {
 }
 
 impl ViolationSite<'_> {
+    /// Returns whether a leader change is close enough to belong to the damage. It can destroy
+    /// earlier writes, but cannot spoil results that were already returned.
+    fn is_near(&self, takeover: &LeaderTakeover) -> bool {
+        let (first_ns, last_ns) = self.affected_ns;
+        let is_in_time = match self.is_loss {
+            true => takeover.vacant_ns <= last_ns.max(self.intact_ns).saturating_add(NEAR_NS),
+            false => takeover.time_ns <= last_ns,
+        };
+        is_in_time && first_ns <= takeover.time_ns.saturating_add(NEAR_NS)
+    }
+
     /// Returns how close `time_ns` is to the period `edge_ns`, in 1/s. The fewer operations were
     /// affected, the less precisely they show when the damage began and ended.
     fn closeness(&self, (from_ns, to_ns): (u64, u64), time_ns: u64) -> f64 {
@@ -282,7 +296,7 @@ impl<'a> RunFaults<'a> {
         let period_ns =
             since_ns.saturating_sub(TAKEOVER_NS / 10)..site.found_ns.saturating_add(TAKEOVER_NS);
         let during = || {
-            let all = self.takeovers.iter();
+            let all = self.takeovers.iter().filter(|it| site.is_near(it));
             all.filter(|it| period_ns.contains(&it.time_ns) || period_ns.contains(&it.vacant_ns))
         };
         let is_of_site = |it: &&LeaderTakeover| {
@@ -498,6 +512,18 @@ impl FaultAttribution {
     /// Returns whether all faults that are named had begun by `time_ns`.
     pub(super) fn began_by(&self, time_ns: u64) -> bool {
         self.suspects().all(|fault| fault.asked_ns <= time_ns)
+    }
+
+    /// Returns whether no fault had begun when the damage showed.
+    pub(super) fn precedes_faults(&self) -> bool {
+        self.suspects().next().is_none()
+    }
+
+    /// Makes the likely fault a mere candidate if the damage may have been done before it, at `onset_ns`.
+    pub(super) fn doubt_fault_after(&mut self, onset_ns: u64) {
+        if let Some(fault) = self.likely_fault.take_if(|it| it.asked_ns > onset_ns) {
+            *self = FaultAttribution { candidate_faults: vec![fault], ..Default::default() };
+        }
     }
 
     /// Returns whether faults may be to blame, but none is singled out.

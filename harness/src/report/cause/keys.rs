@@ -114,7 +114,7 @@ fn system_of(history: &History) -> String {
 }
 
 impl HistoryDamage {
-    fn total_for(&self, shapes: &[AnomalyShape]) -> Option<&DamageTotal> {
+    pub(super) fn total_for(&self, shapes: &[AnomalyShape]) -> Option<&DamageTotal> {
         match shapes {
             [UnwrittenValue] => self.unwritten_values.as_ref(),
             [LostWrite] => self.lost_writes.as_ref(),

@@ -4,12 +4,14 @@
 mod damage;
 mod fault;
 mod keys;
+mod onset;
 mod requests;
 mod symptoms;
 mod takeovers;
 #[cfg(test)]
 mod tests;
 mod upgrade;
+mod weaker;
 mod windows;
 mod wording;
 
@@ -32,6 +34,7 @@ pub(super) use self::requests::note_on_listings;
 pub(crate) use self::requests::{LISTING_EVENT, REDIRECT_EVENT};
 use super::violation_time::violation_span_ns;
 use super::witness::files::decisive_transactions;
+use crate::results::DiagramFiles;
 use crate::results::run_outcome::RunViolation;
 use crate::results::symptom::{RunSymptom, Symptom};
 
@@ -59,6 +62,9 @@ pub(crate) struct ViolationDiagnosis {
     /// If registers are not linearizable, the weaker guarantees that they kept.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) weaker_guarantees: Option<Vec<&'static str>>,
+    /// Whether a check of the whole history with weaker guarantees does what its hint says.
+    #[serde(skip)]
+    pub(super) is_weaker_check_useful: bool,
     /// The initial value with which they were checked, as JSON text.
     #[serde(skip)]
     pub(super) initial: Option<String>,
@@ -135,7 +141,8 @@ impl ViolationDiagnosis {
         let found_ns = revealing.map(returned_ns).or(site.map(|it| it.found_ns));
         let is_in_time = |it: &FaultAttribution| found_ns.is_none_or(|ns| it.began_by(ns));
         let attribution = window.map(|window| window.cause.clone()).filter(is_in_time);
-        let attribution = attribution
+        let is_dated = missed.is_some() || attribution.is_some();
+        let mut attribution = attribution
             .or_else(|| Some(faults.attribute(Some(&sites).filter(|it| !it.is_empty())?)));
         let reported_ns = timed_violations(history, &timeline).into_iter().map(|it| it.0);
         let shown_ns = damage.windows().map(|it| it.found_ns).chain(found_ns).chain(reported_ns);
@@ -154,6 +161,13 @@ impl ViolationDiagnosis {
             });
             symptoms::find_symptoms((&faults, &damage), result, Symptom { shapes, needs })
         });
+        // This follows the symptoms, because stored failures keep their keys.
+        if !is_dated
+            && let Some(attribution) = &mut attribution
+            && let Some(onset_ns) = onset::earliest_onset_ns(history, &cited, revealing)
+        {
+            attribution.doubt_fault_after(onset_ns);
+        }
         ViolationDiagnosis {
             nodes: match missed.as_ref().filter(|it| !it.is_ambiguous) {
                 Some(missed) => wording::describe_missed_write(history, missed),
@@ -173,6 +187,7 @@ impl ViolationDiagnosis {
             weaker_guarantees: account
                 .weaker_guarantees
                 .map(|kept| kept.iter().flat_map(|it| it.name().split(' ')).collect()),
+            is_weaker_check_useful: false,
             initial: history.initial.as_deref().map(str::to_owned),
             damage,
             is_stale_read: missed.as_ref().is_some_and(|missed| {
@@ -196,33 +211,35 @@ impl ViolationDiagnosis {
     }
 
     /// Returns those of the [`ViolationDiagnosis::lines`] that the windows of the damage do not
-    /// already have. The `is_brief` ones name no candidates.
-    pub(super) fn lines_beyond_damage(&self, is_brief: bool) -> impl Iterator<Item = &str> {
+    /// already have.
+    pub(super) fn lines_beyond_damage(&self) -> impl Iterator<Item = &str> {
         let mut windows = self.damage.lead().into_iter().flat_map(|it| &it.windows);
-        let is_known = windows.any(|it| it.cause == self.attribution) && self.damage.has_faults;
-        let fault = self
-            .fault
-            .iter()
-            .filter(move |_| !(is_known || is_brief && self.attribution.is_open()));
+        let is_in_window = windows.any(|it| it.cause == self.attribution) && self.damage.has_faults;
+        let fault =
+            if is_in_window || self.is_before_faults() { None } else { self.fault.as_ref() };
         self.nodes.iter().chain(&self.requests).chain(fault).map(String::as_str)
     }
 
-    /// Returns a sentence for a brief report, if it leaves out candidates for the cause.
-    pub(super) fn describe_open_cause(&self) -> Option<&'static str> {
+    /// Returns whether some of the damage has several candidates for its cause.
+    pub(super) fn has_open_cause(&self) -> bool {
         let windows = self.damage.lead().into_iter().flat_map(|it| &it.windows);
-        let causes: Vec<_> = windows.map(|it| &it.cause).chain([&self.attribution]).collect();
-        causes.iter().any(|it| it.is_open()).then(|| match causes.iter().all(|it| it.is_open()) {
-            true => "no fault stands out",
-            false => "for the rest, no fault stands out",
-        })
+        windows.map(|it| &it.cause).chain([&self.attribution]).any(FaultAttribution::is_open)
     }
 
-    /// Says which weaker guarantees held, if registers are not linearizable.
-    pub(super) fn describe_weaker_guarantees(&self) -> Option<String> {
-        Some(match &self.weaker_guarantees.as_ref()?[..] {
-            [] => "none of the weaker guarantees for registers could be confirmed".to_owned(),
-            kept => format!("weaker guarantees held: `--promises {}`", kept.join(",")),
-        })
+    /// Draws the violations that have another counterexample than the verdict. Each comes with its
+    /// index.
+    pub(super) fn draw_further_violations(&self, history: &History) -> Vec<(usize, String)> {
+        let draw = |(index, violation): (usize, &RunViolation)| {
+            let witness =
+                self.damage.total_for(&violation.key.symptom.shapes)?.further_witness()?;
+            Some((index, DiagramFiles::from_witness(history, witness)?.svg))
+        };
+        self.violations
+            .iter()
+            .enumerate()
+            .filter(|(_, it)| !it.is_reported)
+            .filter_map(draw)
+            .collect()
     }
 }
 

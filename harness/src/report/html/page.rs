@@ -19,7 +19,7 @@ pub(crate) static STYLE: LazyLock<String> =
     LazyLock::new(|| expand_css(&format!("{DIAGRAM_CSS}{PAGE_CSS}{AXIS_CSS}")));
 
 /// Base64 SHA-256 of [`STYLE`]. A test checks it and prints the correct value on a mismatch.
-pub(crate) const STYLE_HASH: &str = "asERiFdBB8RjwsDO6rE4wog6a5TH+WqH2OfTQd+7nQ4=";
+pub(crate) const STYLE_HASH: &str = "16ixZrXwfKICFeqTWLDcIvKhlquvjSA71+fUUICBDQc=";
 
 /// What a page may do, such as run a script or submit forms. It determines the page's Content
 /// Security Policy.
@@ -41,7 +41,7 @@ pub(crate) fn render_document(title: &str, kind: PageKind, body: &Markup) -> Str
         PageKind::Served(refresh_s) => (String::new(), "'self'", refresh_s),
     };
     let policy = format!(
-        "default-src 'none'; style-src 'sha256-{STYLE_HASH}';{script} base-uri 'none'; form-action {form}"
+        "default-src 'none'; style-src 'sha256-{STYLE_HASH}';{script} img-src data:; base-uri 'none'; form-action {form}"
     );
     let page = html! {
         html lang="en" {

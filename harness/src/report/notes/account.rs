@@ -58,7 +58,7 @@ fn describe_writes(workloads: &[WorkloadWriteCoverage]) -> String {
             .unwrap_or("object");
     let (n_changed, n_unread) = (sum(|it| it.changed_objects), sum(|it| it.unread_objects));
     let writes = plural(sum(|it| it.acknowledged_writes), "acknowledged write");
-    let changed = format!("{writes} on {}", plural(n_changed, noun));
+    let changed = format!("{writes} on {}", plural(sum(|it| it.acknowledged_objects), noun));
     match n_unread {
         _ if n_changed == 0 => writes,
         _ if are_all(ObjectKind::Unreadable) => changed,

@@ -1,6 +1,7 @@
 //! Says what a valid run did not test. A verdict covers only what happened in the run.
 
 use squall_checker::check::evidence::RunEvidence;
+use squall_checker::check::timeline::Timeline;
 use squall_checker::history::History;
 use squall_checker::history::mark::LEFT_OUT;
 use squall_checker::history::operation::{OpFunction, Operation, Outcome};
@@ -12,8 +13,10 @@ use crate::report::cause::LISTING_EVENT;
 use crate::report::rerun::cluster_file_settings;
 use crate::report::stats::FaultStats;
 use crate::results::fault_family::{
-    CLOCK_FAULTS, LINK_FAULTS, NODE_CRASHES, PARTITIONS, PAUSES, POWER_FAILURES, families_of,
+    CLOCK_FAULTS, DISK_FAULTS, LINK_FAULTS, NODE_CRASHES, PARTITIONS, PAUSES, POWER_FAILURES,
+    families_of, had_concurrent_kills,
 };
+use crate::systems::cluster_file::CONCURRENT_KILLS;
 
 /// A workload with fewer acknowledged writes has hardly been tested.
 const WRITES_MIN: u64 = 20;
@@ -48,6 +51,8 @@ pub(in crate::report) fn find_untested(
     });
     let mut exempt = file.as_ref().map(|it| it.cluster.services()).unwrap_or_default();
     exempt.retain(|it| it.is_auxiliary() && !it.table.once && !it.is_workload);
+    let claimed =
+        file.as_ref().map(|it| it.cluster.extensions().survives.clone()).unwrap_or_default();
     let is_single_server = n_nodes == 1
         && file.as_ref().is_some_and(|it| {
             it.cluster.protocol().is_some() && !it.cluster.describes_existing_cluster()
@@ -88,7 +93,19 @@ pub(in crate::report) fn find_untested(
     let left_out = history.header.as_ref().and_then(|it| it.extra.get(LEFT_OUT)?.as_object());
     for kind in left_out.into_iter().flat_map(|it| it.keys()) {
         if !all.iter().any(|named| families_of(kind).contains(&named.as_str())) {
-            all.push(format!("{kind} (unavailable here)"));
+            all.push(format!("{kind} (unavailable; see `squall doctor`)"));
+        }
+    }
+    for kind in &claimed {
+        let has_run = match kind.as_str() {
+            CONCURRENT_KILLS => had_concurrent_kills(&Timeline::from_history(history), n_nodes),
+            "disk" => !lacks(DISK_FAULTS),
+            kind => faults.iter().any(|it| it.bit && it.kind == kind),
+        };
+        let is_named = left_out.is_some_and(|it| it.contains_key(kind))
+            || all.iter().any(|named| families_of(kind).contains(&named.as_str()));
+        if !has_run && !is_named {
+            all.push(format!("{kind} (in `survives`)"));
         }
     }
     all.extend(roles.iter().map(|it| format!("kills of {}", it.name)));

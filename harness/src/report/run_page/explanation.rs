@@ -7,6 +7,7 @@ use squall_checker::verdict::Verdict;
 use crate::report::isolation;
 use crate::report::page::to_sentence;
 use crate::report::summary::{ObjectViolation, ReportSummary};
+use crate::report::witness::files::decisive_transactions;
 use crate::report::witness::witness_figure;
 use crate::report::{HtmlReportInputs, Report};
 
@@ -33,6 +34,9 @@ pub(super) fn render_section(
                 (suggested_commands(summary))
                 (self::other_violations(inputs, others, summary.more_violations))
             }
+            _ if decisive_transactions(&report.judgement).is_some() => {
+                (isolation_section(report)) (verdict_reasons(report)) (suggested_commands(summary))
+            }
             _ => {
                 (verdict_reasons(report)) (isolation_section(report)) (suggested_commands(summary))
             }
@@ -52,12 +56,12 @@ fn isolation_section(report: &Report) -> Markup {
 fn render_witness(inputs: &HtmlReportInputs<'_>, violation: &ObjectViolation) -> Markup {
     let Some(witness) = &violation.witness else { return html! {} };
     html! {
+        @if let Some(exhibit) = witness_figure(inputs.history, witness) { (exhibit.render_body()) }
         ol.why {
             @for fact in std::iter::once(&witness.sentence).chain(&witness.because) {
                 li { (to_sentence(fact)) }
             }
         }
-        @if let Some(exhibit) = witness_figure(inputs.history, witness) { (exhibit.render_body()) }
     }
 }
 

@@ -17,14 +17,11 @@ use super::axis::{AxisSources, TimeAxis};
 use super::follow_up::FollowUpCommands;
 use super::formatting::{format_count, ns_as_seconds, plural};
 use super::markup::{data_element, script_element};
-use super::page::{PageKind, breadcrumb, render_document, to_sentence};
+use super::page::{PageKind, breadcrumb, html_table, render_document, text_cells, to_sentence};
 use super::summary::ReportSummary;
-use super::{
-    HtmlReportInputs, Report, account, known_bugs, losses, roles, spacetime, stats_text, text,
-};
+use super::{HtmlReportInputs, Report, account, known_bugs, losses, spacetime, stats_text, text};
 use crate::report::roles::report_timeline;
 use crate::results::RenderedReport;
-use crate::systems::program::TestedProgram;
 
 /// JavaScript for the interactive time-axis chart.
 const SCRIPT: &str = include_str!("../assets/axis.js");
@@ -35,8 +32,8 @@ const SCRIPT_HASH: &str = "+uBPVN7/Qk0++e8FY6fBb/Rfabch6lKelb3R4G0JAUg=";
 /// Most files that the page names as damaged by a power failure.
 const LOST_FILES_MAX: usize = 5;
 
-/// Most windows of lost writes, or of stale reads, that the page lists.
-const WINDOWS_MAX: usize = 12;
+/// Most windows that the page lists.
+const WINDOWS_MAX: usize = 50;
 
 /// Renders `report.html` and its JSON counterpart, `report.json`.
 pub(crate) fn render_run_page(report: &Report, inputs: &HtmlReportInputs<'_>) -> RenderedReport {
@@ -54,12 +51,13 @@ pub(crate) fn render_run_page(report: &Report, inputs: &HtmlReportInputs<'_>) ->
     let packed = axis.as_mut().map(TimeAxis::encode_operations_and_layout);
     let messages = spacetime::violation_figure(&report.judgement.findings);
     let title = format!("{}: {}", summary.verdict, inputs.named);
-    let sections = [
+    let mut sections = [
         (
             explanation::section_title(summary.verdict),
             "why",
             explanation::render_section(report, inputs, &summary),
         ),
+        ("Damage", "damage", damage_section(&summary)),
         (
             "What the nodes said",
             "quotes",
@@ -71,6 +69,7 @@ pub(crate) fn render_run_page(report: &Report, inputs: &HtmlReportInputs<'_>) ->
             "messages",
             messages.map(|messages| messages.render_body()).unwrap_or_default(),
         ),
+        ("Details", "details", details_section(report, inputs, &summary)),
         ("Rules", "rules", tables::render_rule_verdicts_table(&summary)),
         ("Assertions", "assertions", tables::assertions_table(&summary)),
         ("Faults", "faults", tables::faults_table(&summary)),
@@ -78,10 +77,14 @@ pub(crate) fn render_run_page(report: &Report, inputs: &HtmlReportInputs<'_>) ->
         ("Latency by phase", "latency", tables::latency_table(&summary)),
         ("Configuration and files", "everything", tables::files_section(report, inputs)),
     ];
+    // If no client saw the violation, the messages are its diagram.
+    if report.judgement.most_severe_finding().is_some_and(|it| it.neighbourhood.is_some()) {
+        sections.sort_by_key(|(_, id, _)| *id != "messages");
+    }
     let sections: Vec<_> = sections.into_iter().filter(|(.., body)| !body.0.is_empty()).collect();
     let body = html! {
         main {
-            (page_header(report, inputs, &summary))
+            (page_header(report, inputs))
             nav {
                 @for (_, id, _) in &sections { a href=(format!("#{id}")) { (nav_label(id)) } }
                 (verdict_badge(summary.verdict))
@@ -131,39 +134,46 @@ pub(crate) fn verdict_badge(verdict: Verdict) -> Markup {
     html! { span class=(format!("pill {class}")) { (symbol) " " (verdict.label()) } }
 }
 
-/// Renders the page header: the verdict, a one-sentence summary, its context and six key facts.
-fn page_header(
+fn page_header(report: &Report, inputs: &HtmlReportInputs<'_>) -> Markup {
+    let summary = report.summary(Path::new(inputs.named), inputs.folder);
+    let until = if report.judgement.interrupted { ", interrupted" } else { "" };
+    html! {
+        @if let Some(header) = &inputs.history.header { (breadcrumb(header, &[])) }
+        (summary.to_html(&format!("{}{until}", summary.word)))
+    }
+}
+
+/// Renders a row for each period in which writes were lost or reads were stale.
+fn damage_section(summary: &ReportSummary<'_>) -> Markup {
+    let damage = &summary.cause.damage;
+    let rows = damage.window_rows();
+    let shown = rows.iter().take(WINDOWS_MAX).map(|row| (text_cells(row.clone()), false));
+    html! {
+        @for total in damage.lead().into_iter().chain(damage.others()) {
+            p { (to_sentence(&total.describe())) }
+        }
+        @if !rows.is_empty() {
+            (html_table(["damage", "count", "when", "nodes", "stale by up to", "cause"], shown))
+        }
+        @if rows.len() > WINDOWS_MAX { p.note { "report.json has all " (rows.len()) " windows." } }
+    }
+}
+
+/// Renders six key figures, and the observations that the summary leaves out.
+fn details_section(
     report: &Report,
     inputs: &HtmlReportInputs<'_>,
     summary: &ReportSummary<'_>,
 ) -> Markup {
-    let (symbol, class) = verdict_style(summary.verdict);
-    let word = summary.verdict.label().to_uppercase();
-    let until = if summary.interrupted { ", interrupted" } else { "" };
-    let damage = &summary.cause.damage;
-    let details = |total| html! { @for it in damage.details(total, WINDOWS_MAX, false) { li { (to_sentence(&it)) } } };
-    let headline =
-        damage.lead().map_or_else(|| summary.sentence.clone(), |it| to_sentence(&it.describe()));
     html! {
-        @if let Some(header) = &inputs.history.header { (breadcrumb(header, &[])) }
-        h1 { span class=(class) { (symbol) " " (word) (until) } b { (headline) } }
         ul.lead {
-            @if let Some(scope) = report.describe_scope() { li { (to_sentence(&scope.replace('`', ""))) } }
-            @if let Some(total) = damage.lead() { (details(total)) li { b { (summary.sentence) } } }
+            li { (summary.sentence) }
             @if let Some(rule) = &summary.rule { li { "Rule: " (rule) } }
-            @for line in summary.cause.lines_beyond_damage(false) { li { (to_sentence(line)) } }
-            @for line in &summary.cause.stage { li { (to_sentence(line)) } }
-            @for total in damage.others() {
-                li { b { "Also, " (total.describe()) "." } } (details(total))
-            }
+            @for line in summary.cause.lines_beyond_damage() { li { (to_sentence(line)) } }
             @if let Some(line) = summary.cause.describe_weaker_guarantees() {
                 li { (to_sentence(&line.replace('`', ""))) }
             }
-            @for warning in &report.objects.evidence.warnings { li { (to_sentence(warning)) } }
             @if let Some(meanwhile) = &summary.meanwhile { li { (meanwhile) } }
-            @if let Some(roles) = roles::describe_roles(inputs.history.header.as_ref()) {
-                li { "Roles: " (roles) "." }
-            }
             @if let Some(account) = summary.account {
                 li { "Observed: " (account::summarize_run_evidence(account)) "." }
                 @for gap in account.gaps.iter().filter(|gap| !gap.withholds_valid && gap.untested.is_none()) {
@@ -185,17 +195,6 @@ fn page_header(
                     "This known bug could be the cause: " (found.about)
                     " (" (found.describe_fix())
                     "): " (bug_link(&found.reference))
-                }
-            }
-            @if let Some(program) = inputs.history.header.as_ref().and_then(
-                TestedProgram::from_header
-            ) {
-                li { "Program under test: " (program.describe()) }
-            }
-            @if let Some(setting) = &summary.setting {
-                li {
-                    "The configuration allows this anomaly: " (setting.allows)
-                    ". To prevent it, use " code { (setting.forbids) } "."
                 }
             }
         }
@@ -222,7 +221,7 @@ fn bug_link(reference: &str) -> Markup {
     }
 }
 
-/// Returns the six figures at the top of the page, each as `(label, value, detail)`.
+/// Returns six key figures, each as `(label, value, detail)`.
 fn headline_figures(
     report: &Report,
     inputs: &HtmlReportInputs<'_>,

@@ -35,11 +35,8 @@ fn heading_and_json(fixture: &RunFixture) -> (String, Value) {
 #[test]
 fn a_valid_run_shows_what_was_checked_and_the_operation_count() {
     let (heading, data) = heading_and_json(&RunFixture::valid());
-    assert_eq!(
-        heading,
-        "✓ VALID The history is linearizable: every operation appears to take effect at one \
-         instant between its invocation and its response. The run had 697 operations and 2 faults."
-    );
+    assert_eq!(heading, "✓ VALID All 2 keys are linearizable.");
+    assert!(render_page(&RunFixture::valid()).html.contains("697 operations"));
     let rules = data["rules"].as_array().unwrap();
     assert!(rules.len() >= 4 && rules.iter().all(|rule| rule["verdict"] == "valid"), "{rules:?}");
 }

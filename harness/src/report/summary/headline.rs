@@ -72,20 +72,22 @@ fn describe_register_anomaly(
             format!("{reader} {newest}, and {later} later it {what}.")
         } else {
             let other = process_label(history, newer).replacen('P', "p", 1);
-            format!("{reader} {what}, {later} after {other} had {newest}.")
+            format!("{reader} {what}, although {other} had {newest} ({later} earlier).")
         });
     }
     let pair = history.values.pair(newer.argument).filter(|_| newer.f == OpFunction::Cas);
     let written = abbreviate(&history.display_value(pair.map_or(newer.argument, |(_, new)| new)));
     Some(if written == "null" {
         format!(
-            "A deleted value came back: {} read {seen}, {later} after the delete was acknowledged.",
+            "A deleted value came back: {} read {seen}, although the delete was acknowledged {later} earlier.",
             reader.replacen('P', "p", 1)
         )
     } else if is_own {
         format!("{reader} did not see its own write of {written}: {later} later it {what}.")
     } else {
-        format!("{reader} {what}, {later} after the write of {written} was acknowledged.")
+        format!(
+            "{reader} {what}, although the write of {written} was acknowledged {later} earlier."
+        )
     })
 }
 

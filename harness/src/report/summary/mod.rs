@@ -4,7 +4,7 @@
 mod card;
 mod headline;
 mod rules;
-mod setting;
+pub(super) mod setting;
 mod suggestions;
 
 use serde::Serialize;
@@ -31,7 +31,6 @@ use super::stats_text::describe_fault_target;
 use super::witness::{ConflictingOperations, find_conflicting_operations};
 use super::{HtmlReportInputs, Report, debug_build};
 use crate::codec;
-use crate::plan::RunPlan;
 
 /// Format version of `report.json`. Fields may be added without changing it.
 const FORMAT_VERSION: u32 = 1;
@@ -56,6 +55,9 @@ pub(super) struct ReportSummary<'a> {
     exit_code: u8,
     /// One-sentence explanation of the verdict, written for database operators.
     pub(super) sentence: String,
+    /// The damage, the other violations and the cause, for the summary of a job.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    summary: Vec<String>,
     /// Name and message of the violated rule that decided the verdict.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) rule: Option<String>,
@@ -130,14 +132,11 @@ impl<'a> ReportSummary<'a> {
         timeline: &Timeline,
     ) -> ReportSummary<'a> {
         let history = inputs.history;
-        let plan = inputs.folder.and_then(|folder| codec::read_file(folder.plan()).ok());
-        let plan = plan.and_then(|text| RunPlan::from_json(&text).ok());
         let result = &report.judgement;
         let cause = &report.objects.evidence.cause;
         let witnesses = collect_witnesses(history, result, &cause.damage);
         let conflicts: Vec<Option<ConflictingOperations<'_>>> =
             witnesses.iter().map(|witness| find_conflicting_operations(history, witness)).collect();
-        let first = conflicts.first().copied().flatten();
         // A lost write is not a stale read, although the counterexample looks the same.
         let older = |at: usize| if cause.is_stale_read && at == 0 { "stale" } else { "older" };
         let violations =
@@ -187,15 +186,14 @@ impl<'a> ReportSummary<'a> {
             class: decisive.and_then(|finding| finding.class),
             interrupted: result.interrupted,
             exit_code: report.exit_code(),
+            summary: report.summarize_violation(&sentence),
             sentence,
             rule: decisive
                 .filter(|finding| finding.verdict == Verdict::Invalid)
                 .map(|finding| format!("{}: {}", finding.rule, finding.message)),
             cause,
             meanwhile,
-            setting: first.and_then(|conflict| {
-                setting::advice_for_stale_read(plan.as_ref()?, history, &conflict)
-            }),
+            setting: report.objects.evidence.setting.clone(),
             violations,
             more_violations,
             rules: rules::rule_rows(history, report, timeline),

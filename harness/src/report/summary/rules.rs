@@ -58,8 +58,7 @@ pub(super) fn rule_rows(
             rules.push(RuleResultRow { name, verdict: Verdict::Valid, message, evidence });
         }
     }
-    let is_traced = history.header.as_ref().is_some_and(|header| header.traces);
-    if is_traced && rules.iter().all(|rule| !rule.name.starts_with("trace")) {
+    if report.have_invariants_held() {
         let nodes = history.header.as_ref().map_or(0, |header| header.nodes.len());
         rules.push(RuleResultRow {
             name: "traces".into(),

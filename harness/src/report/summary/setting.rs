@@ -1,12 +1,21 @@
 //! Identifies the store setting that allows an observed anomaly, and the setting that prevents it.
 
 use serde::Serialize;
+use squall_checker::check::CheckResult;
 use squall_checker::history::History;
+use squall_checker::history::mark::HistoryHeader;
 use squall_checker::history::operation::OpFunction;
+use squall_checker::verdict::Verdict;
 
-use crate::plan::RunPlan;
-use crate::report::witness::ConflictingOperations;
+use crate::codec;
+use crate::plan::PLAN_FIELD;
+use crate::report::cause::ViolationDiagnosis;
+use crate::report::stats::FaultStats;
+use crate::report::witness::files::decisive_transactions;
+use crate::report::witness::find_conflicting_operations;
 use crate::systems::SystemPlan;
+use crate::systems::cluster_file::ClusterFile;
+use crate::systems::quorum::{QuorumSettings, VersionSchemeOption};
 use crate::systems::raft::ReadModeOption;
 
 /// Explanation of an anomaly that the store's configuration permits.
@@ -18,56 +27,136 @@ pub(in crate::report) struct ConfigurationAdvice {
     pub(in crate::report) forbids: String,
 }
 
-/// Returns advice if the store's configuration explains a stale read, as quorums with R+W ≤ N do.
-/// Returns `None` for all other violations.
-pub(super) fn advice_for_stale_read(
-    plan: &RunPlan,
-    history: &History,
-    conflict: &ConflictingOperations<'_>,
-) -> Option<ConfigurationAdvice> {
-    let newer = conflict.contradicted?;
-    let advice = |allows: String, forbids: &str| {
-        Some(ConfigurationAdvice { allows, forbids: forbids.into() })
-    };
-    match &plan.system {
-        SystemPlan::Quorum(quorum) if quorum.bug.is_none() => {
-            let (n, r, w) = (quorum.n, quorum.r, quorum.w);
-            let majority = n / 2 + 1;
-            if r + w <= n {
-                return advice(
-                    format!(
-                        "R+W ≤ N ({r}+{w} ≤ {n}): a read quorum can miss every replica that has \
-                         the write"
-                    ),
-                    &format!("--r {majority} --w {majority}"),
-                );
-            }
-            // Missing write-back explains only a conflict between two reads.
-            let is_read = history.function(newer) == "read" && newer.f == OpFunction::Read;
-            (is_read && !quorum.write_back).then(|| ConfigurationAdvice {
-                allows: "without write-back, one read can see a value that the next read misses"
-                    .into(),
-                forbids: "write-back (remove --no-write-back)".into(),
-            })
-        }
-        SystemPlan::Raft(raft) if raft.bug.is_none() && raft.reads == ReadModeOption::Local => {
-            advice(
-                "--read-mode local: a member serves reads from its own state, which may be stale"
-                    .into(),
-                "--read-mode read-index",
-            )
-        }
-        SystemPlan::Raft(raft) if raft.bug.is_none() && raft.reads == ReadModeOption::Lease => {
-            advice(
-                "--read-mode lease: reads are correct only while all clocks run at the same rate"
-                    .into(),
-                "--read-mode read-index",
-            )
-        }
-        SystemPlan::Etcd(etcd) if etcd.serializable => advice(
-            "--serializable: a member serves reads from its own state, without a quorum".into(),
-            "the default, without --serializable",
-        ),
-        _ => None,
+impl ConfigurationAdvice {
+    pub(in crate::report) fn describe(&self) -> String {
+        format!("cause: {}; use {}", self.allows, self.forbids)
     }
+
+    fn new(allows: impl Into<String>, forbids: impl Into<String>) -> ConfigurationAdvice {
+        ConfigurationAdvice { allows: allows.into(), forbids: forbids.into() }
+    }
+}
+
+/// What a run shows, as far as a setting can explain it.
+struct ObservedAnomaly {
+    /// An operation missed an earlier one.
+    has_missed_write: bool,
+    has_lost_writes: bool,
+    /// A read missed what an earlier read had returned.
+    is_between_reads: bool,
+    has_clock_faults: bool,
+}
+
+/// Returns the system that a history records in its header.
+pub(in crate::report) fn recorded_system(header: &HistoryHeader) -> Option<SystemPlan> {
+    codec::from_value(header.extra.get(PLAN_FIELD)?.get("system")?).ok()
+}
+
+/// Returns the setting that allows the violation in `result`, if the store is known to have one.
+pub(in crate::report) fn find_permissive_setting(
+    history: &History,
+    result: &CheckResult,
+    cause: &ViolationDiagnosis,
+    faults: &[FaultStats],
+) -> Option<ConfigurationAdvice> {
+    let transactions = decisive_transactions(result);
+    let mut reported = cause.violations.iter().filter(|it| it.is_reported).map(|it| &it.key);
+    let has_missed_sibling =
+        reported.any(|key| key.rule == "siblings" && key.kind.as_deref() == Some("lost write"));
+    let has_counterexample =
+        result.witness.is_some() || transactions.is_some() || has_missed_sibling;
+    if result.verdict != Verdict::Invalid || !has_counterexample {
+        return None;
+    }
+    let system = recorded_system(history.header.as_ref()?)?;
+    let missed = result
+        .witness
+        .as_ref()
+        .and_then(|it| find_conflicting_operations(history, it)?.contradicted);
+    let seen = ObservedAnomaly {
+        has_missed_write: missed.is_some()
+            || cause.is_stale_read
+            || has_missed_sibling
+            || transactions.is_some_and(|it| it.anomaly.starts_with("stale read")),
+        has_lost_writes: cause.damage.has_lost_writes(),
+        is_between_reads: missed.is_some_and(|it| it.f == OpFunction::Read),
+        has_clock_faults: faults.iter().any(|it| it.kind == "clock" && it.bit),
+    };
+    let is_stale = seen.has_missed_write && !seen.has_lost_writes;
+    let (allows, forbids) = match system {
+        SystemPlan::Quorum(quorum) if quorum.bug.is_none() && seen.has_missed_write => {
+            return advise_on_quorums(&quorum, &seen);
+        }
+        SystemPlan::ClusterFile(file) => return advise_on_cluster_file(&file.cluster, is_stale),
+        SystemPlan::Raft(raft) if raft.bug.is_none() && is_stale => match raft.reads {
+            ReadModeOption::Local => {
+                ("--read-mode local allows stale reads", "--read-mode read-index")
+            }
+            ReadModeOption::Lease if seen.has_clock_faults => {
+                ("--read-mode lease allows stale reads under clock skew", "--read-mode read-index")
+            }
+            _ => return None,
+        },
+        SystemPlan::Etcd(etcd) if etcd.serializable && is_stale => {
+            ("--serializable allows stale reads", "the default, without --serializable")
+        }
+        _ => return None,
+    };
+    Some(ConfigurationAdvice::new(allows, forbids))
+}
+
+fn advise_on_quorums(
+    quorum: &QuorumSettings,
+    seen: &ObservedAnomaly,
+) -> Option<ConfigurationAdvice> {
+    let QuorumSettings { n, r, w, .. } = *quorum;
+    let majority = n / 2 + 1;
+    let mut reasons = Vec::new();
+    let mut remedies = Vec::new();
+    if r + w <= n {
+        reasons.push("R + W ≤ N, so a read can miss a write");
+    }
+    // A write takes its version from a majority.
+    let can_miss_version = quorum.versions == VersionSchemeOption::Quorum && w + majority <= n;
+    if can_miss_version && (seen.has_lost_writes || reasons.is_empty()) {
+        reasons.push("W is a minority, so a write can lose to an earlier one");
+    }
+    let majorities = format!("--r {majority} --w {majority}");
+    if !reasons.is_empty() {
+        remedies.push(majorities.as_str());
+    }
+    let has_skew = seen.has_clock_faults || !quorum.clock_offset_ms.is_empty();
+    let versions = match quorum.versions {
+        VersionSchemeOption::WallClock if has_skew => {
+            Some("--versions wall-clock misorders writes under clock skew")
+        }
+        VersionSchemeOption::Hlc if has_skew && !quorum.extras.version_read => {
+            Some("--versions hlc can misorder writes under clock skew")
+        }
+        VersionSchemeOption::CoordinatorLocal => {
+            Some("--versions coordinator-local misorders writes through different nodes")
+        }
+        _ => None,
+    };
+    if let Some(reason) = versions {
+        reasons.push(reason);
+        remedies.push("--versions quorum");
+    }
+    if seen.is_between_reads && !quorum.write_back {
+        reasons.push("without write-back, one read can see a value that the next read misses");
+        remedies.push("write-back (remove --no-write-back)");
+    }
+    (!reasons.is_empty())
+        .then(|| ConfigurationAdvice::new(reasons.join("; "), remedies.join(" and ")))
+}
+
+fn advise_on_cluster_file(file: &ClusterFile, is_stale: bool) -> Option<ConfigurationAdvice> {
+    if is_stale && file.reads_replicas() {
+        return Some(ConfigurationAdvice::new(
+            "replica_reads=on sends reads to replicas, which may lag",
+            "--set replica_reads=off",
+        ));
+    }
+    let setting = file.describe_overruled_setting()?;
+    Some(ConfigurationAdvice::new(setting, "another value, or a weaker --promises"))
 }

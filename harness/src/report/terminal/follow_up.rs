@@ -11,6 +11,7 @@ use squall_workloads::MISMATCH;
 use super::rerun::{ClusterFileRun, cluster_file_settings};
 use crate::command_line::{SquallCommand, TypedArguments, shell_quote_path};
 use crate::report::Report;
+use crate::results::run_outcome::RunEnding;
 use crate::results::{RunDirectory, STANDARD_INPUT};
 use crate::systems::cluster_file::{ClusterFileSettings, PROPOSAL_HEAD};
 
@@ -72,7 +73,7 @@ impl<'a> FollowUpCommands<'a> {
     pub(in crate::report) fn weaker_check(&self) -> Option<(&'static str, SquallCommand)> {
         let cause = &self.report.objects.evidence.cause;
         let (why, promises) = match &cause.weaker_guarantees.as_ref()?[..] {
-            [] if !cause.damage.has_stale_reads() => return None,
+            _ if !cause.is_weaker_check_useful => return None,
             [] => ("if the store allows stale reads, check only for lost writes", "durable".into()),
             kept => ("if the store promises no more, check only what held", kept.join(",")),
         };
@@ -84,7 +85,9 @@ impl<'a> FollowUpCommands<'a> {
 
     /// Finds the faults that the violation needs, if none stands out.
     pub(in crate::report) fn shrink(&self) -> Option<SquallCommand> {
-        self.report.objects.evidence.cause.describe_open_cause()?;
+        if !self.report.objects.evidence.cause.has_open_cause() {
+            return None;
+        }
         self.replay().map(|_| SquallCommand::new("shrink").path(self.input))
     }
 
@@ -148,6 +151,10 @@ impl<'a> FollowUpCommands<'a> {
         let result = &self.report.judgement;
         if result.verdict != Verdict::HarnessError || self.report.header.is_none() {
             return None;
+        }
+        if self.report.outcome().ending == RunEnding::DiskFull {
+            let what = "free some space, or use `--out` on another disk";
+            return Some((what, format!("df -h {}", shell_quote_path(self.input))));
         }
         if self.settings.is_none() {
             let doctor = SquallCommand::new("doctor").to_string();

@@ -43,21 +43,6 @@ pub fn format_hints(
     )
 }
 
-/// Formats at most two suggested follow-up commands for the short output of `squall run`. If there
-/// is no other suggestion, it suggests `squall check --numbers`.
-pub(in crate::report) fn format_brief_hints(
-    report: &Report,
-    run_dir: &RunDirectory,
-) -> Vec<String> {
-    let input = run_dir.display_path();
-    let mut hints = collect_hints(report, ReportingSubcommand::Run, &input, Some(run_dir));
-    hints.pop();
-    if hints.is_empty() && report.numbers.outcomes.total() > 0 {
-        hints.push(statistics_hint(&FollowUpCommands::new(report, &input, Some(run_dir))));
-    }
-    hints.iter().take(2).map(|hint| style_hint(hint) + "\n").collect()
-}
-
 fn statistics_hint(commands: &FollowUpCommands<'_>) -> String {
     let what = "show latencies and the effect of each fault";
     match commands.check() {
@@ -72,7 +57,7 @@ fn style_hint(hint: &str) -> String {
     lines.trim_end().replacen("hint:", &format!("{style}hint:{style:#}"), 1)
 }
 
-/// Returns all hints, most specific first. After a run, the last one says how to check it again.
+/// Returns all hints, most specific first.
 fn collect_hints(
     report: &Report,
     command: ReportingSubcommand,
@@ -91,7 +76,7 @@ fn collect_hints(
         });
     }
     hints.extend(commands.weaker_check().map(|(why, check)| format!("{why}: `{check}`")));
-    let shrink = commands.shrink().filter(|_| run_dir.is_none());
+    let shrink = commands.shrink();
     hints.extend(shrink.map(|it| format!("find the faults that the violation needs: `{it}`")));
     if report.judgement.verdict == Verdict::Invalid
         && run_dir.is_none()

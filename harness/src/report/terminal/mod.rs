@@ -1,9 +1,9 @@
 //! Text for the terminal, and the commands that it suggests.
 
-pub(super) mod brief;
 pub(super) mod follow_up;
 #[doc(hidden)]
 pub mod hints;
+pub(crate) mod json_output;
 #[doc(hidden)]
 pub mod progress;
 pub(crate) mod rerun;

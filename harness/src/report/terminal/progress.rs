@@ -88,7 +88,7 @@ impl Drop for RunProgress {
 
 impl std::fmt::Display for ProgressTick<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(self.phase)?;
+        f.write_str(if self.phase == "storm" { "faults" } else { self.phase })?;
         if self.operations > 0 {
             write!(f, ": {}", plural(self.operations, "operation"))?;
         }
@@ -149,10 +149,13 @@ mod tests {
     fn a_progress_line_shows_elapsed_time_and_active_faults() {
         assert_eq!(
             progress_line(Duration::from_secs(15), TICK),
-            "  7 of 15 s  storm: 12 345 operations, 1 fault active"
+            "  7 of 15 s  faults: 12 345 operations, 1 fault active"
         );
         let calm = ProgressTick { faults: 0, operations: 1, ..TICK };
-        assert_eq!(progress_line(Duration::from_secs(15), calm), "  7 of 15 s  storm: 1 operation");
+        assert_eq!(
+            progress_line(Duration::from_secs(15), calm),
+            "  7 of 15 s  faults: 1 operation"
+        );
     }
 
     #[test]

@@ -61,17 +61,15 @@ pub(crate) fn print_note_once(text: &str) {
     }
 }
 
-/// Whether output is limited to the essentials, as it is for `squall run` without `--verbose`.
-static IS_BRIEF: AtomicBool = AtomicBool::new(false);
+/// Whether a run prints its full report instead of its summary.
+static IS_VERBOSE: AtomicBool = AtomicBool::new(false);
 
-/// Limits the output of this process to the verdict and what the reader must act on.
-pub(crate) fn enable_brief_output() {
-    IS_BRIEF.store(true, Ordering::Relaxed);
+pub(crate) fn set_verbose(is_verbose: bool) {
+    IS_VERBOSE.store(is_verbose, Ordering::Relaxed);
 }
 
-/// Returns whether [`enable_brief_output`] was called.
-pub(crate) fn is_brief() -> bool {
-    IS_BRIEF.load(Ordering::Relaxed)
+pub(crate) fn is_verbose() -> bool {
+    IS_VERBOSE.load(Ordering::Relaxed)
 }
 
 /// Writes an error to stderr with its causes on one line, and the hint of a [`UsageError`] below.

@@ -1,28 +1,24 @@
-//! Formats the verdict and its evidence as text: what was run, then one fact per line, with the
+//! Formats the long form of a verdict, for `report.txt` and `--verbose`: what was run, then one fact per line, with the
 //! verdict word at the start of a line.
 //!
 //! The text is readable without colour. Everything that came from a node, a file or a user is
 //! escaped, as by [`escape_text`].
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use anstyle::{AnsiColor, Style};
-use squall_checker::check::{NO_REAL_TIME_NOTE, RuleFinding, ViolationClass};
+use squall_checker::check::{CheckResult, NO_REAL_TIME_NOTE, RuleFinding, ViolationClass};
 use squall_checker::escape::printable;
 use squall_checker::history::mark::HistoryHeader;
 use squall_checker::linearizability::LinearizabilityWitness;
 use squall_checker::verdict::Verdict;
 
-use super::brief::{ParagraphImportance, ReportParagraph};
-use crate::command_line::SquallCommand;
 use crate::report::cause::DamageTotal;
 use crate::report::formatting::{
     escape_text, format_count, format_fault_count, percent, plural, truncate_chars, wrap_line,
     wrap_text,
 };
 use crate::report::stats::{FaultStats, RunStats};
-use crate::report::strict_disk_rules::STRICT_DISK_RULES_NOTE;
 use crate::report::witness::files::decisive_transactions;
 use crate::report::{
     Report, TextReportLimits, WitnessLocation, account, known_bugs, losses, roles,
@@ -51,183 +47,116 @@ pub(in crate::report) fn format_verdict(
     witness_at: &WitnessLocation,
     limits: &TextReportLimits,
 ) -> String {
-    verdict_paragraphs(report, witness_at, limits)
-        .into_iter()
-        .map(|paragraph| paragraph.text)
-        .collect()
-}
-
-/// Formats the run's description, outcome counts and verdict as paragraphs, each rated by
-/// importance so that brief output can omit some.
-pub(in crate::report) fn verdict_paragraphs(
-    report: &Report,
-    witness_at: &WitnessLocation,
-    limits: &TextReportLimits,
-) -> Vec<ReportParagraph> {
-    let mut paragraphs = Vec::new();
-    let mut add = |importance: ParagraphImportance, lines: &[String]| {
-        if !lines.is_empty() {
-            paragraphs.push(ReportParagraph {
-                importance,
-                text: lines.iter().map(wrap_unless_table_row).collect(),
-            });
-        }
-    };
-    let (header, result) = (report.header.as_ref(), &report.judgement);
-    let is_valid = result.verdict == Verdict::Valid;
-    let cause = &report.objects.evidence.cause;
-    // The line about weaker guarantees takes the place of this one.
-    let has_weaker = cause.weaker_guarantees.iter().any(|it| !it.is_empty());
-    add(
-        if has_weaker { ParagraphImportance::OtherFinding } else { ParagraphImportance::Context },
-        &[truncate_chars(&describe_run(header, &report.numbers), limits.line_chars)],
-    );
-    if let Some(roles) = roles::describe_roles(header) {
-        add(ParagraphImportance::Counts, &[format!("  roles: {}", escape_text(&roles))]);
-    }
-    if let Some(upgrade) = &report.objects.evidence.upgrade {
-        add(ParagraphImportance::Counts, &[format!("  {}", escape_text(upgrade))]);
-    }
-    if let Some(program) = header.and_then(TestedProgram::from_header) {
-        add(
-            ParagraphImportance::Note,
-            &[format!("  program under test: {}", escape_text(&program.describe()))],
+    let result = &report.judgement;
+    let facts = &report.objects.evidence;
+    let indent = |line: String| format!("  {line}");
+    let mut lines = opening_lines(report, limits);
+    lines.push(headline(report, limits));
+    lines.extend(linearizability_explanation(report).map(str::to_owned));
+    lines.extend(report.describe_invariants().map(indent));
+    lines.extend(report.describe_scope().map(|it| indent(escape_text(&it))));
+    lines.extend(report.causes_besides_faults().into_iter().map(indent));
+    lines.extend(violation_lines(report, witness_at, limits));
+    let is_compact = *limits != TextReportLimits::FULL;
+    lines.extend(facts.quotations.iter().flat_map(|it| it.verdict_lines(is_compact)));
+    lines.extend(known_bugs::report_lines(report));
+    lines.extend(other_finding_lines(&result.findings, limits));
+    // With a valid verdict, lost data explains nothing, so it is not mentioned.
+    if result.verdict != Verdict::Valid {
+        lines.extend(
+            losses::describe_disk_losses(&facts.losses, limits.findings).into_iter().map(indent),
         );
     }
+    if let Some(observed) = &facts.run_evidence {
+        lines.push(format!("  observed: {}", account::summarize_run_evidence(observed)));
+    }
+    lines.extend(report.notes_beyond_scope().map(|note| format!("  note: {}", escape_text(note))));
+    lines.iter().map(wrap_unless_table_row).collect()
+}
+
+/// Describes what was run, and counts its operations and faults.
+fn opening_lines(report: &Report, limits: &TextReportLimits) -> Vec<String> {
+    let header = report.header.as_ref();
+    let mut lines = vec![truncate_chars(&describe_run(header, &report.numbers), limits.line_chars)];
+    lines.extend(describe_nodes_and_programs(report).iter().map(|it| format!("  {it}")));
     if !report.has_only_drivers() {
-        add(ParagraphImportance::Counts, &[format!("  {}", describe_outcomes(&report.numbers))]);
+        lines.push(format!("  {}", describe_outcomes(&report.numbers)));
     }
     if header.is_some_and(has_run_metadata) || !report.numbers.faults.is_empty() {
         let faults = describe_faults(&report.numbers.faults, &report.objects.evidence.refusals);
-        add(
-            ParagraphImportance::Counts,
-            &[format!("  {}", truncate_chars(&faults, limits.line_chars))],
-        );
+        lines.push(format!("  {}", truncate_chars(&faults, limits.line_chars)));
     }
-    add(ParagraphImportance::Verdict, &[headline(report, limits)]);
-    add(
-        ParagraphImportance::Background,
-        linearizability_explanation(report).map(str::to_owned).as_slice(),
-    );
-    let scope = report.describe_scope().map(|it| format!("  {}", escape_text(&it)));
-    add(ParagraphImportance::Verdict, scope.as_slice());
-    let is_brief = *limits != TextReportLimits::FULL;
-    let describe_damage = |total: &DamageTotal, prefix: &str| {
-        let details = cause.damage.details(total, limits.findings.saturating_sub(1), is_brief);
-        let head =
-            format!("  {prefix}{}{}", total.describe(), if details.is_empty() { "" } else { ":" });
-        let details =
-            details.iter().map(|it| wrap_text(it, "    ", "      ").trim_end().to_owned());
-        std::iter::once(head).chain(details).collect::<Vec<_>>()
-    };
-    if let Some(total) = cause.damage.lead() {
-        add(ParagraphImportance::Verdict, &describe_damage(total, ""));
-    }
-    let transactions = decisive_transactions(result);
-    let sql = transactions.filter(|it| it.is_sql());
-    // The first lines of the evidence are the proof, which is never cut.
-    let n_proof = match (&result.witness, transactions) {
+    lines
+}
+
+/// Names the roles, the upgrade and the program that the user chose, as far as the run has them.
+pub(in crate::report) fn describe_nodes_and_programs(report: &Report) -> Vec<String> {
+    let header = report.header.as_ref();
+    let program = header.and_then(TestedProgram::from_header);
+    let lines = [
+        roles::describe_roles(header).map(|it| format!("roles: {it}")),
+        report.objects.evidence.upgrade.clone(),
+        program.map(|it| format!("program under test: {}", it.describe())),
+    ];
+    lines.iter().flatten().map(|it| escape_text(it)).collect()
+}
+
+/// Splits the evidence of the decisive finding into its proof, which is never cut, and the rest.
+pub(in crate::report) fn proof_and_other_evidence(
+    result: &CheckResult,
+    limits: &TextReportLimits,
+) -> (Vec<String>, Vec<String>) {
+    let n_proof = match (&result.witness, decisive_transactions(result)) {
         (Some(witness), _) => 1 + witness.because.len(),
         (None, violation) => violation.map_or(0, |it| it.lines().len() + it.because.len()),
     };
     let evidence = result.findings.first().map_or(&[][..], |it| &it.evidence);
     let (proof, rest) = evidence.split_at(n_proof.min(evidence.len()));
     let proof = proof.iter().map(|line| format!("  {}", printable(line, PROOF_LINE_CHARS)));
-    add(ParagraphImportance::Verdict, &proof.collect::<Vec<_>>());
     // The message of a harness error ends with its remedy, so it is never cut.
     let is_message = result.findings.first().is_some_and(|it| it.rule == "ending");
-    let rest = evidence_lines(rest, &if is_message { MESSAGE_LIMITS } else { *limits });
-    for (index, line) in rest.iter().enumerate() {
-        // The first line states the violation. The last line of a node's log has the cause.
-        let importance = match index == 0 || index + 1 == rest.len() {
-            _ if is_message => ParagraphImportance::Verdict,
-            _ if n_proof > 0 => ParagraphImportance::Note,
-            true => ParagraphImportance::KeyEvidence,
-            false => ParagraphImportance::Evidence,
-        };
-        add(importance, std::slice::from_ref(line));
-    }
-    for line in cause.lines_beyond_damage(is_brief) {
-        add(ParagraphImportance::Cause, &[format!("  {line}")]);
-    }
-    add(
-        ParagraphImportance::Verdict,
-        &Vec::from_iter(cause.stage.iter().map(|it| format!("  {it}"))),
-    );
-    if let Some(open) = cause.describe_open_cause().filter(|_| is_brief) {
-        let line = match witness_at {
-            WitnessLocation::Files { witness, .. } => {
-                let run = Path::new(witness).parent().unwrap_or(Path::new("."));
-                format!(
-                    "  {open}; try `{}`",
-                    escape_text(&SquallCommand::new("shrink").path(run).to_string())
-                )
-            }
-            WitnessLocation::Inline => format!("  {open}; `--report` lists the candidates"),
-        };
-        add(ParagraphImportance::Verdict, &[line]);
-    }
+    (proof.collect(), evidence_lines(rest, if is_message { &MESSAGE_LIMITS } else { limits }))
+}
+
+/// Formats the damage with its windows, the counterexample and the faults that may be behind it.
+fn violation_lines(
+    report: &Report,
+    witness_at: &WitnessLocation,
+    limits: &TextReportLimits,
+) -> Vec<String> {
+    let result = &report.judgement;
+    let cause = &report.objects.evidence.cause;
+    let describe_damage = |total: &DamageTotal, prefix: &str| {
+        let details = cause.damage.details(total, limits.findings.saturating_sub(1));
+        let head =
+            format!("  {prefix}{}{}", total.describe(), if details.is_empty() { "" } else { ":" });
+        let details =
+            details.iter().map(|it| wrap_text(it, "    ", "      ").trim_end().to_owned());
+        std::iter::once(head).chain(details).collect::<Vec<_>>()
+    };
+    let mut lines = cause.damage.lead().map(|it| describe_damage(it, "")).unwrap_or_default();
+    let (proof, rest) = proof_and_other_evidence(result, limits);
+    lines.extend(proof.into_iter().chain(rest));
+    lines.extend(cause.lines_beyond_damage().map(|line| format!("  {line}")));
+    lines.extend(cause.stage.iter().map(|line| format!("  {line}")));
     if let Some(witness) = &result.witness {
-        add(ParagraphImportance::KeyEvidence, &witness_lines(witness, witness_at, limits));
+        lines.extend(witness_lines(witness, witness_at, limits));
     } else if let (Verdict::Invalid, WitnessLocation::Files { witness, .. }) =
         (result.verdict, witness_at)
     {
-        let script = if sql.is_some() { " and .sql" } else { "" };
-        add(
-            ParagraphImportance::Context,
-            &[format!("  evidence: {}{script}", escape_text(witness))],
-        );
+        let is_sql = decisive_transactions(result).is_some_and(|it| it.is_sql());
+        let script = if is_sql { " and .sql" } else { "" };
+        lines.push(format!("  evidence: {}{script}", escape_text(witness)));
     }
-    for total in cause.damage.others() {
-        let example = total.further_witness().filter(|it| it.object_type_and_name().1.is_some());
-        let place = example.map(|it| format!(" (for example in {})", it.key_name()));
-        let line = format!("  also, {}{}", total.describe(), place.unwrap_or_default());
-        add(
-            ParagraphImportance::Verdict,
-            &if is_brief { vec![line] } else { describe_damage(total, "also, ") },
-        );
-    }
-    if let Some(line) = cause.describe_weaker_guarantees() {
-        add(
-            if has_weaker { ParagraphImportance::Verdict } else { ParagraphImportance::Note },
-            &[format!("  {line}")],
-        );
-    }
+    lines.extend(cause.damage.others().flat_map(|total| describe_damage(total, "also, ")));
+    lines.extend(cause.describe_weaker_guarantees().map(|line| format!("  {line}")));
     if let (Some(_), WitnessLocation::Files { spacetime, .. }) = (&report.spacetime, witness_at) {
-        let line =
-            format!("  diagram of the messages around the violation: {}", escape_text(spacetime));
-        add(ParagraphImportance::Note, &[line]);
+        lines.push(format!(
+            "  diagram of the messages around the violation: {}",
+            escape_text(spacetime)
+        ));
     }
-    for quotation in &report.objects.evidence.quotations {
-        add(ParagraphImportance::Verdict, &quotation.verdict_lines(is_brief));
-    }
-    add(ParagraphImportance::Verdict, &known_bugs::report_lines(report));
-    for line in other_finding_lines(&result.findings, limits) {
-        add(ParagraphImportance::OtherFinding, &[line]);
-    }
-    // With a valid verdict, lost data explains nothing, so it is not mentioned.
-    if !is_valid {
-        for lost in losses::describe_disk_losses(&report.objects.evidence.losses, limits.findings) {
-            add(ParagraphImportance::LikelyCause, &[format!("  {lost}")]);
-        }
-    }
-    if let Some(account) = &report.objects.evidence.run_evidence {
-        let importance = if is_valid {
-            ParagraphImportance::KeyEvidence
-        } else {
-            ParagraphImportance::VerboseOnly
-        };
-        add(importance, &[format!("  observed: {}", account::summarize_run_evidence(account))]);
-    }
-    for note in report.notes_beyond_scope() {
-        let importance = match note == STRICT_DISK_RULES_NOTE {
-            _ if report.objects.evidence.warnings.contains(note) => ParagraphImportance::Verdict,
-            true => ParagraphImportance::KeyEvidence,
-            false => ParagraphImportance::Note,
-        };
-        add(importance, &[format!("  note: {}", escape_text(note))]);
-    }
-    paragraphs
+    lines
 }
 
 /// Wraps a line to the width of the terminal, unless it is a row of a table of operations.
@@ -248,14 +177,14 @@ pub(in crate::report) fn join_after_blank_line(lines: &[String]) -> String {
 
 /// Returns whether `header` has details of a test run, such as the system or the number of clients.
 /// The header of another tool's history may have only parsing settings.
-fn has_run_metadata(header: &HistoryHeader) -> bool {
+pub(in crate::report) fn has_run_metadata(header: &HistoryHeader) -> bool {
     header.has_nodes_or_faults()
         || header.clients > 0
         || !(header.run.is_empty() && header.system.is_empty())
 }
 
 /// Describes what was run, such as `quorum N=3 R=1 W=1, 5 nodes, register, 10 clients, seed 7`.
-fn describe_run(header: Option<&HistoryHeader>, stats: &RunStats) -> String {
+pub(in crate::report) fn describe_run(header: Option<&HistoryHeader>, stats: &RunStats) -> String {
     let Some(header) = header.filter(|header| has_run_metadata(header)) else {
         let kinds: Vec<String> = stats.kinds.iter().take(5).map(|kind| escape_text(kind)).collect();
         return format!(
@@ -355,7 +284,7 @@ fn linearizability_explanation(report: &Report) -> Option<&'static str> {
         .then_some("  every operation appears to take effect atomically, in real-time order")
 }
 
-fn verdict_style(verdict: Verdict) -> Style {
+pub(in crate::report) fn verdict_style(verdict: Verdict) -> Style {
     let color = match verdict {
         Verdict::Valid => AnsiColor::Green,
         Verdict::Invalid => AnsiColor::Red,
@@ -367,7 +296,10 @@ fn verdict_style(verdict: Verdict) -> Style {
 
 /// Formats a finding on one line, prefixed with its violation class, such as liveness. Safety
 /// violations get no prefix, since they are the usual case.
-fn format_finding(finding: &RuleFinding, limits: &TextReportLimits) -> String {
+pub(in crate::report) fn format_finding(
+    finding: &RuleFinding,
+    limits: &TextReportLimits,
+) -> String {
     let message = printable(&finding.message, limits.line_chars.max(MESSAGE_CHARS));
     match finding.class {
         None | Some(ViolationClass::Safety) => message,

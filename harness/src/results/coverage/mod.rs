@@ -157,6 +157,7 @@ pub(crate) fn short_hash(state: &str) -> String {
 pub(crate) fn rare_state_display_name(state: &str) -> &str {
     match state {
         "a hint handed over" => "hinted handoff",
+        "two leaders at once" => "an old leader beside a new one (which Raft allows)",
         "a replica mended by anti-entropy" => "anti-entropy repair",
         "a tombstone let go" => "tombstone garbage collection",
         "entries cut off a log" => "log truncation",

@@ -50,7 +50,7 @@ fn render_report(squall: &Squall, name: &str, text: &str) -> PathBuf {
         page.to_str().expect("a path of ours"),
     ]);
     assert_eq!(exit_code(&output), 1, "{name}: {}", output.text());
-    assert!(output.stdout.trim_end().ends_with(&format!("{name}.html#why")), "{}", output.text());
+    assert!(output.stdout.trim_end().ends_with(&format!("{name}.html")), "{}", output.text());
     page
 }
 

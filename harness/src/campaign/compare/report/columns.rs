@@ -71,18 +71,18 @@ pub(super) const VIOLATION_COLUMNS: [CellColumn; 7] = [
     ("per 10k", "values whose reads fit no order of the writes, per 10 000 operations", |cell| {
         format_number(cell.violations_per_10k_ops())
     }),
-    ("k", "reads return one of the last k values", |cell| match cell.worst_k_atomicity() {
+    ("k-atomic", "reads return one of the last k values", |cell| match cell.worst_k_atomicity() {
         Some("at least 3") => "3+".into(),
         k => k.unwrap_or(MISSING).into(),
     }),
-    ("Δ", "staleness in ms", |cell| format_median(cell, |run| Some(run.staleness.delta_ms))),
+    ("Δ ms", "staleness in ms", |cell| format_median(cell, |run| Some(run.staleness.delta_ms))),
     ("lost", "acknowledged writes that the final reads still missed", |cell| {
         cell.lost_writes().to_string()
     }),
-    ("own", "read-your-writes violations", |cell| {
+    ("own write", "read-your-writes violations", |cell| {
         cell.sum_over_runs(|run| run.staleness.read_your_writes).to_string()
     }),
-    ("back", "monotonic-reads violations", |cell| {
+    ("went back", "monotonic-reads violations", |cell| {
         cell.sum_over_runs(|run| run.staleness.monotonic_reads).to_string()
     }),
     ("example", "size of the smallest counterexample", |cell| {

@@ -10,6 +10,7 @@ mod heat_map;
 mod isolation;
 mod overview;
 mod page;
+mod summary;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -35,6 +36,7 @@ use crate::codec;
 use crate::report::debug_build;
 use crate::report::formatting::{escape_text, plural, wrap_text};
 use crate::report::page::to_sentence;
+use crate::report::result_summary::SummaryLength;
 use crate::report::table::TextTable;
 
 /// The input for all output formats of a comparison.
@@ -97,6 +99,7 @@ impl<'a> ComparisonReport<'a> {
                         ("failed", cell.count_violating_and_conclusive_runs().0.into()),
                         ("anomalies", n_anomalous_runs(cell)),
                         ("lost", cell.lost_writes()),
+                        ("stale", cell.sum_over_runs(|run| run.staleness.stale_reads)),
                     ];
                     let wrong =
                         counts.iter().filter(|it| is_marked && it.1 > 0).map(|it| it.0.to_owned());
@@ -153,7 +156,7 @@ pub(crate) fn render_files(report: &ComparisonReport<'_>) -> [(&'static str, Str
 }
 
 /// Renders all measurements as the contents of `compare.json`.
-fn render_json(report: &ComparisonReport<'_>) -> String {
+pub(crate) fn render_json(report: &ComparisonReport<'_>) -> String {
     let cells: Vec<Value> = report
         .results
         .cells
@@ -193,26 +196,13 @@ fn render_json(report: &ComparisonReport<'_>) -> String {
 pub(crate) fn render_brief(report: &ComparisonReport<'_>) -> String {
     let mut text = String::new();
     isolation::append_text(&mut text, report);
-    text += &overview::overview_table(&report.results.cells).to_text();
-    let trouble = report.results.cells.iter().find_map(describe_trouble);
-    text.extend(trouble.into_iter().chain(report.warnings()).map(|it| wrap_text(&it, "", "  ")));
-    text + "\n"
-        + &describe_limits(report, "")
-        + &wrap_text(&recommendation_sentence(&report.recommendation), "", "")
-}
-
-/// Says what the recommendation does not rest on.
-fn describe_limits(report: &ComparisonReport<'_>, indent: &str) -> String {
-    let notes = report.recommendation.notes.iter().map(|note| escape_text(note));
-    let notes = notes.chain([report.account.describe_coverage()]);
-    notes.map(|it| wrap_text(&it, indent, &format!("{indent}  "))).collect()
+    text + &summary::summarize(report).to_text(SummaryLength::Short)
 }
 
 /// Renders the recommendation, all tables and the deviations from theory.
 pub(crate) fn render_text(report: &ComparisonReport<'_>) -> String {
     let cells = &report.results.cells;
-    let mut text = wrap_text(&recommendation_sentence(&report.recommendation), "", "");
-    text += &(describe_limits(report, "  ") + "\n");
+    let mut text = summary::summarize(report).to_text(SummaryLength::Long) + "\n";
     isolation::append_text(&mut text, report);
     text += &overview::overview_table(cells).to_text();
     for (title, table) in report.detail_tables() {
@@ -225,7 +215,6 @@ pub(crate) fn render_text(report: &ComparisonReport<'_>) -> String {
     }
     report.results.scaling.iter().for_each(|scaling| append_scalability_table(&mut text, scaling));
     append_notes(&mut text, report);
-    text.extend(report.warnings().iter().map(|it| format!("\n{}", wrap_text(it, "", ""))));
     text
 }
 
@@ -247,13 +236,11 @@ fn unreached_rate_notes(cells: &[ComparisonCell]) -> Vec<String> {
     let note = |of_setting: &[ComparisonCell]| {
         let rate = of_setting.iter().find_map(ComparisonCell::unreached_rate)?;
         Some(format!(
-            "* {}: the rate is too high. Even without faults, the clients sent only {:.0} of the \
-             requested {} operations per second, which raises the latencies and lowers served \
-             under faults. Use `--rate {:.0}` in the configuration.",
+            "* {}: even without faults, the clients sent only {:.0} of the requested {} operations \
+             per second, which also lowers served under faults.",
             escape_text(&of_setting[0].setting),
             rate.sent,
             rate.requested,
-            (rate.sent / 2.0).max(1.0)
         ))
     };
     by_configuration(cells).filter_map(note).collect()

@@ -8,7 +8,7 @@ use squall_checker::sorting::LightSort as _;
 use super::{
     ComparisonReport, charts, describe_example, describe_key_movement, describe_scaling_fit,
     describe_trouble, display_name, format_measured_and_predicted, format_percent, heat_map,
-    overview, recommendation_sentence, unreached_rate_notes,
+    overview, unreached_rate_notes,
 };
 use crate::campaign::compare::{
     ComparisonCell, MetricComparison, PredictionKind, quorum_availability, stale_read_curve,
@@ -24,7 +24,7 @@ use crate::report::svg::SvgDrawing;
 use crate::results::RunDirectory;
 use crate::statistics::rate_upper_bound;
 
-/// The equivalents of N, R and W in other stores. docs/compare.md has the same table.
+/// The equivalents of N, R and W in other stores.
 const OTHER_STORES: [[&str; 4]; 3] = [
     [
         "Cassandra, ScyllaDB",
@@ -54,7 +54,9 @@ const CURVES_MAX: usize = 6;
 pub(super) fn render_html(report: &ComparisonReport<'_>) -> String {
     let all_cells = &report.results.cells;
     let chosen = report.recommendation.setting.as_deref();
-    let mut sections = [
+    let pareto_charts = draw_pareto_charts(all_cells);
+    let (first_chart, other_charts) = pareto_charts.split_at(pareto_charts.len().min(1));
+    let sections = [
         (
             "What each configuration can lose",
             "overview",
@@ -63,7 +65,12 @@ pub(super) fn render_html(report: &ComparisonReport<'_>) -> String {
         ("Isolation under load", "isolation", super::isolation::section(report)),
         ("Quorum sizes R and W", "quorums", quorums_section(all_cells)),
         ("Measurements", "measured", measurements_section(report)),
-        ("Latency versus staleness", "staleness", staleness_section(all_cells)),
+        ("Latency versus staleness", "staleness", staleness_section(first_chart)),
+        (
+            "Latency versus staleness under other faults",
+            "more-staleness",
+            staleness_section(other_charts),
+        ),
         ("Stale reads over time", "visibility", visibility_section(all_cells)),
         ("Availability during the fault phase", "availability", availability_section(all_cells)),
         ("Predictions versus measurements", "theory", theory_section(report)),
@@ -78,17 +85,17 @@ pub(super) fn render_html(report: &ComparisonReport<'_>) -> String {
                 .unwrap_or_default(),
         ),
     ];
-    if report.results.is_live {
-        sections.swap(0, 1);
-    }
     let sections: Vec<_> = sections.into_iter().filter(|(.., body)| !body.0.is_empty()).collect();
+    let has = |wanted: &&str| sections.iter().any(|(_, id, _)| id == wanted);
+    let open_id = ["isolation", "staleness", "availability"].into_iter().find(has);
+    let (open, folded): (Vec<_>, Vec<_>) =
+        sections.iter().partition(|(_, id, _)| Some(*id) == open_id);
     let body = html! {
         main {
             p.crumb { b { "squall" } span { "compare" } span { (report.method) } }
             (headline(report))
-            @for warning in report.warnings() { p.note { (warning) } }
-            nav { @for (title, id, _) in &sections { a href=(format!("#{id}")) { (title) } } }
-            @for (title, id, body) in &sections { section id=(id) { h2 { (title) } (body) } }
+            @for (title, id, body) in open { section id=(id) { h2 { (title) } (body) } }
+            @for (title, id, body) in folded { details { summary { (title) } section id=(id) { (body) } } }
             p.note {
                 "The same data is in compare.csv and compare.json, in the directory of this page."
             }
@@ -107,15 +114,12 @@ fn headline(report: &ComparisonReport<'_>) -> Markup {
         None if report.account.interrupted => "Interrupted".into(),
         None => "No setting can be recommended".into(),
     };
-    let css_class = if recommendation.setting.is_some() { "good" } else { "unknown" };
     html! {
-        h1 {
-            span class=(css_class) { (title) } b { (recommendation_sentence(recommendation)) "." }
-        }
+        (super::summary::summarize(report).to_html(&title))
         @if recommendation.setting.is_some() {
             p.lead {
                 @let rate_bound = rate_upper_bound(0, recommendation.runs);
-                "No violation in " (plural(recommendation.runs.into(), "run"))
+                "The recommended setting had no violation in " (plural(recommendation.runs.into(), "run"))
                 @if rate_bound < 0.5 {
                     ": with 95 % confidence, fewer than " (format_percent(Some(rate_bound), 0))
                     " of such runs have a violation."
@@ -124,10 +128,6 @@ fn headline(report: &ComparisonReport<'_>) -> Markup {
                 }
             }
         }
-        @if !recommendation.notes.is_empty() {
-            ul.lead { @for note in &recommendation.notes { li { (to_sentence(&escape_text(note))) } } }
-        }
-        (report.account.render_html())
     }
 }
 
@@ -210,7 +210,8 @@ fn equivalent_settings_table() -> Markup {
     }
 }
 
-fn staleness_section(all_cells: &[ComparisonCell]) -> Markup {
+/// Returns each fault profile with its chart of latency and staleness.
+fn draw_pareto_charts(all_cells: &[ComparisonCell]) -> Vec<(&str, SvgDrawing)> {
     let mut profiles: Vec<&str> = Vec::new();
     for cell in all_cells {
         if !profiles.contains(&cell.faults.as_str()) {
@@ -221,12 +222,15 @@ fn staleness_section(all_cells: &[ComparisonCell]) -> Markup {
         |profile: &str| all_cells.iter().filter(|cell| cell.faults == profile).collect::<Vec<_>>();
     let charts = profiles
         .iter()
-        .filter_map(|profile| Some((profile, charts::draw_pareto_chart(&cells_for(profile))?)));
-    let charts: Vec<_> = charts.collect();
+        .filter_map(|profile| Some((*profile, charts::draw_pareto_chart(&cells_for(profile))?)));
+    charts.collect()
+}
+
+fn staleness_section(charts: &[(&str, SvgDrawing)]) -> Markup {
     html! {
         @if !charts.is_empty() {
             div.curves {
-                @for (profile, drawing) in &charts {
+                @for (profile, drawing) in charts {
                     figure.panel {
                         figcaption { "faults: " (escape_text(profile)) } (drawing.to_inline_svg())
                     }

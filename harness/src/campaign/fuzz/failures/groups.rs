@@ -211,7 +211,12 @@ fn build_group(
             (n_hits + u32::from(run.violation_of(key).is_some()), n_reruns + 1)
         });
     let mut active_faults = BTreeMap::new();
-    let real_faults = occurrences.real.iter().flat_map(|run| &run.coverage.scene);
+    // A run records the faults at the violation in its report, which may be another failure's.
+    let reported = occurrences
+        .real
+        .iter()
+        .filter(|run| run.violation_of(key).is_some_and(|it| it.is_in_report()));
+    let real_faults = reported.flat_map(|run| &run.coverage.scene);
     for fault in real_faults.chain(occurrences.simulated.iter().flat_map(|hit| &hit.scene)) {
         *active_faults.entry(fault.clone()).or_default() += 1;
     }

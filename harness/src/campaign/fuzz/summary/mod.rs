@@ -2,6 +2,8 @@
 
 pub(super) mod canary;
 pub(super) mod evaluation;
+mod example;
+mod overview;
 pub(crate) mod page;
 pub(super) mod repeats;
 pub(crate) mod report;

@@ -2,29 +2,29 @@
 
 use std::path::Path;
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use maud::{Markup, html};
+use squall_checker::verdict::Verdict;
 
+use super::example::ExampleRunReport;
+use super::overview::summarize;
 use super::report::is_informative_bound;
 use crate::campaign::AssertionCounts;
-use crate::campaign::fuzz::report::{
-    count_reruns, describe_active_faults, describe_canary_detection, describe_joint_acceptance,
-    describe_reproduction_rate, describe_triage, describe_unresolved_failure, headline,
-    status_label,
-};
+use crate::campaign::fuzz::report::{describe_canary_detection, describe_joint_acceptance};
 use crate::campaign::fuzz::{CampaignResult, FailureGroup, SystemRunStats};
 use crate::report::formatting::{escape_text, format_count, format_percent_two_digits, plural};
 use crate::report::links::{relative_url, run_links};
 use crate::report::markup::keep_backticks;
 use crate::report::page::{PageKind, html_table, render_document, text_cells, to_sentence};
-use crate::report::run_page::{verdict_badge, verdict_style};
+use crate::report::result_summary::SummaryEntry;
+use crate::report::run_page::verdict_badge;
 use crate::results::coverage::{fault_pair_name, rare_state_display_name, rare_state_names};
 
 /// Renders the HTML report, with links to the failed runs relative to the directory `out`.
 pub(crate) fn render_html(campaign: &CampaignResult, out: &Path) -> String {
+    let mut summary = summarize(campaign);
     let sections = [
-        ("Damaged records", "damage", damage_section(campaign)),
-        ("Failures", "failures", failures_section(campaign, out)),
-        ("Known failures that did not recur", "known", unresolved_section(campaign)),
+        ("Failures", "failures", failures_section(campaign, &summary.entries, out)),
         ("Nodes that stopped serving", "serving", stopped_serving_section(campaign, out)),
         ("Upper bounds on the violation rate", "proof", violation_rates_section(campaign)),
         ("Faults that took effect", "faults", faults_section(campaign)),
@@ -37,7 +37,9 @@ pub(crate) fn render_html(campaign: &CampaignResult, out: &Path) -> String {
     let sections: Vec<_> = sections.into_iter().filter(|(.., body)| !body.0.is_empty()).collect();
     let (word, verdict) = (campaign.outcome_word(), campaign.effective_verdict());
     let is_accepted = word != verdict.to_string();
-    let (mark, css_class) = if is_accepted { ("●", "unknown") } else { verdict_style(verdict) };
+    if is_accepted {
+        summary.verdict = Verdict::Unknown;
+    }
     let main = html! {
         main {
             p.crumb {
@@ -46,16 +48,7 @@ pub(crate) fn render_html(campaign: &CampaignResult, out: &Path) -> String {
                 span { "seed " (campaign.seed) }
                 span { "version " (campaign.version) }
             }
-            h1 {
-                span class=(css_class) { (mark) " " (word.to_uppercase()) }
-                b { (to_sentence(&headline(campaign))) }
-            }
-            (campaign.account.render_html())
-            dl.facts {
-                @for (name, value, detail) in headline_stats(campaign) {
-                    div { dt { (name) } dd { b { (value) } " " (detail) } }
-                }
-            }
+            (summary.to_html(&summary.word))
             nav {
                 @for (title, id, _) in &sections { a href=(format!("#{id}")) { (title) } }
                 @if !is_accepted { (verdict_badge(verdict)) }
@@ -73,127 +66,29 @@ pub(crate) fn render_html(campaign: &CampaignResult, out: &Path) -> String {
     )
 }
 
-fn headline_stats(campaign: &CampaignResult) -> Vec<(&'static str, String, String)> {
-    let runs = |simulated: bool| -> u64 {
-        let tier = campaign.systems.iter().filter(|runs| runs.simulated == simulated);
-        tier.map(|runs| u64::from(runs.total())).sum()
-    };
-    let n_inconclusive: u64 = campaign.undecided.values().map(|runs| u64::from(*runs)).sum();
-    let failed = campaign.systems.iter().filter(|it| !it.simulated).map(|it| u64::from(it.invalid));
-    let out_of = |all: u64| format!("of {}", plural(all, "run"));
-    let (n_failures, (n_reruns, n_failed_reruns)) = (campaign.groups.len() as u64, campaign.reruns);
-    let mut facts = vec![
-        ("Failures", format_count(n_failures), if n_failures > 1 { "distinct" } else { "" }.into()),
-        (
-            "Failed runs",
-            format_count(failed.sum::<u64>() + n_failed_reruns),
-            match n_reruns {
-                0 => out_of(runs(false)),
-                _ => format!(
-                    "{}, including {}",
-                    out_of(runs(false) + n_reruns),
-                    count_reruns(n_reruns)
-                ),
-            },
-        ),
-        ("Inconclusive", format_count(n_inconclusive), out_of(runs(false) + runs(true))),
-        (
-            "Canary",
-            describe_canary_detection(campaign),
-            "a deliberately broken configuration".into(),
-        ),
-    ];
-    if runs(true) > 0 {
-        facts.push(("Simulated", format_count(runs(true)), "runs".into()));
-    }
-    if !campaign.missing_shards.is_empty() {
-        let missing: Vec<String> = campaign.missing_shards.iter().map(u32::to_string).collect();
-        facts.push(("Shards", "missing".into(), missing.join(", ")));
-    }
-    facts
-}
-
-fn failures_section(campaign: &CampaignResult, out: &Path) -> Markup {
+fn failures_section(campaign: &CampaignResult, entries: &[SummaryEntry], out: &Path) -> Markup {
     html! {
-        @for group in &campaign.groups { (render_failure(campaign, group, out)) }
-        @if let Some(hint) = describe_joint_acceptance(campaign) { p.why { (to_sentence(&hint)) } }
-        @for entry in &campaign.unused_triage_entries {
-            p.why { "Unused entry of the triage file: " code { (escape_text(entry)) } }
+        @for (group, entry) in campaign.groups.iter().zip(entries) {
+            (entry.to_html(&diagram_and_links(group, out)))
         }
+        @if let Some(hint) = describe_joint_acceptance(campaign) { p.note { (to_sentence(&hint)) } }
     }
 }
 
-fn damage_section(campaign: &CampaignResult) -> Markup {
-    html! { @for damage in &campaign.damage { p.why { "Warning: " (escape_text(damage)) "." } } }
-}
-
-fn unresolved_section(campaign: &CampaignResult) -> Markup {
-    html! {
-        @for (title, details) in campaign.not_seen.iter().map(describe_unresolved_failure) {
-            h3 { (to_sentence(&title)) }
-            @for detail in details { p.why { (to_sentence(&detail)) } }
-        }
-    }
-}
-
-/// Renders one failure group, with the commands that reproduce it.
-fn render_failure(campaign: &CampaignResult, group: &FailureGroup, out: &Path) -> Markup {
-    let sim_command = group.for_ever.as_ref().filter(|command| **command != group.command);
+fn diagram_and_links(group: &FailureGroup, out: &Path) -> Markup {
     let minimised = group.small.as_ref();
-    let (repeat, effort) = group.reproduce_command();
-    let replay = group.replay_command();
-    let commands = [
-        ("Replay", replay.as_ref()),
-        ("Reproduce", Some(&repeat)),
-        ("Reproduce deterministically in the simulator", sim_command),
-        ("Run the minimized plan", minimised.map(|minimised| &minimised.command)),
-    ];
-    let plan = minimised.and_then(|minimised| relative_url(out, Path::new(&minimised.plan)));
-    let run =
-        group.folder.as_deref().or(minimised.and_then(|minimised| minimised.example.as_deref()));
+    let plan = minimised.and_then(|it| relative_url(out, Path::new(&it.plan)));
+    let run = group.folder.as_deref().or(minimised.and_then(|it| it.example.as_deref()));
+    // As an image, a file from another machine can neither run scripts nor change the page.
+    let diagram = ExampleRunReport::find(group).and_then(|it| it.diagram());
+    let source =
+        diagram.map(|svg| format!("data:image/svg+xml;base64,{}", BASE64_STANDARD.encode(svg)));
     html! {
-        h3 {
-            @if let Some(status) = status_label(group).strip_suffix(": ") {
-                span class=(if group.accepted.is_some() { "pill unknown" } else { "pill bad" }) { (status) } " "
-            }
-            (group.damage.as_deref().map_or_else(|| escape_text(&group.summary()), to_sentence))
-        }
+        @if let Some(source) = source { div.panel { img src=(source) alt="diagram of the counterexample"; } }
         p.links {
             @if let Some(run) = run { (run_links(out, Path::new(run))) }
             @if let Some(plan) = plan { a href=(plan) { "minimized plan" } }
-        }
-        p.why { "Failure: " (escape_text(&group.key.to_string())) }
-        @if group.damage.is_some() { p.why { (escape_text(&group.summary())) } }
-        @if group.sentence.is_some() { p.why { (to_sentence(&escape_text(&group.message))) } }
-        p.why { (to_sentence(&describe_reproduction_rate(group))) }
-        @if let Some(scenes) = describe_active_faults(group) {
-            p.why { (to_sentence(&escape_text(&scenes))) }
-        }
-        @if let Some(minimised) = minimised {
-            p.why {
-                "The minimized plan has " (minimised.size)
-                ". It failed in " (minimised.rate.describe()) "."
-            }
-            @for line in minimised.faults.iter().chain(&minimised.witness) {
-                p.why { (escape_text(line)) }
-            }
-        }
-        @if let Some(effort) = effort { p.why { "To reproduce this failure, " (effort) "." } }
-        @if let Some(how_far) = &group.how_far { p.why { (to_sentence(&escape_text(how_far))) } }
-        dl.commands {
-            @for (name, command) in commands {
-                @if let Some(command) = command {
-                    div { dt { (name) } dd { code { (command) } } }
-                }
-            }
-            @if let Some(folder) = &group.folder {
-                div { dt { "Run directory" } dd { code { (folder) } } }
-            }
-        }
-        @if let Some(url) = group.accepted.as_ref().filter(|it| is_web_address(it)) {
-            p.why { "Note: " a href=(url) { (url) } }
-        } @else {
-            @for line in describe_triage(campaign, group) { p.why { (to_sentence(&line)) } }
+            @if let Some(url) = group.accepted.as_ref().filter(|it| is_web_address(it)) { a href=(url) { (url) } }
         }
     }
 }
@@ -243,7 +138,8 @@ fn violation_rates_section(campaign: &CampaignResult) -> Markup {
         (html_table(titles, rows))
         p.note {
             "Rates are computed from randomly generated runs only. Reruns and corpus replays are \
-             excluded. Finding no violation does not prove that a store is correct."
+             excluded. Finding no violation does not prove that a store is correct. "
+            "The canary, a deliberately broken configuration, was " (describe_canary_detection(campaign)) "."
         }
     }
 }
@@ -363,7 +259,7 @@ mod tests {
     #[test]
     fn the_page_matches_the_terminal_report_and_has_no_scripts() {
         let green = render_html(&sample_campaign(Vec::new(), None), Path::new("."));
-        for part in ["No violation in 300 runs", "two leaders at once", "in 31 runs", "below 1.0 %"]
+        for part in ["No violation in 300 runs", "(which Raft allows)", "in 31 runs", "below 1.0 %"]
         {
             assert!(green.contains(part), "`{part}` is missing");
         }

@@ -1,82 +1,26 @@
-//! Renders a campaign's result as terminal text, Markdown, GitHub annotations and JUnit XML. The
-//! `page` module renders it as HTML.
+//! Puts a campaign's result into words, for its summary (`overview`), its page, its shards and
+//! GitHub's annotations.
 
 use std::fmt::Write;
 use std::path::Path;
 
-use anyhow::{Context, Result};
-use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus};
 use squall_checker::sorting::LightSort as _;
 use squall_checker::verdict::Verdict;
 
-use crate::campaign::AssertionCounts;
 use crate::campaign::fuzz::evaluation::UnresolvedFailure;
 use crate::campaign::fuzz::known::KnownFailure;
 use crate::campaign::fuzz::read::find_all_shards;
-use crate::campaign::fuzz::repeats::{RepeatedRuns, StoppedServingRuns};
 use crate::campaign::fuzz::triage::accept_command;
 use crate::campaign::fuzz::{CampaignResult, FailureGroup, SystemRunStats};
 use crate::command_line::SquallCommand;
 use crate::report::formatting::{
-    confidence_interval, escape_text, format_count, format_percent_two_digits, plural, wrap_line,
-    wrap_text,
+    confidence_interval, escape_text, format_percent_two_digits, plural, wrap_line,
 };
-use crate::report::markdown::{markdown_code, markdown_text};
-use crate::report::page::to_sentence;
-use crate::results::failure_key::with_settings;
-use crate::sim::report::format_coverage;
+
+pub(crate) use super::overview::{render_junit, render_markdown, render_text, summarize};
 
 /// Maximum number of active faults listed for a failure.
 const LISTED_FAULTS_MAX: usize = 4;
-
-/// Renders the campaign's summary for a terminal.
-pub(crate) fn render_text(campaign: &CampaignResult) -> String {
-    let mut text = String::new();
-    let verdict = campaign.outcome_word().to_uppercase();
-    text.push_str(&wrap_line(&format!("{verdict}  {}", headline(campaign))));
-    for group in &campaign.groups {
-        let name = escape_text(&group.key.to_string());
-        let _ =
-            writeln!(text, "  {}{}", status_label(group), group.damage.as_ref().unwrap_or(&name));
-        text.extend(group.damage.iter().map(|_| format!("    failure: {name}\n")));
-        text.push_str(&wrap_text(&escape_text(&group.summary()), "    ", "    "));
-        // The plain-language summary does not name the rule, so print the rule's message too.
-        if group.summary() != to_sentence(&group.message.replace('`', "")) {
-            text.push_str(&wrap_text(&escape_text(&group.message), "    ", "    "));
-        }
-        text.push_str(&wrap_line(&format!("    {}", describe_reproduction_rate(group))));
-        if let Some(faults) = describe_active_faults(group) {
-            text.push_str(&wrap_line(&format!("    {}", escape_text(&faults))));
-        }
-        text.extend(group.replay_command().map(|command| format!("    replay: `{command}`\n")));
-        let (command, effort) = group.reproduce_command();
-        let _ = writeln!(text, "    reproduce: `{command}`{}", parenthesise(effort));
-        if let Some(command) = group.for_ever.as_ref().filter(|it| **it != group.command) {
-            let _ = writeln!(text, "    reproduce deterministically: `{command}`");
-        }
-        if let Some(folder) = &group.folder {
-            let _ = writeln!(text, "    run directory: {}", escape_text(folder));
-        }
-        for line in describe_minimised_plan(group) {
-            text.push_str(&wrap_line(&format!("    {}", escape_text(&line))));
-        }
-        text.extend(describe_triage(campaign, group).iter().map(|line| format!("    {line}\n")));
-    }
-    text.extend(describe_joint_acceptance(campaign).map(|line| format!("  {line}\n")));
-    text.push('\n');
-    for (fact, more) in summary_items(campaign) {
-        text.push_str(&wrap_line(&fact));
-        for line in more {
-            // A command or a path must stay on one line, so that it can be copied.
-            if line.ends_with('`') {
-                let _ = writeln!(text, "  {line}");
-            } else {
-                text.push_str(&wrap_line(&format!("  {line}")));
-            }
-        }
-    }
-    text
-}
 
 /// Returns the prefix that marks a failure as accepted, back again or new, or an empty string.
 pub(in crate::campaign::fuzz) fn status_label(group: &FailureGroup) -> &'static str {
@@ -154,69 +98,6 @@ pub(crate) fn render_shard_summary(campaign: &CampaignResult, out: &Path) -> Str
     }
 }
 
-/// Renders the campaign's summary as Markdown, for a CI step summary or a pull request comment.
-pub(crate) fn render_markdown(campaign: &CampaignResult) -> String {
-    let interrupted = if campaign.account.interrupted { "interrupted, " } else { "" };
-    let headline = markdown_text(&headline(campaign), false);
-    let mut text =
-        format!("## Squall: {interrupted}{}\n\n{headline}.\n\n", campaign.outcome_word());
-    if !campaign.groups.is_empty() {
-        text.push_str("| failure | runs | reproduced | command |\n|---|---|---|---|\n");
-        for group in &campaign.groups {
-            let cells = [
-                format!(
-                    "{}{}{}<br>{}{}",
-                    status_label(group),
-                    String::from_iter(group.damage.iter().map(|it| format!("**{it}**<br>"))),
-                    escape_table_cell(&group.key.to_string()),
-                    String::from_iter(
-                        group
-                            .accepted
-                            .iter()
-                            .chain(&group.not_accepted_because)
-                            .map(|it| escape_table_cell(it) + "<br>")
-                    ),
-                    escape_table_cell(&group.summary())
-                ),
-                format_count(group.hits.into()),
-                match group.again {
-                    (_, 0) => "not rerun".to_owned(),
-                    (hits, runs) => format!("{hits} of {runs}"),
-                },
-                markdown_commands(group),
-            ];
-            let _ = writeln!(text, "| {} |", cells.join(" | "));
-        }
-        text.push('\n');
-    }
-    for (fact, more) in summary_items(campaign) {
-        let _ = writeln!(text, "- {}", markdown_text(&fact, false));
-        for line in more {
-            let _ = writeln!(text, "  - {}", markdown_text(&line, false));
-        }
-    }
-    text
-}
-
-/// Formats the commands that reproduce the original failure and run its minimised plan.
-fn markdown_commands(group: &FailureGroup) -> String {
-    let minimised = group.small.as_ref();
-    let minimised = minimised.map(|it| {
-        format!("<br>{}: {}", escape_table_cell(&it.size), markdown_code(&it.command, true))
-    });
-    let (command, effort) = group.reproduce_command();
-    format!(
-        "{}{}{}",
-        markdown_code(&command, true),
-        parenthesise(effort),
-        minimised.unwrap_or_default()
-    )
-}
-
-fn parenthesise(text: Option<String>) -> String {
-    text.map_or_else(String::new, |text| format!(" ({text})"))
-}
-
 /// Maximum number of error annotations that GitHub shows per step
 /// (<https://github.com/actions/toolkit/blob/main/docs/problem-matchers.md>).
 const ANNOTATIONS_MAX: usize = 10;
@@ -244,65 +125,6 @@ pub(crate) fn render_github_annotations(campaign: &CampaignResult) -> String {
         let _ = writeln!(lines, "::error title=Squall::{rest}: see the summary of this job");
     }
     lines
-}
-
-/// Renders the campaign's result as JUnit XML. Each kind of failure is a test case, and so is each
-/// system without a violation. One more test case says whether the campaign was conclusive.
-///
-/// # Errors
-/// If the XML cannot be serialised.
-pub(crate) fn render_junit(campaign: &CampaignResult) -> Result<String> {
-    const ACCEPTED: &str = "accepted";
-    let mut suite = campaign.account.start_junit_suite("squall fuzz");
-    let mut add = |name: &str, failure: Option<(&str, String)>| {
-        let mut status = match &failure {
-            Some((ACCEPTED, _)) => TestCaseStatus::skipped(),
-            Some(_) => TestCaseStatus::non_success(NonSuccessKind::Failure),
-            None => TestCaseStatus::success(),
-        };
-        if let Some((kind, message)) = failure {
-            // GitLab shows the content (`lib/gitlab/ci/parsers/test/junit.rb`), others the
-            // attribute.
-            let message = escape_text(&message);
-            status.set_type(kind).set_message(&*message).set_description(&*message);
-        }
-        suite.add_test_case(TestCase::new(escape_text(name), status));
-    };
-    for group in &campaign.groups {
-        let minimised = group.small.as_ref();
-        let minimised =
-            minimised.map(|it| format!("; {}: {}", it.size, it.command)).unwrap_or_default();
-        let message = format!("{} {}{minimised}", group.summary(), group.reproduce_command().0);
-        // CI systems track tests by name, so only those who triage get the status in it.
-        let (label, name) = (status_label(group), group.key.to_string());
-        match (&group.accepted, campaign.verdict_without_accepted) {
-            (Some(note), _) => add(&name, Some((ACCEPTED, format!("{label}{note}")))),
-            (None, None) => add(&name, Some(("invalid", format!("{label}{message}")))),
-            (None, Some(_)) => {
-                let label =
-                    if group.is_new.is_none() && label.is_empty() { "new: " } else { label };
-                add(&format!("{label}{name}"), Some(("invalid", format!("{label}{message}"))));
-            }
-        }
-    }
-    for (name, note) in
-        campaign.not_seen.iter().filter_map(|it| Some((&it.known.name, it.accepted.as_ref()?)))
-    {
-        add(name, Some((ACCEPTED, format!("accepted: {note}"))));
-    }
-    // Keep run counts out of the names, because CI systems track tests by name.
-    let is_clean = |runs: &&SystemRunStats| {
-        runs.invalid == 0 && runs.valid > 0 && !campaign.has_failure_of(runs)
-    };
-    for runs in campaign.systems.iter().filter(is_clean).filter(|_| !campaign.account.interrupted) {
-        let tier = if runs.simulated { " in the simulator" } else { "" };
-        add(&format!("{}{tier}: no violation", with_settings(&runs.system, &runs.settings)), None);
-    }
-    let reason = campaign.reason.clone().map(|reason| ("unknown", reason));
-    add("the night proves something", reason);
-    let mut report = Report::new("squall");
-    report.add_test_suite(suite);
-    report.to_string().context("cannot write the JUnit XML report")
 }
 
 /// Returns a one-line summary of the campaign's failures and run counts.
@@ -340,7 +162,8 @@ pub(crate) fn headline(campaign: &CampaignResult) -> String {
             let runs = match (total_runs(campaign), campaign.reruns.0) {
                 (0, 0) => String::new(),
                 (0, reruns) => format!(" in {}", count_reruns(reruns)),
-                _ => format!(" in {runs}"),
+                (_, 0) => format!(" in {runs}"),
+                (_, reruns) => format!(" in {runs}, plus {}", count_reruns(reruns)),
             };
             let interruption = interruption.map(|it| it + "; ").unwrap_or_default();
             let is_doubtful =
@@ -419,7 +242,7 @@ fn too_few_runs_warning(campaign: &CampaignResult) -> String {
         return String::new();
     }
     format!(
-        "; with so few runs, even a failure that occurs in {} of runs could have been missed",
+        "; with so few runs, even a failure that occurs in {} of runs could have been missed; use a longer `--budget`",
         format_percent_two_digits(rate_bound.min(0.99))
     )
 }
@@ -477,7 +300,7 @@ pub(in crate::campaign::fuzz) fn is_informative_bound(rate: f64) -> bool {
 }
 
 /// Describes the upper bound on one system's violation rate.
-fn describe_rate_bound(campaign: &CampaignResult, runs: &SystemRunStats) -> String {
+pub(super) fn describe_rate_bound(campaign: &CampaignResult, runs: &SystemRunStats) -> String {
     let tier = if runs.simulated { " in the simulator" } else { "" };
     let decided = plural(u64::from(runs.valid + runs.invalid), "run");
     let bound = format_percent_two_digits(runs.rate_at_most);
@@ -527,68 +350,10 @@ pub(crate) fn describe_canary_detection(campaign: &CampaignResult) -> String {
     }
 }
 
-/// Returns the statistics at the end of the campaign report, each as a main line and its detail
-/// lines.
-fn summary_items(campaign: &CampaignResult) -> Vec<(String, Vec<String>)> {
-    let system_item = |runs: &SystemRunStats| {
-        let mut details = format_coverage(&runs.system, &runs.faults, &runs.rare);
-        details.extend(runs.pairs.describe());
-        let unseen = runs.unseen.filter(|_| runs.valid + runs.invalid > 0);
-        details.extend(unseen.map(|unseen| {
-            format!(
-                "coverage estimate: if one more run were made, {} of the cluster states that it \
-                 reached would be new",
-                format_percent_two_digits(unseen)
-            )
-        }));
-        (describe_rate_bound(campaign, runs), details)
-    };
-    let mut facts = vec![(campaign.account.describe_coverage(), Vec::new())];
-    for runs in &campaign.systems {
-        facts.push(system_item(runs));
-        facts.extend(AssertionCounts::summarize(&runs.assertions));
-    }
-    facts.extend(campaign.not_seen.iter().map(describe_unresolved_failure));
-    facts.extend(
-        campaign
-            .fixed
-            .iter()
-            .map(|it| (format!("considered fixed: {}", escape_text(&it.name)), Vec::new())),
-    );
-    let unused = campaign.unused_triage_entries.iter().map(|it| format!("`{}`", escape_text(it)));
-    let unused = Some(Vec::from_iter(unused)).filter(|it| !it.is_empty());
-    facts.extend(unused.map(|names| ("unused entries of the triage file:".to_owned(), names)));
-    let damage = campaign.damage.iter().map(|it| format!("warning: {}", escape_text(it)));
-    facts.extend(damage.map(|line| (line, Vec::new())));
-    if (!campaign.groups.is_empty() || campaign.account.interrupted)
-        && !campaign.missing_shards.is_empty()
-    {
-        let shards: Vec<String> = campaign.missing_shards.iter().map(u32::to_string).collect();
-        let line =
-            format!("warning: these shards are missing or incomplete: {}", shards.join(", "));
-        facts.push((line, Vec::new()));
-    }
-    facts.extend(campaign.stopped_serving.iter().map(StoppedServingRuns::summary_item));
-    facts.extend(campaign.repeated.iter().map(RepeatedRuns::summary_item));
-    let mut push = |fact: String| facts.push((fact, Vec::new()));
-    for (why, runs) in &campaign.undecided {
-        push(format!("inconclusive: {} ({})", plural((*runs).into(), "run"), escape_text(why)));
-    }
-    push(format!(
-        "canary (a deliberately broken configuration): {}",
-        describe_canary_detection(campaign)
-    ));
-    push(format!("seed {}, Squall {}", campaign.seed, campaign.version));
-    facts
-}
-
-/// Escapes text for a Markdown table cell.
-fn escape_table_cell(text: &str) -> String {
-    markdown_text(text, true)
-}
-
 #[cfg(test)]
 pub(crate) mod tests {
+    use quick_junit::Report;
+
     use super::*;
     use crate::campaign::fuzz::MinimisedPlan;
     use crate::campaign::fuzz::pairs::FaultPairCoverage;

@@ -4,16 +4,17 @@ use serde_json::Value;
 use squall_checker::check::{CheckOptions, NodeTraceAvailability};
 
 use super::history;
-use crate::report::{Report, ReportSections, WitnessLocation};
+use crate::report::result_summary::SummaryLength;
+use crate::report::{Report, ReportSections};
 
 /// Returns the full report and the terminal's, each on one line, and the damage of `verdict.json`.
 fn reports(workload: &str, rows: &str) -> (String, String, Value) {
     let report = Report::from_history(&history(workload, rows), NodeTraceAvailability::Missing);
-    let at = WitnessLocation::Files { witness: "run/witness.txt".into(), spacetime: String::new() };
+    let terminal = report.summary("run".as_ref(), None).to_text(SummaryLength::Short);
     let one_line = |text: String| text.split_whitespace().collect::<Vec<_>>().join(" ");
     let files = report.files();
     let damage = serde_json::from_str::<Value>(&files.verdict).unwrap()["damage"].clone();
-    (one_line(files.report), one_line(report.verdict_text(&at)), damage)
+    (one_line(files.report), one_line(terminal), damage)
 }
 
 fn idle(n_rows: usize) -> String {
@@ -77,7 +78,7 @@ fn the_terminal_leaves_the_candidates_to_the_report_where_a_clock_fault_is_among
         ["candidates: kill (n1)", "clock (n3)", "delay (n2)"].iter().all(|it| text.contains(it)),
         "{text}"
     );
-    assert!(terminal.contains("no fault stands out; try `squall shrink run`"), "{terminal}");
+    assert!(terminal.contains("cause unknown"), "{terminal}");
     assert!(!terminal.contains("kill (n1)"), "{terminal}");
 }
 

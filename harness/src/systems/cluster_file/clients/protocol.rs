@@ -9,6 +9,8 @@ use super::session_guard::changes_only_session;
 use crate::server_url::WireProtocol;
 use crate::systems::cluster_file::format::CommandVariables;
 use crate::systems::cluster_file::guarantee::{SQL, is_valid_guarantee, workload_names};
+use crate::systems::cluster_file::setting_guarantee::guarantee_implies;
+use crate::systems::cluster_file::setting_table::setting_value_text;
 use crate::systems::cluster_file::{ClusterFile, LockLease, StoreGuarantee};
 use crate::systems::protocols::SqlIsolation;
 
@@ -210,6 +212,28 @@ impl ClusterFile {
         is_covered
             && is_transactional(workload)
             && self.current_guarantee(workload) == StoreGuarantee::Linearizable
+    }
+
+    /// Returns whether a built-in client sends its reads to replicas.
+    pub(crate) fn reads_replicas(&self) -> bool {
+        self.client_settings().is_ok_and(|it| it.reads_replicas)
+    }
+
+    /// Names a current setting that declares a weaker guarantee than `--promises` asks for.
+    pub(crate) fn describe_overruled_setting(&self) -> Option<String> {
+        if self.extensions().promises_source != Some(GuaranteeSource::CommandLine) {
+            return None;
+        }
+        let table = crate::codec::to_value(&self.extensions().settings);
+        self.current_settings().into_iter().find_map(|(name, value)| {
+            let mut entries = table[&name].as_array()?.iter();
+            let entry =
+                entries.find(|it| setting_value_text(&it["value"]).as_ref() == Ok(&value))?;
+            let declared = entry["promises"].as_str()?;
+            let is_weaker = !guarantee_implies(declared, self.promises.name());
+            is_weaker
+                .then(|| format!("the cluster file says that {name}={value} promises `{declared}`"))
+        })
     }
 
     /// Returns the statements that give a new SQL session the settings of the built-in client.

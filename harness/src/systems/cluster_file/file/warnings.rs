@@ -5,6 +5,7 @@ use std::sync::LazyLock;
 use regex::Regex;
 use squall_checker::history::driver_events::DriverCommand;
 
+use crate::systems::cluster_file::guarantee::REGISTER;
 use crate::systems::cluster_file::{ClusterFile, ClusterFileSettings};
 
 /// A command substitution, whose exit code nobody expects to see.
@@ -66,7 +67,16 @@ impl ClusterFileSettings {
                 find_hiding_filter(line)?
             ))
         });
-        misplaced.chain(piped).chain(is_unrelated.then(|| unrelated.into()))
+        let is_for_sets = file.client.is_some()
+            && file.is_meant_for_sets(&file.promises, REGISTER)
+            && file.current_guarantee(REGISTER).model_of(REGISTER).is_none()
+            && file.usual.workload.as_deref().is_none_or(|it| it != "set");
+        let durable = "warning: with a client program, `promises = \"durable\"` applies to sets, and registers \
+             must still be linearizable; to weaken them, write `promises = { register = \"durable\" }`";
+        misplaced
+            .chain(piped)
+            .chain(is_for_sets.then(|| durable.into()))
+            .chain(is_unrelated.then(|| unrelated.into()))
     }
 }
 

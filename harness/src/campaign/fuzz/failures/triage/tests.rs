@@ -102,7 +102,7 @@ fn a_run_is_accepted_only_if_all_its_violations_are() {
         assert!(result.unused_triage_entries.is_empty(), "{missing}");
     }
     let text = render_text(&night("", run(&[STALE]).with_violations(&names), None));
-    let command = text.lines().find(|it| it.contains("to accept them all")).unwrap();
+    let command = text.split_once("to accept them all").unwrap().1.split('`').nth(1).unwrap();
     assert!(names.iter().all(|name| command.contains(name)), "{text}");
 }
 

@@ -1,0 +1,69 @@
+//! Renders a summary as the top of a page.
+
+use maud::{Markup, html};
+
+use super::{
+    EntryOutcome, ResultSummary, SummaryEntry, SummaryLine, SummaryLineKind, SummaryTable,
+};
+use crate::report::page::to_sentence;
+use crate::report::run_page::verdict_style;
+
+impl ResultSummary {
+    /// Renders the short form under the heading `word`, with the cause first. The page places the
+    /// entries and the evidence itself, beside their diagrams.
+    pub(crate) fn to_html(&self, word: &str) -> Markup {
+        let (symbol, class) = verdict_style(self.verdict);
+        let lines = || self.explanation.iter().chain(&self.context).filter(|it| !it.is_detail);
+        let of_kind = |kind: SummaryLineKind| lines().filter(move |it| it.kind == kind);
+        html! {
+            h1 { span class=(class) { (symbol) " " (word) } b { (to_sentence(&self.headline)) } }
+            @for line in of_kind(SummaryLineKind::Cause) { p.cause { (to_sentence(&line.text)) } }
+            @if let Some(table) = &self.table { (table.to_html()) }
+            ul.lead { @for line in of_kind(SummaryLineKind::Sentence) { (line.to_html()) } }
+        }
+    }
+}
+
+impl SummaryEntry {
+    /// Renders the short form, then `figure`, and folds the rest.
+    pub(crate) fn to_html(&self, figure: &Markup) -> Markup {
+        let class = match self.outcome {
+            EntryOutcome::Passed => "pill good",
+            EntryOutcome::Accepted | EntryOutcome::Inconclusive => "pill unknown",
+            EntryOutcome::Failed(_) => "pill bad",
+        };
+        let (details, short): (Vec<_>, Vec<_>) = self.lines.iter().partition(|it| it.is_detail);
+        html! {
+            h3 {
+                @if !self.label.is_empty() { span class=(class) { (self.label.trim_end_matches(':')) } " " }
+                (self.title)
+            }
+            @if !short.is_empty() { ul.lead { @for line in short { (line.to_html()) } } }
+            (figure)
+            @if !details.is_empty() {
+                details.more { summary { "Details" } ul.lead { @for line in details { (line.to_html()) } } }
+            }
+        }
+    }
+}
+
+impl SummaryLine {
+    fn to_html(&self) -> Markup {
+        html! { li { (self.text) } }
+    }
+}
+
+impl SummaryTable {
+    fn to_html(&self) -> Markup {
+        html! {
+            div.panel.summary { table {
+                thead { tr { @for it in &self.headings { th scope="col" { (it.replace('\n', " ")) } } } }
+                tbody { @for row in &self.rows {
+                    tr { @for cell in row {
+                        @if cell.is_bad { td.wrong { (cell.text) } } @else { td { (cell.text) } }
+                    } }
+                } }
+            } }
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! Says what held in a valid run, and what the run did not test.
+
+use squall_checker::verdict::Verdict;
+
+use super::{LIMITS, evidence_lines};
+use crate::report::Report;
+use crate::report::formatting::escape_text;
+use crate::report::result_summary::{ResultSummary, SummaryLine};
+use crate::report::summary::setting::recorded_system;
+use crate::report::text::{format_finding, proof_and_other_evidence};
+use crate::systems::SystemPlan;
+
+pub(super) fn explain(report: &Report, summary: &mut ResultSummary) {
+    let result = &report.judgement;
+    let is_mixed = report.header.as_ref().is_some_and(|it| it.workload == "mixed");
+    let evidence = result.most_severe_finding().map_or(&[][..], |it| &it.evidence);
+    let workloads = summary.headline.rsplit_once(": ").map(|it| it.1).unwrap_or_default();
+    match group_by_guarantee(workloads, evidence) {
+        Some(groups) if is_mixed => summary.headline = escape_text(&groups),
+        _ => summary.explanation = evidence_lines(proof_and_other_evidence(result, &LIMITS).1),
+    }
+    let others = result.findings.iter().skip(1).map(|it| format_finding(it, &LIMITS));
+    let scope = report.describe_scope().map(|it| escape_text(&it));
+    summary
+        .explanation
+        .extend(others.chain(report.describe_invariants()).chain(scope).map(SummaryLine::new));
+}
+
+/// Names each guarantee once, with its workloads. Returns `None` unless each line of `evidence` is
+/// the result of one of the `workloads`.
+fn group_by_guarantee(workloads: &str, evidence: &[String]) -> Option<String> {
+    let mut groups: Vec<(&str, Vec<&str>)> = Vec::new();
+    for line in evidence {
+        let (workload, result) = line.split_once(": ")?;
+        workloads.split(", ").find(|it| *it == workload)?;
+        let guarantee = match result.strip_suffix(") holds").and_then(|it| it.rsplit_once(" (")) {
+            Some((level, _abbreviation)) => level,
+            None if result.ends_with("are linearizable") || result.ends_with("is linearizable") => {
+                "linearizable"
+            }
+            None => result.strip_prefix(&format!("the {workload} ")).unwrap_or(result),
+        };
+        match groups.iter_mut().find(|(known, _)| *known == guarantee) {
+            Some((_, workloads)) => workloads.push(workload),
+            None => groups.push((guarantee, vec![workload])),
+        }
+    }
+    let parts = groups
+        .iter()
+        .map(|(guarantee, workloads)| format!("{}: {guarantee}", workloads.join(", ")));
+    (!groups.is_empty()).then(|| Vec::from_iter(parts).join("; "))
+}
+
+impl Report {
+    /// Returns whether the nodes' traces were checked, and broke no invariant.
+    pub(in crate::report) fn have_invariants_held(&self) -> bool {
+        self.header.as_ref().is_some_and(|header| header.traces)
+            && self.objects.evidence.has_traces
+            && self.judgement.findings.iter().all(|it| !it.rule.starts_with("trace"))
+    }
+
+    /// Says that the invariants of a built-in store held in a valid run.
+    pub(in crate::report) fn describe_invariants(&self) -> Option<String> {
+        if self.judgement.verdict != Verdict::Valid || !self.have_invariants_held() {
+            return None;
+        }
+        let sentence = match recorded_system(self.header.as_ref()?) {
+            Some(SystemPlan::Raft(_)) => {
+                "Raft's invariants held, including election safety and log matching"
+            }
+            Some(SystemPlan::Quorum(it)) if it.r + it.w > it.n => {
+                "the store's invariants held, including quorum intersection"
+            }
+            _ => "the store's invariants held",
+        };
+        Some(sentence.to_owned())
+    }
+}

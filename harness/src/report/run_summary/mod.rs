@@ -1,0 +1,122 @@
+//! Builds the summary of a run or a history: what was tested, the verdict, the counterexample, the
+//! cause, the caveats and the next command. `terminal/text.rs` has the long form.
+
+mod guarantees;
+mod tested;
+mod violation;
+
+use std::path::Path;
+
+use squall_checker::verdict::Verdict;
+
+use super::follow_up::FollowUpCommands;
+use super::formatting::escape_text;
+use super::result_summary::{ResultSummary, SummaryLine};
+use super::text::{format_finding, proof_and_other_evidence};
+use super::{Report, TextReportLimits};
+use crate::results::RunDirectory;
+
+/// A line of evidence often ends with the cause, so it gets more room than in a table.
+const LIMITS: TextReportLimits =
+    TextReportLimits { line_chars: 1_000, ..TextReportLimits::COMPACT };
+
+impl Report {
+    /// `input` is the path by which commands name the history, unless it has a `run_dir`.
+    pub(crate) fn summary(&self, input: &Path, run_dir: Option<&RunDirectory>) -> ResultSummary {
+        let result = &self.judgement;
+        let finding = result.most_severe_finding().map(|it| format_finding(it, &LIMITS));
+        let headline = finding.unwrap_or_else(|| "nothing was checked".into());
+        let mut summary = ResultSummary::new(result.verdict, result.verdict.label(), headline);
+        summary.context = tested::describe_test(self);
+        match result.verdict {
+            Verdict::Valid => guarantees::explain(self, &mut summary),
+            Verdict::Invalid => violation::explain(self, run_dir.is_none(), &mut summary),
+            _ => summary.explanation = self.explain_inconclusive_verdict(),
+        }
+        if result.interrupted && result.verdict == Verdict::Invalid {
+            summary.headline += " (the run was interrupted)";
+        } else if result.interrupted {
+            summary.word = "INTERRUPTED".into();
+            summary.headline = format!("{} so far: {}", result.verdict, summary.headline);
+        }
+        let notes = self.notes_for_summary().map(|it| format!("note: {}", escape_text(it)));
+        summary.explanation.extend(notes.map(SummaryLine::new));
+        let input = run_dir.map_or_else(|| input.to_owned(), RunDirectory::display_path);
+        let next = self.next_steps(&FollowUpCommands::new(self, &input, run_dir));
+        summary.next = next.iter().map(|it| SummaryLine::new(escape_text(it))).collect();
+        summary
+    }
+
+    /// Returns the command that draws a violation, for a check that has written no page.
+    pub(crate) fn offer_page(
+        &self,
+        input: &Path,
+        run_dir: Option<&RunDirectory>,
+    ) -> Option<SummaryLine> {
+        if self.judgement.verdict != Verdict::Invalid {
+            return None;
+        }
+        let input = run_dir.map_or_else(|| input.to_owned(), RunDirectory::display_path);
+        let check = FollowUpCommands::new(self, &input, run_dir).check()?;
+        let line = format!("diagram: `{}`", check.option("--report", "report.html"));
+        Some(SummaryLine::new(escape_text(&line)))
+    }
+
+    /// A violation is a proof by itself, so what the run failed to test is beside the point.
+    fn notes_for_summary(&self) -> impl Iterator<Item = &String> {
+        let is_invalid = self.judgement.verdict == Verdict::Invalid;
+        self.notes_beyond_scope().filter(move |note| {
+            let mut gaps = self.objects.evidence.run_evidence.iter().flat_map(|it| &it.gaps);
+            if note.starts_with("faults not tested: ") {
+                return !is_invalid && self.untested().is_none();
+            }
+            !(is_invalid && gaps.any(|gap| note.starts_with(&gap.message)))
+        })
+    }
+
+    fn explain_inconclusive_verdict(&self) -> Vec<SummaryLine> {
+        let (proof, rest) = proof_and_other_evidence(&self.judgement, &LIMITS);
+        let mut lines = evidence_lines([proof, rest, self.quoted_lines()].concat());
+        let others = self.judgement.findings.iter().skip(1);
+        for finding in others.filter(|it| it.verdict != Verdict::Valid) {
+            lines.push(SummaryLine::new(format!("also: {}", format_finding(finding, &LIMITS))));
+        }
+        lines
+    }
+
+    /// Returns the decisive response, stack trace and log line, indented as in the long form.
+    fn quoted_lines(&self) -> Vec<String> {
+        self.objects.evidence.quotations.iter().flat_map(|it| it.verdict_lines(true)).collect()
+    }
+
+    fn next_steps(&self, commands: &FollowUpCommands<'_>) -> Vec<String> {
+        let facts = &self.objects.evidence;
+        let mut steps = Vec::new();
+        steps.extend(facts.client_hints.iter().map(|it| format!("hint: {it}")));
+        steps.extend(commands.self_test().map(|(why, doctor)| format!("hint: {why}: `{doctor}`")));
+        // A setting that explains the violation is the better advice.
+        if facts.setting.is_none()
+            && let Some((why, check)) = commands.weaker_check()
+        {
+            steps.push(format!("hint: {why}: `{check}`"));
+        }
+        steps.extend(
+            commands.diagnosis().map(|(what, command)| format!("next: {what}: `{command}`")),
+        );
+        if self.causes_besides_faults().is_empty()
+            && let Some(shrink) = commands.shrink()
+        {
+            steps.push(format!("hint: find the faults that the violation needs: `{shrink}`"));
+        }
+        if let Some(replay) = commands.exact_replay().or_else(|| commands.replay()) {
+            steps.push(format!("next: `{replay}`"));
+        }
+        steps
+    }
+}
+
+/// Converts lines of the long form, which are indented once.
+fn evidence_lines(indented: Vec<String>) -> Vec<SummaryLine> {
+    let lines = indented.iter().map(|line| line.strip_prefix("  ").unwrap_or(line));
+    lines.map(SummaryLine::evidence).collect()
+}

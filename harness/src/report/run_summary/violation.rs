@@ -1,0 +1,155 @@
+//! Explains an invalid run: the damage, the counterexample, the other violations and the cause.
+
+use squall_checker::check::{CheckResult, RuleFinding};
+use squall_checker::escape::printable;
+use squall_checker::linearizability::LinearizabilityWitness;
+use squall_checker::verdict::Verdict;
+
+use super::{LIMITS, evidence_lines};
+use crate::report::formatting::escape_text;
+use crate::report::result_summary::{ResultSummary, SummaryLine};
+use crate::report::table::TextTable;
+use crate::report::text::{format_finding, proof_and_other_evidence};
+use crate::report::{Report, TextReportLimits, known_bugs, losses};
+
+/// A counterexample with more operations is easier to read as sentences.
+const OPERATIONS_MAX: usize = 6;
+
+/// The most violations that the line about the others names.
+const OTHERS_MAX: usize = 8;
+
+/// Beside a stack trace, a log needs only its first and last lines.
+const QUOTED_LIMITS: TextReportLimits = TextReportLimits { evidence: 2, ..LIMITS };
+
+/// For a history file, the counterexample `has_line_numbers`.
+pub(super) fn explain(report: &Report, has_line_numbers: bool, summary: &mut ResultSummary) {
+    let facts = &report.objects.evidence;
+    let cause = &facts.cause;
+    let lines = &mut summary.explanation;
+    if let Some(total) = cause.damage.lead() {
+        // The finding now introduces its counterexample.
+        let finding = std::mem::replace(&mut summary.headline, total.describe_extent());
+        lines.push(SummaryLine::evidence(finding + ":"));
+    }
+    lines.extend(counterexample_lines(report, has_line_numbers));
+    lines.extend(cause.requests.iter().map(SummaryLine::new));
+    lines.extend(describe_other_violations(report).map(SummaryLine::new));
+    lines.extend(report.causes_besides_faults().into_iter().map(SummaryLine::cause));
+    lines.extend(cause.describe_fault_briefly(facts.setting.is_some()).map(SummaryLine::cause));
+    lines.extend(cause.stage.iter().map(SummaryLine::cause));
+    if cause.may_stem_from_disks() {
+        lines.extend(
+            losses::describe_disk_losses(&facts.losses, 1).into_iter().map(SummaryLine::new),
+        );
+    }
+    lines.extend(evidence_lines(report.quoted_lines()));
+    lines.extend(
+        known_bugs::report_lines(report).iter().map(|it| SummaryLine::new(it.trim_start())),
+    );
+}
+
+fn counterexample_lines(report: &Report, has_line_numbers: bool) -> Vec<SummaryLine> {
+    let result = &report.judgement;
+    let is_crash = result.most_severe_finding().is_some_and(|it| it.rule == "crash");
+    let is_quoted = is_crash && !report.quoted_lines().is_empty();
+    let (proof, rest) =
+        proof_and_other_evidence(result, if is_quoted { &QUOTED_LIMITS } else { &LIMITS });
+    let Some(witness) = result.witness.as_ref().filter(|it| it.operations.len() <= OPERATIONS_MAX)
+    else {
+        return evidence_lines([proof, rest].concat());
+    };
+    let mut lines = timed_lines(witness, has_line_numbers);
+    let damage = report.objects.evidence.cause.damage.lead();
+    if !damage.is_some_and(|it| it.is_decisive()) || !is_plain_missed_write(result, witness) {
+        lines.extend(evidence_lines(proof));
+    }
+    if damage.is_none() {
+        lines.extend(evidence_lines(rest));
+    }
+    lines
+}
+
+/// Returns whether the operations speak for themselves: writes to a register, and a read after them.
+fn is_plain_missed_write(result: &CheckResult, witness: &LinearizabilityWitness) -> bool {
+    let functions: Vec<&str> = witness.operations.iter().map(|it| it.f.as_str()).collect();
+    result.most_severe_finding().is_some_and(|it| it.rule == "linearizability")
+        && witness.operations.iter().all(|it| it.error_kind.is_none())
+        && matches!(functions[..], ["write", "read"] | ["write", "write", "read"])
+}
+
+fn timed_lines(witness: &LinearizabilityWitness, has_line_numbers: bool) -> Vec<SummaryLine> {
+    let mut table = TextTable::new(usize::MAX, []);
+    for operation in &witness.operations {
+        let [invoked, returned, process, node, description, _] = witness.table_row(operation);
+        let place = if operation.node.is_some() { format!(" on {node}") } else { String::new() };
+        let period = match invoked.as_str() {
+            "an unrecorded time" => format!("until {returned}"),
+            _ => format!("{invoked} to {returned}"),
+        };
+        let mut row = vec![period, format!("process {process}{place}"), description];
+        if has_line_numbers && !invoked.starts_with("line") {
+            row.push(format!("line {}", operation.invoke_line));
+        }
+        table.add_row(row.iter().map(|it| printable(it, LIMITS.line_chars)));
+    }
+    table.to_lines().iter().skip(1).map(|it| SummaryLine::evidence(format!("  {it}"))).collect()
+}
+
+fn describe_other_violations(report: &Report) -> Option<String> {
+    let cause = &report.objects.evidence.cause;
+    let mut others: Vec<String> = cause.damage.others().map(|it| it.headline()).collect();
+    let findings = &report.judgement.findings;
+    others.extend(
+        findings.iter().skip(1).filter(|it| it.verdict == Verdict::Invalid).map(name_finding),
+    );
+    // One finding can stand for several crashes or anomalies.
+    for kind in
+        cause.violations.iter().filter(|it| !it.is_reported).filter_map(|it| it.key.kind.as_ref())
+    {
+        let kind = escape_text(kind);
+        if !findings.iter().map(|it| &it.message).chain(&others).any(|it| it.contains(&kind)) {
+            others.push(kind);
+        }
+    }
+    if others.len() > OTHERS_MAX {
+        let n_more = others.split_off(OTHERS_MAX).len();
+        others.push(format!("{n_more} more"));
+    }
+    (!others.is_empty()).then(|| format!("also: {}", others.join("; ")))
+}
+
+/// Returns the message of `finding`. Of an isolation anomaly, it keeps the workload and the name.
+fn name_finding(finding: &RuleFinding) -> String {
+    let message = format_finding(finding, &TextReportLimits::COMPACT);
+    let shortened = message.split_once(" is violated: ").and_then(|(level, anomaly)| {
+        let (workload, _) = level.split_once(": ")?;
+        Some(format!("{workload}: {}", anomaly.split(", which even").next()?))
+    });
+    shortened.unwrap_or(message)
+}
+
+impl Report {
+    /// Returns the damage, or else `sentence`, and then the other violations and the cause.
+    pub(in crate::report) fn summarize_violation(&self, sentence: &str) -> Vec<String> {
+        if self.judgement.verdict != Verdict::Invalid {
+            return Vec::new();
+        }
+        let cause = &self.objects.evidence.cause;
+        let damage = cause.damage.lead();
+        let mut lines = Vec::from_iter(damage.map(|it| it.describe_extent()));
+        if !damage.is_some_and(|it| it.is_decisive()) {
+            lines.push(sentence.to_owned());
+        }
+        lines.extend(describe_other_violations(self));
+        lines.extend(self.causes_besides_faults());
+        lines.extend(cause.describe_fault_briefly(self.objects.evidence.setting.is_some()));
+        lines
+    }
+
+    /// Names the setting that allows the violation, and says if the damage preceded the faults.
+    pub(in crate::report) fn causes_besides_faults(&self) -> Vec<String> {
+        let facts = &self.objects.evidence;
+        let setting = facts.setting.iter().map(|it| escape_text(&it.describe()));
+        setting.chain(facts.cause.describe_onset_before_faults()).collect()
+    }
+}
