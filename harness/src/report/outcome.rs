@@ -22,9 +22,8 @@ impl Report {
             (outcome.ending, outcome.message) = (RunEnding::ClusterUnhealthy, NOT_SERVING.into());
         }
         let caveat = self.judgement.notes.iter().find(|it| *it == STRICT_DISK_RULES_NOTE);
-        let setting = self.objects.evidence.setting.as_ref().map(|it| it.describe());
         RunOutcome {
-            setting,
+            causes: self.describe_causes(),
             caveat: caveat.map(|it| to_sentence(&it.replace('`', ""))),
             ..outcome
         }

@@ -54,9 +54,9 @@ pub(crate) struct RunOutcome {
     /// A sentence that must accompany every summary of the violations.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) caveat: Option<String>,
-    /// Names the setting that allows the violation in the run's report.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) setting: Option<String>,
+    /// The sentences that explain the violation in the run's report.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) causes: Vec<String>,
 }
 
 /// One of the distinct violations of a run.

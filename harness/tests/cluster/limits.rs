@@ -186,7 +186,7 @@ fn an_unsupported_fault_is_omitted_from_a_profile_but_an_error_if_named() {
     let Some(squall) = sandbox_or_skip() else { return };
     let Some(()) = root_or_rerun("covering /sys/fs/cgroup") else { return };
     let run_without_cgroups = |arguments: &str| {
-        let arguments = format!("run quorum --time 3s --seed 1 {arguments}");
+        let arguments = format!("run quorum --verbose --time 3s --seed 1 {arguments}");
         run_in_mount_namespace(&squall, "mount -t tmpfs none /sys/fs/cgroup", &arguments)
     };
     let (code, _, stderr) = run_without_cgroups("--faults cpu,kill");

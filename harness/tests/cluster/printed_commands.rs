@@ -44,6 +44,7 @@ fn commands_after_checks_simulations_and_errors_work_as_printed() {
     shell.write("my history.jsonl", STALE_READ);
     let options = "--fields write=set --init 0 --model register";
     shell.run(&format!("squall check 'my history.jsonl' {options} --report 'a page.html'"), &[1]);
+    shell.run(&format!("squall check 'my history.jsonl' {options}"), &[1]);
     let piped = shell.run(&format!("squall check - {options} < 'my history.jsonl'"), &[1]);
     assert!(!piped.contains("squall check -"), "{piped}");
     let sim = "quorum --versions coordinator-local --faults none --time 2s --rate 200 --seed 7";
@@ -73,7 +74,7 @@ fn commands_after_checks_simulations_and_errors_work_as_printed() {
     shell.run("squall init python", &[0]);
     shell.run("squall demo postgres-12.3 --recorded --out 'my demos'", &[0]);
     shell.assert_suggestions_work(&[
-        "^squall check 'my history.jsonl' --model register --init 0 --fields write=set --numbers$",
+        "^squall check 'my history.jsonl' --model register --init 0 --fields write=set --report report.html$",
         "^squall sim quorum .*--versions coordinator-local --out 'my runs' --runs 1 --seed 7$",
         "^squall show 'my history.jsonl' --init 0 --fields write=set --op 1$",
         "^squall run --plan 'my plan.json'$",

@@ -37,7 +37,7 @@ pub(crate) struct GitRevision {
 /// The result of building a revision.
 pub(crate) enum BuildOutcome {
     /// The build produced this binary.
-    Program(TestedProgram),
+    Program(Box<TestedProgram>),
     /// The store consists of files next to its cluster file, and this system uses the revision's.
     Files(Box<SystemPlan>),
     /// The revision cannot be tested, for this reason.
@@ -135,7 +135,7 @@ impl BuildWorktree {
             self.find_program().and_then(|path| TestedProgram::from_user_path(&path, system));
         let outcome = match (program, self.cluster_dir_in_tree(system)) {
             (Err(_), Some((settings, dir))) => use_files_in(&dir, settings),
-            (program, _) => program.map(BuildOutcome::Program),
+            (program, _) => program.map(Box::new).map(BuildOutcome::Program),
         };
         Ok(outcome.unwrap_or_else(|error| BuildOutcome::Failed(format!("{error:#}"))))
     }

@@ -85,7 +85,7 @@ impl WantedGuarantees {
             count_runs(best, survived_failover),
             match fails_over(&best[0]) {
                 true => "a failover",
-                false => "the loss of a node (the cluster file names no leader)",
+                false => "a node down or a link cut (the cluster file names no leader)",
             },
         );
         let others: Vec<&str> = others.iter().map(|cells| cells[0].setting.as_str()).collect();

@@ -140,7 +140,13 @@ fn check_entry(check: &GateCheckResult) -> SummaryEntry {
         add(reason, met.any(|it| it.reason() == *reason));
     }
     for example in &check.examples {
-        example.describe().iter().for_each(|line| add(line, has_passed));
+        for line in example.describe() {
+            let fact = line.trim_end_matches('.').to_lowercase();
+            add(
+                &line,
+                has_passed || check.reasons.iter().any(|it| it.to_lowercase().contains(&fact)),
+            );
+        }
     }
     describe_stages(check).iter().chain(&check.caveats).for_each(|line| add(line, false));
     if check.account.ran > 0 {

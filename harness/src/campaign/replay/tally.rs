@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use crate::campaign::AttemptOutcome;
 use crate::campaign::TargetFailure;
-use crate::report::formatting::{confidence_interval, escape_text, plural};
+use crate::report::formatting::{confidence_interval, escape_text, plural, wrap_text};
 use crate::results::RunDirectory;
 use crate::results::run_outcome::RunOutcome;
 use crate::statistics::wilson_interval;
@@ -56,6 +56,9 @@ impl ReplayTally {
             self.hits,
             plural(self.n_conclusive.into(), "run")
         );
+        if self.n_conclusive == 0 {
+            text = "no run reached a verdict\n".into();
+        }
         if self.n_other_violations > 0 {
             text.push_str(&format!(
                 "{} found a different violation\n",
@@ -72,6 +75,28 @@ impl ReplayTally {
         }
         text + &report_line(self.first_hit.as_deref().or(self.last_run.as_deref()))
     }
+}
+
+/// Says what run `number` showed of the `target`, and why.
+pub(crate) fn describe_hit(
+    number: u32,
+    run: &RunOutcome,
+    target: Option<&TargetFailure>,
+) -> String {
+    let hit = target.map_or(run.violations.first(), |it| it.find_in(run));
+    let Some(hit) = hit else { return String::new() };
+    let failure = target.map_or(&hit.key, |it| &it.key).without_needs();
+    let mut lines = vec![format!("in run {number}: {failure}"), hit.message.clone()];
+    lines.extend(hit.damage.clone());
+    if hit.is_reported {
+        lines.extend(run.causes.iter().cloned());
+    }
+    let indents = std::iter::once("").chain(std::iter::repeat("  "));
+    lines
+        .iter()
+        .zip(indents)
+        .map(|(it, indent)| wrap_text(&escape_text(it), indent, "    "))
+        .collect()
 }
 
 /// Names the page of a run, if it has one.

@@ -28,9 +28,9 @@ use crate::options::program::ProgramArgs;
 use crate::options::run_options::RunOptions;
 use crate::parse::database;
 use crate::parse::duration::parse_time_ms;
-use crate::report::formatting::{escape_text, wrap_text};
+use crate::report::formatting::escape_text;
 use crate::report::json_output::{self, JsonArgs};
-use crate::report::result_summary::SummaryLength;
+use crate::report::result_summary::{SummaryLength, SummaryLine};
 use crate::report::stdout;
 use crate::seed::random_seed;
 use crate::systems::SYSTEMS;
@@ -235,18 +235,9 @@ fn run_fuzz_campaign(args: &FuzzArgs) -> Result<u8> {
     if args.live.live {
         crate::cli::clean::mention_kept_data(&options.out);
     }
-    if let Some(archive_dir) = options.out.parent()
-        && has_earlier_campaigns
-        && campaign.result.verdict == Verdict::Invalid
-    {
-        let command = SquallCommand::new("report").path(archive_dir);
-        stdout::print(&wrap_text(
-            &format!("to see when each failure first appeared: `{command}`"),
-            "",
-            "  ",
-        ));
-    }
-    report_campaign_result(&campaign.result, Some(&options.out), args.verbose)?;
+    let has_trend = has_earlier_campaigns && campaign.result.verdict == Verdict::Invalid;
+    let archive_dir = options.out.parent().filter(|_| has_trend);
+    report_campaign_result(&campaign.result, Some(&options.out), archive_dir, args.verbose)?;
     Ok(exit::code_for_verdict(campaign.result.effective_verdict(), campaign.interrupted))
 }
 
@@ -281,7 +272,7 @@ pub(in crate::cli) fn run_merge(args: &MergeArgs) -> Result<u8> {
         Some(prior) => result.with_new_failures_marked(|name| prior.contains(name)),
         None => result,
     };
-    report_campaign_result(&result, args.out.as_deref(), args.verbose)?;
+    report_campaign_result(&result, args.out.as_deref(), None, args.verbose)?;
     Ok(exit::code_for_verdict(result.effective_verdict(), false))
 }
 
@@ -306,6 +297,7 @@ fn evaluate(
 fn report_campaign_result(
     result: &CampaignResult,
     out_dir: Option<&Path>,
+    archive_dir: Option<&Path>,
     is_verbose: bool,
 ) -> Result<()> {
     json_output::set_document(|| codec::to_pretty_json(result));
@@ -321,7 +313,14 @@ fn report_campaign_result(
     if non_empty_env("GITHUB_ACTIONS").is_some() {
         stdout::print(&report::render_github_annotations(result));
     }
-    stdout::print(&report::summarize(result).to_text(SummaryLength::from_verbose_flag(is_verbose)));
+    let mut summary = report::summarize(result);
+    if let Some(archive_dir) = archive_dir {
+        let command = SquallCommand::new("report").path(archive_dir);
+        summary.context.push(SummaryLine::new(format!(
+            "to see when each failure first appeared: `{command}`"
+        )));
+    }
+    stdout::print(&summary.to_text(SummaryLength::from_verbose_flag(is_verbose)));
     if let Some(out_dir) = out_dir {
         stdout::print(&format!(
             "report: {}\n",

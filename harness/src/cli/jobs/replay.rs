@@ -16,7 +16,7 @@ use crate::campaign::replay::location::{ClusterDirArgs, ClusterDirNeeds};
 use crate::campaign::replay::original::RunToReplay;
 use crate::campaign::replay::rate::{MeasuredRate, RATE_FORMAT_FIELD};
 use crate::campaign::replay::tally::ReplayTally;
-use crate::campaign::replay::tally::{describe_recurrence, report_line};
+use crate::campaign::replay::tally::{describe_hit, describe_recurrence, report_line};
 use crate::campaign::{
     AttemptOutcome, ChildRun, ChildRunSpec, Reproducer, TargetArgs, TargetFailure,
 };
@@ -453,7 +453,17 @@ impl ReplaySession<'_> {
         for number in 1..=max_runs {
             let (is_interrupted, RunInSeries { outcome: run, directory, .. }) =
                 self.run_quietly(&signals)?;
+            let outcome = AttemptOutcome::new(&run, self.target.as_ref());
+            // A part of a run can prove a violation, but not its absence.
+            if !is_interrupted || run.verdict == Some(Verdict::Invalid) {
+                tally.add_run(&outcome);
+                tally.keep_example(&outcome, directory.as_deref());
+            }
+            if outcome == AttemptOutcome::Hit && tally.hits == 1 {
+                stdout::print(&describe_hit(number, &run, self.target.as_ref()));
+            }
             if is_interrupted {
+                stdout::print(&format!("interrupted in run {number} of {max_runs}\n"));
                 stdout::print(&tally.describe(target_rule.as_deref()));
                 if !self.args.until_fail {
                     self.measured_rate(&tally).set_as_json_document();
@@ -461,9 +471,6 @@ impl ReplaySession<'_> {
                 let is_found = tally.hits + tally.n_other_violations > 0;
                 return Ok(if is_found { exit::INVALID } else { exit::INTERRUPTED });
             }
-            let outcome = AttemptOutcome::new(&run, self.target.as_ref());
-            tally.add_run(&outcome);
-            tally.keep_example(&outcome, directory.as_deref());
             stdout::print_note(&format!(
                 "finished run {number} of {max_runs}; runs that reproduced the violation so far: {}",
                 tally.hits
@@ -477,6 +484,10 @@ impl ReplaySession<'_> {
         stdout::print(&tally.describe(target_rule.as_deref()));
         if !self.args.until_fail {
             self.save_reproduction_rate(input, &tally);
+            if let Some(dir) = input.run_dir().filter(|_| tally.hits > 0 && target_rule.is_some()) {
+                let dir = escape_text(&dir.display_path().to_string_lossy());
+                stdout::print_note(&format!("next: after a fix, replay {dir} with `--fixed`"));
+            }
         }
         Ok(
             match (
@@ -519,7 +530,7 @@ impl ReplaySession<'_> {
         while valid < n_runs_needed && inconclusive < n_runs_needed + 10 {
             let (is_interrupted, RunInSeries { outcome: run, directory, .. }) =
                 self.run_quietly(&signals)?;
-            if is_interrupted {
+            if is_interrupted && run.verdict != Some(Verdict::Invalid) {
                 stdout::print(&format!(
                     "interrupted: no violation in {valid} of the {n_runs_needed} runs needed to confirm \
                      the fix\n"

@@ -20,6 +20,7 @@ use squall_checker::seconds::seconds;
 
 use super::takeovers::{LeaderTakeover, find_takeovers};
 use crate::report::stats_text::describe_fault_target;
+use crate::results::fault_family::{NODE_CRASHES, families_of};
 use crate::results::symptom::FaultNeed;
 
 /// A fault is singled out if it weighs this many times as much as any other.
@@ -338,7 +339,10 @@ impl<'a> RunFaults<'a> {
         let intact_ns = if has_failover { last_ns } else { site.intact_ns };
         let stops = matches!(family, FaultNeed::Crash | FaultNeed::Disk | FaultNeed::Pause);
         let lag_ns = if stops { LAG_NS / 6 } else { LAG_NS };
-        let destroys = near_if(intact_ns <= start.1.saturating_add(lag_ns), start, intact_ns)
+        // To clients, a node that crashes while it is paused has been gone since the pause.
+        let pause = self.faults.iter().find(|it| crashes_during(fault, it));
+        let stop = pause.map_or(start, |it| (start_ns(it).0, start.1));
+        let destroys = near_if(intact_ns <= start.1.saturating_add(lag_ns), stop, intact_ns)
             .max(0.6 * near_if(end.0 <= site.found_ns && start.0 <= intact_ns, end, intact_ns));
         let onset =
             site.closeness(start, first_ns).max(0.5 * site.closeness(start, site.written_ns));
@@ -364,6 +368,9 @@ impl<'a> RunFaults<'a> {
             _ if has_failover => [2.0, 2.0, 2.0],
             FaultNeed::Clock => [0.03, 0.1, 0.03],
             FaultNeed::Network => [0.65, 1.0, 0.7],
+            FaultNeed::Pause if self.faults.iter().any(|it| crashes_during(it, fault)) => {
+                [0.2, 0.2, 0.2]
+            }
             FaultNeed::Pause => [0.75, 0.2, 1.0],
             FaultNeed::Crash | FaultNeed::Disk => [1.0, 0.2, 1.0],
             _ => [0.75, 1.0, 0.5],
@@ -411,6 +418,14 @@ fn is_background(fault: &InjectionRecord) -> bool {
 
 fn is_clock(fault: &InjectionRecord) -> bool {
     FaultNeed::candidates_for(&fault.kind)[0] == FaultNeed::Clock
+}
+
+/// Returns whether `crash` ended all the nodes that `pause` had stopped, before they resumed.
+fn crashes_during(crash: &InjectionRecord, pause: &InjectionRecord) -> bool {
+    pause.kind == "pause"
+        && families_of(&crash.kind).contains(&NODE_CRASHES)
+        && (start_ns(pause).0..end_ns(pause).0).contains(&start_ns(crash).0)
+        && targets(pause).iter().all(|node| is_on_node(crash, node))
 }
 
 /// Returns whether the fault hit a leader that was replaced before the fault was long over.

@@ -77,8 +77,8 @@ impl ViolationDiagnosis {
         let label = match (has_setting, windows.all(|it| it.cause == self.attribution)) {
             (true, true) => "likely trigger",
             (true, false) => return None,
-            (false, true) => "likely cause",
-            (false, false) => "likely cause of this example",
+            (false, true) if self.describe_onset_before_faults().is_none() => "likely cause",
+            (false, _) => "likely cause of this example",
         };
         Some(match fault.strip_prefix("likely cause").and_then(|it| it.split_once(": ")) {
             Some((_, faults)) => format!("{label}: {faults}"),

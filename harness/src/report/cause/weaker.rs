@@ -24,7 +24,7 @@ impl ViolationDiagnosis {
                 self.damage.has_stale_reads() && !self.damage.has_lost_writes();
             return;
         }
-        let mut options = options.clone();
+        let mut options = *options;
         options.model =
             RegisterGuarantees::from_name(&kept.join(" ")).map(ModelChoice::WeakRegister);
         let weaker = check_history_with(history, NodeTraceAvailability::Missing, &options);

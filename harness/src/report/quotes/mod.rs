@@ -1,9 +1,10 @@
-//! Quotes what the nodes said in a run that is not valid: the first stack trace, the line that they
-//! repeated during a lasting outage, and their lines and responses about a counterexample.
+//! Quotes what the nodes said in a run that is not valid: the first stack trace, the line and the error
+//! that they repeated during a lasting outage, and their lines and responses about a counterexample.
 //!
 //! A quotation says who said it and when, and never that it is the cause.
 
 mod counterexample;
+mod last_error;
 mod stack_trace;
 #[cfg(test)]
 mod tests;
@@ -163,11 +164,13 @@ impl Report {
             return;
         }
         let logs = RunLogs::new(run_dir);
+        let outage = find_lasting_outage(history, self);
         let all = [
             counterexample::quote_responses(self, run_dir, &logs),
             counterexample::quote_lines_with_values(self, &logs),
             stack_trace::quote_first(&logs),
-            find_lasting_outage(history, self).and_then(|it| logs.most_repeated_line(it.0, it.1)),
+            outage.and_then(|it| logs.most_repeated_line(it.0, it.1)),
+            outage.and_then(|(since_ns, _)| last_error::quote(history, since_ns, run_dir, &logs)),
         ];
         self.objects.evidence.quotations = all.into_iter().flatten().collect();
     }

@@ -75,18 +75,35 @@ impl Report {
     }
 
     fn explain_inconclusive_verdict(&self) -> Vec<SummaryLine> {
-        let (proof, rest) = proof_and_other_evidence(&self.judgement, &LIMITS);
-        let mut lines = evidence_lines([proof, rest, self.quoted_lines()].concat());
-        let others = self.judgement.findings.iter().skip(1);
-        for finding in others.filter(|it| it.verdict != Verdict::Valid) {
-            lines.push(SummaryLine::new(format!("also: {}", format_finding(finding, &LIMITS))));
+        let result = &self.judgement;
+        let (proof, mut rest) = proof_and_other_evidence(result, &LIMITS);
+        // The run lacks evidence because it was stopped.
+        if result.interrupted && result.verdict == Verdict::Vacuous {
+            rest.retain(|line| !line.trim_start().starts_with("remedy: "));
+        }
+        let mut lines = evidence_lines([proof, rest].concat());
+        lines.extend(self.quotations_beyond(&lines));
+        let first_rule = result.findings.first().map_or("", |it| &it.rule);
+        let others = result.findings.iter().skip(1).filter(|it| it.verdict != Verdict::Valid);
+        for finding in others {
+            let is_implied = match first_rule {
+                "readiness" => finding.rule == "ending",
+                "recovery" => finding.message.starts_with("the store no longer accepts writes"),
+                _ => false,
+            };
+            if !is_implied {
+                lines.push(SummaryLine::new(format!("also: {}", format_finding(finding, &LIMITS))));
+            }
         }
         lines
     }
 
-    /// Returns the decisive response, stack trace and log line, indented as in the long form.
-    fn quoted_lines(&self) -> Vec<String> {
-        self.objects.evidence.quotations.iter().flat_map(|it| it.verdict_lines(true)).collect()
+    /// Returns the decisive response, stack trace and log line, unless they are already `shown`.
+    fn quotations_beyond(&self, shown: &[SummaryLine]) -> Vec<SummaryLine> {
+        let is_shown = |line: &String| shown.iter().any(|it| it.text.contains(line.trim()));
+        let quotations = self.objects.evidence.quotations.iter().map(|it| it.verdict_lines(true));
+        let new = quotations.filter(|lines| !lines.iter().skip(1).all(is_shown));
+        new.flat_map(evidence_lines).collect()
     }
 
     fn next_steps(&self, commands: &FollowUpCommands<'_>) -> Vec<String> {
@@ -94,8 +111,9 @@ impl Report {
         let mut steps = Vec::new();
         steps.extend(facts.client_hints.iter().map(|it| format!("hint: {it}")));
         steps.extend(commands.self_test().map(|(why, doctor)| format!("hint: {why}: `{doctor}`")));
-        // A setting that explains the violation is the better advice.
+        // A setting that explains the violation is the better advice, and few stores mean to lose writes.
         if facts.setting.is_none()
+            && !facts.cause.damage.has_lost_writes()
             && let Some((why, check)) = commands.weaker_check()
         {
             steps.push(format!("hint: {why}: `{check}`"));

@@ -34,15 +34,14 @@ pub(super) fn explain(report: &Report, has_line_numbers: bool, summary: &mut Res
     lines.extend(counterexample_lines(report, has_line_numbers));
     lines.extend(cause.requests.iter().map(SummaryLine::new));
     lines.extend(describe_other_violations(report).map(SummaryLine::new));
-    lines.extend(report.causes_besides_faults().into_iter().map(SummaryLine::cause));
-    lines.extend(cause.describe_fault_briefly(facts.setting.is_some()).map(SummaryLine::cause));
+    lines.extend(report.describe_causes().into_iter().map(SummaryLine::cause));
     lines.extend(cause.stage.iter().map(SummaryLine::cause));
-    if cause.may_stem_from_disks() {
+    if cause.may_stem_from_disks() || cause.damage.has_lost_writes() {
         lines.extend(
             losses::describe_disk_losses(&facts.losses, 1).into_iter().map(SummaryLine::new),
         );
     }
-    lines.extend(evidence_lines(report.quoted_lines()));
+    lines.extend(report.quotations_beyond(lines));
     lines.extend(
         known_bugs::report_lines(report).iter().map(|it| SummaryLine::new(it.trim_start())),
     );
@@ -51,9 +50,15 @@ pub(super) fn explain(report: &Report, has_line_numbers: bool, summary: &mut Res
 fn counterexample_lines(report: &Report, has_line_numbers: bool) -> Vec<SummaryLine> {
     let result = &report.judgement;
     let is_crash = result.most_severe_finding().is_some_and(|it| it.rule == "crash");
-    let is_quoted = is_crash && !report.quoted_lines().is_empty();
+    let quoted = report.quotations_beyond(&[]);
+    let is_quoted = is_crash && !quoted.is_empty();
     let (proof, rest) =
         proof_and_other_evidence(result, if is_quoted { &QUOTED_LIMITS } else { &LIMITS });
+    let ends_with_quotation =
+        rest.last().is_some_and(|last| quoted.iter().any(|it| last.ends_with(it.text.trim())));
+    if is_quoted && ends_with_quotation {
+        return Vec::new();
+    }
     let Some(witness) = result.witness.as_ref().filter(|it| it.operations.len() <= OPERATIONS_MAX)
     else {
         return evidence_lines([proof, rest].concat());
@@ -141,9 +146,19 @@ impl Report {
             lines.push(sentence.to_owned());
         }
         lines.extend(describe_other_violations(self));
-        lines.extend(self.causes_besides_faults());
-        lines.extend(cause.describe_fault_briefly(self.objects.evidence.setting.is_some()));
+        lines.extend(self.describe_causes());
         lines
+    }
+
+    /// Says why the reported violation happened, as far as the records show.
+    pub(in crate::report) fn describe_causes(&self) -> Vec<String> {
+        if self.judgement.verdict != Verdict::Invalid {
+            return Vec::new();
+        }
+        let facts = &self.objects.evidence;
+        let mut causes = self.causes_besides_faults();
+        causes.extend(facts.cause.describe_fault_briefly(facts.setting.is_some()));
+        causes
     }
 
     /// Names the setting that allows the violation, and says if the damage preceded the faults.

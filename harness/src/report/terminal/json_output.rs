@@ -20,9 +20,6 @@ static REAL_STDOUT: OnceLock<File> = OnceLock::new();
 static DOCUMENT: Mutex<Option<String>> = Mutex::new(None);
 static IS_PRINTED: AtomicBool = AtomicBool::new(false);
 
-/// A signal handler cannot format anything.
-const INTERRUPTED: &str = "{\"exit_code\":130,\"interrupted\":true,\"squall_exit\":1}\n";
-
 /// The `--json` option, shared by several commands.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub(crate) struct JsonArgs {
@@ -60,7 +57,12 @@ impl JsonArgs {
 }
 
 extern "C" fn print_and_die(signal: libc::c_int) {
-    print_once(INTERRUPTED);
+    // A signal handler cannot format anything. The codes are those that a shell reports.
+    print_once(match signal {
+        libc::SIGHUP => "{\"exit_code\":129,\"interrupted\":true,\"squall_exit\":1}\n",
+        libc::SIGTERM => "{\"exit_code\":143,\"interrupted\":true,\"squall_exit\":1}\n",
+        _ => "{\"exit_code\":130,\"interrupted\":true,\"squall_exit\":1}\n",
+    });
     let _ = Signal::try_from(signal).and_then(raise);
 }
 

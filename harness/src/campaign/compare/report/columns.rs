@@ -30,9 +30,11 @@ pub(super) const SAFETY_COLUMNS: [CellColumn; 6] = [
     ("stale", "reads that missed an acknowledged write, in all runs", |cell| {
         format_count(&[cell], |run| run.staleness.stale_reads)
     }),
-    ("failover", "runs with a new leader (without leaders: with the loss of a node)", |cell| {
-        share_of_runs(cell, n_failover_runs(cell))
-    }),
+    (
+        "failover",
+        "runs with a new leader (without leaders: with a node down or a link cut)",
+        |cell| share_of_runs(cell, n_failover_runs(cell)),
+    ),
 ];
 
 pub(super) const THEORY_COLUMNS: [CellColumn; 3] = [

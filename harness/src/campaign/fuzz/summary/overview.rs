@@ -42,6 +42,12 @@ pub(crate) fn summarize(campaign: &CampaignResult) -> ResultSummary {
     lines.extend(known_failure_lines(campaign));
     lines.extend(caveats(campaign));
     lines.push(SummaryLine::detail(format!("seed {}, Squall {}", campaign.seed, campaign.version)));
+    if campaign.reason.is_some()
+        && let Some(runs) = campaign.repeated.iter().find(|it| it.still_inconclusive > 0)
+    {
+        let next = format!("next: repeat an inconclusive run: `{}`", runs.command);
+        summary.next.push(SummaryLine::new(next));
+    }
     summary
 }
 
@@ -138,7 +144,7 @@ fn failure_entry(campaign: &CampaignResult, group: &FailureGroup) -> SummaryEntr
     if let Some(example) = ExampleRunReport::find(group)
         && example.violation().is_reported
     {
-        lines.extend(example.outcome.setting.map(|it| SummaryLine::new(escape_text(&it))));
+        lines.extend(example.outcome.causes.iter().map(|it| SummaryLine::new(escape_text(it))));
     }
     lines.push(SummaryLine::new(describe_reproduction_rate(group)));
     lines.extend(describe_active_faults(group).map(|it| SummaryLine::detail(escape_text(&it))));
@@ -246,15 +252,18 @@ fn caveats(campaign: &CampaignResult) -> Vec<SummaryLine> {
     {
         lines.extend(SummaryLine::new(heading).followed_by(details));
     }
+    let has_no_verdicts = campaign.account.conclusive == 0;
     for (heading, details) in campaign.repeated.iter().map(RepeatedRuns::summary_item) {
-        lines.push(SummaryLine::new(heading));
+        lines.push(SummaryLine { is_detail: has_no_verdicts, ..SummaryLine::new(heading) });
         lines.extend(details.into_iter().map(|it| SummaryLine::detail(it).nested()));
     }
     for (why, runs) in &campaign.undecided {
         let text =
             format!("inconclusive: {} ({})", plural((*runs).into(), "run"), escape_text(why));
         // The table counts these runs. Their reasons matter if they cost the campaign its verdict.
-        lines.push(SummaryLine { is_detail: campaign.reason.is_none(), ..SummaryLine::new(text) });
+        let is_detail =
+            campaign.reason.as_ref().is_none_or(|it| has_no_verdicts && it.contains(why));
+        lines.push(SummaryLine { is_detail, ..SummaryLine::new(text) });
     }
     let canary = describe_canary_detection(campaign);
     lines.push(SummaryLine::detail(format!(

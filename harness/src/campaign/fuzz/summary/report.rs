@@ -82,7 +82,10 @@ pub(crate) fn render_shard_summary(campaign: &CampaignResult, out: &Path) -> Str
             let command = dirs.iter().fold(SquallCommand::new("merge"), SquallCommand::path);
             format!("merge all shards: `{command}`")
         }
-        None => "pass the directories of all finished shards to the `merge` command".to_owned(),
+        None => format!(
+            "pass {} and the directories of the other shards to the `merge` command",
+            escape_text(&out.to_string_lossy())
+        ),
     };
     let (mut runs, groups) = (plural(runs, "run"), plural(groups, "group"));
     if campaign.replays > 0 {

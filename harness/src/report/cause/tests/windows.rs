@@ -168,3 +168,14 @@ fn one_stale_read_before_a_crash_does_not_date_the_writes_that_the_crash_lost() 
         ["lost write; needs a crash or no fault"]
     );
 }
+
+#[test]
+fn a_pause_is_not_blamed_for_what_a_crash_of_the_paused_node_lost() {
+    let rows = format!(
+        "n1 add 1; n1 add 2; n1 add 3; n1 add 4; n1 read [1,2,3,4]; +pause n1; {} +power n1; -pause n1; \
+         -power n1; final; n1 read [1]; n2 read [1]; end",
+        idle(6)
+    );
+    let (_, terminal, _) = reports("set", &rows);
+    assert!(terminal.contains("likely cause: power (n1)"), "{terminal}");
+}

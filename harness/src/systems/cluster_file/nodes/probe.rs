@@ -4,6 +4,7 @@
 //! spaced probes therefore share one result.
 
 use rustix::process::Signal;
+use squall_checker::escape::printable;
 use squall_nemeses::deadline::AdaptiveDeadline;
 
 use std::collections::BTreeMap;
@@ -113,6 +114,9 @@ impl NodeProber {
     }
 }
 
+/// How much of a failed check's response is quoted.
+const BODY_CHARS_MAX: usize = 200;
+
 /// Succeeds if a GET of `url` returns status 200.
 async fn probe_url(url: &str, timeout: Duration) -> NodeProbeResult {
     let (host, path) = split_url(url).map_err(ProbeError::Failed)?;
@@ -121,7 +125,14 @@ async fn probe_url(url: &str, timeout: Duration) -> NodeProbeResult {
     {
         Ok(response) if response.status == 200 => Ok(()),
         Ok(response) => {
-            Err(ProbeError::Failed(format!("{url} responded with status {}", response.status)))
+            let mut why = format!("{url} responded with status {}", response.status);
+            let body = hide(&String::from_utf8_lossy(&response.body));
+            let body = Vec::from_iter(body.split_whitespace()).join(" ");
+            // The start of an HTML page says nothing.
+            if !body.is_empty() && !body.starts_with('<') {
+                why += &format!(": {}", printable(&body, BODY_CHARS_MAX));
+            }
+            Err(ProbeError::Failed(why))
         }
         Err(HttpError::Io(error)) if error.kind() == ErrorKind::TimedOut => {
             Err(ProbeError::TimedOut(format!("{url}: {error}")))
