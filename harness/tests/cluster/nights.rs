@@ -155,6 +155,6 @@ fn log_patterns_are_different_failures_and_no_message_decides() {
     assert!(count > 50, "{count}");
     assert_eq!(decisions(), before);
     // The corpus still knows both failures, and the second is not yet proved fixed.
-    let expected = "only 1 accepted failure in 1 run, but 1 known failure did not recur";
+    let expected = "only 1 accepted failure in 1 run, plus 1 rerun or replay, but 1 known failure did not recur";
     assert_night(&logging_night(&squall, 4, "deprecated option"), 2, expected);
 }

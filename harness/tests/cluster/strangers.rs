@@ -123,7 +123,7 @@ fn a_redis_server_with_only_get_and_set_is_tested_with_those() {
     assert!(doctor.contains("so runs do not test `cas`") && !doctor.contains("WRONG"), "{doctor}");
     assert!(run_store(&squall, &format!("{CALM} --workload counter"), 255).contains("INCRBY"));
     edit(&squall, "store.toml", |text| text + "operations = ['delete']");
-    assert!(run_store(&squall, CALM, 255).contains("needs `delete`"));
+    assert!(run_store(&squall, CALM, 0).contains("register with `delete` was skipped"));
     edit(&squall, "store.toml", |it| {
         it.replace("resp", "resp stale").replace("operations = ['delete']", "")
     });

@@ -36,7 +36,7 @@ fn json_is_the_result_file_of_each_command() {
         ("check --json r/latest", "r/latest/verdict.json", 1),
         ("replay --json r/latest", "results/latest/verdict.json", 1),
         ("replay --json r/latest --runs 2", "r/latest/rate.json", 1),
-        ("fuzz --json raft --sim --runs 2 --shard 0/1 --seed 1 --out f", "f/summary.json", 0),
+        ("fuzz --json raft --sim --runs 2 --seed 1 --out f", "f/summary.json", 0),
         ("merge --json f --out m", "m/summary.json", 0),
         (
             "compare --json quorum raft --faults none --time 2s --runs 1 --out c",
@@ -87,5 +87,5 @@ fn a_failed_check_has_the_damage_of_its_run_and_a_replay_that_works() {
     let replayed = squall.run(&["replay", run_dir]);
     assert!(replayed.stdout.contains(" recur"), "{}", replayed.text());
     let page = fs::read_to_string(squall.dir().join("g/gate.html")).unwrap();
-    assert!(page.find(" second (").unwrap() < page.find(" first (").unwrap());
+    assert!(page.find("</span> second").unwrap() < page.find("</span> first").unwrap());
 }

@@ -1,5 +1,5 @@
-"""A durable Redis server that has only GET, SET, DEL and FLUSHALL. With an argument, the other nodes
-forward their commands to the first one, which they find by themselves."""
+"""A durable Redis server that has only GET, SET, DEL and FLUSHALL. With an argument, the other
+nodes forward their commands to the first one, which they find by themselves."""
 
 import os
 import pathlib

@@ -53,7 +53,7 @@ impl ServiceHistory<'_> {
             (0..self.nodes.len()).filter(|node| !self.is_listed(*node, super::WITHOUT_CLIENTS));
         let is_proved = served_ns().any(|it| it <= self.faults_ns) && with_clients.all(was_asked);
         let what = format!(
-            "it acknowledged no write after the one at {} on {}, and none of {} in the {} after the last heal; {}",
+            "it acknowledged no write after the one at {} on {}, and none of {} in {} of recovery after the last heal; {}",
             seconds(last.returned_ns),
             printable(self.history.node(last).unwrap_or("some node"), ERROR_CHARS_MAX),
             late.len() + late_probes.count(),

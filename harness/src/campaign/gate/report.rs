@@ -79,8 +79,9 @@ fn describe_programs(checks: &[GateCheckResult]) -> Vec<(&'static str, String)> 
     let describe = |program: &TestedProgram| {
         let changed =
             std::fs::metadata(program.code_path()).and_then(|found| found.modified()).ok();
-        let modified = changed
-            .map(|at| DateTime::<Utc>::from(at).format(", modified %Y-%m-%d %H:%M").to_string());
+        let subject = if program.script.is_some() { "; script" } else { "," };
+        let time = changed.map(|at| DateTime::<Utc>::from(at).format("%Y-%m-%d %H:%M"));
+        let modified = time.map(|time| format!("{subject} modified {time}"));
         escape_text(&program.describe()) + &modified.unwrap_or_default()
     };
     all.into_iter().map(|(role, program)| (role, describe(program))).collect()

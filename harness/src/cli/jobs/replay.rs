@@ -28,6 +28,7 @@ use crate::exit::{self, usage};
 use crate::options::history_file::{self, HistoryArgs};
 use crate::options::program::ProgramArgs;
 use crate::plan::RunPlan;
+use crate::report::RunListEntry;
 use crate::report::formatting::{escape_text, plural, wrap_line};
 use crate::report::json_output::{self, JsonArgs};
 use crate::report::stdout;
@@ -454,6 +455,11 @@ impl ReplaySession<'_> {
             let (is_interrupted, RunInSeries { outcome: run, directory, .. }) =
                 self.run_quietly(&signals)?;
             let outcome = AttemptOutcome::new(&run, self.target.as_ref());
+            if number == 1
+                && let Some(tested) = directory.as_deref().and_then(|it| self.describe_test(it))
+            {
+                stdout::print(&wrap_line(&tested));
+            }
             // A part of a run can prove a violation, but not its absence.
             if !is_interrupted || run.verdict == Some(Verdict::Invalid) {
                 tally.add_run(&outcome);
@@ -463,7 +469,9 @@ impl ReplaySession<'_> {
                 stdout::print(&describe_hit(number, &run, self.target.as_ref()));
             }
             if is_interrupted {
-                stdout::print(&format!("interrupted in run {number} of {max_runs}\n"));
+                stdout::print(&format!(
+                    "interrupted in run {number} of {max_runs}; repeat the command for a full count\n"
+                ));
                 stdout::print(&tally.describe(target_rule.as_deref()));
                 if !self.args.until_fail {
                     self.measured_rate(&tally).set_as_json_document();
@@ -499,6 +507,13 @@ impl ReplaySession<'_> {
                 _ => exit::INVALID,
             },
         )
+    }
+
+    fn describe_test(&self, run_dir: &Path) -> Option<String> {
+        let kinds = Vec::from_iter(self.plan.fault_kinds()).join(", ");
+        let faults = if kinds.is_empty() { "none" } else { &kinds };
+        let system = RunListEntry::from_run_dir(&RunDirectory::from_path(run_dir))?.system;
+        Some(escape_text(&format!("replaying {system}; planned faults: {faults}")))
     }
 
     fn measured_rate(&self, tally: &ReplayTally) -> MeasuredRate {

@@ -211,7 +211,7 @@ impl<'a> RunFaults<'a> {
             let likely_fault = Some(SuspectFault::new(change));
             return FaultAttribution { likely_fault, ..Default::default() };
         }
-        let weigh = |fault| sites.iter().map(|site| self.weigh(fault, site)).sum();
+        let weigh = |fault| sites.iter().map(|site| self.weigh_with_pauses(fault, site)).sum();
         let weighed = self.begun_by(site.found_ns).map(|it| (weigh(it), it));
         let mut weighed: Vec<(f64, &InjectionRecord)> = weighed.collect();
         weighed.sort_by(|one, other| other.0.total_cmp(&one.0));
@@ -318,6 +318,22 @@ impl<'a> RunFaults<'a> {
         (asked_ns, first_ns.clamp(healed_ns, healed_ns.saturating_add(RECOVERY_NS)))
     }
 
+    /// To clients, a node that crashes while it is paused has been gone since the pause. Without a
+    /// failover, only the crash can have lost writes, so it takes the weight of the pause.
+    fn weigh_with_pauses(&self, fault: &InjectionRecord, site: &ViolationSite<'_>) -> f64 {
+        let supersedes = |crash: &InjectionRecord, pause: &InjectionRecord| {
+            site.is_loss
+                && crashes_during(crash, pause)
+                && start_ns(crash).0 <= site.found_ns
+                && !self.takeovers.iter().any(|it| has_deposed(pause, it))
+        };
+        if self.faults.iter().any(|crash| supersedes(crash, fault)) {
+            return 0.0;
+        }
+        let pauses = self.faults.iter().filter(|pause| supersedes(fault, pause));
+        pauses.map(|pause| self.weigh(pause, site)).fold(self.weigh(fault, site), f64::max)
+    }
+
     fn weigh(&self, fault: &InjectionRecord, site: &ViolationSite<'_>) -> f64 {
         let (start, end) = (start_ns(fault), self.recovery_ns(fault));
         let (first_ns, last_ns) = site.affected_ns;
@@ -339,10 +355,7 @@ impl<'a> RunFaults<'a> {
         let intact_ns = if has_failover { last_ns } else { site.intact_ns };
         let stops = matches!(family, FaultNeed::Crash | FaultNeed::Disk | FaultNeed::Pause);
         let lag_ns = if stops { LAG_NS / 6 } else { LAG_NS };
-        // To clients, a node that crashes while it is paused has been gone since the pause.
-        let pause = self.faults.iter().find(|it| crashes_during(fault, it));
-        let stop = pause.map_or(start, |it| (start_ns(it).0, start.1));
-        let destroys = near_if(intact_ns <= start.1.saturating_add(lag_ns), stop, intact_ns)
+        let destroys = near_if(intact_ns <= start.1.saturating_add(lag_ns), start, intact_ns)
             .max(0.6 * near_if(end.0 <= site.found_ns && start.0 <= intact_ns, end, intact_ns));
         let onset =
             site.closeness(start, first_ns).max(0.5 * site.closeness(start, site.written_ns));
@@ -368,9 +381,6 @@ impl<'a> RunFaults<'a> {
             _ if has_failover => [2.0, 2.0, 2.0],
             FaultNeed::Clock => [0.03, 0.1, 0.03],
             FaultNeed::Network => [0.65, 1.0, 0.7],
-            FaultNeed::Pause if self.faults.iter().any(|it| crashes_during(it, fault)) => {
-                [0.2, 0.2, 0.2]
-            }
             FaultNeed::Pause => [0.75, 0.2, 1.0],
             FaultNeed::Crash | FaultNeed::Disk => [1.0, 0.2, 1.0],
             _ => [0.75, 1.0, 0.5],

@@ -40,9 +40,12 @@ pub(super) fn quote(
     let event: Value = codec::from_json(&line).ok()?;
     let message = event["error"]["message"].as_str()?;
 
+    // The error may be older than the outage, and than the faults.
+    let first = history.operations.iter().find(|it| history.error_kind(it) == Some(kind))?;
+    let (since, first_seen) = (seconds(since_ns), seconds(first.invoked_ns));
     let count = plural(operations.len() as u64, "request");
-    let title =
-        logs.quote(&format!("since {}, {count} ended with `{kind}`, last", seconds(since_ns)));
+    let title = logs
+        .quote(&format!("since {since}, {count} ended with `{kind}`, first seen at {first_seen}"));
     let lines = vec![logs.quote(&format!("{}: {message}", history.node(last)?))];
     Some(NodeQuotation { title, excerpt: lines.clone(), lines })
 }

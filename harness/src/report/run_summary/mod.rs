@@ -70,6 +70,14 @@ impl Report {
             if note.starts_with("faults not tested: ") {
                 return !is_invalid && self.untested().is_none();
             }
+            // One note names all such workloads.
+            if note.contains(" was skipped because the store did not serve it") {
+                return !self
+                    .judgement
+                    .notes
+                    .iter()
+                    .any(|it| it.starts_with("not tested, as the store"));
+            }
             !(is_invalid && gaps.any(|gap| note.starts_with(&gap.message)))
         })
     }
@@ -121,6 +129,11 @@ impl Report {
         steps.extend(
             commands.diagnosis().map(|(what, command)| format!("next: {what}: `{command}`")),
         );
+        let is_unready = self.judgement.verdict == Verdict::HarnessError
+            && self.judgement.most_severe_finding().is_some_and(|it| it.rule == "readiness");
+        if is_unready && steps.is_empty() {
+            steps.push("next: check `run`, `port` and `ready` in the cluster file; a slow store needs a longer `returns`".into());
+        }
         if self.causes_besides_faults().is_empty()
             && let Some(shrink) = commands.shrink()
         {

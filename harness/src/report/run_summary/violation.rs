@@ -145,6 +145,10 @@ impl Report {
         if !damage.is_some_and(|it| it.is_decisive()) {
             lines.push(sentence.to_owned());
         }
+        let assertion =
+            self.judgement.most_severe_finding().filter(|it| it.message.starts_with("assertion"));
+        let evidence = assertion.into_iter().flat_map(|it| &it.evidence).take(LIMITS.evidence);
+        lines.extend(evidence.map(|it| printable(it, LIMITS.line_chars)));
         lines.extend(describe_other_violations(self));
         lines.extend(self.describe_causes());
         lines

@@ -1,5 +1,7 @@
 //! Builds the summary of a comparison: one row for each configuration, the caveats and the advice.
 
+use std::path::Path;
+
 use squall_checker::verdict::Verdict;
 
 use super::columns::{format_count, format_number};
@@ -8,8 +10,10 @@ use super::{ComparisonReport, describe_trouble, recommendation_sentence};
 use crate::campaign::compare::cell::by_configuration;
 use crate::campaign::compare::conclusion::PowerOutcome;
 use crate::campaign::compare::{ComparisonCell, RunMeasurements};
+use crate::command_line::SquallCommand;
 use crate::report::formatting::escape_text;
 use crate::report::result_summary::{ResultSummary, SummaryCell, SummaryLine, SummaryTable};
+use crate::results::run_outcome::RunOutcome;
 
 const POWER_HEADING: &str = "lost in\npower cuts";
 
@@ -37,10 +41,23 @@ pub(super) fn summarize(report: &ComparisonReport<'_>) -> ResultSummary {
     lines.extend(
         by_configuration(cells).filter_map(|own| own.iter().find_map(describe_trouble)).take(3),
     );
+    lines.extend(cells.iter().filter(|cell| cell.is_claimed()).find_map(describe_example));
     lines.extend(describe_unreached_rate(cells));
     lines.extend(report.warnings());
     summary.context = lines.into_iter().map(SummaryLine::new).collect();
     summary
+}
+
+/// Says why the run that was kept for `cell` is invalid, and how to see its counterexample.
+fn describe_example(cell: &ComparisonCell) -> Option<String> {
+    let run = Path::new(cell.example.as_ref()?);
+    let outcome = RunOutcome::from_latest_run(run.parent()?);
+    if outcome.verdict != Some(Verdict::Invalid) {
+        return None;
+    }
+    let mut parts = outcome.causes;
+    parts.push(format!("see `{}`", SquallCommand::new("check").path(run)));
+    Some(escape_text(&format!("an invalid run of {}: {}", cell.setting, parts.join("; "))))
 }
 
 fn describe_unreached_rate(cells: &[ComparisonCell]) -> Option<String> {
