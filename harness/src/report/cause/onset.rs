@@ -77,6 +77,10 @@ impl ViolationDiagnosis {
         let label = match (has_setting, windows.all(|it| it.cause == self.attribution)) {
             (true, true) => "likely trigger",
             (true, false) => return None,
+            // A single event, such as a crash, can fall into a fault by chance.
+            (false, _) if self.damage.lead().is_none() => {
+                "possible cause (only the timing suggests it)"
+            }
             (false, true) if self.describe_onset_before_faults().is_none() => "likely cause",
             (false, _) => "likely cause of this example",
         };

@@ -29,6 +29,12 @@ pub(super) fn explain(report: &Report, has_line_numbers: bool, summary: &mut Res
     if let Some(total) = cause.damage.lead() {
         // The finding now introduces its counterexample.
         let finding = std::mem::replace(&mut summary.headline, total.describe_extent());
+        if summary.headline.contains(" read")
+            && !cause.damage.has_lost_writes()
+            && report.numbers.kinds.iter().any(|it| it == "cas")
+        {
+            summary.headline += " (a cas counts as a read)";
+        }
         lines.push(SummaryLine::evidence(finding + ":"));
     }
     lines.extend(counterexample_lines(report, has_line_numbers));
