@@ -7,6 +7,9 @@ use crate::report::formatting::wrap_text;
 use crate::report::table::TextTable;
 use crate::report::text::verdict_style;
 
+/// Longer text before a command is a sentence, and may be wrapped.
+const LABEL_CHARS_MAX: usize = 20;
+
 impl ResultSummary {
     /// Only the short form is styled.
     pub(crate) fn to_text(&self, length: SummaryLength) -> String {
@@ -65,7 +68,8 @@ fn lines_to_text(lines: &[SummaryLine], indent: &str, length: SummaryLength) -> 
         let indent = format!("{indent}{}", if line.is_nested { "  " } else { "" });
         // A row keeps its columns, and a command or a name stays beside its label.
         let is_row = line.kind == SummaryLineKind::Evidence && line.text.starts_with("  ");
-        let is_labelled = line.text.split_once(": `").is_some_and(|it| !it.0.contains(' '));
+        let is_labelled =
+            line.text.split_once(": `").is_some_and(|it| it.0.len() <= LABEL_CHARS_MAX);
         if is_row || (is_labelled && line.text.ends_with('`')) {
             text += &format!("{indent}{}\n", line.text);
         } else {
