@@ -13,7 +13,8 @@ const BROKEN: &str = "quorum --versions coordinator-local --faults none --time 2
 fn write_gate(squall: &Squall, run: &str) {
     let check = |name, run| format!("[[check]]\nname = '{name}'\nrun = '{run}'\nruns = 1\n");
     let checks = check("first", "quorum --faults none --time 2s") + &check("second", run);
-    fs::write(squall.dir().join("gate.toml"), format!("squall_gate = 1\n{checks}")).unwrap();
+    fs::write(squall.dir().join("gate.toml"), format!("squall_gate = 1\n{checks}"))
+        .expect("a file");
 }
 
 fn words(line: &str) -> Vec<&str> {
@@ -23,7 +24,7 @@ fn words(line: &str) -> Vec<&str> {
 fn assert_prints_file(squall: &Squall, output: &CapturedOutput, file: &str) {
     let printed: Value = serde_json::from_str(&output.stdout).expect(file);
     let saved = fs::read_to_string(squall.dir().join(file)).expect(file);
-    assert_eq!(printed, serde_json::from_str::<Value>(&saved).unwrap(), "{file}");
+    assert_eq!(printed, serde_json::from_str::<Value>(&saved).expect("a file"), "{file}");
 }
 
 #[test]

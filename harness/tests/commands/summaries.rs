@@ -11,7 +11,7 @@ const RECORDED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data");
 /// Checks a copy of a recorded run at 80 columns.
 fn check(name: &str, options: &[&str]) -> (Squall, CapturedOutput) {
     let squall = Squall::new().with_default_output();
-    fs::copy(format!("{RECORDED}/{name}.jsonl.gz"), squall.dir().join("h.gz")).unwrap();
+    fs::copy(format!("{RECORDED}/{name}.jsonl.gz"), squall.dir().join("h.gz")).expect("a copy");
     let args = [&["check", "h.gz"], options].concat();
     let output = wait_for_output(squall.spawn_with_env(&args, &[("COLUMNS", "80")]));
     (squall, output)
