@@ -327,8 +327,10 @@ mod tests {
             the reason
         unknown  writes are fast
             the reason
+            first run: `squall run raft`
         FAILED   reads are fast
             the reason
+            first run: `squall run raft`
         faults tested: none; not tested: partitions, node crashes, power failures,
           pauses, clock faults, link faults, other disk faults
         The release must not ship: 1 of 3 checks failed
