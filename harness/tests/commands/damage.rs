@@ -75,7 +75,8 @@ fn a_loss_is_proved_before_an_earlier_stale_read() {
     }
     let (_, text, damage) = check("masked.jsonl");
     assert!(
-        text.contains("also, 1 of 5 reads was stale, by up to 9.00 ms (for example in key `lag`)"),
+        text.contains("also, 1 of 5 reads was stale, by up to 9.00 ms")
+            && text.contains("for example, in key `lag`"),
         "{text}"
     );
     assert_eq!(damage["stale_reads"]["counterexample"]["lines"], json!([1, 3]));
