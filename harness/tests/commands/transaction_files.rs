@@ -92,7 +92,7 @@ fn the_verdict_is_the_same_for_plain_array_gzip_and_piped_input() {
         let plain = squall.run(&[&args[..], &["plain.jsonl"]].concat());
         assert_eq!(exit_code(&plain), code, "{}", plain.text());
         let verdict = |output: &CapturedOutput| {
-            output.stdout.split("hint:").next().expect("a text has a begin").to_owned()
+            output.stdout.split("hint:").next().expect("a text has a begin").trim_end().to_owned()
         };
         for file in ["array.json", "packed.jsonl.gz"] {
             let other = squall.run(&[&args[..], &[file]].concat());
