@@ -32,7 +32,7 @@ fn merged_shards_are_equivalent_to_a_whole_campaign() {
     assert!(campaign["canary_found_in"].is_u64(), "{campaign}");
     let half = squall.run(&["merge", "a", "--out", "half"]);
     assert_eq!(exit_code(&half), 2, "a part is missing: {}", half.text());
-    assert!(half.stdout.contains("these shards are missing or incomplete: 1"), "{}", half.text());
+    assert!(half.stdout.contains("missing or incomplete: shard 1"), "{}", half.text());
     assert_eq!(exit_code(&squall.run(&["merge", "night"])), 254, "it is not a part");
 }
 

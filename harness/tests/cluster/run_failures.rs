@@ -119,8 +119,8 @@ fn a_full_disk_ends_the_run_and_the_prefix_is_checked() {
     let small = squall.dir().join("small");
     fs::create_dir(&small).expect("a folder");
     let script = format!(
-        "mount -t tmpfs -o size=4m tmpfs {small} && {squall} run --faults none --seed 5 --time 20s --out {small}; echo run $?; \
-         {squall} check {small}/latest; echo check $?",
+        "mount -t tmpfs -o size=4m tmpfs '{small}' && '{squall}' run --faults none --seed 5 --time 20s --out '{small}'; echo run $?; \
+         '{squall}' check '{small}'/latest; echo check $?",
         small = small.display(),
         squall = Path::new(env!("CARGO_BIN_EXE_squall")).display(),
     );

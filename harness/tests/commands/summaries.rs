@@ -105,3 +105,22 @@ fn natural_guesses_get_a_pointer() {
         assert!(exit_code(&output) == 254 && output.stderr.contains(pointer), "{}", output.text());
     }
 }
+
+#[test]
+fn an_invalid_mixed_run_names_its_workloads() {
+    let (_, output) = check("summaries/raft-local-reads", &[]);
+    assert!(one_line(&output).contains("workloads: register, counter"), "{}", output.text());
+}
+
+#[test]
+fn an_ambiguous_model_is_asked_for_and_not_called_inferred() {
+    let squall = Squall::new().with_default_output();
+    let events = [(0, "acquire"), (1, "acquire"), (0, "release")].map(|(process, f)| {
+        ["invoke", "ok"].map(|it| format!("{{:process {process} :type :{it} :f :{f}}}\n")).concat()
+    });
+    fs::write(squall.dir().join("h.edn"), events.concat()).unwrap();
+    let output = squall.run(&["check", "h.edn"]);
+    assert!(!output.text().contains("checked as"), "{}", output.text());
+    assert!(one_line(&output).contains("`squall check --help`"), "{}", output.text());
+    assert!(squall.run(&["check", "--help"]).stdout.contains("mutex"));
+}

@@ -139,13 +139,27 @@ pub(super) fn check_faults_reach_roles(
 
 pub(super) fn find_spared_nodes(context: &EvidenceCheckInputs<'_>, evidence: &mut RunEvidence) {
     let effective = context.timeline.injected_under_load().filter(|it| it.bit == Some(true));
-    let receipts = Vec::from_iter(effective.filter_map(|it| it.resolved.as_ref()?.get("resolved")));
+    let effective = Vec::from_iter(effective);
+    let deposed = Vec::from_iter(effective.iter().filter_map(|it| deposed_by_transfer(it)));
+    let receipts = effective.iter().filter_map(|it| it.resolved.as_ref()?.get("resolved"));
+    let receipts = Vec::from_iter(receipts);
     let is_hit = |node: &str| {
-        receipts.iter().any(|it| mentions(&it["nodes"], node) || mentions(&it["state"], node))
+        deposed.contains(&node)
+            || receipts
+                .iter()
+                .any(|it| mentions(&it["nodes"], node) || mentions(&it["state"], node))
     };
     let (hit, spared): (Vec<_>, Vec<_>) =
         context.header.nodes.iter().cloned().partition(|it| is_hit(it));
     evidence.spared_nodes = if hit.is_empty() { Vec::new() } else { spared };
+}
+
+/// Returns the leader that stepped down. The response starts with its name.
+fn deposed_by_transfer(injection: &InjectionRecord) -> Option<&str> {
+    if injection.kind != "transfer" {
+        return None;
+    }
+    injection.probe.as_ref()?["answered"]["said"].as_str()?.split(' ').next()
 }
 
 /// Returns the store's error message (`n1 refused: …`) if it refused to carry out a fault. This

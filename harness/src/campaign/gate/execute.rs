@@ -200,8 +200,12 @@ impl GateExecutor<'_> {
             ..ChildRunSpec::default()
         };
         let width = self.runs_max.to_string().len();
-        let n_runs = check.n_runs().max(number + 1);
-        let label = format!("run {:>width$} of {n_runs:<width$}", number + 1);
+        let n_runs = check.n_runs();
+        let label = if number < n_runs {
+            format!("run {:>width$} of {n_runs:<width$}", number + 1)
+        } else {
+            format!("extra run {}", number + 1 - n_runs)
+        };
         let of_version = if version == TestedVersion::Old { "old version, " } else { "" };
         let variant = check.variant_of_run(number).map(|it| format!("{it}, ")).unwrap_or_default();
         if !self.runner.start(name, spec)? {

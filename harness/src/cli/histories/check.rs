@@ -366,7 +366,8 @@ fn refuse_to_overwrite(path: &Path, history: &Path) -> Result<()> {
 /// Prints which model was used, if it was inferred from the operation names.
 fn report_inferred_model(history: &History, report: &Report) {
     let checked = &report.judgement.examination;
-    if checked.chosen == ModelChoiceSource::Guessed && !history.operations.is_empty() {
+    let is_inferred = checked.chosen == ModelChoiceSource::Guessed && !report.asks_for_model();
+    if is_inferred && !history.operations.is_empty() {
         let name = checked.model.name();
         stdout::print_note(&format!(
             "inferred the model from the operation names: checked as {name} (`--model {name}`)"

@@ -236,7 +236,7 @@ fn run_fuzz_campaign(args: &FuzzArgs) -> Result<u8> {
         crate::cli::clean::mention_kept_data(&options.out);
     }
     let has_trend = has_earlier_campaigns && campaign.result.verdict == Verdict::Invalid;
-    let archive_dir = options.out.parent().filter(|_| has_trend);
+    let archive_dir = if has_trend { options.out.parent() } else { None };
     report_campaign_result(&campaign.result, Some(&options.out), archive_dir, args.verbose)?;
     Ok(exit::code_for_verdict(campaign.result.effective_verdict(), campaign.interrupted))
 }

@@ -492,7 +492,10 @@ impl ReplaySession<'_> {
         stdout::print(&tally.describe(target_rule.as_deref()));
         if !self.args.until_fail {
             self.save_reproduction_rate(input, &tally);
-            if let Some(dir) = input.run_dir().filter(|_| tally.hits > 0 && target_rule.is_some()) {
+            if tally.hits > 0
+                && target_rule.is_some()
+                && let Some(dir) = input.run_dir()
+            {
                 let dir = escape_text(&dir.display_path().to_string_lossy());
                 stdout::print_note(&format!("next: after a fix, replay {dir} with `--fixed`"));
             }

@@ -44,8 +44,9 @@ pub(super) fn quote(
     let first = history.operations.iter().find(|it| history.error_kind(it) == Some(kind))?;
     let (since, first_seen) = (seconds(since_ns), seconds(first.invoked_ns));
     let count = plural(operations.len() as u64, "request");
-    let title = logs
-        .quote(&format!("since {since}, {count} ended with `{kind}`, first seen at {first_seen}"));
+    let title = logs.quote(&format!(
+        "{count} after {since} ended with `{kind}`; the run's first such error was at {first_seen}"
+    ));
     let lines = vec![logs.quote(&format!("{}: {message}", history.node(last)?))];
     Some(NodeQuotation { title, excerpt: lines.clone(), lines })
 }

@@ -16,7 +16,7 @@ pub(crate) struct ResultSummary {
     pub(crate) table: Option<SummaryTable>,
     /// The failures of a campaign, or the checks of a gate.
     pub(crate) entries: Vec<SummaryEntry>,
-    /// What was tested. A job has its caveats here too, so that it ends with its verdict.
+    /// The system, the operations and the faults. A job has its caveats here too, so that it ends with its verdict.
     pub(crate) context: Vec<SummaryLine>,
     /// Decides the color and the symbol.
     pub(crate) verdict: Verdict,
@@ -25,7 +25,7 @@ pub(crate) struct ResultSummary {
     pub(crate) headline: String,
     /// The counterexample, the cause and the caveats of a run.
     pub(crate) explanation: Vec<SummaryLine>,
-    /// What to type next.
+    /// The commands to type next.
     pub(crate) next: Vec<SummaryLine>,
 }
 

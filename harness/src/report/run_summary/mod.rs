@@ -114,6 +114,13 @@ impl Report {
         new.flat_map(evidence_lines).collect()
     }
 
+    /// Returns whether there is no verdict until the user chooses a model.
+    pub(crate) fn asks_for_model(&self) -> bool {
+        let finding = self.judgement.most_severe_finding();
+        self.judgement.verdict == Verdict::Unknown
+            && finding.is_some_and(|it| it.message.contains("model cannot be inferred"))
+    }
+
     fn next_steps(&self, commands: &FollowUpCommands<'_>) -> Vec<String> {
         let facts = &self.objects.evidence;
         let mut steps = Vec::new();
@@ -129,6 +136,9 @@ impl Report {
         steps.extend(
             commands.diagnosis().map(|(what, command)| format!("next: {what}: `{command}`")),
         );
+        if self.asks_for_model() {
+            steps.push("next: add `--model` with the model that the store promises; `squall check --help` lists them".into());
+        }
         let is_unready = self.judgement.verdict == Verdict::HarnessError
             && self.judgement.most_severe_finding().is_some_and(|it| it.rule == "readiness");
         if is_unready && steps.is_empty() {

@@ -1,5 +1,8 @@
 //! Says what a run tested: the system, the operations and the faults.
 
+use squall_checker::history::mark::HistoryHeader;
+use squall_checker::verdict::Verdict;
+
 use super::LIMITS;
 use crate::report::Report;
 use crate::report::formatting::{escape_text, format_fault_count, plural, truncate_chars};
@@ -25,6 +28,10 @@ pub(super) fn describe_test(report: &Report) -> Vec<SummaryLine> {
         _ => describe_run(None, &report.numbers),
     };
     let mut facts = describe_nodes_and_programs(report);
+    // A valid verdict names the workloads itself.
+    if report.judgement.verdict == Verdict::Invalid {
+        facts.extend(header.and_then(list_workloads));
+    }
     if !report.has_only_drivers() {
         facts.push(describe_outcomes(&report.numbers));
     }
@@ -32,6 +39,18 @@ pub(super) fn describe_test(report: &Report) -> Vec<SummaryLine> {
         facts.push(truncate_chars(&describe_faults(report), LIMITS.line_chars));
     }
     SummaryLine::new(truncate_chars(&system, LIMITS.line_chars)).followed_by(facts)
+}
+
+/// Names the parts of a mixed workload, unless they are all of one kind.
+fn list_workloads(header: &HistoryHeader) -> Option<String> {
+    let parts = header.extra.get("parts")?.as_array()?;
+    let mut names: Vec<&str> = Vec::new();
+    for name in parts.iter().filter_map(|part| part["workload"].as_str()) {
+        if !names.contains(&name) {
+            names.push(name);
+        }
+    }
+    (names.len() > 1).then(|| escape_text(&format!("workloads: {}", names.join(", "))))
 }
 
 /// Counts the faults of each kind, and those that did not go as planned.

@@ -175,6 +175,10 @@ impl Report {
     pub(in crate::report) fn causes_besides_faults(&self) -> Vec<String> {
         let facts = &self.objects.evidence;
         let setting = facts.setting.iter().map(|it| escape_text(&it.describe()));
-        setting.chain(facts.cause.describe_onset_before_faults()).collect()
+        let mut onset = facts.cause.describe_onset_before_faults();
+        if onset.is_some() && self.numbers.faults.is_empty() {
+            onset = Some("the violation needs no fault".to_owned());
+        }
+        setting.chain(onset).collect()
     }
 }

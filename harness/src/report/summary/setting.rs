@@ -37,7 +37,7 @@ impl ConfigurationAdvice {
     }
 }
 
-/// What a run shows, as far as a setting can explain it.
+/// The anomalies of a run that a setting can explain.
 struct ObservedAnomaly {
     /// An operation missed an earlier one.
     has_missed_write: bool,

@@ -64,7 +64,7 @@ fn describe_unreached_rate(cells: &[ComparisonCell]) -> Option<String> {
     let rates = cells.iter().filter_map(|cell| Some((cell, cell.unreached_rate()?)));
     let (cell, rate) = rates.min_by(|one, other| one.1.sent.total_cmp(&other.1.sent))?;
     Some(format!(
-        "latencies are inflated, because the rate is too high: with {}, clients sent only {:.0} of {} \
+        "the rate is too high, which inflates latencies: with {}, clients sent only {:.0} of {} \
          operations per second; lower it in each configuration, as in `\"{} … --rate {:.0}\"`",
         escape_text(&cell.setting),
         rate.sent,

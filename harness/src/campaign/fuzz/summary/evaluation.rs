@@ -402,7 +402,7 @@ fn inconclusive_reason(
 ) -> Option<String> {
     if !missing_shards.is_empty() {
         let shards: Vec<String> = missing_shards.iter().map(ToString::to_string).collect();
-        return Some(format!("these shards are missing or incomplete: {}", shards.join(", ")));
+        return Some(format!("missing or incomplete: shard {}", shards.join(", shard ")));
     }
     // Count the tiers separately, so that many simulated runs cannot mask inconclusive real ones.
     let tally = |simulated: bool| {

@@ -243,10 +243,9 @@ fn caveats(campaign: &CampaignResult) -> Vec<SummaryLine> {
     // Otherwise the headline names the shards.
     let has_other_headline = !campaign.groups.is_empty() || campaign.account.interrupted;
     if has_other_headline && !campaign.missing_shards.is_empty() {
-        let shards = Vec::from_iter(campaign.missing_shards.iter().map(u32::to_string)).join(", ");
-        lines.push(SummaryLine::new(format!(
-            "warning: these shards are missing or incomplete: {shards}"
-        )));
+        let shards =
+            Vec::from_iter(campaign.missing_shards.iter().map(u32::to_string)).join(", shard ");
+        lines.push(SummaryLine::new(format!("warning: missing or incomplete: shard {shards}")));
     }
     for (heading, details) in campaign.stopped_serving.iter().map(StoppedServingRuns::summary_item)
     {
