@@ -332,7 +332,12 @@ fn every_job_tells_two_assertions_apart() {
     let replay = ["replay", "run.tar.gz", "--runs=2", "--assertion=rule 2"];
     let text = expect(&squall, &replay, 1, "(assertion \"rule 2\") recurred in 2 of 2");
     assert!(text.contains("driver.run"), "{text}");
-    expect(&squall, &["replay", "run.tar.gz", "--assertion=rule 2"], 1, "2\" failed again");
+    expect(
+        &squall,
+        &["replay", "run.tar.gz", "--assertion=rule 2"],
+        1,
+        "recurred: db: assertion \"rule 2",
+    );
     expect(&squall, &["replay", "run.tar.gz", "--assertion=rule 3"], 254, "did not fail");
     fs::rename(squall.dir().join("moved"), squall.dir().join("my driver.sh")).unwrap();
 

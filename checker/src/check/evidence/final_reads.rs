@@ -202,9 +202,9 @@ pub(super) fn check_final_reads_cover_nodes(
     let nodes = nodes_with_clients(header);
     let nodes = nodes.iter().map(String::as_str);
     let silent: Vec<&str> = nodes.filter(|node| !excused.contains(node)).collect();
-    let one = "is running but did not respond to any final read";
+    let one = "is running but served no final read";
     if let Some(message) =
-        format_name_list(&silent, "node", one, "are running but did not respond to any final read")
+        format_name_list(&silent, "node", one, "are running but served no final read")
     {
         let remedy = format!(
             "if only the leader serves requests, add `leader` to the cluster file; otherwise \

@@ -187,7 +187,7 @@ fn a_refused_fault_is_reported_as_refused() {
 #[test]
 fn a_node_without_a_client_port_needs_no_final_read() {
     let mut run = valid_run_with(|run| run.final_reads.truncate(2));
-    assert_eq!(vacuous_message(&run), "node n3 is running but did not respond to any final read");
+    assert_eq!(vacuous_message(&run), "node n3 is running but served no final read");
     run.add_harness_event(WITHOUT_CLIENTS, 2_900, json!(["n3"]));
     valid_notes(&run);
 }

@@ -116,7 +116,7 @@ fn a_role_that_no_fault_reached_gets_a_note() {
 fn a_redirect_answers_a_final_read() {
     let mut run = run_with_roles(&json!({}), &[]);
     run.final_reads.truncate(2);
-    assert_eq!(vacuous_message(&run), "node n3 is running but did not respond to any final read");
+    assert_eq!(vacuous_message(&run), "node n3 is running but served no final read");
     run.add_harness_event(REDIRECTED_READ, 3_200, json!({"node": "n3", "to": "n1"}));
     valid_notes(&run);
 }

@@ -66,11 +66,11 @@ fn vacuity_a_requires_a_hundred_operations_in_all_without_faults() {
 fn vacuity_b_requires_a_final_read_of_every_key_and_from_every_live_node() {
     assert_vacuous(
         |run| run.final_reads.truncate(2),
-        "node n3 is running but did not respond to any final read",
+        "node n3 is running but served no final read",
     );
     assert_vacuous(
         |run| run.final_reads[0].1 = "fail",
-        "node n1 is running but did not respond to any final read",
+        "node n1 is running but served no final read",
     );
     let none = valid_run_with(|run| run.final_reads.clear());
     assert_finding(&none, Vacuous, None, "key k was written but has no successful final read");
@@ -89,12 +89,7 @@ fn vacuity_b_requires_nothing_of_a_node_that_is_down() {
         run.add_exit("n3", 1_500, true);
         run.final_reads.truncate(2);
     });
-    assert_finding(
-        &back,
-        Vacuous,
-        None,
-        "node n3 is running but did not respond to any final read",
-    );
+    assert_finding(&back, Vacuous, None, "node n3 is running but served no final read");
 }
 
 #[test]

@@ -107,7 +107,12 @@ impl ComparisonGoal {
         let safe = [best, best.max(PowerOutcome::Untested)].into_iter().map(among);
         let all = among(PowerOutcome::LostWrites);
         match (safe.into_iter().find(|choice| choice.setting.is_some()), &all.setting) {
-            (Some(choice), _) => choice,
+            (Some(mut choice), _) => {
+                if choice.reason != all.reason {
+                    choice.reason += ". This leaves aside those that fared worse in power failures";
+                }
+                choice
+            }
             (None, None) => all,
             (None, Some(_)) => Recommendation::none(
                 "nothing can be recommended: each configuration that would qualify did not survive \

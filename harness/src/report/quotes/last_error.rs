@@ -34,19 +34,24 @@ pub(super) fn quote(
     let (kind, operations) = by_kind.into_iter().max_by_key(|(_, all)| all.len())?;
     let last = operations.last()?;
 
-    // Only the file has the message.
-    let index = usize::try_from(last.complete_line()?).ok()?.checked_sub(1)?;
-    let line = BufReader::new(File::open(run_dir.history()).ok()?).lines().nth(index)?.ok()?;
-    let event: Value = codec::from_json(&line).ok()?;
+    let event = read_completion(run_dir, last)?;
     let message = event["error"]["message"].as_str()?;
 
     // The error may be older than the outage, and than the faults.
-    let first = history.operations.iter().find(|it| history.error_kind(it) == Some(kind))?;
-    let (since, first_seen) = (seconds(since_ns), seconds(first.invoked_ns));
+    let alike = history.operations.iter().filter(|it| history.error_kind(it) == Some(kind));
+    let first = read_completion(run_dir, alike.min_by_key(|it| it.complete_line())?)?;
+    let (since, first_seen) = (seconds(since_ns), seconds(first["time"].as_u64()?));
     let count = plural(operations.len() as u64, "request");
     let title = logs.quote(&format!(
-        "{count} after {since} ended with `{kind}`; the run's first such error was at {first_seen}"
+        "{count} after {since} ended with `{kind}`, an error that began at {first_seen}; the last one"
     ));
     let lines = vec![logs.quote(&format!("{}: {message}", history.node(last)?))];
     Some(NodeQuotation { title, excerpt: lines.clone(), lines })
+}
+
+/// Only the file has the message and the time of an unknown outcome.
+fn read_completion(run_dir: &RunDirectory, operation: &Operation) -> Option<Value> {
+    let index = usize::try_from(operation.complete_line()?).ok()?.checked_sub(1)?;
+    let line = BufReader::new(File::open(run_dir.history()).ok()?).lines().nth(index)?.ok()?;
+    codec::from_json(&line).ok()
 }
