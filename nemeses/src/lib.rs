@@ -73,6 +73,8 @@ pub mod process;
 mod process_table;
 mod program;
 pub mod receipt;
+#[doc(hidden)]
+pub mod relay;
 mod seccomp;
 mod shorthand;
 pub mod switch;

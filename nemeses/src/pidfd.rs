@@ -1,19 +1,22 @@
 //! Refers to processes by pidfd (`man 2 pidfd_open`), so that a signal cannot reach an unrelated
-//! process that reused a PID.
+//! process that reused a PID. Kernels without pidfds, such as gVisor, get the plain PID.
 
 use std::os::fd::{AsFd, OwnedFd};
 use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
+use rustix::process::{
+    Pid, PidfdFlags, Signal, kill_process, pidfd_open, pidfd_send_signal, test_kill_process,
+};
 
+use crate::process_table::live_thread_states;
 use crate::{Error, Result};
 
 /// A handle that keeps referring to the same process, even after it exits.
 #[derive(Debug)]
 pub(crate) struct Pidfd {
-    fd: OwnedFd,
-    pid: u32,
+    fd: Option<OwnedFd>,
+    pid: Pid,
 }
 
 impl Pidfd {
@@ -23,7 +26,11 @@ impl Pidfd {
             return Ok(None);
         };
         match pidfd_open(raw, PidfdFlags::empty()) {
-            Ok(fd) => Ok(Some(Pidfd { fd, pid })),
+            Ok(fd) => Ok(Some(Pidfd { fd: Some(fd), pid: raw })),
+            // Old seccomp profiles answer unknown calls with `EPERM`.
+            Err(rustix::io::Errno::NOSYS | rustix::io::Errno::PERM) => {
+                Ok(test_kill_process(raw).is_ok().then_some(Pidfd { fd: None, pid: raw }))
+            }
             // `EINVAL` means that the ID belongs to a thread that is not a thread-group leader.
             Err(rustix::io::Errno::SRCH | rustix::io::Errno::INVAL) => Ok(None),
             Err(error) => Err(Error::wrap_os_error(format!("open process {pid}"))(error)),
@@ -32,7 +39,11 @@ impl Pidfd {
 
     /// Sends a signal; returns `false` if the process has already exited.
     pub(crate) fn signal(&self, signal: Signal) -> Result<bool> {
-        match pidfd_send_signal(&self.fd, signal) {
+        let sent = match &self.fd {
+            Some(fd) => pidfd_send_signal(fd, signal),
+            None => kill_process(self.pid, signal),
+        };
+        match sent {
             Ok(()) => Ok(true),
             Err(rustix::io::Errno::SRCH) => Ok(false),
             Err(error) => {
@@ -43,7 +54,15 @@ impl Pidfd {
 
     /// Waits for the process to exit, reaped or not; returns `false` on timeout.
     pub(crate) fn wait_until_dead(&self, timeout: Duration) -> Result<bool> {
-        wait_until_readable(&self.fd, Instant::now() + timeout)
+        let deadline = Instant::now() + timeout;
+        let Some(fd) = &self.fd else {
+            let is_dead = || live_thread_states(self.pid.as_raw_pid().cast_unsigned()).is_empty();
+            while !is_dead() && Instant::now() < deadline {
+                std::thread::sleep(Duration::from_millis(1));
+            }
+            return Ok(is_dead());
+        };
+        wait_until_readable(fd, deadline)
             .map_err(Error::wrap_os_error(format!("wait for process {}", self.pid)))
     }
 }

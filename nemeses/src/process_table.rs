@@ -53,6 +53,8 @@ pub(crate) fn namespace_processes(init_pid: u32) -> Result<Vec<ProcessEntry>> {
     // A signal waits for this scan. Most processes are clients, which share the caller's namespace
     // and so cannot descend from a node.
     let parents = read_parents(|pid| match read_pid_namespace(pid) {
+        // Without a namespace of its own, a node consists of the descendants of its init.
+        _ if namespace == own => true,
         None => true,
         other if other == namespace => {
             inside.insert(pid);
@@ -135,7 +137,7 @@ fn read_pid_namespace(pid: u32) -> Option<PathBuf> {
     fs::read_link(format!("/proc/{pid}/ns/pid")).ok()
 }
 
-fn live_thread_states(pid: u32) -> Vec<char> {
+pub(crate) fn live_thread_states(pid: u32) -> Vec<char> {
     let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
     let lines = threads.filter_map(|thread| fs::read_to_string(thread.path().join("stat")).ok());
     let states = lines.filter_map(|line| parse_stat(&line)).map(|stat| stat.state);

@@ -7,6 +7,8 @@ use std::mem::offset_of;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::sync::Arc;
 
+use nix::errno::Errno;
+
 /// The `AUDIT_ARCH_*` value of this target (`linux/audit.h`): the ELF machine number plus the flags
 /// for 64 bits and little-endian.
 #[cfg(target_arch = "x86_64")]
@@ -98,7 +100,17 @@ impl SeccompListener {
         rules: &[SeccompRule],
         interruptible: bool,
     ) -> io::Result<SeccompListener> {
-        let mut filter = compile_filter(rules);
+        SeccompListener::install_with(rules, interruptible, libc::SECCOMP_RET_ALLOW)
+    }
+
+    /// Like [`SeccompListener::install`]. `other_architectures` is the action for all calls of
+    /// programs such as 32-bit ones, whose call numbers differ.
+    pub(crate) fn install_with(
+        rules: &[SeccompRule],
+        interruptible: bool,
+        other_architectures: u32,
+    ) -> io::Result<SeccompListener> {
+        let mut filter = compile_filter(rules, other_architectures);
         let base_flags = libc::SECCOMP_FILTER_FLAG_NEW_LISTENER;
         // Without this flag, frequent signals (as in Go programs) would restart the call each time.
         // Kernels before 5.19 lack the flag, hence the fallback.
@@ -134,6 +146,36 @@ impl SeccompListener {
         self.send_response(&libc::seccomp_notif_resp { id: call.id, val, error, flags: 0 });
     }
 
+    /// Completes `call` with a new descriptor for `file`, which is closed on exec if `flags` has
+    /// `O_CLOEXEC`.
+    pub(crate) fn respond_with_file(
+        &self,
+        call: &PendingSyscall,
+        file: BorrowedFd<'_>,
+        flags: libc::c_int,
+    ) -> io::Result<()> {
+        let add = |mode: libc::c_ulong| {
+            let request = libc::seccomp_notif_addfd {
+                id: call.id,
+                flags: mode as u32,
+                srcfd: file.as_raw_fd().cast_unsigned(),
+                newfd: 0,
+                newfd_flags: (flags & libc::O_CLOEXEC).cast_unsigned(),
+            };
+            // SAFETY: the kernel only reads `request`, which outlives the ioctl.
+            Errno::result(unsafe {
+                libc::ioctl(self.0.as_raw_fd(), libc::SECCOMP_IOCTL_NOTIF_ADDFD, &raw const request)
+            })
+        };
+        match add(libc::SECCOMP_ADDFD_FLAG_SEND) {
+            Ok(_) => {}
+            // Kernels before 5.14 need two steps.
+            Err(Errno::EINVAL) => self.respond(call, Ok(add(0)?)),
+            Err(error) => return Err(error.into()),
+        }
+        Ok(())
+    }
+
     /// Lets the kernel execute `call` normally.
     pub(crate) fn pass_to_kernel(&self, call: &PendingSyscall) {
         let flags = libc::SECCOMP_USER_NOTIF_FLAG_CONTINUE as u32;
@@ -163,7 +205,7 @@ impl SeccompListener {
 }
 
 /// Compiles `rules` to a BPF program. A rule that does not match jumps to the next rule.
-fn compile_filter(rules: &[SeccompRule]) -> Vec<libc::sock_filter> {
+fn compile_filter(rules: &[SeccompRule], other_architectures: u32) -> Vec<libc::sock_filter> {
     let load =
         |at: usize| bpf_instruction(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0, at as u32);
     let compare = |to: u32, if_equal: u8, if_not: u8| {
@@ -173,7 +215,7 @@ fn compile_filter(rules: &[SeccompRule]) -> Vec<libc::sock_filter> {
     let mut filter = vec![
         load(offset_of!(libc::seccomp_data, arch)),
         compare(AUDIT_ARCH, 1, 0),
-        answer(libc::SECCOMP_RET_ALLOW),
+        answer(other_architectures),
     ];
     for SeccompRule { number, conditions } in rules {
         // Jump distance: three instructions for each remaining condition, plus the return.

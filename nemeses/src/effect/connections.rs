@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use crate::deadline::AdaptiveDeadline;
 use crate::link_quality::DirectedLink;
+use crate::relay::LoopbackRelay;
 use crate::{Error, Result, TargetNode, netns};
 
 /// Timeout for opening a probe connection; a lossy link may need retransmissions.
@@ -19,6 +20,7 @@ pub struct TcpResetProbe {
     streams: [TcpStream; 2],
     address: SocketAddrV4,
     listener: TcpListener,
+    relay: Option<LoopbackRelay>,
 }
 
 /// The result of an attempt to open a probe connection.
@@ -43,19 +45,31 @@ impl TcpResetProbe {
     /// # Errors
     /// If an endpoint of the link is unknown, or its namespace cannot be entered.
     pub fn open(endpoints: &[TargetNode], pair: &DirectedLink) -> Result<ConnectOutcome> {
+        TcpResetProbe::open_via(None, endpoints, pair)
+    }
+
+    pub(super) fn open_via(
+        relay: Option<&LoopbackRelay>,
+        endpoints: &[TargetNode],
+        pair: &DirectedLink,
+    ) -> Result<ConnectOutcome> {
         let (from, to) =
             (find_endpoint(endpoints, &pair.from)?, find_endpoint(endpoints, &pair.to)?);
         let what = |what: &str| format!("{what} for a probe of link {pair}");
-        let listener = netns::in_namespace(netns::open(&to.namespace)?, || {
-            TcpListener::bind((to.address, 0))
-        })?;
+        let any_port = SocketAddr::from((to.address, 0));
+        let listener = match relay {
+            Some(relay) => relay.listen(&to.id, any_port),
+            None => {
+                netns::in_namespace(netns::open(&to.namespace)?, || TcpListener::bind(any_port))?
+            }
+        };
         let listener = listener.map_err(Error::wrap_os_error(what("listen")))?;
         let SocketAddr::V4(address) =
             listener.local_addr().map_err(Error::wrap_os_error(what("listen")))?
         else {
             return Err(Error::Unusable(what("no IPv4 address")));
         };
-        let client = match connect(from, address)? {
+        let client = match connect(relay, from, address)? {
             Ok(client) => client,
             Err(error) if is_reset_error(&error) => return Ok(ConnectOutcome::Refused),
             Err(_) => return Ok(ConnectOutcome::Late),
@@ -75,6 +89,7 @@ impl TcpResetProbe {
                     streams: endpoints,
                     address,
                     listener,
+                    relay: relay.cloned(),
                 }));
             }
             std::thread::sleep(POLL_INTERVAL);
@@ -114,9 +129,7 @@ impl TcpResetProbe {
         link: &DirectedLink,
     ) -> Result<Option<bool>> {
         let from = find_endpoint(endpoints, &link.from)?;
-        let outcome = netns::in_namespace(netns::open(&from.namespace)?, || {
-            TcpStream::connect_timeout(&self.address.into(), CONNECT_TIMEOUT)
-        })?;
+        let outcome = connect(self.relay.as_ref(), from, self.address)?;
         // Drain the accept queue in case the connection succeeded.
         let _ = self.listener.accept();
         Ok(match outcome {
@@ -127,7 +140,14 @@ impl TcpResetProbe {
     }
 }
 
-fn connect(from: &TargetNode, address: SocketAddrV4) -> Result<std::io::Result<TcpStream>> {
+fn connect(
+    relay: Option<&LoopbackRelay>,
+    from: &TargetNode,
+    address: SocketAddrV4,
+) -> Result<std::io::Result<TcpStream>> {
+    if let Some(relay) = relay {
+        return Ok(relay.connect_timeout(&from.id, address, CONNECT_TIMEOUT));
+    }
     let namespace = netns::open(&from.namespace)?;
     netns::in_namespace(namespace, || TcpStream::connect_timeout(&address.into(), CONNECT_TIMEOUT))
 }

@@ -5,6 +5,7 @@
 //! - [`LinkMeter`], [`FlowMeasurement`]: UDP probe flows and their results
 //! - [`TcpResetProbe`]: a TCP connection that detects resets
 //! - `ports`: UDP probes of blocked ports
+//! - `relayed`: the same probes over TCP, for the relay
 
 mod bound;
 mod connections;
@@ -14,6 +15,8 @@ mod meter;
 mod parallel;
 mod ports;
 mod prober;
+mod relayed;
+mod transport;
 
 pub use bound::BoundedMeasurement;
 pub use connections::{ConnectOutcome, TcpResetProbe};

@@ -21,9 +21,11 @@ use super::measurement::FlowMeasurement;
 use super::meter::{LinkMeter, ProbeFlowConfig};
 use super::parallel::parallel_map;
 use super::ports;
+use super::transport::ProbeTransport;
 use crate::deadline::AdaptiveDeadline;
 use crate::link_quality::{DirectedLink, LinkQuality};
 use crate::ordered::CollectByInsertion;
+use crate::relay::LoopbackRelay;
 use crate::{Result, TargetNode};
 
 /// Size of a full-MTU packet on a healthy link.
@@ -86,7 +88,7 @@ impl LinkEffectReport {
 #[derive(Debug)]
 pub struct LinkProber {
     endpoints: Vec<TargetNode>,
-    meter: LinkMeter,
+    meter: ProbeTransport,
     /// The lowest latency of each link before it was last delayed, in microseconds.
     idle_latency_us: BTreeMap<DirectedLink, u64>,
 }
@@ -116,8 +118,16 @@ impl LinkProber {
     /// # Errors
     /// If a namespace cannot be entered or lacks its endpoint's address.
     pub fn open(endpoints: &[TargetNode]) -> Result<LinkProber> {
-        let (meter, idle_latency_us) = (LinkMeter::open(endpoints)?, BTreeMap::new());
-        Ok(LinkProber { endpoints: endpoints.to_vec(), meter, idle_latency_us })
+        let meter = ProbeTransport::Datagrams(LinkMeter::open(endpoints)?);
+        Ok(LinkProber { endpoints: endpoints.to_vec(), meter, idle_latency_us: BTreeMap::new() })
+    }
+
+    /// Returns a prober for the links of `relay`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_relay(endpoints: &[TargetNode], relay: LoopbackRelay) -> LinkProber {
+        let meter = ProbeTransport::Relay(relay);
+        LinkProber { endpoints: endpoints.to_vec(), meter, idle_latency_us: BTreeMap::new() }
     }
 
     /// Measures the latency of the healthy links that `changes` will delay, so that the heal can be
@@ -170,7 +180,7 @@ impl LinkProber {
             is_reset(change) && is_open(&pair.reversed()) && !is_covered(pair)
         });
         let opened = parallel_map(to_be_reset, |(pair, _)| -> Result<_> {
-            Ok((pair.clone(), TcpResetProbe::open(&self.endpoints, pair)?))
+            Ok((pair.clone(), TcpResetProbe::open_via(self.meter.relay(), &self.endpoints, pair)?))
         });
         let mut connections = BTreeMap::new();
         for opened in opened {
@@ -485,7 +495,11 @@ impl LinkProber {
             for port in before.cut_ports.symmetric_difference(&now.cut_ports) {
                 let expected =
                     if now.cut_ports.contains(port) { (0, Some(0)) } else { (1, Some(1)) };
-                let passes = ports::is_port_reachable(from, to, *port, max_transit_time(now))?;
+                let timeout = max_transit_time(now);
+                let passes = match self.meter.relay() {
+                    Some(relay) => Some(relay.is_port_reachable(pair, *port, timeout)?),
+                    None => ports::is_port_reachable(from, to, *port, timeout)?,
+                };
                 let bound = passes.map(|passes| {
                     BoundedMeasurement::new(
                         &format!("datagrams delivered on port {port}"),
@@ -540,7 +554,7 @@ impl LinkProber {
         pair: &DirectedLink,
         timeout: Duration,
     ) -> Result<Vec<BoundedMeasurement>> {
-        let is_alive = match TcpResetProbe::open(&self.endpoints, pair)? {
+        let is_alive = match TcpResetProbe::open_via(self.meter.relay(), &self.endpoints, pair)? {
             ConnectOutcome::Late => return Ok(Vec::new()),
             ConnectOutcome::Open(mut connection) => connection.is_alive(timeout),
             ConnectOutcome::Refused => false,

@@ -1,10 +1,11 @@
 //! Kills a node by sending SIGKILL to its init and all its processes. The kernel kills the whole
 //! PID namespace before init's exit becomes visible (`zap_pid_ns_processes`), so that exit proves
-//! that nothing of the node is running.
+//! that nothing of the node is running. A node without a namespace is killed through the process
+//! group of its init, and each of its processes is awaited.
 
 use std::time::{Duration, Instant};
 
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal, kill_process_group};
 use serde::{Deserialize, Serialize};
 
 use crate::Result;
@@ -53,20 +54,28 @@ pub fn kill_with_callback(
     };
     let processes = namespace_pids(init_pid)?;
     let start = Instant::now();
-    init.signal(Signal::KILL)?;
+    let mut victims = vec![init];
     for pid in &processes {
-        if let Some(process) = Pidfd::open(*pid)? {
-            process.signal(Signal::KILL)?;
-        }
+        victims.extend(Pidfd::open(*pid)?);
+    }
+    if let Some(group) = Pid::from_raw(init_pid.cast_signed()).filter(|pid| !pid.is_init()) {
+        // An init in a namespace leads no group.
+        let _ = kill_process_group(group, Signal::KILL);
+    }
+    for victim in &victims {
+        victim.signal(Signal::KILL)?;
     }
     after_signal();
     let deadline = AdaptiveDeadline::for_processes(timeout, [init_pid]);
-    let mut ok = false;
-    while !ok && !deadline.is_over() {
-        ok = init.wait_until_dead(deadline.remaining())?;
+    while let Some(victim) = victims.last()
+        && !deadline.is_over()
+    {
+        if victim.wait_until_dead(deadline.remaining())? {
+            victims.pop();
+        }
     }
     Ok(KillReport {
-        ok,
+        ok: victims.is_empty(),
         init_pid,
         n_processes: processes.len(),
         duration_us: u64::try_from(start.elapsed().as_micros()).unwrap_or(u64::MAX),

@@ -2,7 +2,8 @@
 //!
 //! A node is a PID namespace with Squall's init as PID 1. When PID 1 dies, the kernel kills the
 //! whole namespace, so one signal kills a node with any number of processes. No process can leave
-//! the namespace, so all of them can be found.
+//! the namespace, so all of them can be found. Without the sandbox, init is a child subreaper
+//! instead, and the node consists of its descendants.
 //!
 //! - [`mod@kill`]: kills the whole namespace and verifies that it is dead
 //! - [`mod@pause`]: stops all processes except init and verifies that they are stopped

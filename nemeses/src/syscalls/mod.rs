@@ -4,10 +4,12 @@
 //! |---|---|---|
 //! | `sync`, `syncfs` | FUSE does not pass them to the disk | the disk server ([`disk::syncfs`](crate::disk::syncfs)) |
 //! | waits with a wall-clock deadline | the kernel compares the deadline with the real clock | the node's init process |
+//! | socket calls, `open`, `uname` | without namespaces, all nodes share the host's network and names | the relay's process ([`relayed`]) |
 //!
 //! A process can have only one seccomp listener. If the node has a simulated disk, the disk server
 //! receives all calls and forwards the timed waits to the init process.
 
+pub mod relayed;
 mod timed_waits;
 
 use std::fs::File;
@@ -101,4 +103,13 @@ fn handle_intercepted_syscalls(
             None => listener.pass_to_kernel(&call),
         }
     }
+}
+
+/// Checks that this process could install a seccomp listener. It then has one that intercepts nothing.
+///
+/// # Errors
+/// If the kernel lacks listeners, as gVisor does, or another program has the only one.
+pub fn try_interception() -> io::Result<()> {
+    nix::sys::prctl::set_no_new_privs()?;
+    SeccompListener::install(&[], true).map(drop)
 }

@@ -149,7 +149,12 @@ fn is_script_or_wrapper(pid: Pid) -> bool {
 /// Returns whether a process runs one of the [`LAUNCHERS`], or `squall maelstrom`.
 pub(super) fn is_launcher(pid: Pid) -> bool {
     let program = fs::read_link(format!("/proc/{pid}/exe")).unwrap_or_default();
-    let is_adapter = |line: Vec<u8>| line.split(|byte| *byte == 0).nth(1) == Some(b"maelstrom");
+    // Without the sandbox, `squall-start` is a symbolic link.
+    let is_adapter = |line: Vec<u8>| {
+        let mut words = line.split(|byte| *byte == 0);
+        words.next().is_some_and(|it| it.ends_with(b"/squall-start"))
+            || words.next() == Some(b"maelstrom")
+    };
     program.file_name().and_then(OsStr::to_str).is_some_and(|name| LAUNCHERS.contains(&name))
         || fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(is_adapter)
 }

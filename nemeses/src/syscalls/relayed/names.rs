@@ -1,0 +1,127 @@
+//! Answers `open` and `uname`, so that a program finds its host name and those of its peers. It also
+//! records the files that nodes share.
+
+use std::ffi::OsStr;
+use std::fs::File;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+
+use super::{EndpointSupervisor, SyscallAnswer};
+use crate::relay::SideChannel;
+use crate::seccomp::{ArgumentCondition, PendingSyscall, SeccompRule};
+
+/// The size of each field of `utsname`, with its NUL.
+const UTS_FIELD_BYTES: usize = 65;
+
+/// Parts of the paths of files that runtimes write for themselves.
+const RUNTIME_FILES: [&str; 4] =
+    ["/__pycache__/", "/hsperfdata_", "/dev/shm/sem.", "/dev/shm/PostgreSQL."];
+
+pub(super) fn seccomp_rules() -> Vec<SeccompRule> {
+    let of_files = |number: libc::c_long, argument: usize| {
+        let mask = libc::O_DIRECTORY | libc::O_PATH;
+        let is_file = ArgumentCondition::MaskedEquals { argument, mask, value: 0 };
+        SeccompRule { number, conditions: vec![is_file] }
+    };
+    vec![
+        SeccompRule { number: libc::SYS_uname, conditions: Vec::new() },
+        of_files(libc::SYS_openat, 2),
+        #[cfg(target_arch = "x86_64")]
+        of_files(libc::SYS_open, 1),
+    ]
+}
+
+impl EndpointSupervisor {
+    /// The flags follow the path, which is in `argument`.
+    pub(super) fn open(&self, call: &PendingSyscall, argument: usize) -> SyscallAnswer {
+        let Ok(path) = call.read_path(argument) else { return SyscallAnswer::Continue };
+        let flags = call.int_argument(argument + 1);
+        let access = flags & libc::O_ACCMODE;
+        if access == libc::O_RDONLY
+            && let Ok(name) = path.strip_prefix("/etc")
+            && name.file_name().is_some()
+            && let Ok(substitute) = File::open(self.identity.etc_dir.join(name))
+        {
+            return SyscallAnswer::File(substitute.into(), flags);
+        }
+        if can_hold_data(&path) {
+            self.record_file_access(path, flags);
+        }
+        SyscallAnswer::Continue
+    }
+
+    fn record_file_access(&self, path: PathBuf, flags: libc::c_int) {
+        let access = flags & libc::O_ACCMODE;
+        let id = &self.identity.endpoint;
+        if self.identity.own_dirs.iter().any(|dir| path.starts_with(dir)) {
+            return;
+        }
+        let mut engine = self.relay.engine();
+        if !engine.is_node(self.endpoint) {
+            return;
+        }
+        if let Some(peer) = self.peer_with_file(&path) {
+            engine.side_channels.record_owner(SideChannel::File(path.clone()), peer);
+            engine.side_channels.record_user(&SideChannel::File(path), id);
+            return;
+        }
+        if self.is_private_in_sandbox(&path) {
+            let has_content = || path.metadata().is_ok_and(|it| it.is_file() && it.len() > 0);
+            let is_foreign = match engine.side_channels.mention(SideChannel::File(path.clone())) {
+                Some(writers) => access != libc::O_WRONLY && writers.iter().any(|it| it != id),
+                None => flags & libc::O_TRUNC == 0 && has_content(),
+            };
+            if is_foreign {
+                engine.observations.foreign_file.get_or_insert((id.clone(), path.clone()));
+            }
+        }
+        if access != libc::O_RDONLY {
+            engine.observations.outside_writes.entry(id.clone()).or_insert_with(|| path.clone());
+            engine.side_channels.record_owner(SideChannel::File(path.clone()), id);
+        }
+        if access != libc::O_WRONLY {
+            engine.side_channels.record_user(&SideChannel::File(path), id);
+        }
+    }
+
+    fn is_private_in_sandbox(&self, path: &Path) -> bool {
+        (path.starts_with("/tmp") || path.starts_with("/dev/shm"))
+            && !self.identity.exposed.iter().any(|dir| path.starts_with(dir))
+    }
+
+    /// Returns the node in whose directory `path` is. Those directories are named after the nodes.
+    fn peer_with_file<'a>(&self, path: &'a Path) -> Option<&'a str> {
+        let mut parents = self.identity.own_dirs.iter().filter_map(|dir| dir.parent());
+        parents.find_map(|parent| path.strip_prefix(parent).ok())?.parent()?.iter().next()?.to_str()
+    }
+
+    pub(super) fn name_host(&self, call: &PendingSyscall) -> SyscallAnswer {
+        let (Some(name), Ok(real)) = (&self.identity.host_name, nix::sys::utsname::uname()) else {
+            return SyscallAnswer::Continue;
+        };
+        let fields: [&OsStr; 6] = [
+            real.sysname(),
+            name.as_ref(),
+            real.release(),
+            real.version(),
+            real.machine(),
+            real.domainname(),
+        ];
+        let mut bytes: Vec<u8> = Vec::new();
+        for (count, field) in (1..).zip(fields) {
+            bytes.extend(field.as_bytes().iter().take(UTS_FIELD_BYTES - 1));
+            bytes.resize(count * UTS_FIELD_BYTES, 0);
+        }
+        match call.write_memory(0, &bytes) {
+            Ok(()) => SyscallAnswer::Success,
+            Err(_) => SyscallAnswer::Continue,
+        }
+    }
+}
+
+fn can_hold_data(path: &Path) -> bool {
+    let text = path.to_string_lossy();
+    let is_of_kernel = ["/proc/", "/sys/", "/dev/"].iter().any(|dir| text.starts_with(dir));
+    (!is_of_kernel || text.starts_with("/dev/shm/"))
+        && !RUNTIME_FILES.iter().any(|part| text.contains(part))
+}
