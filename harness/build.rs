@@ -19,6 +19,13 @@ const SOURCES: &[&str] = &[
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
+    if var("CARGO_CFG_TARGET_OS").is_ok_and(|system| system != "linux") {
+        println!(
+            "cargo::error=Squall needs Linux. Build and run it in a container, such as the one in \
+             .devcontainer; see docs/install.md"
+        );
+        return;
+    }
     link_at_fixed_address();
     emit_build_id();
     compile_sdk_library();

@@ -10,7 +10,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        step: [sweeps, clusters, odd-path, libraries, templates, soundness, zoo, packages]
+        step: [sweeps, clusters, containers, odd-path, libraries, templates, soundness, zoo, packages]
     steps:
       - uses: actions/checkout@v7
       - run: rustup toolchain install stable --profile minimal --component rustfmt,clippy && rustup default stable

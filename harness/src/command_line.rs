@@ -8,6 +8,7 @@ mod typed;
 use std::borrow::Cow;
 use std::fmt::{self, Display};
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 pub(crate) use self::typed::TypedArguments;
 
@@ -65,8 +66,29 @@ impl SquallCommand {
 impl Display for SquallCommand {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("squall")?;
-        self.arguments.iter().try_for_each(|word| write!(formatter, " {}", shell_quote(word)))
+        let mut words = Vec::from_iter(self.arguments.iter().map(String::as_str));
+        if REPEATS_NO_SANDBOX.load(Ordering::Relaxed)
+            && NODE_SUBCOMMANDS.contains(&words[0])
+            && !words.contains(&NO_SANDBOX)
+        {
+            let end = words.iter().position(|word| *word == "--").unwrap_or(words.len());
+            words.insert(end, NO_SANDBOX);
+        }
+        words.iter().try_for_each(|word| write!(formatter, " {}", shell_quote(word)))
     }
+}
+
+const NO_SANDBOX: &str = "--no-sandbox";
+
+/// The subcommands that have that flag.
+const NODE_SUBCOMMANDS: [&str; 10] =
+    ["run", "replay", "shrink", "bisect", "fuzz", "compare", "gate", "demo", "zoo", "doctor"];
+
+static REPEATS_NO_SANDBOX: AtomicBool = AtomicBool::new(false);
+
+/// Adds `--no-sandbox` to all suggested commands that start nodes.
+pub(crate) fn repeat_no_sandbox_flag() {
+    REPEATS_NO_SANDBOX.store(true, Ordering::Relaxed);
 }
 
 /// Quotes `word` for a POSIX shell, only if necessary.

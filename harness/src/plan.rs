@@ -26,6 +26,7 @@ pub(crate) mod skippable;
 pub(crate) mod tests;
 mod text;
 mod timing;
+mod unconfined;
 pub(crate) mod upgrade;
 mod workload;
 

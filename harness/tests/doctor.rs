@@ -197,6 +197,9 @@ fn names_the_container_flags_under_a_seccomp_filter() {
 
 /// Mimics Ubuntu's AppArmor policy, under which a user namespace can be created but not used.
 fn a_refusal_after_unshare_is_found_by_the_mount() {
+    if !has_sandbox_or_skip() {
+        return;
+    }
     let report = run_for_report(&mut test_binary_command(&["__report", "without-mount"]))
         .expect("runs as a plain child");
     let finding = expect_unavailable(&report, Feature::UserNamespace);
@@ -205,6 +208,9 @@ fn a_refusal_after_unshare_is_found_by_the_mount() {
 }
 
 fn names_what_covers_proc() {
+    if !has_sandbox_or_skip() {
+        return;
+    }
     let script = "mount --bind /dev/null /proc/cmdline && exec \"$0\" __report";
     let Some(report) = run_for_report(
         Command::new("unshare").args(["-Urm", "sh", "-c", script]).arg(test_binary_path()),
@@ -253,6 +259,9 @@ fn an_ordinary_user_is_told_how_to_open_the_devices() {
 
 /// Simulates a machine without iptables by hiding `/usr/sbin` and `/usr/local/sbin`.
 fn without_iptables_the_main_job_still_runs() {
+    if !has_sandbox_or_skip() {
+        return;
+    }
     let script = "for folder in /usr/sbin /usr/local/sbin; do mount -t tmpfs none $folder; done; PATH=/usr/bin exec \"$0\" __report";
     let Some(report) = run_for_report(
         Command::new("unshare").args(["-Urm", "sh", "-c", script]).arg(test_binary_path()),
@@ -277,6 +286,15 @@ fn without_iptables_the_main_job_still_runs() {
     let without_program =
         [Feature::Nftables, Feature::PolicyRules].iter().any(|feature| report.works(*feature));
     assert_eq!(report.can_run, without_program, "{:?}", report.missing);
+}
+
+/// A test that takes one feature away needs a machine that has the others.
+fn has_sandbox_or_skip() -> bool {
+    let report = probe_machine(&Options::default());
+    if !report.can_run {
+        skip(&format!("this machine lacks {}", report.missing.join(", ")));
+    }
+    report.can_run
 }
 
 fn test_binary_path() -> std::path::PathBuf {

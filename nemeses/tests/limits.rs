@@ -332,7 +332,7 @@ fn cgroup_v2_passes_these_tests() {
         suite.args(["--include-ignored", "--skip", test, "--nocapture", "--test-threads=1"]);
         suite
             .env(REQUIRE_V2_ENV, "1")
-            .env("CI", "true")
+            .env("SQUALL_FORBID_SKIPS", "1")
             .env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin");
         println!("the suite ended with {}", suite.status().unwrap());
         uml::power_off();

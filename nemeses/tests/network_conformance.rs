@@ -237,7 +237,7 @@ fn real_netem_passes_this_suite() {
         suite.args(["--include-ignored", "--skip", test, "--nocapture", "--test-threads=1"]);
         suite
             .env("SQUALL_NETEM_ONLY", "1")
-            .env("CI", "true")
+            .env("SQUALL_FORBID_SKIPS", "1")
             .env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin");
         let status = suite.status().unwrap();
         println!("the suite ended with {status}");

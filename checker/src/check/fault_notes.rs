@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use super::timeline::{InjectionRecord, Timeline};
 use crate::escape::printable;
 use crate::history::History;
-use crate::history::mark::{LEFT_OUT, OUTSIDE_THE_FAULT_MODEL, UNMOVED_DEADLINE};
+use crate::history::mark::{LEFT_OUT, OUTSIDE_THE_FAULT_MODEL, OUTSIDE_WRITE, UNMOVED_DEADLINE};
 use crate::seconds::seconds;
 
 /// Maximum length of a name in a note, in characters.
@@ -43,6 +43,17 @@ pub(super) fn skipped_fault_notes(history: &History) -> Vec<String> {
         format!("faults not tested: {}: {why}", kinds.join(", "))
     };
     by_reason.into_iter().map(sentence).collect()
+}
+
+/// Returns a note if a node without a sandbox wrote outside its directory.
+pub(super) fn outside_write_note(history: &History) -> Option<String> {
+    let event = history.harness_events(OUTSIDE_WRITE).next()?;
+    let node = printable(event.value["node"].as_str()?, NAME_CHARS_MAX);
+    let path = printable(event.value["path"].as_str()?, REASON_CHARS_MAX);
+    Some(format!(
+        "{node} opened {path} for writing, which all nodes and runs share without the sandbox, and \
+         which Squall never erases"
+    ))
 }
 
 /// Duration above which a heal is reported as unusually slow.

@@ -10,6 +10,7 @@ pub mod assertions;
 mod crash;
 #[doc(hidden)]
 pub mod damage;
+mod distortion;
 #[doc(hidden)]
 pub mod drivers;
 mod dropped_keys;
@@ -173,6 +174,22 @@ struct CheckAssumptions {
 }
 
 fn check_with_assumptions(
+    history: &History,
+    traces: NodeTraceAvailability<'_>,
+    config: &CheckOptions<'_>,
+    assumptions: CheckAssumptions,
+) -> CheckResult {
+    let check = |history: &History| check_all_rules(history, traces, config, assumptions);
+    let result = check(history);
+    if result.verdict == Verdict::Invalid
+        && let Some(distortion) = distortion::RunDistortion::earliest_in(history)
+    {
+        return distortion.reconsider(history, result, check);
+    }
+    result
+}
+
+fn check_all_rules(
     history: &History,
     traces: NodeTraceAvailability<'_>,
     config: &CheckOptions<'_>,
@@ -481,6 +498,7 @@ fn collect_notes(
     notes.extend(fault_notes::slow_heal_note(timeline));
     notes.extend(fault_notes::unaffected_by_clock_faults_notes(timeline));
     notes.extend(fault_notes::clock_fault_limitation_note(history));
+    notes.extend(fault_notes::outside_write_note(history));
     notes.extend(logs::leader_conflict_note(history));
     notes.extend(assertions::assertion_notes(history));
     notes.extend(mixed::skipped_workload_notes(history));

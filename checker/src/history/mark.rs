@@ -110,6 +110,17 @@ pub const LATENCY_US: &str = "latency_us";
 /// `{"node": "n1", "call": "timerfd_settime"}`.
 pub const UNMOVED_DEADLINE: &str = "unmoved-deadline";
 
+/// A harness event which says that Squall itself may have harmed the store from some time on:
+/// `{"since_ns": 0, "reason": "…"}`. A violation counts only if it was complete before that.
+pub const DISTORTION: &str = "distortion";
+
+/// A harness event which says that a node without a sandbox opened a file of the host for writing:
+/// `{"node": "n1", "path": "/tmp/log"}`.
+pub const OUTSIDE_WRITE: &str = "outside-write";
+
+/// The start of a probe's `answered.said` if a network fault does not count for this reason.
+pub const RELAY_BYPASS: &str = "traffic can bypass the relay";
+
 /// Describes the clock that a history's timestamps were read from.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HistoryClock {

@@ -18,9 +18,9 @@ use self::help::{list, man, screens, usage_tips};
 pub(crate) use self::histories::page;
 use self::histories::{check, export, interrupt, pack, proof, serve, show};
 use self::jobs::{bisect, compare, demo, fuzz, gate, replay, shrink, triage, zoo};
-use self::runs::{clean, exact, hold, live, network, plan, run, self_test, sim};
+use self::runs::{clean, exact, hold, live, network, no_sandbox, plan, run, self_test, sim};
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
@@ -33,7 +33,8 @@ use crate::options::program::program_arg;
 use crate::report::{json_output, stdout};
 use crate::runner::reaper;
 use crate::sandbox::enter::SandboxArgs;
-use crate::sandbox::groups;
+use crate::sandbox::unconfined::{self, UnconfinedRole};
+use crate::sandbox::{availability, groups};
 
 /// Jepsen-style testing for distributed databases: inject faults and check consistency
 #[derive(Debug, Parser)]
@@ -144,6 +145,20 @@ enum CliCommand {
         orders: SandboxArgs,
         /// The run directory
         folder: PathBuf,
+    },
+    #[command(name = "__unconfined", hide = true)]
+    Unconfined {
+        #[command(flatten)]
+        orders: SandboxArgs,
+        /// The role of this process in a run without the sandbox
+        role: UnconfinedRole,
+        /// The run directory
+        folder: PathBuf,
+    },
+    #[command(name = "__try", hide = true)]
+    Try {
+        /// The facility to try; the output says why it is refused
+        facility: availability::HostFacility,
     },
     #[command(name = "__launch", hide = true)]
     Launch {
@@ -298,6 +313,9 @@ struct DoctorArgs {
     /// Exit when the parent process exits
     #[arg(long, hide = true)]
     of_run: bool,
+
+    #[command(flatten)]
+    sandbox: no_sandbox::NoSandboxArgs,
 }
 
 /// Parses the command line, runs the subcommand and returns the exit code.
@@ -308,7 +326,10 @@ pub fn main() -> ExitCode {
     }
     let parsed = Cli::command().override_help(screens::OVERVIEW).try_get_matches_from(&argv);
     let argv: Vec<String> = argv.iter().map(|word| word.to_string_lossy().into_owned()).collect();
-    let cli = match parsed.and_then(|matches| Cli::from_arg_matches(&matches)) {
+    let cli = match parsed
+        .inspect(no_sandbox::apply_flag)
+        .and_then(|matches| Cli::from_arg_matches(&matches))
+    {
         Ok(cli) => cli,
         Err(error) => {
             let code = if error.use_stderr() { exit::USAGE } else { exit::VALID };
@@ -389,6 +410,15 @@ fn dispatch(subcommand: CliCommand) -> anyhow::Result<u8> {
         CliCommand::Inside { orders, folder: dir } => {
             forward_exit_code(crate::run::run_in_sandbox(&dir, &orders))
         }
+        CliCommand::Unconfined { orders, role, folder } => {
+            forward_exit_code(run_unconfined(role, &folder, &orders))
+        }
+        CliCommand::Try { facility } => {
+            if let Err(refusal) = availability::try_facility(facility) {
+                stdout::print(&format!("{refusal:#}"));
+            }
+            Ok(exit::VALID)
+        }
         CliCommand::Live { end: true, place: targets, .. } => {
             forward_exit_code(crate::run::live::heal_faults_from_earlier_run(&targets))
         }
@@ -444,6 +474,17 @@ fn dispatch(subcommand: CliCommand) -> anyhow::Result<u8> {
     }
 }
 
+fn run_unconfined(role: UnconfinedRole, dir: &Path, args: &SandboxArgs) -> anyhow::Result<i32> {
+    match role {
+        UnconfinedRole::Guard => unconfined::supervise(UnconfinedRole::Keeper, dir, args),
+        UnconfinedRole::Keeper => unconfined::supervise(UnconfinedRole::Controller, dir, args),
+        UnconfinedRole::Controller => {
+            unconfined::become_controller(dir)?;
+            crate::run::run_in_sandbox(dir, args)
+        }
+    }
+}
+
 /// Converts the exit code of a sandbox child process to this process's own. A code outside 0 to 255
 /// counts as a harness error.
 fn forward_exit_code(code: anyhow::Result<i32>) -> anyhow::Result<u8> {
@@ -477,7 +518,16 @@ fn run_doctor(args: &DoctorArgs) -> anyhow::Result<u8> {
         let text = codec::to_pretty_json(&report);
         stdout::print(&format!("{text}\n"));
     } else {
+        if availability::why_unavailable().is_some() {
+            stdout::print(&no_sandbox::describe_fallback());
+        }
         stdout::print(&doctor::render(&report));
+        if let Some(why) = availability::why_interception_fails() {
+            stdout::print(&format!(
+                "`sync` and `syncfs` cannot be intercepted ({why}), so data that a power failure \
+                 loses makes a run UNKNOWN\n"
+            ));
+        }
         stdout::print(&exact::describe_replay_support());
         for group in &leftovers {
             stdout::print(&format!(
@@ -485,6 +535,9 @@ fn run_doctor(args: &DoctorArgs) -> anyhow::Result<u8> {
                 group.display()
             ));
         }
+    }
+    if availability::is_turned_off() && availability::why_interception_fails().is_none() {
+        return Ok(exit::VALID);
     }
     Ok(report.exit_code())
 }

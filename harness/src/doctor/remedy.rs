@@ -280,7 +280,7 @@ fn suggest_container_flags(why: &str, host: &HostSettings) -> Vec<Remedy> {
     let engine = container_engine(host);
     let condition =
         if host.container.is_some() { "" } else { "; if Squall is running in a container" };
-    let capabilities = "--cap-add SYS_ADMIN --cap-add NET_ADMIN --security-opt seccomp=unconfined --security-opt apparmor=unconfined";
+    let profiles = "--security-opt seccomp=unconfined --security-opt apparmor=unconfined";
     let rest = format!(
         "--security-opt {} --device /dev/fuse --device /dev/net/tun",
         security_opt_for_unmasked_proc(host)
@@ -289,7 +289,7 @@ fn suggest_container_flags(why: &str, host: &HostSettings) -> Vec<Remedy> {
         new_remedy(format!("{why}{condition}"), format!("{engine} run --privileged …")),
         new_remedy(
             format!("or, with fewer privileges{condition}"),
-            format!("{engine} run {capabilities} {rest} …"),
+            format!("{engine} run {profiles} {rest} …"),
         ),
     ]
 }

@@ -112,7 +112,7 @@ pub(crate) struct PlanArgs {
     /// [default: the first of these that can inject the plan's faults on this machine: `kernel`,
     /// `switch`, then `kernel` with packets passed to Squall through NFQUEUE]
     #[arg(long, value_name = "NAME", value_parser = parse_network, help_heading = "Network")]
-    network: Option<NetworkKind>,
+    pub(crate) network: Option<NetworkKind>,
 
     /// Capture all packets, in one file per node (`pcap/n1.pcap` and so on in the run directory).
     /// Requires the `switch` network (see `--network`)

@@ -14,15 +14,12 @@ use squall_nemeses::clock::{ClockBypasses, ClockChange, ClockPage, ClockParams, 
 
 use crate::plan::monotonic_clock_offsets_s;
 use crate::sandbox::launch::NodeClockSpec;
-
-/// Directory in the sandbox that holds one shared-memory file per node, which controls that node's
-/// wall clock.
-const PAGE_DIR: &str = "/run/squall/clock";
+use crate::sandbox::runtime_dir;
 
 /// Returns whether the kernel has time namespaces (Linux 5.6, if configured). Without them, all
 /// monotonic clocks have the same offset.
 fn has_time_namespaces() -> bool {
-    Path::new("/proc/self/ns/time").exists()
+    !runtime_dir::is_in_unconfined_run() && Path::new("/proc/self/ns/time").exists()
 }
 
 /// The adjustable clocks of all nodes.
@@ -43,8 +40,8 @@ impl NodeClocks {
     /// created.
     pub fn create(nodes: &[String], seed: u64) -> Result<NodeClocks> {
         squall_nemeses::clock::supported()?;
-        let dir = Path::new(PAGE_DIR);
-        std::fs::create_dir_all(dir).with_context(|| format!("cannot create {PAGE_DIR}"))?;
+        let dir = &runtime_dir::path("clock");
+        std::fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
         let mut pages = LiteMap::new();
         for node in nodes {
             pages.insert(node.clone(), ClockPage::create(&dir.join(node))?);

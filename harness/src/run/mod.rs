@@ -33,6 +33,7 @@ mod online;
 pub(crate) mod peer_trial;
 mod phases;
 pub mod record;
+mod relay_watch;
 mod services;
 mod serving;
 mod settling;
@@ -58,6 +59,7 @@ use self::lifeline::{RunStopReason, StopSignal};
 use self::online::{CheckedWorkloads, OnlineCheck};
 use self::phases::SandboxedRun;
 use self::record::{Recorder, RunClock};
+use self::relay_watch::RelayWatch;
 use self::services::RunVolumes;
 use self::trace_watch::RaftTraceMonitor;
 use crate::codec;
@@ -69,11 +71,11 @@ use crate::run::cluster::NodeCluster;
 use crate::run::faults::network::RunNetwork;
 use crate::run::faults::triggers::gate::{self, TriggerWatcher};
 use crate::run::faults::triggers::{held_fsync, held_packet};
-use crate::sandbox::SandboxNetwork;
 use crate::sandbox::disks::NodeDisks;
 use crate::sandbox::enter::{self, SandboxArgs};
 use crate::sandbox::exposed::paths_to_expose;
 use crate::sandbox::groups::HostResources;
+use crate::sandbox::{SandboxNetwork, relay, runtime_dir, unconfined};
 use crate::systems::program::{PROGRAM_FORMAT, TestedProgram};
 use crate::systems::{System, SystemPlan};
 use crate::tasks;
@@ -103,8 +105,10 @@ pub fn run_in_sandbox(run_dir: &Path, args: &SandboxArgs) -> Result<i32> {
     if let Some(upgrade) = RollingUpgrade::from_run_dir(&run_dir)? {
         binaries.extend(upgrade.initial_node_versions(&plan)?.old.binaries());
     }
-    enter::init_sandbox(run_dir.root(), &paths_to_expose(binaries), &provided.cgroup_dirs())
-        .context("cannot isolate the sandbox's file system")?;
+    if !runtime_dir::is_in_unconfined_run() {
+        enter::init_sandbox(run_dir.root(), &paths_to_expose(binaries), &provided.cgroup_dirs())
+            .context("cannot isolate the sandbox's file system")?;
+    }
     crate::log::to_file(&run_dir.log())?;
     let volumes = match RunVolumes::create(&plan, &run_dir) {
         Ok(volumes) => volumes,
@@ -113,14 +117,7 @@ pub fn run_in_sandbox(run_dir: &Path, args: &SandboxArgs) -> Result<i32> {
             return Ok(crate::exit::HARNESS_ERROR.into());
         }
     };
-    let services = plan.system.services();
-    let star = SandboxNetwork::build_with_services(
-        (&plan.node_names(), &services::service_endpoints(&services)),
-        plan.network_kind(),
-        plan.topology.as_ref(),
-        plan.overlay,
-    )
-    .context("cannot set up the sandbox's network")?;
+    let star = build_network(&plan).context("cannot set up the sandbox's network")?;
     // From here on the process is multi-threaded. This thread and all that it starts are in the
     // clients' network namespace.
     services::define_names(&star, &plan.system)?;
@@ -148,6 +145,18 @@ pub fn run_in_sandbox(run_dir: &Path, args: &SandboxArgs) -> Result<i32> {
         enter::report_fatal_error(&format!("{error:#}"));
     }
     done.map(|()| 0)
+}
+
+fn build_network(plan: &RunPlan) -> Result<SandboxNetwork> {
+    if runtime_dir::is_in_unconfined_run() {
+        return unconfined::network::start(plan.relay_config());
+    }
+    SandboxNetwork::build_with_services(
+        (&plan.node_names(), &services::service_endpoints(&plan.system.services())),
+        plan.network_kind(),
+        plan.topology.as_ref(),
+        plan.overlay,
+    )
 }
 
 /// Reads the plan that this process executes, and its secrets.
@@ -316,8 +325,13 @@ fn install_triggers(
 
 /// Runs the phases, and then stops the nodes and everything that observes them.
 async fn run_and_stop(run: SandboxedRun) -> Result<(), RunStopReason> {
+    let ClientPool { history, switch, .. } = &run.pool;
+    let watch = relay().map(|relay| RelayWatch::start(relay, history.clone(), switch.clone()));
     let ended = run.run_phases().await;
     run.cluster.stop_all().await;
+    if let Some(watch) = watch {
+        watch.finish().await;
+    }
     if let Some(Some(before)) = run.file_baseline.into_inner() {
         before.record_changes(&run.pool.history).await;
     }

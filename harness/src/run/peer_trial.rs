@@ -65,17 +65,25 @@ impl PeerPacketWatch {
     }
 }
 
+/// Returns a function that tells whether a node has tried to reach another.
+fn watch_for_contact(cluster: &NodeCluster) -> Result<Box<dyn Fn() -> bool>> {
+    if let Some(relay) = crate::sandbox::relay() {
+        return Ok(Box::new(|| relay.observations().has_peer_contact));
+    }
+    let watches = cluster.members().iter().map(|it| PeerPacketWatch::open(cluster, it));
+    let watches: Vec<PeerPacketWatch> = watches.collect::<Result<_>>()?;
+    Ok(Box::new(move || watches.iter().any(PeerPacketWatch::has_packet_from_peer)))
+}
+
 impl SandboxedRun {
     /// Starts the cluster, observes it, and writes [`RESULT_FILE`].
     pub(super) async fn run_peer_trial(
         &self,
         start_timeout: Duration,
     ) -> Result<(), RunStopReason> {
-        let watches =
-            self.cluster.members().iter().map(|it| PeerPacketWatch::open(&self.cluster, it));
-        let watches: Vec<PeerPacketWatch> = watches.collect::<Result<_>>()?;
+        let has_contact = watch_for_contact(&self.cluster)?;
         let contact = async {
-            while !watches.iter().any(PeerPacketWatch::has_packet_from_peer) {
+            while !has_contact() {
                 tokio::time::sleep(PACKET_POLL_INTERVAL).await;
             }
         };

@@ -10,7 +10,7 @@ use crate::results::RunDirectory;
 use crate::sandbox::dns::{self, DnsRecords};
 use crate::sandbox::network::ServiceEndpoints;
 use crate::sandbox::volumes::{VOLUMES_DIR, create_dir};
-use crate::sandbox::{NetworkEndpoint, SandboxNetwork, user};
+use crate::sandbox::{NetworkEndpoint, SandboxNetwork, runtime_dir, unconfined, user};
 use crate::systems::SystemPlan;
 use crate::systems::cluster_file::{ClusterService, MountLayout};
 
@@ -43,8 +43,11 @@ pub(super) fn define_names(network: &SandboxNetwork, system: &SystemPlan) -> Res
     };
     let lines: Vec<_> = network.nodes.iter().chain(&network.auxiliary).map(names_of).collect();
     let lines = lines.iter().filter(|(names, _)| !names.is_empty());
-    user::mount_etc_files(lines.clone().map(|(names, address)| (&**names, *address)))
-        .context("cannot set up user and host names in the sandbox")?;
+    let hosts = lines.clone().map(|(names, address)| (&**names, *address));
+    if runtime_dir::is_in_unconfined_run() {
+        return unconfined::network::define_hosts(&user::hosts_file(hosts));
+    }
+    user::mount_etc_files(hosts).context("cannot set up user and host names in the sandbox")?;
     if services.is_empty() && file.cluster.images().is_empty() && file.cluster.driver().is_none() {
         return Ok(());
     }

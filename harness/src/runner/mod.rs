@@ -106,9 +106,8 @@ pub(crate) struct RunningCommand {
 impl RunningCommand {
     /// Starts a command whose input and output the caller has set up, and reads itself.
     pub(crate) fn spawn(command: &mut Command, policy: ProcessPolicy) -> io::Result<Self> {
-        // The kernel kills all processes of a sandbox together with its process 1.
-        let watchdog =
-            (std::process::id() != 1).then(|| spawn_watchdog(Stdio::null(), Stdio::null()));
+        let watchdog = (!reaper::do_descendants_end_with_squall())
+            .then(|| spawn_watchdog(Stdio::null(), Stdio::null()));
         RunningCommand::start(command, policy, watchdog.transpose()?, Default::default())
     }
 

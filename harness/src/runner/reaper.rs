@@ -28,9 +28,25 @@ use crate::supervise::spawn_unblocked;
 /// Whether this program has subcommands such as `__reap`. A program that uses the library does not.
 pub(crate) static HAS_SUBCOMMANDS: AtomicBool = AtomicBool::new(false);
 
+/// Whether another process ends all descendants of this one when it exits.
+pub(crate) static IS_UNDER_KEEPER: AtomicBool = AtomicBool::new(false);
+
+/// The kernel kills all processes of a sandbox together with its process 1.
+pub(super) fn do_descendants_end_with_squall() -> bool {
+    std::process::id() == 1 || IS_UNDER_KEEPER.load(Ordering::Relaxed)
+}
+
+/// Sends SIGKILL to the current descendants of this process.
+pub(crate) fn kill_descendants() {
+    let own = std::process::id();
+    for pid in with_descendants(&[own]).into_iter().filter(|pid| *pid != own) {
+        let _ = kill(Pid::from_raw(pid.cast_signed()), Signal::SIGKILL);
+    }
+}
+
 /// Wraps `command`, whose environment was cleared, so that its daemons end with Squall.
 pub(crate) fn with_reaper(command: Command) -> Command {
-    if std::process::id() == 1 || !HAS_SUBCOMMANDS.load(Ordering::Relaxed) {
+    if do_descendants_end_with_squall() || !HAS_SUBCOMMANDS.load(Ordering::Relaxed) {
         return command;
     }
     let mut proxy = Command::new("/proc/self/exe");
@@ -64,10 +80,7 @@ pub(crate) fn run_reaper(words: &[OsString]) -> Result<i32> {
         while poll(&mut [PollFd::new(&squall, PollFlags::IN)], None) != Ok(1) {}
         // Repeat until no child is left, because a process may fork before it is killed.
         loop {
-            let own = std::process::id();
-            for pid in with_descendants(&[own]).into_iter().filter(|pid| *pid != own) {
-                let _ = kill(Pid::from_raw(pid.cast_signed()), Signal::SIGKILL);
-            }
+            kill_descendants();
             std::thread::sleep(Duration::from_millis(100));
         }
     });

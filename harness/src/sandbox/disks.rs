@@ -15,6 +15,8 @@ use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
@@ -28,6 +30,8 @@ use squall_nemeses::disk::syncfs::{self, SyncInterceptionFds};
 use squall_nemeses::disk::{self, DurabilityRules, FuseServerHandle, SimulatedDisk, WriteCaching};
 use squall_nemeses::syscalls;
 use tracing::warn;
+
+use super::availability;
 
 /// How long a previous mount may linger after its node exits, while writing back mapped pages.
 const UNMOUNT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -54,6 +58,12 @@ pub(super) struct PendingDiskMount<'a> {
 /// Returns why FUSE disks cannot be used, or `None` if the FUSE device can be opened. The answer is
 /// the same inside a sandbox, which inherits this process's permissions.
 pub fn unavailable_reason() -> Option<String> {
+    if availability::is_unconfined() {
+        return Some(format!(
+            "cannot mount the FUSE disks that disk faults need without the sandbox; {}",
+            availability::remedy(" --device /dev/fuse")
+        ));
+    }
     let refused = disk::open_device().err()?;
     Some(format!(
         "cannot mount the FUSE disks that disk faults need: {refused}; run `squall doctor` for \
@@ -64,6 +74,7 @@ pub fn unavailable_reason() -> Option<String> {
 /// The FUSE disks of all nodes in a run.
 pub struct NodeDisks {
     nodes: LiteMap<String, (SimulatedDisk, DiskMountSpec)>,
+    misses_syncs: Arc<AtomicBool>,
 }
 
 impl NodeDisks {
@@ -78,6 +89,7 @@ impl NodeDisks {
         socket_dir: &Path,
         rules: DurabilityRules,
     ) -> Result<NodeDisks> {
+        let misses_syncs: Arc<AtomicBool> = Arc::default();
         let open =
             |(node, objects, data): &(String, PathBuf, PathBuf)| -> Result<(
                 String, (SimulatedDisk, DiskMountSpec)
@@ -90,13 +102,19 @@ impl NodeDisks {
                 let listener = UnixListener::bind(&spec.socket)
                     .with_context(|| format!("cannot listen on {}", spec.socket.display()))?;
                 let (served, name) = (disk.clone(), node.clone());
+                let misses_syncs = Arc::clone(&misses_syncs);
                 std::thread::Builder::new()
                     .name(format!("disk-{node}"))
-                    .spawn(move || serve_mounts(&name, &served, &listener))
+                    .spawn(move || serve_mounts(&name, &served, &listener, &misses_syncs))
                     .with_context(|| format!("cannot start the FUSE disk server for {node}"))?;
                 Ok((node.clone(), (disk, spec)))
             };
-        Ok(NodeDisks { nodes: node_dirs.iter().map(open).collect::<Result<_>>()? })
+        Ok(NodeDisks { nodes: node_dirs.iter().map(open).collect::<Result<_>>()?, misses_syncs })
+    }
+
+    /// Returns whether a node's calls of `sync` and `syncfs` could not be intercepted.
+    pub(crate) fn misses_syncs(&self) -> bool {
+        self.misses_syncs.load(Ordering::Relaxed)
     }
 
     /// Returns the disk of `node`, or `None` for an unknown node.
@@ -111,11 +129,17 @@ impl NodeDisks {
 }
 
 /// Serves a node's successive mounts, one per start of the node.
-fn serve_mounts(node: &str, disk: &SimulatedDisk, listener: &UnixListener) {
+fn serve_mounts(
+    node: &str,
+    disk: &SimulatedDisk,
+    listener: &UnixListener,
+    misses_syncs: &AtomicBool,
+) {
     let mut last: Option<FuseServerHandle> = None;
     for caller in listener.incoming() {
         let served = caller.context("accept").and_then(|caller| {
             let (device, calls, forward) = receive_descriptors(&caller)?;
+            misses_syncs.fetch_or(calls.is_none(), Ordering::Relaxed);
             wait_for_unmount(last.take())?;
             let served = disk.serve(device, WriteCaching::Through)?;
             match calls {

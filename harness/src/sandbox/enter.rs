@@ -20,6 +20,7 @@ use nix::unistd::{Gid, Uid, getegid, geteuid};
 
 use super::id_namespace::write_id_maps;
 use super::mounts::{self, MountTreeSpec};
+use super::unconfined::UnconfinedRole;
 use crate::image::id_map::IdSubstitutes;
 use crate::supervise::{ChildExit, SignalReceiver, spawn_unblocked};
 
@@ -104,7 +105,25 @@ impl SandboxHandle {
                 )
             }
         };
-        let SandboxSetupProcess { child, lifeline, output } = chain;
+        SandboxHandle::listen_to(chain, signals, on_nodes_frozen)
+    }
+
+    /// Like [`SandboxHandle::launch`], but without namespaces.
+    pub(crate) fn launch_unconfined(
+        run_dir: &Path,
+        args: &SandboxArgs,
+        on_nodes_frozen: fn(&str, u32),
+    ) -> Result<SandboxHandle> {
+        let signals = SignalReceiver::install()?;
+        let chain = SandboxSetupProcess::spawn(&mut UnconfinedRole::Guard.command(run_dir, args))?;
+        SandboxHandle::listen_to(chain, signals, on_nodes_frozen)
+    }
+
+    fn listen_to(
+        SandboxSetupProcess { child, lifeline, output }: SandboxSetupProcess,
+        signals: SignalReceiver,
+        on_nodes_frozen: fn(&str, u32),
+    ) -> Result<SandboxHandle> {
         let pid = child.id();
         let listener = std::thread::Builder::new()
             .name("listener".into())
@@ -150,6 +169,16 @@ struct SandboxSetupProcess {
     output: BufReader<ChildStdout>,
 }
 
+impl SandboxSetupProcess {
+    fn spawn(command: &mut Command) -> Result<SandboxSetupProcess> {
+        command.stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut child = spawn_unblocked(command).context("cannot start the sandbox process")?;
+        let lifeline = child.stdin.take().expect("stdin is piped");
+        let output = BufReader::new(child.stdout.take().expect("stdout is piped"));
+        Ok(SandboxSetupProcess { child, lifeline, output })
+    }
+}
+
 enum EnterOutcome {
     Entered(SandboxSetupProcess),
     Refused(String),
@@ -167,14 +196,11 @@ fn spawn_sandbox_setup_process(
         .args(use_user_namespace.then_some("--user-namespace"))
         .args(args.to_argv())
         .arg(run_dir)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
         // Use a separate process group, so that Ctrl-C reaches only the parent, which stops the run
         // cleanly.
         .process_group(0);
-    let mut child = spawn_unblocked(&mut command).context("cannot start the sandbox process")?;
-    let mut lifeline = child.stdin.take().expect("stdin is piped");
-    let mut output = BufReader::new(child.stdout.take().expect("stdout is piped"));
+    let SandboxSetupProcess { mut child, mut lifeline, mut output } =
+        SandboxSetupProcess::spawn(&mut command)?;
     let mut response = String::new();
     output.read_line(&mut response).context("cannot read the response of the sandbox process")?;
     match response.trim_end().split_once(' ').unwrap_or((response.trim_end(), "")) {
@@ -197,7 +223,7 @@ fn spawn_sandbox_setup_process(
 }
 
 impl SandboxArgs {
-    fn to_argv(&self) -> impl Iterator<Item = String> {
+    pub(super) fn to_argv(&self) -> impl Iterator<Item = String> {
         let hold = self.hold_ms.map(|hold_ms| format!("--hold-ms={hold_ms}"));
         let provided = self.provided.as_ref().map(|provided| format!("--provided={provided}"));
         let examine = self.examine.then(|| "--examine".to_owned());
@@ -269,13 +295,15 @@ fn send_to_parent(text: &str) -> Result<()> {
 
 /// Marks all descriptors except stdin, stdout and stderr close-on-exec, so that inherited ones (a
 /// CI pipe, an editor's socket) do not leak into nodes.
-#[allow(unsafe_code, reason = "no safe wrapper exists for close_range(2)")]
+#[allow(unsafe_code, reason = "inherited descriptors have no owner to borrow them from")]
 pub(super) fn mark_descriptors_cloexec() -> std::io::Result<()> {
-    // SAFETY: with CLOSE_RANGE_CLOEXEC the call closes nothing and touches no memory; it only sets
-    // a flag on descriptors.
-    let result =
-        unsafe { libc::syscall(libc::SYS_close_range, 3u32, u32::MAX, libc::CLOSE_RANGE_CLOEXEC) };
-    if result == 0 { Ok(()) } else { Err(std::io::Error::last_os_error()) }
+    for entry in fs::read_dir("/proc/self/fd")? {
+        if let Ok(descriptor @ 3..) = entry?.file_name().to_string_lossy().parse::<libc::c_int>() {
+            // SAFETY: the call closes nothing and touches no memory; it only sets a flag.
+            unsafe { libc::fcntl(descriptor, libc::F_SETFD, libc::FD_CLOEXEC) };
+        }
+    }
+    Ok(())
 }
 
 /// Makes the kernel kill this process when its parent dies (`PR_SET_PDEATHSIG`).
@@ -306,10 +334,9 @@ pub fn report_frozen_nodes(description: &str) {
 /// The error names the step that failed.
 pub fn init_sandbox(run_dir: &Path, binaries: &[PathBuf], writable_dirs: &[PathBuf]) -> Result<()> {
     die_with_parent()?;
-    let squall = fs::read_link("/proc/self/exe").context("cannot locate the running executable")?;
     mounts::build_mount_tree(&MountTreeSpec {
         writable: Some(run_dir),
-        squall: Some(&squall),
+        squall: Some("/proc/self/exe".as_ref()),
         also_writable: writable_dirs,
         files: binaries,
         make_read_only: None,

@@ -19,17 +19,17 @@ use squall_checker::escape::printable;
 
 use super::container::{ContainerSpec, ROOT_DIR, relative_to_root};
 use super::launch::{LaunchSpec, NodeCommandLine, describe_exit, shell_exit_code};
-use super::mounts::{SQUALL_PATH, attach_dir, clone_mount_tree};
-use super::sdk;
+use super::mounts::{attach_dir, clone_mount_tree};
 use super::user::UserTask;
+use super::{runtime_dir, sdk, unconfined};
 use crate::codec;
 use crate::command_line::shell_quote;
 use crate::runner::{ProcessPolicy, RunningCommand, TimeLimit};
 use crate::secrets::hide;
 use crate::supervise::spawn_unblocked;
 
-/// Holds a [`RunningNode`] for each node that is running.
-const RUNNING_DIR: &str = "/run/squall/running";
+/// Holds the PID of the init process of each running node.
+const RUNNING_DIR: &str = "running";
 
 /// The signal that makes `squall __exec` kill its command.
 const KILL_REQUEST: Signal = Signal::SIGHUP;
@@ -39,13 +39,6 @@ const CANNOT_START: i32 = 127;
 
 /// Length of the command and of its output in a message, in characters.
 const SHOWN_CHARS_MAX: usize = 200;
-
-#[derive(Serialize, Deserialize)]
-struct RunningNode {
-    init_pid: u32,
-    dir: PathBuf,
-    command: NodeCommandLine,
-}
 
 /// A command to run inside a node, passed as a JSON command-line argument.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -64,17 +57,22 @@ pub(crate) struct ExecSpec {
 }
 
 /// Makes a node available to [`ExecSpec`] until [`unregister_node`].
-pub(crate) fn register_node(launch: LaunchSpec, init_pid: u32) -> Result<()> {
-    let running = RunningNode { init_pid, dir: launch.folder, command: launch.command };
-    fs::create_dir_all(RUNNING_DIR)
-        .and_then(|()| {
-            fs::write(Path::new(RUNNING_DIR).join(launch.node), codec::to_json(&running))
-        })
+pub(crate) fn register_node(node: &str, init_pid: u32) -> Result<()> {
+    let dir = runtime_dir::path(RUNNING_DIR);
+    fs::create_dir_all(&dir)
+        .and_then(|()| fs::write(dir.join(node), init_pid.to_string()))
         .context("cannot record that the node is running")
 }
 
+/// Returns a node's init process and its argument. No file has that, as it can contain secrets.
+fn find_running_node(node: &str) -> Option<(u32, LaunchSpec)> {
+    let pid = fs::read_to_string(runtime_dir::path(RUNNING_DIR).join(node)).ok()?.parse().ok()?;
+    let arguments = fs::read_to_string(format!("/proc/{pid}/cmdline")).ok()?;
+    Some((pid, codec::from_json(arguments.split('\0').nth(2)?).ok()?))
+}
+
 pub(crate) fn unregister_node(node: &str) {
-    let _ = fs::remove_file(Path::new(RUNNING_DIR).join(node));
+    let _ = fs::remove_file(runtime_dir::path(RUNNING_DIR).join(node));
 }
 
 /// Returns the path at which the harness sees the root directory of a node's container.
@@ -89,7 +87,7 @@ impl ExecSpec {
 
     /// Returns the `squall __exec` for this command. It forwards SIGTERM and the exit code.
     pub(crate) fn to_command(&self) -> Command {
-        let mut command = Command::new(SQUALL_PATH);
+        let mut command = Command::new(runtime_dir::squall());
         command.env_clear().arg("__exec").arg(codec::to_json(self));
         command
     }
@@ -115,7 +113,7 @@ impl ExecSpec {
     }
 
     /// Returns the node's start command, with this command in place of its program.
-    fn command_line(&self, node: &RunningNode) -> Result<NodeCommandLine> {
+    fn command_line(&self, node: &LaunchSpec) -> Result<NodeCommandLine> {
         let mut env = node.command.env.clone();
         env.extend(self.env.clone());
         let Some(mut container) = ContainerSpec::from_command(&node.command)? else {
@@ -146,10 +144,13 @@ impl ExecSpec {
     fn supervise(&self) -> Result<i32> {
         let signals = SigSet::from_iter([Signal::SIGTERM, KILL_REQUEST, Signal::SIGCHLD]);
         signals.thread_block().context("cannot block signals")?;
-        let text = fs::read_to_string(Path::new(RUNNING_DIR).join(&self.node)).unwrap_or_default();
-        let node: RunningNode = codec::from_json(&text).ok().context("the node is not running")?;
-        self.join_node(node.init_pid).context("cannot enter the node")?;
-        let mut command = self.command_line(&node)?.to_process(&node.dir, true);
+        let (init_pid, node) = find_running_node(&self.node).context("the node is not running")?;
+        if runtime_dir::is_in_unconfined_run() {
+            unconfined::node::attach_to_node(&node, None)?;
+        } else {
+            self.join_node(init_pid).context("cannot enter the node")?;
+        }
+        let mut command = self.command_line(&node)?.to_process(&node);
         let mut child =
             spawn_unblocked(command.process_group(0)).context("cannot start a process")?;
         let group = Pid::from_raw(i32::try_from(child.id())?);

@@ -27,7 +27,7 @@ use super::enter::die_with_parent;
 use super::mounts::{self, MountTreeSpec, SQUALL_PATH};
 use super::programs::NodeProgramsSpec;
 use super::sdk::{self, DetachedSdkDir};
-use super::{scratch, time, user};
+use super::{runtime_dir, scratch, time, unconfined, user};
 use crate::codec;
 use crate::supervise::spawn_unblocked;
 
@@ -85,18 +85,20 @@ pub struct NodeCommandLine {
 impl NodeCommandLine {
     /// Returns a command that runs this run's own `squall` binary with `args`.
     pub fn for_squall_binary(args: Vec<String>) -> NodeCommandLine {
-        NodeCommandLine { program: SQUALL_PATH.into(), args, env: BTreeMap::new() }
+        NodeCommandLine { program: runtime_dir::squall(), args, env: BTreeMap::new() }
     }
 
     /// Returns a command that runs `program`, or the `squall` binary if it is `None`.
     pub(crate) fn from_program(program: Option<&Path>, args: Vec<String>) -> NodeCommandLine {
-        let program = program.map_or_else(|| SQUALL_PATH.into(), Path::to_path_buf);
+        let program = program.map_or_else(runtime_dir::squall, Path::to_path_buf);
         NodeCommandLine { program, args, env: BTreeMap::new() }
     }
 
-    /// Returns the process that runs this command in a node whose directory is `dir`.
-    pub(super) fn to_process(&self, dir: &Path, has_assertion_file: bool) -> Command {
-        let assertions = has_assertion_file.then(|| sdk::variables(sdk::OWN_DIR.as_ref()));
+    /// Returns the process that runs this command in the node of `launch`.
+    pub(super) fn to_process(&self, launch: &LaunchSpec) -> Command {
+        let dir = &launch.folder;
+        let sdk_dir = sdk::dir_in_node(&launch.node);
+        let assertions = sdk_dir.is_dir().then(|| sdk::variables(&sdk_dir));
         let mut process = Command::new(&self.program);
         process
             .args(&self.args)
@@ -104,6 +106,7 @@ impl NodeCommandLine {
             .env("PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin")
             .env("HOME", dir)
             .env("LANG", "C.UTF-8")
+            .envs(scratch::temp_variable(&launch.node))
             .envs(&self.env)
             // These come last, or a service's own variables could divert its assertions.
             .envs(assertions.into_iter().flatten())
@@ -134,13 +137,17 @@ pub fn squall_program() -> &'static str {
 }
 
 impl LaunchSpec {
+    pub(super) fn host_name(&self) -> &str {
+        self.command.env.get(HOST_NAME_VARIABLE).unwrap_or(&self.node)
+    }
+
     /// Returns the command that launches the node from inside the sandbox.
     ///
     /// The process prints `init PID` and then `started` once the node's program runs; exiting
     /// earlier is a harness failure. Its stderr carries the node's stdout and stderr, and its exit
     /// status is the node's.
     pub fn command(&self) -> Result<Command> {
-        let mut command = Command::new(SQUALL_PATH);
+        let mut command = Command::new(runtime_dir::squall());
         // Clear the environment: a node can read that of its PID 1, and the user's may contain
         // secrets.
         command.env_clear().arg("__launch").arg(codec::to_json(self));
@@ -155,6 +162,9 @@ impl LaunchSpec {
 /// # Errors
 /// The error names the step that failed, and appears in the node's log.
 pub fn run_node_launcher(spec_json: &str) -> Result<i32> {
+    if runtime_dir::is_in_unconfined_run() {
+        return unconfined::node::launch(spec_json);
+    }
     let launch: LaunchSpec =
         codec::from_json(spec_json).context("cannot parse the node's launch settings")?;
     let network = File::open(&launch.namespace)
@@ -173,14 +183,23 @@ pub fn run_node_launcher(spec_json: &str) -> Result<i32> {
         time::set_clock_offsets(clock.monotonic_offset_s)
             .context("cannot set the node's monotonic clock")?;
     }
-    let mut init = Command::new(SQUALL_PATH);
+    let mut init = start_init(spec_json, time::spawn)?;
+    let ended = init.wait().context("cannot wait for the node's init process")?;
+    Ok(shell_exit_code(ended))
+}
+
+/// Starts `squall __init` with `spawn`, and reports its PID.
+pub(super) fn start_init(
+    spec_json: &str,
+    spawn: fn(&mut Command) -> std::io::Result<Child>,
+) -> Result<Child> {
+    let mut init = Command::new(runtime_dir::squall());
     init.arg("__init").arg(spec_json).stdin(Stdio::piped());
-    let mut init = time::spawn(&mut init).context("cannot start the node's init process")?;
+    let mut init = spawn(&mut init).context("cannot start the node's init process")?;
     report_status(&format!("init {}", init.id()))?;
     // Closing stdin lets init continue, which ensures that `started` follows `init PID`.
     drop(init.stdin.take());
-    let ended = init.wait().context("cannot wait for the node's init process")?;
-    Ok(shell_exit_code(ended))
+    Ok(init)
 }
 
 /// Runs `squall __init`, the node's PID 1: builds the mount tree, starts the node, reaps children
@@ -196,12 +215,48 @@ pub fn run_node_init(spec_json: &str) -> Result<i32> {
     signals.thread_block().context("cannot block signals")?;
     let signals =
         SignalFd::with_flags(&signals, SfdFlags::SFD_CLOEXEC).context("cannot open a signalfd")?;
+    if runtime_dir::is_in_unconfined_run() {
+        unconfined::node::prepare_init(&launch)?;
+    } else {
+        isolate_node(&launch)?;
+    }
+    // Blocks until the launcher has reported this process's PID.
+    std::io::stdin()
+        .read_to_end(&mut Vec::new())
+        .context("cannot wait for the node's launcher process")?;
+
+    let log = std::io::stderr()
+        .as_fd()
+        .try_clone_to_owned()
+        .context("cannot duplicate the log's file descriptor")?;
+    let mut node = launch.command.to_process(&launch);
+    node.stdout(log);
+    let (node, tracer) = spawn_node(&mut node, launch.clock.as_ref())?;
+    report_status("started")?;
+    let node = Pid::from_raw(
+        i32::try_from(node.id()).context("the process ID does not fit into 31 bits")?,
+    );
+    loop {
+        if let Some(code) = reap_children(node, tracer.as_ref())? {
+            warn_if_daemonised(code);
+            return Ok(code);
+        }
+        let signal = signals.read_signal().context("cannot read a signal")?;
+        if signal.is_some_and(|signal| signal.ssi_signo == Signal::SIGTERM as u32) {
+            // The node may have just died; the next iteration reaps it.
+            let _ = nix::sys::signal::kill(node, Signal::SIGTERM);
+        }
+    }
+}
+
+/// Gives the node its cgroups, its host name, its mounts and its disk.
+fn isolate_node(launch: &LaunchSpec) -> Result<()> {
     for procs_file in &launch.doors {
         // Writing 0 moves the calling process into the cgroup.
         std::fs::write(procs_file, "0")
             .with_context(|| format!("cannot join the cgroup at {}", procs_file.display()))?;
     }
-    let host_name = launch.command.env.get(HOST_NAME_VARIABLE).unwrap_or(&launch.node);
+    let host_name = launch.host_name();
     let container = ContainerSpec::from_command(&launch.command)?;
     nix::unistd::sethostname(host_name).context("cannot set the host name")?;
     let scratch_dirs = scratch::ensure_dirs(&launch.node)?;
@@ -249,33 +304,7 @@ pub fn run_node_init(spec_json: &str) -> Result<i32> {
             .mount_rootfs(host_name, clock)
             .context("cannot build the container's file system from the image")?;
     }
-    // Blocks until the launcher has reported this process's PID.
-    std::io::stdin()
-        .read_to_end(&mut Vec::new())
-        .context("cannot wait for the node's launcher process")?;
-
-    let log = std::io::stderr()
-        .as_fd()
-        .try_clone_to_owned()
-        .context("cannot duplicate the log's file descriptor")?;
-    let mut node = launch.command.to_process(&launch.folder, sdk_dir.is_some());
-    node.stdout(log);
-    let (node, tracer) = spawn_node(&mut node, launch.clock.as_ref())?;
-    report_status("started")?;
-    let node = Pid::from_raw(
-        i32::try_from(node.id()).context("the process ID does not fit into 31 bits")?,
-    );
-    loop {
-        if let Some(code) = reap_children(node, tracer.as_ref())? {
-            warn_if_daemonised(code);
-            return Ok(code);
-        }
-        let signal = signals.read_signal().context("cannot read a signal")?;
-        if signal.is_some_and(|signal| signal.ssi_signo == Signal::SIGTERM as u32) {
-            // The node may have just died; the next iteration reaps it.
-            let _ = nix::sys::signal::kill(node, Signal::SIGTERM);
-        }
-    }
+    Ok(())
 }
 
 /// Spawns the node's program, under the clock tracer if `clock` is set.
@@ -299,13 +328,13 @@ fn spawn_node(
 /// Warns in the node's log if its main process exited successfully but left other processes behind.
 /// The server has daemonised, and will be killed when init exits.
 fn warn_if_daemonised(code: i32) {
-    let others = std::fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(|entry| {
-        let pid: u32 = entry.file_name().to_str()?.parse().ok()?;
-        let name = std::fs::read_to_string(entry.path().join("comm")).ok()?;
-        // Skip zombies, which have no `exe` link.
-        std::fs::read_link(entry.path().join("exe")).ok()?;
-        (pid != std::process::id()).then(|| name.trim().to_owned())
-    });
+    let others =
+        squall_nemeses::with_descendants(&[std::process::id()]).into_iter().filter_map(|pid| {
+            let name = std::fs::read_to_string(format!("/proc/{pid}/comm")).ok()?;
+            // Skip zombies, which have no `exe` link.
+            std::fs::read_link(format!("/proc/{pid}/exe")).ok()?;
+            (pid != std::process::id()).then(|| name.trim().to_owned())
+        });
     let others: std::collections::BTreeSet<String> = others.collect();
     if code == 0 && !others.is_empty() {
         let _ = writeln!(

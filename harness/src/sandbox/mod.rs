@@ -18,8 +18,11 @@
 //!
 //! On the host, a run creates only its directory and, if a fault needs them, cgroups, which a
 //! separate process creates and removes (groups.rs).
+//!
+//! Where namespaces are refused, `unconfined` starts the same processes without them.
 
 mod account;
+pub(crate) mod availability;
 pub(crate) mod container;
 pub mod disks;
 pub(crate) mod dns;
@@ -37,13 +40,16 @@ pub mod pids;
 pub(crate) mod programs;
 pub(crate) mod quoting;
 pub(crate) mod read_only;
+pub(crate) mod runtime_dir;
 pub(crate) mod scratch;
 pub(crate) mod sdk;
 pub mod time;
+pub(crate) mod unconfined;
 pub mod user;
 pub(crate) mod volumes;
 
 pub use network::{NetworkEndpoint, SandboxNetwork};
+pub(crate) use unconfined::network::{connect_as_client, listen_as_client, relay};
 
 // Names from earlier releases.
 #[doc(hidden)]

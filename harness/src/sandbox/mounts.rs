@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 use std::ffi::CString;
 use std::fs::{self, File, OpenOptions};
+use std::io::Write;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::OpenOptionsExt;
@@ -37,6 +38,10 @@ pub(super) const SCRATCH_DIRS: [&str; 3] = ["/tmp", "/run", "/dev/shm"];
 /// The device files in a minimal `/dev`: those that programs commonly need and that reveal nothing
 /// about the host.
 const DEVICES: [&str; 5] = ["null", "zero", "full", "random", "urandom"];
+
+/// Programs such as systemd-resolved make these files links into `/run`.
+const NAME_FILES: [&str; 2] = ["/etc/resolv.conf", "/etc/hosts"];
+const LINKS_MAX: usize = 8;
 
 /// Describes the mount tree of a sandbox or node.
 pub(super) struct MountTreeSpec<'a> {
@@ -92,6 +97,7 @@ pub(super) fn build_mount_tree(spec: &MountTreeSpec<'_>) -> Result<()> {
         .collect::<Result<Vec<_>>>()?;
     let (dirs, files): (Vec<_>, Vec<_>) =
         reachable.into_iter().partition(|(path, _)| path.is_dir());
+    let name_files = NAME_FILES.map(|path| (Path::new(path), fs::read(path).unwrap_or_default()));
 
     mount::mount(
         "proc",
@@ -100,7 +106,7 @@ pub(super) fn build_mount_tree(spec: &MountTreeSpec<'_>) -> Result<()> {
         MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC,
         None,
     )
-    .context("cannot mount a fresh /proc (run `squall doctor` to see what is required)")?;
+    .context("cannot mount a fresh /proc")?;
     if spec.minimal_dev {
         attach_devices(&devices)?;
     }
@@ -142,7 +148,23 @@ pub(super) fn build_mount_tree(spec: &MountTreeSpec<'_>) -> Result<()> {
         attach_file(detached, path)?;
         set_read_only(path, true, false)?;
     }
+    for (path, contents) in name_files {
+        // This fails unless the file is a link into a private directory.
+        let _ = restore_link_target(path, &contents);
+    }
     protect_proc()
+}
+
+/// Creates the missing target of `link`, which is in `/etc`.
+fn restore_link_target(link: &Path, contents: &[u8]) -> std::io::Result<()> {
+    let mut target = link.to_owned();
+    for _ in 0..LINKS_MAX {
+        let Ok(next) = fs::read_link(&target) else { break };
+        target.pop();
+        target.push(next);
+    }
+    target.parent().map(fs::create_dir_all).transpose()?;
+    File::create_new(target)?.write_all(contents)
 }
 
 fn clone_device_mounts() -> Result<Vec<(&'static str, OwnedFd)>> {

@@ -59,7 +59,7 @@ pub struct SandboxNetwork {
     /// The address reserved for a load balancer.
     pub balancer: Ipv4Addr,
     /// The default gateway of nodes on the switch. No endpoint has this address.
-    gateway: Ipv4Addr,
+    pub(super) gateway: Ipv4Addr,
     /// The endpoints of the auxiliary services.
     pub(crate) auxiliary: Vec<NetworkEndpoint>,
 }

@@ -22,7 +22,7 @@ use nix::sys::wait::{WaitStatus, wait};
 use serde::{Deserialize, Serialize};
 
 use super::launch::{NodeCommandLine, shell_exit_code};
-use super::mounts::LAUNCHER_PATH;
+use super::runtime_dir;
 use crate::codec;
 
 /// The `squall` subcommand that starts all programs of a node.
@@ -90,7 +90,7 @@ impl NodeProgramsSpec {
         let commands = self.programs.iter_mut().map(|(_, it)| it).chain(&mut self.prepare);
         let envs: Vec<_> = commands.map(|command| std::mem::take(&mut command.env)).collect();
         NodeCommandLine {
-            program: LAUNCHER_PATH.into(),
+            program: runtime_dir::launcher(),
             args: vec![NODE_SUBCOMMAND.into(), codec::to_json(&self)],
             env: envs.into_iter().next().unwrap_or_default(),
         }
@@ -131,7 +131,7 @@ pub(crate) fn run_programs(spec: &str) -> Result<i32> {
         }
     }
     for (name, command) in &spec.programs {
-        Command::new(LAUNCHER_PATH)
+        Command::new(runtime_dir::launcher())
             .args(supervisor_args(name))
             .arg(codec::to_json(command))
             .spawn()

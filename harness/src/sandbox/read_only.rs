@@ -1,7 +1,7 @@
 //! A sandbox for one short command. It has no network, sees no other process, and can write only to
 //! its private `/tmp`, `/run` and `/dev/shm`.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use nix::sched::{CloneFlags, unshare};
@@ -20,12 +20,18 @@ use super::user::is_scratch;
 ///
 /// # Errors
 /// If any part of the sandbox cannot be made.
-#[allow(unsafe_code, reason = "fork(2) has no safe wrapper")]
 pub(crate) fn enter(program: &Path) -> Result<()> {
     mark_descriptors_cloexec()?;
     let current_dir = std::env::current_dir().ok().filter(|dir| !is_scratch(dir));
     let visible = paths_to_expose(current_dir.into_iter().chain([program.to_owned()]));
     create_namespaces()?;
+    continue_as_init(&visible)?;
+    drop_capabilities()
+}
+
+/// Returns in PID 1 of the namespaces that this process has created, once it has its mounts.
+#[allow(unsafe_code, reason = "fork(2) has no safe wrapper")]
+pub(super) fn continue_as_init(visible: &[PathBuf]) -> Result<()> {
     // SAFETY: this process has one thread.
     if let ForkResult::Parent { child } = unsafe { fork() }? {
         let has_failed = waitpid(child, None)? != WaitStatus::Exited(child, 0);
@@ -36,13 +42,12 @@ pub(crate) fn enter(program: &Path) -> Result<()> {
         writable: None,
         squall: None,
         also_writable: &[],
-        files: &visible,
+        files: visible,
         make_read_only: None,
         persistent_scratch: &[],
         minimal_dev: true,
     })?;
-    protect_sysctls()?;
-    drop_capabilities()
+    protect_sysctls()
 }
 
 fn create_namespaces() -> Result<()> {

@@ -10,12 +10,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 
-use super::user;
+use super::{runtime_dir, user};
 
-/// Parent of all nodes' scratch directories in the sandbox.
-const SCRATCH_ROOT: &str = "/run/squall/scratch";
-
-/// Each directory's mount point in the node, and its name under [`SCRATCH_ROOT`].
+/// Each directory's mount point in the node, and its name under [`node_dir`].
 const PERSISTENT_DIRS: [(&str, &str); 2] = [("/tmp", "tmp"), ("/dev/shm", "shm")];
 
 /// Number of PID ranges that successive starts of a node cycle through.
@@ -29,11 +26,25 @@ const PID_RANGE_MAX: u32 = 50_000;
 /// small, because the only other way to skip a PID is to spawn a thread.
 const FALLBACK_PID_RANGE: u32 = 200;
 
+/// Returns the parent of a node's scratch directories.
+pub(super) fn node_dir(node: &str) -> PathBuf {
+    runtime_dir::path("scratch").join(node)
+}
+
+pub(super) fn temp_dir(node: &str) -> PathBuf {
+    node_dir(node).join("tmp")
+}
+
+/// Without the sandbox, nothing can be mounted on `/tmp`, so programs are asked to avoid it.
+pub(super) fn temp_variable(node: &str) -> Option<(&'static str, PathBuf)> {
+    runtime_dir::is_in_unconfined_run().then(|| ("TMPDIR", temp_dir(node)))
+}
+
 /// Creates a node's scratch directories if necessary, and returns each mount point and backing
 /// path.
 pub(super) fn ensure_dirs(node: &str) -> Result<Vec<(&'static str, PathBuf)>> {
     let make = |(node_path, name): (&'static str, &str)| {
-        let path = Path::new(SCRATCH_ROOT).join(node).join(name);
+        let path = node_dir(node).join(name);
         fs::create_dir_all(&path)
             .and_then(|()| fs::set_permissions(&path, Permissions::from_mode(0o1777)))
             .with_context(|| format!("cannot create {}", path.display()))?;
@@ -79,7 +90,7 @@ fn list_files(dir: &Path, node_path: &Path, files: &mut Vec<(PathBuf, u64)>) {
 /// # Errors
 /// If the start counter cannot be updated.
 pub(super) fn skip_pids_of_earlier_starts(node: &str) -> Result<()> {
-    let counter = Path::new(SCRATCH_ROOT).join(node).join("starts");
+    let counter = node_dir(node).join("starts");
     let n_earlier: u32 =
         fs::read_to_string(&counter).ok().and_then(|it| it.parse().ok()).unwrap_or(0);
     fs::write(&counter, (n_earlier + 1).to_string())

@@ -20,6 +20,7 @@ use anyhow::{Context, Result, ensure};
 use rustix::mount::{MountFlags, mount, mount_bind};
 
 use super::mounts::{attach_dir, clone_mount_tree};
+use super::runtime_dir;
 
 const LIBRARY: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/libvoidstar.so"));
 
@@ -29,11 +30,18 @@ pub(crate) const LIBRARY_PATH: &str = "/usr/lib/libvoidstar.so";
 /// The directory that the library uses unless `SQUALL_SDK_DIR` names another.
 pub(crate) const OWN_DIR: &str = "/run/squall/sdk";
 
-/// The parent of the directories of nodes and drivers.
-pub(crate) const SOURCES_DIR: &str = "/run/squall/sources";
-
 pub(crate) const ASSERTIONS_FILE: &str = "sdk.jsonl";
 pub(crate) const SEED_FILE: &str = "seed";
+
+/// Returns the parent of the directories of nodes and drivers.
+pub(crate) fn sources_dir() -> PathBuf {
+    runtime_dir::path("sources")
+}
+
+/// Returns the path at which `node` sees its directory.
+pub(super) fn dir_in_node(node: &str) -> PathBuf {
+    if runtime_dir::is_in_unconfined_run() { sources_dir().join(node) } else { OWN_DIR.into() }
+}
 
 /// Returns the environment variables that direct a program's assertions to `dir`.
 pub(crate) fn variables(dir: &Path) -> [(String, String); 4] {
@@ -62,6 +70,7 @@ pub(super) fn write_library() -> Result<PathBuf> {
 /// # Errors
 /// If it cannot be mounted. The SDKs then write to the assertion file themselves.
 pub(crate) fn mount_library() -> Result<()> {
+    ensure!(!runtime_dir::is_in_unconfined_run(), "there is no sandbox");
     let library = write_library().context("cannot write the library")?;
     if Path::new(LIBRARY_PATH).exists() {
         return Ok(mount_bind(&library, LIBRARY_PATH)?);
@@ -80,7 +89,7 @@ pub(super) struct DetachedSdkDir(OwnedFd);
 impl DetachedSdkDir {
     /// Takes the directory of `node`, if it has one. Call this before `/run` is replaced.
     pub(super) fn from_node(node: &str) -> Result<Option<DetachedSdkDir>> {
-        let dir = Path::new(SOURCES_DIR).join(node);
+        let dir = sources_dir().join(node);
         dir.is_dir().then(|| clone_mount_tree(&dir).map(DetachedSdkDir)).transpose()
     }
 

@@ -15,8 +15,10 @@ use nix::sched::CloneFlags;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
+use squall_nemeses::link_quality::CLIENTS;
 
-use super::mounts::{LAUNCHER_PATH, SCRATCH_DIRS};
+use super::mounts::SCRATCH_DIRS;
+use super::{runtime_dir, scratch, unconfined};
 use crate::codec;
 
 /// UID and GID of the user `node`.
@@ -46,7 +48,7 @@ impl UserTask {
     /// Returns the program and arguments that run this task.
     pub fn program_and_args(&self) -> (PathBuf, Vec<String>) {
         let task = codec::to_json(self);
-        (LAUNCHER_PATH.into(), vec!["__user".into(), task])
+        (runtime_dir::launcher(), vec!["__user".into(), task])
     }
 }
 
@@ -57,7 +59,7 @@ pub fn is_scratch(dir: &Path) -> bool {
 
 /// Returns a command that runs `line` in a shell: as `node` in a sandbox, else as the current user.
 pub fn shell(line: &str) -> Command {
-    if !Path::new(LAUNCHER_PATH).exists() {
+    if !runtime_dir::launcher().exists() {
         let mut command = Command::new("/bin/sh");
         command.args(["-c", line]);
         return command;
@@ -92,7 +94,13 @@ pub fn kill_group(leader: Option<u32>) {
 pub fn exec_as_node_user(task_json: &str) -> Result<i32> {
     let task_json: UserTask =
         codec::from_json(task_json).context("cannot parse the node's command")?;
-    switch_to_node_user()?;
+    let default_home = if runtime_dir::is_in_unconfined_run() {
+        unconfined::node::attach_to_clients()?;
+        scratch::temp_dir(CLIENTS)
+    } else {
+        switch_to_node_user()?;
+        COMMANDS_HOME.into()
+    };
     if let Some(dir) = &task_json.folder {
         std::env::set_current_dir(dir)
             .with_context(|| format!("cannot change to the directory {}", dir.display()))?;
@@ -100,7 +108,7 @@ pub fn exec_as_node_user(task_json: &str) -> Result<i32> {
     if let Some((line, marker)) = task_json.first.as_ref().filter(|(_, marker)| !marker.exists()) {
         run_init_command(line, marker)?;
     }
-    let home = std::env::var_os("HOME").unwrap_or_else(|| COMMANDS_HOME.into());
+    let home = std::env::var_os("HOME").unwrap_or(default_home.into());
     let error = node_shell(&task_json.run).env("HOME", home).exec();
     Err(error).context("cannot start /bin/sh")
 }
@@ -148,6 +156,16 @@ fn run_init_command(line: &str, marker: &Path) -> Result<()> {
 
 /// Removes the contents of `dir`.
 pub(crate) fn clear_dir(dir: &Path) -> Result<()> {
+    // A node may have replaced the directory with a link, and no mount protects the host here.
+    if let Some(run_dir) = runtime_dir::unconfined_run_dir() {
+        let target = dir.canonicalize().context("cannot empty the directory")?;
+        if !target.starts_with(run_dir) {
+            bail!(
+                "{} is outside the run's directory, so Squall does not erase it",
+                target.display()
+            );
+        }
+    }
     for entry in fs::read_dir(dir).context("cannot empty the directory")? {
         let path = entry.context("cannot empty the directory")?.path();
         let is_dir = path.symlink_metadata().is_ok_and(|data| data.is_dir());
@@ -190,6 +208,11 @@ pub(super) fn set_home(home: &str) -> Result<()> {
     rustix::mount::mount_bind(&own, passwd).context("cannot mount over /etc/passwd")
 }
 
+pub(crate) fn hosts_file<'a>(hosts: impl Iterator<Item = (&'a str, std::net::Ipv4Addr)>) -> String {
+    let hosts: String = hosts.map(|(name, address)| format!("{address} {name}\n")).collect();
+    format!("127.0.0.1 localhost\n::1 localhost\n{hosts}")
+}
+
 /// Mounts files over `/etc` that define the user `node` and the host names `n1`, `n2`, …
 ///
 /// # Errors
@@ -197,7 +220,6 @@ pub(super) fn set_home(home: &str) -> Result<()> {
 pub fn mount_etc_files<'a>(
     hosts: impl Iterator<Item = (&'a str, std::net::Ipv4Addr)>,
 ) -> Result<()> {
-    let hosts: String = hosts.map(|(name, address)| format!("{address} {name}\n")).collect();
     let files = [
         (
             "passwd",
@@ -207,7 +229,7 @@ pub fn mount_etc_files<'a>(
             ),
         ),
         ("group", format!("root:x:0:\nnode:x:{NODE_USER_ID}:\nnogroup:x:65534:\n")),
-        ("hosts", format!("127.0.0.1 localhost\n::1 localhost\n{hosts}")),
+        ("hosts", hosts_file(hosts)),
         // No name server: a server that looks up its clients' names would wait for an unreachable
         // one.
         (

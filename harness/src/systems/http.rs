@@ -18,9 +18,9 @@ use hyper::{HeaderMap, Method, Request};
 use hyper_util::rt::TokioIo;
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, recv};
-use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 
+use crate::sandbox::connect_as_client;
 use crate::tasks;
 
 /// Maximum size of a response's status line and headers.
@@ -98,7 +98,7 @@ pub(crate) struct HttpConnection {
 impl HttpConnection {
     /// Connects within `timeout`.
     pub(crate) async fn open(host: SocketAddr, timeout: Duration) -> io::Result<HttpConnection> {
-        let stream = tokio::time::timeout(timeout, TcpStream::connect(host))
+        let stream = tokio::time::timeout(timeout, connect_as_client(host))
             .await
             .map_err(|_| timeout_error("connection"))??;
         stream.set_nodelay(true)?;

@@ -4,6 +4,8 @@
 //! Sharing the node's codec would hide bugs in that codec. The golden frames in `node/tests/golden`
 //! keep the two implementations compatible.
 
+use crate::sandbox::connect_as_client;
+
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -211,7 +213,7 @@ impl WireConnection {
         client: &str,
         timeout: Duration,
     ) -> Result<WireConnection, WireError> {
-        let stream = tokio::time::timeout(timeout, TcpStream::connect(address))
+        let stream = tokio::time::timeout(timeout, connect_as_client(address))
             .await
             .map_err(|_| timeout_error("connection"))??;
         stream.set_nodelay(true)?;

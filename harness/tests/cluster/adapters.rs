@@ -4,7 +4,7 @@
 use std::fs;
 
 use crate::common::{
-    CapturedOutput, LINES_MODULE, Squall, exit_code, require_python, sandbox_or_skip,
+    CapturedOutput, LINES_MODULE, Squall, cluster_or_skip, exit_code, require_python,
 };
 
 /// A Python store in which n1 holds the data and the other nodes proxy or redirect to n1.
@@ -55,7 +55,7 @@ fn store_command(mode: &str) -> String {
 /// Creates a test directory that contains `store.py`. Returns `None` if the test must be skipped.
 fn setup_or_skip() -> Option<Squall> {
     require_python();
-    let squall = sandbox_or_skip()?;
+    let squall = cluster_or_skip()?;
     fs::write(squall.dir().join("store.py"), STORE).expect("a store");
     Some(squall)
 }

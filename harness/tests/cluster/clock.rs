@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::common::{
-    LIGHT_LOAD, Squall, exclusive_sandbox_or_skip, exit_code, report_missing_package,
-    sandbox_or_skip, wait_for_output,
+    LIGHT_LOAD, Squall, cluster_or_skip, exclusive_cluster_or_skip, exit_code,
+    report_missing_package, wait_for_output,
 };
 use serde_json::{Value, json};
 
@@ -42,7 +42,7 @@ fn host_clock_offset_ns() -> i64 {
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn clock_faults_affect_neither_clock_free_stores_nor_the_host() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let host_ns = host_clock_offset_ns();
     for system in ["quorum", "raft"] {
         let run = squall.run(&["run", system, "--faults", "clock", "--seed", "7", "--time", "8s"]);
@@ -74,7 +74,7 @@ fn clock_faults_affect_neither_clock_free_stores_nor_the_host() {
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn wall_clock_versions_are_invalid_under_a_fault_they_do_not_tolerate() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let setting = ["quorum", "--versions", "wall-clock", "--seed", "7"];
     let run =
         squall.run(&[&["run"], &setting[..], &["--faults", "clock", "--time", "8s"]].concat());
@@ -130,7 +130,7 @@ fn clock_jump(node: &str, offset_ms: i64) -> Value {
 #[test]
 #[ignore = "slow: runs a real cluster"]
 fn a_node_that_is_killed_comes_back_with_its_clock_as_wrong_as_it_was() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let path = write_plan(&squall, "quorum", "14s", |start_ms| {
         json!([
             {"id": 0, "at_ms": start_ms, "for_ms": 9_000, "fault": clock_jump("n1", 3_600_000)},
@@ -195,7 +195,7 @@ fn run_etcd(squall: &Squall, bin: &Path) -> crate::common::CapturedOutput {
 #[test]
 #[ignore = "needs etcd"]
 fn a_static_go_database_behind_a_script_reports_its_shifted_clock() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let Some(bin) = write_etcd_wrapper(&squall, "/bin/true") else { return };
     let run = run_etcd(&squall, &bin);
     assert_eq!(exit_code(&run), 0, "{}", run.text());
@@ -212,7 +212,7 @@ fn a_static_go_database_behind_a_script_reports_its_shifted_clock() {
 #[test]
 #[ignore = "nightly: needs etcd and Perl"]
 fn a_node_that_bypasses_the_vdso_is_reported_and_makes_the_run_vacuous() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     if !Path::new("/usr/bin/perl").exists() {
         return report_missing_package("perl");
     }
@@ -237,7 +237,7 @@ fn a_node_that_bypasses_the_vdso_is_reported_and_makes_the_run_vacuous() {
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn a_killed_controller_leaves_nothing_of_its_clocks_behind() {
-    let Some(squall) = exclusive_sandbox_or_skip() else { return };
+    let Some(squall) = exclusive_cluster_or_skip() else { return };
     let before = crate::common::host_resources();
     for delay_ms in [150, 400, 2_500] {
         let mut child = squall.spawn(&["run", "--faults", "clock", "--seed", "1", "--time", "6s"]);

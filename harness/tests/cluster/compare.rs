@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::common::{Squall, disks_or_skip, exit_code, sandbox_or_skip};
+use crate::common::{Squall, cluster_or_skip, disks_or_skip, exit_code};
 
 fn read_json(squall: &Squall, file: &str) -> Value {
     let text = std::fs::read_to_string(squall.dir().join(file)).expect("the file is there");
@@ -11,7 +11,7 @@ fn read_json(squall: &Squall, file: &str) -> Value {
 
 #[test]
 fn a_comparison_recommends_the_setting_that_loses_no_writes() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let args = [
         "compare",
         "quorum --versions coordinator-local",
@@ -52,7 +52,7 @@ fn a_planted_bug_where_theory_allows_no_violation_is_marked() {
 #[test]
 #[ignore = "slow: runs a real cluster"]
 fn an_upgrade_that_drops_fields_does_not_pass_the_gate() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let old = squall.copy_program("old-build");
     let length = std::fs::metadata(&old).expect("a copy").len();
     let file = r#"
@@ -91,7 +91,7 @@ fn an_upgrade_that_drops_fields_does_not_pass_the_gate() {
 
 #[test]
 fn a_gate_names_the_version_and_keeps_the_log_of_a_program_that_does_not_start() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let dir = squall.dir().join("store");
     std::fs::create_dir(&dir).expect("a folder");
     let store = "port = 8080\nrun = 'sh -c \"echo no licence; exit 1\"'\nversion = 'echo Store 1.2'\n\
@@ -113,7 +113,7 @@ fn a_gate_names_the_version_and_keeps_the_log_of_a_program_that_does_not_start()
 #[test]
 #[ignore = "slow: runs a real cluster"]
 fn a_demo_shows_its_control_as_fully_as_its_find() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     std::fs::create_dir(squall.dir().join("own")).expect("a folder");
     let gate = r#"
         squall_gate = 1

@@ -5,7 +5,7 @@ use std::fs;
 
 use serde_json::{Value, json};
 
-use crate::common::{Squall, disks_or_skip, find_stage, require_python, sandbox_or_skip};
+use crate::common::{Squall, cluster_or_skip, disks_or_skip, find_stage, require_python};
 use crate::quirky_store::{expect_exit_code, run_modified_plan, run_subcommand};
 
 /// A command that needs n1, and takes long enough for a fault that does not wait to break it.
@@ -46,7 +46,7 @@ fn run_faults(squall: &Squall, options: &str, code: i32, schedule: Value) -> (St
 #[test]
 #[ignore = "takes 15 s"]
 fn a_hold_counts_only_if_it_lasts_and_a_check_sees_it() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let (lasts, check) =
         ("touch /tmp/on; echo begun; cat; rm /tmp/on", "check = 'test ! -e /tmp/on'");
     for (hold, check, code, expected) in [
@@ -69,7 +69,7 @@ fn time_of(stages: &[Value], id: u64, stage: &str) -> u64 {
 #[test]
 #[ignore = "slow: runs a real cluster"]
 fn a_custom_fault_is_awaited_repeated_and_not_blamed_for_a_kill() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     write_store(&squall, &format!("[fault.ask]\nstart = {ASK_N1:?}"));
     let (ask, kill) =
         (json!({"command": {"name": "ask"}}), json!({"kill": {"target": {"node": "n1"}}}));
@@ -93,7 +93,7 @@ fn a_custom_fault_is_awaited_repeated_and_not_blamed_for_a_kill() {
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn a_broken_command_fails_the_self_test_and_makes_a_default_run_vacuous() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     // Before `wipe` was built in, a cluster file could use the name.
     write_store(&squall, "[fault.wipe]\nstart = 'echo no such table >&2; false'");
     let doctor = run_subcommand(&squall, "doctor", "--nodes 1").text();
@@ -109,7 +109,7 @@ fn a_broken_command_fails_the_self_test_and_makes_a_default_run_vacuous() {
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn a_delay_of_a_role_whose_links_are_cut_is_skipped() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     write_store(&squall, "[role.db]\ncount = 2\nclients = true\n[role.other]\ncount = 1");
     let cut = json!({"partition": {"shape": {"isolate-one": {"target": {"node": "n3"}}}}});
     let delay = json!({"delay": {"on": "everywhere", "quality": {"delay_us": 5_000}}});
@@ -146,7 +146,7 @@ fn a_wipe_erases_the_disk_and_keeps_other_faults_away() {
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn a_new_client_process_gets_the_operation_timeout_and_slow_operations_get_a_hint() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     write_store(&squall, "");
     let client = include_str!("../../src/systems/templates/client.py").replace(
         "    op = json.loads(line)\n",

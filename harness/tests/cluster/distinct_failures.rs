@@ -6,8 +6,8 @@ use std::fs;
 use serde_json::Value;
 
 use crate::common::{
-    Squall, disks_or_skip, exclusive_disks_or_skip, exit_code, is_long, require_python,
-    sandbox_or_skip,
+    Squall, cluster_or_skip, disks_or_skip, exclusive_disks_or_skip, exit_code, is_long,
+    require_python,
 };
 
 /// Each bug, the faults that expose it, and what its failure is said to need.
@@ -75,7 +75,7 @@ fn one_bug_makes_at_most_three_failures_in_twenty_runs() {
 #[test]
 #[ignore = "nightly: runs five clusters"]
 fn another_bug_of_the_same_rule_is_not_a_reproduction() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     write_store(&squall, &["race"]);
     let frequent = include_str!("../data/five_bugs_store.py").replace("% 100 == 0", "% 3 == 0");
     let script = squall.dir().join("store.py");
@@ -98,7 +98,7 @@ fn another_bug_of_the_same_rule_is_not_a_reproduction() {
 #[test]
 #[ignore = "slow: runs three campaigns"]
 fn an_accepted_failure_passes_until_another_appears() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let (options, run_options) = ("--runs 1 --jobs 2 --corpus corpus", "--faults none --time 2s");
     let night = |bugs: &[&str], seed: u32, more: &str| {
         write_store(&squall, bugs);

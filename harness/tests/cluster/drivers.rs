@@ -10,8 +10,8 @@ use crate::common::images::TestLayerEntry::File;
 use crate::common::images::{build_layer, host_architecture, save_docker_archive};
 use crate::common::servers::{ServerKind, TestServer, path_with_servers};
 use crate::common::{
-    Squall, check_installed, disks_or_skip, exit_code, is_long, report_missing_package,
-    require_python, sandbox_or_skip, wait_for_output,
+    Squall, check_installed, cluster_or_skip, disks_or_skip, exit_code, is_long,
+    report_missing_package, require_python, wait_for_output,
 };
 
 const LISTEN: &str =
@@ -59,7 +59,7 @@ fn expect_cases(squall: &Squall, cases: &[Case<'_>]) {
 
 #[test]
 fn a_failed_assertion_is_invalid_and_a_false_sometimes_is_not() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     expect_cases(
         &squall,
         &[
@@ -73,7 +73,7 @@ fn a_failed_assertion_is_invalid_and_a_false_sometimes_is_not() {
 #[test]
 #[ignore = "nightly: takes 25 s"]
 fn each_way_in_which_a_command_ends_has_its_verdict() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     expect_cases(
         &squall,
         &[
@@ -130,7 +130,7 @@ fn truncation_floods_and_power_failures_lose_no_failure() {
 #[test]
 #[ignore = "nightly: takes 10 s"]
 fn episodes_do_not_wait_for_writes_that_squall_cannot_see() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     write_file(&squall, &[("run", "tell always a true")], "");
     expect(&squall, &["run", "db.toml", "--time=4s", "--seed=1"], 0, "all took effect");
 }
@@ -138,7 +138,7 @@ fn episodes_do_not_wait_for_writes_that_squall_cannot_see() {
 #[test]
 #[ignore = "nightly: takes 10 s"]
 fn a_driver_that_reports_only_once_is_started_again_after_the_heal() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let args = ["run", "db.toml", "--time=3s", "--faults=pause"];
     write_file(
         &squall,
@@ -156,7 +156,7 @@ fn a_driver_that_reports_only_once_is_started_again_after_the_heal() {
 #[test]
 #[ignore = "needs the Python SDKs that .ci/install downloads"]
 fn real_sdks_report_every_failure_and_follow_the_seed() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let program = "import sys\nfrom antithesis.assertions import unreachable\nfrom antithesis.random import get_random\n\
         print(get_random())\nif sys.argv[1:]: unreachable('never', {'x': 1})\n";
     fs::write(squall.dir().join("sdk.py"), program).unwrap();
@@ -182,7 +182,7 @@ fn real_sdks_report_every_failure_and_follow_the_seed() {
 #[test]
 #[ignore = "nightly: builds two versions of the Rust SDK from crates.io"]
 fn the_rust_sdk_reports_its_catalog_and_its_failures() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let main = "use antithesis_sdk::prelude::*;\nfn main() {\n antithesis_init();\n\
         let (n, details) = (std::env::args().count(), serde_json::json!({}));\n\
         assert_always!(n == 1, \"holds\", &details);\n if n > 5 { assert_reachable!(\"rare\", &details); }\n}";
@@ -242,7 +242,7 @@ fn the_stub_library_of_an_image_is_replaced() {
 
 /// Copies the examples of the manual into the test's directory.
 fn with_examples() -> Option<Squall> {
-    let squall = sandbox_or_skip()?;
+    let squall = cluster_or_skip()?;
     let examples = Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name("docs/drivers");
     for entry in fs::read_dir(examples).expect("the examples").flatten() {
         let text = fs::read_to_string(entry.path()).expect("an example");
@@ -283,7 +283,7 @@ fn the_examples_with_a_model_and_with_an_audit_find_what_a_crash_of_redis_loses(
 #[test]
 #[ignore = "nightly: needs PostgreSQL"]
 fn the_template_finds_its_lost_update_unless_transactions_are_serializable() {
-    let Some(squall) = sandbox_or_skip().filter(|_| check_installed("psql", "postgresql")) else {
+    let Some(squall) = cluster_or_skip().filter(|_| check_installed("psql", "postgresql")) else {
         return;
     };
     expect(&squall, &["init", "driver"], 0, "bank.sh");
@@ -297,7 +297,7 @@ fn the_template_finds_its_lost_update_unless_transactions_are_serializable() {
 #[test]
 #[ignore = "nightly: needs Redis"]
 fn check_alone_reads_the_history_of_the_run_and_a_live_run_warns_about_drivers() {
-    let (Some(squall), Some(server)) = (sandbox_or_skip(), TestServer::start(ServerKind::Redis))
+    let (Some(squall), Some(server)) = (cluster_or_skip(), TestServer::start(ServerKind::Redis))
     else {
         return;
     };
@@ -315,7 +315,7 @@ fn check_alone_reads_the_history_of_the_run_and_a_live_run_warns_about_drivers()
 #[test]
 #[ignore = "nightly: takes 50 s"]
 fn every_job_tells_two_assertions_apart() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let script = format!(
         "{FUNCTIONS}tell always 'rule 1' $holds; tell always 'rule 2' $holds; tell sometimes seen true"
     );

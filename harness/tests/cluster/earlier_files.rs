@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::common::{Squall, require_python, sandbox_or_skip};
+use crate::common::{Squall, cluster_or_skip, require_python};
 use crate::readme::run;
 
 const CALM: &str = "run --faults none --time 2s";
@@ -18,7 +18,7 @@ server.recv(99)
 
 pub(crate) fn small_redis(fields: &str) -> Option<Squall> {
     require_python();
-    let squall = sandbox_or_skip()?;
+    let squall = cluster_or_skip()?;
     let file = format!(
         "protocol = 'redis'\nport = 6379\npromises.register = 'linearizable'\nusual.rate = 100\n\
          usual.operation_timeout = '5s'\n{fields}"

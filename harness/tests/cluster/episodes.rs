@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::Value;
 
-use crate::common::{exit_code, sandbox_or_skip};
+use crate::common::{cluster_or_skip, exit_code};
 use crate::quirky_store::read_verdict;
 
 const MINIKV: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/zoo/minikv/squall.toml");
@@ -12,7 +12,7 @@ const MINIKV: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/zoo/minikv/squall.tom
 #[test]
 #[ignore = "slow: runs a real cluster"]
 fn overlapping_faults_are_recorded_and_replay_as_episodes_or_at_fixed_times() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let options = "--seed 1 --time 5s --rate 200 --overlap partition+pause";
     let args: Vec<&str> = ["run", MINIKV].into_iter().chain(options.split(' ')).collect();
     let run = squall.run(&args);
@@ -43,7 +43,7 @@ fn overlapping_faults_are_recorded_and_replay_as_episodes_or_at_fixed_times() {
 #[test]
 #[ignore = "nightly: runs a real cluster several times"]
 fn default_runs_find_reads_before_a_no_op_a_late_lease_and_an_ignored_fsync() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let options =
         "zoo minikv --bugs M10,M05,M11 --runs-per-bug 8 --until-found --controls 0 --expect 3";
     let zoo = squall.run(&options.split(' ').collect::<Vec<_>>());

@@ -2,15 +2,15 @@
 //! confirm both changes.
 
 use crate::common::{
-    Squall, check_installed, exit_code, final_readers, find_stage, probe_messages, run_schedule,
-    sandbox_or_skip,
+    Squall, check_installed, cluster_or_skip, exit_code, final_readers, find_stage, probe_messages,
+    run_schedule,
 };
 use serde_json::{Value, json};
 
 /// Runs `schedule` on three members and two spares, and asserts that the run is valid. Returns the
 /// fault stages, or `None` if the test must be skipped.
 fn run_etcd_schedule(schedule: &[Value]) -> Option<(Squall, Vec<Value>)> {
-    let squall = sandbox_or_skip()?;
+    let squall = cluster_or_skip()?;
     if !check_installed("etcd", "etcd-server") {
         return None;
     }
@@ -85,7 +85,7 @@ fn a_removed_member_exits_and_rejoins_as_a_new_member() {
 #[test]
 #[ignore = "nightly: needs etcd"]
 fn a_node_is_started_if_its_join_command_fails_but_takes_effect() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     if !check_installed("etcd", "etcd-server") {
         return;
     }

@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use crate::common::sandbox_or_skip;
+use crate::common::cluster_or_skip;
 use crate::quirky_store::{
     STORE_COMMAND, expect_exit_code, read_verdict, run_modified_plan, run_store, run_subcommand,
     write_cluster_file,
@@ -19,7 +19,7 @@ fn primary_only_command() -> String {
 #[test]
 #[ignore = "slow: runs a real cluster"]
 fn a_store_that_stays_read_only_after_a_restart_is_vacuous() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     write_cluster_file(&squall, &format!("{STORE_COMMAND} read-only=9999"), "");
     let output = run_modified_plan(&squall, ONE_KILL, 3, |plan| {
         plan["timing"]["recovery_bound_ms"] = 5_000.into()
@@ -35,7 +35,7 @@ fn a_store_that_stays_read_only_after_a_restart_is_vacuous() {
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn the_recovery_waits_for_a_write_and_a_gate_sees_the_outage_of_writes() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     write_cluster_file(&squall, &format!("{STORE_COMMAND} read-only=8"), "");
     let check = format!("run = 'store.toml --rate 200 {}'", ONE_KILL.replace("--seed 5", ""));
     let gate = format!(
@@ -49,7 +49,7 @@ fn the_recovery_waits_for_a_write_and_a_gate_sees_the_outage_of_writes() {
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn a_leader_that_is_never_replaced_is_vacuous_only_if_the_file_says_that_it_is() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let options = "--time 5s --faults kill --seed 1";
     let kill_leader = |plan: &mut serde_json::Value| {
         let kill = serde_json::json!({"kill": {"target": "leader"}});
@@ -75,7 +75,7 @@ fn a_leader_that_is_never_replaced_is_vacuous_only_if_the_file_says_that_it_is()
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn doctor_does_not_pass_a_failover_that_it_did_not_observe() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     write_cluster_file(&squall, &primary_only_command(), "leader = '[ $ID = 1 ]'");
     let output = expect_exit_code(&run_subcommand(&squall, "doctor", "--wait 6s"), 0);
     assert!(!output.contains("self-test passed"), "{output}");
@@ -91,7 +91,7 @@ fn doctor_does_not_pass_a_failover_that_it_did_not_observe() {
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn final_reads_find_the_node_that_serves_each_key() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     write_cluster_file(&squall, &format!("{STORE_COMMAND} shards"), "");
     let output = run_store(&squall, "--time 3s --faults none --seed 1", 0);
     assert!(output.contains("all keys covered by the final reads"), "{output}");
@@ -100,7 +100,7 @@ fn final_reads_find_the_node_that_serves_each_key() {
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn clients_are_not_sent_to_nodes_whose_port_never_opened() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     write_cluster_file(
         &squall,
         &format!("[ $ID = 3 ] || exec sleep 999; {STORE_COMMAND}"),
@@ -115,7 +115,7 @@ fn clients_are_not_sent_to_nodes_whose_port_never_opened() {
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn a_run_does_not_wait_for_a_node_that_has_exited() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let fields = "returns = '10m'\nready = 'true'";
     let once =
         format!("[ $ID != 1 ] || {{ [ -e once ] && exit 3; touch once; }}; {STORE_COMMAND} shards");

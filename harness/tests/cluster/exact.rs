@@ -7,7 +7,7 @@ use std::path::Path;
 use flate2::read::GzDecoder;
 
 use crate::common::{
-    Squall, check_installed, exclusive_sandbox_or_skip, exit_code, report_missing_package,
+    Squall, check_installed, exclusive_cluster_or_skip, exit_code, report_missing_package,
 };
 
 /// Event codes in QEMU's replay log, whose last eight bytes are one event, an instruction count and
@@ -19,7 +19,7 @@ const EVENT_INSTRUCTIONS: u8 = 0;
 pub(crate) fn exact_or_skip() -> Option<Squall> {
     // Runs alone: the emulator saturates the CPU, and other tests expect replies within
     // milliseconds.
-    let squall = exclusive_sandbox_or_skip()?;
+    let squall = exclusive_cluster_or_skip()?;
     let output = squall.run(&["doctor"]);
     let line = output.stdout.lines().find(|line| line.starts_with("exact replay"));
     let line = line.expect("the doctor says whether it can be");

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::common::{CapturedOutput, exit_code, require_python, sandbox_or_skip};
+use crate::common::{CapturedOutput, cluster_or_skip, exit_code, require_python};
 
 /// A single-node in-memory store that logs every change. `MISTAKE` selects the bug in its feeds.
 const STORE: &str = r#"
@@ -69,7 +69,7 @@ for line in sys.stdin:
 /// Runs the feed workload on a store with `bug`. Returns `None` if the test must be skipped.
 fn run_feed_workload(bug: &str) -> Option<CapturedOutput> {
     require_python();
-    let squall = sandbox_or_skip()?;
+    let squall = cluster_or_skip()?;
     let file = format!(
         "port = 7000\nrun = \"python3 $FILES/store.py $IP {bug}\"\nclient = \"python3 client.py\"\n"
     );

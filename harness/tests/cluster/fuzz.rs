@@ -1,6 +1,6 @@
 //! End-to-end tests of fuzzing campaigns, merging their shards, and replaying a run.
 
-use crate::common::{Squall, exit_code, sandbox_or_skip};
+use crate::common::{Squall, cluster_or_skip, exit_code};
 use serde_json::Value;
 
 /// Options for short, fault-free runs: only the handling of the results is under test.
@@ -17,7 +17,7 @@ fn read_summary(squall: &Squall, dir: &str) -> Value {
 
 #[test]
 fn merged_shards_are_equivalent_to_a_whole_campaign() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     for (shard, out) in [("0/2", "a"), ("1/2", "b")] {
         let part = run_fuzz(&squall, &["--runs", "3", "--shard", shard, "--out", out]);
         assert_eq!(exit_code(&part), 0, "{}", part.text());
@@ -39,7 +39,7 @@ fn merged_shards_are_equivalent_to_a_whole_campaign() {
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn a_campaign_ends_with_a_shrunk_plan_for_its_failure() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let args = "fuzz quorum --seed 7 --runs 30 --jobs 2 --out night -- \
                  --versions coordinator-local --time 1s --faults kill --rate 300";
     let campaign = squall.run(&args.split(' ').collect::<Vec<_>>());
@@ -65,7 +65,7 @@ fn a_campaign_ends_with_a_shrunk_plan_for_its_failure() {
 #[test]
 #[ignore = "slow: runs a real cluster"]
 fn a_violation_is_reproduced_from_its_history_alone() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let wrong = ["run", "quorum", "--r", "1", "--versions", "coordinator-local", "--seed", "7"];
     let run = squall.run(&[&wrong[..], &["--time", "6s"]].concat());
     assert_eq!(exit_code(&run), 1, "{}", run.text());
@@ -82,7 +82,7 @@ fn a_violation_is_reproduced_from_its_history_alone() {
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn another_build_is_tested_and_named() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let other = squall.copy_program("other-build");
     let args = ["run", "raft", "--time", "1s", "--faults", "none", "--program", "other-build"];
     let run = squall.run(&args);

@@ -5,7 +5,7 @@ use std::fs;
 
 use serde_json::Value;
 
-use crate::common::{Squall, exit_code, sandbox_or_skip};
+use crate::common::{Squall, cluster_or_skip, exit_code};
 use crate::quirky_store::{STORE_COMMAND, expect_exit_code, run_subcommand, write_cluster_file};
 
 /// Runs a campaign, asserts its exit code, and returns its output and summary.
@@ -31,7 +31,7 @@ fn assert_nothing_was_proved(squall: &Squall, budget: &str) {
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn a_violation_in_a_run_that_the_deadline_cuts_off_is_a_failure() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     // Each node keeps its own data.
     write_cluster_file(&squall, STORE_COMMAND, "");
     let (output, summary) = fuzz(&squall, "60s", 1);
@@ -44,7 +44,7 @@ fn a_violation_in_a_run_that_the_deadline_cuts_off_is_a_failure() {
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn a_run_that_the_deadline_cuts_off_without_a_violation_is_not_counted() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     write_cluster_file(&squall, &format!("{STORE_COMMAND} shards"), "");
     assert_nothing_was_proved(&squall, "8s");
 }
@@ -52,7 +52,7 @@ fn a_run_that_the_deadline_cuts_off_without_a_violation_is_not_counted() {
 #[test]
 #[ignore = "slow: runs a real cluster"]
 fn a_campaign_does_not_wait_for_a_store_that_never_starts() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     write_cluster_file(&squall, "exec sleep 3600", "");
     assert_nothing_was_proved(&squall, "1ms");
     assert_nothing_was_proved(&squall, "2s");
@@ -61,7 +61,7 @@ fn a_campaign_does_not_wait_for_a_store_that_never_starts() {
 #[test]
 #[ignore = "slow: runs two campaigns"]
 fn a_shard_that_only_replays_the_corpus_has_done_its_work() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     // Each node keeps its own data.
     write_cluster_file(&squall, STORE_COMMAND, "");
     let shard = |options: &str| {

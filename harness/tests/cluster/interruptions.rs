@@ -8,7 +8,7 @@ use nix::unistd::Pid;
 use serde_json::Value;
 
 use crate::common::{
-    CapturedOutput, Squall, disks_or_skip, exit_code, require_python, sandbox_or_skip,
+    CapturedOutput, Squall, cluster_or_skip, disks_or_skip, exit_code, require_python,
     wait_for_output,
 };
 
@@ -46,7 +46,7 @@ fn assert_interrupted(squall: &Squall, files: &[&str]) {
 #[ignore = "slow: runs real clusters"]
 fn a_campaign_that_ci_stops_is_not_valid() {
     for signal in [Signal::SIGTERM, Signal::SIGKILL] {
-        let Some(squall) = sandbox_or_skip() else { return };
+        let Some(squall) = cluster_or_skip() else { return };
         let args = [
             "fuzz",
             "raft",
@@ -72,7 +72,7 @@ fn a_campaign_that_ci_stops_is_not_valid() {
 #[test]
 #[ignore = "nightly: runs real clusters"]
 fn a_campaign_does_not_reuse_the_runs_of_another_program() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let program = squall.copy_program("new");
     let args = "fuzz raft --program=new --runs=1 --seed=1 --faults=none -- --time=1s";
     let args: Vec<&str> = args.split(' ').collect();
@@ -86,7 +86,7 @@ fn a_campaign_does_not_reuse_the_runs_of_another_program() {
 #[test]
 #[ignore = "slow: runs real clusters"]
 fn a_gate_resumes_unless_its_program_has_changed() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let program = squall.copy_program("new");
     let gate = "squall_gate = 1\n[[check]]\nname = 'x'\nruns = 3\nprogram = 'new'\n\
                 run = 'raft --faults none --time 2s --rate 300'";

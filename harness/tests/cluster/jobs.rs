@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use crate::common::{Squall, check_installed, exit_code, require_python, sandbox_or_skip};
+use crate::common::{Squall, check_installed, cluster_or_skip, exit_code, require_python};
 
 const DIR: &str = "it's a b";
 
@@ -133,7 +133,7 @@ fn no_job_finds_a_violation_in_a_correct_store() {
         check_installed("redis-server", "redis-server").then(|| (redis.into(), "fuzz", "3 runs")),
     );
     for (cluster_file, job, expected) in rows {
-        let Some(squall) = sandbox_or_skip() else { return };
+        let Some(squall) = cluster_or_skip() else { return };
         let text = run_job(&squall, job, &write_files(&squall, &cluster_file));
         assert!(text.contains(expected) && !text.contains("INVALID"), "{cluster_file}\n{text}");
     }
@@ -149,7 +149,7 @@ fn commit(dir: &Path, subject: &str) {
 #[test]
 #[ignore = "nightly: runs real clusters"]
 fn a_script_in_the_repository_is_shrunk_and_bisected() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let (file, dir) = (write_files(&squall, &format!("{EQUAL}{HTTP}")), squall.dir().join(DIR));
     commit(&dir, "first");
     commit(&dir, "harmless");

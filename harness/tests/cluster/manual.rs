@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
-use crate::common::{Squall, check_installed, exit_code, require_python, sandbox_or_skip};
+use crate::common::{Squall, check_installed, cluster_or_skip, exit_code, require_python};
 
 const FEED_CLIENT: &str = include_str!("../../../docs/examples/etcd-feed-client.py");
 const RECORDER: &str = include_str!("../../../docs/examples/recorder.py");
@@ -87,7 +87,7 @@ fn the_etcd_client_does_not_take_an_error_for_an_empty_key() {
 #[test]
 #[ignore = "nightly: needs etcd"]
 fn the_etcd_client_causes_no_false_positive_on_a_healthy_etcd() {
-    let Some(squall) = sandbox_or_skip().filter(|_| check_installed("etcd", "etcd-server")) else {
+    let Some(squall) = cluster_or_skip().filter(|_| check_installed("etcd", "etcd-server")) else {
         return;
     };
     require_python();

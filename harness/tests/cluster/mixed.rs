@@ -4,11 +4,11 @@ use std::fs;
 
 use serde_json::Value;
 
-use crate::common::{exit_code, require_python, sandbox_or_skip};
+use crate::common::{cluster_or_skip, exit_code, require_python};
 
 #[test]
 fn the_default_raft_run_is_proved_exported_and_checked_with_a_model() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let expect_output = |args: &[&str], code: i32, expected: &str| {
         let output = squall.run(args);
         assert_eq!(exit_code(&output), code, "{args:?}: {}", output.text());
@@ -57,7 +57,7 @@ fn the_default_raft_run_is_proved_exported_and_checked_with_a_model() {
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn each_node_has_a_client_that_only_reads_and_one_that_only_writes() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let output = squall.run(&["run", "raft", "--faults=transfer", "--time=4s", "--seed=7"]);
     let history = fs::read_to_string(squall.latest().join("history.jsonl")).expect("a history");
     let lines: Vec<Value> = history.lines().flat_map(serde_json::from_str).collect();
@@ -80,7 +80,7 @@ fn each_node_has_a_client_that_only_reads_and_one_that_only_writes() {
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn final_reads_leave_a_node_that_calls_itself_the_leader_and_refuses() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     require_python();
     assert_eq!(exit_code(&squall.run(&["init", "python"])), 0);
     let edit = |name: &str, from: &str, to: &str| {
@@ -116,7 +116,7 @@ for line in sys.stdin:
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn the_opening_exchange_allows_a_double_increment_only_after_a_retry() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     require_python();
     fs::write(squall.dir().join("counter.py"), COUNTER_CLIENT).expect("a file");
     let exchange_fails = |args: &str| {

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use crate::common::{CapturedOutput, Squall, exit_code, require_python, sandbox_or_skip};
+use crate::common::{CapturedOutput, Squall, cluster_or_skip, exit_code, require_python};
 
 const IDLE_NODE: &str = "exec python3 -S -m http.server 8080 --bind $IP";
 
@@ -51,7 +51,7 @@ fn accept_all(squall: &Squall, number: u32) {
 #[test]
 #[ignore = "nightly: runs four campaigns"]
 fn an_accepted_anomaly_does_not_hide_lost_commits() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let client =
         format!("import os; os.chdir(os.environ.get('TMPDIR', '/tmp')){}", crate::sql::CLIENT);
     let night = |number: u32, flaws: &str| {
@@ -125,7 +125,7 @@ fn scramble_records(dir: &Path, count: &mut u32) {
 #[test]
 #[ignore = "slow: runs four campaigns"]
 fn log_patterns_are_different_failures_and_no_message_decides() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     assert_night(&logging_night(&squall, 1, "deprecated option"), 1, "log: deprecated option");
     accept_all(&squall, 1);
     assert_night(&logging_night(&squall, 2, "deprecated option x"), 0, "ACCEPTED");

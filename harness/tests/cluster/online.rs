@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use crate::common::{
-    Squall, check_installed, exclusive_sandbox_or_skip, exit_code, sandbox_or_skip,
+    Squall, check_installed, cluster_or_skip, exclusive_cluster_or_skip, exit_code,
 };
 use nix::pty::openpty;
 
@@ -31,7 +31,7 @@ const NODES: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn stops_at_the_first_violation_and_leaves_what_a_person_needs() {
-    let Some(squall) = exclusive_sandbox_or_skip() else { return };
+    let Some(squall) = exclusive_cluster_or_skip() else { return };
     let host = crate::common::host_resources();
     let start = Instant::now();
     let run = squall.run(&[&LOST_UPDATE_RUN[..], &["--hold", "10m"]].concat());
@@ -93,7 +93,7 @@ const SNAPSHOT_BUG_RUN: [&str; 11] = [
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn a_trace_violation_stops_the_run_and_the_final_check_confirms_it() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     // The clients only write, so no client history can reveal the bug before the traces do.
     // No node is killed, because a node that is down at the violation cannot be frozen.
     let more = ["--workload", "register", "--hold", "10m", "--faults", "partition,pause"];
@@ -146,7 +146,7 @@ fn a_trace_violation_stops_the_run_and_the_final_check_confirms_it() {
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn a_valid_raft_run_stays_valid_with_online_checking() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let run = squall.run(&["run", "raft", "--stop-on-violation", "--seed", "7", "--time", "8s"]);
     assert_eq!(exit_code(&run), 0, "{}", run.text());
     let run_dir = squall.latest();
@@ -167,7 +167,7 @@ fn a_valid_raft_run_stays_valid_with_online_checking() {
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn a_valid_run_completes_and_stays_valid_with_online_checking() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let run = squall.run(&["run", "--stop-on-violation", "--seed", "7", "--time", "8s"]);
     assert_eq!(exit_code(&run), 0, "{}", run.text());
     let history =
@@ -179,7 +179,7 @@ fn a_valid_run_completes_and_stays_valid_with_online_checking() {
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn the_plan_is_the_same_with_and_without_online_checking() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     squall.run(&LOST_UPDATE_RUN);
     let watched =
         fs::read_to_string(squall.latest().join("plan.json")).expect("the run keeps its plan");
@@ -190,7 +190,7 @@ fn the_plan_is_the_same_with_and_without_online_checking() {
 
 #[test]
 fn many_runs_stop_at_the_first_violation_of_the_first_broken_one() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let run = squall.run(&[&LOST_UPDATE_RUN[..], &["--runs", "5"]].concat());
     assert_eq!(exit_code(&run), 1, "{}", run.text());
     let history =
@@ -201,7 +201,7 @@ fn many_runs_stop_at_the_first_violation_of_the_first_broken_one() {
 #[test]
 #[ignore = "needs nsenter"]
 fn holds_the_nodes_for_a_person_at_a_terminal_who_can_enter_each_of_them() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     if !check_installed("nsenter", "util-linux") {
         return;
     }
@@ -237,7 +237,7 @@ fn holds_the_nodes_for_a_person_at_a_terminal_who_can_enter_each_of_them() {
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn the_hold_ends_by_itself() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let (mut child, screen) =
         spawn_on_pty(&squall, &[&LOST_UPDATE_RUN[..], &["--hold", "300ms"]].concat());
     let status = child.wait().expect("it can be awaited");

@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use crate::common::{CapturedOutput, Squall, exit_code, require_python, sandbox_or_skip};
+use crate::common::{CapturedOutput, Squall, cluster_or_skip, exit_code, require_python};
 
 /// An HTTP store in memory. With the argument `blind`, a compare-and-set does not compare.
 const STORE: &str = r#"
@@ -58,7 +58,7 @@ for line in sys.stdin:
 
 fn setup_or_skip() -> Option<Squall> {
     require_python();
-    let squall = sandbox_or_skip()?;
+    let squall = cluster_or_skip()?;
     fs::write(squall.dir().join("store.py"), STORE).expect("a store");
     fs::write(squall.dir().join("client.py"), CLIENT).expect("a client");
     Some(squall)

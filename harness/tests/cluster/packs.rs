@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
-use crate::common::{CapturedOutput, Squall, check_installed, exit_code, sandbox_or_skip};
+use crate::common::{CapturedOutput, Squall, check_installed, cluster_or_skip, exit_code};
 
 const CLUSTER_FILE: &str = r#"port = 8080
 run = '"$FILES"/bin/start $IP'
@@ -17,7 +17,7 @@ const STORE: &str = include_str!("../data/quirky_store.py");
 
 /// Records an invalid run of `db/squall.toml`, and returns the name of its directory.
 fn record_run() -> Option<(Squall, String)> {
-    let squall = sandbox_or_skip().filter(|_| check_installed("python3", "python3"))?;
+    let squall = cluster_or_skip().filter(|_| check_installed("python3", "python3"))?;
     let dir = squall.dir().join("db");
     fs::create_dir_all(dir.join("bin")).expect("a directory");
     for (name, text) in [

@@ -7,7 +7,7 @@
 use std::fs;
 
 use crate::common::{
-    Squall, disks_or_skip, exit_code, is_long, open_fuse, sandbox_or_skip, wait_for_output,
+    Squall, cluster_or_skip, disks_or_skip, exit_code, is_long, open_fuse, wait_for_output,
 };
 use serde_json::Value;
 
@@ -45,7 +45,7 @@ fn assert_zoo_finds(squall: &Squall, bugs: &str) {
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn finds_planted_bugs_and_reports_no_control() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let few = if open_fuse().is_ok() { FEW_BUGS } else { FEW_BUGS_WITHOUT_DISKS };
     assert_zoo_finds(&squall, if is_long() { BUGS } else { few });
     let kept = fs::read_dir(squall.dir().join("results")).expect("the zoo has a folder");
@@ -64,7 +64,7 @@ fn finds_log_durability_bugs_through_power_failures() {
 
 #[test]
 fn a_bug_of_another_store_or_of_none_is_a_usage_error() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     for (args, expected) in [
         (["run", "quorum", "--bug", "R04"], "a different built-in store"),
         (["run", "raft", "--bug", "R99"], "R99"),
@@ -108,7 +108,7 @@ fn clients_see_a_violation(squall: &Squall, bug: &str) -> bool {
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn clients_see_a_split_brain_after_the_secede_fault() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     for bug in ["R31", "R32"] {
         assert!(clients_see_a_violation(&squall, bug), "{bug}");
     }

@@ -9,7 +9,7 @@ mod shell;
 use std::fs;
 
 use self::shell::{UNSTARTABLE, UserShell};
-use crate::common::{require_python, sandbox_or_skip};
+use crate::common::{cluster_or_skip, require_python};
 use crate::live::MockHttpCluster;
 
 /// The cluster file of a store that is correct with one node and has stale reads with two.
@@ -30,7 +30,7 @@ const STALE_READ: &str = r#"{"proc":0,"f":"set","arg":1,"res":null,"inv":1,"ret"
 "#;
 
 fn shell_with_store() -> Option<UserShell> {
-    let shell = UserShell::new(sandbox_or_skip()?);
+    let shell = UserShell::new(cluster_or_skip()?);
     require_python();
     shell.write("my store/store.py", include_str!("../data/quirky_store.py"));
     shell.write("my store/it's.toml", CLUSTER_FILE);

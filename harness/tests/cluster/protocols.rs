@@ -8,7 +8,7 @@ use crate::common::servers::{
     PASSWORD, REDIS_TLS_PORT, ServerKind, TestServer, USER, path_with_servers,
 };
 use crate::common::{
-    CapturedOutput, Squall, check_installed, exit_code, interrupt, sandbox_or_skip, wait_for_output,
+    CapturedOutput, Squall, check_installed, cluster_or_skip, exit_code, interrupt, wait_for_output,
 };
 
 const USAGE: i32 = 254;
@@ -306,7 +306,7 @@ fn run_template(squall: &Squall, name: &str, options: &str) -> CapturedOutput {
 #[test]
 #[ignore = "nightly: needs Redis"]
 fn a_node_that_squall_starts_never_gets_the_password_in_the_environment() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     if !check_installed("redis-server", "redis-server") {
         return;
     }
@@ -321,7 +321,7 @@ fn a_node_that_squall_starts_never_gets_the_password_in_the_environment() {
 #[test]
 #[ignore = "nightly: needs Redis"]
 fn all_workloads_follow_the_redirects_of_a_redis_cluster() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     if check_installed("redis-server", "redis-server") {
         let options = "--promises linearizable --faults none --time 4s --operation-timeout 5s";
         let run = run_template(&squall, "redis-cluster", options);
@@ -332,7 +332,7 @@ fn all_workloads_follow_the_redirects_of_a_redis_cluster() {
 #[test]
 #[ignore = "nightly: runs MariaDB, Galera and SeaweedFS"]
 fn the_templates_with_built_in_clients_have_their_documented_verdicts() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     for (name, (program, package), options, expected) in [
         ("mysql", ("mariadb", "mariadb-server"), "", 0),
         ("galera", ("rsync", "rsync"), "--faults none", 1),

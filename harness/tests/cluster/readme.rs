@@ -4,7 +4,7 @@ use std::fs;
 use std::process::Command;
 
 use crate::common::{
-    Squall, exclusive_sandbox_or_skip, exit_code, sandbox_or_skip, search_path, with_seed,
+    Squall, cluster_or_skip, exclusive_cluster_or_skip, exit_code, search_path, with_seed,
 };
 
 const README: &str = include_str!("../../../README.md");
@@ -12,7 +12,7 @@ const RUN: &str = "run own/squall.toml --faults none --time 2s --rate 100";
 
 /// Creates the directory `own` with the store, and the README's file after `edit`.
 fn project(edit: impl Fn(&str) -> String) -> Option<Squall> {
-    let squall = sandbox_or_skip()?;
+    let squall = cluster_or_skip()?;
     let store = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/mystore.py");
     let copy = ["-c", "mkdir own new; cp \"$0\" own/mystore; cp \"$0\" new/mystore", store];
     assert!(
@@ -70,7 +70,7 @@ fn a_misplaced_argument_gets_the_line_that_works_and_each_list_can_omit_the_node
 #[test]
 #[ignore = "slow: runs a real cluster"]
 fn a_campaign_without_a_system_says_first_and_last_that_it_ignores_the_cluster_file() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     fs::write(squall.dir().join("squall.toml"), "").unwrap();
     let output =
         squall.run(&["fuzz", "--runs=1", "--", "--faults=none", "--time=2s", "--rate=200"]);
@@ -100,7 +100,7 @@ fn follow_tour(squall: &Squall, edit: impl Fn(&str) -> String) {
 #[test]
 #[ignore = "slow: runs every job"]
 fn the_tour_works_with_short_budgets() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     follow_tour(&squall, |line| {
         with_seed(line)
             .replace("--r 1 --w 1", "--r 1 --w 1 --time 8s")
@@ -116,6 +116,6 @@ fn the_tour_works_with_short_budgets() {
 #[test]
 #[ignore = "nightly: takes five minutes"]
 fn the_tour_works_as_it_is_printed() {
-    let Some(squall) = exclusive_sandbox_or_skip() else { return };
+    let Some(squall) = exclusive_cluster_or_skip() else { return };
     follow_tour(&squall, str::to_owned);
 }

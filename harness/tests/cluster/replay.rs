@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::common::{Squall, exit_code, find_stage, run_schedule, sandbox_or_skip};
+use crate::common::{Squall, cluster_or_skip, exit_code, find_stage, run_schedule};
 use serde_json::{Value, json};
 
 /// Returns the target nodes of each of the faults `ids`.
@@ -26,7 +26,7 @@ fn run_plan(squall: &Squall, plan: &str) -> Vec<Value> {
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn majority_faults_probe_each_node_and_replay_on_the_same_nodes() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let schedule = [
         json!({"id": 0, "at_ms": 2_000, "for_ms": 700, "fault": {"kill": {"target": "leader"}}}),
         json!({"id": 1, "at_ms": 5_000, "for_ms": 600, "fault": {"kill": {"target": "majority"}}}),
@@ -56,7 +56,7 @@ fn majority_faults_probe_each_node_and_replay_on_the_same_nodes() {
 #[test]
 #[ignore = "slow: runs a real cluster"]
 fn recorded_targets_override_the_current_roles() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let path = squall.dir().join("plan.toml");
     let plan = r#"
 squall_plan = 1

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-use crate::common::{Squall, exit_code, sandbox_or_skip};
+use crate::common::{Squall, cluster_or_skip, exit_code};
 
 /// Quorum options that lose a write whenever a coordinator with a lower counter follows another.
 const UNSOUND_OPTIONS: &str = "--versions coordinator-local --time 4s";
@@ -44,7 +44,7 @@ fn assert_paths_exist(squall: &Squall, paths: &BTreeSet<String>, stdout: &str) {
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn every_path_that_a_campaign_reports_exists() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let args = format!("fuzz quorum --seed 7 --runs 2 --out night -- {UNSOUND_OPTIONS}");
     let campaign = squall.run(&args.split(' ').collect::<Vec<_>>());
     assert_eq!(exit_code(&campaign), 1, "{}", campaign.text());
@@ -58,7 +58,7 @@ fn every_path_that_a_campaign_reports_exists() {
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn every_path_that_a_gate_or_a_comparison_reports_exists() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let gate = format!(
         "squall_gate = 1\n[[check]]\nname = 'it loses nothing'\nrun = 'quorum {UNSOUND_OPTIONS}'\nruns = 1\n"
     );

@@ -10,7 +10,7 @@ use std::process::Command;
 use serde_json::Value;
 use squall::plan::RunPlan;
 
-use crate::common::{Squall, exit_code, sandbox_or_skip, wait_for_output};
+use crate::common::{Squall, cluster_or_skip, exit_code, wait_for_output};
 use crate::quirky_store::{STORE_COMMAND, run_store, write_cluster_file};
 
 /// Executes a run that `extra_args` make reliably invalid, and returns its directory's name.
@@ -25,7 +25,7 @@ const UNSOUND_ARGS: [&str; 2] = ["--versions", "coordinator-local"];
 
 #[test]
 fn a_packed_run_is_replayed_in_another_directory() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let run = record_invalid_run(&squall, &UNSOUND_ARGS);
     let packed = squall.run(&["pack", &run, "--to", "run.tar.gz"]);
     assert_eq!(exit_code(&packed), 0, "{}", packed.text());
@@ -39,7 +39,7 @@ fn a_packed_run_is_replayed_in_another_directory() {
 
 #[test]
 fn another_question_leaves_the_verdict_and_witnesses_of_a_run() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let run = record_invalid_run(&squall, &UNSOUND_ARGS);
     let dir = squall.latest();
     let files =
@@ -54,7 +54,7 @@ fn another_question_leaves_the_verdict_and_witnesses_of_a_run() {
 
 #[test]
 fn a_violation_is_shrunk_and_its_plan_can_be_run() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let run = record_invalid_run(&squall, &UNSOUND_ARGS);
     let shrunk = squall.run(&["shrink", &run, "--runs", "4", "--to", "small"]);
     assert_eq!(exit_code(&shrunk), 1, "{}", shrunk.text());
@@ -70,7 +70,7 @@ fn a_violation_is_shrunk_and_its_plan_can_be_run() {
 #[test]
 #[ignore = "slow: runs a real cluster"]
 fn shrinking_ends_at_its_deadline_although_the_store_hangs() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     write_cluster_file(&squall, STORE_COMMAND, "returns = '10m'");
     run_store(&squall, "--nodes 2 --faults none --time 1s", 1);
     fs::write(squall.dir().join("store.py"), "import time\ntime.sleep(9999)").unwrap();
@@ -105,7 +105,7 @@ fn create_repository(dir: &Path) {
 #[test]
 #[ignore = "slow: runs a real cluster"]
 fn bisect_finds_the_revision_that_introduced_a_violation() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let store = squall.dir().join("store");
     fs::create_dir(&store).expect("a folder");
     create_repository(&store);

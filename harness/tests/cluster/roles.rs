@@ -5,14 +5,14 @@ use std::fs;
 use serde_json::{Value, json};
 
 use crate::common::{
-    CapturedOutput, Squall, check_installed, exit_code, require_python, sandbox_or_skip,
+    CapturedOutput, Squall, check_installed, cluster_or_skip, exit_code, require_python,
 };
 
 const CLUSTER_FILE: &str = include_str!("../data/roles/db.toml");
 
 fn setup_or_skip(cluster_file: &str) -> Option<Squall> {
     require_python();
-    let squall = sandbox_or_skip()?;
+    let squall = cluster_or_skip()?;
     fs::create_dir(squall.dir().join("db")).expect("a directory");
     fs::write(squall.dir().join("db/store.py"), include_str!("../data/roles/store.py"))
         .expect("a store");
@@ -93,7 +93,7 @@ fn n_leaders(squall: &Squall) -> usize {
 #[test]
 #[ignore = "nightly: needs Patroni, whose failovers take 20 s"]
 fn patroni_loses_writes_only_without_synchronous_replication() {
-    let Some(squall) = sandbox_or_skip().filter(|_| check_installed("patroni", "patroni")) else {
+    let Some(squall) = cluster_or_skip().filter(|_| check_installed("patroni", "patroni")) else {
         return;
     };
     run(&squall, "init patroni", 0);
@@ -106,7 +106,7 @@ fn patroni_loses_writes_only_without_synchronous_replication() {
 #[test]
 #[ignore = "nightly: needs SeaweedFS"]
 fn a_default_run_of_seaweedfs_reaches_every_role() {
-    let Some(squall) = sandbox_or_skip().filter(|_| check_installed("weed", "seaweedfs")) else {
+    let Some(squall) = cluster_or_skip().filter(|_| check_installed("weed", "seaweedfs")) else {
         return;
     };
     run(&squall, "init seaweedfs", 0);

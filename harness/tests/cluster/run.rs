@@ -6,12 +6,12 @@ use std::fs;
 use std::time::Duration;
 
 use crate::common::{
-    Squall, check_installed, exclusive_sandbox_or_skip, exit_code, sandbox_or_skip, wait_for_output,
+    Squall, check_installed, cluster_or_skip, exclusive_cluster_or_skip, exit_code, wait_for_output,
 };
 
 #[test]
 fn a_strict_quorum_is_valid_under_every_fault_and_when_rechecked() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let run = squall.run(&["run", "--seed", "7", "--time", "8s"]);
     assert_eq!(exit_code(&run), 0, "{}", run.text());
     assert!(
@@ -68,7 +68,7 @@ fn a_strict_quorum_is_valid_under_every_fault_and_when_rechecked() {
 
 #[test]
 fn lost_updates_are_invalid_with_a_small_witness() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let run = squall.run(&[
         "run",
         "--versions=coordinator-local",
@@ -94,7 +94,7 @@ fn lost_updates_are_invalid_with_a_small_witness() {
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn quorums_of_one_serve_stale_reads_during_a_partition() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let run = squall.run(&["run", "--r=1", "--w=1", "--faults=partition", "--seed=7", "--time=8s"]);
     assert_eq!(exit_code(&run), 1, "{}", run.text());
 }
@@ -102,7 +102,7 @@ fn quorums_of_one_serve_stale_reads_during_a_partition() {
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn wall_clock_versions_lose_updates_as_soon_as_clocks_differ_and_not_before() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let same =
         ["run", "--versions", "wall-clock", "--faults", "none", "--seed", "5", "--time", "4s"];
     let agreed = squall.run(&same);
@@ -115,7 +115,7 @@ fn wall_clock_versions_lose_updates_as_soon_as_clocks_differ_and_not_before() {
 #[test]
 #[ignore = "slow: runs a real cluster"]
 fn killing_the_controller_at_any_moment_leaves_nothing_behind() {
-    let Some(squall) = exclusive_sandbox_or_skip() else { return };
+    let Some(squall) = exclusive_cluster_or_skip() else { return };
     let before = crate::common::host_resources();
     for delay_ms in [3, 10, 25, 60, 120, 400, 1_500, 3_000] {
         let mut child = squall.spawn(&["run", "--seed", "1", "--time", "6s"]);
@@ -130,7 +130,7 @@ fn killing_the_controller_at_any_moment_leaves_nothing_behind() {
 
 #[test]
 fn ctrl_c_stops_the_run_cleanly_and_the_partial_history_is_checked() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let child = squall.spawn(&["run", "--seed", "2", "--time", "30s"]);
     squall.wait_for("the storm", || {
         fs::read_to_string(squall.latest().join("history.jsonl"))
@@ -147,7 +147,7 @@ fn ctrl_c_stops_the_run_cleanly_and_the_partial_history_is_checked() {
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn a_plan_can_be_printed_changed_and_run() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let plan = squall.run(&["plan", "--seed", "9", "--time", "4s", "--faults", "pause"]);
     assert_eq!(exit_code(&plan), 0, "{}", plan.text());
     let path = squall.dir().join("plan.json");
@@ -162,7 +162,7 @@ fn a_plan_can_be_printed_changed_and_run() {
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn no_further_run_follows_a_violation() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let broken = [
         "run",
         "--versions",
@@ -188,7 +188,7 @@ fn no_further_run_follows_a_violation() {
 #[test]
 #[ignore = "nightly: needs etcd"]
 fn etcd_is_valid_with_linearizable_reads_and_invalid_with_serializable_ones() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     if !check_installed("etcd", "etcd-server") {
         return;
     }
@@ -211,7 +211,7 @@ fn etcd_is_valid_with_linearizable_reads_and_invalid_with_serializable_ones() {
 
 #[test]
 fn ctrl_c_twice_ends_all_runs() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let child = squall.spawn(&["run", "--seed", "2", "--time", "30s", "--runs", "3"]);
     squall.wait_for("the first run", || squall.latest().join("history.jsonl").is_file());
     for _ in 0..2 {
@@ -225,7 +225,7 @@ fn ctrl_c_twice_ends_all_runs() {
 
 #[test]
 fn the_default_output_has_at_most_twenty_lines_and_report_txt_has_the_rest() {
-    let Some(squall) = sandbox_or_skip().map(Squall::with_default_output) else { return };
+    let Some(squall) = cluster_or_skip().map(Squall::with_default_output) else { return };
     let args = ["run", "--faults=none", "--nodes=3", "--seed=7", "--time=1s"];
     let run = wait_for_output(squall.spawn_with_env(&args, &[("COLUMNS", "80")]));
     assert!(run.stdout.lines().count() + run.stderr.lines().count() <= 20, "{}", run.text());

@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 
-use crate::common::{CapturedOutput, Squall, exit_code, sandbox_or_skip, wait_for_output};
+use crate::common::{CapturedOutput, Squall, cluster_or_skip, exit_code, wait_for_output};
 
 /// Runs Squall with `script` as a fake `etcd` at the front of `PATH`.
 fn run_with_fake_etcd(squall: &Squall, script: &str, args: &[&str]) -> CapturedOutput {
@@ -40,7 +40,7 @@ fn write_short_timeout_plan(squall: &Squall) -> String {
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn a_node_that_never_becomes_ready_is_the_harness_error_and_shows_its_log() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let plan = write_short_timeout_plan(&squall);
     let output = run_with_fake_etcd(
         &squall,
@@ -56,7 +56,7 @@ fn a_node_that_never_becomes_ready_is_the_harness_error_and_shows_its_log() {
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn a_node_that_ends_at_the_start_shows_why() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let plan = write_short_timeout_plan(&squall);
     let output = run_with_fake_etcd(
         &squall,
@@ -74,7 +74,7 @@ fn a_node_that_ends_at_the_start_shows_why() {
 #[test]
 #[ignore = "slow: runs a real cluster"]
 fn a_node_that_dies_by_itself_is_a_crash_with_its_log() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let child = squall.spawn(&["run", "--faults", "none", "--seed", "4", "--time", "5s"]);
     squall.wait_for("the load", || {
         fs::read_to_string(squall.latest().join("history.jsonl"))
@@ -115,7 +115,7 @@ fn kill_node_process(pattern: &str) -> bool {
 #[test]
 #[ignore = "slow: runs a real cluster"]
 fn a_full_disk_ends_the_run_and_the_prefix_is_checked() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let small = squall.dir().join("small");
     fs::create_dir(&small).expect("a folder");
     let script = format!(

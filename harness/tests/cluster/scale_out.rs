@@ -7,7 +7,7 @@ use std::process::Command;
 use serde_json::Value;
 
 use crate::common::{
-    CapturedOutput, Squall, check_installed, exclusive_sandbox_or_skip, exit_code,
+    CapturedOutput, Squall, check_installed, exclusive_cluster_or_skip, exit_code,
     report_missing_package, wait_for_output,
 };
 use crate::quirky_store::{STORE_COMMAND, write_cluster_file};
@@ -76,7 +76,7 @@ fn check_two_nights(squall: &Squall, run_night: impl Fn() -> CapturedOutput) {
 #[ignore = "nightly: needs Slurm"]
 fn the_slurm_recipe_runs_on_a_real_slurm() {
     let is_installed = || check_installed("sbatch", "slurm-client");
-    let Some(squall) = exclusive_sandbox_or_skip().filter(|_| is_installed()) else { return };
+    let Some(squall) = exclusive_cluster_or_skip().filter(|_| is_installed()) else { return };
     fs::write(squall.dir().join("night.sh"), include_str!("../../../docs/examples/slurm.sh"))
         .expect("the recipe");
     let with_slurm = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/with-slurm.sh");
@@ -91,7 +91,7 @@ fn the_slurm_recipe_runs_on_a_real_slurm() {
 #[ignore = "nightly: needs GNU parallel"]
 fn the_gnu_parallel_recipe_runs_all_shards() {
     let is_installed = || check_installed("parallel", "parallel");
-    let Some(squall) = exclusive_sandbox_or_skip().filter(|_| is_installed()) else { return };
+    let Some(squall) = exclusive_cluster_or_skip().filter(|_| is_installed()) else { return };
     check_two_nights(&squall, || {
         run_shell(&squall, &["-c", include_str!("../../../docs/examples/parallel.sh")], &[])
     });
@@ -116,7 +116,7 @@ fn the_commands_of_the_kubernetes_recipe_run_all_shards() {
     let Some(cron_jobs) = parse_yaml(include_str!("../../../docs/examples/kubernetes.yml")) else {
         return;
     };
-    let Some(squall) = exclusive_sandbox_or_skip() else { return };
+    let Some(squall) = exclusive_cluster_or_skip() else { return };
     // The test's directory stands in for both the volume and the image's `/store`.
     let run_pod = |job: &Value, index: u64| {
         let container = &job["template"]["spec"]["containers"][0];

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::Read;
 use std::path::Path;
 
-use crate::common::{CapturedOutput, Squall, exit_code, sandbox_or_skip, wait_for_output};
+use crate::common::{CapturedOutput, Squall, cluster_or_skip, exit_code, wait_for_output};
 
 /// No file may have `outside-`, and no report may have `literal-`.
 const FILE: &str = r#"
@@ -54,7 +54,7 @@ while read -r line; do
 done"#;
 
 fn project() -> Option<Squall> {
-    let squall = sandbox_or_skip()?;
+    let squall = cluster_or_skip()?;
     for (name, text) in [
         ("store.toml", FILE),
         ("client.sh", CLIENT),

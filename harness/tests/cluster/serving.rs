@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::{Value, json};
 
-use crate::common::{Squall, exit_code, sandbox_or_skip};
+use crate::common::{Squall, cluster_or_skip, exit_code};
 use crate::quirky_store::{STORE_COMMAND, read_verdict, run_subcommand, write_cluster_file};
 
 const DECLARED: &str = "every_node_serves = true";
@@ -60,7 +60,7 @@ fn assert_violation(verdict: &Value) {
 #[test]
 #[ignore = "slow: runs a real cluster"]
 fn a_node_that_stops_serving_violates_liveness_even_if_the_workload_never_asks_it() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     write_cluster_file(&squall, &format!("{STORE_COMMAND} shards hangs"), DECLARED);
     assert_violation(&run_with_one_kill(&squall, "--clients 3", 4_000));
 }
@@ -68,7 +68,7 @@ fn a_node_that_stops_serving_violates_liveness_even_if_the_workload_never_asks_i
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn a_client_program_that_blocks_at_the_node_does_not_hide_the_violation() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     write_cluster_file(&squall, "", "");
     fs::write(squall.dir().join("client.py"), BLOCKING_CLIENT).unwrap();
     let file = format!(
@@ -82,7 +82,7 @@ fn a_client_program_that_blocks_at_the_node_does_not_hide_the_violation() {
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn without_the_declaration_the_run_is_vacuous_and_proposes_it() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     write_cluster_file(&squall, &format!("{STORE_COMMAND} shards hangs"), "");
     let verdict = run_with_one_kill(&squall, "", 4_000);
     let finding = &verdict["findings"][0];
@@ -95,7 +95,7 @@ fn without_the_declaration_the_run_is_vacuous_and_proposes_it() {
 #[ignore = "nightly: runs a real cluster"]
 fn a_healthy_run_does_not_wait_for_the_recovery_bound() {
     const BOUND_MS: u64 = 120_000;
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     write_cluster_file(&squall, &format!("{STORE_COMMAND} shards"), DECLARED);
     let verdict = run_with_one_kill(&squall, "--clients 4", BOUND_MS);
     assert_eq!(verdict["verdict"], "valid", "{}", verdict["findings"]);

@@ -5,7 +5,7 @@ use std::fs;
 use serde_json::Value;
 
 use crate::common::{
-    check_installed, exclusive_sandbox_or_skip, exit_code, require_python, sandbox_or_skip,
+    check_installed, cluster_or_skip, exclusive_cluster_or_skip, exit_code, require_python,
 };
 
 const VALUE: &str = "a b; $(exit 1) `exit 1` \"$IP\" #";
@@ -14,7 +14,7 @@ const VALUE: &str = "a b; $(exit 1) `exit 1` \"$IP\" #";
 #[ignore = "slow: runs a real cluster"]
 fn a_value_reaches_every_command_unchanged() {
     require_python();
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     assert_eq!(exit_code(&squall.run(&["init", "python"])), 0);
     let check = r#"[ "$mode" = "$(cat "$FILES/expected")" ]"#;
     let file = format!(
@@ -39,7 +39,7 @@ fn comparing_mongodb_shows_that_write_concern_1_loses_writes() {
     if !check_installed("mongod", "mongodb") {
         return;
     }
-    let Some(squall) = exclusive_sandbox_or_skip() else { return };
+    let Some(squall) = exclusive_cluster_or_skip() else { return };
     assert_eq!(exit_code(&squall.run(&["init", "mongodb"])), 0);
     let args = "compare mongodb.toml --set read_concern=local --profiles episodes --seed 1 --out c";
     let output = squall.run(&args.split(' ').collect::<Vec<_>>());

@@ -5,7 +5,7 @@ use std::fs;
 
 use serde_json::Value;
 
-use crate::common::{Squall, final_readers, require_python, sandbox_or_skip};
+use crate::common::{Squall, cluster_or_skip, final_readers, require_python};
 use crate::quirky_store::{expect_exit_code, run_store};
 
 const CLIENT: &str = "client = 'python3 store.py client'";
@@ -39,7 +39,7 @@ fn run_and_assert_one_owner_per_key(squall: &Squall) -> String {
 #[test]
 #[ignore = "slow: runs a real cluster"]
 fn the_history_names_the_node_to_which_a_client_program_was_redirected() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     write_sharded_store(&squall, &format!("every_node_serves = true\n{CLIENT}"));
     run_and_assert_one_owner_per_key(&squall);
 }
@@ -47,7 +47,7 @@ fn the_history_names_the_node_to_which_a_client_program_was_redirected() {
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn http_redirects_are_followed_if_the_file_has_leads() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let http = "[http]\nread = 'GET /$KEY'\nwrite = \"PUT /$KEY\\n\\n$VALUE\"";
     write_sharded_store(&squall, &format!("leads = '[ $ID = 4 ] || echo $ID'\n{http}"));
     let report = run_and_assert_one_owner_per_key(&squall);
@@ -57,7 +57,7 @@ fn http_redirects_are_followed_if_the_file_has_leads() {
 #[test]
 #[ignore = "nightly: needs redis-server, and waits for three failovers"]
 fn the_manuals_redis_cluster_passes_the_self_test_for_each_group() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let examples = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/examples/redis-cluster");
     for (end, name) in [(".toml", "squall.toml"), ("-client.py", "client.py")] {
         fs::copy(format!("{examples}{end}"), squall.dir().join(name)).unwrap();

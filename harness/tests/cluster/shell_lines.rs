@@ -6,7 +6,7 @@ use std::fs;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::common::{Squall, exit_code, sandbox_or_skip, wait_for_output};
+use crate::common::{Squall, cluster_or_skip, exit_code, wait_for_output};
 use crate::live::MockHttpCluster;
 
 /// Starts a process in the background that is named after the field, and keeps the output open. It
@@ -55,7 +55,7 @@ fn write_live_file(squall: &Squall, cluster: &MockHttpCluster, fields: &str) {
 #[test]
 #[ignore = "slow: runs a real cluster"]
 fn in_a_sandbox_every_field_may_start_a_background_process_and_none_survives() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let line = background("node", "");
     let node = format!(
         "init = \"{line}\"\n[role.db]\nport = 8000\n[service.db]\nrole = 'db'\n\

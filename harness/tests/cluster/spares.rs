@@ -4,7 +4,7 @@
 use std::fs;
 
 use crate::common::{
-    Squall, exit_code, final_readers, find_stage, probe_messages, run_schedule, sandbox_or_skip,
+    Squall, cluster_or_skip, exit_code, final_readers, find_stage, probe_messages, run_schedule,
 };
 use serde_json::{Value, json};
 
@@ -32,7 +32,7 @@ fn saw_committed_voters(squall: &Squall, node: &str, voters: &[&str]) -> bool {
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn a_raft_cluster_adds_new_nodes_and_removes_them_again() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let schedule = [
         json!({"id": 0, "at_ms": 1_500, "for_ms": 1_500, "fault": {"grow": {"by": 2}}}),
         json!({"id": 1, "at_ms": 5_000, "for_ms": 1_500, "fault": {"grow": {"by": 1}}}),
@@ -108,7 +108,7 @@ fn assert_spare_trace_is_checked(squall: &Squall) {
 #[test]
 #[ignore = "slow: runs a real cluster"]
 fn a_raft_member_is_replaced_by_an_empty_node_and_comes_back() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let replace = json!({"replace": {"target": {"node": "n2"}}});
     let stages = run_with_spares(
         &squall,
@@ -174,7 +174,7 @@ fn a_plan_has_as_many_spare_nodes_as_its_schedule_can_use() {
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn a_spare_node_that_still_votes_is_started_again_after_a_kill() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let shrink = json!({"shrink": {"order": ["n1", "n2", "n3"], "to": 1}});
     let kill = json!({"kill": {"target": "any"}});
     let schedule = [
@@ -189,7 +189,7 @@ fn a_spare_node_that_still_votes_is_started_again_after_a_kill() {
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn a_seceding_leader_removes_no_member_and_leads_again() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let secede = json!({"id": 0, "at_ms": 2_000, "for_ms": 1_500, "fault": {"secede": {}}});
     let stages = run_schedule(&squall, "raft", &["--time", "7s"], &[secede]);
     let leader = find_stage(&stages, 0, "applied")["resolved"]["resolved"]["nodes"][0].clone();

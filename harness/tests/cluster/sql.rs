@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::common::servers::{ServerKind, TestServer, path_with_servers};
 use crate::common::{
-    CapturedOutput, Squall, check_installed, exit_code, require_python, sandbox_or_skip,
+    CapturedOutput, Squall, check_installed, cluster_or_skip, exit_code, require_python,
     wait_for_output,
 };
 
@@ -164,7 +164,7 @@ fn each_level_of_mariadb_gives_its_model() {
 #[test]
 #[ignore = "nightly: needs PostgreSQL"]
 fn postgres_with_fresh_keys_is_valid_under_kills_and_vacuums() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     if !check_installed("psql", "postgresql") {
         return;
     }

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::common::{CapturedOutput, Squall, exit_code, require_python, sandbox_or_skip};
+use crate::common::{CapturedOutput, Squall, cluster_or_skip, exit_code, require_python};
 use crate::quirky_store::{expect_exit_code, run_store, run_subcommand};
 
 const HTTP: &str =
@@ -12,7 +12,7 @@ const CALM: &str = "--faults none --time 2s";
 
 fn store(habits: &str, fields: &str) -> Option<Squall> {
     require_python();
-    let squall = sandbox_or_skip()?;
+    let squall = cluster_or_skip()?;
     let file = format!("port = 8080\nrun = 'python3 store.py {habits} $PEERS'\n{fields}\n");
     fs::write(squall.dir().join("store.toml"), file).expect("a file");
     fs::write(squall.dir().join("store.py"), include_str!("../data/stranger_store.py"))

@@ -5,7 +5,7 @@ use std::fs;
 use serde_json::Value;
 
 use crate::common::{
-    CapturedOutput, Squall, exit_code, interrupt, sandbox_or_skip, wait_for_output,
+    CapturedOutput, Squall, cluster_or_skip, exit_code, interrupt, wait_for_output,
 };
 
 const BROKEN: &str = "quorum --versions coordinator-local --faults none --time 2s";
@@ -30,7 +30,7 @@ fn assert_prints_file(squall: &Squall, output: &CapturedOutput, file: &str) {
 #[test]
 #[ignore = "slow: runs a real cluster"]
 fn json_is_the_result_file_of_each_command() {
-    let Some(squall) = sandbox_or_skip().map(Squall::with_default_output) else { return };
+    let Some(squall) = cluster_or_skip().map(Squall::with_default_output) else { return };
     write_gate(&squall, BROKEN);
     for (line, file, code) in [
         (&*format!("run --json {BROKEN} --out r"), "r/latest/verdict.json", 1),
@@ -55,7 +55,7 @@ fn json_is_the_result_file_of_each_command() {
 #[test]
 #[ignore = "slow: runs a real cluster"]
 fn an_interrupted_command_prints_its_result_file() {
-    let Some(squall) = sandbox_or_skip().map(Squall::with_default_output) else { return };
+    let Some(squall) = cluster_or_skip().map(Squall::with_default_output) else { return };
     write_gate(&squall, "quorum --time 1m");
     for (line, file) in [
         ("run --json quorum --time 1m --out r", "r/latest/verdict.json"),
@@ -75,7 +75,7 @@ fn an_interrupted_command_prints_its_result_file() {
 #[test]
 #[ignore = "slow: runs a real cluster"]
 fn a_failed_check_has_the_damage_of_its_run_and_a_replay_that_works() {
-    let Some(squall) = sandbox_or_skip().map(Squall::with_default_output) else { return };
+    let Some(squall) = cluster_or_skip().map(Squall::with_default_output) else { return };
     write_gate(&squall, BROKEN);
     let gate = squall.run(&words("gate gate.toml --out g"));
     assert_eq!(gate.stdout.matches("faults tested").count(), 1, "{}", gate.text());

@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::common::sandbox_or_skip;
+use crate::common::cluster_or_skip;
 use serde_json::Value;
 
 /// Returns the fault kind and the value of every nemesis event in `history` at the given stage.
@@ -22,7 +22,7 @@ fn faults_at_stage(history: &str, stage: &str) -> Vec<(String, Value)> {
 #[test]
 #[ignore = "slow: runs a real cluster"]
 fn a_run_in_racks_loses_racks_and_spines_and_is_valid() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let output = squall.run(&[
         "run",
         "--topology",
@@ -75,7 +75,7 @@ fn a_run_in_racks_loses_racks_and_spines_and_is_valid() {
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn replicas_are_in_distinct_racks_and_nodes_report_their_rack() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let n_reports = squall.run(&[
         "run",
         "--topology",
@@ -118,7 +118,7 @@ fn replicas_are_in_distinct_racks_and_nodes_report_their_rack() {
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn the_topology_table_of_a_plan_can_be_written_by_hand() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let plan = squall.run(&[
         "plan",
         "--topology",
@@ -168,7 +168,7 @@ fn the_topology_table_of_a_plan_can_be_written_by_hand() {
 
 #[test]
 fn invalid_topology_options_are_refused_with_an_explanation() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     for (args, expected) in [
         (vec!["--topology", "3x"], "`3x` is not a valid topology"),
         (vec!["--topology", "0x2"], "every number must be at least 1"),
@@ -208,7 +208,7 @@ fn a_healed_slow_region_keeps_the_configured_latency_between_zones() {
     if let Err(error) = squall_nemeses::switch::check_access() {
         return crate::common::skip(&error.to_string());
     }
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     // Faults are seconds apart, because a rack that is down would hide the links of a late heal.
     let args = "run --topology 2x1x2 --latency zones=10ms --time 12s --seed 6 \
                 --faults region-slow,rack-down --fault-every 4s --fault-for 700ms";

@@ -8,7 +8,7 @@ use std::path::Path;
 use serde_json::Value;
 
 use crate::common::{
-    Squall, check_installed, exit_code, report_missing_package, require_python, sandbox_or_skip,
+    Squall, check_installed, cluster_or_skip, exit_code, report_missing_package, require_python,
     wait_for_output,
 };
 
@@ -135,7 +135,7 @@ fn find_anomalies(committed: &[CommittedTxn]) -> BTreeSet<&'static str> {
 #[ignore = "nightly: runs a real cluster"]
 fn transactions_of_the_raft_store_are_serial_under_faults() {
     for workload in ["list-append", "rw-register", "write-skew"] {
-        let Some(squall) = sandbox_or_skip() else { return };
+        let Some(squall) = cluster_or_skip() else { return };
         let recorded = record_transactions(
             &squall,
             "raft",
@@ -167,7 +167,7 @@ fn the_bank_and_long_fork_workloads_are_checked_without_a_flag() {
         ("bank", "the bank kept a constant total"),
         ("long-fork", "strictly serializable (strong-ser) holds"),
     ] {
-        let Some(squall) = sandbox_or_skip() else { return };
+        let Some(squall) = cluster_or_skip() else { return };
         let arguments =
             ["run", "raft", "--seed", "7", "--time", "6s", "--faults", "partition", "--workload"];
         let run = squall.run(&[&arguments[..], &[workload]].concat());
@@ -185,7 +185,7 @@ fn each_planted_bug_of_transactions_shows_its_anomaly() {
         ("R42", "list-append", "fractured read"),
         ("R43", "list-append", "non-repeatable read"),
     ] {
-        let Some(squall) = sandbox_or_skip() else { return };
+        let Some(squall) = cluster_or_skip() else { return };
         let recorded = record_transactions(
             &squall,
             "raft",
@@ -201,7 +201,7 @@ fn each_planted_bug_of_transactions_shows_its_anomaly() {
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn a_planted_fractured_read_of_raft_changes_the_total_of_the_bank() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let bank = ["run", "raft", "--seed", "7", "--time", "6s", "--faults", "none", "--bug", "R42"];
     let bank = squall.run(&[&bank[..], &["--workload", "bank"]].concat());
     assert_eq!(exit_code(&bank), 1, "{}", bank.text());
@@ -213,7 +213,7 @@ fn list_append_on_etcd_shows_no_anomaly() {
     if !check_installed("etcd", "etcd-server") {
         return;
     }
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let recorded =
         record_transactions(&squall, "etcd", &["--workload", "list-append", "--faults", "kill"]);
     assert!(recorded.committed.len() > 100, "{} committed", recorded.committed.len());
@@ -235,7 +235,7 @@ fn postgres_runs_at_the_isolation_level_that_the_cluster_file_declares() {
         ("isolation=repeatable-read", "si", "write-skew", Some("write skew")),
         ("isolation=read-committed", "pl-2", "rw-register", Some("lost update")),
     ] {
-        let Some(squall) = sandbox_or_skip() else { return };
+        let Some(squall) = cluster_or_skip() else { return };
         let written = squall.run(&["init", "postgres"]);
         assert_eq!(exit_code(&written), 0, "{}", written.text());
         let recorded = record_transactions(
@@ -254,7 +254,7 @@ fn postgres_runs_at_the_isolation_level_that_the_cluster_file_declares() {
 #[ignore = "slow: runs a real cluster"]
 fn a_node_of_the_maelstrom_exercises_runs_as_it_is() {
     require_python();
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let written = squall.run(&["init", "maelstrom"]);
     assert_eq!(exit_code(&written), 0, "{}", written.text());
     let arguments = ["run", "maelstrom.toml", "--workload", "list-append", "--seed", "7"];
@@ -265,7 +265,7 @@ fn a_node_of_the_maelstrom_exercises_runs_as_it_is() {
 
 #[test]
 fn a_transactional_workload_is_refused_for_a_store_without_transactions() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let quorum = squall.run(&["run", "quorum", "--workload", "bank"]);
     assert_eq!(exit_code(&quorum), 254, "{}", quorum.text());
     assert!(quorum.stderr.contains("`quorum` does not support transactions"), "{}", quorum.text());

@@ -4,7 +4,7 @@
 use std::fs;
 
 use crate::common::{
-    Squall, check_installed, disks_or_skip, exit_code, find_stage, run_schedule, sandbox_or_skip,
+    Squall, check_installed, cluster_or_skip, disks_or_skip, exit_code, find_stage, run_schedule,
     skip,
 };
 use serde_json::{Value, json};
@@ -25,7 +25,7 @@ fn incarnation_trace(squall: &Squall, node: &str, incarnation: u64) -> Vec<Value
 #[test]
 #[ignore = "slow: runs a real cluster"]
 fn a_leader_is_killed_between_its_append_and_its_fsync() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let at_the_append = json!({
         "id": 0, "at_ms": 1_500, "for_ms": 800, "when": {"append": {"nth": 7, "on": "leader"}}, "fault": {"kill": {"target": "source"}},
     });
@@ -48,7 +48,7 @@ fn a_leader_is_killed_between_its_append_and_its_fsync() {
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn a_leader_that_must_step_down_at_an_append_is_not_held_there() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let at_an_append = |id: u64, at_ms: u64, fault: Value| {
         json!({
             "id": id, "at_ms": at_ms, "for_ms": 700, "when": {"append": {"nth": 3, "on": "leader"}}, "fault": fault,
@@ -170,7 +170,7 @@ fn inject_at_packets(squall: &Squall, system: &str, to: &str) -> Vec<Value> {
 }
 
 fn check_fate_of_held_packets(system: &str) {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     if let Err(error) = fs::OpenOptions::new().read(true).write(true).open("/dev/net/tun") {
         return skip(&format!("no network of ours can be had: {error}"));
     }
@@ -210,7 +210,7 @@ fn a_packet_of_etcd_on_the_wire_outlives_its_sender_and_not_its_link() {
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn a_client_packet_is_held_while_the_harness_looks_up_the_leader() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     if let Err(error) = fs::OpenOptions::new().read(true).write(true).open("/dev/net/tun") {
         return skip(&format!("no network of ours can be had: {error}"));
     }
@@ -255,7 +255,7 @@ fn a_packet_cannot_be_waited_for_on_the_kernels_network() {
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn a_new_leader_is_killed_before_other_nodes_learn_of_its_election() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let schedule = [
         json!({"id": 0, "at_ms": 1_500, "for_ms": 2_500, "when": {"leader-elected": {}}, "fault": {"kill": {"target": "source"}}}),
         json!({"id": 1, "at_ms": 1_600, "for_ms": 2_000, "fault": {"pause": {"target": "leader"}}}),
@@ -277,7 +277,7 @@ fn a_new_leader_is_killed_before_other_nodes_learn_of_its_election() {
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn the_newest_and_candidate_targets_follow_the_state_of_the_cluster() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let order = json!(["n3", "n2", "n1"]);
     let cut_off = |id: u64| json!({"id": id, "at_ms": 1_500, "for_ms": 3_000, "fault": {"partition": {"shape": {"isolate-one": {"target": {"node": "n1"}}}}}});
     let schedule = [
@@ -297,7 +297,7 @@ fn the_newest_and_candidate_targets_follow_the_state_of_the_cluster() {
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn a_cluster_shrinks_and_grows_back() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let order = ["n2", "n1", "n3"];
     let schedule = [
         json!({"id": 0, "at_ms": 1_800, "for_ms": 3_000, "fault": {"shrink": {"order": order, "to": 1}}}),
@@ -324,7 +324,7 @@ fn a_cluster_shrinks_and_grows_back() {
 #[test]
 #[ignore = "nightly: needs etcd"]
 fn a_new_leader_of_an_external_system_is_detected_by_polling() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     if !check_installed("etcd", "etcd-server") {
         return;
     }
@@ -343,7 +343,7 @@ fn a_new_leader_of_an_external_system_is_detected_by_polling() {
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn an_operation_count_triggers_a_fault_and_an_unmet_trigger_skips_it() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let schedule = [
         json!({"id": 0, "at_ms": 1_400, "for_ms": 500, "when": {"operations": {"completed": 400}}, "fault": {"pause": {"target": {"node": "n1"}}}}),
         json!({"id": 1, "at_ms": 1_400, "for_ms": 500, "when": {"append": {"nth": 1_000_000}}, "fault": {"kill": {"target": "source"}}}),
@@ -376,7 +376,7 @@ fn an_operation_count_triggers_a_fault_and_an_unmet_trigger_skips_it() {
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn a_fault_that_waits_for_a_role_neither_delays_nor_shortens_another() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let schedule = [
         json!({"id": 0, "at_ms": 2_000, "for_ms": 400, "fault": {"kill": {"target": "candidate"}}}),
         json!({"id": 1, "at_ms": 2_100, "for_ms": 500, "fault": {"pause": {"target": {"node": "n1"}}}}),

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::common::{CapturedOutput, Squall, exit_code, require_python, sandbox_or_skip};
+use crate::common::{CapturedOutput, Squall, cluster_or_skip, exit_code, require_python};
 
 const TUTORIAL: &str = include_str!("../../../docs/tutorial.md");
 
@@ -63,7 +63,7 @@ fn stable_prefix(line: &str) -> &str {
 #[ignore = "slow: runs a real cluster"]
 fn the_tutorial_finds_the_bug_and_its_fix_makes_the_store_valid() {
     require_python();
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let mut directory = squall.dir().to_owned();
     let mut codes = Vec::new();
     for TutorialStep { command, output } in parse_steps() {

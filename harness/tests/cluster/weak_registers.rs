@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::common::{CapturedOutput, Squall, exit_code, require_python, sandbox_or_skip};
+use crate::common::{CapturedOutput, Squall, cluster_or_skip, exit_code, require_python};
 
 /// Shows each write only after `$delay` seconds, as a search index does. `$keeps` is the number of
 /// writes that it shows at all.
@@ -52,7 +52,7 @@ write = "PUT /$KEY\n\n$VALUE"
 
 fn with_delayed_store() -> Option<Squall> {
     require_python();
-    let squall = sandbox_or_skip()?;
+    let squall = cluster_or_skip()?;
     fs::write(squall.dir().join("store.py"), DELAYED_STORE).expect("a store");
     fs::write(squall.dir().join("db.toml"), CLUSTER_FILE).expect("a cluster file");
     Some(squall)

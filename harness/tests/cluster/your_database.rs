@@ -7,15 +7,15 @@ use std::path::Path;
 use serde_json::json;
 
 use crate::common::{
-    LINES_MODULE, Squall, check_installed, exit_code, open_fuse, require_python, run_schedule,
-    sandbox_or_skip, skip,
+    LINES_MODULE, Squall, check_installed, cluster_or_skip, exit_code, open_fuse, require_python,
+    run_schedule, skip,
 };
 
 /// Returns a fixture whose directory holds the files of a `squall init` template, or `None` if the
 /// test must be skipped.
 fn init_template(template: &[&str]) -> Option<Squall> {
     require_python();
-    let squall = sandbox_or_skip()?;
+    let squall = cluster_or_skip()?;
     let written = squall.run(&[&["init"], template].concat());
     assert_eq!(exit_code(&written), 0, "{}", written.text());
     Some(squall)

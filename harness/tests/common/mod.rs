@@ -118,6 +118,13 @@ impl Squall {
         command.spawn().expect("the program can be started")
     }
 
+    /// Runs `squall` under a profile of `.ci/restrict.py`, which needs root.
+    pub fn run_restricted(&self, profile: &str, args: &[&str]) -> CapturedOutput {
+        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../.ci/restrict.py");
+        let words = [&[script, profile, env!("CARGO_BIN_EXE_squall")], args].concat();
+        wait_for_output(self.spawn_program(Path::new("python3"), &words, &[]))
+    }
+
     /// Runs a command that must succeed, and returns its stdout as raw bytes.
     pub fn run_for_bytes(&self, args: &[&str]) -> Vec<u8> {
         let output = self.spawn(args).wait_with_output().expect("the program can be awaited");
@@ -140,6 +147,10 @@ impl Squall {
         }
         if env!("CARGO_CRATE_NAME") == "cluster" && draws_a_seed(&args) {
             args.insert(1, "--seed=1");
+        }
+        command.env_remove("SQUALL_NO_SANDBOX");
+        if env!("CARGO_CRATE_NAME") == "cluster" && !has_sandbox() {
+            command.env("SQUALL_NO_SANDBOX", "1");
         }
         command
             .args(args)
@@ -244,12 +255,42 @@ pub fn exclusive_sandbox_or_skip() -> Option<Squall> {
     require_sandbox(Squall::exclusive())
 }
 
-fn require_sandbox(squall: Squall) -> Option<Squall> {
-    static CAN_SANDBOX: OnceLock<bool> = OnceLock::new();
-    if *CAN_SANDBOX.get_or_init(|| exit_code(&squall.run(&["doctor"])) == 0) {
+/// Returns a fixture for a test that also works without the sandbox.
+pub fn cluster_or_skip() -> Option<Squall> {
+    require_cluster(Squall::new())
+}
+
+/// Like `cluster_or_skip`, but no other test runs a cluster at the same time.
+pub fn exclusive_cluster_or_skip() -> Option<Squall> {
+    require_cluster(Squall::exclusive())
+}
+
+fn does_doctor_pass(options: &[&str]) -> bool {
+    let doctor = Command::new(env!("CARGO_BIN_EXE_squall")).arg("doctor").args(options).output();
+    doctor.expect("the program can be started").status.success()
+}
+
+/// Returns whether the runs of the tests have the sandbox. Otherwise they get `SQUALL_NO_SANDBOX=1`.
+pub fn has_sandbox() -> bool {
+    static HAS_SANDBOX: OnceLock<bool> = OnceLock::new();
+    *HAS_SANDBOX
+        .get_or_init(|| std::env::var_os("SQUALL_NO_SANDBOX").is_none() && does_doctor_pass(&[]))
+}
+
+fn require_cluster(squall: Squall) -> Option<Squall> {
+    static CAN_RUN: OnceLock<bool> = OnceLock::new();
+    if *CAN_RUN.get_or_init(|| has_sandbox() || does_doctor_pass(&["--no-sandbox"])) {
         return Some(squall);
     }
-    skip("this machine cannot make the sandbox; see `squall doctor`");
+    skip("this machine cannot run clusters; see `squall doctor`");
+    None
+}
+
+fn require_sandbox(squall: Squall) -> Option<Squall> {
+    if has_sandbox() {
+        return Some(squall);
+    }
+    skip("the test needs the sandbox; see `squall doctor`");
     None
 }
 

@@ -5,13 +5,14 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::LazyLock;
 
-fn is_in_ci() -> bool {
-    std::env::var_os("CI").is_some_and(|value| value == "true")
+/// Only the project's own CI scripts set this. Other people's CI may run in any container.
+fn are_skips_forbidden() -> bool {
+    std::env::var_os("SQUALL_FORBID_SKIPS").is_some()
 }
 
 /// Reports that the test is skipped for lack of kernel support or privileges. Panics in CI.
 pub fn skip(reason: &str) {
-    assert!(!is_in_ci(), "skipped in CI: {reason}");
+    assert!(!are_skips_forbidden(), "skipped in CI: {reason}");
     report_skip(reason);
 }
 
@@ -22,11 +23,13 @@ pub fn root_or_rerun(reason: &str) -> Option<()> {
         return Some(());
     }
     let sudo = || Command::new("sudo");
-    if !is_in_ci() || !sudo().args(["-n", "true"]).output().is_ok_and(|it| it.status.success()) {
+    if !are_skips_forbidden()
+        || !sudo().args(["-n", "true"]).output().is_ok_and(|it| it.status.success())
+    {
         report_skip(&format!("{reason} needs root"));
         return None;
     }
-    let is_passed_on = |name: &str| ["CI", "PATH"].contains(&name) || name.starts_with("SQUALL_");
+    let is_passed_on = |name: &str| name == "PATH" || name.starts_with("SQUALL_");
     let variables = std::env::vars().filter(|it| is_passed_on(&it.0));
     let output = sudo()
         .args(["-n", "env"])

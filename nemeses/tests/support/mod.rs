@@ -99,7 +99,8 @@ pub(crate) fn unshare_before_exec(command: &mut Command) -> &mut Command {
             None::<&str>,
         )?;
         mount(Some("tmpfs"), "/run", Some("tmpfs"), MsFlags::empty(), Some("mode=755"))?;
-        Ok(())
+        // A container may allow all of the above, and still protect these settings.
+        fs::OpenOptions::new().write(true).open("/proc/sys/net/ipv4/ip_forward").map(drop)
     };
     // SAFETY: the closure runs in the forked child before exec; it makes system calls and copies
     // short paths, and takes no lock that another thread of the parent may hold (the C library's

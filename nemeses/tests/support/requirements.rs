@@ -4,10 +4,7 @@ use std::io::Write;
 
 /// Reports that the kernel or the user's rights keep `test` from running. In CI that is a failure.
 pub(crate) fn skip(test: &str, reason: &str) {
-    assert!(
-        std::env::var_os("CI").is_none_or(|ci| ci != "true"),
-        "{test} must run in CI: {reason}"
-    );
+    assert!(std::env::var_os("SQUALL_FORBID_SKIPS").is_none(), "{test} must run in CI: {reason}");
     report_skip(test, reason);
 }
 

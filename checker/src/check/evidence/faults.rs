@@ -8,7 +8,7 @@ use super::{EvidenceCheckInputs, NAME_CHARS_MAX, NAMES_MAX, RunEvidence};
 use crate::check::roles::{RecordedFaultScope, RecordedRole, mentions, timeline_with_scopes};
 use crate::check::timeline::{InjectionRecord, Timeline};
 use crate::check::{idle, rare_states};
-use crate::history::mark::{OUT_OF_REACH, SHARED_OUT_OF_REACH};
+use crate::history::mark::{OUT_OF_REACH, RELAY_BYPASS, SHARED_OUT_OF_REACH};
 
 /// Reports user-defined faults whose command (from the cluster file) failed or hung. Such a fault
 /// had no effect, so the run cannot be `VALID`.
@@ -30,9 +30,23 @@ pub(super) fn check_fault_commands(context: &EvidenceCheckInputs<'_>, evidence: 
     }
 }
 
+/// Returns how traffic could avoid a network fault in a run without the sandbox.
+fn relay_bypass(injection: &InjectionRecord) -> Option<String> {
+    let said = injection.bite_probe.as_ref()?["answered"]["said"].as_str()?;
+    said.starts_with(RELAY_BYPASS).then(|| crate::escape::printable(said, RESPONSE_CHARS_MAX))
+}
+
 /// Checks that every requested fault kind was injected, and took effect while clients were active.
 pub(super) fn check_fault_effects(context: &EvidenceCheckInputs<'_>, evidence: &mut RunEvidence) {
     let EvidenceCheckInputs { header, history, timeline, .. } = *context;
+    if let Some((bypass, fault)) = timeline.injected().find_map(|it| Some((relay_bypass(it)?, it)))
+    {
+        evidence.record_missing_essential_evidence(
+            format!("{} does not count, as {bypass}", fault.name()),
+            "without the sandbox, Squall cuts only TCP connections; enable the sandbox (see \
+             `squall doctor`), or use `--faults kill,pause`",
+        );
+    }
     for kind in &header.requested {
         check_fault_kind_was_injected(kind, timeline, evidence);
     }
@@ -258,6 +272,7 @@ fn no_effect_reason(injection: &InjectionRecord) -> Option<String> {
         {
             None
         }
+        Some(false) if relay_bypass(injection).is_some() => None,
         Some(false) if injection.ceased => Some(format!(
             "{name} took effect, but a probe just before the heal found that the effect had \
                  stopped"

@@ -9,6 +9,7 @@ use crate::campaign::replay::levels;
 use crate::campaign::replay::location::{ClusterDirArgs, ClusterDirNeeds};
 use crate::campaign::replay::original::RunToReplay;
 use crate::campaign::{TargetArgs, TargetFailure};
+use crate::cli::no_sandbox;
 use crate::exit::{self, usage};
 use crate::options::history_file::{self, HistoryArgs};
 use crate::options::program::ProgramArgs;
@@ -61,6 +62,9 @@ pub(in crate::cli) struct BisectArgs {
 
     #[command(flatten)]
     history: HistoryArgs,
+
+    #[command(flatten)]
+    sandbox: no_sandbox::NoSandboxArgs,
 }
 
 /// Bisects and prints the first bad revision. Returns 0 if it was found, or 2 if the violation
@@ -78,7 +82,7 @@ pub(in crate::cli) fn run_bisect(args: &BisectArgs) -> Result<u8> {
     let needs = ClusterDirNeeds { has_own_program: true, ..ClusterDirNeeds::default() };
     original.locate_cluster_dir(&args.cluster_dir, &input, needs)?;
     original.show_commands(&input, &ProgramArgs::default());
-    crate::cli::network::adapt_replay_to_host(&mut original.plan);
+    crate::cli::network::adapt_replay_to_host(&mut original, true)?;
     if let Some(episodes) = levels::episode_plan(&original.plan, &input, &args.history) {
         original.plan = episodes;
     }

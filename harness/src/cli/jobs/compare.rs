@@ -13,6 +13,7 @@ use crate::campaign::compare::{
     MeasuringRunner, RequiredGuarantee, WantedGuarantees,
 };
 use crate::campaign::write_reports;
+use crate::cli::no_sandbox;
 use crate::exit::{self, usage};
 use crate::options::plan::parse_setting;
 use crate::options::program::ProgramArgs;
@@ -168,6 +169,9 @@ pub(in crate::cli) struct CompareArgs {
 
     #[command(flatten)]
     json: JsonArgs,
+
+    #[command(flatten)]
+    sandbox: no_sandbox::NoSandboxArgs,
 }
 
 /// The value of an option that is either `on` or `off`.
@@ -315,6 +319,11 @@ pub(in crate::cli) fn options_from_args(args: &CompareArgs, seed: u64) -> Result
             .time
             .unwrap_or((options.time_ms / 2).max(options.time_ms.min(POWER_TIME_MS_MIN)))),
     };
+    for faults in &options.faults {
+        for variant in &options.variants {
+            no_sandbox::check_job_run(&options.run_options(variant, faults, 0))?;
+        }
+    }
     if let Some(faults) = options.faults.last().filter(|_| has_default_faults) {
         for variant in &options.variants {
             let planner = options.run_options(variant, faults, 0).planner()?;

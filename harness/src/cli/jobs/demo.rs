@@ -16,6 +16,7 @@ use crate::campaign::compare::MeasuringRunner;
 use crate::campaign::gate::{
     BugDemoInfo, ExpectedVerdict, GateFile, GateOutcome, GatePurpose, gate_account, run_checks,
 };
+use crate::cli::no_sandbox;
 use crate::codec;
 use crate::command_line::{SquallCommand, shell_quote_path};
 use crate::exit::{self, UsageError, usage};
@@ -45,6 +46,9 @@ pub(in crate::cli) struct DemoArgs {
     /// Directory for the demo's files and runs [default: results/demo-NAME]
     #[arg(long, visible_alias = "to", value_name = "DIR")]
     out: Option<PathBuf>,
+
+    #[command(flatten)]
+    sandbox: no_sandbox::NoSandboxArgs,
 }
 
 /// Where a demo is, for the paths and commands that it prints. The demo runs in its own directory,

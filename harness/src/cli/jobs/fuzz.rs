@@ -18,6 +18,7 @@ use crate::campaign::fuzz::{page as fuzz_page, report};
 use crate::campaign::trends::{PriorFailures, find_returned_failures};
 use crate::campaign::write_reports;
 use crate::cli::live::{LiveJobArgs, allow_environment_credentials};
+use crate::cli::no_sandbox;
 use crate::codec;
 use crate::command_line::SquallCommand;
 use crate::download::limit_downloads_to;
@@ -122,6 +123,9 @@ pub(in crate::cli) struct FuzzArgs {
 
     #[command(flatten)]
     json: JsonArgs,
+
+    #[command(flatten)]
+    sandbox: no_sandbox::NoSandboxArgs,
 }
 
 /// Arguments of `squall merge`.
@@ -205,6 +209,14 @@ fn run_fuzz_campaign(args: &FuzzArgs) -> Result<u8> {
     (tuning.simulated, tuning.guided) = (args.sim, args.guided);
     (tuning.corpus, tuning.keep_bytes) = (args.corpus.clone(), args.keep);
     (tuning.live_args, tuning.triage) = (live_args(args, &options)?, triage.clone());
+    if !args.sim {
+        let mut run = RunOptions::parse_for_job(&options.with)?;
+        run.test.set.clear();
+        for system in &options.systems {
+            run.test.system = Some(system.clone());
+            no_sandbox::check_job_run(&run)?;
+        }
+    }
     job::ensure_writable(&options.out)?;
     let publish = |result: &CampaignResult| match shard {
         Some(_) => Ok(()),

@@ -14,6 +14,7 @@ use crate::campaign::gate::{
 };
 use crate::campaign::{expected_duration, write_reports};
 use crate::cli::live::LiveJobArgs;
+use crate::cli::no_sandbox;
 use crate::codec;
 use crate::exit::{self, usage};
 use crate::options::init_template::init_command;
@@ -58,6 +59,9 @@ pub(in crate::cli) struct GateArgs {
 
     #[command(flatten)]
     json: JsonArgs,
+
+    #[command(flatten)]
+    sandbox: no_sandbox::NoSandboxArgs,
 }
 
 /// Runs the gate's checks. Returns 1 if any failed, 2 if any was inconclusive, and 0 otherwise.
@@ -80,6 +84,9 @@ pub(in crate::cli) fn run_release_gate(args: &GateArgs) -> Result<u8> {
         return Ok(exit::VALID);
     }
     gate.checks.iter().try_for_each(GateCheck::fetch_releases)?;
+    for check in &gate.checks {
+        no_sandbox::check_job_run(&check.run_options(seed, TestedVersion::New))?;
+    }
     // Saved plans have their own seeds.
     if gate.checks.iter().any(|check| check.plan.is_none()) {
         stdout::print_note(&format!("seed {seed}"));

@@ -20,6 +20,7 @@ use crate::campaign::replay::tally::{describe_hit, describe_recurrence, report_l
 use crate::campaign::{
     AttemptOutcome, ChildRun, ChildRunSpec, Reproducer, TargetArgs, TargetFailure,
 };
+use crate::cli::no_sandbox;
 use crate::cli::runs::series::{RunInSeries, RunSeries};
 use crate::cli::{exact, network};
 use crate::command_line::SquallCommand;
@@ -156,6 +157,9 @@ pub(in crate::cli) struct ReplayArgs {
 
     #[command(flatten)]
     json: JsonArgs,
+
+    #[command(flatten)]
+    sandbox: no_sandbox::NoSandboxArgs,
 }
 
 /// Replays a run. Returns 1 if any violation occurred, or 2 if none did but parts of the run could
@@ -357,7 +361,15 @@ fn load_original_run(args: &ReplayArgs, input: &CheckInput) -> Result<(RunToRepl
         crate::cli::live::confirm_servers(&original.plan, args.server.as_deref())?;
     }
     if !runs_nothing && !args.exact {
-        network::adapt_replay_to_host(&mut original.plan);
+        let lacking = network::adapt_replay_to_host(&mut original, args.program.program.is_some())?;
+        if args.fixed.is_some()
+            && let Some((kind, why)) = lacking.first_key_value()
+        {
+            return Err(usage(
+                format!("`--fixed` cannot confirm a fix without the fault `{kind}`"),
+                why.as_str(),
+            ));
+        }
     }
     Ok((original, is_live))
 }

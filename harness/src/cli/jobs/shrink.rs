@@ -11,6 +11,7 @@ use crate::campaign::replay::original::{RunToReplay, read_violations};
 use crate::campaign::shrink::report;
 use crate::campaign::shrink::{self, Options, ShrinkHint};
 use crate::campaign::{TargetArgs, TargetFailure};
+use crate::cli::no_sandbox;
 use crate::exit::{self, usage};
 use crate::options::history_file::{self, HistoryArgs};
 use crate::options::program::ProgramArgs;
@@ -88,6 +89,9 @@ pub(in crate::cli) struct ShrinkArgs {
     /// `squall run` arguments for settings that the history does not record
     #[arg(last = true, value_name = "OPTIONS")]
     with: Vec<String>,
+
+    #[command(flatten)]
+    sandbox: no_sandbox::NoSandboxArgs,
 }
 
 /// Shrinks a failed run. Returns 1 if any violation reproduced, or 2 if none did.
@@ -110,7 +114,7 @@ pub(in crate::cli) fn run_shrink(args: &ShrinkArgs) -> Result<u8> {
         original.show_commands(&input, &args.program);
         original.check_live_flag(args.live)?;
         crate::cli::live::confirm_servers(&original.plan, args.server.as_deref())?;
-        crate::cli::network::adapt_replay_to_host(&mut original.plan);
+        crate::cli::network::adapt_replay_to_host(&mut original, args.program.program.is_some())?;
     }
     original.omissions.iter().for_each(|what| {
         stdout::print_note(&format!("the replay differs from the original run: {what}"))

@@ -10,6 +10,7 @@ use crate::campaign::zoo::outside::{
     self, OutsideZooOptions, ZooBugSelector, ZooSearchMethod, ZooSelection, ZooStore,
 };
 use crate::campaign::zoo::{self, Options};
+use crate::cli::no_sandbox;
 use crate::exit::{self, usage};
 use crate::parse::duration::parse_time_ms;
 use crate::report::stdout;
@@ -99,6 +100,9 @@ pub(in crate::cli) struct ZooArgs {
     /// Show the descriptions and violations of held-back bugs, not only their ids
     #[arg(long, help_heading = OUTSIDE_HEADING)]
     reveal: bool,
+
+    #[command(flatten)]
+    sandbox: no_sandbox::NoSandboxArgs,
 }
 
 impl ZooArgs {

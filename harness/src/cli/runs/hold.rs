@@ -19,6 +19,18 @@ pub(in crate::cli) fn print_node_shell_commands(frozen_cluster_json: &str, sandb
     }
 }
 
+/// The same for a run without the sandbox, where a shell needs only the node's directory.
+pub(in crate::cli) fn print_node_processes(frozen_cluster_json: &str, _guard_pid: u32) {
+    let Ok(cluster) = codec::from_json::<FrozenCluster>(frozen_cluster_json) else { return };
+    let shell = |init_pid: u32| {
+        let program = *squall_nemeses::process::namespace_pids(init_pid).ok()?.first()?;
+        Some(format!("env -C /proc/{program}/cwd sh"))
+    };
+    for line in format_node_shell_instructions(&cluster, shell) {
+        stdout::print_note(&line);
+    }
+}
+
 /// Returns the `nsenter` command that joins the namespaces of a node's PID 1, its only unfrozen
 /// process.
 ///

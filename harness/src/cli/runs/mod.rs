@@ -5,6 +5,7 @@ pub(super) mod exact;
 pub(super) mod hold;
 pub(super) mod live;
 pub(super) mod network;
+pub(super) mod no_sandbox;
 pub(super) mod plan;
 pub(super) mod run;
 pub(super) mod self_test;

@@ -11,10 +11,13 @@ use anyhow::Result;
 use squall_nemeses::NetworkKind;
 use squall_nemeses::link_control::{ShapingCapabilities, ShapingMechanism};
 
+use super::unsupported_faults::FaultRequestSource;
+use crate::campaign::replay::original::RunToReplay;
 use crate::doctor;
 use crate::exit::usage;
 use crate::plan::{RunPlan, why_links_cannot_degrade};
 use crate::report::stdout;
+use crate::sandbox::availability;
 
 /// Probes of the machine's networking support, evaluated only when the result matters.
 struct NetworkSupportChecks<A, S> {
@@ -58,6 +61,9 @@ impl NetworkSelection {
 /// Fails if the required back end is unavailable to this user, or supports none of the plan's
 /// faults.
 pub(in crate::cli) fn select_network(plan: &mut RunPlan) -> Result<BTreeMap<String, String>> {
+    if availability::is_unconfined() {
+        return Ok(plan.faults_that_need_sandbox());
+    }
     let probes = NetworkSupportChecks {
         abilities: || doctor::probe_shaping_capabilities(&doctor::Options::default()),
         switch: || {
@@ -82,8 +88,33 @@ pub(in crate::cli) fn select_network(plan: &mut RunPlan) -> Result<BTreeMap<Stri
     Ok(unsupported)
 }
 
+/// Fits a replay to this machine, and returns the fault kinds that it lacks without the sandbox.
+/// `has_program` says that the command line names a program.
+pub(in crate::cli) fn adapt_replay_to_host(
+    original: &mut RunToReplay,
+    has_program: bool,
+) -> Result<BTreeMap<String, String>> {
+    if original.plan.system.settings().is_existing_cluster() || !availability::is_unconfined() {
+        reconsider_back_end(&mut original.plan);
+        return Ok(BTreeMap::new());
+    }
+    super::no_sandbox::check_plan(
+        &original.plan,
+        has_program || !original.named_programs().is_empty(),
+    )?;
+    let lacking = original.plan.faults_that_need_sandbox();
+    let mut adapted = original.plan.clone();
+    adapted.kill_where_power_is_unsupported(&lacking);
+    let source = FaultRequestSource::Plan("-".as_ref());
+    source.unsupported_error(&adapted.fault_kinds(), &lacking).map_or(Ok(()), Err)?;
+    original
+        .omissions
+        .extend(lacking.iter().map(|(kind, why)| format!("it omits `{kind}`, as {why}")));
+    Ok(lacking)
+}
+
 /// Lets a replay choose its back end again if the original run's is unavailable to this user.
-pub(in crate::cli) fn adapt_replay_to_host(plan: &mut RunPlan) {
+fn reconsider_back_end(plan: &mut RunPlan) {
     let has_switch = || squall_nemeses::switch::check_access().is_ok();
     let lacks_shaping = || {
         let abilities = doctor::probe_shaping_capabilities(&doctor::Options::default());

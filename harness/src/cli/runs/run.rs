@@ -19,6 +19,7 @@ use super::series::RunSeries;
 use super::tally::VerdictTally;
 use super::unsupported_faults::FaultRequestSource;
 use crate::campaign::{ChildRunSpec, RunPool};
+use crate::cli::no_sandbox;
 use crate::cli::{check, exact, hold, live, network};
 use crate::codec;
 use crate::command_line::TypedArguments;
@@ -38,10 +39,10 @@ use crate::results::results_error_to_anyhow;
 use crate::results::versioned_json;
 use crate::results::{CheckInput, RunDirectory};
 use crate::run::record::seal;
-use crate::sandbox::disks;
 use crate::sandbox::enter::{self, SandboxArgs, SandboxHandle};
 use crate::sandbox::groups::{CgroupManagerProcess, HostResources};
 use crate::sandbox::node_files::NodeFilesGuard;
+use crate::sandbox::{availability, disks};
 use crate::seed::seed_for_run;
 use crate::systems::program::{ListeningProcess, PROGRAM_FORMAT, SERVING_FORMAT, TestedProgram};
 
@@ -101,6 +102,9 @@ pub(in crate::cli) struct RunArgs {
 
     #[command(flatten)]
     json: JsonArgs,
+
+    #[command(flatten)]
+    sandbox: no_sandbox::NoSandboxArgs,
 }
 
 impl RunArgs {
@@ -197,6 +201,7 @@ pub(in crate::cli) fn run_test(args: &RunArgs) -> Result<u8> {
     }
     live::confirm_servers(&first, args.server.as_deref())?;
     first.system.read_secrets()?;
+    no_sandbox::check_options(planner, &first)?;
     let program = options.program.program_for_run(&first.system)?;
     if options.plan.is_none() {
         options.upgrade.fit_to_versions(&mut first, program.as_ref())?;
@@ -280,6 +285,7 @@ pub(in crate::cli) fn run_client_self_test(
              to `squall doctor`",
         ));
     }
+    no_sandbox::check_plan(plan, true)?;
     let mut plan = plan.clone();
     let unsupported = network::select_network(&mut plan)?;
     let program = planner.options.program.program_for_run(&plan.system)?;
@@ -318,6 +324,7 @@ fn execute_run(
     planner: &Planner,
     unsupported_faults: BTreeMap<String, String>,
 ) -> Result<RunDirectory> {
+    no_sandbox::check_plan(plan, program.is_some())?;
     let dir = RunDirectory::create(&args.out, plan.system.name(), plan.seed)
         .map_err(results_error_to_anyhow)?;
     let root = std::fs::canonicalize(dir.root())
@@ -340,13 +347,16 @@ fn execute_run(
         versioned_json::write(&dir.upgrade_info_file(), UPGRADE_FORMAT, &upgrade)
             .with_context(|| format!("cannot write {}", dir.upgrade_info_file().display()))?;
     }
-    let keeper = CgroupManagerProcess::start(&plan.fault_kinds(), &dir.name())?;
+    let mut kinds = plan.fault_kinds();
+    kinds.retain(|kind| !unsupported_faults.contains_key(*kind));
+    let keeper = CgroupManagerProcess::start(&kinds, &dir.name())?;
     let mut provided =
         keeper.as_ref().map(|keeper| keeper.host_resources().clone()).unwrap_or_default();
     provided.no_disks = plan.needs_disks().then(disks::unavailable_reason).flatten();
     let no_disks = unsupported_disk_faults(plan, provided.no_disks.as_deref());
     provided.left_out.extend(no_disks.into_iter().chain(unsupported_faults));
     if plan.has_clock_faults()
+        && !availability::is_unconfined()
         && let Some(why) = crate::doctor::why_clock_faults_fail()
     {
         provided.left_out.insert("clock".into(), why);
@@ -376,7 +386,11 @@ fn execute_run(
     };
     let secrets = plan.system.read_secrets()?;
     let node_files = NodeFilesGuard::new(root.join("nodes"), plan.system.has_image())?;
-    let guardian = SandboxHandle::launch(&root, &orders, hold::print_node_shell_commands)?;
+    let guardian = if availability::is_unconfined() {
+        SandboxHandle::launch_unconfined(&root, &orders, hold::print_node_processes)?
+    } else {
+        SandboxHandle::launch(&root, &orders, hold::print_node_shell_commands)?
+    };
     let doctor = (!args.only_record).then(|| spawn_host_diagnostics(&dir)).flatten();
     let default_program =
         (program.is_none() && !args.only_record).then(|| identify_program_in_background(plan));

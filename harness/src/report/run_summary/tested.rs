@@ -104,6 +104,7 @@ fn describe_kind(faults: &[&FaultStats]) -> String {
     let mechanism = match back_end {
         Some("iptables-nft" | "iptables-legacy") => "iptables",
         Some(name @ ("nftables" | "netem")) => name,
+        Some("relay") if faults[0].kind == "partition" => "TCP relay",
         Some("policy-rules") => "routing rules",
         Some("switch") if faults[0].kind == "partition" => "user-space switch",
         Some(name) if faults[0].kind == "partition" && !name.is_empty() => name,

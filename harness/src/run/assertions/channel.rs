@@ -59,6 +59,7 @@ impl AssertionChannel {
             .and_then(|()| fs::write(&file, ""))
             .with_context(|| format!("cannot create {}", file.display()))?;
         let is_mounted = kind == AssertionFileKind::PreferFuse
+            && !crate::sandbox::runtime_dir::is_in_unconfined_run()
             && fuse_file::mount(&file, lines.clone())
                 .inspect_err(|error| tracing::info!(%error, source, "assertions use a plain file"))
                 .is_ok();

@@ -8,10 +8,11 @@ use std::time::{Duration, Instant};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
-use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 
+use crate::sandbox::{connect_as_client, listen_as_client};
 use crate::tasks;
 
 /// A loopback address that only the relay uses in the clients' network namespace.
@@ -55,7 +56,7 @@ pub(super) struct TcpRelay {
 impl TcpRelay {
     /// Starts a relay to `node_addr`, listening on the same port at the relay's address.
     pub(super) async fn open(node_addr: SocketAddr) -> std::io::Result<TcpRelay> {
-        let listener = TcpListener::bind((RELAY_ADDRESS, node_addr.port())).await?;
+        let listener = listen_as_client((RELAY_ADDRESS, node_addr.port()).into()).await?;
         let watch = KeyInterceptionState {
             patterns: Vec::new(),
             action: RelayResponseAction::Forward,
@@ -70,7 +71,7 @@ impl TcpRelay {
                 tasks::spawn(async move {
                     // If the node is unreachable, dropping the client's connection passes the
                     // failure on.
-                    if let Ok(node) = TcpStream::connect(node_addr).await {
+                    if let Ok(node) = connect_as_client(node_addr).await {
                         relay_connection(client, node, watch).await;
                     }
                 });
@@ -215,7 +216,7 @@ mod tests {
         let runtime =
             tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
         runtime.block_on(async {
-            let node = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
+            let node = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
             let to = node.local_addr().expect("it has an address");
             let relay = TcpRelay::open(to).await.expect("the port is free there, too");
             let key = "squall-lost-7";

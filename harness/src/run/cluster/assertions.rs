@@ -1,7 +1,6 @@
 //! Gives each node, and the commands that are no drivers, a file for their assertions.
 
 use std::collections::HashMap;
-use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Result;
@@ -10,7 +9,7 @@ use squall_checker::history::driver_events::DRIVER_SOURCE_PREFIX;
 
 use super::NodeCluster;
 use crate::run::assertions::{AssertionChannel, AssertionFileKind, AssertionLog};
-use crate::sandbox::sdk;
+use crate::sandbox::{runtime_dir, sdk};
 use crate::seed::generator;
 
 /// The source of what the library reports for `setup`, client programs and fault commands.
@@ -33,9 +32,9 @@ impl NodeCluster {
             log.record_loss_to_stub();
         }
         let nodes = self.nodes_and_services();
-        let nodes = nodes.map(|it| (Path::new(sdk::SOURCES_DIR).join(&it.id), &*it.id));
+        let nodes = nodes.map(|it| (sdk::sources_dir().join(&it.id), &*it.id));
         let mut channels = HashMap::new();
-        for (dir, node) in nodes.chain([(sdk::OWN_DIR.into(), OTHER_COMMANDS)]) {
+        for (dir, node) in nodes.chain([(runtime_dir::path("sdk"), OTHER_COMMANDS)]) {
             let workload = self.service(node).filter(|service| service.is_workload);
             let source =
                 workload.map_or(node.into(), |it| format!("{DRIVER_SOURCE_PREFIX}{}", it.name));

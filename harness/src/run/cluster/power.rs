@@ -5,6 +5,7 @@ use std::fs;
 use std::time::Instant;
 
 use anyhow::{Context, Result};
+use squall_checker::history::mark::DISTORTION;
 use squall_nemeses::disk::LostFile;
 use squall_nemeses::disk::probe::DiskProbe;
 use squall_nemeses::{AdminRequestResult, ProbeEvidence};
@@ -38,6 +39,17 @@ impl NodeCluster {
             files: files.into_iter().take(FILES_MAX).map(file).collect(),
             scratch: scratch.take(FILES_MAX).collect(),
         };
+        // The built-in stores, which write traces, sync single files.
+        let may_have_synced =
+            !self.system.traces() && self.disks.as_ref().is_some_and(|it| it.misses_syncs());
+        if may_have_synced && !loss.files.is_empty() {
+            let reason = format!(
+                "a power failure dropped data that {node} may have saved with `sync` or `syncfs`, \
+                 which Squall cannot intercept on this machine"
+            );
+            let event = serde_json::json!({"since_ns": self.clock.now_ns(), "reason": reason});
+            self.history.record_info(DISTORTION.into(), event);
+        }
         if !loss.files.is_empty() || !loss.scratch.is_empty() {
             self.history.record_info(POWER_LOSS.into(), codec::to_value(&loss));
         }

@@ -20,6 +20,7 @@ use crate::deadline::await_with_deadline;
 use crate::sandbox::exec;
 use crate::sandbox::exposed::paths_to_expose;
 use crate::sandbox::launch::{LaunchSpec, describe_exit};
+use crate::sandbox::unconfined::network::route_peers;
 use crate::tasks;
 
 /// Environment variable that gives a built-in node its start number. Starts are numbered from 1
@@ -59,6 +60,7 @@ impl NodeCluster {
         self.create_program_dir(node)?;
         self.begin_assertions(node)?;
         let mut command = self.start_command(member);
+        route_peers(node, &mut command)?;
         let nth = self.n_starts.fetch_add(1, Ordering::Relaxed) + 1;
         // Nodes that write traces use this number in their event timestamps.
         if self.system.traces() {
@@ -113,7 +115,7 @@ impl NodeCluster {
             };
             bail!("cannot start {node}: {why}");
         };
-        exec::register_node(launch, init_pid)?;
+        exec::register_node(node, init_pid)?;
         let exit_expected = self.is_exit_allowed(node);
         // Hold the lock, so that the process is stored before the watcher can remove it on exit.
         self.with_state(node, |state| {

@@ -14,8 +14,11 @@ use crate::systems::program::{ListeningProcess, TestedScript};
 impl NodeCluster {
     /// Returns the program that listens on the node's port, or `None` if it cannot be determined.
     pub(crate) fn listening_process(&self, node: &str) -> Option<ListeningProcess> {
-        let sockets =
-            listening_sockets(self.target(node).init_pid?, self.system.port_of(self.member(node))?);
+        let sockets = listening_sockets(
+            node,
+            self.target(node).init_pid?,
+            self.system.port_of(self.member(node))?,
+        );
         let processes = fs::read_dir("/proc").ok()?.flatten().filter_map(|entry| {
             let pid: u32 = entry.file_name().to_str()?.parse().ok()?;
             Some((pid, entry.path()))

@@ -2,9 +2,10 @@
 //! specify another port or a loopback address.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use super::NodeCluster;
+use crate::sandbox::relay;
 
 /// The `TCP_LISTEN` state as `/proc/net/tcp` prints it (include/net/tcp_states.h).
 const TCP_LISTEN: &str = "0A";
@@ -26,12 +27,14 @@ impl NodeCluster {
     pub(super) fn listening_scope(&self, node: &str) -> ListeningScope {
         let Some(pid) = self.target(node).init_pid else { return ListeningScope::Nowhere };
         let port = self.system.port_of(self.member(node)).filter(|port| *port != 0);
-        let tcp = Vec::from_iter(socket_tables(pid).flat_map(|it| parse_listen_addresses(&it)));
+        let tcp = self.listen_addresses(node, pid);
         if tcp.iter().any(|at| !at.ip().is_loopback() && port.is_none_or(|it| it == at.port())) {
             return ListeningScope::Network;
         }
         let unix = std::fs::read_to_string(format!("/proc/{pid}/net/unix")).unwrap_or_default();
-        let has_unix = unix.lines().any(|it| it.split_whitespace().nth(3) == Some(UNIX_LISTEN));
+        // Without the sandbox, that table is the host's.
+        let has_unix = relay().is_none()
+            && unix.lines().any(|it| it.split_whitespace().nth(3) == Some(UNIX_LISTEN));
         let is_server = port.is_some() || has_unix || !tcp.is_empty();
         if is_server { ListeningScope::Private } else { ListeningScope::Nowhere }
     }
@@ -41,8 +44,20 @@ impl NodeCluster {
     pub(super) fn find_listen_mismatch(&self, node: &str) -> Option<String> {
         let port = self.system.port_of(self.member(node))?;
         let target = self.target(node);
-        let listeners = socket_tables(target.init_pid?).flat_map(|it| parse_listen_addresses(&it));
-        diagnose_listeners(node, (target.address, port).into(), &Vec::from_iter(listeners))
+        let listeners = self.listen_addresses(node, target.init_pid?);
+        diagnose_listeners(node, (target.address, port).into(), &listeners)
+    }
+
+    fn listen_addresses(&self, node: &str, init_pid: u32) -> Vec<SocketAddr> {
+        let Some(relay) = relay() else {
+            return socket_tables(init_pid).flat_map(|it| parse_listen_addresses(&it)).collect();
+        };
+        let mut addresses = Vec::from_iter(relay.listeners(node).iter().map(|it| it.requested));
+        // Others can reach the node's own address, although it is a loopback address.
+        for address in addresses.iter_mut().filter(|it| it.ip() == self.member(node).address) {
+            address.set_ip(Ipv4Addr::UNSPECIFIED.into());
+        }
+        addresses
     }
 }
 
@@ -52,7 +67,11 @@ fn socket_tables(pid: u32) -> impl Iterator<Item = String> {
 }
 
 /// Returns the sockets on which a node listens at `port`, as `/proc/PID/fd` names them.
-pub(super) fn listening_sockets(pid: u32, port: u16) -> Vec<String> {
+pub(super) fn listening_sockets(node: &str, pid: u32, port: u16) -> Vec<String> {
+    if let Some(relay) = relay() {
+        let at_port = relay.listeners(node).into_iter().filter(|it| it.requested.port() == port);
+        return at_port.map(|it| format!("socket:[{}]", it.inode)).collect();
+    }
     socket_tables(pid).flat_map(|table| parse_listening_inodes(&table, port)).collect()
 }
 

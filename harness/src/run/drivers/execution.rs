@@ -1,7 +1,7 @@
 //! Gives a command of `[driver]` its files and variables, and records its outcome.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -77,7 +77,7 @@ impl DriverContext {
     /// Returns the parent of the directories that hold the assertion files.
     pub(super) fn sources_dir(&self) -> PathBuf {
         match self.is_sandboxed {
-            true => Path::new(sdk::SOURCES_DIR).into(),
+            true => sdk::sources_dir(),
             false => self.dir.driver_logs().join("assertions"),
         }
     }

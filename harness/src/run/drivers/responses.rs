@@ -8,8 +8,9 @@ use std::os::fd::OwnedFd;
 use std::sync::{Mutex, MutexGuard};
 
 use rustix::net::{AddressFamily, RecvFlags, SocketFlags, SocketType, eth, recv, socket_with};
+use squall_nemeses::relay::{LoopbackRelay, RelayObservations};
 
-use crate::sandbox::dns;
+use crate::sandbox::{dns, relay};
 
 /// Room for the longest IP and TCP headers.
 const HEADER_BYTES_MAX: usize = 120;
@@ -27,10 +28,54 @@ pub(super) enum NodeReaction {
     Data,
 }
 
-/// A raw socket that receives a copy of each incoming IP packet.
+enum ResponseSource {
+    /// A raw socket that receives a copy of each incoming IP packet.
+    Packets {
+        socket: OwnedFd,
+        nodes: Vec<Ipv4Addr>,
+    },
+    Relay {
+        relay: &'static LoopbackRelay,
+        last: Mutex<RelayObservations>,
+    },
+}
+
+impl ResponseSource {
+    /// Returns the most that was sent since the last call.
+    fn poll(&self) -> NodeReaction {
+        match self {
+            ResponseSource::Packets { socket, nodes } => read_packets(socket, nodes),
+            ResponseSource::Relay { relay, last } => {
+                let mut last = last.lock().expect("no holder of this lock panics");
+                let before = std::mem::replace(&mut *last, relay.observations());
+                if last.client_responses > before.client_responses {
+                    NodeReaction::Data
+                } else if last.client_refusals > before.client_refusals {
+                    NodeReaction::Refusal
+                } else {
+                    NodeReaction::Nothing
+                }
+            }
+        }
+    }
+}
+
+/// Reads the queued packets. The kernel drops packets while the queue is full.
+fn read_packets(socket: &OwnedFd, nodes: &[Ipv4Addr]) -> NodeReaction {
+    let mut most = NodeReaction::Nothing;
+    let mut packet = [0; HEADER_BYTES_MAX];
+    while let Ok((len, _)) = recv(socket, &mut packet, RecvFlags::empty()) {
+        if let Some((source, reaction)) = classify(&packet[..len])
+            && (reaction == NodeReaction::Refusal || nodes.contains(&source))
+        {
+            most = most.max(reaction);
+        }
+    }
+    most
+}
+
 pub(super) struct ResponseWatch {
-    socket: OwnedFd,
-    nodes: Vec<Ipv4Addr>,
+    source: ResponseSource,
     /// The most that has been sent since the watch began, and since [`ResponseWatch::take_new`].
     seen: Mutex<[NodeReaction; 2]>,
 }
@@ -38,20 +83,22 @@ pub(super) struct ResponseWatch {
 impl ResponseWatch {
     /// Watches the calling thread's network for data from `nodes`.
     pub(super) fn open(nodes: Vec<Ipv4Addr>) -> std::io::Result<ResponseWatch> {
+        if let Some(relay) = relay() {
+            let source = ResponseSource::Relay { relay, last: relay.observations().into() };
+            return Ok(ResponseWatch { source, seen: Mutex::default() });
+        }
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
         let socket = socket_with(AddressFamily::PACKET, SocketType::DGRAM, flags, Some(eth::IP))?;
-        Ok(ResponseWatch { socket, nodes, seen: Mutex::default() })
+        Ok(ResponseWatch {
+            source: ResponseSource::Packets { socket, nodes },
+            seen: Mutex::default(),
+        })
     }
 
-    /// Reads the queued packets. The kernel drops packets while the queue is full.
     fn read(&self) -> MutexGuard<'_, [NodeReaction; 2]> {
         let mut seen = self.seen.lock().expect("no holder of this lock panics");
-        let mut packet = [0; HEADER_BYTES_MAX];
-        while let Ok((len, _)) = recv(&self.socket, &mut packet, RecvFlags::empty()) {
-            let own = classify(&packet[..len])
-                .filter(|it| it.1 == NodeReaction::Refusal || self.nodes.contains(&it.0));
-            *seen = seen.map(|most| most.max(own.map(|it| it.1).unwrap_or_default()));
-        }
+        let new = self.source.poll();
+        *seen = seen.map(|most| most.max(new));
         seen
     }
 

@@ -1,16 +1,17 @@
 //! The network of a running test: applies link faults, verifies them with probes, and counts
 //! dropped and retransmitted packets.
 
+mod back_end;
 mod counters;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
-use std::path::PathBuf;
 use std::sync::Mutex;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use serde::Serialize;
+use squall_checker::history::mark::RELAY_BYPASS;
 use squall_nemeses::balancer::{
     BalancerConfig, BalancerFaultState, BalancerProbe, BalancerReport, LoadBalancer,
 };
@@ -18,17 +19,15 @@ use squall_nemeses::disk::DurabilityRules;
 use squall_nemeses::effect::{
     ConnectionsAwaitingReset, LinkEffectReport, LinkProber, LinkQualityChange,
 };
-use squall_nemeses::fabric::LeafRouter;
 use squall_nemeses::limits::{CgroupController, CgroupVersion};
-use squall_nemeses::link_control::{
-    BackEnd, LinkChangeSummary, LinkController, ShapingCapabilities, ShapingMechanism,
-};
+use squall_nemeses::link_control::{LinkChangeSummary, ShapingCapabilities};
 use squall_nemeses::link_quality::{CLIENTS, DirectedLink, LinkQuality};
 use squall_nemeses::partition::NodeCuts;
 use squall_nemeses::probe::{PartitionProber, ProbeReport};
-use squall_nemeses::switch::{ReleaseReport, Switch, TcpDataPacket};
-use squall_nemeses::{Fabric, KernelNetwork, NetworkKind, Topology, netns};
+use squall_nemeses::switch::{ReleaseReport, TcpDataPacket};
+use squall_nemeses::{AdminRequestResult, DesiredState, ProbeEvidence, Topology, netns};
 
+use self::back_end::NetworkBackEnd;
 use self::counters::read_retransmits;
 use super::triggers::gate::HOLD_TIMEOUT;
 use crate::codec;
@@ -57,70 +56,11 @@ pub(crate) struct RunNetwork {
     /// domains. A link without an entry has no delay or loss.
     baseline_qualities: BTreeMap<DirectedLink, LinkQuality>,
     balancer: Option<(LoadBalancer, BalancerProbe)>,
-    prober: Mutex<PartitionProber>,
+    /// The relay probes its partitions itself.
+    prober: Option<Mutex<PartitionProber>>,
     link_prober: Mutex<LinkProber>,
     /// Packets dropped by partitions so far, by destination node.
     dropped: Mutex<BTreeMap<String, u64>>,
-}
-
-/// The implementation behind a run's links.
-enum NetworkBackEnd {
-    Kernel(KernelNetwork),
-    Fabric(Fabric),
-    Switch(Switch),
-}
-
-impl NetworkBackEnd {
-    fn as_network(&self) -> &dyn squall_nemeses::Network {
-        match self {
-            NetworkBackEnd::Kernel(network) => network,
-            NetworkBackEnd::Fabric(fabric) => fabric,
-            NetworkBackEnd::Switch(switch) => switch,
-        }
-    }
-
-    /// Returns which traffic shaping features the kernel offers on this host. Returns `None` for
-    /// other back ends, and if the plan needs no traffic shaping.
-    fn shaping_capabilities(&self) -> Option<&ShapingCapabilities> {
-        match self {
-            NetworkBackEnd::Kernel(network) => network.shaping_capabilities(),
-            NetworkBackEnd::Fabric(_) | NetworkBackEnd::Switch(_) => None,
-        }
-    }
-
-    /// Returns the name of the mechanism that injects link faults other than partitions.
-    fn traffic_shaper_name(&self) -> Option<String> {
-        match self {
-            NetworkBackEnd::Kernel(network) => network
-                .shaping_capabilities()
-                .map(|abilities| abilities.shaping.describe().to_owned()),
-            NetworkBackEnd::Fabric(_) => None,
-            NetworkBackEnd::Switch(_) => Some("switch".to_owned()),
-        }
-    }
-
-    /// Returns whether random link faults, such as packet loss, are determined by the plan's seed.
-    /// With netem they are not, because it uses the kernel's RNG.
-    fn uses_plan_seed(&self) -> bool {
-        match self {
-            NetworkBackEnd::Kernel(network) => network
-                .shaping_capabilities()
-                .is_some_and(|abilities| abilities.shaping == ShapingMechanism::Emulated),
-            NetworkBackEnd::Fabric(_) => false,
-            NetworkBackEnd::Switch(_) => true,
-        }
-    }
-
-    fn unavailable_back_ends_with_reasons(&self) -> BTreeMap<String, String> {
-        let refused = match self {
-            NetworkBackEnd::Kernel(network) => network.unavailable_back_ends(),
-            NetworkBackEnd::Fabric(fabric) => fabric.unavailable_back_ends(),
-            NetworkBackEnd::Switch(_) => &[],
-        };
-        let reason =
-            |(back_end, why): &(BackEnd, String)| (back_end.name().to_owned(), why.clone());
-        refused.iter().map(reason).collect()
-    }
 }
 
 /// Contents of `resolved.json`, which records how faults were injected on this machine: the network
@@ -128,7 +68,10 @@ impl NetworkBackEnd {
 #[derive(Serialize)]
 struct FaultMechanismsReport<'a> {
     squall_resolved: u32,
-    network: NetworkKind,
+    /// Present only in a run without the sandbox.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    no_sandbox: bool,
+    network: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
     network_seed: Option<u64>,
     /// Number of leaf routers in the kernel network's leaf-spine topology; 0 without such a
@@ -165,23 +108,14 @@ impl RunNetwork {
         plan: &RunPlan,
         host_resources: &HostResources,
     ) -> Result<RunNetwork> {
-        let links = match sandbox.kind {
-            NetworkKind::Kernel if sandbox.leaves.is_empty() => {
-                NetworkBackEnd::Kernel(open_kernel_network(sandbox, plan)?)
-            }
-            NetworkKind::Kernel => {
-                NetworkBackEnd::Fabric(open_leaf_spine_network(sandbox, plan.balancer)?)
-            }
-            NetworkKind::Switch => {
-                NetworkBackEnd::Switch(sandbox.start_switch(plan.network_seed())?)
-            }
-        };
+        let links = NetworkBackEnd::open(sandbox, plan)?;
         let resolved = FaultMechanismsReport {
             squall_resolved: 1,
-            network: sandbox.kind,
+            no_sandbox: matches!(links, NetworkBackEnd::Relay(_)),
+            network: links.kind_name(),
             network_seed: links.uses_plan_seed().then(|| plan.network_seed()),
             leaves: sandbox.leaves.len(),
-            partitions_by: links.as_network().back_end().name(),
+            partitions_by: links.name(),
             links_by: links.traffic_shaper_name(),
             links: links.shaping_capabilities(),
             refused: links.unavailable_back_ends_with_reasons(),
@@ -197,7 +131,8 @@ impl RunNetwork {
         };
         let text = codec::to_pretty_json(&resolved) + "\n";
         std::fs::write(run_dir.resolved_plan_file(), text).context("cannot write resolved.json")?;
-        let targets: Vec<_> = sandbox.nodes.iter().map(NetworkEndpoint::target).collect();
+        let (prober, link_prober) =
+            open_probers(&links, sandbox).context("cannot open the sockets for network probes")?;
         let network = RunNetwork {
             nodes: sandbox.nodes.clone(),
             auxiliary: sandbox.auxiliary.iter().map(|end| end.id.clone()).collect(),
@@ -208,14 +143,8 @@ impl RunNetwork {
                 .map(Topology::baseline_link_qualities)
                 .unwrap_or_default(),
             balancer: plan.balancer.then(|| open_balancer(sandbox, plan)).transpose()?,
-            prober: Mutex::new(
-                PartitionProber::open(&targets)
-                    .context("cannot open the sockets for partition probes")?,
-            ),
-            link_prober: Mutex::new(
-                LinkProber::open(&sandbox.probe_targets())
-                    .context("cannot open the sockets for link probes")?,
-            ),
+            prober: prober.map(Mutex::new),
+            link_prober: Mutex::new(link_prober),
             dropped: Mutex::default(),
         };
         network
@@ -229,7 +158,7 @@ impl RunNetwork {
         if self.baseline_qualities.is_empty() {
             return Ok(());
         }
-        self.links.as_network().apply(&self.baseline_qualities)?;
+        self.links.apply(&self.baseline_qualities)?;
         let to_transition = |(pair, quality): (&DirectedLink, &LinkQuality)| {
             let to_transition =
                 LinkQualityChange { before: LinkQuality::default(), now: quality.clone() };
@@ -359,6 +288,7 @@ impl RunNetwork {
     pub(crate) fn back_end_label(&self) -> Option<String> {
         match &self.links {
             NetworkBackEnd::Switch(_) => Some("network switch".to_owned()),
+            NetworkBackEnd::Relay(_) => Some("no sandbox".to_owned()),
             NetworkBackEnd::Kernel(_) | NetworkBackEnd::Fabric(_) => {
                 self.links.traffic_shaper_name().map(|by| format!("network kernel ({by})"))
             }
@@ -389,7 +319,7 @@ impl RunNetwork {
     }
 
     /// Installs a hook that sees each packet with a payload before it enters its link. If the hook
-    /// returns true, the packet is held back until released; see [`Switch::set_packet_trigger`].
+    /// returns true, the packet is held back until released; see `Switch::set_packet_trigger`.
     pub(crate) fn set_packet_hook(
         &self,
         hook: impl Fn(&TcpDataPacket<'_>) -> bool + Send + Sync + 'static,
@@ -423,12 +353,12 @@ impl RunNetwork {
         &self,
         links: &BTreeMap<DirectedLink, LinkQuality>,
         transitions: &BTreeMap<DirectedLink, LinkQualityChange>,
-    ) -> Result<(LinkChangeSummary, ConnectionsAwaitingReset)> {
+    ) -> Result<(Option<LinkChangeSummary>, ConnectionsAwaitingReset)> {
         let mut prober = self.link_prober.lock().expect("no holder of this lock panics");
         let changes = self.add_baseline_to_changes(transitions);
         prober.measure_idle_latency(&changes)?;
         let prepared = prober.prepare(&changes)?;
-        Ok((self.links.as_network().apply(&self.effective_link_qualities(links))?, prepared))
+        Ok((self.links.apply(&self.effective_link_qualities(links))?, prepared))
     }
 
     /// Verifies the new behaviour of each changed link, apart from partitions.
@@ -455,16 +385,37 @@ impl RunNetwork {
         let links = self.effective_link_qualities(links);
         let slowest_us =
             links.values().map(|quality| quality.delay_us + 3 * quality.jitter_us).max();
-        let mut prober = self.prober.lock().expect("no holder of this lock panics");
-        prober.set_extra_grace_period(Duration::from_micros(slowest_us.unwrap_or(0)));
+        let delay = Duration::from_micros(slowest_us.unwrap_or(0));
+        if let NetworkBackEnd::Relay(relay) = &self.links {
+            let nodes = Vec::from_iter(self.nodes.iter().map(|node| node.id.clone()));
+            return Ok(relay.verify_partition(&nodes, cuts, delay, PROBE_TIMEOUT)?);
+        }
+        let prober = self.prober.as_ref().expect("every other back end has a prober");
+        let mut prober = prober.lock().expect("no holder of this lock panics");
+        prober.set_extra_grace_period(delay);
         Ok(prober.verify_partition(cuts, PROBE_TIMEOUT)?)
+    }
+
+    /// Returns the name of the mechanism that cuts links.
+    pub(crate) fn back_end_name(&self) -> &'static str {
+        self.links.name()
+    }
+
+    /// Returns failed evidence if traffic can avoid a link that `fault` cuts or degrades.
+    pub(crate) fn find_bypass(&self, fault: &DesiredState) -> Option<ProbeEvidence> {
+        let NetworkBackEnd::Relay(relay) = &self.links else { return None };
+        let cuts = fault.cuts.iter().map(|(from, to)| DirectedLink::new(from, to));
+        let how =
+            cuts.chain(fault.links.keys().cloned()).find_map(|it| relay.describe_bypass(&it))?;
+        let said = format!("{RELAY_BYPASS}: {how}");
+        Some(AdminRequestResult { ok: false, said, duration_us: 0 }.into())
     }
 
     /// Returns, per node, the TCP segments it retransmitted and the packets to it that partitions
     /// dropped.
     pub(crate) fn counters(&self) -> BTreeMap<String, BTreeMap<String, u64>> {
         self.accumulate_dropped_packets();
-        let counts = self.links.as_network().dropped().is_ok_and(|dropped| dropped.is_some());
+        let counts = self.links.as_network().is_some_and(|it| matches!(it.dropped(), Ok(Some(_))));
         let dropped = self.dropped.lock().expect("no holder of this lock panics");
         let node_counters = |node: &NetworkEndpoint| {
             let mut counters = BTreeMap::new();
@@ -483,7 +434,7 @@ impl RunNetwork {
     /// Changing the partitions resets their counters, so call this first. It may spawn a program,
     /// so call it even before the change is requested.
     pub(crate) fn accumulate_dropped_packets(&self) {
-        let network = self.links.as_network();
+        let Some(network) = self.links.as_network() else { return };
         let Ok(Some(by_link)) = network.dropped() else { return };
         let mut dropped = self.dropped.lock().expect("no holder of this lock panics");
         if !network.forgets() {
@@ -498,44 +449,16 @@ impl RunNetwork {
     }
 }
 
-fn open_kernel_network(sandbox: &SandboxNetwork, plan: &RunPlan) -> Result<KernelNetwork> {
-    let router = netns::open(&sandbox.router.namespace)?;
-    let ends = sandbox.probe_targets();
-    let n_ends = u8::try_from(ends.len()).context("too many nodes")?;
-    let links = LinkController::open_for_cluster_size(
-        n_ends,
-        &router,
-        None,
-        &squall_nemeses::program_directories(),
-    )
-    .context("cannot set up network partitions on this machine")?;
-    if plan.has_link_faults() {
-        let network = KernelNetwork::with_shaping(links, &ends, None, plan.network_seed())
-            .context("cannot set up link faults on this machine")?;
-        // Repeat the capability check made outside the sandbox; the result in here is
-        // authoritative.
-        let refused = network
-            .shaping_capabilities()
-            .and_then(|abilities| plan.unsupported_link_faults(abilities).pop_first());
-        return match refused {
-            Some((kind, why)) => Err(anyhow::anyhow!("fault {kind}: {why}")),
-            None => Ok(network),
-        };
+fn open_probers(
+    links: &NetworkBackEnd,
+    sandbox: &SandboxNetwork,
+) -> Result<(Option<PartitionProber>, LinkProber)> {
+    let endpoints = sandbox.probe_targets();
+    if let NetworkBackEnd::Relay(relay) = links {
+        return Ok((None, LinkProber::for_relay(&endpoints, relay.clone())));
     }
-    let addresses = sandbox.nodes.iter().map(|node| (node.id.clone(), node.underlay)).collect();
-    Ok(KernelNetwork::new(links, addresses))
-}
-
-fn open_leaf_spine_network(sandbox: &SandboxNetwork, has_balancer: bool) -> Result<Fabric> {
-    let leaf = |(namespace, ends): &(PathBuf, BTreeSet<String>)| -> Result<LeafRouter> {
-        Ok(LeafRouter { namespace: netns::open(namespace)?, ends: ends.clone() })
-    };
-    let leaves = sandbox.leaves.iter().map(leaf).collect::<Result<Vec<_>>>()?;
-    let ends = sandbox.nodes.iter().chain([&sandbox.clients]).cloned();
-    let addresses = ends.map(|end| (end.id, end.underlay)).collect();
-    let fabric = Fabric::open(leaves, addresses, &squall_nemeses::program_directories())
-        .context("cannot set up network partitions on the leaf routers")?;
-    Ok(if has_balancer { fabric.with_balancer(sandbox.balancer) } else { fabric })
+    let nodes = &endpoints[..sandbox.nodes.len()];
+    Ok((Some(PartitionProber::open(nodes)?), LinkProber::open(&endpoints)?))
 }
 
 /// Sets up the load balancer and verifies that it forwards connections.

@@ -7,10 +7,10 @@ use std::task::{Context, Waker};
 
 use bytes::BytesMut;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
-use tokio::net::TcpStream;
 
 use super::error::{CONNECTION_LOST, ProtocolError};
 use super::tls::TlsSettings;
+use crate::sandbox::connect_as_client;
 
 /// Size limit for everything that a server sends in answer to one message.
 pub(super) const REPLY_BYTES_MAX: usize = 16 << 20;
@@ -68,7 +68,7 @@ pub(super) struct BufferedTransport {
 
 impl BufferedTransport {
     pub(super) async fn connect(address: SocketAddr) -> Result<BufferedTransport, ProtocolError> {
-        let stream = TcpStream::connect(address).await;
+        let stream = connect_as_client(address).await;
         let stream = stream.map_err(|it| ProtocolError::broken("unreachable", it.to_string()))?;
         stream.set_nodelay(true)?;
         let (input, output) = (BytesMut::new(), BytesMut::new());

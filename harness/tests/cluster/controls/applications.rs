@@ -3,7 +3,7 @@
 use std::fs;
 
 use super::{expect, try_all};
-use crate::common::{Squall, require_python, sandbox_or_skip};
+use crate::common::{Squall, cluster_or_skip, require_python};
 
 const APP: &str = "python3 -S $FILES/app.py";
 const KILLS: &str = "run --faults kill@store --time 5s";
@@ -104,7 +104,7 @@ fn cluster_file(switches: &str, driver: &str, service: &str) -> String {
 #[test]
 #[ignore = "nightly: runs 33 clusters"]
 fn an_application_gets_the_verdict_that_it_has_earned() {
-    if sandbox_or_skip().is_none() {
+    if cluster_or_skip().is_none() {
         return;
     }
     require_python();

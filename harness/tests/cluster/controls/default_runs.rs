@@ -5,7 +5,7 @@ use std::fs;
 use serde_json::{Value, json};
 
 use super::{expect, write_store};
-use crate::common::{CapturedOutput, Squall, sandbox_or_skip};
+use crate::common::{CapturedOutput, Squall, cluster_or_skip};
 
 /// Runs a short default plan of the store, after `edit` has changed it.
 fn run_edited(
@@ -30,7 +30,7 @@ fn faults(plan: &mut Value) -> &mut Vec<Value> {
 #[test]
 #[ignore = "slow: runs a real cluster"]
 fn the_last_restart_shows_data_that_was_only_in_memory() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     for (switches, code, text) in
         [("", 0, "VALID"), ("amnesia", 1, "acknowledged writes were lost")]
     {
@@ -48,7 +48,7 @@ fn the_last_restart_shows_data_that_was_only_in_memory() {
 #[test]
 #[ignore = "nightly: runs 2 clusters"]
 fn a_false_acknowledgement_after_the_usual_timeout_is_heard() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     for (requests, code) in [(json!(["late"]), 1), (json!([]), 0)] {
         let run = run_edited(&squall, "late-ack", "", |plan| {
             let cut = json!({"partition": {"shape": {"isolate-one": {"target": {"node": "n3"}}}}});
@@ -63,7 +63,7 @@ fn a_false_acknowledgement_after_the_usual_timeout_is_heard() {
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn aimed_clients_commit_to_several_keys_and_read_deleted_keys_later() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     let fields = "operations = ['delete']\n[promises]\nregister = 'linearizable'\nlist-append = 'strong-ser'";
     let run = run_edited(&squall, "", fields, |plan| {
         faults(plan).clear();

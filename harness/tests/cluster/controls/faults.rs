@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::{expect, run_control, try_all};
-use crate::common::{Squall, disks_or_skip, sandbox_or_skip};
+use crate::common::{Squall, cluster_or_skip, disks_or_skip};
 
 /// A fault, the switches of a store that survives it, and a flaw that only the fault exposes.
 const FLAWS: [(&str, &str, &str); 9] = [
@@ -97,10 +97,12 @@ fn every_fault_kind_has_a_control() {
 type FaultControl = (String, &'static str, String, i32);
 
 fn try_controls(controls: impl Iterator<Item = FaultControl>) {
-    if disks_or_skip().is_none() {
+    if cluster_or_skip().is_none() {
         return;
     }
-    let named = controls.map(|it| (format!("{} under {} {}", it.0, it.1, it.2), it));
+    let has_disks = disks_or_skip().is_some();
+    let possible = controls.filter(|it| has_disks || !["power", "torn", "fsync"].contains(&it.1));
+    let named = possible.map(|it| (format!("{} under {} {}", it.0, it.1, it.2), it));
     try_all(named.collect(), |(switches, fault, options, code)| {
         let options = format!("--faults {fault} {options}");
         expect(&run_control(&Squall::new(), &switches, "", &options), code, "")
@@ -162,7 +164,7 @@ fn a_node_notices_each_fault_by_itself() {
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn the_nodes_own_traces_show_a_transfer() {
-    let Some(squall) = sandbox_or_skip() else { return };
+    let Some(squall) = cluster_or_skip() else { return };
     expect(&squall.run(&["run", "raft", "--faults", "transfer"]), 0, "").unwrap();
     let nodes = std::fs::read_dir(squall.latest().join("nodes")).unwrap().flatten();
     let traces = nodes.map(|it| std::fs::read_to_string(it.path().join("trace.jsonl")).unwrap());

@@ -1,7 +1,7 @@
 //! The controls of the promises to keep commits and to recover.
 
 use super::{expect, run_control, try_all};
-use crate::common::{Squall, sandbox_or_skip};
+use crate::common::{Squall, cluster_or_skip};
 
 const APPENDS: &str = "--workload list-append --faults none --nodes 1";
 const KILLS: &str = "--faults kill --nodes 1";
@@ -43,7 +43,7 @@ const CONTROLS: [(&str, &str, &str, i32, &str); 12] = [
 #[test]
 #[ignore = "nightly: runs 12 clusters"]
 fn a_store_that_never_recovers_breaks_only_what_it_promised() {
-    if sandbox_or_skip().is_none() {
+    if cluster_or_skip().is_none() {
         return;
     }
     let named = CONTROLS.map(|it| (format!("{} with {:?}", it.0, it.1), it));

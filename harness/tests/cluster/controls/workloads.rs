@@ -11,7 +11,7 @@ use squall_workloads::{TRANSACTION_WORKLOADS, WORKLOADS};
 
 use super::faults::read_tests;
 use super::{run_control, try_all};
-use crate::common::{Squall, exit_code, sandbox_or_skip};
+use crate::common::{Squall, cluster_or_skip, exit_code};
 
 const FLAWS: [&str; 7] = ["none", "drop", "twice", "half", "refused", "frozen", "amnesia"];
 
@@ -138,7 +138,7 @@ fn every_workload_and_guarantee_has_a_control() {
 #[test]
 #[ignore = "nightly: runs 70 clusters"]
 fn each_guarantee_rejects_the_flaws_that_it_forbids_and_no_others() {
-    if sandbox_or_skip().is_none() {
+    if cluster_or_skip().is_none() {
         return;
     }
     let controls = TABLE

@@ -16,6 +16,7 @@ use crate::options::plan::{DurabilityRulesArg, Planner, is_cluster_file};
 use crate::options::run_options::RunOptions;
 use crate::plan::schedule::episode::EPISODES;
 use crate::plan::{RunPlan, fault_info};
+use crate::sandbox::availability;
 use crate::sandbox::disks;
 use crate::seed::generator;
 use crate::server_url::WireProtocol;
@@ -332,12 +333,20 @@ pub(crate) fn has_simulated_disks() -> bool {
 }
 
 /// Returns whether this machine can inject any of the plan's faults; true if the plan has none.
-/// Only disk faults need checking, because unsupported clock faults are never put into a plan.
 fn is_supported_on_host(plan: &RunPlan) -> bool {
+    if !plan.system.settings().is_existing_cluster() && availability::is_unconfined() {
+        return is_supported_without_sandbox(plan);
+    }
     let is_disk_fault =
         |kind: &&str| fault_info(kind).is_ok_and(|info| info.mechanism == FaultMechanism::Disks);
     let kinds = plan.fault_kinds();
     kinds.is_empty() || has_simulated_disks() || !kinds.iter().all(is_disk_fault)
+}
+
+fn is_supported_without_sandbox(plan: &RunPlan) -> bool {
+    let lacking = plan.faults_that_need_sandbox();
+    let has_fault_left = plan.fault_kinds().iter().any(|kind| !lacking.contains_key(*kind));
+    plan.why_sandbox_is_needed().is_none() && (lacking.is_empty() || has_fault_left)
 }
 
 /// Returns whether the plan is worth simulating: either it has no faults, or the simulator supports

@@ -24,7 +24,7 @@ use crate::run::clocks::NodeClocks;
 use crate::run::cluster::NodeCluster;
 use crate::run::faults::probe::FaultVerification;
 use crate::run::faults::run_blocking;
-use crate::sandbox::launch::squall_program;
+use crate::sandbox::runtime_dir;
 
 /// How long to keep asking a node for its time until the injected skew shows. A clock that drifts
 /// by 1 % gains 5 ms in this time.
@@ -308,7 +308,7 @@ fn describe_unhealed_skew(node: &str, offset_ns: i64) -> Option<String> {
 /// The child also reads the monotonic clock, which is not skewed, before and after. That gives
 /// bounds on the true time of the reading.
 fn read_clock_in_child_process(clock_page: &Path) -> Result<ClockReading> {
-    let mut command = Command::new(squall_program());
+    let mut command = Command::new(runtime_dir::squall());
     command.arg("__clocks").env_clear().stdin(Stdio::null()).stdout(Stdio::piped());
     let (child, _) = clock::spawn(&mut command, clock_page, Command::spawn)?;
     let output = child

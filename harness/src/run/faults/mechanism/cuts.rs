@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use squall_nemeses::{DesiredState, FaultMechanism, ProbeEvidence};
+use squall_nemeses::{DesiredState, FaultMechanism, ProbeEvidence, ResolvedFault};
 
 use super::links::{probe_changed_links, probe_healed_links};
 use super::{FaultStateUpdate, FaultToVerify, Injector, InjectorFuture};
@@ -36,9 +36,8 @@ impl Injector for PartitionInjector {
         &[FaultMechanism::Cuts]
     }
 
-    fn back_end_name(&self, fault: &FaultToVerify<'_>) -> String {
-        let links = fault.update.links.as_ref();
-        links.map_or(String::new(), |links| links.back_end.name().to_owned())
+    fn back_end_name(&self, _fault: &FaultToVerify<'_>) -> String {
+        self.network.back_end_name().to_owned()
     }
 
     fn save_counters(&self) -> InjectorFuture<'_, ()> {
@@ -60,8 +59,17 @@ impl Injector for PartitionInjector {
             let changed = probe_changed_links(&self.network, &mut fault.update).await?;
             fault.update.evidence.extend(changed);
             fault.update.evidence.push(self.probe_partition(&fault.update.after).await?);
+            fault.update.evidence.extend(self.network.find_bypass(&fault.resolved.state));
             Ok(fault.conclude_injection())
         })
+    }
+
+    fn verify_stayed_active<'a>(
+        &'a self,
+        resolved: &'a ResolvedFault,
+        _state: &'a DesiredState,
+    ) -> InjectorFuture<'a, Vec<ProbeEvidence>> {
+        Box::pin(async { Ok(Vec::from_iter(self.network.find_bypass(&resolved.state))) })
     }
 
     fn verify_healed<'a>(

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use squall_nemeses::{FaultMechanism, ProbeEvidence};
+use squall_nemeses::{DesiredState, FaultMechanism, ProbeEvidence, ResolvedFault};
 
 use super::{FaultStateUpdate, FaultToVerify, Injector, InjectorFuture};
 use crate::run::faults::network::RunNetwork;
@@ -28,11 +28,8 @@ impl Injector for LinkInjector {
     }
 
     fn back_end_name(&self, fault: &FaultToVerify<'_>) -> String {
-        let name = |links: &squall_nemeses::link_control::LinkChangeSummary| match links.shaping {
-            Some(shaping) => shaping.name().to_owned(),
-            None => links.back_end.name().to_owned(),
-        };
-        fault.update.links.as_ref().map_or(String::new(), name)
+        let shaping = fault.update.links.as_ref().and_then(|links| links.shaping);
+        shaping.map_or(self.network.back_end_name(), |it| it.name()).to_owned()
     }
 
     fn apply<'a>(&'a self, update: &'a mut FaultStateUpdate) -> InjectorFuture<'a, ()> {
@@ -41,7 +38,7 @@ impl Injector for LinkInjector {
             let (network, turned) = (Arc::clone(&self.network), update.change.turned.clone());
             let changed = run_blocking(move || network.apply_links(&links, &turned)).await;
             let (links, prepared) = changed.context("cannot reconfigure the network links")?;
-            (update.links, update.reset_probe_connections) = (Some(links), prepared);
+            (update.links, update.reset_probe_connections) = (links, prepared);
             Ok(())
         })
     }
@@ -53,8 +50,17 @@ impl Injector for LinkInjector {
         Box::pin(async {
             let changed = probe_changed_links(&self.network, &mut fault.update).await?;
             fault.update.evidence.extend(changed);
+            fault.update.evidence.extend(self.network.find_bypass(&fault.resolved.state));
             Ok(fault.conclude_injection())
         })
+    }
+
+    fn verify_stayed_active<'a>(
+        &'a self,
+        resolved: &'a ResolvedFault,
+        _state: &'a DesiredState,
+    ) -> InjectorFuture<'a, Vec<ProbeEvidence>> {
+        Box::pin(async { Ok(Vec::from_iter(self.network.find_bypass(&resolved.state))) })
     }
 
     fn verify_healed<'a>(

@@ -12,6 +12,7 @@ use litemap::LiteMap;
 use squall_nemeses::deadline::AdaptiveDeadline;
 
 use super::probe::READY_TIMEOUT;
+use crate::sandbox::connect_as_client;
 use crate::systems::cluster_file::ClusterFileAdapter;
 use crate::systems::cluster_file::format::NodeProbe;
 use crate::systems::{Member, NodeStatus, QUERY_TIMEOUT};
@@ -163,7 +164,7 @@ impl ClusterFileAdapter {
     async fn try_connect(&self, member: &Member) -> Result<(), String> {
         let address = self.client_address(member);
         let port = address.port();
-        let connected = tokio::net::TcpStream::connect(address);
+        let connected = connect_as_client(address);
         match tokio::time::timeout(QUERY_TIMEOUT, connected).await {
             Ok(Ok(_)) => {
                 self.client_ports.record_port_open(&member.id);

@@ -14,6 +14,7 @@ use tokio::net::TcpStream;
 use super::rules::compile_for_lines;
 use super::table::RequestTable;
 use crate::client::raw_exchange::{RawResponse, ResponseStatus};
+use crate::sandbox::connect_as_client;
 
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
@@ -56,7 +57,7 @@ pub(super) struct LineConnection {
 
 impl LineConnection {
     pub(super) async fn open(address: SocketAddr) -> io::Result<LineConnection> {
-        let stream = TcpStream::connect(address).await?;
+        let stream = connect_as_client(address).await?;
         stream.set_nodelay(true)?;
         Ok(LineConnection { stream, received: Vec::new(), n_responses: 0 })
     }

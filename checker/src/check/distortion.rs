@@ -1,0 +1,105 @@
+//! Withdraws the violations that Squall itself may have caused, because this machine did not let it
+//! imitate a disk or a network faithfully.
+
+use serde::Deserialize;
+
+use super::CheckResult;
+use crate::escape::printable;
+use crate::finding::RuleFinding;
+use crate::history::History;
+use crate::history::mark::DISTORTION;
+use crate::verdict::Verdict;
+
+const REASON_CHARS_MAX: usize = 500;
+
+#[derive(Debug, Deserialize)]
+pub(super) struct RunDistortion {
+    since_ns: u64,
+    reason: String,
+}
+
+impl RunDistortion {
+    pub(super) fn earliest_in(history: &History) -> Option<RunDistortion> {
+        let events = history.harness_events(DISTORTION);
+        events
+            .filter_map(|it| RunDistortion::deserialize(&it.value).ok())
+            .min_by_key(|it| it.since_ns)
+    }
+
+    /// Returns the result for a history in which `checked` has found a violation.
+    pub(super) fn reconsider(
+        &self,
+        history: &History,
+        mut checked: CheckResult,
+        check: impl FnOnce(&History) -> CheckResult,
+    ) -> CheckResult {
+        let reason = printable(&self.reason, REASON_CHARS_MAX);
+        let is_violation = |finding: &RuleFinding| finding.verdict == Verdict::Invalid;
+        let mut earlier = check(&self.undistorted_prefix(history));
+        earlier.findings.retain(is_violation);
+        if !earlier.findings.is_empty() {
+            checked.notes.push(format!("later damage proves nothing: {reason}"));
+            return CheckResult {
+                notes: checked.notes,
+                interrupted: checked.interrupted,
+                ..earlier
+            };
+        }
+        let withdrawn = checked.findings.iter().filter(|it| is_violation(it));
+        let message = format!("Squall may have caused what it found: {reason}");
+        let finding = RuleFinding::new(DISTORTION, Verdict::Unknown, message)
+            .with_evidence(withdrawn.map(|it| format!("found: {}", it.message)));
+        checked.findings.retain(|it| it.verdict == Verdict::HarnessError);
+        checked.findings.push(finding);
+        checked.examination.objects.clear();
+        let verdict = Verdict::merge(checked.findings.iter().map(|it| it.verdict));
+        CheckResult { verdict, witness: None, levels: None, ..checked }
+    }
+
+    fn undistorted_prefix(&self, history: &History) -> History {
+        let mut prefix = history.clone();
+        prefix.marks.retain(|mark| mark.event.time < self.since_ns);
+        prefix.feeds = Default::default();
+        for operation in &mut prefix.operations {
+            if operation.returned_ns >= self.since_ns {
+                *operation = operation.with_unknown_outcome();
+            }
+        }
+        let last = prefix.operations.iter().rposition(|it| it.invoked_ns < self.since_ns);
+        prefix.operations.truncate(last.map_or(0, |index| index + 1));
+        prefix
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use crate::check::{NodeTraceAvailability, check_history};
+    use crate::verdict::Verdict;
+
+    #[test]
+    fn a_violation_counts_only_if_it_was_complete_before_the_distortion() {
+        for (read, since_ns, verdict) in [
+            (json!(null), 0, Verdict::Unknown),
+            (json!(null), 25, Verdict::Unknown),
+            (json!(null), 40, Verdict::Unknown),
+            (json!(null), 41, Verdict::Invalid),
+            (json!(1), 0, Verdict::Valid),
+        ] {
+            let distortion = json!({"since_ns": since_ns, "reason": "why"});
+            let events = [
+                json!({"time": 10, "process": 0, "type": "invoke", "f": "write", "value": 1}),
+                json!({"time": 20, "process": 0, "type": "ok", "f": "write", "value": 1}),
+                json!({"time": 30, "process": 0, "type": "invoke", "f": "read"}),
+                json!({"time": 40, "process": 0, "type": "ok", "f": "read", "value": read}),
+                json!({"time": 50, "process": "harness", "type": "info", "f": "distortion", "value": distortion}),
+            ];
+            let text = events.map(|event| format!("{event}\n")).concat();
+            let history = crate::history::History::read(text.as_bytes()).unwrap();
+            let result = check_history(&history, NodeTraceAvailability::Missing);
+            assert_eq!(result.verdict, verdict, "{text}");
+            assert_eq!(result.witness.is_some(), verdict == Verdict::Invalid);
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! Implements `--no-sandbox`, and refuses the runs that cannot or may not start without the sandbox.
+
+use anyhow::{Result, bail};
+
+use super::unsupported_faults::FaultRequestSource;
+use crate::command_line::repeat_no_sandbox_flag;
+use crate::exit::usage;
+use crate::options::plan::Planner;
+use crate::options::run_options::RunOptions;
+use crate::plan::RunPlan;
+use crate::sandbox::availability::{self, NO_SANDBOX_VARIABLE};
+
+/// The `--no-sandbox` option. It is no part of `RunOptions`, which files can set.
+#[derive(Debug, Clone, Default, clap::Args)]
+pub(in crate::cli) struct NoSandboxArgs {
+    /// Run without namespaces, as an ordinary container requires; the nodes can then read and change
+    /// all that you can [env: SQUALL_NO_SANDBOX=1]
+    #[arg(long, help_heading = None)]
+    no_sandbox: bool,
+}
+
+/// Applies the option of the subcommand in `matches`. Call this before any thread is started.
+#[allow(unsafe_code, reason = "all runs of a job must inherit the choice")]
+pub(in crate::cli) fn apply_flag(matches: &clap::ArgMatches) {
+    let Some((_, options)) = matches.subcommand() else { return };
+    if let Ok(Some(true)) = options.try_get_one::<bool>("no_sandbox") {
+        // SAFETY: this process has one thread.
+        unsafe { std::env::set_var(NO_SANDBOX_VARIABLE, "1") };
+    }
+    if availability::is_turned_off() {
+        repeat_no_sandbox_flag();
+    }
+}
+
+/// Checks that `plan` can start on this machine. `has_program` says that a program was named for it.
+pub(in crate::cli) fn check_plan(plan: &RunPlan, has_program: bool) -> Result<()> {
+    if plan.system.settings().is_existing_cluster() || !availability::is_unconfined() {
+        return Ok(());
+    }
+    if let Some(why) = plan.why_sandbox_is_needed() {
+        return Err(usage(why, ""));
+    }
+    if !plan.has_built_in_store()
+        && let Some(why) = availability::why_interception_fails()
+    {
+        bail!(
+            "without the sandbox, only the built-in stores can run here: Squall must intercept the \
+             socket calls of other programs, but cannot install a seccomp listener ({why}); {}",
+            availability::remedy("")
+        );
+    }
+    let runs_only_squall = plan.has_built_in_store() && !has_program && plan.upgrade.is_none();
+    if runs_only_squall || availability::is_turned_off() {
+        return Ok(());
+    }
+    bail!(
+        "this machine refuses the sandbox ({}). To run without it, add `--no-sandbox` or set \
+         {NO_SANDBOX_VARIABLE}=1: the store's programs can then read and change all that you can, \
+         and faults of disks and packets are not tested. To get the sandbox instead, {}",
+        availability::why_unavailable().unwrap_or_default(),
+        availability::remedy("")
+    )
+}
+
+/// Like [`check_plan`], and also checks what the options of that plan ask for by name.
+pub(in crate::cli) fn check_options(planner: &Planner, plan: &RunPlan) -> Result<()> {
+    let options = &planner.options;
+    let is_elsewhere = options.mode.exact || plan.system.settings().is_existing_cluster();
+    if is_elsewhere || !availability::is_unconfined() {
+        return Ok(());
+    }
+    if options.plan.is_none() {
+        if let Some(network) = planner.network {
+            let remedy = availability::remedy(" --device /dev/net/tun");
+            return Err(usage(format!("`--network {network}` needs the sandbox"), remedy));
+        }
+        let source = FaultRequestSource::Flag(planner.faults_spec());
+        let mut adapted = plan.clone();
+        let unsupported = plan.faults_that_need_sandbox();
+        adapted.kill_where_power_is_unsupported(&unsupported);
+        source.unsupported_error(&adapted.fault_kinds(), &unsupported).map_or(Ok(()), Err)?;
+    }
+    check_plan(plan, options.program.program.is_some())
+}
+
+/// Checks a typical run of a job before the job starts. The job itself reports invalid options.
+pub(in crate::cli) fn check_job_run(run: &RunOptions) -> Result<()> {
+    if availability::is_unconfined()
+        && let Ok(planner) = run.planner()
+        && let Ok(plan) = planner.plan(1)
+    {
+        return check_options(&planner, &plan);
+    }
+    Ok(())
+}
+
+/// Says what runs on a machine that refuses the sandbox, for `squall doctor`.
+pub(in crate::cli) fn describe_fallback() -> String {
+    let others = match availability::why_interception_fails() {
+        None => "other programs need `--no-sandbox`",
+        Some(_) => "other programs cannot, as seccomp listeners are unavailable",
+    };
+    format!(
+        "Without the sandbox, partitions, delays, resets, kills and pauses work.\nThe built-in \
+         stores run that way by themselves; {others}.\nThe rest of this report is about the sandbox.\n\n"
+    )
+}

@@ -1,0 +1,139 @@
+//! Tests runs with `--no-sandbox`.
+
+use std::fs;
+
+use serde_json::Value;
+
+use crate::common::{
+    CapturedOutput, Squall, cluster_or_skip, exit_code, require_python, sandbox_or_skip,
+};
+
+/// Writes a cluster file whose `run` has `before` and `after` around the store's command.
+pub(crate) fn write_store(squall: &Squall, before: &str, after: &str) {
+    require_python();
+    let file = format!(
+        "port = 80\nrun = '{before} python3 -S $FILES/store.py {after}'\n\
+         usual = {{ nodes = 3, rate = 100 }}\n\
+         [http]\nread = 'GET /$KEY'\nwrite = \"PUT /$KEY\\n\\n$VALUE\"\n"
+    );
+    fs::write(squall.dir().join("squall.toml"), file).expect("a cluster file");
+    let store = include_str!("../data/unconfined_store.py");
+    fs::write(squall.dir().join("store.py"), store).expect("a store");
+}
+
+#[track_caller]
+pub(crate) fn expect(output: &CapturedOutput, code: i32, text: &str) {
+    assert!(exit_code(output) == code && output.text().contains(text), "{}", output.text());
+}
+
+fn run(squall: &Squall, line: &str) -> CapturedOutput {
+    squall.run(&Vec::from_iter(line.split(' ').chain(["--no-sandbox"])))
+}
+
+fn node_log(squall: &Squall, node: &str) -> String {
+    fs::read_to_string(squall.latest().join(format!("nodes/{node}/log.txt"))).unwrap_or_default()
+}
+
+#[test]
+fn a_correct_store_is_valid_and_leaves_nothing_behind() {
+    let Some(squall) = cluster_or_skip() else { return };
+    write_store(&squall, "", "daemon");
+    expect(&run(&squall, "run --faults partition,kill,pause --time 8s"), 0, "no sandbox");
+    let resolved = fs::read_to_string(squall.latest().join("resolved.json")).unwrap();
+    let resolved: Value = serde_json::from_str(&resolved).unwrap();
+    assert_eq!((&resolved["no_sandbox"], &resolved["network"]), (&true.into(), &"relay".into()));
+    assert!(node_log(&squall, "n2").contains("listening on 127."));
+    assert_eq!(squall.processes(), [""; 0]);
+    assert!(!squall.latest().join(".unconfined").exists());
+}
+
+#[test]
+fn no_process_outlives_a_killed_run() {
+    let Some(squall) = cluster_or_skip() else { return };
+    write_store(&squall, "", "daemon");
+    let mut child = squall.spawn(&["run", "--no-sandbox", "--faults=pause", "--time=10m"]);
+    let is_daemon = |line: &&String| line.starts_with("sleep 600");
+    squall.wait_for("the daemons", || squall.processes().iter().filter(is_daemon).count() == 3);
+    child.kill().unwrap();
+    child.wait().unwrap();
+    squall.wait_for("the end of all processes", || squall.processes().is_empty());
+}
+
+#[test]
+fn what_needs_the_sandbox_is_refused_before_the_start() {
+    let squall = Squall::new();
+    for line in [
+        "run quorum --faults kill,power",
+        "run quorum --faults loss",
+        "run quorum --faults cpu",
+        "run quorum --lb",
+        "run quorum --pcap",
+        "run quorum --network kernel",
+        "compare --r 1..2 --faults loss",
+    ] {
+        expect(&run(&squall, line), 254, "the sandbox");
+        assert!(!squall.dir().join("results").exists(), "{line}");
+    }
+}
+
+#[test]
+#[ignore = "slow: runs three clusters"]
+fn a_partition_that_traffic_can_bypass_does_not_count() {
+    for (switch, channel) in
+        [("udp", "UDP port 7946"), ("unix", "Unix socket"), ("file", "the file")]
+    {
+        let Some(squall) = cluster_or_skip() else { return };
+        write_store(&squall, "", switch);
+        let output = run(&squall, "run --faults partition --time 6s");
+        expect(&output, 3, "can bypass the relay");
+        expect(&squall.run(&["check", "results/latest/history.jsonl"]), 3, channel);
+    }
+}
+
+#[test]
+#[ignore = "slow: runs three clusters"]
+fn a_store_is_not_blamed_for_what_it_lacks_without_the_sandbox() {
+    let Some(squall) = cluster_or_skip() else { return };
+    write_store(&squall, "", "fixed cache");
+    expect(&run(&squall, "run --faults none --time 3s"), 255, "tried to reach 10.77.0.2");
+
+    let shared = tempfile::tempdir_in("/tmp").unwrap();
+    write_store(&squall, &format!("DB={}/$NODE", shared.path().display()), "");
+    expect(&run(&squall, "run --faults none --time 3s"), 0, "which Squall never erases");
+    let again = run(&squall, "run --faults none --time 3s --seed 2");
+    assert!(matches!(exit_code(&again), 2 | 255), "{}", again.text());
+    assert!(again.text().contains(&*shared.path().to_string_lossy()), "{}", again.text());
+}
+
+#[test]
+#[ignore = "slow: runs a real cluster"]
+fn a_wipe_erases_nothing_outside_the_run() {
+    let Some(squall) = cluster_or_skip() else { return };
+    let link = "mkdir $FILES/$NODE; rmdir $HOME; ln -s $FILES/$NODE $HOME; cd $HOME; touch kept;";
+    write_store(&squall, link, "");
+    expect(&run(&squall, "run --faults wipe --time 6s"), 255, "does not erase it");
+    assert!(["n1", "n2", "n3"].iter().all(|it| squall.dir().join(it).join("kept").exists()));
+}
+
+#[test]
+#[ignore = "slow: runs four clusters"]
+fn a_violation_replays_in_the_other_mode() {
+    let Some(squall) = sandbox_or_skip() else { return };
+    write_store(&squall, "", "cache");
+    expect(&run(&squall, "run --faults partition --time 6s"), 1, "--runs 10 --no-sandbox`");
+    let replayed = squall.run(&["replay", "latest"]);
+    assert!(exit_code(&replayed) == 1 && !replayed.stdout.contains("no sandbox"));
+    expect(&run(&squall, "replay latest"), 1, "no sandbox");
+}
+
+#[test]
+#[ignore = "nightly: runs four clusters"]
+fn each_link_fault_of_the_relay_takes_effect() {
+    let Some(squall) = cluster_or_skip() else { return };
+    write_store(&squall, "", "");
+    for system in ["raft", "squall.toml"] {
+        for faults in ["delay,reset,client-cut", "rack-down,region-slow --topology 3x1x1"] {
+            expect(&run(&squall, &format!("run {system} --faults {faults}")), 0, "no sandbox");
+        }
+    }
+}
