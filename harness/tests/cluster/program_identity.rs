@@ -22,6 +22,10 @@ fn asking_a_start_script_for_its_version_deletes_nothing() {
     let written = Command::new("sh").args(["-c", WRITE_SCRIPT]).current_dir(squall.dir()).status();
     assert!(written.unwrap().success());
     run(&squall, "plan --upgrade-from ./start", 0);
+    if !crate::common::has_sandbox() {
+        assert!(squall.dir().join("data/mine").exists());
+        return crate::common::skip("only the sandbox keeps a node from erasing files");
+    }
     run(&squall, "run --program ./start --faults none --time 2s --workload register", 0);
     assert!(squall.dir().join("data/mine").exists());
     let program = fs::read_to_string(squall.latest().join("program.json")).unwrap();

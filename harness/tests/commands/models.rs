@@ -159,8 +159,9 @@ fn every_model_can_be_selected_by_flag_or_inferred() {
         // An inferred queue may not guarantee FIFO order, and an inferred lock may expire.
         let code = if matches!(model, "queue" | "mutex") { 2 } else { 1 };
         let guessed = checker.assert_exit(&bad, &[], code, &[sentence]);
-        assert!(
+        assert_eq!(
             guessed.stderr.contains(&format!("checked as {model} (`--model {model}`)")),
+            code == 1,
             "{}",
             guessed.text()
         );

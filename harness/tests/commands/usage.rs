@@ -45,10 +45,13 @@ fn refuses_a_program_that_cannot_be_tested() {
         assert_usage_error(&missing, &["--program ./nope: the file does not exist"]);
     }
     assert_usage_error(&["run", "--program", "/etc/passwd"], &["not executable"]);
-    assert_usage_error(
-        &["run", "--runs", "2", "--program", "/bin/true"],
-        &["cannot test this program as quorum"],
-    );
+    // Only the sandbox can ask a program for its version.
+    if crate::common::sandbox_or_skip().is_some() {
+        assert_usage_error(
+            &["run", "--runs", "2", "--program", "/bin/true"],
+            &["cannot test this program as quorum"],
+        );
+    }
     assert_usage_error(&["compare", "raft --sed 7"], &["--sed"]);
 }
 

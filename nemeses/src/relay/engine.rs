@@ -353,7 +353,7 @@ impl RelayEngine {
     }
 
     fn connect_onward(&mut self, near: TcpStream, key: RouteKey) -> io::Result<()> {
-        // The socket may have inherited the filter of a cut that had just begun.
+        // The socket may have inherited the setting of a cut that had just begun.
         sockets::set_dropping(near.as_fd(), false);
         let far = sockets::new_tcp_socket()?;
         let source = self.endpoints[key.from].addresses.public;

@@ -74,21 +74,20 @@ pub(super) fn is_unavailable(address: SocketAddrV4) -> bool {
 }
 
 /// Makes the kernel drop all packets for `socket`, or ends that. A listener then ignores SYNs, as if
-/// they were lost. Without socket filters, connections succeed, and only their bytes are held back.
-#[allow(unsafe_code, reason = "no safe wrapper exists for SO_ATTACH_FILTER")]
+/// they were lost. It demands the highest TTL (RFC 5082), because a socket filter can need a
+/// capability. Without this option, connections succeed, and only their bytes are held back.
+#[allow(unsafe_code, reason = "no safe wrapper exists for IP_MINTTL")]
 pub(super) fn set_dropping(socket: BorrowedFd<'_>, is_dropping: bool) {
-    let mut keep_nothing =
-        libc::sock_filter { code: (libc::BPF_RET | libc::BPF_K) as u16, jt: 0, jf: 0, k: 0 };
-    let program = libc::sock_fprog { len: 1, filter: &raw mut keep_nothing };
-    let option = if is_dropping { libc::SO_ATTACH_FILTER } else { libc::SO_DETACH_FILTER };
-    // SAFETY: the kernel only reads the program, which outlives the call.
+    let ttl: libc::c_int = if is_dropping { 255 } else { 0 };
+    let length = size_of_val(&ttl) as libc::socklen_t;
+    // SAFETY: the kernel only reads `ttl`, which outlives the call.
     unsafe {
         libc::setsockopt(
             socket.as_raw_fd(),
-            libc::SOL_SOCKET,
-            option,
-            (&raw const program).cast(),
-            size_of_val(&program) as libc::socklen_t,
+            libc::IPPROTO_IP,
+            libc::IP_MINTTL,
+            (&raw const ttl).cast(),
+            length,
         )
     };
 }

@@ -1,3 +1,5 @@
+//! Tests the relay and its probes, which need no privilege.
+
 use std::io::{ErrorKind, Read, Write};
 use std::net::Shutdown;
 use std::time::Duration;

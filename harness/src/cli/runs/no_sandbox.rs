@@ -62,7 +62,7 @@ pub(in crate::cli) fn check_plan(plan: &RunPlan, has_program: bool) -> Result<()
     )
 }
 
-/// Like [`check_plan`], and also checks what the options of that plan ask for by name.
+/// Checks that the options ask for nothing that needs the sandbox, unless there is one.
 pub(in crate::cli) fn check_options(planner: &Planner, plan: &RunPlan) -> Result<()> {
     let options = &planner.options;
     let is_elsewhere = options.mode.exact || plan.system.settings().is_existing_cluster();
@@ -80,7 +80,7 @@ pub(in crate::cli) fn check_options(planner: &Planner, plan: &RunPlan) -> Result
         adapted.kill_where_power_is_unsupported(&unsupported);
         source.unsupported_error(&adapted.fault_kinds(), &unsupported).map_or(Ok(()), Err)?;
     }
-    check_plan(plan, options.program.program.is_some())
+    plan.why_sandbox_is_needed().map_or(Ok(()), |why| Err(usage(why, "")))
 }
 
 /// Checks a typical run of a job before the job starts. The job itself reports invalid options.
@@ -89,7 +89,10 @@ pub(in crate::cli) fn check_job_run(run: &RunOptions) -> Result<()> {
         && let Ok(planner) = run.planner()
         && let Ok(plan) = planner.plan(1)
     {
-        return check_options(&planner, &plan);
+        check_options(&planner, &plan)?;
+        if !run.mode.exact {
+            check_plan(&plan, planner.options.program.program.is_some())?;
+        }
     }
     Ok(())
 }

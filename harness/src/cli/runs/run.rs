@@ -206,6 +206,9 @@ pub(in crate::cli) fn run_test(args: &RunArgs) -> Result<u8> {
     if options.plan.is_none() {
         options.upgrade.fit_to_versions(&mut first, program.as_ref())?;
     }
+    if !options.mode.exact {
+        no_sandbox::check_plan(&first, program.is_some())?;
+    }
     if let Some(n_runs @ 2..) = options.mode.runs {
         print_plan_notes(planner, &first);
         let code = run_repeatedly(args, planner, first.seed, n_runs)?;
@@ -324,7 +327,6 @@ fn execute_run(
     planner: &Planner,
     unsupported_faults: BTreeMap<String, String>,
 ) -> Result<RunDirectory> {
-    no_sandbox::check_plan(plan, program.is_some())?;
     let dir = RunDirectory::create(&args.out, plan.system.name(), plan.seed)
         .map_err(results_error_to_anyhow)?;
     let root = std::fs::canonicalize(dir.root())

@@ -87,7 +87,7 @@ fn settings_that_forbid_user_namespaces_are_named() {
 
 #[test]
 fn a_container_is_given_its_engines_flags() {
-    let flags = "docker run --cap-add SYS_ADMIN --cap-add NET_ADMIN --security-opt seccomp=unconfined --security-opt apparmor=unconfined \
+    let flags = "docker run --security-opt seccomp=unconfined --security-opt apparmor=unconfined \
                  --security-opt systempaths=unconfined --device /dev/fuse --device /dev/net/tun …";
     assert_remedies(
         Feature::UserNamespace,

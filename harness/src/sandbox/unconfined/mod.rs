@@ -77,7 +77,7 @@ pub(crate) fn supervise(next: UnconfinedRole, run_dir: &Path, args: &SandboxArgs
 pub(crate) fn become_controller(run_dir: &Path) -> Result<()> {
     die_with_parent()?;
     // Under Yama, only an ancestor may read the arguments of a process's system calls.
-    prctl::set_child_subreaper(true).context("cannot become a subreaper")?;
+    let _ = prctl::set_child_subreaper(true);
     IS_UNDER_KEEPER.store(true, Ordering::Relaxed);
     let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
     setrlimit(Resource::RLIMIT_NOFILE, DESCRIPTORS_WANTED.clamp(soft, hard), hard)?;

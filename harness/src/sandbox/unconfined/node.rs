@@ -16,6 +16,8 @@ use crate::supervise::spawn_unblocked;
 
 /// Starts the node's init process, and returns its exit code once all the node's processes are gone.
 pub(in crate::sandbox) fn launch(spec_json: &str) -> Result<i32> {
+    // A signal for the controller's group must not keep this process from its work.
+    nix::unistd::setsid().context("cannot start a session")?;
     let subreaper = Subreaper::new()?;
     let init = start_init(spec_json, spawn_unblocked)?;
     subreaper.wait_and_end_descendants(&init)
@@ -25,7 +27,8 @@ pub(in crate::sandbox) fn launch(spec_json: &str) -> Result<i32> {
 pub(in crate::sandbox) fn prepare_init(launch: &LaunchSpec) -> Result<()> {
     // One signal then kills the node at once, and no `kill 0` of its own reaches Squall.
     nix::unistd::setsid().context("cannot start a session")?;
-    nix::sys::prctl::set_child_subreaper(true).context("cannot become a subreaper")?;
+    // `Subreaper` says why a failure is harmless.
+    let _ = nix::sys::prctl::set_child_subreaper(true);
     scratch::ensure_dirs(&launch.node)?;
     let Ok(hosts) = fs::read_to_string(etc_dir(CLIENTS).join("hosts")) else {
         // A built-in store needs no names, and is not intercepted.

@@ -5,10 +5,12 @@ use std::process::Child;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use nix::sys::prctl;
 use nix::sys::signal::{SigSet, Signal};
 use rustix::process::{WaitOptions, wait};
 
 use crate::runner::reaper::kill_descendants;
+use crate::sandbox::user::kill_group;
 
 /// The signal that makes a [`Subreaper`] end its descendants.
 pub(super) const END_REQUEST: Signal = Signal::SIGTERM;
@@ -19,13 +21,19 @@ impl Subreaper {
     /// The process must have one thread. From now on, only SIGKILL can keep it from its work.
     pub(super) fn new() -> Result<Subreaper> {
         SigSet::all().thread_block().context("cannot block signals")?;
-        nix::sys::prctl::set_child_subreaper(true).context("cannot become a subreaper")?;
+        // Older versions of gVisor have no subreapers. Only the built-in stores run there, which
+        // start no daemons, so it suffices that each supervisor acts when its parent dies.
+        if prctl::set_child_subreaper(true).is_err() {
+            prctl::set_pdeathsig(END_REQUEST).context("cannot set the parent death signal")?;
+        }
         Ok(Subreaper(()))
     }
 
     /// Returns the exit code of `child`, once no descendant is left.
     pub(super) fn wait_and_end_descendants(self, child: &Child) -> Result<i32> {
         let code = wait_for(child);
+        kill_descendants();
+        kill_group(Some(child.id()));
         // A process may fork before it is killed.
         while let Ok(reaped) = wait(WaitOptions::NOHANG) {
             if reaped.is_none() {

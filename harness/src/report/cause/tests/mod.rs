@@ -284,7 +284,7 @@ fn the_loss_in_one_workload_is_proved_before_a_stale_read_in_another() {
     let text = report.files().report.split_whitespace().collect::<Vec<_>>().join(" ");
     let expected = [
         "INVALID set: set `s` is not linearizable",
-        "before any fault at least 1 of 3 acknowledged writes was lost",
+        "needs no fault at least 1 of 3 acknowledged writes was lost",
         "is missing 2",
         "also, 1 of 3 reads was stale",
         "for example, in key `k`",
