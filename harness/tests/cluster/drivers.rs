@@ -156,7 +156,7 @@ fn a_driver_that_reports_only_once_is_started_again_after_the_heal() {
 #[test]
 #[ignore = "needs the Python SDKs that .ci/install downloads"]
 fn real_sdks_report_every_failure_and_follow_the_seed() {
-    let Some(squall) = cluster_or_skip() else { return };
+    let Some(squall) = crate::common::sandbox_or_skip() else { return };
     let program = "import sys\nfrom antithesis.assertions import unreachable\nfrom antithesis.random import get_random\n\
         print(get_random())\nif sys.argv[1:]: unreachable('never', {'x': 1})\n";
     fs::write(squall.dir().join("sdk.py"), program).unwrap();

@@ -201,7 +201,7 @@ fn many_runs_stop_at_the_first_violation_of_the_first_broken_one() {
 #[test]
 #[ignore = "needs nsenter"]
 fn holds_the_nodes_for_a_person_at_a_terminal_who_can_enter_each_of_them() {
-    let Some(squall) = cluster_or_skip() else { return };
+    let Some(squall) = crate::common::sandbox_or_skip() else { return };
     if !check_installed("nsenter", "util-linux") {
         return;
     }

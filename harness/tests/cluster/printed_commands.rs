@@ -40,6 +40,9 @@ fn shell_with_store() -> Option<UserShell> {
 #[test]
 #[ignore = "slow: runs a real cluster"]
 fn commands_after_checks_simulations_and_errors_work_as_printed() {
+    if crate::common::sandbox_or_skip().is_none() {
+        return;
+    }
     let Some(mut shell) = shell_with_store() else { return };
     shell.write("my history.jsonl", STALE_READ);
     let options = "--fields write=set --init 0 --model register";

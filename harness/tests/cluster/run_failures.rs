@@ -115,7 +115,7 @@ fn kill_node_process(pattern: &str) -> bool {
 #[test]
 #[ignore = "slow: runs a real cluster"]
 fn a_full_disk_ends_the_run_and_the_prefix_is_checked() {
-    let Some(squall) = cluster_or_skip() else { return };
+    let Some(squall) = crate::common::sandbox_or_skip() else { return };
     let small = squall.dir().join("small");
     fs::create_dir(&small).expect("a folder");
     let script = format!(

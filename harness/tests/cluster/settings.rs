@@ -14,7 +14,7 @@ const VALUE: &str = "a b; $(exit 1) `exit 1` \"$IP\" #";
 #[ignore = "slow: runs a real cluster"]
 fn a_value_reaches_every_command_unchanged() {
     require_python();
-    let Some(squall) = cluster_or_skip() else { return };
+    let Some(squall) = crate::common::sandbox_or_skip() else { return };
     assert_eq!(exit_code(&squall.run(&["init", "python"])), 0);
     let check = r#"[ "$mode" = "$(cat "$FILES/expected")" ]"#;
     let file = format!(

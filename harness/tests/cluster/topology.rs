@@ -22,7 +22,7 @@ fn faults_at_stage(history: &str, stage: &str) -> Vec<(String, Value)> {
 #[test]
 #[ignore = "slow: runs a real cluster"]
 fn a_run_in_racks_loses_racks_and_spines_and_is_valid() {
-    let Some(squall) = cluster_or_skip() else { return };
+    let Some(squall) = crate::common::sandbox_or_skip() else { return };
     let output = squall.run(&[
         "run",
         "--topology",

@@ -63,7 +63,7 @@ fn stable_prefix(line: &str) -> &str {
 #[ignore = "slow: runs a real cluster"]
 fn the_tutorial_finds_the_bug_and_its_fix_makes_the_store_valid() {
     require_python();
-    let Some(squall) = cluster_or_skip() else { return };
+    let Some(squall) = crate::common::sandbox_or_skip() else { return };
     let mut directory = squall.dir().to_owned();
     let mut codes = Vec::new();
     for TutorialStep { command, output } in parse_steps() {
