@@ -14,7 +14,7 @@ import sys
 from pathlib import Path
 
 PROFILES = {
-    "docker": {"container", "seccomp"},
+    "docker": {"container", "seccomp", "docker-20"},
     "docker-user": {"container", "seccomp", "user"},
     "pod": {"container"},
     "devcontainer": {"container", "no-mount", "user"},
@@ -47,6 +47,7 @@ MOUNTS = {
 MOUNT_CALLS = dict(mount=165, pivot_root=155, open_tree=428, move_mount=429, mount_setattr=442)
 # The calls that Squall could use, and that Docker's default profile refuses.
 REFUSED_CALLS = dict(MOUNT_CALLS, unshare=272, setns=308, sethostname=170, pidfd_getfd=438)
+MEMORY_CALLS = dict(process_vm_readv=310, process_vm_writev=311)
 SECCOMP_CALL = 317
 UNUSED_CALL = 183
 CAPABILITIES = "chown dac_override fowner fsetid kill setgid setuid setpcap net_raw setfcap"
@@ -78,6 +79,8 @@ def restrict(traits: set[str]) -> None:
         install_filter([UNUSED_CALL], NOTIFY, NEW_LISTENER)
     if "no-mount" in traits:
         install_filter(list(MOUNT_CALLS.values()), FAIL | errno.EACCES)
+    if "docker-20" in traits:
+        install_filter(list(MEMORY_CALLS.values()), FAIL | errno.EPERM)
     if "seccomp" in traits:
         install_filter(list(REFUSED_CALLS.values()), FAIL | errno.EPERM)
 

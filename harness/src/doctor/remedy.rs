@@ -286,10 +286,10 @@ fn suggest_container_flags(why: &str, host: &HostSettings) -> Vec<Remedy> {
         security_opt_for_unmasked_proc(host)
     );
     vec![
-        new_remedy(format!("{why}{condition}"), format!("{engine} run --privileged …")),
+        new_remedy(format!("{why}{condition}"), format!("{engine} run {profiles} {rest} …")),
         new_remedy(
-            format!("or, with fewer privileges{condition}"),
-            format!("{engine} run {profiles} {rest} …"),
+            format!("or, with all privileges{condition}"),
+            format!("{engine} run --privileged …"),
         ),
     ]
 }

@@ -35,7 +35,11 @@ fn write_headline(text: &mut String, report: &DoctorReport) -> std::fmt::Result 
     if report.can_run {
         writeln!(text, "OK  partitions, kills and pauses work on this machine ({environment})\n")
     } else {
-        writeln!(text, "CANNOT RUN  missing: {} ({environment})\n", report.missing.join(", "))
+        writeln!(
+            text,
+            "CANNOT RUN  in the sandbox; missing: {} ({environment})\n",
+            report.missing.join(", ")
+        )
     }
 }
 
@@ -148,7 +152,7 @@ mod tests {
             took_ms: 90,
         };
         insta::assert_snapshot!(render(&report), @"
-        CANNOT RUN  missing: pidfd, veth (Linux 6.1.0, uid 1000; 3 probes in 90 ms)
+        CANNOT RUN  in the sandbox; missing: pidfd, veth (Linux 6.1.0, uid 1000; 3 probes in 90 ms)
 
         yes  user-namespace   one of these (isolation)   what for  own id mapped
         no   iptables-legacy  one of these (partitions)  what for  iptables-legacy-restore is missing

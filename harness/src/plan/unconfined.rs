@@ -43,7 +43,9 @@ impl RunPlan {
             let (family, options) = match fault.mechanism() {
                 FaultMechanism::Disks => ("disk faults", " --device /dev/fuse"),
                 FaultMechanism::Links if !is_relayable(fault) => ("faults of packets", TUN_DEVICE),
-                _ if fault.info().controller().is_some() => ("cgroup limits", " --privileged"),
+                _ if fault.info().controller().is_some() => {
+                    ("cgroup limits", " --privileged --cgroupns=private")
+                }
                 _ => continue,
             };
             let reason = || format!("{family} need the sandbox; {}", remedy(options));

@@ -116,6 +116,16 @@ fn a_wipe_erases_nothing_outside_the_run() {
 }
 
 #[test]
+#[ignore = "slow: runs two clusters"]
+fn data_beside_the_cluster_file_is_neither_wiped_nor_blamed() {
+    let Some(squall) = cluster_or_skip() else { return };
+    write_store(&squall, "DB=$FILES/$NODE", "");
+    expect(&run(&squall, "run --faults wipe --time 6s"), 3, "does not count");
+    let again = run(&squall, "run --faults none --time 3s --seed 2");
+    assert!(matches!(exit_code(&again), 2 | 255), "{}", again.text());
+}
+
+#[test]
 #[ignore = "slow: runs four clusters"]
 fn a_violation_replays_in_the_other_mode() {
     let Some(squall) = sandbox_or_skip() else { return };

@@ -41,6 +41,15 @@ fn other_programs_need_the_flag_in_every_job_and_no_file_can_give_it() {
 
 #[test]
 #[ignore = "needs root"]
+fn other_programs_run_where_process_vm_readv_is_refused() {
+    let Some(squall) = setup_or_skip() else { return };
+    write_store(&squall, "test $(uname -n) = $NODE &&", "");
+    let args = ["run", "--no-sandbox", "--faults=none", "--time=2s"];
+    expect(&squall.run_restricted("docker", &args), 0, "VALID");
+}
+
+#[test]
+#[ignore = "needs root"]
 fn the_sandbox_has_its_resolver_where_the_file_links_into_run() {
     let Some(squall) = setup_or_skip() else { return };
     let test = "grep -q 127.0.0.11 /etc/resolv.conf";

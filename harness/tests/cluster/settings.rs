@@ -4,9 +4,7 @@ use std::fs;
 
 use serde_json::Value;
 
-use crate::common::{
-    check_installed, cluster_or_skip, exclusive_cluster_or_skip, exit_code, require_python,
-};
+use crate::common::{check_installed, exclusive_cluster_or_skip, exit_code, require_python};
 
 const VALUE: &str = "a b; $(exit 1) `exit 1` \"$IP\" #";
 

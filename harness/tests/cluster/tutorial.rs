@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::common::{CapturedOutput, Squall, cluster_or_skip, exit_code, require_python};
+use crate::common::{CapturedOutput, Squall, exit_code, require_python};
 
 const TUTORIAL: &str = include_str!("../../../docs/tutorial.md");
 

@@ -20,6 +20,7 @@ use super::addresses::{ENDPOINTS_MAX, LoopbackBlock};
 use super::bypass::SideChannelTable;
 use super::connection::{RelayLink, RelayedConnection, reset_on_close};
 use super::endpoint::RelayEndpoint;
+use super::host_files::HostFileTable;
 use super::{LoopbackRelay, RelayConfig, sockets};
 use crate::link_quality::{CLIENTS, DirectedLink, LinkQuality};
 use crate::switch::link_model::LinkModel;
@@ -44,7 +45,7 @@ pub struct RelayObservations {
     pub client_refusals: u64,
     /// For each node, the first file outside its directory that it opened for writing.
     pub outside_writes: BTreeMap<String, PathBuf>,
-    /// The first temporary file that a node did not have to itself, as it would in a sandbox.
+    /// The first file in which a node found data of another node or run.
     pub foreign_file: Option<(String, PathBuf)>,
     /// Why the relay cannot stand in for a network, so that the store may fail through no fault of
     /// its own.
@@ -74,6 +75,7 @@ pub(crate) struct RelayEngine {
     /// The nodes come first.
     pub(crate) endpoints: Vec<RelayEndpoint>,
     pub(crate) side_channels: SideChannelTable,
+    pub(crate) host_files: HostFileTable,
     pub(crate) observations: RelayObservations,
     /// One row for each sender.
     links: Vec<RelayLink>,
@@ -109,6 +111,7 @@ impl RelayEngine {
             config,
             endpoints,
             side_channels: SideChannelTable::default(),
+            host_files: HostFileTable::default(),
             observations: RelayObservations::default(),
             routes: BTreeMap::new(),
             connections: BTreeMap::new(),

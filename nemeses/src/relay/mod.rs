@@ -13,6 +13,7 @@ mod bypass;
 mod connection;
 mod endpoint;
 mod engine;
+mod host_files;
 pub(crate) mod sockets;
 #[cfg(test)]
 mod tests;
@@ -27,6 +28,7 @@ pub(crate) use self::bypass::SideChannel;
 pub use self::endpoint::RelayListener;
 use self::engine::RelayEngine;
 pub use self::engine::RelayObservations;
+pub(crate) use self::host_files::HostFileUse;
 use crate::link_quality::{DirectedLink, LinkQuality};
 use crate::{Error, Result};
 

@@ -103,8 +103,10 @@ pub(in crate::cli) fn describe_fallback() -> String {
         None => "other programs need `--no-sandbox`",
         Some(_) => "other programs cannot, as seccomp listeners are unavailable",
     };
+    let clocks =
+        if availability::why_unconfined_clocks_fail().is_none() { "clock faults, " } else { "" };
     format!(
-        "Without the sandbox, partitions, delays, resets, kills and pauses work.\nThe built-in \
+        "OK  without the sandbox: partitions, delays, resets, {clocks}kills and pauses work.\nThe built-in \
          stores run that way by themselves; {others}.\nThe rest of this report is about the sandbox.\n\n"
     )
 }

@@ -94,7 +94,7 @@ fn a_container_is_given_its_engines_flags() {
         "unshare(NEWUSER)",
         Errno::EPERM,
         &container_host(),
-        &["docker run --privileged …", flags],
+        &[flags, "docker run --privileged …"],
     );
     assert_remedies(
         Feature::PidNamespace,

@@ -1,13 +1,15 @@
-//! Reads the arguments of an intercepted call from its process. It avoids `/proc/PID/mem`, which can
-//! be read-only, and `pidfd_getfd`, which Docker refuses.
+//! Reads the arguments of an intercepted call from its process. Docker refuses `pidfd_getfd`, and its
+//! older versions also `process_vm_readv`, for which `/proc/PID/mem` stands in.
 
 use std::ffi::OsStr;
+use std::fs::File;
 use std::io::{self, IoSlice, IoSliceMut};
 use std::net::SocketAddr;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Component, Path, PathBuf};
 
+use nix::errno::Errno;
 use nix::sys::uio::{RemoteIoVec, process_vm_readv, process_vm_writev};
 use nix::unistd::Pid;
 
@@ -39,14 +41,28 @@ impl PendingSyscall {
             RemoteIoVec { base, len: in_page },
             RemoteIoVec { base: base.wrapping_add(in_page), len: buffer.len() - in_page },
         ];
-        process_vm_readv(self.caller(), &mut [IoSliceMut::new(buffer)], &parts)?;
+        match process_vm_readv(self.caller(), &mut [IoSliceMut::new(buffer)], &parts) {
+            Err(Errno::EPERM | Errno::ENOSYS) => {
+                self.memory_file(false)?.read_at(buffer, base as u64)?
+            }
+            read => read?,
+        };
         Ok(())
     }
 
     pub(super) fn write_memory(&self, argument: usize, bytes: &[u8]) -> io::Result<()> {
         let target = RemoteIoVec { base: self.arguments[argument] as usize, len: bytes.len() };
-        process_vm_writev(self.caller(), &[IoSlice::new(bytes)], &[target])?;
+        match process_vm_writev(self.caller(), &[IoSlice::new(bytes)], &[target]) {
+            Err(Errno::EPERM | Errno::ENOSYS) => {
+                self.memory_file(true)?.write_at(bytes, target.base as u64)?
+            }
+            written => written?,
+        };
         Ok(())
+    }
+
+    fn memory_file(&self, is_writable: bool) -> io::Result<File> {
+        File::options().read(true).write(is_writable).open(format!("/proc/{}/mem", self.thread))
     }
 
     /// Reads a path. The argument before it, if there is one, is the directory for a relative path.

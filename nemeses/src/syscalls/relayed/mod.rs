@@ -183,6 +183,7 @@ impl EndpointSupervisor {
             libc::SYS_openat => Ok(self.open(call, 1)),
             #[cfg(target_arch = "x86_64")]
             libc::SYS_open => Ok(self.open(call, 0)),
+            number if number == names::UNLINK_CALL.0 => Ok(self.unlink(call)),
             _ => return None,
         })
     }

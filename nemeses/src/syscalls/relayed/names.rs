@@ -6,16 +6,28 @@ use std::fs::File;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
+use nix::fcntl::OFlag;
+use nix::sys::stat::Mode;
+
 use super::{EndpointSupervisor, SyscallAnswer};
-use crate::relay::SideChannel;
+use crate::relay::{HostFileUse, SideChannel};
 use crate::seccomp::{ArgumentCondition, PendingSyscall, SeccompRule};
 
 /// The size of each field of `utsname`, with its NUL.
 const UTS_FIELD_BYTES: usize = 65;
 
 /// Parts of the paths of files that runtimes write for themselves.
-const RUNTIME_FILES: [&str; 4] =
-    ["/__pycache__/", "/hsperfdata_", "/dev/shm/sem.", "/dev/shm/PostgreSQL."];
+const RUNTIME_FILES: [&str; 3] = ["/__pycache__/", "/hsperfdata_", "/dev/shm/sem."];
+
+/// Every killed PostgreSQL leaves a megabyte here, and Docker allows 64. These files are only opened
+/// and unlinked, so they can be kept in the run's directory instead.
+const SEGMENT_PREFIX: &[u8] = b"/dev/shm/PostgreSQL.";
+
+/// The call of `shm_unlink`, and the index of its path.
+#[cfg(target_arch = "x86_64")]
+pub(super) const UNLINK_CALL: (libc::c_long, usize) = (libc::SYS_unlink, 0);
+#[cfg(not(target_arch = "x86_64"))]
+pub(super) const UNLINK_CALL: (libc::c_long, usize) = (libc::SYS_unlinkat, 1);
 
 pub(super) fn seccomp_rules() -> Vec<SeccompRule> {
     let of_files = |number: libc::c_long, argument: usize| {
@@ -25,6 +37,7 @@ pub(super) fn seccomp_rules() -> Vec<SeccompRule> {
     };
     vec![
         SeccompRule { number: libc::SYS_uname, conditions: Vec::new() },
+        SeccompRule { number: UNLINK_CALL.0, conditions: Vec::new() },
         of_files(libc::SYS_openat, 2),
         #[cfg(target_arch = "x86_64")]
         of_files(libc::SYS_open, 1),
@@ -44,10 +57,35 @@ impl EndpointSupervisor {
         {
             return SyscallAnswer::File(substitute.into(), flags);
         }
+        if let Some(segment) = self.moved_segment(&path)
+            && let Ok(file) = nix::fcntl::open(
+                &segment,
+                OFlag::from_bits_retain(flags) | OFlag::O_CLOEXEC,
+                Mode::S_IRUSR | Mode::S_IWUSR,
+            )
+        {
+            return SyscallAnswer::File(file, flags);
+        }
         if can_hold_data(&path) {
             self.record_file_access(path, flags);
         }
         SyscallAnswer::Continue
+    }
+
+    pub(super) fn unlink(&self, call: &PendingSyscall) -> SyscallAnswer {
+        let segment = call.read_path(UNLINK_CALL.1).ok().and_then(|path| self.moved_segment(&path));
+        match segment.map(std::fs::remove_file) {
+            Some(Ok(())) => SyscallAnswer::Success,
+            _ => SyscallAnswer::Continue,
+        }
+    }
+
+    fn moved_segment(&self, path: &Path) -> Option<PathBuf> {
+        let name = path.file_name()?;
+        path.as_os_str()
+            .as_bytes()
+            .starts_with(SEGMENT_PREFIX)
+            .then(|| self.identity.etc_dir.join(name))
     }
 
     fn record_file_access(&self, path: PathBuf, flags: libc::c_int) {
@@ -65,15 +103,23 @@ impl EndpointSupervisor {
             engine.side_channels.record_user(&SideChannel::File(path), id);
             return;
         }
-        if self.is_private_in_sandbox(&path) {
-            let has_content = || path.metadata().is_ok_and(|it| it.is_file() && it.len() > 0);
-            let is_foreign = match engine.side_channels.mention(SideChannel::File(path.clone())) {
-                Some(writers) => access != libc::O_WRONLY && writers.iter().any(|it| it != id),
-                None => flags & libc::O_TRUNC == 0 && has_content(),
+        let has_content = || path.metadata().is_ok_and(|it| it.is_file() && it.len() > 0);
+        let writers = engine.side_channels.mention(SideChannel::File(path.clone()));
+        let is_old = writers.is_none() && flags & libc::O_TRUNC == 0 && has_content();
+        let is_of_peer =
+            access != libc::O_WRONLY && writers.into_iter().flatten().any(|it| it != id);
+        let foreign = if self.is_private_in_sandbox(&path) {
+            (is_old || is_of_peer).then(|| path.clone())
+        } else {
+            let file_use = HostFileUse {
+                is_old,
+                is_read: access != libc::O_WRONLY,
+                is_written: access != libc::O_RDONLY,
             };
-            if is_foreign {
-                engine.observations.foreign_file.get_or_insert((id.clone(), path.clone()));
-            }
+            engine.host_files.record(&path, file_use, &self.identity.exposed)
+        };
+        if let Some(foreign) = foreign {
+            engine.observations.foreign_file.get_or_insert((id.clone(), foreign));
         }
         if access != libc::O_RDONLY {
             engine.observations.outside_writes.entry(id.clone()).or_insert_with(|| path.clone());

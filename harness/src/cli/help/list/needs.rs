@@ -7,6 +7,7 @@
 
 use squall_nemeses::link_control::{ShapingCapabilities, ShapingMechanism};
 use squall_nemeses::link_quality::LinkQuality;
+use squall_nemeses::relay::LoopbackRelay;
 use squall_nemeses::{FaultInfo, FaultMechanism, FaultRng, clock};
 
 use crate::doctor::{Feature, FeatureRequirement};
@@ -22,7 +23,10 @@ const KERNEL_FEATURES: [&str; 4] = ["netem", "NFQUEUE", "tbf", "iptables"];
 
 /// Returns the "needs …" lines that `squall list` prints below a fault's description.
 pub(super) fn requirement_lines(info: &FaultInfo) -> Vec<String> {
-    let machine = machine_requirements(info).unwrap_or_else(|| "nothing extra".into());
+    let mut machine = machine_requirements(info).unwrap_or_else(|| "nothing extra".into());
+    if is_relayable(info) {
+        machine.push_str("; nothing extra without the sandbox");
+    }
     let abilities: Vec<String> = info.needs.iter().map(ToString::to_string).collect();
     let store = match abilities.is_empty() {
         true => "nothing".into(),
@@ -52,6 +56,16 @@ fn machine_requirements(info: &FaultInfo) -> Option<String> {
         FaultMechanism::Disks => Some("FUSE (/dev/fuse)".into()),
         FaultMechanism::Balancer => Some("iptables with NAT".into()),
         _ => info.controller().map(|it| format!("a cgroup with the {} controller", it.name())),
+    }
+}
+
+fn is_relayable(info: &FaultInfo) -> bool {
+    match info.mechanism {
+        FaultMechanism::Cuts => true,
+        FaultMechanism::Links if !info.targets_failure_domain() => {
+            link_settings_of_sample_faults(info).iter().all(LoopbackRelay::supports)
+        }
+        _ => false,
     }
 }
 
@@ -146,7 +160,9 @@ mod tests {
             ("kill", "nothing extra"),
         ] {
             let lines = requirement_lines(fault_info(kind).unwrap());
-            assert_eq!(lines[0], format!("needs from the machine: {needed}"), "{kind}");
+            let is_relayed = ["delay", "reset", "partition", "client-cut"].contains(&kind);
+            let relay = if is_relayed { "; nothing extra without the sandbox" } else { "" };
+            assert_eq!(lines[0], format!("needs from the machine: {needed}{relay}"), "{kind}");
         }
     }
 
