@@ -30,6 +30,7 @@ pub mod client;
 pub(crate) mod codec;
 pub(crate) mod command_line;
 mod compat;
+mod crashes;
 pub(crate) mod deadline;
 #[doc(hidden)]
 pub mod doctor;

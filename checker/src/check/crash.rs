@@ -4,13 +4,21 @@
 //! The harness decides whether an exit was expected and records that in the history, because only
 //! the harness knows what it has just done to the process.
 
-use super::normalized_message::normalize_message;
+use std::collections::BTreeMap;
+
+use super::earlier_crash_kinds;
+use super::kinds::ViolationKind;
 use super::timeline::{NodeExit, NodeReadinessWait, ReadinessWaitReason, Timeline};
 use crate::escape::printable;
 use crate::finding::{RuleFinding, ViolationClass};
+use crate::history::History;
+use crate::history::crashes::{CrashContext, NodeCrashEvent};
 use crate::seconds::seconds;
+use crate::verdict::Verdict;
 
 const RULE: &str = "crash";
+
+const NAME_CHARS_MAX: usize = 40;
 
 /// Maximum number of log lines shown for a crash: enough for a panic and its context, few enough
 /// for a CI log.
@@ -20,86 +28,112 @@ const LOG_TAIL_LINES_MAX: usize = 10;
 ///
 /// A node that never became ready at the start was not yet under test. The readiness rule reports
 /// its exit as a harness error, since a wrong flag or a port in use has the same symptom.
-pub(super) fn check_crashes(timeline: &Timeline) -> Vec<RuleFinding> {
-    crashes_with_kinds(timeline).into_iter().map(|(finding, _)| finding).collect()
-}
-
-pub(super) fn crashes_with_kinds(timeline: &Timeline) -> Vec<(RuleFinding, String)> {
-    timeline
-        .exits
-        .iter()
-        .filter(|exit| !exit.expected && !node_never_became_ready(&exit.node, timeline))
-        .map(describe_crash)
-        .collect()
-}
-
-fn describe_crash(exit: &NodeExit) -> (RuleFinding, String) {
-    let why = crash_cause(&exit.log_tail).map(|why| format!(", {why}")).unwrap_or_default();
-    let (node, at, ending) = (&exit.node, seconds(exit.time_ns), format!("{}{why}", exit.status));
-    let message = format!("node {node} exited unexpectedly at {at}: {ending}");
-    let finding = RuleFinding::violation(RULE, ViolationClass::Crash, message)
-        .with_evidence(log_evidence(&exit.node, &exit.log_tail));
-    let frame = innermost_python_frame(&exit.log_tail).unwrap_or_default();
-    (finding, crash_signature(&normalize_message(&ending)).to_owned() + &frame)
-}
-
-/// Returns the source location in the normalized `ending` of a process, or else its fatal message,
-/// its signal or all of it.
-pub fn crash_signature(ending: &str) -> &str {
-    let mut words = ending.split([' ', ',', ';', '(', ')']);
-    let is_location = |word: &&str| word.contains(['/', '.']) && word.contains(':');
-    let place = words.clone().find(is_location).map(|word| word.trim_end_matches(':'));
-    let fatal = || FATAL_MARKERS.iter().filter_map(|marker| ending.find(marker)).min();
-    // Python exceptions start with their type, as in `ValueError: …`.
-    let is_type = |word: &&str| {
-        ["Error", "Exception"].iter().any(|it| word.trim_end_matches(':').ends_with(it))
-    };
-    let raised = || ending.find(words.clone().find(is_type)?);
-    let message = fatal().or_else(raised).map(|at| &ending[at..]);
-    let signal = || words.find(|word| word.len() > 3 && word.starts_with("SIG"));
-    place.or(message).or_else(signal).unwrap_or(ending)
-}
-
-/// Returns the place of a Python exception, such as ` in store.py:apply`. The line would change with
-/// every edit, and the directory with every checkout.
-fn innermost_python_frame(log_tail: &[String]) -> Option<String> {
-    let frame = log_tail.iter().rev().find_map(|line| line.trim_start().strip_prefix("File \""))?;
-    let (path, function) = (frame.split_once('"')?.0, frame.rsplit_once(", in ")?.1);
-    let file = path.rsplit('/').next()?;
-    Some(printable(&format!(" in {file}:{function}"), CAUSE_CHARS_MAX))
-}
-
-/// Substrings that start the fatal error messages of Go, C and C++ programs.
-const FATAL_MARKERS: [&str; 4] = ["panic: ", "fatal error: ", "Assertion ", "terminate called"];
-
-/// The first line of a Python traceback. The error itself is on the last line.
-const TRACEBACK: &str = "Traceback (most recent call last)";
-
-/// Maximum length of the crash cause in a message, in characters.
-const CAUSE_CHARS_MAX: usize = 100;
-
-/// Extracts the cause of a crash from a log, so that different failures get different messages. For
-/// a Rust panic it returns only the source location, since the panic message may contain anything.
-fn crash_cause(log_tail: &[String]) -> Option<String> {
-    let panicked = log_tail.iter().find_map(|line| line.split_once("panicked at "));
-    if let Some((_, rest)) = panicked {
-        // Before Rust 1.73, the message preceded the location.
-        let location = rest.rsplit(", ").next().unwrap_or(rest).trim_end_matches(':');
-        return Some(format!("panicked at {}", printable(location, CAUSE_CHARS_MAX)));
+pub(super) fn check_crashes(
+    history: &History,
+    timeline: &Timeline,
+) -> Vec<(RuleFinding, ViolationKind)> {
+    let events = NodeCrashEvent::all_in(history);
+    let has_begun = !history.operations.is_empty()
+        || !timeline.phases.is_empty()
+        || !timeline.injections.is_empty();
+    let mut findings = Vec::new();
+    let mut previous_exits_ns: BTreeMap<&str, u64> = BTreeMap::new();
+    for exit in &timeline.exits {
+        let previous_ns = previous_exits_ns.insert(&exit.node, exit.time_ns);
+        if exit.expected || node_never_became_ready(&exit.node, timeline) {
+            continue;
+        }
+        let own = events.iter().rfind(|(time_ns, event)| {
+            event.node == exit.node
+                && event.is_of_exit()
+                && Some(*time_ns) > previous_ns
+                && *time_ns <= exit.time_ns
+        });
+        findings.push(describe_crash(exit, own.map(|it| &it.1), has_begun));
     }
-    let fatal = log_tail.iter().find_map(|line| {
-        let begin = FATAL_MARKERS.iter().filter_map(|marker| line.find(marker)).min()?;
-        Some(&line[begin..])
-    });
-    let has_traceback = || log_tail.iter().any(|line| line.contains(TRACEBACK));
-    let raised = || {
-        log_tail
-            .iter()
-            .rfind(|it| !it.trim().is_empty())
-            .filter(|_| has_traceback())
-            .map(String::as_str)
+    findings
+}
+
+/// An exit before the workload `has_begun` is a failed start, unless it shows a defect.
+fn describe_crash(
+    exit: &NodeExit,
+    event: Option<&NodeCrashEvent>,
+    has_begun: bool,
+) -> (RuleFinding, ViolationKind) {
+    let NodeExit { node, status, .. } = exit;
+    let crash = event.map(|it| &it.crash);
+    let ending = match crash {
+        None => earlier_crash_kinds::describe_ending(exit),
+        Some(crash) if crash.frame.is_none() && status.contains(&crash.error) => status.clone(),
+        Some(crash) => format!("{status}, {}", crash.describe()),
     };
-    fatal.or_else(raised).map(|fatal| printable(fatal, CAUSE_CHARS_MAX))
+    let finding = if has_begun || crash.is_some_and(|it| it.is_defect) {
+        let is_removed = event.is_some_and(|it| it.context == CrashContext::Removal);
+        let remark = if is_removed { "; a membership change does not excuse that" } else { "" };
+        let message = format!(
+            "node {node} exited unexpectedly at {}: {ending}{remark}",
+            seconds(exit.time_ns)
+        );
+        RuleFinding::violation(RULE, ViolationClass::Crash, message)
+    } else {
+        let message = format!("node {node} exited before the first operation: {status}");
+        RuleFinding::new(super::readiness::RULE, Verdict::HarnessError, message)
+    };
+    let kind = ViolationKind::from_crash(crash, Some(earlier_crash_kinds::kind_of(exit)));
+    (finding.with_evidence(log_evidence(node, &exit.log_tail)), kind)
+}
+
+/// Returns a note on each crash that is no violation, by the crash's key.
+pub fn crash_notes(history: &History, timeline: &Timeline) -> BTreeMap<String, String> {
+    let events = NodeCrashEvent::all_in(history);
+    let forbidden = super::logs::find_forbidden_lines(history, timeline);
+    let has_other_account = |event: &NodeCrashEvent| {
+        let marker = event.pattern.replace('\\', "");
+        let is_forbidden = forbidden.iter().any(|it| it.line.contains(&marker));
+        is_forbidden
+            || events.iter().any(|(time_ns, other)| match other.context {
+                CrashContext::PortProbe => other.crash.key == event.crash.key,
+                // Threads that print at once garble each other's reports.
+                CrashContext::Printed => {
+                    other.began_ns < event.began_ns
+                        && other.crash.error == event.crash.error
+                        && (event.crash.frame.is_none() || other.crash.frame == event.crash.frame)
+                }
+                _ => {
+                    other.node == event.node
+                        && (other.began_ns..=*time_ns).contains(&event.began_ns)
+                }
+            })
+    };
+    let mut notes = BTreeMap::new();
+    notes.extend(
+        forbidden.iter().rev().filter_map(|it| Some((it.pattern.clone(), it.note_if_excused()?))),
+    );
+    for (time_ns, event) in &events {
+        let exit = timeline.exits.iter().find(|it| it.node == event.node && it.time_ns >= *time_ns);
+        let is_excused = exit.is_some_and(|it| it.expected);
+        let node = printable(&event.node, NAME_CHARS_MAX);
+        let at = seconds(event.began_ns);
+        let what = event.crash.describe();
+        let note = match event.context {
+            CrashContext::Removal if !event.crash.is_defect => {
+                format!(
+                    "{node} aborted at {at} while it was leaving or joining the cluster, which excuses that: {what}"
+                )
+            }
+            CrashContext::Exit | CrashContext::Removal if is_excused && event.crash.is_defect => {
+                format!("{node} crashed at {at}, when it was allowed to exit: {what}")
+            }
+            CrashContext::Printed if !has_other_account(event) => format!(
+                "{node} logged a crash at {at} that did not end it: {what}; to make that a \
+                 violation, add `log.never = ['{}']` to the cluster file",
+                event.pattern.replace(|it: char| it.is_control() || it == '\'', ".")
+            ),
+            _ => continue,
+        };
+        notes.entry(event.crash.key.clone()).or_insert(note);
+    }
+    notes
 }
 
 /// Formats the last lines of a node's log as evidence for a finding.
@@ -120,34 +154,5 @@ pub(super) fn node_never_became_ready(node: &str, timeline: &Timeline) -> bool {
         Some(first) => failed(first),
         // Another node's failed start may have ended the run before this node was polled.
         None => timeline.readiness.iter().any(failed),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::crash_cause;
-
-    #[test]
-    fn extracts_crash_cause_from_log() {
-        let cause_of = |lines: &[&str]| {
-            let lines: Vec<String> = lines.iter().map(|line| (*line).to_owned()).collect();
-            crash_cause(&lines).unwrap_or_default()
-        };
-        let rust = ["thread 'main' (7) panicked at src/log.rs:31:5:", "index out of bounds"];
-        assert_eq!(cause_of(&rust), "panicked at src/log.rs:31:5");
-        assert_eq!(
-            cause_of(&["thread 'x' panicked at 'a, b', src/log.rs:31:5"]),
-            "panicked at src/log.rs:31:5"
-        );
-        assert_eq!(
-            cause_of(&["ready", "panic: runtime error: nil map", "goroutine 1 [running]:"]),
-            "panic: runtime error: nil map"
-        );
-        assert_eq!(
-            cause_of(&["Traceback (most recent call last):", "KeyError: 'k3'"]),
-            "KeyError: 'k3'"
-        );
-        // An ordinary error message is not the cause of the exit.
-        assert_eq!(cause_of(&["ready", "Error: n3 refused the connection"]), "");
     }
 }

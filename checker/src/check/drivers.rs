@@ -7,6 +7,7 @@ use serde::Deserialize;
 
 use super::assertions::{self, AssertionOutcome, describe_faults_before, quote_message};
 use super::ending;
+use super::kinds::ViolationKind;
 use super::normalized_message::normalize_message;
 use super::timeline::Timeline;
 use crate::escape::printable;
@@ -65,7 +66,8 @@ fn timed_findings(history: &History, timeline: &Timeline) -> Vec<(u64, RuleFindi
     let mut found = assertions::check_assertions(history, timeline);
     found.extend(exits(history).filter_map(|(at_ns, exit)| {
         let finding = check_exit(&exit, at_ns, timeline)?;
-        seen.insert((finding.rule.clone(), finding.verdict)).then_some((at_ns, finding))
+        let key = exit.crash.map(|crash| crash.key);
+        seen.insert((finding.rule.clone(), finding.verdict, key)).then_some((at_ns, finding))
     }));
     found.light_sort_by_key(|(at_ns, _)| *at_ns);
     found
@@ -129,7 +131,7 @@ fn check_exit(exit: &DriverExit, at_ns: u64, timeline: &Timeline) -> Option<Rule
         }
         DriverEnding::Exited if *code == 0 => return None,
         DriverEnding::Exited => {
-            let (message, who) = match &exit.service {
+            let (mut message, who) = match &exit.service {
                 Some(service) => {
                     (format!("{subject} exited with {code}"), format!("{source} in {service}"))
                 }
@@ -138,6 +140,9 @@ fn check_exit(exit: &DriverExit, at_ns: u64, timeline: &Timeline) -> Option<Rule
                     format!("{source} with $SEED {seed}"),
                 ),
             };
+            if let Some(crash) = exit.crash.as_ref().filter(|it| !it.error.is_empty()) {
+                message += &format!(", {}", crash.describe());
+            }
             RuleFinding::violation(rule, ViolationClass::Safety, message).with_evidence([format!(
                 "{who} exited at {}; {}",
                 seconds(at_ns),
@@ -148,13 +153,18 @@ fn check_exit(exit: &DriverExit, at_ns: u64, timeline: &Timeline) -> Option<Rule
     Some(found.with_evidence(output))
 }
 
-/// Returns each violation that `check` reported, with its reason as its kind.
-pub(super) fn check_verdicts_with_kinds(history: &History) -> Vec<(RuleFinding, String)> {
-    let relayed = exits(history).filter_map(|(_, exit)| {
-        let kind = normalize_message(split_verdict(&exit.output).0);
-        Some((relay_verdict(exit.said?, &exit.output)?, kind))
-    });
-    relayed.filter(|(_, kind)| !kind.is_empty()).collect()
+/// Returns the finding of each exit. Its kind is the reason that `check` gave, or else the crash.
+pub(super) fn exit_findings_with_kinds(
+    history: &History,
+    timeline: &Timeline,
+) -> Vec<(RuleFinding, ViolationKind)> {
+    let with_kind = |(at_ns, exit): (u64, DriverExit)| {
+        let reason = exit.said.map(|_| normalize_message(split_verdict(&exit.output).0));
+        let kind =
+            ViolationKind::from_crash(exit.crash.as_ref(), reason.filter(|it| !it.is_empty()));
+        Some((check_exit(&exit, at_ns, timeline)?, kind))
+    };
+    exits(history).filter_map(with_kind).collect()
 }
 
 /// Returns what follows the verdict word in the first line of `output`, and the other lines.

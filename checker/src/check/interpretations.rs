@@ -338,7 +338,9 @@ fn check_trying_alternative_guesses(
             result
         };
     }
-    if is_guessed && history.operations.iter().all(|operation| operation.f == OpFunction::Read) {
+    let has_only_reads = history.operations.iter().all(|operation| operation.f == OpFunction::Read);
+    // Without a witness, the violation is another one, such as a crash.
+    if is_guessed && has_only_reads && result.witness.is_some() {
         let message = format!(
             "this history has only reads, so its model cannot be inferred; set it with `--model`, \
              {}",

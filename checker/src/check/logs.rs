@@ -60,12 +60,31 @@ pub(super) fn leader_conflict_note(history: &History) -> Option<String> {
     ))
 }
 
-/// Reports the forbidden messages that nodes logged, once for each pattern.
-pub(super) fn forbidden_messages_with_patterns(
-    history: &History,
-    timeline: &Timeline,
-) -> Vec<(RuleFinding, String)> {
-    let mut by_pattern: Vec<(String, Vec<_>)> = Vec::new();
+/// A line that matches a forbidden pattern.
+pub(super) struct ForbiddenLine {
+    node: String,
+    at_ns: u64,
+    pub(super) pattern: String,
+    pub(super) line: String,
+    /// Whether the node was allowed to exit, and did.
+    is_excused: bool,
+}
+
+impl ForbiddenLine {
+    pub(super) fn note_if_excused(&self) -> Option<String> {
+        self.is_excused.then(|| {
+            format!(
+                "{} logged a line of `log.never` at {}, which is no violation, as a fault allowed the node to exit: {}",
+                printable(&self.node, GROUP_CHARS_MAX),
+                seconds(self.at_ns),
+                printable(self.line.trim(), LINE_CHARS_MAX)
+            )
+        })
+    }
+}
+
+pub(super) fn find_forbidden_lines(history: &History, timeline: &Timeline) -> Vec<ForbiddenLine> {
+    let mut found = Vec::new();
     for mark in &history.marks {
         let Some(MatchedLogLine::LoggedNever { node, expression, line, may_end }) =
             mark.matched_log_line()
@@ -87,12 +106,25 @@ pub(super) fn forbidden_messages_with_patterns(
                 && !became_ready_between(timeline, &node, (at_ns, u64::MAX))
         };
         // The message is excused if a fault caused the node to exit, or might have in a longer run.
-        let is_explained = may_end && (ended() || was_about_to_end());
-        if !is_explained && !node_never_became_ready(&node, timeline) {
-            match by_pattern.iter_mut().find(|it| it.0 == expression) {
-                Some((_, logged)) => logged.push((node, at_ns, line)),
-                None => by_pattern.push((expression, vec![(node, at_ns, line)])),
-            }
+        let is_excused = may_end && (ended() || was_about_to_end());
+        if !node_never_became_ready(&node, timeline) {
+            found.push(ForbiddenLine { node, at_ns, pattern: expression, line, is_excused });
+        }
+    }
+    found
+}
+
+/// Reports the forbidden messages that nodes logged, once for each pattern.
+pub(super) fn forbidden_messages_with_patterns(
+    history: &History,
+    timeline: &Timeline,
+) -> Vec<(RuleFinding, String)> {
+    let mut by_pattern: Vec<(String, Vec<_>)> = Vec::new();
+    let counted = find_forbidden_lines(history, timeline).into_iter().filter(|it| !it.is_excused);
+    for ForbiddenLine { node, at_ns, pattern, line, .. } in counted {
+        match by_pattern.iter_mut().find(|it| it.0 == pattern) {
+            Some((_, logged)) => logged.push((node, at_ns, line)),
+            None => by_pattern.push((pattern, vec![(node, at_ns, line)])),
         }
     }
     by_pattern.into_iter().filter_map(|(it, logged)| Some((quote_lines(&logged)?, it))).collect()

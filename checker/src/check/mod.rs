@@ -14,10 +14,12 @@ mod distortion;
 #[doc(hidden)]
 pub mod drivers;
 mod dropped_keys;
+mod earlier_crash_kinds;
 mod ending;
 pub mod evidence;
 mod external;
 mod fault_notes;
+pub mod fault_remarks;
 #[doc(hidden)]
 pub mod final_state;
 mod heal;
@@ -319,7 +321,8 @@ fn check_remaining_rules(
     let slowness_excuse = readiness::excuse_for_slow_recovery(timeline, &recovery_findings);
     let feed_result = feeds::check_feeds(history, reads_are_valid, slowness_excuse.as_deref());
     findings.extend(feed_result.findings);
-    findings.extend(crash::check_crashes(timeline));
+    findings
+        .extend(crash::check_crashes(history, timeline).into_iter().map(|(finding, _)| finding));
     findings.extend(drivers::check_drivers(history, timeline));
     findings.extend(logs::check_logs(history, timeline));
     findings.extend(recovery_findings);
@@ -499,6 +502,7 @@ fn collect_notes(
     notes.extend(fault_notes::unaffected_by_clock_faults_notes(timeline));
     notes.extend(fault_notes::clock_fault_limitation_note(history));
     notes.extend(fault_notes::outside_write_note(history));
+    notes.extend(crash::crash_notes(history, timeline).into_values());
     notes.extend(logs::leader_conflict_note(history));
     notes.extend(assertions::assertion_notes(history));
     notes.extend(mixed::skipped_workload_notes(history));

@@ -11,7 +11,7 @@ use crate::finding::{RuleFinding, ViolationClass};
 use crate::seconds::seconds;
 use crate::verdict::Verdict;
 
-const RULE: &str = "readiness";
+pub(super) const RULE: &str = "readiness";
 
 /// Shortest harness stall that excuses a slow response from the system under test. A stall is a
 /// period in which the harness gets no CPU time. The value equals four heartbeat intervals of 50

@@ -220,6 +220,9 @@ pub struct DriverExit {
     /// The service in which the test command ran, or whose own process was the workload.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service: Option<String>,
+    /// Why the command failed. Earlier releases did not record it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub crash: Option<super::crashes::CrashIdentity>,
 }
 
 /// Why a command ended.
@@ -251,7 +254,7 @@ impl DriverExit {
         code: i32,
     ) -> Self {
         let (output, said, test, service) = Default::default();
-        DriverExit { command, source, seed, ending, code, output, said, test, service }
+        DriverExit { crash: None, command, source, seed, ending, code, output, said, test, service }
     }
 
     /// Returns whether the command exited by itself with 0.

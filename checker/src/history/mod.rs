@@ -39,6 +39,7 @@ pub mod build;
 pub(crate) mod by_key;
 pub(crate) mod chunks;
 #[doc(hidden)]
+pub mod crashes;
 pub mod driver_events;
 pub mod error;
 pub mod event;

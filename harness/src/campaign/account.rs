@@ -1,7 +1,7 @@
 //! The account of a job: what it planned, what ran, what was conclusive, and which faults took
 //! effect. Every job derives its conclusion from this account, and every output format renders it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quick_junit::{NonSuccessKind, TestCase, TestCaseStatus, TestSuite};
 use serde::{Deserialize, Serialize};
@@ -31,6 +31,9 @@ pub(crate) struct JobAccount {
     /// The workloads that at least one run skipped, because the store did not serve them.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) skipped_workloads: BTreeSet<String>,
+    /// The notes on crashes that were no violation, by their keys.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) crash_notes: BTreeMap<String, String>,
 }
 
 impl Default for JobAccount {
@@ -45,6 +48,7 @@ impl Default for JobAccount {
             partly_tested: BTreeSet::new(),
             not_tested: COMMON_FAMILIES.map(String::from).into(),
             skipped_workloads: BTreeSet::new(),
+            crash_notes: BTreeMap::new(),
         }
     }
 }
@@ -71,6 +75,7 @@ impl JobAccount {
         let mut sum = JobAccount::default();
         for part in parts {
             sum.add_runs(part.ran, part.conclusive, &part.tested);
+            sum.crash_notes.extend(part.crash_notes.clone());
             sum.skipped_workloads.extend(part.skipped_workloads.iter().cloned());
         }
         let is_common = |family: &String| parts.iter().all(|part| part.tested.contains(family));
@@ -115,14 +120,20 @@ impl JobAccount {
     /// Names the fault families that were tested, those that were not, and the skipped workloads.
     pub(crate) fn describe_coverage(&self) -> String {
         let skipped = Vec::from_iter(self.skipped_workloads.iter().map(String::as_str)).join(", ");
+        let none = if self.partly_tested.is_empty() { "none" } else { "none throughout" };
         let lists = [
-            ("faults tested", self.list_tested().unwrap_or_else(|| "none".into())),
+            ("faults tested", self.list_tested().unwrap_or_else(|| none.into())),
             ("tested only with some systems or settings", list_families(&self.partly_tested)),
             ("not tested", list_families(&self.not_tested)),
             ("workloads that runs skipped", escape_text(&skipped)),
         ];
         let lists = lists.iter().filter(|(_, list)| !list.is_empty());
         lists.map(|(title, list)| format!("{title}: {list}")).collect::<Vec<_>>().join("; ")
+    }
+
+    /// Returns a line for each crash that was no violation.
+    pub(crate) fn describe_crashes(&self) -> impl Iterator<Item = String> {
+        self.crash_notes.values().map(|note| format!("note: in a run, {}", escape_text(note)))
     }
 
     /// Starts a JUnit test suite. That of an interrupted job begins with an error.

@@ -7,6 +7,7 @@ use squall_checker::check::NodeTraceAvailability;
 use squall_checker::check::assertions::AssertionOutcome;
 use squall_checker::check::drivers::{command_rule, timed_violations};
 use squall_checker::check::evidence::{RunEvidence, fault_rejection_message};
+use squall_checker::check::fault_remarks::FaultRemark;
 use squall_checker::check::timeline::Timeline;
 use squall_checker::check::upgrade::UpgradeRecord;
 use squall_checker::history::History;
@@ -34,6 +35,8 @@ pub(super) struct ReportEvidence {
     pub(super) untested: Option<Vec<String>>,
     /// Whether the run went through all its phases, with no node crashing.
     pub(super) has_reached_end: bool,
+    /// Whether a running cluster was too unhealthy for faults.
+    pub(crate) was_not_serving: bool,
     /// Whether the check had the traces of the nodes.
     pub(super) has_traces: bool,
     pub(super) outages: Outages,
@@ -79,6 +82,10 @@ impl ReportEvidence {
         ReportEvidence {
             run_evidence: account,
             untested: None,
+            was_not_serving: timeline
+                .injections
+                .iter()
+                .any(|it| it.remark() == Some(FaultRemark::ClusterNotServing)),
             has_reached_end: timeline
                 .end
                 .as_ref()

@@ -1,5 +1,6 @@
 //! Builds the outcome that a run reports to its job.
 
+use squall_checker::check::fault_remarks::NOT_SERVING;
 use squall_checker::check::serving::SERVING_RULE;
 use squall_checker::check::{CheckResult, RuleFinding};
 use squall_checker::verdict::Verdict;
@@ -7,18 +8,14 @@ use squall_checker::verdict::Verdict;
 use super::Report;
 use super::page::to_sentence;
 use super::strict_disk_rules::STRICT_DISK_RULES_NOTE;
-use crate::results::run_outcome::{
-    NOT_SERVING, RunEnding, RunOutcome, RunViolation, is_about_space,
-};
+use crate::results::run_outcome::{RunEnding, RunOutcome, RunViolation, is_about_space};
 
 impl Report {
     pub(crate) fn outcome(&self) -> RunOutcome {
         let violations = self.objects.evidence.cause.violations.clone();
         let mut outcome =
             outcome_of(&self.judgement, violations, self.objects.evidence.has_reached_end);
-        let has_no_faults =
-            self.numbers.faults.iter().any(|it| it.skipped.as_deref() == Some(NOT_SERVING));
-        if has_no_faults && outcome.verdict == Some(Verdict::Vacuous) {
+        if self.objects.evidence.was_not_serving && outcome.verdict == Some(Verdict::Vacuous) {
             (outcome.ending, outcome.message) = (RunEnding::ClusterUnhealthy, NOT_SERVING.into());
         }
         let caveat = self.judgement.notes.iter().find(|it| *it == STRICT_DISK_RULES_NOTE);

@@ -1,8 +1,10 @@
 //! Identifies a failure, and decides for all jobs whether two failures are the same.
 
+use std::cmp::Ordering;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+use squall_checker::check::kinds::CrashNaming;
 
 use super::older_names;
 use super::symptom::Symptom;
@@ -22,6 +24,40 @@ pub(crate) struct FailureKey {
     pub(crate) kind: Option<String>,
     #[serde(default, skip_serializing_if = "Symptom::is_empty")]
     pub(crate) symptom: Symptom,
+    #[serde(default, skip_serializing_if = "CrashAlias::is_absent")]
+    pub(crate) crash: CrashAlias,
+}
+
+/// How older records name a crash. It is no part of the key's identity, because the older name of one
+/// crash can differ between runs.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(transparent)]
+pub(crate) struct CrashAlias(pub(crate) Option<CrashNaming>);
+
+impl CrashAlias {
+    fn is_absent(&self) -> bool {
+        self.0.is_none()
+    }
+}
+
+impl PartialEq for CrashAlias {
+    fn eq(&self, _: &CrashAlias) -> bool {
+        true
+    }
+}
+
+impl Eq for CrashAlias {}
+
+impl PartialOrd for CrashAlias {
+    fn partial_cmp(&self, other: &CrashAlias) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Ord for CrashAlias {
+    fn cmp(&self, _: &CrashAlias) -> Ordering {
+        Ordering::Equal
+    }
 }
 
 impl FailureKey {
@@ -30,7 +66,7 @@ impl FailureKey {
     pub(crate) fn common(&self, other: &FailureKey) -> Option<FailureKey> {
         let settles = |open: &FailureKey, known: &FailureKey| match (&open.kind, &known.kind) {
             (Some(old), Some(kind)) => {
-                old == kind || older_names::shows_kind(&open.rule, old, kind)
+                old == kind || (open.crash.is_absent() && known.was_called(old))
             }
             (None, kind) => kind.is_none() || open.symptom.shapes.is_empty(),
             (Some(_), None) => false,
@@ -39,6 +75,21 @@ impl FailureKey {
         let (_, known) =
             pairs.into_iter().find(|it| self.is_of_rule(other) && settles(it.0, it.1))?;
         Some(known.with_symptom(self.symptom.intersect(&other.symptom)?))
+    }
+
+    /// Returns whether an earlier release would have given this failure the kind `old`.
+    fn was_called(&self, old: &str) -> bool {
+        let earlier = self.crash.0.as_ref().map_or(&self.kind, |it| &it.earlier_kind);
+        earlier
+            .as_ref()
+            .is_some_and(|kind| kind == old || older_names::shows_kind(&self.rule, old, kind))
+    }
+
+    /// Returns whether this key names so little that it could hide `failure`, a crash with a place.
+    pub(crate) fn is_too_vague_for(&self, failure: &FailureKey) -> bool {
+        failure.crash.0.as_ref().is_some_and(|it| it.has_place)
+            && self.kind != failure.kind
+            && self.kind.as_deref().is_none_or(older_names::is_bare_crash_kind)
     }
 
     /// Returns whether the keys may denote the same failure.

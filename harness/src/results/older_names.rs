@@ -70,6 +70,7 @@ pub(crate) fn parse_name(name: &str) -> FailureKey {
         rule: rule.into(),
         kind,
         symptom,
+        crash: Default::default(),
     }
 }
 
@@ -86,6 +87,7 @@ pub(crate) fn parse_typed_name(name: &str) -> Result<FailureKey, String> {
         "" => Err(format!("`{name}` is not the name of a failure")),
         // These kinds are the store's own text.
         "crash" | "log" | "check" => Ok(key),
+        rule if is_driver_rule(rule) => Ok(key),
         _ if has_brackets => Err(format!("`{name}` ends with a symptom that does not exist")),
         _ => Ok(key),
     }
@@ -113,6 +115,10 @@ fn kind_in<'a>(rule: &str, text: &'a str) -> Option<&'a str> {
             None => Some(text),
         },
         "crash" | "check" | "feeds" | "siblings" => Some(text),
+        _ if is_driver_rule(rule) => {
+            let is_message = text.starts_with("driver failed") || text.starts_with("the ");
+            (!is_message).then_some(text)
+        }
         _ => {
             let model = ModelChoice::from_name(rule).filter(|it| it.is_invariant())?;
             let (noun, own) = (model.object_noun(), after(": ").unwrap_or(text));
@@ -124,6 +130,16 @@ fn kind_in<'a>(rule: &str, text: &'a str) -> Option<&'a str> {
             }
         }
     }
+}
+
+fn is_driver_rule(rule: &str) -> bool {
+    matches!(rule.split(' ').next(), Some("driver" | "finally" | "test"))
+}
+
+/// Returns whether the `kind` of a crash is only an exit status, a signal or `Assertion …`.
+pub(super) fn is_bare_crash_kind(kind: &str) -> bool {
+    let is_signal = kind.parse::<nix::sys::signal::Signal>().is_ok();
+    is_signal || kind.starts_with("exit status ") || kind.starts_with("Assertion …")
 }
 
 /// Returns whether `old`, a kind that was read from an old name of `rule`, stands for `kind`.

@@ -10,9 +10,6 @@ use squall_checker::verdict::Verdict;
 use super::failure_key::FailureKey;
 use super::saved_verdict::{SavedVerdict, read_last_error_line};
 
-/// Why a run on a running cluster skips its faults.
-pub(crate) const NOT_SERVING: &str = "the cluster served no request before the first fault";
-
 /// Why a run stops when space runs out.
 pub(crate) const DISK_FULL: &str = "the disk that holds the run directory is full";
 

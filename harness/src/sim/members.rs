@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use squall_checker::check::fault_remarks::REFUSED;
 use squall_nemeses::{AdminRequestResult, ProbeEvidence, StateTransition};
 use squall_node::core::ClientRequestId;
 use squall_node::members::{NodeIndex, SharedStr};
@@ -157,7 +158,7 @@ impl<S: SimStore> SimRun<'_, S> {
                 format!("{leader} carried out the request")
             }
             ReplyBody::Failed { kind, message, .. } => {
-                format!("{leader} refused: {kind}: {message}")
+                format!("{leader} {REFUSED}: {kind}: {message}")
             }
             ReplyBody::Unknown { kind, message } => {
                 format!("{leader} did not confirm the request: {kind}: {message}")

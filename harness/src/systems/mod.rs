@@ -222,6 +222,12 @@ pub trait System: Send + Sync {
     /// Creates a client, identified by `name`, that sends all its requests to `member`.
     fn client(&self, member: &Member, name: &str) -> Box<dyn StoreClient>;
 
+    /// Returns whether `node` is handling the first, empty connection that tests its port.
+    #[doc(hidden)]
+    fn is_probing_port(&self, _node: &str) -> bool {
+        false
+    }
+
     /// Returns whether `member` accepts clients. After [`System::begin`], at least one member does.
     fn serves_clients(&self, _member: &Member) -> bool {
         true

@@ -12,6 +12,7 @@ mod compare;
 mod compose;
 mod controls;
 mod crash_points;
+mod crashes;
 mod custom_faults;
 mod disk;
 mod distinct_failures;

@@ -22,6 +22,7 @@ const HARNESS_LAYERS: &[&str] = &[
     "spelling",
     "text_form",
     "codec",
+    "crashes",
     "secrets",
     "server_url",
     "command_line",

@@ -5,10 +5,11 @@
 use std::collections::BTreeSet;
 
 use super::{EvidenceCheckInputs, NAME_CHARS_MAX, NAMES_MAX, RunEvidence};
+use crate::check::fault_remarks::FaultRemark;
 use crate::check::roles::{RecordedFaultScope, RecordedRole, mentions, timeline_with_scopes};
 use crate::check::timeline::{InjectionRecord, Timeline};
-use crate::check::{idle, rare_states};
-use crate::history::mark::{OUT_OF_REACH, RELAY_BYPASS, SHARED_OUT_OF_REACH};
+use crate::check::{fault_notes, idle, rare_states};
+use crate::history::mark::{OUT_OF_REACH, SHARED_OUT_OF_REACH};
 
 /// Reports user-defined faults whose command (from the cluster file) failed or hung. Such a fault
 /// had no effect, so the run cannot be `VALID`.
@@ -32,8 +33,8 @@ pub(super) fn check_fault_commands(context: &EvidenceCheckInputs<'_>, evidence: 
 
 /// Returns how traffic could avoid a network fault in a run without the sandbox.
 fn relay_bypass(injection: &InjectionRecord) -> Option<String> {
-    let said = injection.bite_probe.as_ref()?["answered"]["said"].as_str()?;
-    said.starts_with(RELAY_BYPASS).then(|| crate::escape::printable(said, RESPONSE_CHARS_MAX))
+    let FaultRemark::Bypassed(how) = injection.remark()? else { return None };
+    Some(crate::escape::printable(how, RESPONSE_CHARS_MAX))
 }
 
 /// Checks that every requested fault kind was injected, and took effect while clients were active.
@@ -45,6 +46,14 @@ pub(super) fn check_fault_effects(context: &EvidenceCheckInputs<'_>, evidence: &
             format!("{} does not count, as {bypass}", fault.name()),
             "without the sandbox, Squall cuts only TCP connections; enable the sandbox (see \
              `squall doctor`), or use `--faults kill,pause`",
+        );
+    }
+    if let Some(wipe) = timeline.injected().find(|it| it.kind == "wipe")
+        && let Some(write) = fault_notes::outside_write_note(history)
+    {
+        evidence.record_missing_essential_evidence(
+            format!("{} does not count, as {write}", wipe.name()),
+            "keep the node's files in its working directory or in `$TMPDIR`",
         );
     }
     for kind in &header.requested {
@@ -179,11 +188,8 @@ fn deposed_by_transfer(injection: &InjectionRecord) -> Option<&str> {
 /// Returns the store's error message (`n1 refused: …`) if it refused to carry out a fault. This
 /// applies to faults that are injected by sending a request to the store.
 pub fn fault_rejection_message(injection: &InjectionRecord) -> Option<String> {
-    let response = || injection.probe.as_ref()?.get("request")?.as_str();
-    let response = injection.skipped.as_deref().or_else(response)?;
-    // The response starts with the name of the node that received the request.
-    let is_refusal = response.split([' ', ':']).nth(1) == Some("refused");
-    is_refusal.then(|| crate::escape::printable(response, RESPONSE_CHARS_MAX))
+    let FaultRemark::Refused(response) = injection.remark()? else { return None };
+    Some(crate::escape::printable(response, RESPONSE_CHARS_MAX))
 }
 
 /// Maximum length of a store's response or a command's output in a message, in characters.

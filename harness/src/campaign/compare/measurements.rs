@@ -9,9 +9,11 @@ use squall_checker::check::STALL_MS;
 use squall_checker::check::assertions::AssertionOutcome;
 use squall_checker::check::damage::{Damage, MissOutcome};
 use squall_checker::check::evidence::RunEvidence;
+use squall_checker::check::kinds::crash_notes;
 use squall_checker::check::timeline::Timeline;
 use squall_checker::check::upgrade::UpgradeRecord;
 use squall_checker::history::History;
+use squall_checker::history::crashes::NodeCrashEvent;
 use squall_checker::history::operation::OpFunction;
 use squall_checker::history::parts::skipped_workloads;
 use squall_checker::staleness::{
@@ -31,8 +33,9 @@ use crate::codec;
 use crate::report::debug_build;
 use crate::report::outages::{OutageStats, Outages};
 use crate::report::stats::{RunStats, TimeToFirstSuccess};
+use crate::results::failure_key::FailureKey;
 use crate::results::fault_family::had_concurrent_kills;
-use crate::results::saved_verdict::{SavedFinding, read_last_error_line};
+use crate::results::saved_verdict::{SavedFinding, SavedVerdict, read_last_error_line};
 use crate::results::unverified::{count_effective_faults, is_unverified};
 use crate::results::{self, LATEST, RunDirectory};
 use crate::systems::program::TestedProgram;
@@ -94,6 +97,15 @@ pub(crate) struct RunMeasurements {
     /// The workloads that the store did not serve.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) skipped_workloads: BTreeSet<String>,
+    /// The notes on crashes that were no violation, by their keys.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) crash_notes: BTreeMap<String, String>,
+    /// The keys of the violations, with the likeliest root cause first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) failures: Vec<FailureKey>,
+    /// The keys of the exits that kept the cluster from starting.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) start_failures: BTreeSet<String>,
     /// The assertions of drivers and nodes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) assertions: Vec<AssertionOutcome>,
@@ -180,6 +192,7 @@ impl RunMeasurements {
     /// Adds this run and its faults to `account`.
     pub(crate) fn add_to(&self, account: &mut JobAccount) {
         account.add_runs(1, self.violated.is_some().into(), self.effective_faults.keys());
+        account.crash_notes.extend(self.crash_notes.clone());
         account.skipped_workloads.extend(self.skipped_workloads.iter().cloned());
     }
 
@@ -381,6 +394,12 @@ fn measure_run_dir(dir: &RunDirectory) -> Option<RunMeasurements> {
     });
     let (lost_without_fault, witness) = (file.lost_without_fault(), file.witness);
     let mut measured = measure_history(&history, trace_metrics);
+    let violations = SavedVerdict::from_run_dir(dir).map(|it| it.into_outcome().violations);
+    measured.failures = violations.into_iter().flatten().map(|it| it.key.without_needs()).collect();
+    if unstarted.is_some() {
+        let exits = NodeCrashEvent::all_in(&history).into_iter().filter(|it| it.1.is_of_exit());
+        measured.start_failures = exits.map(|(_, event)| event.crash.key).collect();
+    }
     measured.details.program = TestedProgram::from_run_directory(dir);
     Some(RunMeasurements {
         sql: (is_sql && violated.is_some()).then(|| IsolationTallies::from_history(&history)),
@@ -413,6 +432,7 @@ fn measure_history(history: &History, trace_metrics: TraceMetrics) -> RunMeasure
         upgrade: UpgradeRecord::from_history(history),
         stalled: timeline.worst_stall_ms >= STALL_MS,
         effective_faults: count_effective_faults(&timeline),
+        crash_notes: crash_notes(history, &timeline),
         skipped_workloads: skipped_workloads(history).into_iter().map(|it| it.workload).collect(),
         assertions: AssertionOutcome::from_history(history),
         operations,

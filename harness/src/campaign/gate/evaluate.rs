@@ -6,14 +6,18 @@ use std::path::{Path, PathBuf};
 
 use serde::Serialize;
 use squall_checker::check::assertions::quote_message;
+use squall_checker::check::serving::SERVING_RULE;
 
 use super::file::{ExpectedVerdict, GateCheck, TestedVersion};
 use super::upgrade::check_variants;
 use crate::campaign::compare::{MetricRange, RunMeasurements};
 use crate::report::formatting::{format_count, plural};
 use crate::report::outages::SLOW_ANSWER_MS;
+use crate::results::failure_key::FailureKey;
 use crate::statistics::{median_interval, rate_upper_bound};
 use crate::systems::program::TestedProgram;
+
+const LIVENESS_RULES: [&str; 3] = ["readiness", "recovery", SERVING_RULE];
 
 /// The outcome of a gate check or of one of its requirements, ordered from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -79,7 +83,10 @@ impl GateCheckMeasurements {
     ) {
         let runs = if version == TestedVersion::New { &mut self.new } else { &mut self.old };
         let is_first = |has: fn(&RunMeasurements) -> bool| has(&measured) && !runs.iter().any(has);
+        let is_new =
+            |key: &FailureKey| !runs.iter().flat_map(|it| &it.failures).any(|it| it.is_same(key));
         if is_first(|run| run.violated == Some(true))
+            || (measured.upgrade.is_some() && measured.failures.iter().any(is_new))
             || is_first(|run| run.unstarted.is_some())
             || is_first(|run| run.upgrade.is_some() && run.violated.is_none())
         {
@@ -91,15 +98,23 @@ impl GateCheckMeasurements {
     /// Returns whether further runs are pointless: the old or new version has failed to start in
     /// every run, with the same error in the last two.
     pub(super) fn has_repeated_start_failure(&self) -> bool {
-        // Ignore digits, since addresses, ports and PIDs differ between runs.
-        let masked_error = |run: &RunMeasurements| {
-            let message = run.unstarted.as_deref().unwrap_or_default();
-            message.replace(|character: char| character.is_ascii_digit(), "")
-        };
         [&self.new, &self.old].into_iter().any(|runs| {
-            let last_two = runs.iter().rev().take(2).map(masked_error).collect::<Vec<_>>();
-            start_error_if_all_runs_failed(runs).is_some() && last_two[0] == last_two[1]
+            let is_repeated =
+                matches!(&runs[..], [.., one, other] if one.start_failures == other.start_failures);
+            is_repeated && start_error_if_all_runs_failed(runs).is_some()
         })
+    }
+
+    /// Returns a failure of `run` that no control run has, once a control run has a verdict.
+    pub(super) fn unshared_failure<'a>(&self, run: &'a RunMeasurements) -> Option<&'a FailureKey> {
+        self.old.iter().find(|control| control.violated.is_some())?;
+        let is_shared = |key: &FailureKey| {
+            self.old.iter().flat_map(|it| &it.failures).any(|it| it.in_system_of(key).is_same(key))
+        };
+        // A node that has crashed also fails to recover, or not, by chance.
+        let has_crash = run.failures.first().is_some_and(|it| it.rule == "crash");
+        let is_consequence = |key: &FailureKey| has_crash && LIVENESS_RULES.contains(&&*key.rule);
+        run.failures.iter().find(|key| !is_shared(key) && !is_consequence(key))
     }
 
     /// Returns whether any run of the new version had a violation.
@@ -151,7 +166,10 @@ pub(super) fn evaluate_check(
             runs.is_interrupted && runs.old.iter().all(|run| run.violated != Some(true));
         // A violation that also occurs with the old version alone is not blamed on the upgrade.
         if control.outcome == GateOutcome::Unknown && !is_pending {
-            results[0].outcome = results[0].outcome.min(GateOutcome::Unknown);
+            match runs.new.iter().find_map(|run| runs.unshared_failure(run)) {
+                Some(key) => results[0].measured += &format!("; no control run had `{key}`"),
+                None => results[0].outcome = results[0].outcome.min(GateOutcome::Unknown),
+            }
         }
         results.push(control);
         results.extend(check_upgrade_completed(runs));
@@ -513,6 +531,7 @@ mod tests {
     fn a_version_that_never_starts_fails_with_its_startup_error() {
         let unstarted = |message: &str| RunMeasurements {
             unstarted: Some(message.into()),
+            start_failures: [message.replace(char::is_numeric, "#")].into(),
             ..RunMeasurements::default()
         };
         let evaluate = |expect: &str, new: Vec<RunMeasurements>| {

@@ -121,7 +121,9 @@ pub(crate) fn summarize(checks: &[GateCheckResult]) -> ResultSummary {
     for (role, program) in describe_programs(checks) {
         lines.push(SummaryLine::new(format!("{role}: {program}")));
     }
-    lines.push(SummaryLine::new(gate_account(checks).describe_coverage()));
+    let account = gate_account(checks);
+    lines.push(SummaryLine::new(account.describe_coverage()));
+    lines.extend(account.describe_crashes().map(SummaryLine::new));
     if let Some(warning) = debug_build_warning(checks) {
         let is_detail = checks.iter().all(|check| !check.has_limits);
         lines.push(SummaryLine { is_detail, ..SummaryLine::new(warning) });

@@ -174,6 +174,7 @@ impl GateCheckResult {
             let counts = with_faults && index < self.runs.len();
             let faults = run.effective_faults.keys().filter(|_| counts);
             account.add_runs(1, run.violated.is_some().into(), faults);
+            account.crash_notes.extend(run.crash_notes.clone());
             let skipped = run.skipped_workloads.iter().filter(|_| counts);
             account.skipped_workloads.extend(skipped.cloned());
         }

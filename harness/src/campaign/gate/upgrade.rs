@@ -103,8 +103,11 @@ pub(super) fn check_variants(
     let result = |variant: &UpgradeVariant| {
         let of_variant = runs_of(*variant, &runs.new).map(|it| it.0);
         let (outcome, found) = match of_variant.max_by_key(|run| run.violated) {
-            Some(RunMeasurements { violated: Some(true), violation_stage, .. }) => {
-                (of_violation, [&["a violation".into()], &violation_stage[..]].concat().join("; "))
+            Some(run @ RunMeasurements { violated: Some(true), violation_stage, .. }) => {
+                let has_control_failed = runs.old.iter().any(|it| it.violated == Some(true));
+                let is_shared = has_control_failed && runs.unshared_failure(run).is_none();
+                let outcome = if is_shared { GateOutcome::Unknown } else { of_violation };
+                (outcome, [&["a violation".into()], &violation_stage[..]].concat().join("; "))
             }
             Some(RunMeasurements { violated: Some(false), .. }) => {
                 (GateOutcome::Passed, "no violation".into())
@@ -181,6 +184,32 @@ mod tests {
             violated: Some(false),
             upgrade: serde_json::from_value(record).unwrap(),
             ..Default::default()
+        }
+    }
+
+    #[test]
+    fn only_a_failure_that_the_control_shares_is_not_blamed_on_the_upgrade() {
+        let failed = |names: &[&str]| RunMeasurements {
+            violated: Some(true),
+            failures: names.iter().map(|it| crate::results::older_names::parse_name(it)).collect(),
+            ..run(Calm, Some(1))
+        };
+        let (known, new) = ("raft: crash: panic: a in a.go:f", "raft: crash: panic: b in a.go:g");
+        for (names, outcome) in [
+            (&[known][..], GateOutcome::Unknown),
+            (&[new], GateOutcome::Failed),
+            (&[known, new], GateOutcome::Failed),
+        ] {
+            let runs = GateCheckMeasurements {
+                new: vec![failed(names)],
+                old: vec![failed(&[known])],
+                ..Default::default()
+            };
+            assert_eq!(
+                evaluate_check(&check("--upgrade-variant calm"), &runs).0,
+                outcome,
+                "{names:?}"
+            );
         }
     }
 

@@ -7,7 +7,7 @@ use squall_checker::history::History;
 
 use super::damage::{DamageTotal, HistoryDamage};
 use crate::plan::PLAN_FIELD;
-use crate::results::failure_key::FailureKey;
+use crate::results::failure_key::{CrashAlias, FailureKey};
 use crate::results::run_outcome::{RunViolation, put_root_cause_first};
 use crate::results::symptom::AnomalyShape::{
     self, AbortedRead, LostUpdate, LostWrite, StaleRead, UnwrittenValue, WrongResult,
@@ -44,7 +44,11 @@ pub(crate) fn name_violations(
         let named = Vec::from_iter(named.map(|it| {
             let example = it.example.iter().map(|it| format!("; an example: {it}"));
             let text = format!("the run also shows `{}`", it.name.as_deref().unwrap_or(&key.rule));
-            let key = FailureKey { kind: it.name.clone(), ..key.with_symptom(symptom.clone()) };
+            let key = FailureKey {
+                kind: it.name.clone(),
+                crash: CrashAlias(it.crash.clone()),
+                ..key.with_symptom(symptom.clone())
+            };
             (key, Some(text + &String::from_iter(example)), None)
         }));
         for (index, (key, sentence, damage)) in

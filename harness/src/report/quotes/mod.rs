@@ -1,4 +1,4 @@
-//! Quotes what the nodes said in a run that is not valid: the first stack trace, the line and the error
+//! Quotes what the nodes said in a run that is not valid: a stack trace, the line and the error
 //! that they repeated during a lasting outage, and their lines and responses about a counterexample.
 //!
 //! A quotation says who said it and when, and never that it is the cause.
@@ -19,6 +19,7 @@ use squall_checker::check::serving::SERVING_RULE;
 use squall_checker::check::timeline::Timeline;
 use squall_checker::escape::printable;
 use squall_checker::history::History;
+use squall_checker::history::crashes::NodeCrashEvent;
 use squall_checker::seconds::seconds;
 use squall_checker::verdict::Verdict;
 
@@ -29,6 +30,7 @@ use super::links::program_logs;
 use super::outages::AnswerRule;
 use super::page::to_sentence;
 use super::shown_plan::page_mask;
+use super::violation_time::violation_span_ns;
 use crate::results::RunDirectory;
 use crate::sandbox::programs::ProgramFiles;
 use crate::secrets::SecretMask;
@@ -113,7 +115,10 @@ impl RunLogs {
         for (node, lines) in self.read() {
             for (_, mut line) in lines.filter(|(time_ns, _)| *time_ns >= since_ns) {
                 let form: String = form_of(&line).chars().take(LINE_CHARS_MAX).collect();
+                // Indented lines continue others, as the frames of a stack trace do.
                 if form.contains(char::is_alphabetic)
+                    && !line.starts_with('\t')
+                    && !line.starts_with("  ")
                     && (forms.len() < FORMS_MAX || forms.contains_key(&form))
                 {
                     let (count, nodes, latest) = forms.entry(form).or_default();
@@ -165,10 +170,21 @@ impl Report {
         }
         let logs = RunLogs::new(run_dir);
         let outage = find_lasting_outage(history, self);
+        let evidence = &self.objects.evidence;
+        let crash = evidence.cause.violations.iter().find(|it| it.key.rule == "crash");
+        let instant_ns =
+            evidence.reported_violations.first().map(|it| it.1).or(outage.map(|it| it.0));
+        let criteria = stack_trace::TraceCriteria {
+            events: NodeCrashEvent::all_in(history),
+            crash_key: crash.and_then(|it| it.key.kind.clone()),
+            span_ns: violation_span_ns(&self.judgement)
+                .or(instant_ns.zip(instant_ns))
+                .unwrap_or_default(),
+        };
         let all = [
             counterexample::quote_responses(self, run_dir, &logs),
             counterexample::quote_lines_with_values(self, &logs),
-            stack_trace::quote_first(&logs),
+            stack_trace::quote(&logs, &criteria),
             outage.and_then(|it| logs.most_repeated_line(it.0, it.1)),
             outage.and_then(|(since_ns, _)| last_error::quote(history, since_ns, run_dir, &logs)),
         ];

@@ -16,7 +16,7 @@ fn logs(dir: &std::path::Path, nodes: &[(u64, &str)]) -> RunLogs {
 }
 
 fn first_trace(nodes: &[(u64, &str)]) -> Option<NodeQuotation> {
-    stack_trace::quote_first(&logs(tempfile::tempdir().unwrap().path(), nodes))
+    stack_trace::quote(&logs(tempfile::tempdir().unwrap().path(), nodes), &Default::default())
 }
 
 #[test]
@@ -61,7 +61,7 @@ fn the_traces_of_six_languages_are_quoted_whole() {
 #[test]
 fn the_earliest_trace_is_quoted_as_text_and_ordinary_lines_are_not() {
     let found = first_trace(&[(5, "panic: late"), (2, "panic: <b>\x1b[31mearly\u{202e}")]).unwrap();
-    assert_eq!(found.title, "first stack trace in the logs, from n2 at 2.000 s");
+    assert_eq!(found.title, "a stack trace that n2 first logged at 2.000 s");
     assert_eq!(found.lines, [r"panic: <b>early\u{202e}"]);
     assert!(found.to_markup().0.contains("&lt;b&gt;"));
     let ordinary =
@@ -78,4 +78,18 @@ fn the_most_repeated_line_is_counted_from_the_outage_on() {
     assert_eq!(found.title, "since then at 10.000 s, n1, n2 logged 3 lines like this");
     assert_eq!(found.lines, ["rejected index 9"]);
     assert_eq!(logs.most_repeated_line(20_000_000_000, "then"), None);
+}
+
+#[test]
+fn the_trace_that_is_new_near_the_violation_is_preferred() {
+    let dir = tempfile::tempdir().unwrap();
+    let nodes = [(1, "panic: old"), (7, "panic: new\npanic: old"), (11, "panic: late")];
+    let criteria = stack_trace::TraceCriteria {
+        span_ns: (9_000_000_000, 10_000_000_000),
+        ..Default::default()
+    };
+    assert_eq!(
+        stack_trace::quote(&logs(dir.path(), &nodes), &criteria).unwrap().lines,
+        ["panic: new"]
+    );
 }

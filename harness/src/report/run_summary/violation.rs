@@ -62,7 +62,10 @@ fn counterexample_lines(report: &Report, has_line_numbers: bool) -> Vec<SummaryL
         proof_and_other_evidence(result, if is_quoted { &QUOTED_LIMITS } else { &LIMITS });
     let ends_with_quotation =
         rest.last().is_some_and(|last| quoted.iter().any(|it| last.ends_with(it.text.trim())));
-    if is_quoted && ends_with_quotation {
+    let violations = &report.objects.evidence.cause.violations;
+    let has_place =
+        violations.iter().filter_map(|it| it.key.crash.0.as_ref()).any(|it| it.has_place);
+    if is_quoted && (ends_with_quotation || has_place) {
         return Vec::new();
     }
     let Some(witness) = result.witness.as_ref().filter(|it| it.operations.len() <= OPERATIONS_MAX)

@@ -21,6 +21,7 @@ use std::io::BufReader;
 
 use serde::{Deserialize, Serialize};
 use squall_checker::check::assertions::AssertionOutcome;
+use squall_checker::check::kinds::crash_notes;
 use squall_checker::check::timeline::Timeline;
 use squall_checker::history::History;
 use squall_checker::history::parts::skipped_workloads;
@@ -57,6 +58,9 @@ pub(crate) struct RunCoverage {
     /// The workloads that the store did not serve.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) skipped_workloads: BTreeSet<String>,
+    /// The notes on crashes that were no violation, by their keys.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) crash_notes: BTreeMap<String, String>,
     /// The assertions of drivers and nodes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) assertions: Vec<AssertionOutcome>,
@@ -105,7 +109,8 @@ impl RunCoverage {
         coverage.sights.extend(reached.map(|it| format!("{} {}", it.kind, it.message)));
         let skipped_workloads =
             skipped_workloads(history).into_iter().map(|it| it.workload).collect();
-        RunCoverage { pairs, skipped_workloads, assertions, ..coverage }
+        let crash_notes = crash_notes(history, &Timeline::from_history(history));
+        RunCoverage { pairs, crash_notes, skipped_workloads, assertions, ..coverage }
     }
 }
 

@@ -3,6 +3,7 @@
 //! Every exit of a node process is recorded, together with whether a fault explains it.
 
 mod assertions;
+mod crash_watch;
 mod existing;
 mod log;
 mod log_scanner;
@@ -65,6 +66,8 @@ pub struct NodeCluster {
     has_crashed: watch::Sender<bool>,
     /// When the recovery phase began.
     healed_at: OnceLock<std::time::Instant>,
+    /// When the run began to stop all nodes.
+    stopped_ns: OnceLock<u64>,
     /// Total number of node starts so far.
     n_starts: AtomicU64,
     /// The nodes' adjustable clocks, if the run has clock faults.
@@ -171,6 +174,7 @@ impl NodeCluster {
             failure: watch::Sender::new(None),
             has_crashed: watch::Sender::new(false),
             healed_at: OnceLock::new(),
+            stopped_ns: OnceLock::new(),
             n_starts: AtomicU64::new(0),
             clocks: None,
             history,

@@ -44,6 +44,8 @@ pub(super) struct NodeProcess {
     pub(super) init_pid: u32,
     /// Set before a fault terminates the process, so that the exit does not count as a crash.
     pub(super) exit_expected: bool,
+    /// Whether that is due to a fault other than a membership change.
+    pub(super) is_hit_by_fault: bool,
     /// Whether the node is being removed from the cluster. Its process may then exit without that
     /// counting as a crash.
     pub(super) is_being_removed: bool,

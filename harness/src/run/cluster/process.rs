@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use squall_checker::history::crashes::CrashContext;
 use squall_checker::history::mark::HarnessObservation;
 use squall_nemeses::deadline::AdaptiveDeadline;
 use squall_nemeses::disk::SimulatedDisk;
@@ -14,6 +15,7 @@ use tokio::process::{Child, Command};
 use tokio::task::JoinHandle;
 
 use super::NodeCluster;
+use super::crash_watch::NodeCrashWatch;
 use super::log::pump_log;
 use super::node_state::{NodeLifecycleState, NodeProcess};
 use crate::deadline::await_with_deadline;
@@ -86,12 +88,17 @@ impl NodeCluster {
         let stdout = child.stdout.take().expect("stdout is piped");
         let stderr = child.stderr.take().expect("stderr is piped");
         let (cluster, node_name) = (Arc::clone(self), node.to_owned());
+        let crashes = NodeCrashWatch::new(self, node);
+        let reader = Arc::clone(&crashes);
         let pump = tasks::spawn(pump_log(
             stderr,
             (slot.log.clone(), self.program_files(node)),
             Arc::clone(&slot.tail),
             self.clock.clone(),
-            move |program, line| cluster.scan_log_line(&node_name, program, line),
+            move |program, line| {
+                cluster.scan_log_line(&node_name, program, line);
+                reader.read_line(program, line);
+            },
         ));
         let mut output = BufReader::new(stdout.take(64)).lines();
         let limit = AdaptiveDeadline::for_processes(LAUNCH_TIMEOUT, child.id());
@@ -119,12 +126,18 @@ impl NodeCluster {
         let exit_expected = self.is_exit_allowed(node);
         // Hold the lock, so that the process is stored before the watcher can remove it on exit.
         self.with_state(node, |state| {
-            let watcher = tasks::spawn(Arc::clone(self).supervise(node.to_owned(), child, pump));
+            let watcher =
+                tasks::spawn(Arc::clone(self).supervise(node.to_owned(), child, pump, crashes));
             state.has_run = true;
             state.service.record_start();
             state.service.is_restarted = is_by_policy;
-            state.process =
-                Some(NodeProcess { init_pid, exit_expected, is_being_removed: false, watcher });
+            state.process = Some(NodeProcess {
+                init_pid,
+                exit_expected,
+                is_hit_by_fault: false,
+                is_being_removed: false,
+                watcher,
+            });
         });
         Ok(())
     }
@@ -140,7 +153,10 @@ impl NodeCluster {
     pub fn expect_exit(&self, node: &str) {
         self.with_state(node, |node| {
             node.service.is_restart_due = false;
-            node.process.iter_mut().for_each(|process| process.exit_expected = true);
+            if let Some(process) = &mut node.process {
+                process.exit_expected = true;
+                process.is_hit_by_fault = true;
+            }
         });
     }
 
@@ -169,7 +185,10 @@ impl NodeCluster {
     /// cluster.
     pub fn expect_no_exit(&self, node: &str) {
         let may_exit = self.is_exit_allowed(node);
-        self.update_process(node, |process| process.exit_expected = may_exit);
+        self.update_process(node, |process| {
+            process.exit_expected = may_exit;
+            process.is_hit_by_fault = false;
+        });
     }
 
     fn update_process(&self, node: &str, change: impl FnOnce(&mut NodeProcess)) {
@@ -205,6 +224,7 @@ impl NodeCluster {
     /// Kills every node and waits for the processes to exit. These exits are not recorded as
     /// findings.
     pub async fn stop_all(&self) {
+        self.stopped_ns.get_or_init(|| self.clock.now_ns());
         self.stop_log_scan();
         // Removing a process from the node's state keeps its exit from being recorded.
         let take_process = |node: &mut NodeLifecycleState| {
@@ -227,12 +247,19 @@ impl NodeCluster {
         self.end_all_assertions();
     }
 
-    async fn supervise(self: Arc<Self>, node: String, mut child: Child, pump: JoinHandle<()>) {
+    async fn supervise(
+        self: Arc<Self>,
+        node: String,
+        mut child: Child,
+        pump: JoinHandle<()>,
+        crashes: Arc<NodeCrashWatch>,
+    ) {
         let status = child.wait().await.ok().and_then(|status| status.code());
         exec::unregister_node(&node);
         self.end_assertions(&node);
         // Wait for the end of the log, because the finding includes its tail.
         let _ = tokio::time::timeout(LOG_DRAIN_TIMEOUT, pump).await;
+        crashes.finish();
         let Some(code) = status else {
             // The launcher passes the node's status on as its exit code. If the launcher itself was
             // killed, the node's status is unknown.
@@ -240,7 +267,9 @@ impl NodeCluster {
             self.with_state(&node, |node| node.process = None);
             return;
         };
-        let status = match self.take_crashed_program(&node) {
+        let program = self.take_crashed_program(&node);
+        let cause = crashes.explain_exit(program.as_deref().unwrap_or_default(), code);
+        let status = match program {
             Some(program) => format!("{} in the program `{program}`", describe_exit(code)),
             None => describe_exit(code),
         };
@@ -255,11 +284,19 @@ impl NodeCluster {
         // `stop_all` has removed the process, so this exit is not recorded.
         let Some(ended) = ended else { return };
         if self.handle_service_exit(&node, service) {
-            return;
+            return crashes.record_exit(cause, CrashContext::Exit);
+        }
+        let may_exit = ended.exit_expected || ended.is_being_removed;
+        let is_removal = may_exit && !ended.is_hit_by_fault && !self.is_disk_damaged(&node);
+        let is_requested = may_exit && !(is_removal && cause.is_abort && cause.identity.is_defect);
+        if cause.is_abort || !may_exit {
+            crashes.record_exit(
+                cause,
+                if is_removal { CrashContext::Removal } else { CrashContext::Exit },
+            );
         }
         // Nodes share the disk with the history. An exit caused by a full disk is not the system's
         // fault.
-        let is_requested = ended.exit_expected || ended.is_being_removed;
         let disk_full = !is_requested && is_disk_full(&self.slots[&node].run_dir);
         let expected = is_requested || disk_full || service.is_restart_due;
         let status = status

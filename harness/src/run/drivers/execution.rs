@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use rand::RngExt;
+use squall_checker::history::crashes::CrashIdentity;
 use squall_checker::history::driver_events::{
     DRIVER_SOURCE_PREFIX, DriverCommand, DriverEnding, DriverEvent, DriverExit, TEST_SOURCE_SUFFIX,
 };
@@ -17,7 +18,6 @@ use tokio::time::Instant;
 use super::output::DriverOutput;
 use super::process::execute_driver;
 use super::responses::ResponseWatch;
-use super::stack_traces::StackTraceScanner;
 use super::test_runner::TestExecution;
 use crate::results::RunDirectory;
 use crate::run::assertions::{AssertionChannel, AssertionFileKind, AssertionLog};
@@ -89,11 +89,12 @@ impl DriverContext {
             && self.responses.get().is_some_and(|responses| !responses.has_any())
     }
 
-    /// Records the stack traces of `source` whose type of error is new.
-    pub(super) fn record_stack_traces(&self, source: &str, found: StackTraceScanner) {
+    /// Records the stack traces of `source` that are new.
+    pub(super) fn record_stack_traces(&self, source: &str, found: Vec<CrashIdentity>) {
         let mut known = self.traced_errors.lock().expect("no holder of this lock panics");
-        for (kind, error) in found.errors {
-            if known.len() < STACK_TRACES_MAX && known.insert(kind) {
+        for crash in found {
+            let error = crash.describe();
+            if known.len() < STACK_TRACES_MAX && known.insert(crash.key) {
                 let source = source.to_owned();
                 self.history.record_event(&DriverEvent::StackTrace { source, error });
             }
@@ -203,6 +204,9 @@ impl DriverSlot {
         }
         let mut exit = DriverExit::new(*command, source.clone(), seed, ending, code);
         exit.said = said;
+        if ending == DriverEnding::Exited && code != 0 && *command != DriverCommand::Check {
+            exit.crash = Some(output.explain_exit(code));
+        }
         (exit.service, exit.test) = test.map(|it| (it.service_name().to_owned(), it.path)).unzip();
         exit.output = match lines {
             Some(lines) => lines,

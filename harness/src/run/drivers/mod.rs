@@ -8,7 +8,6 @@ mod history_copy;
 mod output;
 mod process;
 mod responses;
-mod stack_traces;
 mod test_runner;
 mod test_selection;
 mod workload_service;

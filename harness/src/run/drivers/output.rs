@@ -8,12 +8,13 @@ use std::sync::{LazyLock, Mutex, MutexGuard};
 use std::time::Duration;
 
 use regex::Regex;
+use squall_checker::history::crashes::CrashIdentity;
 use squall_checker::verdict::Verdict;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
 
-use super::stack_traces::StackTraceScanner;
+use crate::crashes::{CrashReport, CrashScanner};
 use crate::run::record::RunClock;
-use crate::secrets::{excerpt, hide_in_file};
+use crate::secrets::{excerpt, hide, hide_in_file};
 
 const TAIL_LINES: usize = 10;
 
@@ -51,7 +52,8 @@ struct KeptOutput {
     log: File,
     log_bytes: u64,
     tail: VecDeque<String>,
-    stack_traces: StackTraceScanner,
+    crashes: CrashScanner,
+    stack_traces: Vec<CrashIdentity>,
     /// The most severe verdict on standard output, and the lines from there on.
     verdict: Option<(Verdict, Vec<String>)>,
 }
@@ -61,8 +63,8 @@ impl DriverOutput {
     pub(super) fn new(path: &Path, clock: &RunClock) -> std::io::Result<DriverOutput> {
         let log = File::options().create(true).append(true).open(path)?;
         let log_bytes = log.metadata()?.len();
-        let (tail, stack_traces, verdict) = Default::default();
-        let state = KeptOutput { log, log_bytes, tail, stack_traces, verdict };
+        let (tail, crashes, stack_traces, verdict) = Default::default();
+        let state = KeptOutput { log, log_bytes, tail, crashes, stack_traces, verdict };
         Ok(DriverOutput { clock: clock.clone(), state: Mutex::new(state) })
     }
 
@@ -107,6 +109,8 @@ impl DriverOutput {
     fn keep(&self, line: &str, is_stdout: bool) {
         let mut state = self.state();
         let said = verdict_word(line).filter(|_| is_stdout);
+        let finished = state.crashes.read_line(self.clock.now_ns(), &hide(line));
+        state.stack_traces.extend(finished.as_ref().map(CrashReport::identity));
         let line = excerpt(line, KEPT_CHARS_MAX);
         if let Some(said) = said.filter(|_| said > state.verdict.as_ref().map(|it| it.0)) {
             state.verdict = Some((said, Vec::new()));
@@ -114,7 +118,6 @@ impl DriverOutput {
         if let Some((_, lines)) = state.verdict.as_mut().filter(|it| it.1.len() < VERDICT_LINES) {
             lines.extend(is_stdout.then(|| line.clone()));
         }
-        state.stack_traces.read_line(&line);
         if state.tail.len() == TAIL_LINES {
             state.tail.pop_front();
         }
@@ -125,8 +128,18 @@ impl DriverOutput {
         self.state().tail.iter().cloned().collect()
     }
 
-    pub(super) fn take_stack_traces(&self) -> StackTraceScanner {
-        std::mem::take(&mut self.state().stack_traces)
+    /// An error in a thread, in a signal handler or before a pipe does not reach the exit code.
+    pub(super) fn take_stack_traces(&self) -> Vec<CrashIdentity> {
+        let mut state = self.state();
+        let last = state.crashes.finish();
+        state.stack_traces.extend(last.as_ref().map(CrashReport::identity));
+        std::mem::take(&mut state.stack_traces)
+    }
+
+    pub(super) fn explain_exit(&self, code: i32) -> CrashIdentity {
+        let crashes = &mut self.state().crashes;
+        crashes.finish();
+        crashes.explain_exit(code, self.clock.now_ns()).identity
     }
 
     pub(super) fn verdict(&self) -> Option<(Verdict, Vec<String>)> {

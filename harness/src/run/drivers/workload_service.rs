@@ -10,7 +10,7 @@ use squall_checker::history::driver_events::{
 
 use super::execution::{DriverContext, NOT_EXECUTABLE_CODES};
 use super::process::STOP_GRACE;
-use super::stack_traces::StackTraceScanner;
+use crate::crashes::{CrashReport, CrashScanner};
 use crate::run::cluster::NodeCluster;
 use crate::systems::cluster_file::ClusterService;
 
@@ -40,13 +40,17 @@ pub(super) async fn supervise_workload(
         _ => DriverEnding::Exited,
     };
     let source = format!("{DRIVER_SOURCE_PREFIX}{name}");
+    let mut scanner = CrashScanner::default();
+    let mut reports = Vec::new();
+    cluster.read_log(&id, |line| reports.extend(scanner.read_line(0, line)));
+    reports.extend(scanner.finish());
+    let mut exit = DriverExit::new(DriverCommand::Run, source.clone(), 0, ending, code);
     if is_stopped || code == 0 {
-        let mut found = StackTraceScanner::default();
-        cluster.read_log(&id, |line| found.read_line(line));
-        context.record_stack_traces(&source, found);
+        context.record_stack_traces(&source, reports.iter().map(CrashReport::identity).collect());
+    } else {
+        exit.output = cluster.log_tail(&id);
+        exit.crash = Some(scanner.explain_exit(code, 0).identity);
     }
-    let mut exit = DriverExit::new(DriverCommand::Run, source, 0, ending, code);
-    exit.output = if is_stopped || code == 0 { Vec::new() } else { cluster.log_tail(&id) };
     exit.service = Some(name);
     context.history.record_event(&DriverEvent::DriverExit(exit.clone()));
     exit

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use squall_checker::check::fault_remarks::NOT_SERVING;
 use squall_checker::history::mark::HarnessObservation;
 use tokio::time::Instant;
 
@@ -38,7 +39,6 @@ use crate::plan::{FINAL_PHASE, FaultInjection, RunPlan};
 use crate::report::formatting::plural;
 use crate::report::stdout;
 use crate::results::RunDirectory;
-use crate::results::run_outcome::NOT_SERVING;
 use crate::systems::cluster_file::{ClusterFileSettings, CustomFaultRunner, CustomFaultStep};
 use crate::systems::{Member, SideEffect, System, SystemPlan};
 

@@ -389,6 +389,10 @@ impl System for ClusterFileAdapter {
         }
     }
 
+    fn is_probing_port(&self, node: &str) -> bool {
+        self.client_ports.is_probing(node)
+    }
+
     fn serves_clients(&self, member: &Member) -> bool {
         self.role_of(member).role.serves_clients
             && !self.client_ports.is_ready_without_port(&member.id)

@@ -173,7 +173,11 @@ pub(crate) fn render_json(report: &ComparisonReport<'_>) -> String {
         })
         .collect();
     let Recommendation { setting, reason, notes, .. } = &report.recommendation;
-    let limits = notes.iter().cloned().chain([report.account.describe_coverage()]);
+    let limits = notes
+        .iter()
+        .cloned()
+        .chain([report.account.describe_coverage()])
+        .chain(report.account.describe_crashes());
     let limits: String = limits.map(|note| format!(" {}", to_sentence(&note))).collect();
     let mut value = json!({
         "account": codec::to_value(&report.account),

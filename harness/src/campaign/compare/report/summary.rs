@@ -37,6 +37,7 @@ pub(super) fn summarize(report: &ComparisonReport<'_>) -> ResultSummary {
     let mut summary = ResultSummary::new(verdict, "", recommendation_sentence(advice));
     summary.table = Some(table(cells));
     let mut lines = vec![report.account.describe_coverage()];
+    lines.extend(report.account.describe_crashes());
     lines.extend(advice.notes.iter().map(|note| escape_text(note)));
     lines.extend(
         by_configuration(cells).filter_map(|own| own.iter().find_map(describe_trouble)).take(3),

@@ -88,7 +88,11 @@ impl ListedFailure {
 /// does not stand for all of them.
 pub(in crate::campaign::fuzz) fn covers(listed: &FailureKey, failure: &FailureKey) -> bool {
     let parts = |key: &FailureKey| (key.kind.is_some(), key.symptom.shapes.is_empty());
-    listed.is_same(failure) && parts(listed) == parts(failure)
+    // The failures of drivers once had no kind.
+    let had_no_kind = failure.crash.0.as_ref().is_some_and(|it| it.earlier_kind.is_none());
+    listed.is_same(failure)
+        && (had_no_kind || parts(listed) == parts(failure))
+        && !listed.is_too_vague_for(failure)
 }
 
 /// Reads a date with or without quotes.
@@ -263,6 +267,9 @@ impl TriageFile {
                         (2, "it names another system, or other settings")
                     }
                     () if !key.is_of_rule(failure) => return None,
+                    () if key.is_too_vague_for(failure) => {
+                        (1, "it names no place in the code, and this crash has one")
+                    }
                     () if key.kind.is_none()
                         && failure.kind.is_some()
                         && key.symptom.shapes.is_empty()

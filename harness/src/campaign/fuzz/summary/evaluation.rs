@@ -346,6 +346,7 @@ fn account_of_runs<'a>(runs: impl Iterator<Item = &'a RunRecord>) -> JobAccount 
     for run in runs {
         let part = parts.entry((run.system(), &run.settings)).or_default();
         part.add_runs(1, (!run.is_inconclusive()).into(), run.coverage.faults.keys());
+        part.crash_notes.extend(run.coverage.crash_notes.clone());
         part.skipped_workloads.extend(run.coverage.skipped_workloads.iter().cloned());
     }
     JobAccount::combine(&Vec::from_iter(parts.into_values()))

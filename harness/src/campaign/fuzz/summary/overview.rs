@@ -39,6 +39,7 @@ pub(crate) fn summarize(campaign: &CampaignResult) -> ResultSummary {
     lines.extend(describe_joint_acceptance(campaign).map(SummaryLine::detail));
     lines.push(SummaryLine::new(campaign.account.describe_coverage()));
     lines.extend(campaign.systems.iter().flat_map(|runs| coverage_lines(campaign, runs)));
+    lines.extend(campaign.account.describe_crashes().map(SummaryLine::new));
     lines.extend(known_failure_lines(campaign));
     lines.extend(caveats(campaign));
     lines.push(SummaryLine::detail(format!("seed {}, Squall {}", campaign.seed, campaign.version)));

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::Result;
+use squall_checker::check::fault_remarks::REFUSED;
 use squall_checker::sorting;
 use squall_nemeses::disk::DiskFaultState;
 use squall_nemeses::{AdminRequestResult, ProbeEvidence, StateTransition};
@@ -183,14 +184,14 @@ impl MembershipInjector {
             match self.execute_step(&step, &leader, &members).await? {
                 AdminRequestOutcome::Done => return Ok(StepOutcome::Progressed),
                 AdminRequestOutcome::NotYet(message) => {
-                    why = format!("{} refused the request: {message}", leader.id)
+                    why = format!("{} {REFUSED} the request: {message}", leader.id)
                 }
                 AdminRequestOutcome::Unknown(message) => {
                     why = format!("{} did not confirm the request: {message}", leader.id)
                 }
                 AdminRequestOutcome::Refused(message) => {
                     return Ok(StepOutcome::Refused(format!(
-                        "{} refused the request permanently: {message}",
+                        "{} {REFUSED} the request permanently: {message}",
                         leader.id
                     )));
                 }

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use squall_checker::check::fault_remarks::REFUSED;
 use squall_nemeses::deadline::AdaptiveDeadline;
 use squall_nemeses::{AdminRequestResult, ProbeEvidence, StateTransition};
 use tokio::time::Instant;
@@ -162,7 +163,7 @@ impl MembershipInjector {
                         format!("{} carried out the request", leader.id)
                     }
                     AdminRequestOutcome::NotYet(why) | AdminRequestOutcome::Refused(why) => {
-                        format!("{} refused the request: {why}", leader.id)
+                        format!("{} {REFUSED} the request: {why}", leader.id)
                     }
                     AdminRequestOutcome::Unknown(why) => {
                         format!("{} did not confirm the request: {why}", leader.id)

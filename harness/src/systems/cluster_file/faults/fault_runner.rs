@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use squall_checker::check::fault_remarks::{UNVERIFIED_HOLD, UNVERIFIED_START};
 use squall_nemeses::{AdminRequestResult, ProbeEvidence};
 
 use super::custom_faults::{CustomFault, HeldFaults, NODE_VARIABLES};
 use super::hold::HeldCommand;
-use crate::results::unverified::{UNVERIFIED_HOLD, UNVERIFIED_SUCCESS};
 use crate::runner::ProcessPolicy::KeepBackground;
 use crate::systems::cluster_file::format::CommandVariables;
 use crate::systems::cluster_file::probe;
@@ -178,7 +178,8 @@ impl CustomFaultRunner {
             (Some(_), _) => self.check(&FaultCheck::new(target, expected)).await,
             (None, true) if step == CustomFaultStep::Start => Ok(UNVERIFIED_HOLD.into()),
             (None, true) => Ok("the `hold` command has ended".into()),
-            (None, false) => Ok(format!("the `{field}` {UNVERIFIED_SUCCESS}")),
+            (None, false) if step == CustomFaultStep::Start => Ok(UNVERIFIED_START.into()),
+            (None, false) => Ok(format!("the `{field}` command exited with status 0")),
         }
     }
 

@@ -10,6 +10,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail};
 use litemap::LiteMap;
 use squall_nemeses::deadline::AdaptiveDeadline;
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
 
 use super::probe::READY_TIMEOUT;
 use crate::sandbox::connect_as_client;
@@ -20,6 +22,10 @@ use crate::systems::{Member, NodeStatus, QUERY_TIMEOUT};
 /// How long to wait for the client port to open on a node that passes its `ready` probe. After
 /// that, the node is assumed to have no client port.
 const PORT_GRACE: Duration = Duration::from_secs(4);
+
+/// How long a node may take to close the first connection to its port, and then to log about it.
+const PROBE_CLOSE_TIMEOUT: Duration = Duration::from_millis(300);
+const PROBE_LOG_DELAY: Duration = Duration::from_millis(50);
 
 const PORT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -33,6 +39,8 @@ enum ClientPortState {
     /// The port has accepted a connection at least once. From then on, the node counts as ready
     /// only while the port is open.
     Opened,
+    /// The port has accepted its first connection, which the node may be complaining about.
+    Probing,
     /// The port has never been open. `probed_at` is when the `ready` probe last ran, and
     /// `ready_since` is when it began to succeed, if it has.
     Closed { probed_at: Instant, ready_since: Option<Instant> },
@@ -57,6 +65,31 @@ impl ClientPortTracker {
         self.lock().get(node) == Some(&ClientPortState::Unused)
     }
 
+    pub(in crate::systems::cluster_file) fn is_probing(&self, node: &str) -> bool {
+        self.lock().get(node) == Some(&ClientPortState::Probing)
+    }
+
+    /// Ends a connection that only tested the port. The first time, waits for the node to close it
+    /// too, so that a stack trace that it causes can be told from all others.
+    async fn end_probe(&self, node: &str, mut stream: TcpStream) {
+        if self.lock().get(node) == Some(&ClientPortState::Opened) {
+            return;
+        }
+        self.lock().insert(node.to_owned(), ClientPortState::Probing);
+        let (tracker, node) = (self.clone(), node.to_owned());
+        // A task, because the state must be left even if the caller is cancelled.
+        let ended = crate::tasks::spawn(async move {
+            let _ = stream.shutdown().await;
+            let discard = &mut tokio::io::sink();
+            let _ =
+                tokio::time::timeout(PROBE_CLOSE_TIMEOUT, tokio::io::copy(&mut stream, discard))
+                    .await;
+            tokio::time::sleep(PROBE_LOG_DELAY).await;
+            tracker.record_port_open(&node);
+        });
+        let _ = ended.await;
+    }
+
     /// Records a successful connection to the node's port.
     fn record_port_open(&self, node: &str) {
         self.lock().insert(node.to_owned(), ClientPortState::Opened);
@@ -67,7 +100,7 @@ impl ClientPortTracker {
     fn claim_ready_probe_if_due(&self, node: &str, now: Instant) -> bool {
         let first = ClientPortState::Closed { probed_at: now, ready_since: None };
         match self.lock().entry(node.to_owned()).or_insert(first) {
-            ClientPortState::Opened => false,
+            ClientPortState::Opened | ClientPortState::Probing => false,
             ClientPortState::Unused => true,
             ClientPortState::Closed { probed_at, .. } => {
                 let is_due = now.duration_since(*probed_at) >= CLOSED_PROBE_INTERVAL;
@@ -91,7 +124,7 @@ impl ClientPortTracker {
         now: Instant,
     ) -> bool {
         match self.lock().get_mut(node) {
-            None | Some(ClientPortState::Opened) => false,
+            None | Some(ClientPortState::Opened | ClientPortState::Probing) => false,
             Some(ClientPortState::Unused) => probe_succeeded,
             Some(state @ ClientPortState::Closed { .. }) => {
                 let ClientPortState::Closed { ready_since, .. } = state else { return false };
@@ -166,8 +199,8 @@ impl ClusterFileAdapter {
         let port = address.port();
         let connected = connect_as_client(address);
         match tokio::time::timeout(QUERY_TIMEOUT, connected).await {
-            Ok(Ok(_)) => {
-                self.client_ports.record_port_open(&member.id);
+            Ok(Ok(stream)) => {
+                self.client_ports.end_probe(&member.id, stream).await;
                 Ok(())
             }
             Ok(Err(error)) => Err(format!("port {port}: {error}")),
