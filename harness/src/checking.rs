@@ -27,6 +27,7 @@ use crate::plan::RunPlan;
 use crate::report::cause::{ViolationDiagnosis, name_violations};
 use crate::report::stats::RunStats;
 use crate::report::{HtmlReportInputs, Report, ReportSections};
+use crate::results::run_outcome::RunViolation;
 use crate::results::{RunDirectory, results_error_to_anyhow};
 use crate::sim::export;
 use crate::systems::program::TestedProgram;
@@ -102,7 +103,7 @@ impl Report {
                 explain_violation(&chosen, &mut result, (options, level), initial_state_unknown);
             let mut cause = ViolationDiagnosis::find(&chosen, &result, &account);
             cause.try_weaker_check(&chosen, &result, options);
-            // No job looks at the violations of another tool's history.
+            // `find_violations` names those of another tool's history, if a job needs them.
             if chosen.header.is_some() {
                 let kinds = violation_kinds(&chosen, (&result, &account), (options, level));
                 cause.violations = name_violations((&chosen, &result), &kinds, &cause);
@@ -115,6 +116,17 @@ impl Report {
         let ((checked, chosen), numbers) = parallel::join(threads, check, count);
         Report::from_check_result(&chosen, sections, checked, numbers)
     }
+}
+
+/// Returns the violations that `squall check` finds in a file, with the likeliest root cause first.
+pub(crate) fn find_violations(file: &HistoryInterpretations) -> Vec<RunViolation> {
+    let options = &CheckOptions::default();
+    let (mut result, history) =
+        check_and_choose_interpretation(file, NodeTraceAvailability::Missing, options, None);
+    let account = explain_violation(&history, &mut result, (options, None), !file.initial_is_known);
+    let cause = ViolationDiagnosis::find(&history, &result, &account);
+    let kinds = violation_kinds(&history, (&result, &account), (options, None));
+    name_violations((&history, &result), &kinds, &cause)
 }
 
 /// Checks a run's history and writes the result files, without printing the report.
@@ -245,7 +257,10 @@ pub(crate) fn write_replay_plan(run_dir: &RunDirectory, history: &History) {
     {
         tracing::warn!(%error, "cannot update plan.json");
     }
-    let replay = plan.replay(history);
+    // This machine may have left out or replaced faults of `plan.json`.
+    let executed =
+        RunPlan::recorded_in(history).and_then(Result::ok).filter(|it| !it.schedule.is_empty());
+    let replay = executed.unwrap_or(plan).replay(history);
     if !replay.schedule.is_empty()
         && let Err(error) = std::fs::write(run_dir.replay_plan_file(), replay.to_json())
     {

@@ -36,7 +36,7 @@ use rand::RngExt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use squall_checker::history::driver_events::DRIVER_FIELD;
-use squall_checker::history::mark::{LATENCY_US, OUTSIDE_THE_FAULT_MODEL};
+use squall_checker::history::mark::{LATENCY_US, OUTSIDE_THE_FAULT_MODEL, SCRIPTED_REQUESTS};
 use squall_checker::sorting;
 use squall_nemeses::disk::DurabilityRules;
 use squall_nemeses::link_control::ShapingCapabilities;
@@ -54,9 +54,9 @@ pub(crate) use self::mixed::{
     FinalReadGenerator, MIXED, PINNED_CLIENTS_FIELD, QuietPeriodWriteFilter,
 };
 pub use self::mixed::{MixedWorkload, WorkloadInMix};
-pub(crate) use self::replay::recorded_episode_steps;
 use self::schedule::ScheduleRecipe;
 use self::schedule::episode::EpisodeStep;
+pub(crate) use self::script::{BANK_ACCOUNTS, BANK_OPENING_BALANCE};
 pub use self::script::{ScriptedFunction, ScriptedOperation};
 pub(crate) use self::settings::PLAN_FIELD;
 pub use self::site::why_links_cannot_degrade;
@@ -534,6 +534,9 @@ impl RunPlan {
         }
         extra.extend(feeds::feed_deviations_header_field(self));
         extra.extend(self.opening_header_field());
+        if !self.script.is_empty() {
+            extra.insert(SCRIPTED_REQUESTS.into(), self.n_scripted_requests().into());
+        }
         let outside = self.faults_outside_fault_model();
         if !outside.is_empty() {
             extra.insert(OUTSIDE_THE_FAULT_MODEL.into(), outside.into());
@@ -591,13 +594,7 @@ impl RunPlan {
         self.open_workload()?;
         self.workload.check_supported_by(&self.system)?;
         feeds::validate_feeds(self)?;
-        if !self.script.is_empty() && self.workload.is_transactional_or_mixed() {
-            let workload = self.workload.name();
-            return Err(format!(
-                "the plan's `script` contains single-key operations, but the workload \
-                 `{workload}` does not use such operations"
-            ));
-        }
+        self.validate_script()?;
         if self.timing.total_ms() > DAY_MS
             || self.timing.operation_timeout_ms == 0
             || self.timing.operation_timeout_ms > DAY_MS

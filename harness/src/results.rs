@@ -57,6 +57,7 @@ pub(crate) mod saved_verdict;
 mod sparse;
 mod store;
 pub(crate) mod symptom;
+pub(crate) mod system_identity;
 #[cfg(test)]
 mod tests;
 pub(crate) mod unverified;

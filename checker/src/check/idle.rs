@@ -7,11 +7,10 @@
 
 use std::collections::BTreeSet;
 
-use serde::Deserialize;
-
 use super::roles::{RecordedRole, node_of};
 use super::timeline::{InjectionRecord, Timeline};
 use super::vacuity::is_conclusive;
+use crate::check::fault_effect::FaultEffect;
 use crate::history::History;
 use crate::history::mark::HistoryHeader;
 
@@ -28,19 +27,6 @@ const EXPECTED_OPERATIONS_MIN: u128 = 10;
 /// history may declare any number.
 const NODES_MAX: usize = 100;
 const FAULTS_MAX: usize = 1_000;
-
-/// The links that a fault cuts and the nodes that it stops or pauses, parsed from the `resolved`
-/// field of its history event. Unknown fields are rejected, because they could have any effect.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct NodeFaultEffect {
-    #[serde(default)]
-    pub(super) cuts: Vec<(String, String)>,
-    #[serde(default)]
-    pub(super) down: Vec<String>,
-    #[serde(default)]
-    pub(super) paused: Vec<String>,
-}
 
 /// The interval during which an injected fault was active.
 struct InjectionInterval<'a> {
@@ -105,27 +91,24 @@ fn longest_connected_majority_ns(header: &HistoryHeader, faults: &[InjectionInte
         now.peek().is_some()
             && now
                 .map(|fault| parse_fault_effect(fault.injection))
-                .collect::<Option<Vec<NodeFaultEffect>>>()
+                .collect::<Option<Vec<FaultEffect<'_>>>>()
                 .is_some_and(|effects| has_connected_majority(header, &effects))
     });
     spans.map(|span| span[1] - span[0]).max().unwrap_or(0)
 }
 
 /// Parses a fault's effect on the nodes, or returns `None` if it is not fully known.
-pub(super) fn parse_fault_effect(injection: &InjectionRecord) -> Option<NodeFaultEffect> {
-    NodeFaultEffect::deserialize(injection.resolved.as_ref()?.get("resolved")?.get("state")?).ok()
+pub(super) fn parse_fault_effect(injection: &InjectionRecord) -> Option<FaultEffect<'_>> {
+    Some(injection.effect()).filter(|effect| effect.is_complete)
 }
 
 /// Returns whether a majority of every role is up, unpaused and connected, to each other and to the
 /// other majorities. A node that lacks one of its programs does not count. The search is greedy: it
 /// may miss a majority, but never reports a false one.
-pub(super) fn has_connected_majority(header: &HistoryHeader, effects: &[NodeFaultEffect]) -> bool {
+pub(super) fn has_connected_majority(header: &HistoryHeader, effects: &[FaultEffect<'_>]) -> bool {
     let (nodes, roles) = (&header.nodes, RecordedRole::from_header(header));
-    let cuts: BTreeSet<(&str, &str)> = effects
-        .iter()
-        .flat_map(|effect| &effect.cuts)
-        .map(|(from, to)| (from.as_str(), to.as_str()))
-        .collect();
+    let cuts: BTreeSet<(&str, &str)> =
+        effects.iter().flat_map(|effect| &effect.cuts).copied().collect();
     let unavailable: BTreeSet<&str> = effects
         .iter()
         .flat_map(|effect| effect.down.iter().chain(&effect.paused))

@@ -18,6 +18,7 @@ mod earlier_crash_kinds;
 mod ending;
 pub mod evidence;
 mod external;
+pub mod fault_effect;
 mod fault_notes;
 pub mod fault_remarks;
 #[doc(hidden)]

@@ -15,9 +15,10 @@
 
 use serde_json::Value;
 
-use super::idle::{NodeFaultEffect, has_connected_majority, parse_fault_effect};
+use super::idle::{has_connected_majority, parse_fault_effect};
 use super::timeline::{InjectionRecord, Timeline};
 use super::vacuity::RULE;
+use crate::check::fault_effect::FaultEffect;
 use crate::finding::{RuleFinding, vacuous_finding};
 use crate::history::mark::HistoryHeader;
 use crate::trace::raft::RaftRules;
@@ -79,13 +80,13 @@ fn no_election_finding(injection: &InjectionRecord, leader: &str) -> RuleFinding
 /// only if `outlasts_election_timeouts`.
 fn fault_forces_election(
     header: &HistoryHeader,
-    effect: &NodeFaultEffect,
+    effect: &FaultEffect<'_>,
     leader: &str,
     outlasts_election_timeouts: bool,
 ) -> bool {
-    let is_listed = |nodes: &[String]| nodes.iter().any(|node| node == leader);
+    let is_listed = |nodes: &[&str]| nodes.contains(&leader);
     let cut_off = |node: &&String| {
-        let is_between = |(from, to): &(String, String)| {
+        let is_between = |&(from, to): &(&str, &str)| {
             (from == leader && to == *node) || (to == leader && from == *node)
         };
         effect.cuts.iter().any(is_between)

@@ -4,7 +4,6 @@
 //! kept it from doing so.
 
 use super::readiness::STALL_MS;
-use super::roles::mentions;
 use super::serving::{NEED_NOT_SERVE, RECOVERY_BOUND_MS};
 use super::timeline::{InjectionRecord, Timeline};
 use crate::finding::{REMEDY_PREFIX, RuleFinding, ViolationClass};
@@ -101,15 +100,9 @@ fn last_fault_on<'a>(
     node: &str,
     served_ns: u64,
 ) -> Option<&'a InjectionRecord> {
-    let names_node = |fault: &InjectionRecord, pointer: &str| {
-        let part = fault.resolved.as_ref().and_then(|receipt| receipt.pointer(pointer));
-        part.is_some_and(|part| mentions(part, node))
-    };
-    let is_target = |fault: &InjectionRecord| names_node(fault, "/resolved/nodes");
-    let on_node =
-        timeline.injected().filter(|it| is_target(it) || names_node(it, "/resolved/state"));
+    let on_node = timeline.injected().filter(|it| it.effect().affects(node));
     on_node.max_by_key(|fault| {
         let was_over = fault.healed_ns.is_some_and(|healed_ns| healed_ns < served_ns);
-        (is_target(fault) && !was_over, fault.began_ns())
+        (fault.effect().is_aimed_at(node) && !was_over, fault.began_ns())
     })
 }

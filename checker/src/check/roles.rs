@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::timeline::Timeline;
+use crate::check::fault_effect::FaultEffect;
 use crate::history::History;
 use crate::history::mark::HistoryHeader;
 
@@ -89,8 +90,9 @@ pub fn timeline_with_scopes(history: &History) -> Timeline {
         let recorded = by_id.get(&Some(injection.id));
         let mut scope =
             recorded.and_then(|it| RecordedFaultScope::deserialize(*it).ok()).unwrap_or_default();
-        let targets = &receipt["resolved"]["nodes"];
-        let mut hit = roles.iter().filter(|it| it.nodes.iter().any(|node| mentions(targets, node)));
+        let effect = FaultEffect::from_receipt(Some(receipt));
+        let mut hit =
+            roles.iter().filter(|it| it.nodes.iter().any(|node| effect.is_aimed_at(node)));
         if let (None, Some(role), None) = (&scope.role, hit.next(), hit.next()) {
             scope.role = Some(role.name.clone());
         }
@@ -113,14 +115,4 @@ pub fn nodes_with_clients(header: &HistoryHeader) -> Vec<String> {
     let roles = RecordedRole::from_header(header);
     let is_exempt = |node: &str| roles.iter().any(|role| !role.clients && role.contains(node));
     header.nodes.iter().filter(|node| !is_exempt(node)).cloned().collect()
-}
-
-/// Returns whether a part of a resolved fault names `node` or one of its programs.
-pub(super) fn mentions(value: &Value, node: &str) -> bool {
-    match value {
-        Value::String(text) => node_of(text) == node,
-        Value::Array(items) => items.iter().any(|item| mentions(item, node)),
-        Value::Object(fields) => fields.iter().any(|(key, it)| key == node || mentions(it, node)),
-        _ => false,
-    }
 }

@@ -24,7 +24,7 @@ use super::edn::EdnForm;
 use super::edn::json::{is_keyword, json_to_form};
 use super::keys::name_to_key;
 use crate::history::event::{EventProcess, EventType, HistoryEvent};
-use crate::history::mark::InjectionStage;
+use crate::history::mark::{InjectionStage, PLANNED_FAULTS, PLANNED_OPERATIONS};
 use crate::history::operation::{MISMATCH, OpFunction, Operation, Outcome};
 use crate::history::values::ValueId;
 use crate::history::{History, NonClientEvent};
@@ -212,7 +212,7 @@ impl<W: Write> EdnWriter<'_, W> {
         let EventProcess::Named(actor) = &mark.event.process else {
             return Ok(());
         };
-        if mark.finding().is_some() {
+        if mark.finding().is_some() || [PLANNED_FAULTS, PLANNED_OPERATIONS].contains(&f.as_str()) {
             return Ok(());
         }
         let actor = keyword_or_string(actor);

@@ -118,6 +118,14 @@ pub const DISTORTION: &str = "distortion";
 /// `{"node": "n1", "path": "/tmp/log"}`.
 pub const OUTSIDE_WRITE: &str = "outside-write";
 
+/// Harness events whose values are consecutive parts of the plan's `schedule` and `script`.
+pub const PLANNED_FAULTS: &str = "planned-faults";
+/// See [`PLANNED_FAULTS`].
+pub const PLANNED_OPERATIONS: &str = "planned-operations";
+
+/// Header field with the number of requests in the plan's `script`, if it has one.
+pub const SCRIPTED_REQUESTS: &str = "scripted_requests";
+
 /// The start of a probe's `answered.said` if a network fault does not count for this reason.
 pub const RELAY_BYPASS: &str = "traffic can bypass the relay";
 

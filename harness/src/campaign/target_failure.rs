@@ -8,10 +8,10 @@ use anyhow::Result;
 use squall_checker::check::assertions::{assertion_rule, quote_message};
 
 use crate::exit::usage;
-use crate::results::failure_key::FailureKey;
+use crate::results::failure_key::{FOREIGN_SYSTEM, FailureKey};
 use crate::results::older_names::parse_typed_name;
 use crate::results::run_outcome::{RunOutcome, RunViolation};
-use crate::results::symptom::Symptom;
+use crate::results::symptom::{AnomalyShape, Symptom};
 use crate::sim::is_supported_system;
 
 /// The options that select which violation of a run is to be reproduced.
@@ -105,6 +105,18 @@ pub(crate) struct TargetFailure {
     pub(crate) is_named: bool,
 }
 
+/// Another tool's history has no final reads, which tell a lost write from a stale read. Nor does it
+/// know the store's guarantee, after which the rule is named.
+fn resembles_foreign_failure(observed: &FailureKey, foreign: &FailureKey) -> bool {
+    let misses_write = |key: &FailureKey| {
+        key.symptom
+            .shapes
+            .iter()
+            .any(|it| matches!(it, AnomalyShape::LostWrite | AnomalyShape::StaleRead))
+    };
+    observed.is_same(&foreign.without_needs()) || misses_write(observed) && misses_write(foreign)
+}
+
 impl TargetFailure {
     pub(crate) fn new(key: FailureKey) -> TargetFailure {
         TargetFailure { key, is_named: false }
@@ -117,6 +129,9 @@ impl TargetFailure {
 
     fn is_shown_by(&self, observed: &FailureKey) -> bool {
         let (wanted, seen) = (&self.key.symptom, &observed.symptom);
+        if self.key.system == FOREIGN_SYSTEM && !self.is_named {
+            return resembles_foreign_failure(observed, &self.key);
+        }
         if wanted.shapes.is_empty() || seen.has_shapes_within(wanted) {
             return observed.is_same(&if self.is_named {
                 self.key.clone()

@@ -106,6 +106,8 @@ pub(crate) struct CrashReport {
     pub(super) is_generic: bool,
     /// Whether a signal such as SIGSEGV, or a sanitizer, has ended the process.
     pub(super) is_memory_error: bool,
+    /// Whether it ended only a thread, so that a slow exit is not its consequence.
+    pub(super) is_of_thread: bool,
     /// The innermost comes first.
     pub(super) frames: Vec<StackFrame>,
     /// Text of one of the report's lines, for `log.never`.
@@ -156,11 +158,21 @@ impl CrashReport {
         if !message.is_empty() {
             key += &format!(": {}", to_key_part(&message));
         }
+        if let Some(file) = self.file_of_system_error().filter(|_| frames.is_empty()) {
+            key += &format!(" ({})", to_key_part(&mask_values(file)));
+        }
         for (index, frame) in frames.iter().enumerate() {
             key += if index == 0 { " in " } else { " from " };
             key += &frame.to_place(has_position);
         }
         key
+    }
+
+    /// Node.js prints no frame for a failed asynchronous call, as in `ENOENT: …, open 'data/wal'`.
+    fn file_of_system_error(&self) -> Option<&str> {
+        let (code, rest) = self.message.strip_prefix('E')?.split_once(": ")?;
+        let file = rest.strip_suffix('\'')?.rsplit(['/', '\'']).next();
+        file.filter(|_| code.chars().all(|it| it.is_ascii_uppercase()))
     }
 
     /// Returns the type and the message, as they were printed.

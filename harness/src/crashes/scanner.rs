@@ -148,7 +148,10 @@ impl CrashScanner {
             .iter()
             .rev()
             .filter(|it| it.severity == severity && !it.is_about_connection());
-        let mut first = reports.next().filter(|it| it.ended_ns + age_ns >= exit_ns)?;
+        let is_recent = |it: &&CrashReport| {
+            it.ended_ns + if it.is_of_thread { CASCADE_NS } else { age_ns } >= exit_ns
+        };
+        let mut first = reports.next().filter(is_recent)?;
         for earlier in reports {
             if earlier.ended_ns + CASCADE_NS < first.began_ns || !formats::may_be_consequence(first)
             {
@@ -170,7 +173,9 @@ impl CrashScanner {
         let Some(trace) = trace else {
             let last = self.last.clone().filter(|it| it.ended_ns + CASCADE_NS >= exit_ns);
             let last_words = self.novel_lines.last_words(exit_ns);
-            return fatal_line.or(last).or(last_words);
+            let survived_ns =
+                self.notable.iter().filter(|it| it.is_of_thread).map(|it| it.ended_ns).max();
+            return fatal_line.or(last).or(last_words.filter(|it| Some(it.began_ns) > survived_ns));
         };
         let last_line = fatal_line.or_else(|| self.novel_lines.last_words(exit_ns));
         match last_line {

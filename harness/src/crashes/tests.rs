@@ -164,3 +164,13 @@ fn an_old_or_routine_trace_does_not_explain_an_exit() {
     assert_eq!(scanner.explain_exit(1, 9_001 * MS).identity.key, "fatal: the log is bad");
     assert_eq!(scanner.explain_exit(1, 60_000 * MS).identity.key, "exit status 1");
 }
+
+#[test]
+fn the_error_of_a_thread_does_not_explain_a_later_exit() {
+    let trace = "Exception in thread T:\nTraceback (most recent call last):\n  File \"a.py\", line 1, in f\nKeyError: 1";
+    let mut scanner = CrashScanner::default();
+    trace.lines().for_each(|line| drop(scanner.read_line(0, line)));
+    scanner.finish();
+    assert!(scanner.explain_exit(1, 50 * MS).identity.key.contains("KeyError"));
+    assert_eq!(scanner.explain_exit(1, 900 * MS).identity.key, "exit status 1");
+}

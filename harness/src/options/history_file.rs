@@ -2,9 +2,10 @@
 
 mod source;
 
+use std::cell::Cell;
 use std::fs::File;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Result;
@@ -324,6 +325,12 @@ fn read_error(path: &Path, error: &io::Error) -> anyhow::Error {
     usage(format!("cannot read `{}`: {error}", path.display()), "")
 }
 
+/// A replay reads its history several times.
+fn is_first_reading(path: &Path) -> bool {
+    thread_local!(static LAST: Cell<PathBuf> = Cell::default());
+    LAST.replace(path.to_owned()) != path
+}
+
 fn print_import_notes(format: HistoryFormat, notes: &[String]) {
     if !matches!(format, HistoryFormat::Squall | HistoryFormat::Binary) {
         stdout::print_note(&detected_format_note(format));
@@ -385,10 +392,12 @@ fn parse_history_interpretations(
         )
     })?;
     // Do not announce a format that the user specified.
-    print_import_notes(
-        options.format.map_or(import.format, |_| HistoryFormat::Squall),
-        &import.notes,
-    );
+    if is_first_reading(path) {
+        print_import_notes(
+            options.format.map_or(import.format, |_| HistoryFormat::Squall),
+            &import.notes,
+        );
+    }
     Ok(import.interpretations)
 }
 

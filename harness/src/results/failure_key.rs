@@ -28,6 +28,9 @@ pub(crate) struct FailureKey {
     pub(crate) crash: CrashAlias,
 }
 
+/// The system in the keys of another tool's history.
+pub(crate) const FOREIGN_SYSTEM: &str = "the history";
+
 /// How older records name a crash. It is no part of the key's identity, because the older name of one
 /// crash can differ between runs.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]

@@ -47,7 +47,6 @@ pub(crate) fn had_concurrent_kills(timeline: &Timeline, n_nodes: usize) -> bool 
         let active = crashes.iter().filter(|it| {
             it.applied_ns <= Some(now_ns) && it.heal_asked_ns.is_none_or(|ns| now_ns <= ns)
         });
-        let down = active.filter_map(|it| it.resolved.as_ref()?["resolved"]["nodes"].as_array());
-        BTreeSet::from_iter(down.flatten().filter_map(|it| it.as_str())).len() >= n_nodes.min(2)
+        BTreeSet::from_iter(active.flat_map(|it| it.effect().targets)).len() >= n_nodes.min(2)
     })
 }

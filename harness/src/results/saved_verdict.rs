@@ -17,6 +17,7 @@ use crate::results::{self, LATEST, RunDirectory};
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub(crate) struct SavedVerdict {
     pub(crate) verdict: Verdict,
+    #[serde(default)]
     pub(crate) findings: Vec<SavedFinding>,
     /// Start and end, in nanoseconds, of the violation that made the run fail; `None` if unknown.
     #[serde(default)]
@@ -26,6 +27,25 @@ pub(crate) struct SavedVerdict {
     outcome: Option<RunOutcome>,
     #[serde(default)]
     symptoms: Vec<RunSymptom>,
+    #[serde(default)]
+    pub(crate) seed: Option<u64>,
+    #[serde(default)]
+    pub(crate) witness: Option<SavedWitness>,
+    /// The shapes of these differ between releases.
+    #[serde(default)]
+    damage: Value,
+    #[serde(default)]
+    cause: Value,
+    #[serde(default)]
+    numbers: Value,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+pub(crate) struct SavedWitness {
+    pub(crate) n_operations: u64,
+    pub(crate) sentence: String,
+    pub(crate) key: Option<String>,
 }
 
 /// The result of one checker rule, as read from `verdict.json`.
@@ -75,6 +95,34 @@ impl SavedVerdict {
         self.findings.iter().filter(|finding| finding.verdict == Verdict::Invalid)
     }
 
+    pub(crate) fn n_operations(&self) -> Option<u64> {
+        Some(self.numbers["outcomes"].as_object()?.values().filter_map(Value::as_u64).sum())
+    }
+
+    /// Says in which stage of an upgrade the violation occurred.
+    pub(crate) fn violation_stage(&self) -> Vec<String> {
+        codec::from_value(&self.cause["stage"]).unwrap_or_default()
+    }
+
+    /// Counts the lost writes in the windows for which no fault is even a candidate.
+    pub(crate) fn lost_without_fault(&self) -> u64 {
+        let windows = self.damage["lost_writes"]["windows"].as_array().into_iter().flatten();
+        windows.filter(|it| has_no_suspect(it)).filter_map(|it| it["count"].as_u64()).sum()
+    }
+
+    pub(crate) fn has_begun_before_faults(&self) -> bool {
+        self.cause["fault"].is_string() && has_no_suspect(&self.cause)
+            || self.lost_without_fault() > 0
+    }
+
+    /// Returns when a read first revealed the loss that the witness proves.
+    pub(crate) fn loss_found_ns(&self) -> Option<u64> {
+        let lost = &self.damage["lost_writes"];
+        let is_shown = lost["counterexample"]["sentence"].as_str()
+            == self.witness.as_ref().map(|it| &*it.sentence);
+        lost["windows"][0]["found_ns"].as_u64().filter(|_| is_shown)
+    }
+
     pub(crate) fn into_outcome(mut self) -> RunOutcome {
         let outcome = self.outcome.take().unwrap_or_else(|| {
             let mut violations = violations_in_verdict(self.violations(), &self.symptoms);
@@ -84,6 +132,10 @@ impl SavedVerdict {
         });
         RunOutcome { verdict: Some(self.verdict), ..outcome }
     }
+}
+
+fn has_no_suspect(cause: &Value) -> bool {
+    cause["likely_fault"].is_null() && cause["candidate_faults"].is_null()
 }
 
 impl SavedFinding {
@@ -111,8 +163,7 @@ impl SavedFinding {
 
 /// Reads the one-sentence summary of a run's witness, if it has one.
 pub(crate) fn read_witness_summary(run_dir: &RunDirectory) -> Option<String> {
-    let verdict: Value = codec::from_json(&fs::read_to_string(run_dir.verdict()).ok()?).ok()?;
-    verdict["witness"]["sentence"].as_str().map(str::to_owned)
+    Some(SavedVerdict::from_run_dir(run_dir)?.witness?.sentence)
 }
 
 /// Name of the file, beside a run directory, that captures the run's output.

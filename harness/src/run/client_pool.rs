@@ -92,6 +92,7 @@ impl ClientPool {
         (switch, alarm): (StopSignal, Option<ViolationAlarm>),
     ) -> anyhow::Result<ClientPool> {
         let (history, failure) = (recorder.handle(), recorder.subscribe_to_failure());
+        plan.history_events().for_each(|(name, part)| history.record_info(name.into(), part));
         plan.upgrade.iter().for_each(|_| history.track_written_keys());
         super::stop_run_on_failure(failure, switch.clone(), RunStopReason::RecordingFailed);
         let workload = plan.open_workload().map_err(anyhow::Error::msg);
@@ -263,7 +264,13 @@ impl ClientPool {
                 let is_quiet = move |_| activity.cues.is_quiet(&activity.writes);
                 requests = Box::new(QuietPeriodWriteFilter::new(requests, is_quiet));
             }
-            self.clients.spawn(drive(driver, requests, began_ns, stop.subscribe()))
+            let driving = drive(driver, requests, began_ns, stop.subscribe());
+            let activity = Arc::clone(activity);
+            self.clients.spawn(async move {
+                let stats = driving.await;
+                activity.record_finished_client();
+                stats
+            })
         };
         let active =
             (0..self.plan.workload.clients()).filter(|it| !self.is_client_workload_skipped(*it));
@@ -335,7 +342,7 @@ impl ClientPool {
         let parts = self.final_read_generators(&BTreeSet::new());
         let banks =
             parts.iter().filter(|it| it.transaction_kind() == Some(TransactionWorkloadKind::Bank));
-        for bank in banks.filter(|_| self.plan.script.is_empty()) {
+        for bank in banks {
             let reads = (
                 |live: &[String]| bank.final_reads(&live[..live.len().min(1)]),
                 bank.probe_requests(),

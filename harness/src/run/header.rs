@@ -15,6 +15,7 @@ use crate::plan::{PLAN_FIELD, RunPlan, node_names};
 use crate::report::debug_build;
 use crate::report::formatting::inflect;
 use crate::results::RunDirectory;
+use crate::results::system_identity::{IDENTITY_FIELD, SystemIdentity};
 use crate::run::faults::network::RunNetwork;
 use crate::systems::program::PROGRAM_FIELD;
 use crate::systems::roles::NodeRole;
@@ -24,12 +25,15 @@ use crate::systems::{System, SystemPlan};
 /// `unsupported_faults` maps each fault kind that this machine cannot inject to the reason.
 pub(super) fn build_header(
     plan: &RunPlan,
-    (description, has_traces): (String, bool),
+    (description, system): (String, &dyn System),
     run_dir: &RunDirectory,
     unsupported_faults: &BTreeMap<String, String>,
 ) -> HistoryHeader {
     let mut extra = plan.extra_header_fields(total_client_count(plan));
     extra.extend(plan.header_settings().map(|settings| (PLAN_FIELD.to_owned(), settings)));
+    let identity =
+        SystemIdentity { name: plan.system.name().into(), version: system.reported_version() };
+    extra.insert(IDENTITY_FIELD.into(), codec::to_value(&identity));
     if let Ok(Some(program)) = super::read_tested_program_info(run_dir) {
         extra.insert(PROGRAM_FIELD.into(), codec::to_value(&program));
     }
@@ -68,7 +72,7 @@ pub(super) fn build_header(
         spares: plan.spare_names(),
         workload: plan.workload.name().into(),
         clients: plan.workload.clients(),
-        traces: has_traces,
+        traces: system.traces(),
         extra,
     }
 }

@@ -195,8 +195,7 @@ async fn execute_and_record(
 ) -> Result<()> {
     let clock = RunClock::start();
     let described = header::describe_system(&plan, system.as_ref(), &network);
-    let header =
-        build_header(&plan, (described, system.traces()), &run_dir, &host_resources.left_out);
+    let header = build_header(&plan, (described, &*system), &run_dir, &host_resources.left_out);
     let (recorder, tapped) = match freeze_ms {
         // The online checker supports only single-valued registers and transactions.
         Some(_) if !plan.system.has_multi_value_reads() && plan.system.has_client() => {

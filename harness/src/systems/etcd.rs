@@ -232,6 +232,10 @@ impl System for Etcd {
         format!("etcd {}, {reads} reads", self.version)
     }
 
+    fn reported_version(&self) -> Option<String> {
+        Some(self.version.to_string())
+    }
+
     fn binaries(&self) -> Vec<PathBuf> {
         vec![self.program.clone()]
     }

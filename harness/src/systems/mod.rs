@@ -222,6 +222,12 @@ pub trait System: Send + Sync {
     /// Creates a client, identified by `name`, that sends all its requests to `member`.
     fn client(&self, member: &Member, name: &str) -> Box<dyn StoreClient>;
 
+    /// Returns the version that [`System::describe`] mentions.
+    #[doc(hidden)]
+    fn reported_version(&self) -> Option<String> {
+        None
+    }
+
     /// Returns whether `node` is handling the first, empty connection that tests its port.
     #[doc(hidden)]
     fn is_probing_port(&self, _node: &str) -> bool {

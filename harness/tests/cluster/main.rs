@@ -58,6 +58,7 @@ mod run;
 mod run_failures;
 mod sandbox;
 mod sandbox_fidelity;
+mod saved_histories;
 mod scale_out;
 mod secrets;
 mod serving;

@@ -180,7 +180,13 @@ impl FaultBehaviour for PartitionFault {
             PartitionShape::Bridge { order } => {
                 partition::bridge(&order_with_joined_nodes(order, nodes))
             }
-            PartitionShape::OneWay { muted } => partition::one_way(muted, nodes),
+            PartitionShape::OneWay { muted } => {
+                // With exact targets, only those stop hearing the muted nodes.
+                targets.extend(roles.struck.iter().flat_map(|struck| struck.nodes.clone()));
+                let mut cuts = partition::one_way(muted, nodes);
+                cuts.retain(|(_, to)| targets.is_empty() || targets.contains(to));
+                cuts
+            }
             PartitionShape::IsolateOne { target } => {
                 targets = target.resolve(context, exclude_down(now))?;
                 targets.iter().flat_map(|alone| partition::isolate(alone, nodes)).collect_btree()

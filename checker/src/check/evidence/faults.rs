@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use super::{EvidenceCheckInputs, NAME_CHARS_MAX, NAMES_MAX, RunEvidence};
 use crate::check::fault_remarks::FaultRemark;
-use crate::check::roles::{RecordedFaultScope, RecordedRole, mentions, timeline_with_scopes};
+use crate::check::roles::{RecordedFaultScope, RecordedRole, timeline_with_scopes};
 use crate::check::timeline::{InjectionRecord, Timeline};
 use crate::check::{fault_notes, idle, rare_states};
 use crate::history::mark::{OUT_OF_REACH, SHARED_OUT_OF_REACH};
@@ -74,7 +74,10 @@ pub(super) fn check_fault_effects(context: &EvidenceCheckInputs<'_>, evidence: &
             "the history is incomplete; repeat the run",
         );
     }
-    if idle::clients_idle_during_faults(header, history, timeline) {
+    // The clients of a script are idle whenever the recorded ones were.
+    if super::load::n_scripted_requests(header).is_none()
+        && idle::clients_idle_during_faults(header, history, timeline)
+    {
         evidence.record_missing_essential_evidence(
             "clients were idle during the faults: no operation was invoked or completed, although \
              a majority of the nodes stayed connected",
@@ -136,13 +139,12 @@ pub(super) fn check_faults_reach_roles(
 ) {
     let reaches = |fault: &InjectionRecord, role: &RecordedRole| {
         let Some(receipt) = &fault.resolved else { return false };
-        let (resolved, scope) = (&receipt["resolved"], RecordedFaultScope::from_receipt(receipt));
+        let scope = RecordedFaultScope::from_receipt(receipt);
         if let Some(aimed_at) = scope.role {
             return aimed_at == role.name || scope.cut_from.contains(&role.name);
         }
-        let has_targets = resolved["nodes"].as_array().is_some_and(|nodes| !nodes.is_empty());
-        let targets = if has_targets { &resolved["nodes"] } else { resolved };
-        role.nodes.iter().any(|node| mentions(targets, node))
+        let effect = fault.effect();
+        role.nodes.iter().any(|node| effect.is_on(node))
     };
     let roles = RecordedRole::from_header(context.header);
     let timeline = timeline_with_scopes(context.history);
@@ -164,14 +166,8 @@ pub(super) fn find_spared_nodes(context: &EvidenceCheckInputs<'_>, evidence: &mu
     let effective = context.timeline.injected_under_load().filter(|it| it.bit == Some(true));
     let effective = Vec::from_iter(effective);
     let deposed = Vec::from_iter(effective.iter().filter_map(|it| deposed_by_transfer(it)));
-    let receipts = effective.iter().filter_map(|it| it.resolved.as_ref()?.get("resolved"));
-    let receipts = Vec::from_iter(receipts);
-    let is_hit = |node: &str| {
-        deposed.contains(&node)
-            || receipts
-                .iter()
-                .any(|it| mentions(&it["nodes"], node) || mentions(&it["state"], node))
-    };
+    let effects = Vec::from_iter(effective.iter().map(|it| it.effect()));
+    let is_hit = |node: &str| deposed.contains(&node) || effects.iter().any(|it| it.affects(node));
     let (hit, spared): (Vec<_>, Vec<_>) =
         context.header.nodes.iter().cloned().partition(|it| is_hit(it));
     evidence.spared_nodes = if hit.is_empty() { Vec::new() } else { spared };

@@ -5,10 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 
 use super::EvidenceCheckInputs;
-use super::leaders::{LeadershipClaims, disabled_nodes_and_links};
-use crate::check::idle::NodeFaultEffect;
-use crate::check::roles::node_of;
-use crate::check::timeline::InjectionRecord;
+use super::leaders::LeadershipClaims;
 
 /// A leader change counts for a fault until this long after its heal, or for the role's failover
 /// time if that is longer. An election may outlast a quick restart.
@@ -47,15 +44,10 @@ impl LeaderFaults {
         let mut hits = BTreeMap::new();
         for fault in context.timeline.injected_under_load().filter(|fault| fault.bit == Some(true))
         {
-            let (Some(began_ns), Some(effect)) =
-                (fault.began_ns(), disabled_nodes_and_links(fault))
-            else {
-                continue;
-            };
+            let Some(began_ns) = fault.began_ns() else { continue };
+            let effect = fault.effect();
             let leader = claims.latest_leader_at(began_ns);
-            let Some(leader) =
-                leader.filter(|it| hits_node(fault, &effect, it, &claims.role.nodes))
-            else {
+            let Some(leader) = leader.filter(|it| effect.disables(it, &claims.role.nodes)) else {
                 continue;
             };
             self.faults.insert(fault.id);
@@ -99,32 +91,9 @@ fn is_requested(
             }
             _ => return false,
         };
-        let targets = fault.resolved.as_ref().and_then(|it| it["resolved"]["nodes"].as_array());
         let period = fault.asked_ns.zip(fault.applied_ns);
         period.is_some_and(|(from_ns, to_ns)| {
             (from_ns..to_ns.saturating_add(HANDOVER_NS)).contains(&change_ns)
-        }) && targets.into_iter().flatten().any(|node| node.as_str() == subject)
+        }) && subject.is_some_and(|node| fault.effect().is_aimed_at(node))
     })
-}
-
-/// Returns whether a fault stopped `node`, or was a partition around it. A partition without a target
-/// hits the nodes that it leaves without a majority of their `role`.
-fn hits_node(
-    fault: &InjectionRecord,
-    effect: &NodeFaultEffect,
-    node: &str,
-    role: &[String],
-) -> bool {
-    let is_cut = |other: &&String| {
-        effect.cuts.iter().any(|(from, to)| {
-            [[from, to], [to, from]].iter().any(|it| *it[0] == node && it[1] == *other)
-        })
-    };
-    let targets = fault.resolved.as_ref().and_then(|it| it["resolved"]["nodes"].as_array());
-    let is_cut_off = match targets.filter(|targets| !targets.is_empty()) {
-        _ if effect.cuts.is_empty() => false,
-        Some(targets) => targets.iter().any(|target| target == node),
-        None => 2 * role.iter().filter(is_cut).count() >= role.len(),
-    };
-    is_cut_off || effect.down.iter().chain(&effect.paused).any(|process| node_of(process) == node)
 }

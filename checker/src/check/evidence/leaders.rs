@@ -5,15 +5,15 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde::Serialize;
 
 use super::leader_claims::{
     LeaderClaim, group_change_times_ns, leader_change_times_ns, leader_claims, sole_leader_at,
 };
 use super::leader_faults::LeaderFaults;
 use super::{EvidenceCheckInputs, NAME_CHARS_MAX, RunEvidence};
-use crate::check::idle::{NodeFaultEffect, has_connected_majority, parse_fault_effect};
+use crate::check::fault_effect::FaultEffect;
+use crate::check::idle::{has_connected_majority, parse_fault_effect};
 use crate::check::rare_states::intermittent_fault_on_time_ns;
 use crate::check::roles::{RecordedRole, node_of};
 use crate::check::timeline::InjectionRecord;
@@ -214,9 +214,9 @@ fn expected_failover_for_fault(
         return None;
     }
     let leader = sole_leader_at(claims, began_ns)?;
-    let own = disabled_nodes_and_links(injection)?;
+    let own = injection.effect();
     // A leader that has lost only one of its programs may go on leading.
-    let is_stopped = own.down.iter().chain(&own.paused).any(|node| node == leader);
+    let is_stopped = own.down.iter().chain(&own.paused).any(|node| *node == leader);
     if !is_stopped && !is_isolated(context.header, &own, leader, group.is_some()) {
         return None;
     }
@@ -230,10 +230,10 @@ fn expected_failover_for_fault(
             && other.healed_ns.is_none_or(|other_ns| other_ns > calm_ns)
     };
     let others = context.timeline.injected_under_load().filter(overlaps).map(parse_fault_effect);
-    let mut effects: Vec<NodeFaultEffect> = others.collect::<Option<_>>()?;
+    let mut effects: Vec<FaultEffect<'_>> = others.collect::<Option<_>>()?;
     let is_only_victim = effects.is_empty()
         && own.down.iter().chain(&own.paused).all(|process| node_of(process) == leader)
-        && own.cuts.iter().all(|(from, to)| from == leader || to == leader);
+        && own.cuts.iter().all(|(from, to)| *from == leader || *to == leader);
     // Any other victim may have been the group's only other replica.
     if group.is_some() && !is_only_victim {
         return None;
@@ -258,7 +258,7 @@ fn expected_failover_for_fault(
 /// the history does not name the group's replicas.
 fn is_isolated(
     header: &HistoryHeader,
-    effect: &NodeFaultEffect,
+    effect: &FaultEffect<'_>,
     leader: &str,
     leads_group: bool,
 ) -> bool {
@@ -269,13 +269,4 @@ fn is_isolated(
         2 * reachable.clone().count() <= role.nodes.len()
             && (!leads_group || reachable.all(|node| node == leader))
     })
-}
-
-/// Returns the nodes that a fault stopped or paused, and the links that it cut. Other effects, such
-/// as data lost in a power failure, are ignored.
-pub(super) fn disabled_nodes_and_links(injection: &InjectionRecord) -> Option<NodeFaultEffect> {
-    let mut state =
-        injection.resolved.as_ref()?.get("resolved")?.get("state")?.as_object()?.clone();
-    state.retain(|field, _| ["cuts", "down", "paused"].contains(&field.as_str()));
-    NodeFaultEffect::deserialize(&Value::Object(state)).ok()
 }

@@ -4,7 +4,7 @@
 use super::{EvidenceCheckInputs, RunEvidence, SLOW_RECOVERY_REMEDY, final_reads_start_ns};
 use crate::check::timeline::{InjectionRecord, Timeline};
 use crate::check::vacuity::is_conclusive;
-use crate::history::mark::{HistoryHeader, LATENCY_US};
+use crate::history::mark::{HistoryHeader, LATENCY_US, SCRIPTED_REQUESTS};
 use crate::history::operation::{Operation, Outcome};
 use crate::sorting::LightSort as _;
 
@@ -49,6 +49,11 @@ pub(super) fn check_writes_acknowledged(
         );
     } else if let (Some(healed_ns), Some(0)) = (healed_ns, evidence.writes_after_last_heal) {
         match writes.filter(|write| write.invoked_ns >= healed_ns).count() {
+            _ if has_script_ended_soon_after(context, healed_ns) => evidence.record_untested(
+                "writes after the last heal".into(),
+                "the scripted operations ended before a write followed the last heal",
+                "use `squall run` to test recovery",
+            ),
             0 => evidence.record_missing_essential_evidence(
                 "no write was attempted after the last heal, so it is unknown whether the store \
                  still accepts writes",
@@ -72,6 +77,9 @@ pub(super) fn check_operation_counts(
     context: &EvidenceCheckInputs<'_>,
     evidence: &mut RunEvidence,
 ) {
+    if let Some(n_scripted) = n_scripted_requests(context.header) {
+        return check_script(context, n_scripted, evidence);
+    }
     let required = min_conclusive_operations(context.header);
     let mut require = |when: &str, if_unanswered: &str, is_in_time: &dyn Fn(&Operation) -> bool| {
         let attempts = context.history.operations.iter().filter(|it| is_in_time(it));
@@ -127,6 +135,41 @@ fn unacknowledged(count: usize, when: &str) -> String {
         1 => format!("the only attempt{when} was not acknowledged"),
         _ => format!("none of {count} attempts{when} was acknowledged"),
     }
+}
+
+pub(super) fn n_scripted_requests(header: &HistoryHeader) -> Option<usize> {
+    usize::try_from(header.extra.get(SCRIPTED_REQUESTS)?.as_u64()?).ok()
+}
+
+fn has_script_ended_soon_after(context: &EvidenceCheckInputs<'_>, healed_ns: u64) -> bool {
+    /// Most stores have recovered after this time.
+    const RECOVERY_NS: u64 = 10_000_000_000;
+    let mut operations = context.history.operations.iter().zip(&context.accesses);
+    n_scripted_requests(context.header).is_some()
+        && !operations.any(|(it, access)| {
+            access.is_write() && it.invoked_ns > healed_ns.saturating_add(RECOVERY_NS)
+        })
+}
+
+/// A script is as long as the history that it repeats. All of it must be sent, and a good part answered.
+fn check_script(context: &EvidenceCheckInputs<'_>, n_scripted: usize, evidence: &mut RunEvidence) {
+    let began_ns = context.timeline.phase_began_ns("warm-up").unwrap_or(0);
+    let load_ns = began_ns..final_reads_start_ns(context.timeline);
+    let sent = context.history.operations.iter().filter(|it| load_ns.contains(&it.invoked_ns));
+    let n_sent = sent.clone().count();
+    let n_conclusive = sent.filter(|it| is_conclusive(it)).count();
+    if n_sent < n_scripted {
+        evidence.record_missing_essential_evidence(
+            format!("the run ended after {n_sent} of its {n_scripted} scripted requests"),
+            "the store is slower than the recorded one; replay with a longer `--time` after `--`",
+        );
+    } else if n_conclusive < n_scripted.div_ceil(4).clamp(1, OPERATIONS_MIN) {
+        evidence.record_missing_essential_evidence(
+            format!("only {n_conclusive} of {n_scripted} scripted requests returned a conclusive result"),
+            "see the clients' errors in the report; if the store recovers slowly, replay with a longer `--time` after `--`",
+        );
+    }
+    verified_last_heal_ns(context.timeline, evidence);
 }
 
 const MORE_LOAD_REMEDY: &str = "use a longer `--time` or a higher `--rate`";

@@ -13,7 +13,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use squall_checker::check::evidence::WorkloadTable;
 use squall_checker::check::timeline::Timeline;
 use squall_checker::history::History;
@@ -361,16 +360,12 @@ impl FaultTimeline<'_> {
                 continue;
             }
             state.is_faulty = true;
-            let desired = injection.resolved.as_ref().and_then(|it| it.pointer("/resolved/state"));
-            let names = |field: &str| desired.and_then(|it| it.get(field)?.as_array());
-            for (field, nodes) in [("down", &mut state.killed), ("paused", &mut state.paused)] {
-                let named = names(field).into_iter().flatten().filter_map(Value::as_str);
-                nodes.extend(named.map(str::to_owned));
-            }
-            let cuts = names("cuts").into_iter().flatten();
-            state.cuts.extend(cuts.filter_map(|cut| {
-                Some((cut.get(0)?.as_str()?.to_owned(), cut.get(1)?.as_str()?.to_owned()))
-            }));
+            let effect = injection.effect();
+            state.killed.extend(effect.down.into_iter().map(str::to_owned));
+            state.paused.extend(effect.paused.into_iter().map(str::to_owned));
+            state
+                .cuts
+                .extend(effect.cuts.into_iter().map(|(from, to)| (from.to_owned(), to.to_owned())));
         }
         state
     }

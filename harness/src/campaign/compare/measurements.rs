@@ -1,7 +1,7 @@
 //! Computes the metrics of one run from its verdict, history and node traces.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
-use std::fs::{self, File};
+use std::fs::File;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
@@ -29,7 +29,6 @@ use super::load::{
 use super::trace_metrics::TraceMetrics;
 use crate::campaign::JobAccount;
 use crate::campaign::compare::load::LatencySummary;
-use crate::codec;
 use crate::report::debug_build;
 use crate::report::outages::{OutageStats, Outages};
 use crate::report::stats::{RunStats, TimeToFirstSuccess};
@@ -311,30 +310,6 @@ fn without_ambiguous_keys(history: &History) -> Option<History> {
     Some(History { operations, doubts: Vec::new(), ..history.clone() })
 }
 
-/// The fields of `verdict.json` that a comparison needs.
-#[derive(Deserialize)]
-struct VerdictFileFields {
-    verdict: Verdict,
-    #[serde(default)]
-    witness: Option<SavedWitnessSummary>,
-    #[serde(default)]
-    findings: Vec<SavedFinding>,
-    #[serde(default)]
-    damage: serde_json::Value,
-    #[serde(default)]
-    cause: serde_json::Value,
-}
-
-impl VerdictFileFields {
-    /// Counts the lost writes in the windows for which no fault is even a candidate.
-    fn lost_without_fault(&self) -> u64 {
-        let windows = self.damage["lost_writes"]["windows"].as_array().into_iter().flatten();
-        let calm =
-            windows.filter(|it| it["likely_fault"].is_null() && it["candidate_faults"].is_null());
-        calm.filter_map(|it| it["count"].as_u64()).sum()
-    }
-}
-
 /// Computes the metrics of the latest run in the output directory `out`. A run without readable
 /// results counts as inconclusive.
 pub(super) fn measure_latest_run(out: &Path) -> RunMeasurements {
@@ -366,8 +341,8 @@ impl RunMeasurements {
     }
 }
 
-fn read_run(dir: &RunDirectory) -> Option<(VerdictFileFields, History)> {
-    let file = codec::from_json(&fs::read_to_string(dir.verdict()).ok()?).ok()?;
+fn read_run(dir: &RunDirectory) -> Option<(SavedVerdict, History)> {
+    let file = SavedVerdict::from_run_dir(dir)?;
     let history = std::io::BufReader::new(File::open(dir.history()).ok()?);
     Some((file, History::read(history).ok()?))
 }
@@ -392,7 +367,11 @@ fn measure_run_dir(dir: &RunDirectory) -> Option<RunMeasurements> {
             None => finding.message.clone(),
         }
     });
-    let (lost_without_fault, witness) = (file.lost_without_fault(), file.witness);
+    let lost_without_fault = file.lost_without_fault();
+    let witness = file
+        .witness
+        .clone()
+        .map(|it| SavedWitnessSummary { operations: it.n_operations, sentence: it.sentence });
     let mut measured = measure_history(&history, trace_metrics);
     let violations = SavedVerdict::from_run_dir(dir).map(|it| it.into_outcome().violations);
     measured.failures = violations.into_iter().flatten().map(|it| it.key.without_needs()).collect();
@@ -406,7 +385,7 @@ fn measure_run_dir(dir: &RunDirectory) -> Option<RunMeasurements> {
         violated,
         reason,
         unstarted,
-        violation_stage: codec::from_value(&file.cause["stage"]).unwrap_or_default(),
+        violation_stage: file.violation_stage(),
         lost_without_fault,
         witness,
         ..measured

@@ -13,6 +13,7 @@ use crate::campaign::compare::RunMeasurements;
 use crate::codec;
 use crate::report::RunListEntry;
 use crate::results::RunDirectory;
+use crate::results::system_identity::SystemIdentity;
 use crate::systems::program::TestedProgram;
 
 /// The result of one gate check, with the measurements of its runs.
@@ -207,33 +208,10 @@ fn tested_program(runs: &[RunMeasurements]) -> Option<TestedProgram> {
     let program = details()
         .filter_map(|it| it.program.clone())
         .max_by_key(|it| (it.starts.is_some(), it.script.is_some()))?;
-    let version = details().find_map(|it| version_in_description(it.system.as_deref()?));
+    let version =
+        details().find_map(|it| SystemIdentity::from_description(it.system.as_deref()?).version);
     Some(match version.filter(|_| program.version.is_empty()) {
-        Some(version) => TestedProgram { version: version.to_owned(), ..program },
+        Some(version) => TestedProgram { version, ..program },
         None => program,
     })
-}
-
-/// Returns the output of a cluster file's `version` command, from a description such as
-/// `store (Store 1.2) with sync=on, 3 nodes`.
-fn version_in_description(system: &str) -> Option<&str> {
-    let (name, rest) = system.split_once(" (")?;
-    let (version, _) = rest.split_once(") with ").or_else(|| rest.rsplit_once("), "))?;
-    (!name.contains(", ") && !name.contains(" with ")).then_some(version)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_version_is_found_with_and_without_settings() {
-        for (system, version) in [
-            ("kv (kv 2.0 (beta)), 3 nodes", Some("kv 2.0 (beta)")),
-            ("kv (kv 2.0) with mode=a, 3 nodes (data: 1, front: 2), switch", Some("kv 2.0")),
-            ("kv with mode=\"a (b)\", 3 nodes (data: 1, front: 2), switch", None),
-        ] {
-            assert_eq!(version_in_description(system), version);
-        }
-    }
 }

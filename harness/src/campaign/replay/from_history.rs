@@ -1,359 +1,356 @@
-//! Reconstructs a run's plan from its history alone: the settings, the faults with their targets,
-//! and the operations.
+//! Builds the plan that replays a history.
 //!
-//! Squall's histories store their settings as data, along with the seed that generated the
-//! operations. Older ones describe their settings in text. For a history from another tool, the
-//! user names the system, and the operations are replayed one by one.
+//! Squall's histories hold their plan. For another tool's history, or if the user changes options, the
+//! plan comes from the options, and gets the recorded operations and faults.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use anyhow::{Result, anyhow};
-use squall_checker::check::timeline::{self, Timeline};
-use squall_checker::check::upgrade::UpgradeRecord;
+use anyhow::Result;
+use squall_checker::check::timeline::Timeline;
 use squall_checker::history::History;
-use squall_checker::history::mark::{HistoryHeader, MODEL};
-use squall_checker::history::operation::{OpFunction, Operation, Outcome};
-use squall_checker::model::ModelValue;
-use squall_checker::sorting::{self, LightSort as _};
-use squall_nemeses::{Fault, FaultReceipt, RecordedTargets};
-use squall_workloads::WorkloadKind;
+use squall_checker::history::mark::MODEL;
 
-use crate::codec;
+use super::omissions::ReplayOmissions;
+use super::overrides::{FAULT_OPTIONS, LOAD_OPTIONS, ReplayOverrides, with_option_if_possible};
+use super::translate::clock::ReplayClock;
+use super::translate::nemesis::NemesisLog;
+use super::translate::nodes::RecordedNodes;
+use super::translate::requests::{RecordedLoad, ScriptableWorkload};
 use crate::exit::usage;
 use crate::options::run_options::RunOptions;
-use crate::plan::scope::FaultScope;
-use crate::plan::{
-    FaultInjection, MIXED, PLAN_FIELD, RunPlan, RunTiming, ScriptedFunction, ScriptedOperation,
-    recorded_episode_steps,
-};
+use crate::plan::{BANK_OPENING_BALANCE, MIXED, RunPlan, RunTiming};
+use crate::report::formatting::plural;
 
 const NS_PER_MS: u64 = 1_000_000;
 
-/// Maximum number of operations replayed one by one.
-const SCRIPT_MAX: usize = 300_000;
+/// The time after the last event of another tool's history. Earlier heals may delay its last fault.
+const SLACK_MS: u64 = 1_000;
 
 /// A plan reconstructed from a history.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct ReconstructedPlan {
     pub(crate) plan: RunPlan,
-    /// One sentence for each part of the history that cannot be replayed.
-    pub(crate) omissions: Vec<String>,
+    pub(crate) omissions: ReplayOmissions,
+    /// Whether it is the plan of the run that the history records.
+    pub(crate) is_original: bool,
 }
 
 /// Reconstructs the plan that replays `history`. `args` are the user's options for `squall run`,
 /// which override the settings in the history.
 ///
 /// # Errors
-/// Returns a usage error if neither the history nor `args` names the system.
+/// Returns a usage error if neither the history nor `args` names a system that can replay it.
 pub(crate) fn reconstruct_plan(history: &History, args: &[String]) -> Result<ReconstructedPlan> {
-    let header = history.header.as_ref();
-    let stored = header.and_then(|header| header.extra.get(PLAN_FIELD)).filter(|_| args.is_empty());
-    let mut omissions = Vec::new();
-    let timeline = Timeline::from_history(history);
-    let began_ns = timeline
-        .phase_began_ns("warm-up")
-        .or_else(|| history.operations.iter().map(|operation| operation.invoked_ns).min())
-        .unwrap_or(0);
-    let stored = stored.map(|settings| RunPlan::from_header_settings(settings.clone()));
-    let mut plan = match stored {
-        Some(Ok(plan)) => plan,
-        // The settings are missing or unusable (no seed, for example), but the operations remain.
-        unread => {
-            let run_args = merge_run_args(header, args);
-            let run_args =
-                run_args.map_err(|error| unread.and_then(Result::err).unwrap_or(error))?;
-            let mut plan = run_args.to_plan()?;
-            plan.timing = recorded_timing(history, &timeline, began_ns, plan.timing);
-            plan.lasting_keys = 0;
-            add_recorded_operations(&mut plan, history, &timeline, began_ns, &mut omissions);
-            plan
+    let mut builder = ReplayBuilder {
+        history,
+        timeline: Timeline::from_history(history),
+        overrides: ReplayOverrides::parse(args)?,
+        omissions: ReplayOmissions::default(),
+    };
+    let stored = RunPlan::recorded_in(history);
+    let is_original = args.is_empty() && matches!(stored, Some(Ok(_)));
+    let plan = match stored {
+        Some(Ok(plan)) if is_original => builder.with_own_faults(plan),
+        Some(Err(unread)) if builder.overrides.merge(history, None).is_err() => return Err(unread),
+        stored => builder.plan_from_options(stored.and_then(Result::ok))?,
+    };
+    plan.validate().map_err(|error| {
+        usage(format!("the plan reconstructed from this history is invalid: {error}"), "")
+    })?;
+    Ok(ReconstructedPlan { plan, omissions: builder.omissions, is_original })
+}
+
+struct ReplayBuilder<'a> {
+    history: &'a History,
+    timeline: Timeline,
+    overrides: ReplayOverrides,
+    omissions: ReplayOmissions,
+}
+
+impl<'a> ReplayBuilder<'a> {
+    /// Repeats the faults that Squall injected. A run that got to none keeps its schedule.
+    fn with_own_faults(&mut self, mut plan: RunPlan) -> RunPlan {
+        if plan.schedule.is_empty() {
+            let unread = plan.infer_schedule(self.history, &self.timeline);
+            self.omissions
+                .essential
+                .extend(unread.iter().map(|it| format!("{it}, whose record cannot be read")));
         }
-    };
-    plan.require_operations_tested_in(history);
-    let origin_ns = plan.schedule_origin_ns(history, &timeline).unwrap_or(began_ns);
-    restore_schedule(&mut plan, (history, &timeline), origin_ns, &mut omissions);
-    for (_, step) in recorded_episode_steps(history).iter().filter(|_| plan.aimed_clients) {
-        let restored = plan.schedule.iter_mut().filter(|injection| injection.id == step.id);
-        restored.for_each(|injection| injection.quiet = step.quiet);
+        let replay = plan.replay(self.history);
+        if replay.schedule.is_empty() { plan } else { replay }
     }
-    plan.validate()
-        .map_err(|error| anyhow!("the plan reconstructed from this history is invalid: {error}"))?;
-    Ok(ReconstructedPlan { plan, omissions })
-}
 
-/// Merges the user's `args` with the settings in `header`.
-fn merge_run_args(header: Option<&HistoryHeader>, args: &[String]) -> Result<RunOptions> {
-    let mut merged = RunOptions::parse_for_job(args)?;
-    if let Some(header) = header.filter(|_| merged.test.system.is_none()) {
-        merged = merged.or(&RunOptions::parse(&run_args_from_system_description(&header.system))?);
+    fn has_new_faults(&self) -> bool {
+        self.overrides.given.test.faults.is_some()
     }
-    if merged.test.system.is_none() {
-        return Err(usage(
-            "this history does not specify which system it was recorded from",
-            "name the system at the end of the command, for example `-- etcd --serializable`",
-        ));
-    }
-    // Operations can be replayed one by one if they all belong to one model.
-    let workload = header.and_then(|header| match &*header.workload {
-        "" => None,
-        MIXED => header.extra.get(MODEL).map_or(Some(MIXED), |model| model.as_str()),
-        name => Some(name),
-    });
-    merged.test.workload.get_or_insert(workload.unwrap_or(WorkloadKind::Register.name()).into());
-    merged.test.seed.get_or_insert(header.map_or(1, |header| header.seed.max(1)));
-    // The history's own faults are added to the plan later.
-    merged.test.faults.get_or_insert("none".into());
-    Ok(merged)
-}
 
-/// Converts a header's system description, such as `quorum N=3 R=1 W=1 no write-back, 5
-/// nodes`, to arguments of `squall run`.
-fn run_args_from_system_description(system: &str) -> Vec<String> {
-    let Some(name) = system.split([' ', ',']).next().filter(|name| !name.is_empty()) else {
-        return Vec::new();
-    };
-    let mut args = vec![name.to_owned()];
-    let numbers = ["N", "R", "W"].map(|name| (name, name.to_lowercase()));
-    for part in system.split([' ', ',']) {
-        if let Some((_, flag, value)) = numbers.iter().find_map(|(name, flag)| {
-            let value = part.strip_prefix(name)?.strip_prefix('=')?;
-            Some((name, flag, value))
-        }) {
-            args.push(format!("--{flag}={value}"));
+    fn plan_from_options(&mut self, stored: Option<RunPlan>) -> Result<RunPlan> {
+        let mut options = self.overrides.merge(self.history, stored.as_ref())?;
+        let nemesis = NemesisLog::read(self.history);
+        let nodes = RecordedNodes::read(self.history, &nemesis);
+        let mut load = self.read_load(&mut options)?;
+        let mut clock = self.recorded_clock(load.as_ref(), &nemesis);
+        let mut plan = self.generate_plan(options, load.as_ref(), (&nodes, &nemesis), &clock)?;
+        if let Some(stored) = &stored {
+            self.restore_settings(&mut plan, stored);
         }
-    }
-    let before = |word: &str| {
-        let (before, _) = system.split_once(word)?;
-        before.trim_end().rsplit([' ', ',']).next().map(str::to_owned)
-    };
-    args.extend(before(" nodes").map(|nodes| format!("--nodes={nodes}")));
-    args.extend(system.contains("no write-back").then(|| "--no-write-back".into()));
-    args.extend(system.contains("serializable").then(|| "--serializable".into()));
-    if name == "quorum" {
-        args.extend(before(" versions").map(|scheme| format!("--versions={scheme}")));
-    }
-    if name == "raft" {
-        args.extend(before(" reads").map(|mode| format!("--read-mode={mode}")));
-    }
-    args
-}
-
-/// Recovers the duration of each phase from the history.
-fn recorded_timing(
-    history: &History,
-    timeline: &Timeline,
-    began_ns: u64,
-    defaults: RunTiming,
-) -> RunTiming {
-    let phase = |name: &str| timeline.phase_began_ns(name);
-    let last_ns = history.operations.iter().map(|operation| operation.invoked_ns).max();
-    let end_ns = phase("final").or(last_ns).unwrap_or(began_ns);
-    let lasted = |from: u64, to: u64| to.saturating_sub(from) / NS_PER_MS;
-    match (phase("storm"), phase("recovery")) {
-        (Some(storm_ns), Some(recovery_ns)) => RunTiming {
-            warm_up_ms: lasted(began_ns, storm_ns),
-            storm_ms: lasted(storm_ns, recovery_ns).max(1),
-            recovery_ms: lasted(recovery_ns, end_ns),
-            ..defaults
-        },
-        _ => RunTiming {
-            warm_up_ms: 0,
-            storm_ms: lasted(began_ns, end_ns).max(1),
-            recovery_ms: 1_000,
-            ..defaults
-        },
-    }
-}
-
-/// Schedules the history's faults at the times when they took effect, against the same targets.
-fn restore_schedule(
-    plan: &mut RunPlan,
-    (history, timeline): (&History, &Timeline),
-    began_ns: u64,
-    omissions: &mut Vec<String>,
-) {
-    let end_ms = plan.timing.warm_up_ms + plan.timing.storm_ms;
-    let restart_ns = timeline.last_restart_ns();
-    let to_injection = |injected: &timeline::InjectionRecord| -> Option<FaultInjection> {
-        let fault: Fault = codec::from_value(injected.asked.as_ref()?).ok()?;
-        let receipt: FaultReceipt = codec::from_value(injected.resolved.as_ref()?).ok()?;
-        let (from_ns, to_ns) = (injected.applied_ns?, injected.heal_asked_ns?);
-        let after_final_reads = restart_ns.is_some_and(|it| from_ns >= it);
-        let at_ms =
-            if after_final_reads { 0 } else { from_ns.saturating_sub(began_ns) / NS_PER_MS };
-        let at_ms = at_ms.clamp(plan.timing.warm_up_ms, end_ms.saturating_sub(1));
-        let resolved = receipt.resolved;
-        Some(FaultInjection {
-            after_final_reads,
-            struck: Some(RecordedTargets {
-                nodes: resolved.nodes,
-                spares: resolved.state.joined.into_iter().collect(),
-                key: resolved.key,
-            }),
-            ..FaultInjection::new(
-                injected.id,
-                at_ms,
-                (to_ns.saturating_sub(from_ns) / NS_PER_MS).clamp(1, end_ms - at_ms),
-                fault,
-            )
-        })
-    };
-    let (mut schedule, mut scopes) = (Vec::new(), FaultScope::from_history(history));
-    // The plan's stages repeat the faults that belong to them.
-    let upgrade = UpgradeRecord::from_history(history).filter(|_| plan.upgrade.is_some());
-    let ids = ..upgrade.map_or(u64::MAX, |it| it.first_fault);
-    for injected in timeline.injected().filter(|it| ids.contains(&it.id)) {
-        match to_injection(injected) {
-            Some(injection) => {
-                schedule.push(injection.with_scope(scopes.remove(&injected.id).unwrap_or_default()))
+        match &mut load {
+            Some(load) => self.add_script(&mut plan, load, &nodes, &mut clock),
+            None => self.restore_workload(&mut plan, stored.as_ref()),
+        }
+        plan.require_operations_tested_in(self.history);
+        if self.has_new_faults() {
+            let n_recorded = nemesis.count() + self.timeline.injected().count() as u64;
+            if n_recorded > 0 {
+                self.omissions.essential.push(format!(
+                    "{}, which `--faults` replaces",
+                    plural(n_recorded, "recorded fault")
+                ));
             }
-            None => omissions.push(format!("{} cannot be replayed", injected.name())),
+            return Ok(plan);
         }
+        self.note_unused(&FAULT_OPTIONS, "`--faults` is not given");
+        plan.schedule.clear();
+        if self.timeline.injections.is_empty() {
+            nemesis.add_to_schedule(&mut plan, &nodes, &clock, &mut self.omissions);
+            return Ok(plan);
+        }
+        plan.schedule = stored.map(|it| it.schedule).unwrap_or_default();
+        plan.request_scheduled_kinds();
+        let plan = self.with_own_faults(plan);
+        Ok(self.without_impossible_faults(plan))
     }
-    schedule.light_sort_by_key(|it| (it.after_final_reads, it.at_ms, it.id));
-    plan.spares = plan.spares.max(
-        schedule
-            .iter()
-            .flat_map(|injection| injection.struck.iter())
-            .map(|targets| targets.spares.len() as u32)
-            .max()
-            .unwrap_or(0),
-    );
-    let kinds: BTreeSet<&str> =
-        sorting::collect_set(schedule.iter().map(|injection| injection.fault.kind()));
-    plan.requested = kinds.into_iter().map(str::to_owned).collect();
-    plan.schedule = schedule;
-}
 
-/// Adds the recorded workload operations to the plan's script, each for its original client.
-fn add_recorded_operations(
-    plan: &mut RunPlan,
-    history: &History,
-    timeline: &Timeline,
-    load_start_ns: u64,
-    omissions: &mut Vec<String>,
-) {
-    if plan.workload.is_transactional_or_mixed() {
-        return omissions.push(
-            "the recorded transactions are not replayed; new transactions are generated from \
-                 the seed"
-                .into(),
-        );
+    fn note_unused(&mut self, options: &[&str], why: &str) {
+        self.omissions.minor.extend(self.overrides.describe_unused(options, why));
     }
-    let end_ns = timeline.phase_began_ns("final").unwrap_or(u64::MAX);
-    let load: Vec<&Operation> =
-        history.operations.iter().filter(|operation| operation.invoked_ns < end_ns).collect();
-    let client_of = client_index_mapper(history.header.as_ref(), &load);
-    let mut unknown: BTreeMap<&str, usize> = BTreeMap::new();
-    let mut script = Vec::new();
-    for operation in &load {
-        let Some(client) = client_of(operation.process) else { continue };
-        let Some((f, value, expected)) = scripted_call(history, operation) else {
-            *unknown.entry(history.function(operation)).or_default() += 1;
-            continue;
-        };
-        script.push(ScriptedOperation {
-            client,
-            at_us: operation.invoked_ns.saturating_sub(load_start_ns) / 1_000,
-            f,
-            key: history.key(operation).unwrap_or("x").to_owned(),
-            value,
-            expected,
+
+    /// Chooses the workload, and returns its recorded requests unless it has to generate new ones.
+    fn read_load(&mut self, options: &mut RunOptions) -> Result<Option<RecordedLoad<'a>>> {
+        let header = self.history.header.as_ref();
+        // The operations of a mix can be replayed one by one if they all belong to one model.
+        let recorded = header.and_then(|header| match &*header.workload {
+            "" => None,
+            MIXED => header.extra.get(MODEL).map_or(Some(MIXED), |model| model.as_str()),
+            name => Some(name),
         });
-    }
-    for (name, count) in unknown {
-        omissions.push(format!("{count} `{name}` operations cannot be replayed"));
-    }
-    script.light_sort_by_key(|scripted| scripted.at_us);
-    if script.len() > SCRIPT_MAX {
-        omissions.push(format!(
-            "{} of {} operations are skipped, because at most {SCRIPT_MAX} can be replayed",
-            script.len() - SCRIPT_MAX,
-            script.len()
-        ));
-        script.truncate(SCRIPT_MAX);
-    }
-    let clients = script.iter().map(|scripted| scripted.client + 1).max().unwrap_or(0);
-    plan.workload.options_mut().clients = clients.max(3);
-    plan.script = script;
-}
-
-/// Returns a function that maps a process ID to the index of its client.
-///
-/// After an indeterminate operation, a client adds a fixed step to its process ID. In Squall's
-/// histories, the header's `seats` field gives that step. In Jepsen's, it is the initial number of
-/// processes.
-fn client_index_mapper(
-    header: Option<&HistoryHeader>,
-    operations: &[&Operation],
-) -> impl Fn(u64) -> Option<u32> {
-    let layout = header.and_then(|header| {
-        let layout = header.extra.get("seats")?.as_u64().filter(|layout| *layout > 0)?;
-        Some((layout, u64::from(header.clients)))
-    });
-    let first_unknown_ns = operations
-        .iter()
-        .filter(|operation| operation.outcome == Outcome::Unknown)
-        .map(|operation| operation.invoked_ns)
-        .min()
-        .unwrap_or(u64::MAX);
-    let at_first: BTreeSet<u64> = sorting::collect_set(
-        operations
-            .iter()
-            .filter(|operation| operation.invoked_ns <= first_unknown_ns)
-            .map(|operation| operation.process),
-    );
-    let stride = (at_first.len() as u64).max(at_first.last().map_or(1, |last| last + 1));
-    move |process| {
-        let (stride, clients) = layout.unwrap_or((stride, stride));
-        u32::try_from(process % stride).ok().filter(|client| u64::from(*client) < clients)
-    }
-}
-
-type ScriptedCall = (ScriptedFunction, Option<i64>, Option<i64>);
-
-/// Returns an operation's function, value and expected value, if Squall's clients can replay it.
-fn scripted_call(history: &History, operation: &Operation) -> Option<ScriptedCall> {
-    let value = || match ModelValue::from_id(history, operation.argument) {
-        ModelValue::Null => Some(None),
-        ModelValue::Integer(number) => Some(Some(number)),
-        ModelValue::Json(_) => None,
-    };
-    match (operation.f, history.function(operation)) {
-        (OpFunction::Read, _) => Some((ScriptedFunction::Read, None, None)),
-        (OpFunction::Write, _) => Some((ScriptedFunction::Write, value()?, None)),
-        (OpFunction::Cas, _) => {
-            let pair = history.value(operation.argument);
-            let (expected, new): (Option<i64>, i64) = codec::from_json(&pair).ok()?;
-            Some((ScriptedFunction::Cas, Some(new), expected))
+        let name = options.test.workload.clone().or(recorded.map(str::to_owned));
+        options.test.workload.clone_from(&name);
+        let Ok(workload) = name.map(|it| it.parse::<ScriptableWorkload>()).transpose() else {
+            return Ok(None);
+        };
+        let end_ns = self.timeline.phase_began_ns("final").unwrap_or(u64::MAX);
+        let load = RecordedLoad::read(self.history, end_ns, workload);
+        options.test.workload = Some(load.workload.to_string());
+        if load.times_ns().is_empty() && header.is_none() {
+            load.list_omissions(&mut self.omissions);
+            self.omissions.print();
+            return Err(usage(
+                "this history has no operation that can be replayed",
+                "Squall replays registers, sets, counters, banks, and transactions on lists and registers",
+            ));
         }
-        (_, "add") => Some((ScriptedFunction::Add, value()?, None)),
-        _ => None,
+        Ok(Some(load))
+    }
+
+    fn recorded_clock(
+        &mut self,
+        load: Option<&RecordedLoad<'_>>,
+        nemesis: &NemesisLog,
+    ) -> ReplayClock {
+        let mut times_ns = load.map(RecordedLoad::times_ns).unwrap_or_default();
+        times_ns.extend(nemesis.times_ns().chain(self.timeline.phase_began_ns("warm-up")));
+        times_ns.extend(self.timeline.injected_under_load().filter_map(|it| it.heal_asked_ns));
+        let mut clock = ReplayClock::spanning(&times_ns);
+        if self.history.header.is_none()
+            && clock.spread_if_logical(self.history, nemesis.mean_duration_ns())
+        {
+            self.omissions
+                .minor
+                .push("the history has no real times, so its events are spread evenly".into());
+        }
+        clock
+    }
+
+    /// Returns the plan that `options` give for a cluster of the recorded size.
+    fn generate_plan(
+        &mut self,
+        mut options: RunOptions,
+        load: Option<&RecordedLoad<'_>>,
+        (nodes, nemesis): (&RecordedNodes, &NemesisLog),
+        clock: &ReplayClock,
+    ) -> Result<RunPlan> {
+        let usual = options.to_plan()?;
+        let declared =
+            self.history.header.as_ref().map(|it| it.nodes.len() as u32).filter(|it| *it > 0);
+        let is_known = nemesis.knows_all_nodes || nodes.count() > usual.system.nodes();
+        let n_nodes = declared.or(is_known.then_some(nodes.count()));
+        // Copies of a single server would not be a cluster.
+        if let Some(count) = n_nodes
+            .filter(|_| usual.system.nodes() > 1 || self.overrides.given.test.system.is_none())
+            && options.test.nodes.is_empty()
+        {
+            options = with_option_if_possible(options, &format!("--nodes={count}"));
+        }
+        if load.is_some_and(RecordedLoad::has_deletes) {
+            options = with_option_if_possible(options, "--deletes=1");
+        }
+        if clock.duration_ms() > usual.timing.total_ms() {
+            options.test.time.get_or_insert(clock.duration_ms());
+        }
+        let mut plan = options.to_plan()?;
+        if let Some(count) = n_nodes.filter(|it| *it != plan.system.nodes()) {
+            self.omissions.minor.push(format!(
+                "it has {} instead of {count}",
+                plural(plan.system.nodes().into(), "node")
+            ));
+        }
+        self.omissions.minor.extend(nodes.describe_renaming().filter(|_| declared.is_none()));
+        if !self.has_new_faults() {
+            plan.timing = self.recorded_phases(plan.timing).unwrap_or(plan.timing);
+        }
+        Ok(plan)
+    }
+
+    /// Recovers the duration of each phase from a history of Squall.
+    fn recorded_phases(&self, defaults: RunTiming) -> Option<RunTiming> {
+        let last_ns = self.history.operations.iter().map(|it| it.invoked_ns).max();
+        let lasted_ms = |from: &str, to: &str| {
+            let end_ns = self.timeline.phase_began_ns(to).or(last_ns)?;
+            Some(end_ns.saturating_sub(self.timeline.phase_began_ns(from)?) / NS_PER_MS)
+        };
+        Some(RunTiming {
+            warm_up_ms: lasted_ms("warm-up", "storm")?,
+            storm_ms: lasted_ms("storm", "recovery")?.max(1),
+            recovery_ms: lasted_ms("recovery", "final").unwrap_or(SLACK_MS),
+            ..defaults
+        })
+    }
+
+    /// Restores what the description of a system does not tell.
+    fn restore_settings(&mut self, plan: &mut RunPlan, stored: &RunPlan) {
+        plan.spares = plan.spares.max(stored.spares);
+        if self.overrides.keeps_system() {
+            plan.system = stored.system.clone();
+            plan.topology.clone_from(&stored.topology);
+            plan.disk_rules = stored.disk_rules;
+            plan.balancer = stored.balancer;
+            plan.overlay = stored.overlay;
+        }
+        if stored.upgrade.is_some() && plan.upgrade.is_none() {
+            self.omissions
+                .essential
+                .push("the upgrade; `--upgrade-from` after `--` adds one".into());
+        }
+    }
+
+    /// A stored workload generates the same requests again.
+    fn restore_workload(&mut self, plan: &mut RunPlan, stored: Option<&RunPlan>) {
+        if !self.has_new_faults() {
+            self.note_unused(&["--time"], "the faults keep their times");
+        }
+        let is_changed = self.overrides.has_any(&LOAD_OPTIONS)
+            || self.overrides.has_any(&["--workload", "--rate", "--retry", "--seed"]);
+        let restored = stored.filter(|_| !is_changed).map(|stored| RunPlan {
+            workload: stored.workload.clone(),
+            aimed_clients: stored.aimed_clients || plan.aimed_clients,
+            aimed_requests: stored.aimed_requests.clone(),
+            ..plan.clone()
+        });
+        match restored.filter(|it| it.validate().is_ok()) {
+            Some(restored) => *plan = restored,
+            None => self
+                .omissions
+                .essential
+                .push("the recorded operations; new ones are generated from the seed".into()),
+        }
+    }
+
+    fn add_script(
+        &mut self,
+        plan: &mut RunPlan,
+        load: &mut RecordedLoad<'_>,
+        nodes: &RecordedNodes,
+        clock: &mut ReplayClock,
+    ) {
+        self.note_unused(&LOAD_OPTIONS, "the recorded operations are replayed");
+        let n_requests = load.times_ns().len() as u64;
+        let draft = load.draft_script(plan, nodes);
+        let gap_ns = plan.scripted_gap_ns();
+        if self.timeline.injections.is_empty() || self.has_new_faults() {
+            clock.start_ms = draft.setup_ms(gap_ns);
+            self.pace(clock, plan, n_requests, gap_ns * draft.n_requests_of_busiest_client());
+        } else {
+            self.note_unused(&["--time", "--rate"], "the faults keep their times");
+        }
+        plan.script = draft.to_script(clock);
+        let end_ms = clock.start_ms + clock.duration_ms() + SLACK_MS;
+        if plan.has_faults()
+            || !self.timeline.injections.is_empty() && self.recorded_phases(plan.timing).is_some()
+        {
+            plan.timing.recovery_ms +=
+                (end_ms - SLACK_MS + 1).saturating_sub(plan.timing.total_ms());
+        } else {
+            plan.timing =
+                RunTiming { warm_up_ms: 0, storm_ms: end_ms, recovery_ms: SLACK_MS, ..plan.timing };
+        }
+        load.list_omissions(&mut self.omissions);
+        if load.workload == ScriptableWorkload::Bank && self.history.header.is_none() {
+            self.omissions.minor.push(format!("each account opens with {BANK_OPENING_BALANCE}"));
+        }
+    }
+
+    /// Stretches the history for `--time`, `--rate`, new faults, and a rate limit that needs `least_ns`.
+    fn pace(&mut self, clock: &mut ReplayClock, plan: &RunPlan, n_requests: u64, least_ns: u64) {
+        let given = &self.overrides.given.test;
+        let recorded_ms = clock.duration_ms();
+        let time_ms = given.time.or(plan.has_faults().then_some(plan.timing.total_ms()));
+        let for_rate_ns =
+            given.rate.and_then(|rate| (n_requests * 1_000 * NS_PER_MS).checked_div(rate.into()));
+        let asked_ns = time_ms.map(|it| it * NS_PER_MS).max(for_rate_ns);
+        clock.duration_ns = asked_ns.unwrap_or(clock.duration_ns).max(least_ns);
+        if clock.duration_ms() != recorded_ms {
+            self.omissions.minor.push(format!(
+                "its operations take {} ms instead of {recorded_ms} ms",
+                clock.duration_ms()
+            ));
+        }
+    }
+
+    /// Another system, or other settings, may not allow all of Squall's own faults.
+    fn without_impossible_faults(&mut self, mut plan: RunPlan) -> RunPlan {
+        let mut trial = RunPlan { script: Vec::new(), requested: Vec::new(), ..plan.clone() };
+        let is_other_system = self.overrides.given.test.system.is_some();
+        for mut injection in std::mem::take(&mut plan.schedule) {
+            injection.quiet &= plan.aimed_clients;
+            injection.at_ms = injection.at_ms.max(plan.timing.warm_up_ms);
+            trial.schedule = vec![injection.clone()];
+            let disclaimed = plan
+                .system
+                .settings()
+                .unsupported_fault_reason(injection.fault.info())
+                .filter(|_| is_other_system);
+            match trial.validate().err().or(disclaimed.map(|it| it.to_string())) {
+                None => plan.schedule.push(injection),
+                Some(why) => self
+                    .omissions
+                    .essential
+                    .push(format!("a fault of type `{}` ({why})", injection.fault.kind())),
+            }
+        }
+        plan.request_scheduled_kinds();
+        plan
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
+    use crate::plan::ScriptedFunction;
+    use crate::plan::schedule::profiles::PROFILES;
 
     fn parse_history(text: &str) -> History {
         History::read(text.as_bytes()).expect("a history")
-    }
-
-    #[test]
-    fn a_system_description_converts_to_the_original_arguments() {
-        let args = |system: &str| run_args_from_system_description(system).join(" ");
-        assert_eq!(
-            args("quorum N=3 R=1 W=1 no write-back hlc versions, 5 nodes, network switch"),
-            "quorum --n=3 --r=1 --w=1 --nodes=5 --no-write-back --versions=hlc"
-        );
-        assert_eq!(args("raft, local reads, 3 nodes"), "raft --nodes=3 --read-mode=local");
-        assert_eq!(
-            args("etcd 3.4.23, serializable reads, 3 nodes"),
-            "etcd --nodes=3 --serializable"
-        );
-        assert_eq!(args("etcd 3.4.23, linearizable reads, 3 nodes"), "etcd --nodes=3");
-        assert_eq!(args(""), "");
     }
 
     #[test]
@@ -371,17 +368,17 @@ mod tests {
             reconstruct_plan(&parse_history(external), &[]).expect_err("nobody says which system");
         assert!(format!("{error:#}").contains("which system"), "{error:#}");
         let args = ["etcd", "--serializable"].map(str::to_owned);
-        let ReconstructedPlan { plan, omissions } =
+        let ReconstructedPlan { plan, omissions, .. } =
             reconstruct_plan(&parse_history(external), &args).expect("a plan");
         assert_eq!(plan.system.name(), "etcd");
-        assert_eq!(omissions, ["1 `dance` operations cannot be replayed"]);
+        assert!(omissions.essential[0].starts_with("1 operation of type `dance`"));
         let script: Vec<_> =
             plan.script.iter().map(|it| (it.client, it.at_us, it.f, it.value)).collect();
         assert_eq!(
             script,
             [
                 (0, 0, ScriptedFunction::Write, Some(1)),
-                (0, 1_500, ScriptedFunction::Read, None),
+                (1, 1_500, ScriptedFunction::Read, None),
                 (0, 3_000, ScriptedFunction::Cas, Some(2))
             ]
         );
@@ -402,17 +399,48 @@ mod tests {
 {"time":9000000000,"type":"info","process":"harness","f":"phase","value":{"name":"recovery"}}
 {"time":9900000000,"type":"info","process":"harness","f":"phase","value":{"name":"final"}}
 "#;
-        let ReconstructedPlan { plan, omissions } =
+        let ReconstructedPlan { plan, omissions, .. } =
             reconstruct_plan(&parse_history(marks), &[]).expect("a plan");
         assert_eq!((plan.seed, plan.system.name()), (9, "raft"));
         assert_eq!((plan.timing.warm_up_ms, plan.timing.storm_ms), (1_000, 7_000));
         let kill = &plan.schedule[0];
-        assert_eq!((kill.at_ms, kill.for_ms), (1_600, 500));
+        assert_eq!((kill.at_ms, kill.for_ms), (1_500, 500));
         assert_eq!(
             kill.struck.as_ref().map(|targets| &targets.nodes[..]),
             Some(&["n2".to_owned()][..])
         );
-        assert_eq!(omissions, ["fault 1 (pause) cannot be replayed"]);
+        assert_eq!(omissions.essential, ["fault 1 (pause), whose record cannot be read"]);
+    }
+
+    #[test]
+    fn a_history_alone_gives_the_replay_of_its_plan_for_every_profile() {
+        let mut n_plans = 0;
+        for (seed, profile) in PROFILES.iter().cycle().take(2 * PROFILES.len()).enumerate() {
+            let args =
+                ["raft".into(), format!("--seed={seed}"), format!("--faults={}", profile.name)];
+            let Ok(plan) = crate::options::plan::plan_from_args(&args) else { continue };
+            let event = |ms: u64, process: &str, f: &str, value| json!({"time": ms * NS_PER_MS, "type": "info", "process": process, "f": f, "value": value});
+            let mut lines = vec![json!({"squall_history": 1, "plan": plan.header_settings()})];
+            lines.extend(plan.history_events().map(|(name, part)| event(0, "harness", name, part)));
+            for it in plan.schedule.iter().step_by(2) {
+                let receipt = json!({"resolved": {"nodes": ["n2"], "state": {}}});
+                for stage in [
+                    json!({"id": it.id, "stage": "asked", "asked": it.fault}),
+                    json!({"id": it.id, "stage": "applied", "resolved": receipt}),
+                ] {
+                    lines.push(event(it.at_ms, "nemesis", it.fault.kind(), stage));
+                }
+            }
+            let history =
+                parse_history(&String::from_iter(lines.iter().map(|it| format!("{it}\n"))));
+            assert_eq!(
+                reconstruct_plan(&history, &[]).unwrap().plan,
+                plan.replay(&history),
+                "{args:?}"
+            );
+            n_plans += 1;
+        }
+        assert!(n_plans > PROFILES.len());
     }
 
     #[test]

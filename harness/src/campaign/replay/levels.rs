@@ -1,12 +1,14 @@
 //! Builds the plan for each replay level (original seed, recorded schedule or event-triggered
 //! faults), and finds the level that reproduces a violation most often.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
 
 use super::rate::MeasuredRate;
+use super::tally::NO_ORIGINAL_FAILURE;
 use crate::campaign::replay::LogAppendTrigger;
 use crate::campaign::{AttemptOutcome, Reproducer, TargetFailure};
 use crate::exit::{self, usage};
@@ -204,6 +206,8 @@ pub(crate) fn replay_in_simulator(
     runs: u32,
 ) -> Result<u8> {
     let (mut hits, mut first) = (0, None);
+    let mut others: BTreeMap<String, u64> = BTreeMap::new();
+    let mut has_clean_run = false;
     for number in 0..runs {
         let seed = crate::seed::seed_for_run(plan.seed, number.into());
         let seeded = RunPlan { seed, ..plan.clone() };
@@ -211,7 +215,12 @@ pub(crate) fn replay_in_simulator(
         if run.verdict.is_none() {
             return Err(usage(run.message, "use `--level recorded`"));
         }
-        let is_hit = AttemptOutcome::new(&run, target) == AttemptOutcome::Hit;
+        let outcome = AttemptOutcome::new(&run, target);
+        if let AttemptOutcome::Other(key) = &outcome {
+            others.entry(key.to_string()).or_insert(seed);
+        }
+        has_clean_run |= outcome == AttemptOutcome::Clean;
+        let is_hit = outcome == AttemptOutcome::Hit;
         hits += u32::from(is_hit);
         first = first.or(is_hit.then_some(seed));
     }
@@ -226,5 +235,12 @@ pub(crate) fn replay_in_simulator(
             "the simulator reproduces the violation deterministically with seed {seed}\n"
         ));
     }
-    Ok(if hits > 0 { exit::INVALID } else { exit::VALID })
+    for (failure, seed) in &others {
+        stdout::print(&format!("another failure occurred with seed {seed}: {failure}\n"));
+    }
+    if target.is_none() {
+        stdout::print(&format!("{NO_ORIGINAL_FAILURE}\n"));
+    }
+    let if_passed = if has_clean_run { exit::VALID } else { exit::UNKNOWN };
+    Ok(if hits > 0 || !others.is_empty() { exit::INVALID } else { if_passed })
 }

@@ -150,9 +150,17 @@ fn find_moved_dir(settings: &ClusterFileSettings, input: &CheckInput) -> Option<
 pub(crate) fn current_command_with(
     add: impl FnOnce(SquallCommand) -> SquallCommand,
 ) -> SquallCommand {
+    current_command_without(|_| false, add)
+}
+
+/// Like [`current_command_with`], but without the words for which `is_dropped` holds.
+pub(crate) fn current_command_without(
+    is_dropped: fn(&str) -> bool,
+    add: impl FnOnce(SquallCommand) -> SquallCommand,
+) -> SquallCommand {
     let words =
         process_arguments().into_iter().skip(1).map(|word| word.to_string_lossy().into_owned());
-    let words: Vec<String> = words.collect();
+    let words: Vec<String> = words.filter(|word| !is_dropped(word)).collect();
     let (options, rest) = words.split_at(words.iter().take_while(|word| *word != "--").count());
     let subcommand = SquallCommand::new(options.first().map_or("", String::as_str));
     add(subcommand.args(options.iter().skip(1))).args(rest)

@@ -3,8 +3,11 @@
 mod from_history;
 pub(crate) mod levels;
 pub(crate) mod location;
+pub(crate) mod omissions;
 pub(crate) mod original;
+mod overrides;
 pub(crate) mod tally;
+mod translate;
 mod triggered;
 
 pub(crate) use self::triggered::LogAppendTrigger;

@@ -4,24 +4,28 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
-use squall_checker::check::NodeTraceAvailability;
 
 use crate::campaign::replay::from_history::reconstruct_plan;
 use crate::campaign::replay::location::{ClusterDirArgs, ClusterDirNeeds, current_command_with};
+use crate::campaign::replay::omissions::ReplayOmissions;
 use crate::campaign::{TargetArgs, TargetFailure};
+use crate::checking::find_violations;
 use crate::codec;
 use crate::exit::usage;
 use crate::options::history_file::{self, HistoryArgs};
 use crate::options::plan::{read_plan, with_cluster_file};
 use crate::options::program::{self, ProgramArgs};
+use crate::options::run_options::RunOptions;
 use crate::options::upgrade::upgrade_args_for_replay;
 use crate::pack::{self, HostMachineInfo};
 use crate::plan::RunPlan;
-use crate::plan::upgrade::versions::RollingUpgrade;
-use crate::report::{Report, stdout};
+use crate::plan::upgrade::versions::{RollingUpgrade, UPGRADE_FIELD};
+use crate::report::stdout;
 use crate::results::run_outcome::RunViolation;
 use crate::results::saved_verdict::SavedVerdict;
+use crate::results::system_identity::SystemIdentity;
 use crate::results::{CheckInput, RunDirectory};
+use crate::sim;
 use crate::systems::SystemPlan;
 use crate::systems::cluster_file::ClusterFile;
 use crate::systems::program::TestedProgram;
@@ -30,8 +34,9 @@ use crate::systems::program::TestedProgram;
 pub(crate) struct RunToReplay {
     /// Plan that replays the run, with each fault aimed at its recorded targets.
     pub(crate) plan: RunPlan,
-    /// One sentence for each part of the run that cannot be replayed.
-    pub(crate) omissions: Vec<String>,
+    pub(crate) omissions: ReplayOmissions,
+    /// Whether Squall has run this plan before, rather than made it from a history and options.
+    pub(crate) is_original: bool,
     /// The program that the original run tested.
     original_program: Option<TestedProgram>,
     /// The rolling upgrade of the original run.
@@ -52,6 +57,7 @@ impl RunToReplay {
         let new = |plan, omissions, original_program| RunToReplay {
             plan,
             omissions,
+            is_original: true,
             original_program,
             upgrade: upgrade.clone(),
             cluster_file: None,
@@ -62,7 +68,7 @@ impl RunToReplay {
             for plan in kept.map(|kept| read_plan(&kept)) {
                 let original_program = TestedProgram::from_run_directory(dir);
                 match plan {
-                    Ok(plan) => return Ok(new(plan, Vec::new(), original_program)),
+                    Ok(plan) => return Ok(new(plan, ReplayOmissions::default(), original_program)),
                     Err(error) => stdout::print_note(&format!("{error:#}")),
                 }
             }
@@ -74,12 +80,55 @@ impl RunToReplay {
             && args.is_empty()
             && is_plan(path)
         {
-            return Ok(new(read_plan(path)?, Vec::new(), None));
+            return Ok(new(read_plan(path)?, ReplayOmissions::default(), None));
         }
         let history = history_file::read_history(&input.history_path(), history)?;
         let reconstructed = reconstruct_plan(&history, args)?;
-        let original_program = history.header.as_ref().and_then(TestedProgram::from_header);
-        Ok(new(reconstructed.plan, reconstructed.omissions, original_program))
+        let header = history.header.as_ref();
+        let given = RunOptions::parse_for_job(args)?;
+        let system = &reconstructed.plan.system;
+        let is_same_system = given.test.system.is_none()
+            || header.is_some_and(|it| SystemIdentity::from_header(it).name == system.name());
+        let recorded_program =
+            header.filter(|_| is_same_system).and_then(TestedProgram::from_header);
+        let program = given.program.program_from_flag(system)?.or(recorded_program);
+        let upgrade = if reconstructed.is_original {
+            header.and_then(|it| codec::from_value(it.extra.get(UPGRADE_FIELD)?).ok())
+        } else {
+            given.upgrade.resolve_upgrade(system, program.as_ref())?
+        };
+        let is_original = reconstructed.is_original;
+        Ok(RunToReplay {
+            is_original,
+            upgrade,
+            ..new(reconstructed.plan, reconstructed.omissions, program)
+        })
+    }
+
+    /// Leaves out what the simulator lacks.
+    ///
+    /// # Errors
+    /// A message if it cannot run the system at all.
+    pub(crate) fn adapt_to_simulator(&mut self) -> Result<(), String> {
+        let plan = &mut self.plan;
+        let lacking = sim::unsupported_faults(plan);
+        plan.remove_fault_kinds(&lacking);
+        self.omissions
+            .essential
+            .extend(lacking.iter().map(|(kind, why)| format!("the fault {kind}: {why}")));
+        if plan.upgrade.take().is_some() {
+            self.omissions
+                .essential
+                .push("the upgrade, which the simulator does not support".into());
+        }
+        match sim::ensure_plan_can_be_simulated(plan) {
+            Err(why) if plan.has_built_in_store() && plan.has_episodes() => {
+                self.omissions.essential.push(format!("the order of the faults, as {why}"))
+            }
+            Err(why) if plan.has_built_in_store() => self.omissions.minor.push(why),
+            other => other?,
+        }
+        Ok(())
     }
 
     /// Points the plan and the programs at the directory that has the cluster file's scripts now.
@@ -351,6 +400,8 @@ pub(crate) fn read_violations(
     if is_plan(&input.history_path()) {
         return Ok(Vec::new());
     }
-    let history = history_file::read_history(&input.history_path(), history)?;
-    Ok(Report::from_history(&history, NodeTraceAvailability::Missing).outcome().violations)
+    Ok(find_violations(&history_file::read_history_interpretations(
+        &input.history_path(),
+        history,
+    )?))
 }

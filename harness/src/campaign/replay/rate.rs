@@ -1,11 +1,15 @@
 //! How often the replays of a run reproduced its violation.
 
+use std::path::{Path, PathBuf};
+
 use serde::{Deserialize, Serialize};
 
 use super::levels::ReplayLevel;
+use super::original::RunToReplay;
 use crate::codec;
-use crate::report::json_output;
-use crate::results::versioned_json;
+use crate::hash::sha256_hex;
+use crate::report::{json_output, stdout};
+use crate::results::{CheckInput, versioned_json};
 
 /// Name of the field that holds the format version of `rate.json`.
 pub(crate) const RATE_FORMAT_FIELD: &str = "squall_rate";
@@ -40,5 +44,60 @@ impl MeasuredRate {
         json_output::set_document(|| {
             codec::to_pretty_json(&versioned_json::versioned_fields(RATE_FORMAT_FIELD, self))
         });
+    }
+}
+
+/// The file with the rate of one replay. A rate belongs to the plan that measured it.
+pub(crate) struct RateFile {
+    path: PathBuf,
+    /// Whether the plan is that of the original run, with nothing left out.
+    is_of_original: bool,
+}
+
+impl RateFile {
+    /// A run's directory has the rate of its own plan. Those of other plans are kept in `out`.
+    pub(crate) fn locate(original: &RunToReplay, input: &CheckInput, out: &Path) -> RateFile {
+        let is_of_original = original.is_original && original.omissions.essential.is_empty();
+        if let Some(dir) = input.run_dir().filter(|_| is_of_original) {
+            return RateFile { path: dir.reproduction_rate_file(), is_of_original };
+        }
+        // A fix changes the system, and nothing else.
+        let plan = &original.plan;
+        let load = (&plan.workload, &plan.script, plan.bind, plan.timing.total_ms());
+        let faults = (&plan.schedule, plan.system.nodes(), original.omissions.essential.len());
+        let name = sha256_hex(codec::to_json(&(load, faults)).as_bytes());
+        RateFile { path: out.join(".rates").join(name).with_extension("json"), is_of_original }
+    }
+
+    pub(crate) fn read(&self) -> Option<MeasuredRate> {
+        let rate: Option<MeasuredRate> =
+            versioned_json::read(&self.path, RATE_FORMAT_FIELD).ok()?;
+        rate.filter(|it| it.hits > 0)
+    }
+
+    pub(crate) fn is_known_to_fail(&self) -> bool {
+        self.is_of_original || self.path.exists()
+    }
+
+    /// Records that the failure has recurred, which measures no rate.
+    pub(crate) fn record_failure(&self) {
+        if !self.is_known_to_fail() {
+            self.write(&MeasuredRate { hits: 0, runs: 0, level: None });
+        }
+    }
+
+    pub(crate) fn record_rate(&self, rate: &MeasuredRate) {
+        if self.is_of_original || rate.hits > 0 {
+            self.write(rate);
+        }
+    }
+
+    fn write(&self, rate: &MeasuredRate) {
+        let created = self.path.parent().map_or(Ok(()), std::fs::create_dir_all);
+        if let Err(error) =
+            created.and_then(|()| versioned_json::write(&self.path, RATE_FORMAT_FIELD, rate))
+        {
+            stdout::print_note(&format!("cannot save the failure rate: {error}"));
+        }
     }
 }

@@ -10,6 +10,8 @@ use crate::results::RunDirectory;
 use crate::results::run_outcome::RunOutcome;
 use crate::statistics::wilson_interval;
 
+pub(super) const NO_ORIGINAL_FAILURE: &str = "the original has no recorded violation to reproduce";
+
 /// Counts the outcomes of the replayed runs.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct ReplayTally {
@@ -59,6 +61,9 @@ impl ReplayTally {
         if self.n_conclusive == 0 {
             text = "no run reached a verdict\n".into();
         }
+        if target_rule.is_none() {
+            text += &format!("{NO_ORIGINAL_FAILURE}\n");
+        }
         if self.n_other_violations > 0 {
             text.push_str(&format!(
                 "{} found a different violation\n",
@@ -66,7 +71,13 @@ impl ReplayTally {
             ));
         }
         for (failure, run_dir) in &self.other_failures {
-            text += &format!("  {}\n", escape_text(&format!("{failure}: {}", run_dir.display())));
+            text += &format!(
+                "  {}\n",
+                escape_text(&format!(
+                    "{failure}: {}",
+                    RunDirectory::from_path(run_dir).report_page().display()
+                ))
+            );
         }
         if self.undecided > 0 {
             let verb = if self.undecided == 1 { "was" } else { "were" };
@@ -112,7 +123,7 @@ pub(crate) fn describe_recurrence(
     was_interrupted: bool,
 ) -> String {
     let Some(failure) = target.map(|it| it.key.without_needs()) else {
-        return "the original has no recorded violation to reproduce".into();
+        return NO_ORIGINAL_FAILURE.into();
     };
     match AttemptOutcome::new(run, target) {
         AttemptOutcome::Hit => format!("the same failure recurred: {failure}"),

@@ -126,7 +126,10 @@ pub(crate) fn candidate_reductions(
         (options.clients > CLIENTS_MIN)
             .then(|| PlanReduction::Clients((options.clients / 2).max(CLIENTS_MIN))),
     );
-    all.extend((options.keys_at_once > 1).then_some(PlanReduction::OneKeyAtATime));
+    all.extend(
+        (options.keys_at_once > 1 && plan.script.is_empty())
+            .then_some(PlanReduction::OneKeyAtATime),
+    );
     let n_drivers = plan.system.driver().map_or(0, |driver| driver.n_copies());
     all.extend((n_drivers > 1).then_some(PlanReduction::Drivers(n_drivers / 2)));
     let has_lasting_keys = plan.lasting_keys > 0 && plan.system.has_client();
@@ -141,8 +144,7 @@ pub(crate) fn candidate_reductions(
     if include_durations {
         let long = plan.schedule.iter().filter(|it| it.for_ms / 2 >= FAULT_MS_MIN);
         all.extend(long.map(|it| PlanReduction::HalveFault { id: it.id, for_ms: it.for_ms }));
-        let first_ms = plan.schedule.iter().map(|it| it.at_ms).min();
-        let quiet_ms = first_ms.map_or(0, |at_ms| at_ms - plan.timing.warm_up_ms);
+        let quiet_ms = lead_in_ms(plan).unwrap_or(0);
         all.extend(
             (quiet_ms >= TAIL_MS_MIN && plan.script.is_empty()).then_some(PlanReduction::LeadIn),
         );
@@ -202,6 +204,7 @@ pub(crate) fn apply_reductions(
 
 /// Applies one reduction, or returns `None` if the result is not a valid plan.
 fn apply_reduction(plan: &RunPlan, reduction: &PlanReduction) -> Option<RunPlan> {
+    let had_script = !plan.script.is_empty();
     let mut plan = plan.clone();
     match reduction {
         PlanReduction::EndFaultsAt { at_ms } => truncate_fault_phase(&mut plan, *at_ms),
@@ -240,7 +243,9 @@ fn apply_reduction(plan: &RunPlan, reduction: &PlanReduction) -> Option<RunPlan>
     }
     let is_left = |kind: &String| plan.schedule.iter().any(|it| it.fault.kind() == kind);
     plan.requested = plan.requested.iter().filter(|kind| is_left(kind)).cloned().collect();
-    plan.validate().is_ok().then_some(plan)
+    // Without its script, the plan would generate other operations.
+    let has_lost_script = had_script && plan.script.is_empty();
+    (plan.validate().is_ok() && !has_lost_script).then_some(plan)
 }
 
 fn update_workload_options(plan: &mut RunPlan, change: impl FnOnce(&mut Options)) {
@@ -256,12 +261,19 @@ fn truncate_fault_phase(plan: &mut RunPlan, end_ms: u64) {
     plan.script.retain(|scripted| scripted.at_us < plan.timing.total_ms() * 1_000);
 }
 
+/// Returns the idle time before the first fault. The last restart has no time of its own.
+fn lead_in_ms(plan: &RunPlan) -> Option<u64> {
+    let timed = plan.schedule.iter().filter(|it| !it.after_final_reads);
+    Some(timed.map(|it| it.at_ms).min()? - plan.timing.warm_up_ms)
+}
+
 /// Removes the idle time before the first fault: moves all faults earlier, and shortens the fault
 /// phase by the same amount.
 fn remove_delay_before_first_fault(plan: &mut RunPlan) -> Option<()> {
-    let first_ms = plan.schedule.iter().map(|injection| injection.at_ms).min()?;
-    let quiet_ms = first_ms - plan.timing.warm_up_ms;
-    plan.schedule.iter_mut().for_each(|injection| injection.at_ms -= quiet_ms);
+    let quiet_ms = lead_in_ms(plan)?;
+    for injection in plan.schedule.iter_mut().filter(|it| !it.after_final_reads) {
+        injection.at_ms -= quiet_ms;
+    }
     plan.timing.storm_ms -= quiet_ms;
     Some(())
 }
@@ -310,6 +322,17 @@ fn prune_node_lists(value: &mut Value, names: &[String]) {
 mod tests {
     use super::*;
     use crate::options::plan::plan_from_args;
+
+    #[test]
+    fn the_last_restart_does_not_hide_the_idle_time() {
+        let mut plan = plan_from_args(&["raft".into(), "--seed=1".into()]).unwrap();
+        let warm_up_ms = plan.timing.warm_up_ms;
+        plan.schedule.truncate(2);
+        plan.schedule[0].at_ms = warm_up_ms + 3_000;
+        (plan.schedule[1].at_ms, plan.schedule[1].after_final_reads) = (warm_up_ms, true);
+        remove_delay_before_first_fault(&mut plan).unwrap();
+        assert!(plan.schedule.iter().all(|it| it.at_ms == warm_up_ms));
+    }
 
     #[test]
     fn workloads_can_be_removed_until_one_remains() {

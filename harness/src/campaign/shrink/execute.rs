@@ -173,9 +173,32 @@ struct ShrinkSession {
 }
 
 impl ShrinkSession {
+    /// Returns the plan without its faults, if it still reproduces the violation.
+    fn try_without_faults(&mut self, options: &Options) -> Result<Option<RunPlan>> {
+        let steps = super::opening_reductions(&options.plan, &options.hint);
+        let Some(step) = steps.iter().find(|it| it.contains(&PlanReduction::AllFaults)) else {
+            return Ok(None);
+        };
+        stdout::print_note("the violation began before any fault, so the first runs have none");
+        let (calm, removed) = super::apply_reductions(&options.plan, step);
+        let rate = self.measure_rate(&calm, 1, super::OPENING_RUNS_MAX)?;
+        if rate.hits == 0 {
+            return Ok(None);
+        }
+        self.store.state.before = rate;
+        self.store.save_initial_plan(&options.plan)?;
+        self.save_smaller_plan(&calm, &removed)?;
+        Ok(Some(calm))
+    }
+
     /// Measures the initial reproduction rate, and returns the plan variant that reproduces best.
     fn choose_initial_plan(&mut self, options: &Options) -> Result<RunPlan> {
         self.store.state.clue = options.hint.clone();
+        if options.hint.is_before_faults
+            && let Some(calm) = self.try_without_faults(options)?
+        {
+            return Ok(calm);
+        }
         let few = if options.triggered_variants.is_empty() {
             INITIAL_RUNS_MAX * self.run_limit_factor
         } else {
@@ -260,7 +283,7 @@ impl ShrinkSession {
         for _ in 0..2 * runs {
             let is_late = self.reproducer.is_past_cut_off();
             let left = self.runs_max.saturating_sub(self.runs);
-            if rate.hits >= hits || rate.runs >= runs || is_late || left == 0 {
+            if self.interrupted || rate.hits >= hits || rate.runs >= runs || is_late || left == 0 {
                 break;
             }
             let jobs = self.jobs.min(runs - rate.runs).min(left);

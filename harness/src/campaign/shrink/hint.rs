@@ -12,6 +12,7 @@ use squall_checker::history::History;
 use crate::codec;
 use crate::plan::RunPlan;
 use crate::results::RunDirectory;
+use crate::results::saved_verdict::SavedVerdict;
 
 const NS_PER_MS: u64 = 1_000_000;
 
@@ -23,6 +24,9 @@ pub(crate) struct ShrinkHint {
     pub(crate) proved_ms: Option<u64>,
     /// Key on which the violation occurred.
     pub(crate) key: Option<String>,
+    /// Whether the violation began before any fault.
+    #[serde(skip)]
+    pub(crate) is_before_faults: bool,
 }
 
 impl ShrinkHint {
@@ -30,21 +34,23 @@ impl ShrinkHint {
     /// witness has no operations.
     pub(crate) fn from_run(dir: &RunDirectory, plan: &RunPlan) -> ShrinkHint {
         let read = |path: PathBuf| fs::read_to_string(path).unwrap_or_default();
-        let verdict: Value = codec::from_json(&read(dir.verdict())).unwrap_or_default();
+        let verdict = SavedVerdict::from_run_dir(dir);
+        let verdict = verdict.as_ref();
         let reported_ns =
-            verdict["broke_ns"][1].as_u64().filter(|_| plan.system.driver().is_some());
+            verdict.and_then(|it| Some(it.broke_ns?.1)).filter(|_| plan.system.driver().is_some());
         // The proof of a loss ends with a final read, but an earlier one may have revealed it.
-        let lost = &verdict["damage"]["lost_writes"];
-        let is_shown = lost["counterexample"]["sentence"] == verdict["witness"]["sentence"];
-        let found_ns = lost["windows"][0]["found_ns"].as_u64().filter(|_| is_shown);
+        let found_ns = verdict.and_then(SavedVerdict::loss_found_ns);
         let last_ns =
             found_ns.or_else(|| last_operation_ns(&read(dir.witness_history()))).or(reported_ns);
         let proved_ms = last_ns.and_then(|last_ns| {
-            let history = read(dir.history());
-            let phases: Vec<&str> = history.lines().filter(|it| it.contains("\"phase\"")).collect();
-            schedule_time_ms(last_ns, &History::read(phases.join("\n").as_bytes()).ok()?, plan)
+            let history = History::read(fs::File::open(dir.history()).ok()?).ok()?;
+            schedule_time_ms(last_ns, &history, plan)
         });
-        ShrinkHint { proved_ms, key: verdict["witness"]["key"].as_str().map(str::to_owned) }
+        ShrinkHint {
+            proved_ms,
+            key: verdict.and_then(|it| it.witness.as_ref()?.key.clone()),
+            is_before_faults: verdict.is_some_and(SavedVerdict::has_begun_before_faults),
+        }
     }
 
     /// Checks a history that has no run directory, to find its witness.
@@ -55,7 +61,11 @@ impl ShrinkHint {
         let transactions = || Some(result.levels.as_ref()?.primary_violation()?.history.clone());
         let last_ns = operations.or_else(transactions).and_then(|it| last_operation_ns(&it));
         let proved_ms = last_ns.and_then(|last_ns| schedule_time_ms(last_ns, history, plan));
-        ShrinkHint { proved_ms, key: None }
+        let first_fault =
+            history.marks.iter().find(|mark| mark.event.process.to_string() == "nemesis");
+        let is_before_faults =
+            last_ns.zip(first_fault).is_some_and(|(last_ns, it)| last_ns < it.event.time);
+        ShrinkHint { proved_ms, key: None, is_before_faults }
     }
 }
 

@@ -20,7 +20,12 @@ pub(crate) fn render_text(outcome: &ShrinkResult, dir: &Path) -> String {
         text.push_str("UNKNOWN  the violation did not reproduce\n");
         lines.push(format!("reproduced in {}", state.before.describe()));
     } else {
-        let _ = writeln!(text, "INVALID  minimized to {}", describe_size(plan));
+        let result = if state.steps.is_empty() {
+            "reproduced, but nothing was removed from"
+        } else {
+            "minimized to"
+        };
+        let _ = writeln!(text, "INVALID  {result} {}", describe_size(plan));
         lines.extend(result_lines(outcome));
     }
     for (group, other) in &state.others {
@@ -76,7 +81,8 @@ fn result_lines(outcome: &ShrinkResult) -> Vec<String> {
                 .map(|arg| arg.display()),
         ),
     };
-    lines.push(format!("run the minimized plan: `{command}`"));
+    let subject = if state.steps.is_empty() { "plan" } else { "minimized plan" };
+    lines.push(format!("run the {subject}: `{command}`"));
     let example = outcome.example.iter();
     lines.extend(example.map(|run| format!("example of a failed run: {}", run.root().display())));
     lines.extend(state.unreported.iter().map(|violation| {

@@ -72,7 +72,7 @@ fn a_schedule_is_shrunk_to_the_faults_that_the_failure_needs() {
 #[test]
 fn faults_after_the_violation_are_cut_first() {
     let plan = faulty_plan(1);
-    let clue = ShrinkHint { proved_ms: Some(9_000), key: None };
+    let clue = ShrinkHint { proved_ms: Some(9_000), ..ShrinkHint::default() };
     let (first, at_ms) = (candidate_reductions(&plan, &clue, false), 9_500);
     assert!(first.contains(&PlanReduction::EndFaultsAt { at_ms }), "{first:?}");
     let (short, done) = apply_reductions(
@@ -111,8 +111,10 @@ fn the_first_runs_end_the_plan_after_the_witness_and_drop_all_faults() {
     let episodes = ["raft", "--time=30s", "--faults=episodes", "--seed=1"].map(str::to_owned);
     for plan in [faulty_plan(1), plan_from_args(&episodes).expect("a plan")] {
         let shrink = |proved_ms, fails, runs_left| {
-            let (hint, mut store) =
-                (ShrinkHint { proved_ms, key: None }, BudgetedStore { fails, runs_left });
+            let (hint, mut store) = (
+                ShrinkHint { proved_ms, ..ShrinkHint::default() },
+                BudgetedStore { fails, runs_left },
+            );
             let (_, small) = shrink_plan(plan.clone(), hint, (2, 2), &mut store).expect("runs");
             (small.schedule.is_empty(), small.timing.warm_up_ms + small.timing.storm_ms)
         };

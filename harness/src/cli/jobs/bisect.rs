@@ -86,9 +86,7 @@ pub(in crate::cli) fn run_bisect(args: &BisectArgs) -> Result<u8> {
     if let Some(episodes) = levels::episode_plan(&original.plan, &input, &args.history) {
         original.plan = episodes;
     }
-    original.omissions.iter().for_each(|what| {
-        stdout::print_note(&format!("the replay differs from the original run: {what}"))
-    });
+    original.omissions.print();
     let run = input.run_dir().map_or_else(|| args.input.clone(), |dir| dir.display_path());
     let run = run.file_name().unwrap_or_default().display().to_string();
     let options = BisectOptions {

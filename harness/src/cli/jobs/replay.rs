@@ -12,9 +12,10 @@ use squall_checker::verdict::Verdict;
 
 use crate::campaign::fuzz::known::{KnownFailure, KnownFailureList};
 use crate::campaign::replay::levels::{self, ReplayLevel};
-use crate::campaign::replay::location::{ClusterDirArgs, ClusterDirNeeds};
+use crate::campaign::replay::location::{ClusterDirArgs, ClusterDirNeeds, current_command_without};
+use crate::campaign::replay::omissions::ReplayOmissions;
 use crate::campaign::replay::original::RunToReplay;
-use crate::campaign::replay::rate::{MeasuredRate, RATE_FORMAT_FIELD};
+use crate::campaign::replay::rate::{MeasuredRate, RATE_FORMAT_FIELD, RateFile};
 use crate::campaign::replay::tally::ReplayTally;
 use crate::campaign::replay::tally::{describe_hit, describe_recurrence, report_line};
 use crate::campaign::{
@@ -23,6 +24,7 @@ use crate::campaign::{
 use crate::cli::no_sandbox;
 use crate::cli::runs::series::{RunInSeries, RunSeries};
 use crate::cli::{exact, network};
+use crate::codec;
 use crate::command_line::SquallCommand;
 use crate::exact::VmRecording;
 use crate::exit::{self, usage};
@@ -162,6 +164,20 @@ pub(in crate::cli) struct ReplayArgs {
     sandbox: no_sandbox::NoSandboxArgs,
 }
 
+impl ReplayArgs {
+    fn has_new_faults(&self) -> bool {
+        self.with.iter().any(|arg| arg == "--faults" || arg.starts_with("--faults="))
+    }
+}
+
+/// Returns this command as one that measures how often the replay fails.
+fn measuring_command() -> SquallCommand {
+    current_command_without(
+        |word| word.starts_with("--fixed"),
+        |it| it.option("--runs", DEFAULT_RUNS),
+    )
+}
+
 /// Replays a run. Returns 1 if any violation occurred, or 2 if none did but parts of the run could
 /// not be replayed.
 pub(in crate::cli) fn run_replay(args: &ReplayArgs) -> Result<u8> {
@@ -183,6 +199,8 @@ pub(in crate::cli) fn run_replay(args: &ReplayArgs) -> Result<u8> {
         ));
     }
     let (original, is_live) = load_original_run(args, &input)?;
+    original.omissions.print();
+    let rate_file = RateFile::locate(&original, &input, &args.out);
     // A corpus plan belongs to a known failure from an earlier campaign.
     let known = KnownFailureList::find_for_plan(&input.history_path());
     let corpus_rate = || {
@@ -191,22 +209,31 @@ pub(in crate::cli) fn run_replay(args: &ReplayArgs) -> Result<u8> {
     };
     let before = match args.fixed {
         Some(None) if known.is_some() => corpus_rate(),
-        rate => rate.map(|rate| failure_rate_before_fix(rate, &input, args)).transpose()?,
+        rate => rate
+            .map(|rate| failure_rate_before_fix(rate.or_else(|| rate_file.read()), &input, args))
+            .transpose()?,
     };
     let level = args.level.or(before.and_then(|rate| rate.level));
     let level = level.unwrap_or_else(|| {
-        let has_episodes = levels::episode_plan(&original.plan, &input, &args.history).is_some();
+        let has_episodes = !args.has_new_faults()
+            && levels::episode_plan(&original.plan, &input, &args.history).is_some();
         if has_episodes { ReplayLevel::Events } else { ReplayLevel::Recorded }
     });
+    let is_timed = matches!(level, ReplayLevel::Recorded | ReplayLevel::Simulator);
+    if args.has_new_faults() && !is_timed
+        || level == ReplayLevel::Seed && !original.is_original && input.run_dir().is_some()
+    {
+        return Err(usage(
+            format!("`--level {level}` would ignore options after `--`"),
+            "use `--level recorded`",
+        ));
+    }
     let plan = levels::plan_for_replay_level(level, &original.plan, &input, &args.history)?;
     if args.print_plan {
         json_output::set_document(|| plan.to_json());
         stdout::print(&plan.to_json());
         return Ok(exit::VALID);
     }
-    original.omissions.iter().for_each(|what| {
-        stdout::print_note(&format!("the replay differs from the original run: {what}"))
-    });
     if plan.system.driver().is_some_and(|driver| driver.n_copies() > 0) {
         stdout::print_note("the drivers get the same seeds, but their requests are not replayed");
     }
@@ -215,10 +242,16 @@ pub(in crate::cli) fn run_replay(args: &ReplayArgs) -> Result<u8> {
         Some(TargetFailure::new(known.as_ref()?.1.key.clone())).filter(|it| !it.key.rule.is_empty())
     });
     if level == ReplayLevel::Simulator {
-        return levels::replay_in_simulator(&plan, target.as_ref(), args.runs.unwrap_or(100));
+        let code = levels::replay_in_simulator(&plan, target.as_ref(), args.runs.unwrap_or(100))?;
+        return Ok(original.omissions.qualify(code));
     }
     if args.exact {
-        return record_exactly(args, &original, plan, target.as_ref());
+        return Ok(original.omissions.qualify(record_exactly(
+            args,
+            &original,
+            plan,
+            target.as_ref(),
+        )?));
     }
     let mut run_args = original.select_program_under_test(&args.program, &input)?;
     run_args.extend(original.upgrade_args());
@@ -228,7 +261,17 @@ pub(in crate::cli) fn run_replay(args: &ReplayArgs) -> Result<u8> {
     }
     super::job::ensure_writable(&args.out)?;
     let series = RunSeries::new(&args.out);
-    let mut replay = ReplaySession { args, plan, run_args, level, target, series, signals: None };
+    let mut replay = ReplaySession {
+        args,
+        plan,
+        run_args,
+        level,
+        target,
+        series,
+        rate_file,
+        omissions: &original.omissions,
+        signals: None,
+    };
     if level == ReplayLevel::Best {
         let target = TargetFailure::from_run_or_usage_error(&input, (&args.history, &args.target))?;
         let mut reproducer = Reproducer::new(&args.out, replay.run_args.clone(), target)?;
@@ -249,7 +292,8 @@ pub(in crate::cli) fn run_replay(args: &ReplayArgs) -> Result<u8> {
     if is_single {
         return replay.run_once();
     }
-    let code = replay.measure_reproduction_rate(&input, original.omissions.is_empty());
+    let code =
+        replay.measure_reproduction_rate(&input).map(|code| original.omissions.qualify(code));
     if is_live {
         crate::cli::clean::mention_kept_data(&args.out);
     }
@@ -356,6 +400,9 @@ fn load_original_run(args: &ReplayArgs, input: &CheckInput) -> Result<(RunToRepl
         let message = "`--exact` cannot record a cluster that is already running";
         return Err(usage(message, "use `--live` instead of `--exact`"));
     }
+    if args.level == Some(ReplayLevel::Simulator) {
+        original.adapt_to_simulator().map_err(|why| usage(why, "use `--level recorded`"))?;
+    }
     if !runs_nothing {
         original.check_live_flag(is_live)?;
         crate::cli::live::confirm_servers(&original.plan, args.server.as_deref())?;
@@ -363,6 +410,7 @@ fn load_original_run(args: &ReplayArgs, input: &CheckInput) -> Result<(RunToRepl
     if !runs_nothing && !args.exact {
         let lacking = network::adapt_replay_to_host(&mut original, args.program.program.is_some())?;
         if args.fixed.is_some()
+            && !RateFile::locate(&original, input, &args.out).is_known_to_fail()
             && let Some((kind, why)) = lacking.first_key_value()
         {
             return Err(usage(
@@ -397,6 +445,9 @@ fn failure_rate_before_fix(
             args.cluster_dir.files.iter().fold(command, |it, dir| it.path_option("--files", dir))
         };
         let hint = match RunDirectory::find_newest(&args.out, is_measured) {
+            _ if !args.with.is_empty() => {
+                format!("measure the rate on the unfixed version with `{}`", measuring_command())
+            }
             Some(run) => format!(
                 "a failure rate was measured for a different run; if you meant that run, use `{}`",
                 (args.program.program.iter())
@@ -429,6 +480,8 @@ struct ReplaySession<'a> {
     /// The failure of the original run, if it had one.
     target: Option<TargetFailure>,
     series: RunSeries,
+    rate_file: RateFile,
+    omissions: &'a ReplayOmissions,
     signals: Option<SignalReceiver>,
 }
 
@@ -438,9 +491,15 @@ impl ReplaySession<'_> {
         let signals = self.take_or_install_signal_receiver()?;
         let ended = self.spawn_child_run(None)?.wait(&signals)?;
         let code = ended.status.code().and_then(|code| u8::try_from(code).ok());
-        let run = self.series.add_latest_run(ended.interrupted);
+        let run = self.finish_run(ended.interrupted);
+        let qualified = code.map(|code| self.omissions.qualify(code));
         if let Some(dir) = &run.directory {
-            if let Ok(verdict) = fs::read_to_string(RunDirectory::from_path(dir).verdict()) {
+            if let Ok(mut verdict) = fs::read_to_string(RunDirectory::from_path(dir).verdict()) {
+                if qualified != code {
+                    let mut fields: serde_json::Value = codec::from_json(&verdict)?;
+                    fields["verdict"] = codec::to_value(&Verdict::Unknown);
+                    verdict = codec::to_pretty_json(&fields);
+                }
                 json_output::set_document(|| verdict);
             }
             let sentence =
@@ -448,16 +507,16 @@ impl ReplaySession<'_> {
             stdout::print(&wrap_line(&escape_text(&sentence)));
         }
         // A run that is interrupted before it handles signals has no exit code.
-        Ok(code.unwrap_or(if ended.interrupted { exit::INTERRUPTED } else { exit::HARNESS_ERROR }))
+        Ok(qualified.unwrap_or(if ended.interrupted {
+            exit::INTERRUPTED
+        } else {
+            exit::HARNESS_ERROR
+        }))
     }
 
     /// Replays the run many times, prints how often the violation recurred, and returns the exit
-    /// code. Finding no violation counts as a pass only if `can_replay_whole_run` is set.
-    fn measure_reproduction_rate(
-        &mut self,
-        input: &CheckInput,
-        can_replay_whole_run: bool,
-    ) -> Result<u8> {
+    /// code.
+    fn measure_reproduction_rate(&mut self, input: &CheckInput) -> Result<u8> {
         let default_runs = if self.args.until_fail { DEFAULT_ATTEMPTS } else { DEFAULT_RUNS };
         let max_runs = self.args.runs.unwrap_or(default_runs);
         let target_rule = self.target.as_ref().map(|it| it.key.rule.clone());
@@ -503,25 +562,22 @@ impl ReplaySession<'_> {
         }
         stdout::print(&tally.describe(target_rule.as_deref()));
         if !self.args.until_fail {
-            self.save_reproduction_rate(input, &tally);
-            if tally.hits > 0
-                && target_rule.is_some()
-                && let Some(dir) = input.run_dir()
-            {
-                let dir = escape_text(&dir.display_path().to_string_lossy());
+            let rate = self.measured_rate(&tally);
+            rate.set_as_json_document();
+            self.rate_file.record_rate(&rate);
+            if tally.hits > 0 && target_rule.is_some() {
+                let dir = input
+                    .run_dir()
+                    .map_or_else(|| self.args.input.clone(), RunDirectory::display_path);
+                let dir = escape_text(&dir.to_string_lossy());
                 stdout::print_note(&format!("next: after a fix, replay {dir} with `--fixed`"));
             }
         }
-        Ok(
-            match (
-                tally.hits + tally.n_other_violations,
-                can_replay_whole_run && tally.n_conclusive > 0,
-            ) {
-                (0, true) => exit::VALID,
-                (0, false) => exit::UNKNOWN,
-                _ => exit::INVALID,
-            },
-        )
+        Ok(match (tally.hits + tally.n_other_violations, tally.n_conclusive > 0) {
+            (0, true) => exit::VALID,
+            (0, false) => exit::UNKNOWN,
+            _ => exit::INVALID,
+        })
     }
 
     fn describe_test(&self, run_dir: &Path) -> Option<String> {
@@ -533,18 +589,6 @@ impl ReplaySession<'_> {
 
     fn measured_rate(&self, tally: &ReplayTally) -> MeasuredRate {
         MeasuredRate { hits: tally.hits, runs: tally.n_conclusive, level: Some(self.level) }
-    }
-
-    /// Saves the measured rate for a later `--fixed`.
-    fn save_reproduction_rate(&self, input: &CheckInput, tally: &ReplayTally) {
-        let rate = self.measured_rate(tally);
-        rate.set_as_json_document();
-        let Some(dir) = input.run_dir() else { return };
-        if let Err(error) =
-            versioned_json::write(&dir.reproduction_rate_file(), RATE_FORMAT_FIELD, &rate)
-        {
-            stdout::print_note(&format!("cannot save the failure rate: {error}"));
-        }
     }
 
     /// Replays the run until it finds a violation or `n_runs_needed` runs have passed, which is
@@ -579,6 +623,8 @@ impl ReplaySession<'_> {
                             None => ("not fixed", "a violation", run.describe()),
                         };
                     stdout::print(&format!("{result}: run {number} found {found}: {message}\n"));
+                    let sentence = describe_recurrence(&run, self.target.as_ref(), is_interrupted);
+                    stdout::print(&wrap_line(&escape_text(&sentence)));
                     stdout::print(&report_line(directory.as_deref()));
                     return Ok(exit::INVALID);
                 }
@@ -597,6 +643,20 @@ impl ReplaySession<'_> {
         }
         let (valid, runs) =
             (plural((n_earlier_runs + valid).into(), "valid run"), plural(runs.into(), "run"));
+        let is_other_level = rate_before_fix.level.is_some_and(|it| it != self.level);
+        if !self.rate_file.is_known_to_fail() || is_other_level {
+            let doubt = if is_other_level {
+                "the rate was measured at another `--level`"
+            } else {
+                "Squall never saw this replay fail"
+            };
+            stdout::print(&wrap_line(&format!(
+                "no violation in {valid}, but {doubt}. That shows a fix only if this replay failed \
+                 in {hits} of {runs} before; measure it on the unfixed version with `{}`",
+                measuring_command()
+            )));
+            return Ok(self.omissions.qualify(exit::VALID));
+        }
         stdout::print(&format!(
             "no violation in {valid}: the old failure rate ({hits} of {runs}) is ruled out with \
              95 % confidence\n"
@@ -626,13 +686,21 @@ impl ReplaySession<'_> {
             let (message, hint) = error.split_once("\nhint: ").unwrap_or((error, ""));
             return Err(usage(message.trim(), hint.trim().replace("\n  ", " ")));
         }
-        let run = self.series.add_latest_run(ended.interrupted).clone();
+        let run = self.finish_run(ended.interrupted);
         if self.args.verbose
             && let Some(dir) = &run.directory
         {
             stdout::print_note(&format!("{}: {}", dir.display(), run.outcome.describe()));
         }
         Ok((ended.interrupted, run))
+    }
+
+    fn finish_run(&mut self, was_interrupted: bool) -> RunInSeries {
+        let run = self.series.add_latest_run(was_interrupted).clone();
+        if AttemptOutcome::new(&run.outcome, self.target.as_ref()) == AttemptOutcome::Hit {
+            self.rate_file.record_failure();
+        }
+        run
     }
 
     fn spawn_child_run(&self, output: Option<File>) -> Result<ChildRun> {

@@ -116,18 +116,12 @@ pub(in crate::cli) fn run_shrink(args: &ShrinkArgs) -> Result<u8> {
         crate::cli::live::confirm_servers(&original.plan, args.server.as_deref())?;
         crate::cli::network::adapt_replay_to_host(&mut original, args.program.program.is_some())?;
     }
-    original.omissions.iter().for_each(|what| {
-        stdout::print_note(&format!("the replay differs from the original run: {what}"))
-    });
     if args.simulator {
         sim::ensure_plan_can_be_simulated(&original.plan)
             .map_err(|why| usage(why, "remove `--simulator`"))?;
-        let refusals = sim::unsupported_faults(&original.plan);
-        refusals.iter().for_each(|(kind, why)| {
-            stdout::print_note(&format!("omitted the fault {kind}: {why}"))
-        });
-        original.plan.remove_fault_kinds(&refusals);
+        original.adapt_to_simulator().map_err(|why| usage(why, "remove `--simulator`"))?;
     }
+    original.omissions.print();
     let run = input.run_dir().map_or_else(|| args.input.clone(), |dir| dir.display_path());
     let run = run.file_name().unwrap_or_default().display().to_string();
     let n_cpus = std::thread::available_parallelism().map_or(1, |all| all.get() as u32);
@@ -149,7 +143,7 @@ pub(in crate::cli) fn run_shrink(args: &ShrinkArgs) -> Result<u8> {
         _ => root.unwrap_or(reported),
     };
     let original_run = RunOutcome { violations, ..RunOutcome::default() };
-    let mut triggered_variants = match args.simulator || args.live {
+    let mut triggered_variants = match args.simulator || args.live || !original.is_original {
         // Neither the simulator nor a running cluster supports event-triggered faults.
         true => Vec::new(),
         false => levels::event_triggered_plans(&original.plan, &input, &args.history)?,

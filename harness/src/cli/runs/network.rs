@@ -109,7 +109,8 @@ pub(in crate::cli) fn adapt_replay_to_host(
     source.unsupported_error(&adapted.fault_kinds(), &lacking).map_or(Ok(()), Err)?;
     original
         .omissions
-        .extend(lacking.iter().map(|(kind, why)| format!("it omits `{kind}`, as {why}")));
+        .essential
+        .extend(lacking.iter().map(|(kind, why)| format!("`{kind}`, as {why}")));
     Ok(lacking)
 }
 

@@ -25,14 +25,18 @@ struct TracebackReader {
     code: String,
 }
 
-pub(super) fn begin_traceback(_: &ReportHead<'_>) -> Option<OpenReport> {
+pub(super) fn begin_traceback(head: &ReportHead<'_>) -> Option<OpenReport> {
     let reader = TracebackReader {
         link: Some(TracebackLink::Replaces),
         frames: Vec::new(),
         awaits_code: false,
         code: String::new(),
     };
-    Some(OpenReport::new(reader, CrashReport::new("", "", CrashSeverity::Uncaught)))
+    let mut report = CrashReport::new("", "", CrashSeverity::Uncaught);
+    let preambles = ["Exception in thread", "Exception occurred during"];
+    report.is_of_thread =
+        head.earlier.last().is_some_and(|line| preambles.iter().any(|it| line.starts_with(it)));
+    Some(OpenReport::new(reader, report))
 }
 
 impl CrashReportReader for TracebackReader {

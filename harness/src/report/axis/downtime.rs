@@ -67,9 +67,7 @@ fn restart_by_heal_ns(timeline: &Timeline, exit: &NodeExit) -> Option<u64> {
 }
 
 fn holds_down(fault: &InjectionRecord, node: &str) -> bool {
-    let down =
-        fault.resolved.as_ref().and_then(|it| it.pointer("/resolved/state/down")?.as_array());
-    down.is_some_and(|down| down.iter().any(|name| name == node))
+    fault.effect().down.contains(&node)
 }
 
 #[cfg(test)]

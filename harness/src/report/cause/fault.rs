@@ -7,9 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
-use serde_json::Value;
 use squall_checker::check::evidence::leader_claims;
 use squall_checker::check::roles::RecordedRole;
+use squall_checker::check::roles::node_of;
 use squall_checker::check::timeline::{InjectionRecord, Timeline};
 use squall_checker::check::upgrade::UpgradeRecord;
 use squall_checker::escape::printable;
@@ -458,31 +458,15 @@ pub(super) fn end_ns(fault: &InjectionRecord) -> (u64, u64) {
     (fault.heal_asked_ns.unwrap_or(healed_ns), healed_ns)
 }
 
-fn resolved(fault: &InjectionRecord) -> &Value {
-    fault.resolved.as_ref().map_or(&Value::Null, |it| it.get("resolved").unwrap_or(it))
-}
-
 /// Returns the nodes at which the fault was aimed. A partition without targets has none.
 fn targets(fault: &InjectionRecord) -> Vec<&str> {
-    let resolved = resolved(fault);
-    let lists = [&resolved["nodes"], &resolved["state"]["down"], &resolved["state"]["paused"]];
-    let names = lists.into_iter().filter_map(Value::as_array).flatten().filter_map(Value::as_str);
-    names.chain(resolved["node"].as_str()).collect()
+    let effect = fault.effect();
+    [effect.targets, effect.down, effect.paused].concat()
 }
 
 /// Returns whether `node` is a target of the fault or, if it has no targets, is affected by it.
 pub(super) fn is_on_node(fault: &InjectionRecord, node: &str) -> bool {
-    let targets = targets(fault);
-    targets.contains(&node) || targets.is_empty() && mentions(resolved(fault), node)
-}
-
-fn mentions(value: &Value, node: &str) -> bool {
-    match value {
-        Value::String(text) => text == node,
-        Value::Array(items) => items.iter().any(|item| mentions(item, node)),
-        Value::Object(fields) => fields.iter().any(|(key, it)| key == node || mentions(it, node)),
-        _ => false,
-    }
+    fault.effect().is_on(node_of(node))
 }
 
 impl SuspectFault {

@@ -7,12 +7,13 @@ use squall_checker::history::History;
 
 use super::damage::{DamageTotal, HistoryDamage};
 use crate::plan::PLAN_FIELD;
-use crate::results::failure_key::{CrashAlias, FailureKey};
+use crate::results::failure_key::{CrashAlias, FOREIGN_SYSTEM, FailureKey};
 use crate::results::run_outcome::{RunViolation, put_root_cause_first};
 use crate::results::symptom::AnomalyShape::{
     self, AbortedRead, LostUpdate, LostWrite, StaleRead, UnwrittenValue, WrongResult,
 };
 use crate::results::symptom::{RunSymptom, Symptom};
+use crate::results::system_identity::SystemIdentity;
 use crate::systems::identity::DEFAULT_FILE;
 
 /// Returns the distinct violations in `result`, whose findings have these `kinds`.
@@ -31,7 +32,9 @@ pub(crate) fn name_violations(
             ..FailureKey::default()
         };
         let needs = own.damage.as_ref().map(|_| needs.clone()).unwrap_or_default();
-        let symptom = Symptom { shapes: Vec::new(), needs };
+        let shapes =
+            if history.header.is_none() { shapes_without_final_reads(own) } else { Vec::new() };
+        let symptom = Symptom { shapes, needs };
         let mut shaped = own_symptoms(own, &cause.symptoms).into_iter().map(|it| {
             let damage = cause.damage.total_for(&it.symptom.shapes).map(DamageTotal::headline);
             (key.with_symptom(it.symptom), it.sentence, damage)
@@ -74,6 +77,16 @@ pub(crate) fn name_violations(
     all
 }
 
+/// Returns what the damage in another tool's history tells, unless a kind names the anomaly.
+fn shapes_without_final_reads(own: &FindingKinds) -> Vec<AnomalyShape> {
+    match own.damage.as_deref().unwrap_or_default() {
+        _ if own.kinds.iter().any(|it| it.name.is_some()) => Vec::new(),
+        [DamageKind::UnwrittenValue] => vec![UnwrittenValue],
+        kinds if kinds.is_empty() || kinds.contains(&DamageKind::UnwrittenValue) => Vec::new(),
+        _ => vec![LostWrite, StaleRead],
+    }
+}
+
 /// Returns those of the history's `symptoms` that belong to the workload of one finding.
 fn own_symptoms(own: &FindingKinds, symptoms: &[RunSymptom]) -> Vec<RunSymptom> {
     let (Some(damage), Some(first)) = (&own.damage, symptoms.first()) else { return Vec::new() };
@@ -107,13 +120,13 @@ fn own_symptoms(own: &FindingKinds, symptoms: &[RunSymptom]) -> Vec<RunSymptom> 
 /// Returns the identity of the run's system, as far as its plan tells. A cluster file that is named
 /// after its directory is taken for the default file; a campaign knows better.
 fn system_of(history: &History) -> String {
-    let Some(header) = &history.header else { return String::new() };
+    let Some(header) = &history.header else { return FOREIGN_SYSTEM.into() };
     let file = header.extra.get(PLAN_FIELD).and_then(|it| it.pointer("/system/cluster-file"));
     let field = |name: &str| file?.get(name)?.as_str();
     match field("name").zip(field("files")) {
         Some((name, dir)) if std::path::Path::new(dir).ends_with(name) => DEFAULT_FILE.to_owned(),
         Some((name, _)) => name.to_owned(),
-        None => String::from_iter(header.system.split([',', ' ']).next()),
+        None => SystemIdentity::from_header(header).name,
     }
 }
 

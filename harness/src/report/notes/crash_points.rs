@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 use serde_json::Value;
+use squall_checker::check::fault_effect::FaultEffect;
 use squall_checker::sorting::LightSort as _;
 
 use crate::report::formatting::{escape_text, format_count, truncate_chars};
@@ -33,9 +34,10 @@ fn crash_point(fault: &FaultStats) -> Option<&str> {
 /// Returns whether `fault` took effect on the node that was blocked, before the node went on.
 fn took_effect_at_trigger(fault: &FaultStats) -> bool {
     let Some(receipt) = &fault.resolved else { return false };
-    let (trigger, targets) = (&receipt["trigger"], receipt["resolved"]["nodes"].as_array());
+    let trigger = &receipt["trigger"];
+    let targets = FaultEffect::from_receipt(Some(receipt)).targets;
     let hit_another_node =
-        targets.is_some_and(|nodes| !nodes.is_empty() && !nodes.contains(&trigger["node"]));
+        !targets.is_empty() && targets.iter().all(|node| trigger["node"] != *node);
     fault.bit && trigger["held"] != false && !hit_another_node
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use squall_checker::check::evidence::leader_claims;
+use squall_checker::check::fault_effect::FaultEffect;
 use squall_checker::check::roles::{RecordedFaultScope, RecordedRole, timeline_with_scopes};
 use squall_checker::check::timeline::Timeline;
 use squall_checker::history::History;
@@ -16,10 +17,10 @@ pub(in crate::report) fn report_timeline(history: &History) -> Timeline {
     for fault in &mut timeline.injections {
         let began_ns = fault.began_ns().unwrap_or_default();
         let Some(receipt) = &mut fault.resolved else { continue };
-        let Some(targets) = receipt["resolved"]["nodes"].as_array() else { continue };
+        let targets = FaultEffect::from_receipt(Some(receipt)).targets;
         let mut led = BTreeSet::new();
         for (_, claim) in claims.iter().take_while(|(time_ns, _)| *time_ns <= began_ns) {
-            match claim.group.filter(|_| targets.iter().any(|node| node == claim.node)) {
+            match claim.group.filter(|_| targets.contains(&claim.node)) {
                 Some(group) if claim.leads => led.insert((group, claim.node)),
                 Some(group) => led.remove(&(group, claim.node)),
                 None => continue,

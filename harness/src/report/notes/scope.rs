@@ -1,6 +1,7 @@
 //! Says what a valid run did not test. A verdict covers only what happened in the run.
 
 use squall_checker::check::evidence::RunEvidence;
+use squall_checker::check::fault_effect::FaultEffect;
 use squall_checker::check::timeline::Timeline;
 use squall_checker::history::History;
 use squall_checker::history::mark::LEFT_OUT;
@@ -41,8 +42,9 @@ pub(in crate::report) fn find_untested(
     let n_roles = roles.len().max(1);
     let crashes =
         faults.iter().filter(|it| it.bit && families_of(&it.kind).contains(&NODE_CRASHES));
-    let killed = crashes.filter_map(|it| it.resolved.as_ref()?["resolved"]["nodes"].as_array());
-    let killed = Vec::from_iter(killed.flatten().filter_map(|it| it.as_str()));
+    let killed = Vec::from_iter(
+        crashes.flat_map(|it| FaultEffect::from_receipt(it.resolved.as_ref()).targets),
+    );
     roles.retain(|it| {
         !killed.is_empty()
             && n_roles > 1

@@ -22,6 +22,7 @@ use super::summary::ReportSummary;
 use super::{HtmlReportInputs, Report, account, known_bugs, losses, spacetime, stats_text, text};
 use crate::report::roles::report_timeline;
 use crate::results::RenderedReport;
+use crate::results::system_identity::SystemIdentity;
 
 /// JavaScript for the interactive time-axis chart.
 const SCRIPT: &str = include_str!("../assets/axis.js");
@@ -228,8 +229,12 @@ fn headline_figures(
     summary: &ReportSummary<'_>,
 ) -> Vec<(&'static str, String, String)> {
     let stats = &report.numbers;
+    let identity =
+        inputs.history.header.as_ref().map(SystemIdentity::from_header).unwrap_or_default();
     let (system, settings) = match &inputs.history.header {
-        Some(header) => header.system.split_once([',', ' ']).unwrap_or((&header.system, "")),
+        Some(header) => {
+            (&*identity.name, header.system.get(identity.name.len() + 1..).unwrap_or_default())
+        }
         None => ("unknown", "recorded by another tool"),
     };
     let model =

@@ -8,14 +8,13 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use chrono::NaiveDateTime;
-use serde_json::Value;
 use squall_checker::history::mark::HistoryHeader;
 use squall_checker::sorting::LightSort as _;
-use squall_checker::verdict::Verdict;
 
 use super::jobs::{self, MultiRunJobKind};
 use crate::codec;
 use crate::report::RunListEntry;
+use crate::results::saved_verdict::SavedVerdict;
 use crate::results::{LATEST, RunDirectory};
 
 /// Maximum number of bytes read to find a history's header.
@@ -205,15 +204,12 @@ fn list_entry_from_history_header(dir: &RunDirectory) -> Option<RunListEntry> {
 /// Builds the summary shown in the run list from `verdict.json`, for runs of older versions that
 /// have no `report.json`.
 fn list_entry_from_verdict_file(dir: &RunDirectory) -> Option<RunListEntry> {
-    let file = BufReader::new(File::open(dir.verdict()).ok()?);
-    let verdict: Value = serde_json::from_reader(file).ok()?;
-    let outcomes = verdict.pointer("/numbers/outcomes")?.as_object()?;
-    let text = |path: &str| verdict.pointer(path).and_then(Value::as_str).unwrap_or_default();
+    let saved = SavedVerdict::from_run_dir(dir)?;
     Some(RunListEntry {
-        verdict: codec::from_value::<Verdict>(verdict.get("verdict")?).ok(),
-        sentence: text("/findings/0/message").to_owned(),
-        operations: outcomes.values().filter_map(Value::as_u64).sum(),
-        seed: verdict.get("seed").and_then(Value::as_u64).unwrap_or(0),
+        verdict: Some(saved.verdict),
+        sentence: saved.findings.first().map(|it| it.message.clone()).unwrap_or_default(),
+        operations: saved.n_operations()?,
+        seed: saved.seed.unwrap_or(0),
         ..empty_list_entry()
     })
 }

@@ -1,9 +1,8 @@
 //! Determines, for coverage, which faults of a run took effect, when they were active and which
 //! nodes they targeted.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use serde_json::Value;
 use squall_checker::check::timeline::{InjectionRecord, Timeline};
 use squall_checker::sorting::{self, LightSort as _};
 
@@ -69,7 +68,7 @@ impl<'a> RunFaultLog<'a> {
             Some(ConfirmedFault {
                 at_ns: fault.applied_ns?,
                 kind: fault.kind.as_str(),
-                targets: target_nodes(fault.resolved.as_ref()?),
+                targets: fault.effect().victims(),
                 is_during_violation: self.during_violation.contains(&fault.id),
             })
         });
@@ -96,23 +95,4 @@ fn fault_ids_during_or_before(
         return last.map(|fault| fault.id).into_iter().collect();
     }
     active
-}
-
-/// Returns the nodes that a fault targeted. A partition names no nodes, so for it these are the
-/// nodes with the most cut links.
-fn target_nodes(resolved_fault: &Value) -> Vec<&str> {
-    let resolved_fault = &resolved_fault["resolved"];
-    let named = resolved_fault["nodes"].as_array().into_iter().flatten().filter_map(Value::as_str);
-    let named: Vec<&str> = named.collect();
-    if !named.is_empty() {
-        return named;
-    }
-    let mut cuts: BTreeMap<&str, usize> = BTreeMap::new();
-    for pair in resolved_fault["state"]["cuts"].as_array().into_iter().flatten() {
-        for name in pair.as_array().into_iter().flatten().filter_map(Value::as_str) {
-            *cuts.entry(name).or_default() += 1;
-        }
-    }
-    let max_cuts = cuts.values().max().copied().unwrap_or_default();
-    cuts.into_iter().filter(|(_, count)| *count == max_cuts).map(|(name, _)| name).collect()
 }

@@ -19,6 +19,7 @@ pub(crate) struct ClientActivity {
     completed: AtomicU64,
     succeeded: AtomicU64,
     n_writes: AtomicU64,
+    n_finished_clients: AtomicU64,
     /// Whether any client has attempted a write.
     has_writes: AtomicBool,
     /// Latest start time of any write that the store acknowledged.
@@ -30,12 +31,22 @@ pub(crate) struct ClientActivity {
 }
 
 impl ClientActivity {
+    pub(crate) fn record_finished_client(&self) {
+        self.n_finished_clients.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Returns whether any client has requests left.
+    pub(crate) fn has_busy_clients(&self) -> bool {
+        self.n_finished_clients.load(Ordering::Relaxed) < self.keys.len() as u64
+    }
+
     pub(crate) fn new(n_clients: u32) -> Arc<ClientActivity> {
         Arc::new(ClientActivity {
             keys: (0..n_clients).map(|_| Mutex::default()).collect(),
             completed: AtomicU64::new(0),
             succeeded: AtomicU64::new(0),
             n_writes: AtomicU64::new(0),
+            n_finished_clients: AtomicU64::new(0),
             has_writes: AtomicBool::new(false),
             acknowledged_write: Mutex::default(),
             writes: RecentWrites::default(),

@@ -180,7 +180,7 @@ async fn run_and_record(
         system.describe(),
         plural(plan.system.nodes().into(), "node")
     );
-    let header = build_header(&plan, (description, false), &run_dir, &BTreeMap::new());
+    let header = build_header(&plan, (description, &*system), &run_dir, &BTreeMap::new());
     let recorder = Recorder::create(&run_dir.history(), &header, clock.clone());
     let recorder = recorder.context("cannot create the history file")?;
     let ledger = Arc::new(RunLedger {

@@ -389,6 +389,10 @@ impl System for ClusterFileAdapter {
         }
     }
 
+    fn reported_version(&self) -> Option<String> {
+        self.version.clone()
+    }
+
     fn is_probing_port(&self, node: &str) -> bool {
         self.client_ports.is_probing(node)
     }

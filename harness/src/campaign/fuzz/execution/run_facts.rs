@@ -11,6 +11,7 @@ use squall_checker::history::mark::HistoryHeader;
 use crate::report::RunListEntry;
 use crate::results::coverage::{self, RunCoverage};
 use crate::results::saved_verdict::SavedVerdict;
+use crate::results::system_identity::SystemIdentity;
 use crate::results::{self, LATEST};
 
 /// Returns the summary from the report of the latest run in `out`.
@@ -28,26 +29,7 @@ pub(in crate::campaign::fuzz) fn read_history_facts(
     let dir = input.run_dir()?;
     let results = SavedVerdict::from_run_dir(dir)?;
     let history = History::read(File::open(dir.history()).ok()?).ok()?;
-    let system = history.header.as_ref().map(|header| header.system.as_str()).unwrap_or_default();
-    let has_settings = |header: &HistoryHeader| {
-        let plan = header.extra.get("plan");
-        plan.is_some_and(|plan| plan.pointer("/system/cluster-file/cluster/settings").is_some())
-    };
-    // The settings follow the version, and are recorded separately.
-    let system = match system.find(") with ") {
-        Some(end) if history.header.as_ref().is_some_and(has_settings) => &system[..=end],
-        _ => system,
-    };
-    let name = system.split(',').next().unwrap_or_default();
-    // For example `etcd 3.5.0` or `mystore (version 7)`. Built-in stores have Squall's version.
-    let is_release = name
-        .split(' ')
-        .nth(1)
-        .is_some_and(|word| word.starts_with(is_digit) || word.starts_with('('));
-    let release = match is_release {
-        true => name.to_owned(),
-        false => history.header.as_ref().and_then(format_build_id).unwrap_or_default(),
-    };
+    let release = history.header.as_ref().and_then(name_release).unwrap_or_default();
     let has_stalled = Timeline::from_history(&history).worst_stall_ms >= STALL_MS;
     Some((release, RunCoverage::from_run(dir, &history, results.broke_ns), has_stalled))
 }
@@ -65,6 +47,11 @@ fn format_build_id(header: &HistoryHeader) -> Option<String> {
         .then(|| format!("{name}, build {}", coverage::short_hash(&hashes.concat())))
 }
 
-fn is_digit(char: char) -> bool {
-    char.is_ascii_digit()
+/// For example `etcd 3.5.0` or `mystore (version 7)`. Built-in stores have Squall's version.
+fn name_release(header: &HistoryHeader) -> Option<String> {
+    let SystemIdentity { name, version } = SystemIdentity::from_header(header);
+    let Some(version) = version else { return format_build_id(header) };
+    let is_stock_etcd =
+        header.extra.get("plan").is_some_and(|plan| plan.pointer("/system/etcd").is_some());
+    Some(if is_stock_etcd { format!("{name} {version}") } else { format!("{name} ({version})") })
 }

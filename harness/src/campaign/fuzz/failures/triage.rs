@@ -267,7 +267,7 @@ impl TriageFile {
                         (2, "it names another system, or other settings")
                     }
                     () if !key.is_of_rule(failure) => return None,
-                    () if key.is_too_vague_for(failure) => {
+                    () if key.is_too_vague_for(failure) && key.is_same(failure) => {
                         (1, "it names no place in the code, and this crash has one")
                     }
                     () if key.kind.is_none()

@@ -74,6 +74,12 @@ fn substitute_program(line: &str, program: &Path, in_paths: bool) -> String {
 }
 
 impl ClusterFileSettings {
+    fn shown_file_name(&self) -> String {
+        let name =
+            self.cluster_file_path().and_then(|it| Some(it.file_name()?.display().to_string()));
+        name.unwrap_or_else(|| format!("{}.toml", self.name))
+    }
+
     /// Checks that the nodes would really run `program`.
     ///
     /// # Errors
@@ -92,9 +98,9 @@ impl ClusterFileSettings {
             }
             None if is_image => {
                 return Err(format!(
-                    "{}.toml does not run its nodes from a container image; add `image = \"…\"` \
+                    "{} does not run its nodes from a container image; add `image = \"…\"` \
                      to that file",
-                    self.name
+                    self.shown_file_name()
                 ));
             }
             _ => {}
@@ -120,9 +126,9 @@ impl ClusterFileSettings {
             _ => format!("$PROGRAM{}", &run[range.end..]),
         };
         Err(format!(
-            "cannot test {shown}, because the `run` command in {}.toml does not start that \
+            "cannot test {shown}, because the `run` command in {} does not start that \
              program; change the command to `run = \"{}\"`",
-            self.name,
+            self.shown_file_name(),
             rest.trim_end().replace('\\', "\\\\").replace('"', "\\\"")
         ))
     }

@@ -1,0 +1,34 @@
+//! Lists what a replay leaves out of the original run.
+
+use crate::exit;
+use crate::report::formatting::{escape_text, wrap_line};
+use crate::report::stdout;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct ReplayOmissions {
+    /// Faults, writes and upgrades. A replay that passes without them proves nothing.
+    pub(crate) essential: Vec<String>,
+    /// Sentences on other differences.
+    pub(crate) minor: Vec<String>,
+}
+
+impl ReplayOmissions {
+    pub(crate) fn print(&self) {
+        let left_out = self.essential.iter().map(|what| format!("it omits {what}"));
+        for difference in left_out.chain(self.minor.iter().cloned()) {
+            stdout::print_note(&format!("the replay differs from the original run: {difference}"));
+        }
+    }
+
+    /// Returns the exit code for a replay whose runs gave `code`, and says why if it is another.
+    pub(crate) fn qualify(&self, code: u8) -> u8 {
+        if code != exit::VALID || self.essential.is_empty() {
+            return code;
+        }
+        let omitted = escape_text(&self.essential.join("; "));
+        stdout::print(&wrap_line(&format!(
+            "UNKNOWN  the replay found no violation, but it omits {omitted}"
+        )));
+        exit::UNKNOWN
+    }
+}
