@@ -22,6 +22,8 @@ pub struct FaultEffect<'a> {
     pub cuts: Vec<(&'a str, &'a str)>,
     /// Whether `down`, `paused` and `cuts` are all that it did.
     pub is_complete: bool,
+    /// Whether the receipt has more than the targets.
+    pub(super) has_state: bool,
     mentioned: BTreeSet<&'a str>,
 }
 
@@ -41,7 +43,8 @@ impl<'a> FaultEffect<'a> {
         let resolved = receipt.get("resolved").unwrap_or(receipt);
         effect.targets = Vec::deserialize(&resolved["nodes"]).unwrap_or_default();
         effect.targets.extend(resolved["node"].as_str());
-        effect.is_complete = resolved["state"].is_object();
+        effect.has_state = resolved["state"].is_object();
+        effect.is_complete = effect.has_state;
         for (field, value) in resolved["state"].as_object().into_iter().flatten() {
             effect.is_complete &= match field.as_str() {
                 "down" => read_list(value, &mut effect.down),

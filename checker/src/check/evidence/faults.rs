@@ -166,7 +166,7 @@ pub(super) fn find_spared_nodes(context: &EvidenceCheckInputs<'_>, evidence: &mu
     let effective = context.timeline.injected_under_load().filter(|it| it.bit == Some(true));
     let effective = Vec::from_iter(effective);
     let deposed = Vec::from_iter(effective.iter().filter_map(|it| deposed_by_transfer(it)));
-    let effects = Vec::from_iter(effective.iter().map(|it| it.effect()));
+    let effects = Vec::from_iter(effective.iter().map(|it| it.effect()).filter(|it| it.has_state));
     let is_hit = |node: &str| deposed.contains(&node) || effects.iter().any(|it| it.affects(node));
     let (hit, spared): (Vec<_>, Vec<_>) =
         context.header.nodes.iter().cloned().partition(|it| is_hit(it));

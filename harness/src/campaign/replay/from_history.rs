@@ -110,6 +110,9 @@ impl<'a> ReplayBuilder<'a> {
         self.note_unused(&FAULT_OPTIONS, "`--faults` is not given");
         plan.schedule.clear();
         if self.timeline.injections.is_empty() {
+            if nemesis.count() == 0 && self.history.header.is_none() {
+                self.omissions.minor.push("it has no faults, as the history records none; `--faults` after `--` adds some".into());
+            }
             nemesis.add_to_schedule(&mut plan, &nodes, &clock, &mut self.omissions);
             return Ok(plan);
         }
@@ -145,7 +148,8 @@ impl<'a> ReplayBuilder<'a> {
             self.omissions.print();
             return Err(usage(
                 "this history has no operation that can be replayed",
-                "Squall replays registers, sets, counters, banks, and transactions on lists and registers",
+                "Squall replays registers, sets, counters, banks, and transactions on lists and registers; \
+                 map other names to their operations, as in `--fields add=write-set`",
             ));
         }
         Ok(Some(load))
@@ -193,7 +197,10 @@ impl<'a> ReplayBuilder<'a> {
         if load.is_some_and(RecordedLoad::has_deletes) {
             options = with_option_if_possible(options, "--deletes=1");
         }
-        if clock.duration_ms() > usual.timing.total_ms() {
+        if let Some(recorded) = self.recorded_phases(usual.timing) {
+            options =
+                with_option_if_possible(options, &format!("--time={}ms", recorded.total_ms()));
+        } else if clock.duration_ms() > usual.timing.total_ms() {
             options.test.time.get_or_insert(clock.duration_ms());
         }
         let mut plan = options.to_plan()?;
@@ -307,6 +314,9 @@ impl<'a> ReplayBuilder<'a> {
             given.rate.and_then(|rate| (n_requests * 1_000 * NS_PER_MS).checked_div(rate.into()));
         let asked_ns = time_ms.map(|it| it * NS_PER_MS).max(for_rate_ns);
         clock.duration_ns = asked_ns.unwrap_or(clock.duration_ns).max(least_ns);
+        if clock.duration_ns == least_ns {
+            self.omissions.minor.push("the rate limit of the running cluster sets its pace, whatever `--rate` and `--time` say".into());
+        }
         if clock.duration_ms() != recorded_ms {
             self.omissions.minor.push(format!(
                 "its operations take {} ms instead of {recorded_ms} ms",

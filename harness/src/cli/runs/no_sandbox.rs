@@ -74,6 +74,10 @@ pub(in crate::cli) fn check_options(planner: &Planner, plan: &RunPlan) -> Result
             let remedy = availability::remedy(" --device /dev/net/tun");
             return Err(usage(format!("`--network {network}` needs the sandbox"), remedy));
         }
+        if !plan.has_built_in_store() && planner.faults_spec() == "crash-points" {
+            let remedy = availability::remedy(" --device /dev/fuse");
+            return Err(usage("`--faults crash-points` needs the sandbox", remedy));
+        }
         let source = FaultRequestSource::Flag(planner.faults_spec());
         let mut adapted = plan.clone();
         let unsupported = plan.faults_that_need_sandbox();

@@ -81,7 +81,7 @@ pub(crate) fn name_violations(
 fn shapes_without_final_reads(own: &FindingKinds) -> Vec<AnomalyShape> {
     match own.damage.as_deref().unwrap_or_default() {
         _ if own.kinds.iter().any(|it| it.name.is_some()) => Vec::new(),
-        [DamageKind::UnwrittenValue] => vec![UnwrittenValue],
+        [DamageKind::UnwrittenValue] => vec![UnwrittenValue, AbortedRead],
         kinds if kinds.is_empty() || kinds.contains(&DamageKind::UnwrittenValue) => Vec::new(),
         _ => vec![LostWrite, StaleRead],
     }

@@ -5,9 +5,13 @@ use squall_checker::formats::{self, ReadOptions};
 use squall_nemeses::partition::NodeCuts;
 use squall_nemeses::{ClusterLayout, DesiredState, ObservedRoles};
 
+use crate::campaign::TargetFailure;
 use crate::campaign::replay::from_history::{ReconstructedPlan, reconstruct_plan};
 use crate::campaign::shrink::report::describe_fault;
 use crate::plan::{RunPlan, node_names};
+use crate::results::CheckInput;
+use crate::results::older_names::parse_name;
+use crate::results::run_outcome::{RunOutcome, RunViolation};
 
 fn translate(text: &str, args: &str) -> ReconstructedPlan {
     let source = Box::new(std::io::Cursor::new(text.to_owned()));
@@ -146,8 +150,12 @@ fn any_grudge_gives_exactly_its_cuts() {
 fn each_kind_of_object_is_replayed_as_what_it_is() {
     let cases: [(&[&str], &str); 7] = [
         (
-            &[r#"41230|write|"a"|"a""#, r#"41231|cas|["a" 1]|["a" 1]"#, "41230|write|nil|nil"],
-            "register: Write x 2, Cas x 2 1, Write x",
+            &[
+                r#"41230|write|"a"|"a""#,
+                r#"41231|cas|["a" 1]|["a" 1]"#,
+                "41230|cas|[nil 5]|[nil 5]",
+            ],
+            "register: Write x 2, Cas x 2 1, Cas x 5",
         ),
         (&["0|read|nil|7", "0|write|8|8"], "register: Write x 7, Read x, Write x 8"),
         (&["0|add|:a|:a", "1|read|nil|#{:a}"], "set: Add x 1, Read x"),
@@ -170,5 +178,25 @@ fn each_kind_of_object_is_replayed_as_what_it_is() {
         assert_eq!((script_of(&plan), omissions.essential), (expected.into(), Vec::new()));
         assert!(plan.workload.clients() <= 5);
         assert_eq!(RunPlan::from_toml(&plan.to_toml()), Ok(plan));
+    }
+}
+
+#[test]
+fn an_aborted_read_in_a_file_matches_that_of_a_run_but_no_stale_read() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let text = edn(&["0|write|1|1", "0|write|2|2", "0|read|nil|2"]);
+    std::fs::write(&file, text.replace(":ok :f :write :value 2", ":fail :f :write :value 2"))
+        .unwrap();
+    let input = CheckInput::File(file.path().into());
+    let target = TargetFailure::from_run(&input, (&Default::default(), &Default::default()))
+        .unwrap()
+        .unwrap();
+    for (shape, is_same) in [("aborted read", true), ("stale read", false)] {
+        let key = parse_name(&format!("kv: linearizability [{shape}]"));
+        let run = RunOutcome {
+            violations: vec![RunViolation { key, ..Default::default() }],
+            ..Default::default()
+        };
+        assert_eq!(target.find_in(&run).is_some(), is_same, "{target:?}");
     }
 }
