@@ -124,6 +124,9 @@ pub struct RunPlan {
     /// An explicit list of all client operations, used instead of generating them from the seed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub script: Vec<ScriptedOperation>,
+    /// Whether `script` repeats a history, so that the run may be as short as that was.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) repeats_history: bool,
     /// Whether each node gets extra clients that time their requests by the faults: reads as the
     /// node resumes or is elected, and bursts of writes while it is an isolated leader. Applies to
     /// the workloads `register` and `set`.
@@ -341,6 +344,7 @@ impl RunPlan {
             lasting_keys: LASTING_KEYS_DEFAULT,
             feeds: 0,
             script: Vec::new(),
+            repeats_history: false,
             aimed_clients: false,
             aimed_requests: Vec::new(),
             bind,
@@ -534,7 +538,7 @@ impl RunPlan {
         }
         extra.extend(feeds::feed_deviations_header_field(self));
         extra.extend(self.opening_header_field());
-        if !self.script.is_empty() {
+        if self.repeats_history && !self.script.is_empty() {
             extra.insert(SCRIPTED_REQUESTS.into(), self.n_scripted_requests().into());
         }
         let outside = self.faults_outside_fault_model();

@@ -123,7 +123,7 @@ pub const PLANNED_FAULTS: &str = "planned-faults";
 /// See [`PLANNED_FAULTS`].
 pub const PLANNED_OPERATIONS: &str = "planned-operations";
 
-/// Header field with the number of requests in the plan's `script`, if it has one.
+/// Header field with the number of requests in the plan's `script`, if that repeats a history.
 pub const SCRIPTED_REQUESTS: &str = "scripted_requests";
 
 /// The start of a probe's `answered.said` if a network fault does not count for this reason.

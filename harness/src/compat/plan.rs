@@ -103,7 +103,7 @@ fn newer_field(name: &str) -> String {
 impl From<Plan> for RunPlan {
     fn from(plan: Plan) -> RunPlan {
         let schedule = plan.schedule.into_iter().map(FaultInjection::from).collect();
-        convert_plan!(plan => RunPlan { schedule, workload: plan.workload.into(), aimed_clients: false, aimed_requests: Vec::new(), upgrade: None })
+        convert_plan!(plan => RunPlan { schedule, workload: plan.workload.into(), repeats_history: false, aimed_clients: false, aimed_requests: Vec::new(), upgrade: None })
     }
 }
 
@@ -111,6 +111,9 @@ impl TryFrom<RunPlan> for Plan {
     type Error = String;
 
     fn try_from(plan: RunPlan) -> Result<Plan, String> {
+        if plan.repeats_history {
+            return Err(newer_field("repeats_history"));
+        }
         if plan.aimed_clients {
             return Err(newer_field("aimed_clients"));
         }

@@ -173,7 +173,7 @@ impl RunPlan {
                     gap_ns: self.scripted_gap_ns(),
                     next_ns: 0,
                     sent: None,
-                    n_retries_left: self.system.nodes(),
+                    n_retries_left: if self.repeats_history { self.system.nodes() } else { 0 },
                 })
             }
             WorkloadInstance::Transactions(workload) => return Box::new(workload.stream(client)),

@@ -44,7 +44,7 @@ impl RecoveryBaseline {
         activity: &ClientActivity,
     ) {
         let deadline = self.began + Duration::from_millis(plan.timing.recovery_bound_ms);
-        if !plan.script.is_empty() {
+        if plan.repeats_history && !plan.script.is_empty() {
             // This store may be slower than the recorded one.
             let deadline = deadline + Duration::from_millis(plan.timing.total_ms());
             return wait_while(deadline, || activity.has_busy_clients()).await;
@@ -52,7 +52,8 @@ impl RecoveryBaseline {
         if !plan.has_faults() {
             return wait_while(deadline, || needs_more_operations(plan, activity, 0)).await;
         }
-        let lacks_write = || activity.has_no_successful_write_since(self.began);
+        let lacks_write =
+            || plan.script.is_empty() && activity.has_no_successful_write_since(self.began);
         let lacks = || lacks_write() || needs_more_operations(plan, activity, self.n_before);
         wait_while(deadline, lacks).await;
     }

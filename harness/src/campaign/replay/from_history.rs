@@ -289,6 +289,7 @@ impl<'a> ReplayBuilder<'a> {
             self.note_unused(&["--time", "--rate"], "the faults keep their times");
         }
         plan.script = draft.to_script(clock);
+        plan.repeats_history = true;
         let end_ms = clock.start_ms + clock.duration_ms() + SLACK_MS;
         if plan.has_faults()
             || !self.timeline.injections.is_empty() && self.recorded_phases(plan.timing).is_some()
