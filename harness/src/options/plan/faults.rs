@@ -26,6 +26,7 @@ use crate::plan::{
     why_links_cannot_degrade,
 };
 use crate::report::stdout;
+use crate::sandbox::availability;
 use crate::seed::{generator, seed_for_run};
 use crate::systems::SystemPlan;
 use crate::systems::cluster_file::CONCURRENT_KILLS;
@@ -46,17 +47,25 @@ impl FaultChoice {
     pub(super) fn new(given: &RunOptions, merged: &RunOptions, system: &SystemPlan) -> FaultChoice {
         let (named, storm) = (merged.test.named_faults(), profiles::DEFAULT);
         let is_undisturbed = merged.upgrade.is_undisturbed();
+        let needs_fixed_times = merged.test.has_fixed_fault_times() || merged.mode.exact;
+        let is_relayed_etcd =
+            matches!(system, SystemPlan::Etcd(_)) && availability::is_turned_off();
         let (spec, reason) = match named {
             Some(spec) if given.test.named_faults().is_some() => (spec, "set on the command line"),
             _ if is_undisturbed => ("none", "this variant of an upgrade has no other faults"),
             Some(spec) => (spec, "set in `[usual]`"),
+            // A partition of `storm` often ends before etcd has elected a leader, and fewer brief
+            // races show through the relay.
+            None if is_relayed_etcd && !needs_fixed_times => {
+                (EPISODES, "the default for etcd without the sandbox")
+            }
             None if !system.settings().is_from_cluster_file() => {
                 (storm, "the default for a built-in system")
             }
             None if system.settings().is_existing_cluster() => {
                 (storm, "a running cluster has only the faults that its file defines")
             }
-            None if merged.test.has_fixed_fault_times() || merged.mode.exact => (
+            None if needs_fixed_times => (
                 storm,
                 "`--fault-for`, `--fault-every` and `--exact` need fixed times, with any faults in `survives`",
             ),
