@@ -36,7 +36,9 @@ use rand::RngExt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use squall_checker::history::driver_events::DRIVER_FIELD;
-use squall_checker::history::mark::{LATENCY_US, OUTSIDE_THE_FAULT_MODEL, SCRIPTED_REQUESTS};
+use squall_checker::history::mark::{
+    LATENCY_US, OUTSIDE_THE_FAULT_MODEL, SCRIPTED_REQUESTS, TRANSLATED_FAULTS,
+};
 use squall_checker::sorting;
 use squall_nemeses::disk::DurabilityRules;
 use squall_nemeses::link_control::ShapingCapabilities;
@@ -540,6 +542,10 @@ impl RunPlan {
         extra.extend(self.opening_header_field());
         if self.repeats_history && !self.script.is_empty() {
             extra.insert(SCRIPTED_REQUESTS.into(), self.n_scripted_requests().into());
+            // Squall's own faults follow a warm-up.
+            if self.timing.warm_up_ms == 0 {
+                extra.insert(TRANSLATED_FAULTS.into(), self.schedule.len().into());
+            }
         }
         let outside = self.faults_outside_fault_model();
         if !outside.is_empty() {

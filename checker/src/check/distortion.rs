@@ -56,7 +56,7 @@ impl RunDistortion {
         CheckResult { verdict, witness: None, levels: None, ..checked }
     }
 
-    fn undistorted_prefix(&self, history: &History) -> History {
+    pub(super) fn undistorted_prefix(&self, history: &History) -> History {
         let mut prefix = history.clone();
         prefix.marks.retain(|mark| mark.event.time < self.since_ns);
         prefix.feeds = Default::default();

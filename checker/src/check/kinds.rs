@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use super::damage::{DamageKind, ViolationAccount};
+use super::distortion::RunDistortion;
 use super::linearizable::{CheckOptions, ModelCheckReport};
 use super::mixed::checked_workloads;
 use super::timeline::Timeline;
@@ -91,6 +92,9 @@ pub fn violation_kinds(
     if violated().next().is_none() {
         return Vec::new();
     }
+    // The findings of a distorted run are those of its beginning.
+    let prefix = RunDistortion::earliest_in(history).map(|it| it.undistorted_prefix(history));
+    let history = prefix.as_ref().unwrap_or(history);
     let timeline = Timeline::from_history(history);
     let with_kind =
         |(finding, name): (RuleFinding, String)| (finding, ViolationKind::new(Some(&name), None));

@@ -126,6 +126,12 @@ pub const PLANNED_OPERATIONS: &str = "planned-operations";
 /// Header field with the number of requests in the plan's `script`, if that repeats a history.
 pub const SCRIPTED_REQUESTS: &str = "scripted_requests";
 
+/// Header field with the number of faults that were translated from another tool's history.
+pub const TRANSLATED_FAULTS: &str = "translated_faults";
+
+/// The harness event of a run whose clients did not get to the end of their script.
+pub const UNFINISHED_SCRIPT: &str = "unfinished-script";
+
 /// The start of a probe's `answered.said` if a network fault does not count for this reason.
 pub const RELAY_BYPASS: &str = "traffic can bypass the relay";
 

@@ -23,6 +23,7 @@ use super::summary::setting::ConfigurationAdvice;
 use super::{Report, ReportSections};
 use crate::codec;
 use crate::plan::upgrade::versions::{RollingUpgrade, UPGRADE_FIELD};
+use crate::results::run_outcome::DISK_FULL_EVENT;
 
 /// Additional facts for a report, such as outages and power losses. They are kept here because
 /// `Report` and `RunStats` are public and cannot gain fields.
@@ -37,6 +38,7 @@ pub(super) struct ReportEvidence {
     pub(super) has_reached_end: bool,
     /// Whether a running cluster was too unhealthy for faults.
     pub(crate) was_not_serving: bool,
+    pub(crate) was_disk_full: bool,
     /// Whether the check had the traces of the nodes.
     pub(super) has_traces: bool,
     pub(super) outages: Outages,
@@ -82,6 +84,7 @@ impl ReportEvidence {
         ReportEvidence {
             run_evidence: account,
             untested: None,
+            was_disk_full: history.harness_events(DISK_FULL_EVENT).next().is_some(),
             was_not_serving: timeline
                 .injections
                 .iter()

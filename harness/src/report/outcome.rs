@@ -8,7 +8,7 @@ use squall_checker::verdict::Verdict;
 use super::Report;
 use super::page::to_sentence;
 use super::strict_disk_rules::STRICT_DISK_RULES_NOTE;
-use crate::results::run_outcome::{RunEnding, RunOutcome, RunViolation, is_about_space};
+use crate::results::run_outcome::{RunEnding, RunOutcome, RunViolation};
 
 impl Report {
     pub(crate) fn outcome(&self) -> RunOutcome {
@@ -17,6 +17,9 @@ impl Report {
             outcome_of(&self.judgement, violations, self.objects.evidence.has_reached_end);
         if self.objects.evidence.was_not_serving && outcome.verdict == Some(Verdict::Vacuous) {
             (outcome.ending, outcome.message) = (RunEnding::ClusterUnhealthy, NOT_SERVING.into());
+        }
+        if self.objects.evidence.was_disk_full && outcome.ending == RunEnding::HarnessFailed {
+            outcome.ending = RunEnding::DiskFull;
         }
         let caveat = self.judgement.notes.iter().find(|it| *it == STRICT_DISK_RULES_NOTE);
         RunOutcome {
@@ -62,6 +65,5 @@ fn describe_harness_error(error: &RuleFinding) -> (RunEnding, String) {
         return (RunEnding::NotStarted, format!("the program did not start: {output}"));
     }
     let detail = String::from_iter(error.evidence.first().map(|it| format!(": {it}")));
-    let message = error.message.clone() + &detail;
-    (if is_about_space(&message) { RunEnding::DiskFull } else { RunEnding::HarnessFailed }, message)
+    (RunEnding::HarnessFailed, error.message.clone() + &detail)
 }

@@ -62,7 +62,10 @@ pub(crate) fn parse_name(name: &str) -> FailureKey {
     let mut parts = base.splitn(3, ": ");
     let (system, rule) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
     let (system, settings) = system.split_once(" with ").unwrap_or((system, ""));
-    let kind = parts.next().and_then(|text| kind_in(rule, text)).map(str::to_owned);
+    let kind = match parts.next() {
+        Some(text) if is_literal_kind(rule, text) => Some(text.to_owned()),
+        text => text.and_then(|text| kind_in(rule, text)).map(str::to_owned),
+    };
     symptom.shapes.retain(|_| kind.is_none());
     FailureKey {
         system: system.into(),
@@ -106,19 +109,16 @@ fn kind_in<'a>(rule: &str, text: &'a str) -> Option<&'a str> {
         return Some(kind);
     }
     match rule {
-        "crash" if text.starts_with("node ") => Some(crash_signature(after(" s: ")?)),
+        "crash" => Some(crash_signature(after(" s: ")?)),
         // The line does not tell which pattern it matched; see `shows_kind`.
         "log" if text.contains(LOGGED) => Some(text),
-        "check" if text.contains("the check command says") => after(" says invalid: "),
+        "check" => after(" says invalid: "),
         "isolation" => match after(" is violated").or(after(" is broken")) {
             Some(rest) => without_aside(rest.strip_prefix(": ")?).split([',', ';']).next(),
             None => Some(text),
         },
-        "crash" | "check" | "feeds" | "siblings" => Some(text),
-        _ if is_driver_rule(rule) => {
-            let is_message = text.starts_with("driver failed") || text.starts_with("the ");
-            (!is_message).then_some(text)
-        }
+        "feeds" | "siblings" => Some(text),
+        _ if is_driver_rule(rule) => None,
         _ => {
             let model = ModelChoice::from_name(rule).filter(|it| it.is_invariant())?;
             let (noun, own) = (model.object_noun(), after(": ").unwrap_or(text));
@@ -129,6 +129,24 @@ fn kind_in<'a>(rule: &str, text: &'a str) -> Option<&'a str> {
                 phrase => invariant_kind(model, phrase.unwrap_or(text)),
             }
         }
+    }
+}
+
+/// Returns whether `text` is the store's own words, which are the kind as they stand. Only the exact
+/// sentences that earlier releases put there need to be translated.
+fn is_literal_kind(rule: &str, text: &str) -> bool {
+    let has_form = |start: &str, middle: &str| text.starts_with(start) && text.contains(middle);
+    match rule {
+        "crash" => {
+            !has_form("node ", " exited unexpectedly at ")
+                && !has_form("node ", " ended by itself at ")
+        }
+        "check" => !text.contains("the check command says"),
+        _ if is_driver_rule(rule) => {
+            let subjects = ["driver failed: its ", "the test command ", "the workload service "];
+            !subjects.iter().any(|it| has_form(it, " exited with "))
+        }
+        _ => false,
     }
 }
 
@@ -288,6 +306,20 @@ mod tests {
         let raised = "db: crash: KeyError: 'k#'";
         assert!(is_same(raised, "db: crash: KeyError: 'k#' in store.py:apply"));
         assert!(!is_same(raised, "db: crash: KeyError: 'term' in store.py:apply"));
+    }
+
+    #[test]
+    fn the_words_of_a_store_stay_its_kind_even_if_they_resemble_an_old_name() {
+        for name in [
+            "db: crash: node is not a voter in raft.go:step",
+            "db: crash: node timed out after # s: giving up",
+            "db: driver: the balance is negative",
+            "db: finally: driver failed to connect",
+        ] {
+            assert_eq!(parse_typed_name(name).unwrap().to_string(), name);
+        }
+        let old = "db: driver: driver failed: its run command exited with #";
+        assert_eq!(parse_name(old).to_string(), "db: driver");
     }
 
     #[test]

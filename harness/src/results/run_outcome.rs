@@ -1,7 +1,6 @@
 //! What a run tells the job that started it: how it ended, and a key for each violation. Jobs decide
 //! from these, and only pass the messages on.
 
-use std::io;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
@@ -10,8 +9,8 @@ use squall_checker::verdict::Verdict;
 use super::failure_key::FailureKey;
 use super::saved_verdict::{SavedVerdict, read_last_error_line};
 
-/// Why a run stops when space runs out.
-pub(crate) const DISK_FULL: &str = "the disk that holds the run directory is full";
+/// The harness event of a run that ended because the disk with its directory was full.
+pub(crate) const DISK_FULL_EVENT: &str = "results-disk-full";
 
 /// How a run ended. A run that ended badly may have found violations too.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -89,9 +88,7 @@ impl RunOutcome {
     pub(crate) fn from_latest_run(out: &Path) -> RunOutcome {
         SavedVerdict::from_latest_run(out).map(SavedVerdict::into_outcome).unwrap_or_else(|| {
             let message = read_last_error_line(out);
-            let ending =
-                if is_about_space(&message) { RunEnding::DiskFull } else { RunEnding::NoVerdict };
-            RunOutcome { ending, message, ..RunOutcome::default() }
+            RunOutcome { ending: RunEnding::NoVerdict, message, ..RunOutcome::default() }
         })
     }
 
@@ -118,13 +115,6 @@ pub(crate) fn put_root_cause_first(
     if let Some(root) = (0..violations.len()).min_by_key(|at| rank(&violations[*at].key)) {
         violations[..=root].rotate_right(1);
     }
-}
-
-/// Returns whether an `error` of the harness stems from a full disk. With no room for a verdict, only
-/// the operating system's text for `ENOSPC` can tell.
-pub(crate) fn is_about_space(error: &str) -> bool {
-    error.contains(DISK_FULL)
-        || error.contains(&io::Error::from_raw_os_error(libc::ENOSPC).to_string())
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::Context;
-use squall_checker::history::mark::HarnessObservation;
+use squall_checker::history::mark::{HarnessObservation, UNFINISHED_SCRIPT};
 use squall_checker::history::parts::{LEFT_OUT_WORKLOAD, SkippedWorkload};
 use squall_nemeses::Capability;
 use squall_workloads::StoreRequest;
@@ -303,6 +303,14 @@ impl ClientPool {
             &stop,
         ));
         RunningLoad { began: Instant::now(), stop, clients }
+    }
+
+    /// Records it if the load is about to end although clients have scripted requests left.
+    pub(super) fn record_unfinished_script(&self, activity: &ClientActivity) {
+        if self.plan.repeats_history && !self.plan.script.is_empty() && activity.has_busy_clients()
+        {
+            self.history.record_info(UNFINISHED_SCRIPT.into(), true.into());
+        }
     }
 
     /// Waits for the clients to finish their last operations, and returns the keys that they wrote.

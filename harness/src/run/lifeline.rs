@@ -14,6 +14,8 @@ pub(super) enum RunStopReason {
     Violation(String),
     /// Writing the history failed.
     RecordingFailed(String),
+    /// The disk that holds the run directory has no room left.
+    DiskFull,
     /// The harness hit a fatal error.
     HarnessError(String),
 }

@@ -65,6 +65,7 @@ use self::trace_watch::RaftTraceMonitor;
 use crate::codec;
 use crate::plan::RunPlan;
 use crate::plan::upgrade::versions::RollingUpgrade;
+use crate::results::run_outcome::DISK_FULL_EVENT;
 use crate::results::{RunDirectory, versioned_json};
 use crate::run::clocks::NodeClocks;
 use crate::run::cluster::NodeCluster;
@@ -254,7 +255,7 @@ async fn execute_and_record(
         cluster,
         network,
         events,
-        dir: run_dir,
+        dir: run_dir.clone(),
         freeze_duration: freeze_ms.map(Duration::from_millis),
         self_test_only: is_self_test,
         file_baseline: OnceLock::new(),
@@ -268,7 +269,7 @@ async fn execute_and_record(
     if let Some(trace_watch) = trace_watch {
         trace_watch.stop();
     }
-    close_history(recorder, ended).await
+    close_history(recorder, ended, &run_dir).await
 }
 
 /// Gives the cluster its roles, the versions of an upgrade, and the rules for its logs.
@@ -346,13 +347,27 @@ async fn run_and_stop(run: SandboxedRun) -> Result<(), RunStopReason> {
 }
 
 /// Records why the run ended, and closes its history.
-async fn close_history(recorder: Recorder, ended: Result<(), RunStopReason>) -> Result<()> {
+async fn close_history(
+    recorder: Recorder,
+    ended: Result<(), RunStopReason>,
+    run_dir: &RunDirectory,
+) -> Result<()> {
+    if ended == Err(RunStopReason::DiskFull)
+        || (ended.is_err() && cluster::is_disk_full(run_dir.root()))
+    {
+        recorder.handle().record_info(DISK_FULL_EVENT.into(), true.into());
+    }
     let (reason, detail) = match ended {
         Ok(()) => (EndReason::Complete, None),
         Err(RunStopReason::Interrupted) => (EndReason::Interrupted, None),
         Err(RunStopReason::Violation(what)) => (EndReason::Violation, Some(what)),
         Err(RunStopReason::RecordingFailed(why)) => {
             (EndReason::HarnessError, Some(format!("cannot write the history file: {why}")))
+        }
+        Err(RunStopReason::DiskFull) => {
+            let why =
+                "cannot write the history file: the disk that holds the run directory is full";
+            (EndReason::HarnessError, Some(why.into()))
         }
         Err(RunStopReason::HarnessError(why)) => (EndReason::HarnessError, Some(why)),
     };
@@ -412,8 +427,7 @@ fn stop_run_on_full_disk(run_dir: &RunDirectory, stop_signal: StopSignal) {
         while !crate::run::cluster::is_disk_full(&root) {
             tokio::time::sleep(DISK_POLL_INTERVAL).await;
         }
-        stop_signal
-            .stop(RunStopReason::RecordingFailed(crate::results::run_outcome::DISK_FULL.into()));
+        stop_signal.stop(RunStopReason::DiskFull);
     });
 }
 

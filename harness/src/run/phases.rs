@@ -148,6 +148,7 @@ impl SandboxedRun {
 
         let recovered =
             self.inject_and_recover(&load, &activity, &faults, (&service, &drivers)).await;
+        self.pool.record_unfinished_script(&activity);
         load.stop();
         drop(leaders);
         let mut frozen =

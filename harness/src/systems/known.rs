@@ -7,6 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::parse::fault::fault_info;
+use crate::results::system_identity::SystemIdentity;
 
 /// Pseudo fault kind in a known bug's `after` list. It matches any abrupt termination of a node.
 const CRASH: &str = "crash";
@@ -46,8 +47,7 @@ pub struct KnownBug {
 /// The facts about a run that determine which known bugs can explain its violation.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct FailedRunSummary {
-    /// The system's description in the history, including its version.
-    pub(crate) system: String,
+    pub(crate) system: SystemIdentity,
     /// Number of nodes in the cluster.
     pub(crate) nodes: usize,
     /// The kinds of fault that took effect.
@@ -150,7 +150,9 @@ pub(crate) fn find_matching_known_bugs(
     known_bugs: &[KnownBug],
     run: &FailedRunSummary,
 ) -> Vec<KnownBugMatch> {
-    let Some(release) = parse_system_version(&run.system) else { return Vec::new() };
+    let Some(release) = run.system.version.as_deref().and_then(parse_system_version) else {
+        return Vec::new();
+    };
     let mut found: Vec<(usize, KnownBugMatch)> = known_bugs
         .iter()
         .filter_map(|bug| {
@@ -189,11 +191,8 @@ fn parse_min_and_max_nodes(text: &str) -> Option<(usize, Option<usize>)> {
     }
 }
 
-/// Extracts the version from a system description, such as `12.3` from `postgres (postgres
-/// (PostgreSQL) 12.3), 1 nodes` or `3.4.23` from `etcd 3.4.23, …`.
-fn parse_system_version(system: &str) -> Option<VersionNumbers> {
-    // Skip the cluster file's name, which may contain numbers too.
-    let version_text = system.split_once(" (").map_or(system, |(_, version_text)| version_text);
+/// Extracts the release from what a program reports, such as `12.3` from `postgres (PostgreSQL) 12.3`.
+fn parse_system_version(version_text: &str) -> Option<VersionNumbers> {
     let words = version_text.split(|c: char| !(c.is_ascii_alphanumeric() || c == '.'));
     let numbers = |word: &str| -> Option<VersionNumbers> {
         let word = word.strip_prefix('v').unwrap_or(word);
@@ -222,7 +221,7 @@ mod tests {
 
     /// Returns the numbers of the etcd issues that could explain a violation in this release.
     fn matching_issues(version: &str, nodes: usize, has_crashed: bool) -> Vec<String> {
-        let system = format!("etcd {version}, linearizable reads, {nodes} nodes");
+        let system = SystemIdentity { name: "etcd".into(), version: Some(version.into()) };
         let verdict = "key `k1` is not linearizable".to_owned();
         let run =
             FailedRunSummary { system, nodes, has_crashed, verdict, ..FailedRunSummary::default() };
@@ -265,7 +264,7 @@ mod tests {
         assert_eq!(bug.validate(), Ok(()));
         let fixed = |system: &str, verdict: &str, fault: &str| {
             let faults = [fault.to_owned()].into();
-            let (system, verdict) = (system.to_owned(), verdict.to_owned());
+            let (system, verdict) = (SystemIdentity::from_description(system), verdict.to_owned());
             let run = FailedRunSummary {
                 system,
                 nodes: 1,

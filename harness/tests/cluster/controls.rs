@@ -20,7 +20,7 @@ use crate::common::{CapturedOutput, Squall, exit_code, is_long, require_python};
 const JOBS: usize = 3;
 
 /// Writes the store with these `switches`, and with `fields` in its cluster file.
-fn write_store(squall: &Squall, switches: &str, fields: &str) {
+pub(crate) fn write_store(squall: &Squall, switches: &str, fields: &str) {
     require_python();
     let write = |name, text: &str| fs::write(squall.dir().join(name), text).expect("a test file");
     write("store.py", include_str!("../data/control_store.py"));

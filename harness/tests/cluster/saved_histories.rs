@@ -115,3 +115,17 @@ fn a_run_its_pack_and_its_history_give_the_same_plan() {
         assert_eq!(plan_of(&format!("{number}.tar.gz")), expected, "{options}");
     }
 }
+
+#[test]
+#[ignore = "slow: runs two clusters"]
+fn shrinking_first_tries_no_faults_if_the_violation_began_before_any() {
+    let Some(squall) = cluster_or_skip() else { return };
+    crate::controls::write_store(&squall, "refused", "");
+    expect(
+        &squall,
+        "run store.toml --workload register --faults kill --time 8s",
+        1,
+        "before any fault",
+    );
+    expect(&squall, "shrink latest --runs 1", 1, "0 faults");
+}

@@ -9,6 +9,7 @@ use crate::check::fault_remarks::FaultRemark;
 use crate::check::roles::{RecordedFaultScope, RecordedRole, timeline_with_scopes};
 use crate::check::timeline::{InjectionRecord, Timeline};
 use crate::check::{fault_notes, idle, rare_states};
+use crate::history::mark::TRANSLATED_FAULTS;
 use crate::history::mark::{OUT_OF_REACH, SHARED_OUT_OF_REACH};
 
 /// Reports user-defined faults whose command (from the cluster file) failed or hung. Such a fault
@@ -59,6 +60,7 @@ pub(super) fn check_fault_effects(context: &EvidenceCheckInputs<'_>, evidence: &
     for kind in &header.requested {
         check_fault_kind_was_injected(kind, timeline, evidence);
     }
+    check_translated_faults(context, evidence);
     check_disk_fault_coverage(timeline, evidence);
     let messages = timeline.injected().filter_map(|it| Some((no_effect_reason(it)?, it)));
     for (message, InjectionRecord { kind, .. }) in messages {
@@ -190,6 +192,22 @@ pub fn fault_rejection_message(injection: &InjectionRecord) -> Option<String> {
 
 /// Maximum length of a store's response or a command's output in a message, in characters.
 const RESPONSE_CHARS_MAX: usize = 300;
+
+/// The replay of another tool's history needs each of its faults, as any may have caused the violation.
+fn check_translated_faults(context: &EvidenceCheckInputs<'_>, evidence: &mut RunEvidence) {
+    let planned = context.header.extra.get(TRANSLATED_FAULTS).and_then(|it| it.as_u64());
+    let Some(n_planned) = planned else { return };
+    let n_injected = context.timeline.injected().count() as u64;
+    if n_injected < n_planned {
+        let why = context.timeline.injections.iter().find_map(|it| it.skipped.as_deref());
+        let why =
+            crate::escape::printable(why.unwrap_or("the run ended first"), RESPONSE_CHARS_MAX);
+        evidence.record_missing_essential_evidence(
+            format!("only {n_injected} of the {n_planned} recorded faults were injected: {why}"),
+            "replay with a longer `--time` after `--`",
+        );
+    }
+}
 
 /// Checks that a requested fault kind was injected at least once.
 fn check_fault_kind_was_injected(

@@ -4,7 +4,7 @@
 use super::{EvidenceCheckInputs, RunEvidence, SLOW_RECOVERY_REMEDY, final_reads_start_ns};
 use crate::check::timeline::{InjectionRecord, Timeline};
 use crate::check::vacuity::is_conclusive;
-use crate::history::mark::{HistoryHeader, LATENCY_US, SCRIPTED_REQUESTS};
+use crate::history::mark::{HistoryHeader, LATENCY_US, SCRIPTED_REQUESTS, UNFINISHED_SCRIPT};
 use crate::history::operation::{Operation, Outcome};
 use crate::sorting::LightSort as _;
 
@@ -158,9 +158,10 @@ fn check_script(context: &EvidenceCheckInputs<'_>, n_scripted: usize, evidence: 
     let sent = context.history.operations.iter().filter(|it| load_ns.contains(&it.invoked_ns));
     let n_sent = sent.clone().count();
     let n_conclusive = sent.filter(|it| is_conclusive(it)).count();
-    if n_sent < n_scripted {
+    // Repeated requests can make up for missing ones in the count.
+    if n_sent < n_scripted || context.history.harness_events(UNFINISHED_SCRIPT).next().is_some() {
         evidence.record_missing_essential_evidence(
-            format!("the run ended after {n_sent} of its {n_scripted} scripted requests"),
+            format!("the run ended before the last of its {n_scripted} scripted requests"),
             "the store is slower than the recorded one; replay with a longer `--time` after `--`",
         );
     } else if n_conclusive < n_scripted.div_ceil(4).clamp(1, OPERATIONS_MIN) {

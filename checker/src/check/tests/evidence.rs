@@ -259,3 +259,19 @@ fn a_run_names_the_opening_faults_that_it_did_not_reach() {
         "{notes}"
     );
 }
+
+#[test]
+fn a_replay_must_finish_its_script_and_inject_every_translated_fault() {
+    let replay = |n_faults: u64| {
+        valid_run_with(|run| {
+            let header = run.header.as_mut().unwrap();
+            header["scripted_requests"] = 5.into();
+            header["translated_faults"] = n_faults.into();
+        })
+    };
+    valid_notes(&replay(1));
+    assert!(vacuous_message(&replay(2)).contains("only 1 of the 2 recorded faults"));
+    let mut unfinished = replay(1);
+    unfinished.add_harness_event("unfinished-script", 2_000, json!(true));
+    assert!(vacuous_message(&unfinished).contains("before the last of its 5 scripted requests"));
+}

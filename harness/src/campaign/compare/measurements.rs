@@ -35,6 +35,7 @@ use crate::report::stats::{RunStats, TimeToFirstSuccess};
 use crate::results::failure_key::FailureKey;
 use crate::results::fault_family::had_concurrent_kills;
 use crate::results::saved_verdict::{SavedFinding, SavedVerdict, read_last_error_line};
+use crate::results::system_identity::SystemIdentity;
 use crate::results::unverified::{count_effective_faults, is_unverified};
 use crate::results::{self, LATEST, RunDirectory};
 use crate::systems::program::TestedProgram;
@@ -168,7 +169,18 @@ pub(crate) struct RunDetails {
     pub(crate) traces: TraceMetrics,
     /// The system under test with its settings, such as `etcd 3.5.1, linearizable reads, 3 nodes`.
     pub(crate) system: Option<String>,
+    #[serde(default)]
+    pub(crate) identity: Option<SystemIdentity>,
     pub(crate) program: Option<TestedProgram>,
+}
+
+impl RunDetails {
+    /// The journals of earlier releases have only the description.
+    pub(crate) fn tested_system(&self) -> Option<SystemIdentity> {
+        self.identity
+            .clone()
+            .or_else(|| self.system.as_deref().map(SystemIdentity::from_description))
+    }
 }
 
 /// The isolation levels and anomalies of a run of the `sql` workload.
@@ -452,6 +464,7 @@ fn measure_history(history: &History, trace_metrics: TraceMetrics) -> RunMeasure
             over_time: load.availability_over_time(),
             traces: trace_metrics,
             system: history.header.as_ref().map(|header| header.system.clone()),
+            identity: history.header.as_ref().map(SystemIdentity::from_header),
             program: None,
         },
         ..RunMeasurements::default()

@@ -26,6 +26,8 @@ pub(crate) struct GateCheckResult {
     /// The system under test with its settings, such as `etcd 3.5.1, linearizable reads, 3 nodes`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) system: Option<String>,
+    #[serde(skip)]
+    pub(crate) identity: Option<SystemIdentity>,
     /// The program under test.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) program: Option<TestedProgram>,
@@ -118,6 +120,7 @@ impl GateCheckResult {
             },
             command: check.command_line(seed, TestedVersion::New),
             system: None,
+            identity: None,
             program: None,
             old_program: None,
             account,
@@ -152,6 +155,7 @@ impl GateCheckResult {
         self.caveats.extend(untested.map(|what| format!("the upgrade did not test {what}")));
         self.examples = runs.examples.iter().map(|run| GateExampleRun::from_dir(run)).collect();
         self.system = runs.new.iter().find_map(|run| run.details.system.clone());
+        self.identity = runs.new.iter().find_map(|run| run.details.tested_system());
         (self.program, self.old_program) = (tested_program(&runs.new), tested_program(&runs.old));
         (self.runs, self.old) = (runs.new.clone(), runs.old.clone());
         let mut account = JobAccount::default();
@@ -191,7 +195,7 @@ pub(crate) fn gate_account(checks: &[GateCheckResult]) -> JobAccount {
     let (expect_valid, others): (Vec<_>, Vec<_>) =
         checks.iter().partition(|check| check.expect == ExpectedVerdict::Valid);
     for check in expect_valid.into_iter().filter(|check| check.account.ran > 0) {
-        let store = check.system.as_deref().and_then(|it| it.split([' ', ',']).next());
+        let store = check.identity.as_ref().map(|it| &*it.name);
         check.add_runs_to(by_store.entry(store).or_default(), true);
     }
     let mut account = JobAccount::combine(&by_store.into_values().collect::<Vec<_>>());
@@ -202,16 +206,14 @@ pub(crate) fn gate_account(checks: &[GateCheckResult]) -> JobAccount {
     account
 }
 
-/// Returns the program of `runs`. Without a version, it gets the one in the description of its system.
+/// Returns the program of `runs`. Without a version, it gets that of its system.
 fn tested_program(runs: &[RunMeasurements]) -> Option<TestedProgram> {
     let details = || runs.iter().map(|run| &run.details);
-    let program = details()
+    let mut program = details()
         .filter_map(|it| it.program.clone())
         .max_by_key(|it| (it.starts.is_some(), it.script.is_some()))?;
-    let version =
-        details().find_map(|it| SystemIdentity::from_description(it.system.as_deref()?).version);
-    Some(match version.filter(|_| program.version.is_empty()) {
-        Some(version) => TestedProgram { version, ..program },
-        None => program,
-    })
+    if program.version.is_empty() {
+        program.version = details().find_map(|it| it.tested_system()?.version).unwrap_or_default();
+    }
+    Some(program)
 }

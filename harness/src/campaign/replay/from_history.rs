@@ -188,8 +188,9 @@ impl<'a> ReplayBuilder<'a> {
         let is_known = nemesis.knows_all_nodes || nodes.count() > usual.system.nodes();
         let n_nodes = declared.or(is_known.then_some(nodes.count()));
         // Copies of a single server would not be a cluster.
+        let is_resizable = usual.system.nodes() > 1 || self.overrides.given.test.system.is_none();
         if let Some(count) = n_nodes
-            .filter(|_| usual.system.nodes() > 1 || self.overrides.given.test.system.is_none())
+            && is_resizable
             && options.test.nodes.is_empty()
         {
             options = with_option_if_possible(options, &format!("--nodes={count}"));
@@ -210,7 +211,9 @@ impl<'a> ReplayBuilder<'a> {
                 plural(plan.system.nodes().into(), "node")
             ));
         }
-        self.omissions.minor.extend(nodes.describe_renaming().filter(|_| declared.is_none()));
+        if declared.is_none() {
+            self.omissions.minor.extend(nodes.describe_renaming());
+        }
         if !self.has_new_faults() {
             plan.timing = self.recorded_phases(plan.timing).unwrap_or(plan.timing);
         }
@@ -256,15 +259,15 @@ impl<'a> ReplayBuilder<'a> {
         }
         let is_changed = self.overrides.has_any(&LOAD_OPTIONS)
             || self.overrides.has_any(&["--workload", "--rate", "--retry", "--seed"]);
-        let restored = stored.filter(|_| !is_changed).map(|stored| RunPlan {
+        let restored = stored.map(|stored| RunPlan {
             workload: stored.workload.clone(),
             aimed_clients: stored.aimed_clients || plan.aimed_clients,
             aimed_requests: stored.aimed_requests.clone(),
             ..plan.clone()
         });
-        match restored.filter(|it| it.validate().is_ok()) {
-            Some(restored) => *plan = restored,
-            None => self
+        match restored {
+            Some(restored) if !is_changed && restored.validate().is_ok() => *plan = restored,
+            _ => self
                 .omissions
                 .essential
                 .push("the recorded operations; new ones are generated from the seed".into()),
@@ -334,12 +337,13 @@ impl<'a> ReplayBuilder<'a> {
             injection.quiet &= plan.aimed_clients;
             injection.at_ms = injection.at_ms.max(plan.timing.warm_up_ms);
             trial.schedule = vec![injection.clone()];
-            let disclaimed = plan
-                .system
-                .settings()
-                .unsupported_fault_reason(injection.fault.info())
-                .filter(|_| is_other_system);
-            match trial.validate().err().or(disclaimed.map(|it| it.to_string())) {
+            let mut objection = trial.validate().err();
+            if objection.is_none() && is_other_system {
+                let disclaimed =
+                    plan.system.settings().unsupported_fault_reason(injection.fault.info());
+                objection = disclaimed.map(|it| it.to_string());
+            }
+            match objection {
                 None => plan.schedule.push(injection),
                 Some(why) => self
                     .omissions

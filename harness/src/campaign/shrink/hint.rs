@@ -111,5 +111,22 @@ mod tests {
         assert_eq!(ShrinkHint::from_run(&run, &plan).proved_ms, Some(1_400));
         let history = History::read(history.as_bytes()).unwrap();
         assert_eq!(ShrinkHint::from_history(&history, &plan).proved_ms, Some(1_400));
+
+        // The faults of an upgrade begin within one of its stages.
+        let upgrade = |ms, value: &str| {
+            event(
+                ms,
+                &format!(r#""type":"info","process":"harness","f":"upgrade","value":{value}"#),
+            )
+        };
+        let history = phase(1_000, "warm-up")
+            + &phase(2_000, "storm")
+            + &upgrade(
+                2_000,
+                r#"{"event":"planned","variant":"mixed","stages":[],"first_fault":9}"#,
+            )
+            + &upgrade(5_000, r#"{"event":"faults-began"}"#);
+        fs::write(run.history(), history).unwrap();
+        assert_eq!(ShrinkHint::from_run(&run, &plan).proved_ms, Some(2_400));
     }
 }

@@ -8,6 +8,7 @@ use crate::codec;
 use crate::plan::PLAN_FIELD;
 use crate::report::Report;
 use crate::report::formatting::wrap_text;
+use crate::results::system_identity::SystemIdentity;
 use crate::systems::cluster_file::ClusterFile;
 use crate::systems::etcd;
 use crate::systems::known::{FailedRunSummary, KnownBug, KnownBugMatch, find_matching_known_bugs};
@@ -26,7 +27,7 @@ pub(in crate::report) fn matching_known_bugs(report: &Report) -> Vec<KnownBugMat
     let has_crashed =
         result.findings.iter().any(|finding| finding.class == Some(ViolationClass::Crash));
     let ran = FailedRunSummary {
-        system: header.system.clone(),
+        system: SystemIdentity::from_header(header),
         nodes: header.nodes.len(),
         faults: effective.map(|fault| fault.kind.clone()).collect(),
         has_crashed,
@@ -43,7 +44,8 @@ fn known_bugs_of_tested_system(header: &HistoryHeader) -> Vec<KnownBug> {
     match listed {
         Some(listed) => codec::from_value(listed).unwrap_or_default(),
         None => {
-            let template = match ["PostgreSQL", "MariaDB"].map(|it| header.system.contains(it)) {
+            let version = SystemIdentity::from_header(header).version.unwrap_or_default();
+            let template = match ["PostgreSQL", "MariaDB"].map(|it| version.contains(it)) {
                 [true, _] => include_str!("../../systems/templates/postgres.toml"),
                 [_, true] => include_str!("../../systems/templates/mysql.toml"),
                 _ => return etcd::known_bugs(&header.system),

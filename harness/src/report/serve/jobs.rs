@@ -12,6 +12,7 @@ use super::runs::{RunIndexEntry, empty_list_entry};
 use crate::codec;
 use crate::report::RunListEntry;
 use crate::report::formatting::{COLUMNS, truncate_chars};
+use crate::results::system_identity::SystemIdentity;
 
 /// A kind of job that consists of many runs, such as a fuzzing campaign, and the names of its
 /// output files.
@@ -150,7 +151,8 @@ fn describe_gate_systems(checks: &Value) -> String {
     let describe = |check: &Value| {
         // Results of earlier releases have only the arguments of `squall run`.
         let system = check["system"].as_str().or(check["run"].as_str()).unwrap_or_default();
-        let system = system.split([' ', ',']).next().filter(|name| !name.starts_with('-'));
+        let system = Some(SystemIdentity::from_description(system).name)
+            .filter(|name| !name.starts_with('-'));
         let program = &check["program"];
         let file = program["path"].as_str().and_then(|path| path.rsplit('/').next());
         let program = file.map(|file| match program["version"].as_str().unwrap_or_default() {
@@ -158,7 +160,7 @@ fn describe_gate_systems(checks: &Value) -> String {
             "" => format!("({file})"),
             version => format!("({file} {version})"),
         });
-        system.map(str::to_owned).into_iter().chain(program).collect::<Vec<_>>().join(" ")
+        system.into_iter().chain(program).collect::<Vec<_>>().join(" ")
     };
     let checks = checks.as_array().into_iter().flatten();
     let systems: BTreeSet<String> = checks.map(describe).filter(|it| !it.is_empty()).collect();

@@ -338,6 +338,8 @@ impl NodeCluster {
 
 /// Returns whether the file system of `dir` has too little free space for the run to continue.
 pub(crate) fn is_disk_full(dir: &Path) -> bool {
-    rustix::fs::statvfs(dir)
-        .is_ok_and(|disk| disk.f_bavail.saturating_mul(disk.f_frsize) < FREE_BYTES_MIN)
+    let Ok(disk) = rustix::fs::statvfs(dir) else { return false };
+    // A file system without a limit on inodes reports a total of 0.
+    let lacks_inodes = disk.f_files > 0 && disk.f_favail == 0;
+    lacks_inodes || disk.f_bavail.saturating_mul(disk.f_frsize) < FREE_BYTES_MIN
 }

@@ -195,7 +195,7 @@ async fn run_and_record(
     let run = LiveRun { pool, system, members, cluster, runner: Arc::new(own), ledger };
     let ended = run.run_phases(&run_dir).await;
     run.pool.stall.stop();
-    super::close_history(recorder, ended).await
+    super::close_history(recorder, ended, &run_dir).await
 }
 
 /// A test run against an existing cluster.
@@ -258,6 +258,7 @@ impl LiveRun {
             Ok(began) => self.run_recovery_phase(began, &activity, (&service, &drivers)).await,
             Err(stop) => Err(stop),
         };
+        self.pool.record_unfinished_script(&activity);
         load.stop();
         drop(leaders);
         drivers.stop().await;

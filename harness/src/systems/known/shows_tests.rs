@@ -7,6 +7,7 @@ use squall_checker::formats::{ReadOptions, read_interpretations};
 use squall_checker::verdict::Verdict;
 
 use super::{FailedRunSummary, KnownBug, find_matching_known_bugs};
+use crate::results::system_identity::SystemIdentity;
 use crate::systems::cluster_file::ClusterFile;
 
 const DUPLICATE: &str = "etcd-io/etcd#15271";
@@ -52,7 +53,7 @@ fn template_bugs() -> Vec<KnownBug> {
 /// Returns the references of the known bugs that match a violation message.
 fn matching_references(known: &[KnownBug], system: &str, message: &str) -> Vec<String> {
     let ran = FailedRunSummary {
-        system: system.into(),
+        system: SystemIdentity::from_description(system),
         nodes: 1,
         verdict: message.into(),
         ..FailedRunSummary::default()
@@ -174,7 +175,10 @@ fn both_spellings_of_the_duplicate_phrase_match_old_and_new_messages() {
 fn a_bug_without_a_fixed_release_affects_all_later_ones() {
     let bugs = [KnownBug { releases: vec!["15..".into()], ..known_bug(WRITE_SKEW, &[]) }];
     let fixes = |system: &str| {
-        let run = FailedRunSummary { system: system.into(), ..FailedRunSummary::default() };
+        let run = FailedRunSummary {
+            system: SystemIdentity::from_description(system),
+            ..FailedRunSummary::default()
+        };
         let found = find_matching_known_bugs(&bugs, &run);
         found.iter().map(super::KnownBugMatch::describe_fix).collect::<Vec<_>>()
     };
