@@ -7,6 +7,7 @@
 use rustc_hash::FxHashMap;
 
 use super::History;
+use super::checkpoints::READS_SINCE_FIELD;
 use super::extra_fields::is_flag;
 use super::interval::interval;
 use super::mark::{EndReason, HarnessObservation};
@@ -36,7 +37,9 @@ impl RunExtent {
                 None
             }
             HarnessObservation::Phase { name } => {
-                let final_reads_ns = if name == "final" { mark.event.time } else { u64::MAX };
+                let since_ns =
+                    mark.event.value[READS_SINCE_FIELD].as_u64().unwrap_or(mark.event.time);
+                let final_reads_ns = if name == "final" { since_ns } else { u64::MAX };
                 Some(RunExtent { final_reads_ns, is_complete })
             }
             _ => None,

@@ -37,6 +37,7 @@ pub(crate) mod annotations;
 pub mod binary;
 pub mod build;
 pub(crate) mod by_key;
+pub mod checkpoints;
 pub(crate) mod chunks;
 #[doc(hidden)]
 pub mod crashes;

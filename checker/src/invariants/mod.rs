@@ -57,6 +57,7 @@ pub(crate) use self::semaphore::max_permits_held;
 pub(crate) use self::tolerant_set::DURABLE_SET;
 #[doc(hidden)]
 pub(crate) use self::violation::{InvariantViolation, OperationFormatter, WitnessOperation};
+pub(crate) use self::weak_register::lost_keys;
 pub(crate) use self::weak_register::sessions::SESSION_VIOLATIONS;
 #[doc(hidden)]
 pub use self::weak_register::unsettled_keys;

@@ -20,6 +20,7 @@ pub(super) mod sessions;
 use std::ops::Range;
 
 pub(crate) use self::durable::describe_reliance_on_unknown_write;
+pub(crate) use self::durable::lost_keys;
 pub use self::durable::unsettled_keys;
 use super::object::{ObjectHistory, TimedOperation};
 use super::violation::{OperationFormatter, display_value};

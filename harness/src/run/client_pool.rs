@@ -1,17 +1,14 @@
-//! Runs the clients of a run: workload setup, the load and the final reads. It works the same
-//! whether or not Squall started the cluster.
+//! Runs the clients of a run: the set-up of the workloads, and the load.
 
 use std::collections::BTreeSet;
-use std::path::Path;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use anyhow::Context;
-use squall_checker::history::mark::{HarnessObservation, UNFINISHED_SCRIPT};
+use serde_json::json;
+use squall_checker::history::checkpoints::READS_SINCE_FIELD;
 use squall_checker::history::parts::{LEFT_OUT_WORKLOAD, SkippedWorkload};
 use squall_nemeses::Capability;
-use squall_workloads::StoreRequest;
-use squall_workloads::TransactionWorkloadKind;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -22,17 +19,13 @@ use super::alarm::ViolationAlarm;
 use super::assertions::AssertionLog;
 use super::binding::NodeSelectingClient;
 use super::client_thread::ClientThread;
-use super::clients::{ClientDriver, ClientIndex, ClientStats, DriverSettings, drive};
-use super::drivers::RunDrivers;
-use super::final_reads::{self, FinalReadProgress, ReadRound};
-use super::header::{final_readers_per_node, total_client_count};
+use super::clients::{ClientDriver, ClientIndex, ClientStats, DriverSettings, drive_through_gate};
+use super::final_reads::FinalReadProgress;
+use super::header::total_client_count;
 use super::lifeline::{RunStopReason, StopSignal};
 use super::metrics;
-use super::min_evidence::wait_for_warm_up;
-use super::serving::ServiceWatch;
 use super::stall::StallMeter;
 use crate::client::NodeSelector;
-use crate::client::final_reads::NodeFinalReads;
 use crate::codec;
 use crate::plan::FinalReadGenerator;
 use crate::plan::listings::ListingGenerator;
@@ -46,10 +39,6 @@ use crate::run::record::{Recorder, RecorderHandle, RunClock};
 use crate::systems::cluster_file::MissingFeature;
 use crate::systems::{Member, System, WorkloadRequirements};
 use crate::tasks;
-
-/// Final SQL reads must see all acknowledged commits. Several primaries get this long to exchange
-/// the last ones.
-const PRIMARIES_CATCH_UP: Duration = Duration::from_secs(1);
 
 /// The clients of a run, with the plan, workload and recorder that they share.
 pub(super) struct ClientPool {
@@ -68,6 +57,10 @@ pub(super) struct ClientPool {
     /// Indices of the workloads that are skipped because their setup failed. Only a run with
     /// several workloads skips any.
     pub(super) skipped_workloads: OnceLock<BTreeSet<u32>>,
+    /// The start of the checkpoint that found lost writes, after which the load stays paused.
+    pub(super) lossy_checkpoint_ns: OnceLock<u64>,
+    /// The client indexes that checkpoints have used.
+    pub(super) used_readers: Mutex<BTreeSet<u32>>,
 }
 
 /// Handle to the client tasks while they generate load.
@@ -105,29 +98,12 @@ impl ClientPool {
             phase: watch::Sender::new("warm-up"),
             final_read_progress: Arc::default(),
             skipped_workloads: OnceLock::new(),
+            lossy_checkpoint_ns: OnceLock::new(),
+            used_readers: Mutex::default(),
             plan,
             history,
             switch,
         })
-    }
-
-    /// Waits out the warm-up of a load that `began` then, and enters the fault phase. Returns the
-    /// origin of the fault schedule, which is later if the warm-up had to be extended.
-    pub(super) async fn warm_up(
-        &self,
-        began: Instant,
-        activity: &ClientActivity,
-        (service, drivers): (&ServiceWatch, &RunDrivers<'_>),
-    ) -> Result<Instant, RunStopReason> {
-        let end = began + Duration::from_millis(self.plan.timing.warm_up_ms);
-        self.await_unless_run_stops(tokio::time::sleep_until(end)).await?;
-        let warm = Instant::now();
-        self.await_unless_run_stops(wait_for_warm_up(&self.plan, activity)).await?;
-        self.await_unless_run_stops(drivers.wait_for_warm_up()).await?;
-        let origin = began + warm.elapsed();
-        service.end_warm_up();
-        self.enter_phase("storm");
-        Ok(origin)
     }
 
     /// Awaits `work`, or returns the reason for stopping if the run is stopped first.
@@ -146,7 +122,11 @@ impl ClientPool {
         info!(phase = name, "phase");
         self.phase.send_replace(name);
         self.stall.record_longest_stall_of_phase();
-        self.history.record_finding(HarnessObservation::Phase { name: name.into() });
+        let mut phase = json!({ "name": name });
+        if let (FINAL_PHASE, Some(since_ns)) = (name, self.lossy_checkpoint_ns.get()) {
+            phase[READS_SINCE_FIELD] = json!(since_ns);
+        }
+        self.history.record_info("phase".into(), phase);
     }
 
     /// Prepares the system for each of the run's workloads. `n_clients` is the number of clients
@@ -264,10 +244,11 @@ impl ClientPool {
                 let is_quiet = move |_| activity.cues.is_quiet(&activity.writes);
                 requests = Box::new(QuietPeriodWriteFilter::new(requests, is_quiet));
             }
-            let driving = drive(driver, requests, began_ns, stop.subscribe());
+            let stop = stop.subscribe();
             let activity = Arc::clone(activity);
             self.clients.spawn(async move {
-                let stats = driving.await;
+                let stats =
+                    drive_through_gate(&activity.gate, driver, requests, began_ns, stop).await;
                 activity.record_finished_client();
                 stats
             })
@@ -305,14 +286,6 @@ impl ClientPool {
         RunningLoad { began: Instant::now(), stop, clients }
     }
 
-    /// Records it if the load is about to end although clients have scripted requests left.
-    pub(super) fn record_unfinished_script(&self, activity: &ClientActivity) {
-        if self.plan.repeats_history && !self.plan.script.is_empty() && activity.has_busy_clients()
-        {
-            self.history.record_info(UNFINISHED_SCRIPT.into(), true.into());
-        }
-    }
-
     /// Waits for the clients to finish their last operations, and returns the keys that they wrote.
     pub(super) async fn join_load(&self, load: RunningLoad) -> BTreeSet<Arc<str>> {
         let mut total = ClientStats::default();
@@ -339,117 +312,6 @@ impl ClientPool {
     ) -> Vec<FinalReadGenerator<'_>> {
         self.workload
             .final_read_generators(keys, self.skipped_workloads.get().unwrap_or(&BTreeSet::new()))
-    }
-
-    /// Reads the balances of each bank before its first transfer, so that later reads have a total to
-    /// be compared with.
-    pub(super) async fn read_opening_balances(
-        &self,
-        (system, nodes): (&Arc<dyn System>, &[Member]),
-    ) -> Result<(), RunStopReason> {
-        let parts = self.final_read_generators(&BTreeSet::new());
-        let banks =
-            parts.iter().filter(|it| it.transaction_kind() == Some(TransactionWorkloadKind::Bank));
-        for bank in banks {
-            let reads = (
-                |live: &[String]| bank.final_reads(&live[..live.len().min(1)]),
-                bank.probe_requests(),
-            );
-            let limits = (
-                self.operation_timeout(),
-                ReadRound::new(Duration::from_millis(self.plan.timing.extra_warm_up_max_ms())),
-            );
-            self.send_final_reads(bank.index, (system, nodes.to_vec()), reads, limits).await?;
-        }
-        Ok(())
-    }
-
-    /// Performs the final reads of every workload on `live_nodes`, within about the timeout of
-    /// `round`. Those that miss something, according to the history at `history_path`, are repeated
-    /// as long again. Returns whether the store has kept to all its time limits so far.
-    pub(super) async fn run_final_reads(
-        &self,
-        (system, live_nodes): (&Arc<dyn System>, Vec<Member>),
-        (keys, history_path): (&BTreeSet<Arc<str>>, &Path),
-        mut round: ReadRound,
-    ) -> Result<bool, RunStopReason> {
-        if self.plan.workload.sql_shape().is_some() && self.plan.system.nodes() > 1 {
-            tokio::time::sleep(PRIMARIES_CATCH_UP).await;
-        }
-        let began = Instant::now();
-        self.read_all_keys((system, &live_nodes), keys, round).await?;
-        round.is_in_time &= began.elapsed() < round.timeout;
-        self.settle_keys((system, live_nodes), history_path, round).await?;
-        Ok(round.is_in_time && began.elapsed() < round.timeout)
-    }
-
-    /// Reads all that the workloads hold. The first workload has most of the keys, so the others
-    /// are read meanwhile.
-    pub(super) async fn read_all_keys(
-        &self,
-        nodes: (&Arc<dyn System>, &[Member]),
-        keys: &BTreeSet<Arc<str>>,
-        round: ReadRound,
-    ) -> Result<(), RunStopReason> {
-        self.final_read_progress.start_round();
-        let mut parts = self.final_read_generators(keys);
-        // The final reads of queues and locks change them.
-        parts.retain(|part| {
-            (!round.is_repeat && !round.is_under_load)
-                || !part.transaction_kind().is_some_and(TransactionWorkloadKind::is_single_op)
-        });
-        let (first, others) = parts.split_at(parts.len().min(1));
-        let [first, others] = [first, others].map(|it| self.read_workloads(nodes, it, round));
-        tokio::try_join!(first, others).map(drop)
-    }
-
-    async fn read_workloads(
-        &self,
-        (system, live_nodes): (&Arc<dyn System>, &[Member]),
-        parts: &[FinalReadGenerator<'_>],
-        round: ReadRound,
-    ) -> Result<(), RunStopReason> {
-        let began = Instant::now();
-        for part in parts {
-            // The workloads share the timeout, so that an unresponsive cluster is not waited for
-            // repeatedly.
-            let timeout = round.timeout.saturating_sub(began.elapsed()).max(round.timeout / 10);
-            // A drain needs more time: it dequeues everything, and cutting it short would hide lost
-            // elements.
-            let drains = part.transaction_kind() == Some(TransactionWorkloadKind::Queue);
-            let limit = if drains { timeout / 2 } else { self.operation_timeout() };
-            let reads = (|live: &[String]| part.final_reads(live), part.probe_requests());
-            let (nodes, round) = ((system, live_nodes.to_vec()), ReadRound { timeout, ..round });
-            self.send_final_reads(part.index, nodes, reads, (limit, round)).await?;
-        }
-        Ok(())
-    }
-
-    /// Performs final reads for the workload with this index. `probes` find the nodes that refuse
-    /// reads, if the store allows that.
-    pub(super) async fn send_final_reads(
-        &self,
-        workload_index: u32,
-        system_and_nodes: (&Arc<dyn System>, Vec<Member>),
-        (assign_reads, probes): (impl FnOnce(&[String]) -> Vec<NodeFinalReads>, Vec<StoreRequest>),
-        (operation_timeout, round): (Duration, ReadRound),
-    ) -> Result<(), RunStopReason> {
-        let readers = final_readers_per_node(&self.plan);
-        let before = workload_index * readers * self.plan.system.nodes();
-        // The stages of an upgrade read with the same process IDs.
-        let round =
-            ReadRound { is_repeat: round.is_repeat || self.plan.upgrade.is_some(), ..round };
-        let settings = final_reads::FinalReadSettings {
-            first_client: self.index_among_all_clients(self.plan.workload.clients() + before),
-            max_readers_per_node: readers,
-            operation_timeout,
-            round,
-        };
-        let may_refuse = self.plan.system.settings().followers_may_refuse_requests();
-        let reads = (assign_reads, if may_refuse { probes } else { Vec::new() });
-        let (history, count) = (&self.history, &self.final_read_progress);
-        let reads = final_reads::run_final_reads(system_and_nodes, history, reads, settings, count);
-        self.await_unless_run_stops(reads).await
     }
 
     /// Spawns a task that shows progress until it is aborted. `n_faults` counts the active faults.
@@ -484,6 +346,11 @@ impl ClientPool {
 
     pub(super) fn index_among_all_clients(&self, client_number: u32) -> ClientIndex {
         ClientIndex { number: client_number, of: total_client_count(&self.plan) }
+    }
+
+    /// Returns the limit of every wait for a store whose faults are healed.
+    pub(super) fn recovery_bound(&self) -> Duration {
+        Duration::from_millis(self.plan.timing.recovery_bound_ms)
     }
 
     pub(super) fn operation_timeout(&self) -> Duration {

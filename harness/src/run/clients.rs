@@ -20,6 +20,7 @@ use crate::client::raw_exchange::RawExchange;
 use crate::client::{AttemptDecision, ClientOperationTracker};
 pub use crate::client::{BackOff, ClientIndex, ClientStats, fail_indeterminate_read};
 use crate::report::cause::REDIRECT_EVENT;
+use crate::run::load_gate::LoadGate;
 use crate::run::record::{RecorderGone, RecorderHandle};
 use crate::systems::cluster_file::{
     CLIENT_CRASH_EVENT, CLIENT_ENDED, CLIENT_SHORTAGE_EVENT, NO_PROCESS_READY,
@@ -256,6 +257,17 @@ pub(crate) fn retry_window_ns(operation_timeout: Duration) -> u64 {
 ///
 /// Request times are relative to `load_began_ns` on the run's clock.
 pub async fn drive(
+    driver: ClientDriver,
+    requests: Box<dyn RequestGenerator>,
+    load_began_ns: u64,
+    stop: watch::Receiver<bool>,
+) -> ClientStats {
+    drive_through_gate(&LoadGate::default(), driver, requests, load_began_ns, stop).await
+}
+
+/// Like [`drive`], for a load that can be paused.
+pub(super) async fn drive_through_gate(
+    gate: &LoadGate,
     mut driver: ClientDriver,
     mut requests: Box<dyn RequestGenerator>,
     load_began_ns: u64,
@@ -270,6 +282,7 @@ pub async fn drive(
                 Some(Duration::from_nanos(due_ns.saturating_sub(now_ns)))
             }
             RequestStep::Ask(request) => {
+                let Some(_permit) = gate.enter(&request, &mut stop).await else { break };
                 let prepared = tokio::select! {
                     biased;
                     prepared = driver.begin_when_able(&request) => prepared,

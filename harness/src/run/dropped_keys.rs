@@ -63,8 +63,8 @@ impl DroppedKeyWatch {
     }
 
     /// Polls once more. Call this after the last read.
-    pub(super) async fn finish(self) {
+    pub(super) async fn finish(&mut self) {
         self.stop.send_replace(true);
-        self.tasks.join_all().await;
+        std::mem::take(&mut self.tasks).join_all().await;
     }
 }

@@ -1,4 +1,4 @@
-//! The final read phase: reads every key once more, at every live node if time permits.
+//! One round of a checkpoint: reads each key of a workload, at every live node if time permits.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,13 +11,15 @@ use squall_checker::check::evidence::REDIRECTED_READ;
 use squall_checker::history::mark::REFUSED;
 use squall_checker::history::sessions::SESSION_EVENT;
 use squall_workloads::{ClientOutcome, OperationError, RetryPolicy, StoreRequest};
+use tokio::task::JoinSet;
 
-use super::clients::{self, ClientDriver, ClientIndex};
+use super::clients::{ClientDriver, DriverSettings};
+use super::header::final_readers_per_node;
+use super::phases::ClusterRun;
 use crate::client::final_reads::{NodeFinalReads, OPTIONAL_READS_BUDGET};
-use crate::plan::FINAL_PHASE;
+use crate::plan::{FINAL_PHASE, FinalReadGenerator};
 use crate::run::record::{RecorderGone, RecorderHandle};
 use crate::systems::{Member, System};
-use crate::tasks;
 
 /// Delay before retrying a failed final read. It gives a node time to notice that a peer is back.
 pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(20);
@@ -33,34 +35,13 @@ const ASSIGNED_NODE_TIMEOUT: Duration = Duration::from_secs(2);
 /// one takes about 100 ms.
 const READS_PER_READER: usize = 200;
 
-pub(super) struct FinalReadSettings {
-    /// Client index of the first client that performs final reads. Further clients get the
-    /// following indices.
-    pub(super) first_client: ClientIndex,
-    /// Maximum number of clients that perform final reads on each node. It is chosen to match the
-    /// workload's concurrency, so that the final reads take no longer than the workload did.
-    pub(super) max_readers_per_node: u32,
-    pub(super) operation_timeout: Duration,
-    pub(super) round: ReadRound,
-}
-
-/// One pass over all keys.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct ReadRound {
+/// The reads of one workload in one round.
+pub(super) struct ReadRound<'a> {
+    pub(super) run: &'a ClusterRun,
+    pub(super) workload: &'a FinalReadGenerator<'a>,
     /// How long failed reads are retried.
     pub(super) timeout: Duration,
-    /// Whether the sessions of an earlier round, which had the same process IDs, have ended.
-    pub(super) is_repeat: bool,
-    /// False if an earlier wait for the store has used up its time.
-    pub(super) is_in_time: bool,
-    /// Whether the workload goes on meanwhile, so that these are not the final reads.
-    pub(super) is_under_load: bool,
-}
-
-impl ReadRound {
-    pub(super) fn new(timeout: Duration) -> ReadRound {
-        ReadRound { timeout, is_repeat: false, is_in_time: true, is_under_load: false }
-    }
+    pub(super) operation_timeout: Duration,
 }
 
 /// Completed and total final reads, for the progress line.
@@ -68,14 +49,12 @@ impl ReadRound {
 pub(super) struct FinalReadProgress {
     done: AtomicU64,
     total: AtomicU64,
-    /// The reads that no node has answered in time.
-    pub(super) given_up: AtomicU64,
 }
 
 impl FinalReadProgress {
     /// Forgets the earlier rounds, which read the same keys.
     pub(super) fn start_round(&self) {
-        for counter in [&self.total, &self.done, &self.given_up] {
+        for counter in [&self.total, &self.done] {
             counter.store(0, Ordering::Relaxed);
         }
     }
@@ -87,101 +66,103 @@ impl FinalReadProgress {
     }
 }
 
-/// Reads every key, retrying until the read succeeds at some node or the timeout expires.
-///
-/// `assign_reads` chooses the node that each read tries first. Some stores let followers refuse
-/// reads; `test_reads` are sent to find such nodes, which then get no reads. Keys that stay unread
-/// are not reported here; the checker finds them in the history.
-pub(super) async fn run_final_reads(
-    (system, live_nodes): (&Arc<dyn System>, Vec<Member>),
-    history: &RecorderHandle,
-    (assign_reads, test_reads): (impl FnOnce(&[String]) -> Vec<NodeFinalReads>, Vec<StoreRequest>),
-    settings: FinalReadSettings,
-    progress: &Arc<FinalReadProgress>,
-) {
-    let FinalReadSettings {
-        first_client: first,
-        max_readers_per_node: readers,
-        operation_timeout,
-        round: ReadRound { timeout, is_repeat, is_under_load, .. },
-    } = settings;
-    let mut client_indices = first.number..;
-    let mut open = |member: &Member| {
-        let number = client_indices.next().expect("client indices are never exhausted");
-        if is_repeat {
-            history
-                .record_info(SESSION_EVENT.into(), json!({ "process": number, "continues": null }));
+impl ReadRound<'_> {
+    /// Sends the reads, and retries each until it succeeds at some node or the timeout expires. Returns
+    /// the number of those that never did.
+    ///
+    /// `assign_reads` distributes the reads among nodes. Followers that refuse all reads get none, if
+    /// the store allows that.
+    pub(super) async fn send(
+        &self,
+        assign_reads: impl FnOnce(&[String]) -> Vec<NodeFinalReads>,
+    ) -> u64 {
+        let ClusterRun { pool, cluster, .. } = self.run;
+        let progress = &pool.final_read_progress;
+        let mut live_nodes = self.run.members_serving_clients();
+        live_nodes.retain(|member| cluster.is_running(&member.id));
+        let mut drivers: LiteMap<String, FinalReader> = live_nodes
+            .iter()
+            .map(|member| (member.id.clone(), self.open_reader(&member.id, 0)))
+            .collect();
+        let test_reads = self.workload.probe_requests();
+        let limits = FinalReadRetryPolicy {
+            began: Instant::now(),
+            timeout: self.timeout,
+            may_be_refused: !test_reads.is_empty()
+                && pool.plan.system.settings().followers_may_refuse_requests(),
+        };
+        let mut names = Vec::from_iter(live_nodes.iter().map(|member| member.id.clone()));
+        if limits.may_be_refused {
+            let nodes = (cluster.system(), &*live_nodes);
+            let refusing =
+                find_nodes_that_refuse_reads(nodes, &mut drivers, &test_reads, self.timeout / 2)
+                    .await;
+            names.retain(|node| !refusing.contains(node));
         }
-        let client = system.client(member, &format!("final-{number}"));
-        let settings =
-            clients::DriverSettings { operation_timeout, seed: 0, retry: RetryPolicy::None };
-        let index = ClientIndex { number, of: first.of };
-        let driver = ClientDriver::new(client, history.clone(), index, settings);
-        FinalReader { driver, history: history.clone(), has_recorded_redirect: false }
-    };
-    let mut drivers: LiteMap<String, FinalReader> =
-        live_nodes.iter().map(|member| (member.id.clone(), open(member))).collect();
-    let limits = FinalReadRetryPolicy {
-        began: Instant::now(),
-        timeout,
-        may_be_refused: !test_reads.is_empty(),
-    };
-    let refusing = match limits.may_be_refused {
-        true => {
-            find_nodes_that_refuse_reads(
-                (system, &live_nodes),
-                &mut drivers,
-                &test_reads,
-                timeout / 2,
-            )
-            .await
-        }
-        false => BTreeSet::new(),
-    };
-    // Shares are empty if no node is live. That means all nodes exited, which is already recorded.
-    let names = live_nodes.iter().map(|member| member.id.clone());
-    let names: Vec<String> = names.filter(|node| !refusing.contains(node)).collect();
-    let (mut reading, mut all_reads) = (Vec::new(), Vec::new());
-    for mut share in assign_reads(&names) {
-        for read in share.required.iter_mut().chain(&mut share.optional).filter(|_| is_under_load) {
-            if let StoreRequest::Transaction(transaction) = read {
-                transaction.clear_final_marks();
+        // Dropping the set ends the readers of a run that is stopped.
+        let mut reading = JoinSet::new();
+        let mut all_reads = Vec::new();
+        for share in assign_reads(&names) {
+            progress.total.fetch_add(share.required.len() as u64, Ordering::Relaxed);
+            all_reads.extend(share.required.iter().cloned());
+            let parts = share.split(final_readers_per_node(&pool.plan) as usize, READS_PER_READER);
+            for (number, part) in (0..).zip(parts) {
+                let node = part.node.clone();
+                let driver =
+                    drivers.remove(&node).unwrap_or_else(|| self.open_reader(&node, number));
+                let reads = run_final_reads_on_node(driver, part, limits, Arc::clone(progress));
+                reading.spawn(async move { (node, reads.await) });
             }
         }
-        progress.total.fetch_add(share.required.len() as u64, Ordering::Relaxed);
-        let Some(member) = live_nodes.iter().find(|member| member.id == share.node) else {
-            continue;
-        };
-        all_reads.extend(share.required.iter().cloned());
-        let mut driver = drivers.remove(&share.node);
-        for part in share.split(readers as usize, READS_PER_READER) {
-            let driver = driver.take().unwrap_or_else(|| open(member));
-            let reader =
-                tasks::spawn(run_final_reads_on_node(driver, part, limits, Arc::clone(progress)));
-            reading.push((member.id.clone(), reader));
+        let mut unread = Vec::new();
+        let mut silent = BTreeSet::new();
+        while let Some(joined) = reading.join_next().await {
+            // A reader that panicked leaves reads missing, which the checker reports as vacuous.
+            let Ok((node, result)) = joined else { continue };
+            unread.extend(result.remaining.into_iter().map(|read| (read, AtomicBool::new(false))));
+            if !result.has_answered {
+                silent.insert(node.clone());
+            }
+            drivers.insert(node, result.driver);
         }
+        // A shard may have moved to another node, or a node may have lost leadership since the probe.
+        let leftovers =
+            Arc::new(RemainingReads { unread, all_reads, limits, count: Arc::clone(progress) });
+        let mut retrying = JoinSet::new();
+        for (node, driver) in drivers {
+            retrying
+                .spawn(Arc::clone(&leftovers).retry_reads_on_node(driver, !silent.contains(&node)));
+        }
+        while retrying.join_next().await.is_some() {}
+        leftovers.unread.iter().filter(|it| !it.1.load(Ordering::Relaxed)).count() as u64
     }
-    let (mut unread, mut silent) = (Vec::new(), BTreeSet::new());
-    for (node, reader) in reading {
-        // A reader that panicked leaves reads missing, which the checker reports as vacuous.
-        let Ok(AssignedReadsResult { driver, has_answered, remaining: left }) = reader.await else {
-            continue;
+
+    /// Opens the reader with this `number` among those of `node`. Its client index is the same in every
+    /// round, so that no process ever moves to another node.
+    fn open_reader(&self, node: &str, number: u32) -> FinalReader {
+        let ClusterRun { pool, cluster, .. } = self.run;
+        let position = cluster.members().iter().take_while(|it| it.id != node).count() as u32;
+        let row = self.workload.index * final_readers_per_node(&pool.plan) + number;
+        let index = pool.plan.workload.clients() + row * pool.plan.system.nodes() + position;
+        let is_new = pool.used_readers.lock().expect("no holder of this lock panics").insert(index);
+        if !is_new {
+            pool.history
+                .record_info(SESSION_EVENT.into(), json!({ "process": index, "continues": null }));
+        }
+        let client = cluster.system().client(cluster.member(node), &format!("final-{index}"));
+        let settings = DriverSettings {
+            operation_timeout: self.operation_timeout,
+            seed: 0,
+            retry: RetryPolicy::None,
         };
-        unread.extend(left.into_iter().map(|read| (read, AtomicBool::new(false))));
-        silent.extend((!has_answered).then(|| node.clone()));
-        drivers.insert(node, driver);
+        let driver = ClientDriver::new(
+            client,
+            pool.history.clone(),
+            pool.index_among_all_clients(index),
+            settings,
+        );
+        FinalReader { driver, history: pool.history.clone(), has_recorded_redirect: false }
     }
-    // A shard may have moved to another node, or a node may have lost leadership since the probe.
-    let leftovers =
-        Arc::new(RemainingReads { unread, all_reads, limits, count: Arc::clone(progress) });
-    let spawn_reader = |(node, driver): (String, FinalReader)| {
-        tasks::spawn(Arc::clone(&leftovers).retry_reads_on_node(driver, !silent.contains(&node)))
-    };
-    for reader in drivers.into_iter().map(spawn_reader).collect::<Vec<_>>() {
-        let _ = reader.await;
-    }
-    let given_up = leftovers.unread.iter().filter(|it| !it.1.load(Ordering::Relaxed));
-    progress.given_up.fetch_add(given_up.count() as u64, Ordering::Relaxed);
 }
 
 /// A client that sends final reads to one node.

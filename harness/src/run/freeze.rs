@@ -14,9 +14,14 @@ use squall_nemeses::process;
 use tokio::task::JoinSet;
 use tracing::warn;
 
+use super::faults::FaultEngine;
+use super::phases::ClusterRun;
+use crate::codec;
+use crate::report::stdout;
 use crate::results::RunDirectory;
 use crate::run::cluster::NodeCluster;
 use crate::run::record::RecorderHandle;
+use crate::sandbox::enter;
 
 /// Timeout for asking a node for its status, which a paused or partitioned node never answers.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
@@ -113,6 +118,38 @@ pub(super) async fn freeze_all(
     }
     frozen.light_sort_by(|one, other| one.node.cmp(&other.node));
     frozen
+}
+
+impl ClusterRun {
+    /// Saves each node's status, and freezes all nodes.
+    pub(super) async fn freeze_nodes(&self, faults: &FaultEngine) -> Vec<FrozenNode> {
+        save_statuses(&self.cluster, &self.dir).await;
+        // Let injections and heals in progress finish first, so that none resumes a frozen node.
+        let _world = faults.lock_active_faults().await;
+        freeze_all(&self.cluster, &self.pool.history).await
+    }
+
+    /// Keeps the nodes frozen for inspection until the hold time expires or the user interrupts.
+    pub(super) async fn keep_frozen_for_inspection(&self, reason: &str, nodes: Vec<FrozenNode>) {
+        let hold = self.started().and_then(|it| it.freeze_duration).unwrap_or_default();
+        if hold.is_zero() {
+            stdout::print_note(&format!(
+                "{reason}; all nodes are frozen, and their status, logs and data are in the run \
+                 directory"
+            ));
+            return;
+        }
+        let held = FrozenCluster {
+            why: reason.to_owned(),
+            nodes,
+            hold_ms: u64::try_from(hold.as_millis()).unwrap_or(u64::MAX),
+        };
+        enter::report_frozen_nodes(&codec::to_json(&held));
+        tokio::select! {
+            () = tokio::time::sleep(hold) => {}
+            () = self.pool.switch.wait_for_interrupt() => {}
+        }
+    }
 }
 
 // Names from earlier releases.

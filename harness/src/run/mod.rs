@@ -4,10 +4,12 @@
 //! Everything that affects the verdict is recorded in the history. The verdict is not decided here:
 //! the parent process checks the history afterwards, with the same code as `squall check`.
 
+mod active_load;
 mod aimed;
 mod alarm;
 mod assertions;
 mod binding;
+mod checkpoint;
 pub(crate) mod client_check;
 pub(crate) mod client_pool;
 pub mod client_thread;
@@ -23,21 +25,21 @@ pub(crate) mod final_reads;
 pub mod freeze;
 mod header;
 mod health;
-mod last_restart;
 mod leader_watch;
 mod lifeline;
 pub(crate) mod live;
+mod load_gate;
 mod metrics;
-mod min_evidence;
 mod online;
 pub(crate) mod peer_trial;
 mod phases;
 pub mod record;
+mod recovery;
 mod relay_watch;
 mod services;
 mod serving;
-mod settling;
 pub mod stall;
+mod start_up;
 mod stray_writes;
 mod trace_watch;
 mod upgrade;
@@ -57,10 +59,11 @@ use self::client_pool::ClientPool;
 use self::header::build_header;
 use self::lifeline::{RunStopReason, StopSignal};
 use self::online::{CheckedWorkloads, OnlineCheck};
-use self::phases::SandboxedRun;
+use self::phases::{ClusterRun, ClusterSite};
 use self::record::{Recorder, RunClock};
 use self::relay_watch::RelayWatch;
 use self::services::RunVolumes;
+use self::start_up::StartedCluster;
 use self::trace_watch::RaftTraceMonitor;
 use crate::codec;
 use crate::plan::RunPlan;
@@ -250,18 +253,21 @@ async fn execute_and_record(
     if pool.plan.system.settings().is_from_cluster_file() {
         cluster.collect_assertions(&pool.assertions, pool.plan.seed)?;
     }
-    let run = SandboxedRun {
-        pool,
-        cluster,
+    let started = StartedCluster {
         network,
         events,
-        dir: run_dir.clone(),
         freeze_duration: freeze_ms.map(Duration::from_millis),
         self_test_only: is_self_test,
         file_baseline: OnceLock::new(),
         volumes,
     };
 
+    let run = ClusterRun {
+        pool,
+        cluster,
+        dir: run_dir.clone(),
+        site: ClusterSite::Started(Box::new(started)),
+    };
     let ended = run_and_stop(run).await;
     if let Some(online) = online {
         online.finish();
@@ -323,21 +329,39 @@ fn install_triggers(
     Ok(events)
 }
 
+/// Runs the phases, unless the cluster is started only to examine it.
+async fn run_task(run: &ClusterRun) -> Result<(), RunStopReason> {
+    if std::env::var_os(peer_trial::TRIAL_VARIABLE).is_some() {
+        return run.pool.await_unless_run_stops(run.run_peer_trial()).await?;
+    }
+    if run.is_self_test() && run.pool.plan.system.has_client() {
+        return run.pool.await_unless_run_stops(run.test_client_alone()).await?;
+    }
+    Box::pin(run.run_phases()).await?;
+    // Drivers are tested by running them.
+    if run.is_self_test() {
+        return run.pool.await_unless_run_stops(run.run_client_self_test()).await?;
+    }
+    Ok(())
+}
+
 /// Runs the phases, and then stops the nodes and everything that observes them.
-async fn run_and_stop(run: SandboxedRun) -> Result<(), RunStopReason> {
+async fn run_and_stop(run: ClusterRun) -> Result<(), RunStopReason> {
     let ClientPool { history, switch, .. } = &run.pool;
     let watch = relay().map(|relay| RelayWatch::start(relay, history.clone(), switch.clone()));
-    let ended = run.run_phases().await;
+    let ended = run_task(&run).await;
     run.cluster.stop_all().await;
     if let Some(watch) = watch {
         watch.finish().await;
     }
-    if let Some(Some(before)) = run.file_baseline.into_inner() {
-        before.record_changes(&run.pool.history).await;
-    }
-    run.volumes.remove_unchanged();
-    if let Err(error) = run.network.stop_capture() {
-        tracing::warn!(%error, "some packets were not captured");
+    if let ClusterSite::Started(started) = run.site {
+        if let Some(Some(before)) = started.file_baseline.into_inner() {
+            before.record_changes(history).await;
+        }
+        started.volumes.remove_unchanged();
+        if let Err(error) = started.network.stop_capture() {
+            tracing::warn!(%error, "some packets were not captured");
+        }
     }
     run.pool.stall.stop();
     // Best effort: the nodes' data directories have the same contents, so a leftover is only a

@@ -16,7 +16,7 @@ use squall_workloads::{
 
 use super::cluster::NodeCluster;
 use super::lifeline::RunStopReason;
-use super::phases::SandboxedRun;
+use super::phases::ClusterRun;
 use crate::codec;
 use crate::systems::Member;
 
@@ -75,12 +75,9 @@ fn watch_for_contact(cluster: &NodeCluster) -> Result<Box<dyn Fn() -> bool>> {
     Ok(Box::new(move || watches.iter().any(PeerPacketWatch::has_packet_from_peer)))
 }
 
-impl SandboxedRun {
+impl ClusterRun {
     /// Starts the cluster, observes it, and writes [`RESULT_FILE`].
-    pub(super) async fn run_peer_trial(
-        &self,
-        start_timeout: Duration,
-    ) -> Result<(), RunStopReason> {
+    pub(super) async fn run_peer_trial(&self) -> Result<(), RunStopReason> {
         let has_contact = watch_for_contact(&self.cluster)?;
         let contact = async {
             while !has_contact() {
@@ -88,7 +85,7 @@ impl SandboxedRun {
             }
         };
         let sharing = async {
-            self.start_cluster(start_timeout).await?;
+            self.start_cluster().await?;
             let shared =
                 self.pool.clients.spawn(is_any_write_shared(Arc::clone(&self.cluster))).await;
             Ok::<bool, RunStopReason>(shared.map_err(anyhow::Error::from)??)

@@ -5,6 +5,7 @@
 //! a commit that every node lacks, or replicas that disagree although they promise to converge.
 
 mod balances;
+mod checkpoint;
 mod commits;
 mod convergence;
 mod readings;
@@ -16,6 +17,7 @@ use std::collections::BTreeSet;
 
 use self::balances::TransferLedger;
 pub(super) use self::balances::check_final_balances;
+pub use self::checkpoint::{end_at_checkpoint, lost_keys};
 use self::commits::CommittedWrites;
 use self::readings::{KeyReadings, Reading};
 use super::recovery::{REPLICAS_CONVERGE, recovery_bound_ns};

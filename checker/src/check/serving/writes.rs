@@ -17,10 +17,21 @@ const PROMISE: RecoveryPromise = RecoveryPromise { field: ACCEPTS_WRITES_AGAIN, 
 
 impl ServiceHistory<'_> {
     pub(super) fn check_writes_resume(&self) -> Option<RuleFinding> {
-        let window = RecoveryWindow {
-            start_ns: self.recovery_ns,
-            bound_ns: recovery_bound_ns(self.history)?,
-        };
+        self.check_writes_since(self.recovery_ns, "heal")
+            .or_else(|| self.check_writes_after_last_restart())
+    }
+
+    /// Only probes write after the last restart, so they must be known to work.
+    fn check_writes_after_last_restart(&self) -> Option<RuleFinding> {
+        let restart_ns = self.timeline.last_restart_ns()?;
+        probes(self.history, WRITE_PROBE).find(|it| it.0.reply == ReplyClass::Served)?;
+        let began_ns = probes(self.history, WRITE_PROBE).map(|it| it.0.began_ns);
+        self.check_writes_since(began_ns.filter(|it| *it > restart_ns).min()?, "restart")
+    }
+
+    /// `event` is what the store should have recovered from at `start_ns`.
+    fn check_writes_since(&self, start_ns: u64, event: &str) -> Option<RuleFinding> {
+        let window = RecoveryWindow { start_ns, bound_ns: recovery_bound_ns(self.history)? };
         let workloads = WorkloadTable::from_history(self.history);
         let is_write = |it: &&Operation| workloads.object_access(it).is_write();
         let mut acknowledged =
@@ -53,7 +64,7 @@ impl ServiceHistory<'_> {
             (0..self.nodes.len()).filter(|node| !self.is_listed(*node, super::WITHOUT_CLIENTS));
         let is_proved = served_ns().any(|it| it <= self.faults_ns) && with_clients.all(was_asked);
         let what = format!(
-            "it acknowledged no write after the one at {} on {}, and none of {} in {} of recovery after the last heal; {}",
+            "it acknowledged no write after the one at {} on {}, and none of {} in {} of recovery after the last {event}; {}",
             seconds(last.returned_ns),
             printable(self.history.node(last).unwrap_or("some node"), ERROR_CHARS_MAX),
             late.len() + late_probes.count(),

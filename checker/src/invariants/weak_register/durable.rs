@@ -12,12 +12,21 @@ use crate::invariants::violation::pluralise;
 
 /// Returns the keys whose final reads should be repeated, because they disagree or are superseded.
 pub fn unsettled_keys(history: &History) -> Vec<&str> {
+    select_keys(history, |result| result != Ok(None))
+}
+
+/// Returns the keys whose last final reads all returned a superseded value.
+pub(crate) fn lost_keys(history: &History) -> Vec<&str> {
+    select_keys(history, |result| matches!(result, Ok(Some(_))))
+}
+
+fn select_keys(history: &History, is_wanted: fn(InvariantResult) -> bool) -> Vec<&str> {
     let by_key = OperationsByKey::new(history);
-    let unsettled = by_key.keys().flatten().filter(|key| {
+    let selected = by_key.keys().flatten().filter(|key| {
         let object = ObjectHistory { history, indices: by_key.indices(Some(*key)) };
-        WeakRegisterHistory::new(&object).is_ok_and(|it| check_final_reads(&it) != Ok(None))
+        WeakRegisterHistory::new(&object).is_ok_and(|it| is_wanted(check_final_reads(&it)))
     });
-    unsettled.filter_map(|key| history.keys.get(key.index())).collect()
+    selected.filter_map(|key| history.keys.get(key.index())).collect()
 }
 
 fn final_reads<'r, 'a>(register: &'r WeakRegisterHistory<'a>) -> FinalReads<&'r ValueAccess<'a>> {

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use squall_checker::check::evidence::WorkloadTable;
 use squall_checker::check::timeline::Timeline;
 use squall_checker::history::History;
+use squall_checker::history::checkpoints::CheckpointRecord;
 use squall_checker::history::operation::{Operation, Outcome};
 use squall_checker::sorting::LightSort as _;
 
@@ -95,6 +96,7 @@ pub(super) struct WeightedOperations<'a> {
     rate: Option<u64>,
     operations: Vec<(&'a Operation, f64)>,
     fault_phase_ns: (u64, u64),
+    checkpoints: Vec<CheckpointRecord>,
 }
 
 /// The nodes and links that are faulty at one moment.
@@ -106,6 +108,13 @@ struct FaultsAtInstant {
     /// Directed links, as (from, to), that drop all messages.
     cuts: BTreeSet<(String, String)>,
     is_faulty: bool,
+}
+
+/// Returns the time between `from_ns` and `to_ns` in which no checkpoint paused the load.
+fn time_under_load_ns(checkpoints: &[CheckpointRecord], from_ns: u64, to_ns: u64) -> u64 {
+    let overlap_ns =
+        |it: &CheckpointRecord| it.ended_ns.min(to_ns).checked_sub(it.paused_ns?.max(from_ns));
+    to_ns.saturating_sub(from_ns).saturating_sub(checkpoints.iter().filter_map(overlap_ns).sum())
 }
 
 impl<'a> WeightedOperations<'a> {
@@ -136,12 +145,13 @@ impl<'a> WeightedOperations<'a> {
             (phase_start("storm").unwrap_or(0), phase_start("recovery").unwrap_or(end_ns));
         let has_faults = timeline.injections.iter().any(|fault| fault.applied_ns.is_some());
         let due_every_ns = interval_ns.filter(|_| has_faults);
+        let checkpoints = CheckpointRecord::all_in(history);
         let mut operations = Vec::new();
         for mut client_ops in by_client.into_values() {
             client_ops.light_sort_by_key(|operation| operation.invoked_ns);
             let next = client_ops.iter().skip(1).map(|it| it.invoked_ns).chain([end_ns]);
             for (operation, next_ns) in client_ops.iter().zip(next) {
-                let gap_ns = next_ns.saturating_sub(operation.invoked_ns);
+                let gap_ns = time_under_load_ns(&checkpoints, operation.invoked_ns, next_ns);
                 let due = due_every_ns.map_or(1.0, |every_ns| gap_ns as f64 / every_ns as f64);
                 operations.push((*operation, due));
             }
@@ -160,6 +170,7 @@ impl<'a> WeightedOperations<'a> {
             rate,
             operations,
             fault_phase_ns,
+            checkpoints,
         }
     }
 
@@ -203,7 +214,8 @@ impl<'a> WeightedOperations<'a> {
     pub(super) fn throughput(&self) -> Option<f64> {
         let ok = self.fault_phase_operations().filter(|(it, _)| it.outcome == Outcome::Ok).count();
         let (from_ns, to_ns) = self.fault_phase_ns;
-        (to_ns > from_ns).then(|| ok as f64 * 1e3 / ns_to_ms(to_ns - from_ns))
+        let loaded_ns = time_under_load_ns(&self.checkpoints, from_ns, to_ns);
+        (loaded_ns > 0).then(|| ok as f64 * 1e3 / ns_to_ms(loaded_ns))
     }
 
     /// Returns the requested and the actual rate up to the first fault. Returns `None` if the rate
@@ -213,7 +225,8 @@ impl<'a> WeightedOperations<'a> {
         let from_ns = self.operations.iter().map(|(it, _)| it.invoked_ns).min()?;
         let first_fault_ns = self.timeline.injections.iter().filter_map(|it| it.began_ns()).min();
         let to_ns = first_fault_ns.unwrap_or(self.fault_phase_ns.1);
-        let window_ns = to_ns.checked_sub(from_ns).filter(|ns| *ns >= WINDOW_NS_MIN)?;
+        let window_ns = Some(time_under_load_ns(&self.checkpoints, from_ns, to_ns))
+            .filter(|ns| *ns >= WINDOW_NS_MIN)?;
         let n_sent = self.operations.iter().filter(|(it, _)| it.invoked_ns < to_ns).count();
         Some(RequestRate { requested: self.rate?, sent: n_sent as f64 * 1e3 / ns_to_ms(window_ns) })
     }

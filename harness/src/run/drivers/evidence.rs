@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 use super::RunDrivers;
 use super::execution::DriverContext;
 use super::responses::{NodeReaction, ResponseWatch};
-use crate::run::min_evidence::wait_while;
+use crate::run::recovery::wait_while;
 
 /// How long Squall holds back its own requests, to see whether a node responds to the drivers.
 const LISTENING_TIME_MAX: Duration = Duration::from_secs(5);
@@ -140,7 +140,7 @@ impl RunDrivers<'_> {
             {
                 self.renew_slow_driver();
             }
-            wait_while(Instant::now() + self.recovery_bound(), lacks_evidence).await;
+            wait_while(Instant::now() + self.pool.recovery_bound(), lacks_evidence).await;
         }
     }
 
@@ -153,14 +153,14 @@ impl RunDrivers<'_> {
         if lacks_check() && assertions.all_evidence().has_checked {
             self.renew_slow_driver();
         }
-        wait_while(began + self.recovery_bound(), lacks_check).await;
+        wait_while(began + self.pool.recovery_bound(), lacks_check).await;
         !lacks_check()
     }
 
     /// An SDK is silent after its first pass, so only a fresh process can report. Do not call this
     /// for a driver that has never reported, as it may be saving its checks for its end.
     fn renew_slow_driver(&self) {
-        let is_slow = |took: Duration| took > self.recovery_bound() / 2;
+        let is_slow = |took: Duration| took > self.pool.recovery_bound() / 2;
         self.copies
             .progress
             .send_modify(|it| it.n_renewals += u32::from(it.longest_success.is_none_or(is_slow)));

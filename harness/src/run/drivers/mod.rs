@@ -176,10 +176,6 @@ impl<'a> RunDrivers<'a> {
         Ok(self)
     }
 
-    fn recovery_bound(&self) -> Duration {
-        Duration::from_millis(self.pool.plan.timing.recovery_bound_ms)
-    }
-
     fn order(&self, order: DriverOrder) {
         self.copies.progress.send_modify(|progress| progress.order = order);
     }
@@ -192,7 +188,7 @@ impl<'a> RunDrivers<'a> {
             Some((Some(_), _) | (None, true)) => self.context.as_ref().map(|it| it.table.timeout()),
             _ => {
                 let longest = self.copies.progress.borrow().longest_success?;
-                Some((longest * 2 + Duration::from_secs(2)).min(self.recovery_bound()))
+                Some((longest * 2 + Duration::from_secs(2)).min(self.pool.recovery_bound()))
             }
         }
     }

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use super::execution::{DriverContext, DriverProgram, DriverSlot};
 use super::test_selection::TestSelection;
 use crate::run::cluster::NodeCluster;
-use crate::run::min_evidence::wait_while;
+use crate::run::recovery::wait_while;
 use crate::sandbox::exec::{ExecSpec, container_root};
 use crate::seed::generator;
 use crate::systems::test_commands::{TestCommandKind, TestTemplateFile, list_test_files};

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use super::cues::FaultCues;
 use super::recent_writes::RecentWrites;
+use crate::run::load_gate::LoadGate;
 use crate::run::serving::NodeReplyLog;
 
 /// Live view of the clients: each client's current key, which faults can target, and operation
@@ -26,6 +27,7 @@ pub(crate) struct ClientActivity {
     acknowledged_write: Mutex<Option<Instant>>,
     pub(crate) writes: RecentWrites,
     pub(crate) cues: FaultCues,
+    pub(crate) gate: LoadGate,
     /// When each node last served a client.
     pub(crate) replies: Arc<NodeReplyLog>,
 }
@@ -50,6 +52,7 @@ impl ClientActivity {
             has_writes: AtomicBool::new(false),
             acknowledged_write: Mutex::default(),
             writes: RecentWrites::default(),
+            gate: LoadGate::default(),
             cues: FaultCues::default(),
             replies: Arc::default(),
         })

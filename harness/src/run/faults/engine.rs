@@ -32,8 +32,8 @@ use crate::plan::schedule::crash_points;
 use crate::plan::schedule::episode::pace::StorePace;
 use crate::plan::{FaultInjection, RunPlan};
 use crate::run::cluster::NodeCluster;
-use crate::run::min_evidence::wait_while;
 use crate::run::record::RecorderHandle;
+use crate::run::recovery::RecoveryNeeds;
 
 /// How long a `torn` fault waits for a store that is still recovering, and so has no write to tear.
 const WRITES_RESUME_WAIT: Duration = Duration::from_secs(2);
@@ -188,8 +188,8 @@ impl FaultEngine {
         tokio::time::sleep_until(began + Duration::from_millis(injection.at_ms)).await;
         if matches!(injection.fault, Fault::Torn(_)) && injection.when.is_none() {
             let due = Instant::now();
-            let is_idle = || self.activity.has_no_successful_write_since(due);
-            wait_while((due + WRITES_RESUME_WAIT).min(end - duration), is_idle).await;
+            let needs = RecoveryNeeds::new(&self.activity).write_since(due);
+            let _ = needs.wait_until((due + WRITES_RESUME_WAIT).min(end - duration)).await;
         }
         let event = match &injection.when {
             None if injection.roles_to_look_up().leader => {

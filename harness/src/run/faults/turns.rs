@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use super::engine::{FaultEngine, FaultWindow};
 use super::inject::InjectionOutcome;
 use crate::plan::{FaultInjection, RunPlan};
+use crate::run::recovery::RecoveryNeeds;
 
 /// How long a fault waits for the nodes even if the fault phase ends sooner.
 const READY_WAIT_MIN: Duration = Duration::from_secs(5);
@@ -28,18 +29,15 @@ impl FaultEngine {
         injection: &FaultInjection,
         window: FaultWindow,
     ) -> Result<()> {
-        let due = Instant::now();
         let _turn = self.exclusive.write().await;
-        for node in self.cluster.member_names() {
-            let limit =
-                window.end.max(due + READY_WAIT_MIN).saturating_duration_since(Instant::now());
-            if let Err(why) = self.cluster.poll_until_ready(&node, limit).await {
-                let why = format!(
-                    "{node} was not ready, so this fault would have added to an outage: {why}"
-                );
-                self.record_skipped_fault(injection, why, InjectionOutcome::Skipped);
-                return Ok(());
-            }
+        let needs =
+            RecoveryNeeds::new(&self.activity).ready(&self.cluster, self.cluster.member_names());
+        // A fault that has waited long for its turn must still get to ask the nodes.
+        let deadline = window.end.max(Instant::now() + READY_WAIT_MIN);
+        if let Err(unmet) = needs.wait_until(deadline).await {
+            let why = format!("{unmet}, so this fault would have added to an outage");
+            self.record_skipped_fault(injection, why, InjectionOutcome::Skipped);
+            return Ok(());
         }
         self.run_injection(injection, None, window).await
     }

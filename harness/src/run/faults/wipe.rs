@@ -10,11 +10,10 @@ use super::engine::{FaultEngine, FaultWindow};
 use super::inject::InjectionOutcome;
 use super::triggers::FiredTrigger;
 use crate::plan::FaultInjection;
+use crate::run::recovery::{RecoveryNeeds, UnmetNeed};
 
 /// Time that a node gets to copy data after it serves again, unless it declares a longer restart.
 const CATCH_UP_MIN: Duration = Duration::from_secs(1);
-
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl FaultEngine {
     /// Injects and heals a `wipe`. Other faults wait until its node has caught up.
@@ -32,41 +31,43 @@ impl FaultEngine {
                 .describe_disturbance(injection.id, window.workload_start)
                 .is_some()
             {
-                self.wait_until_caught_up().await;
+                self.wait_until_caught_up(window.end).await.ok()?;
             }
-            guard
+            Some(guard)
         };
-        let Ok(_guard) = timeout_at(window.end, alone).await else {
+        let Ok(Some(_guard)) = timeout_at(window.end, alone).await else {
             let why = "the fault phase ended before all nodes had caught up, so the wipe could \
                        have destroyed the last copy of some data";
             self.record_skipped_fault(injection, why.into(), InjectionOutcome::Skipped);
             return Ok(());
         };
         self.run_injection(injection, event, window).await?;
-        let _ = timeout_at(window.end, self.wait_until_caught_up()).await;
+        let _ = timeout_at(window.end, self.wait_until_caught_up(window.end)).await;
         Ok(())
     }
 
     /// Waits until all members are ready and serve clients again, the store has acknowledged a new
     /// write, and the time for a restart has passed once more.
-    async fn wait_until_caught_up(&self) {
-        let (cluster, replies) = (&self.cluster, &self.activity.replies);
-        for node in cluster.member_names() {
-            while cluster.poll_until_ready(&node, CATCH_UP_MIN).await.is_err() {
-                sleep(POLL_INTERVAL).await;
-            }
+    async fn wait_until_caught_up(&self, deadline: Instant) -> Result<(), UnmetNeed> {
+        let cluster = &self.cluster;
+        RecoveryNeeds::new(&self.activity)
+            .ready(cluster, cluster.member_names())
+            .wait_until(deadline)
+            .await?;
+        if let Some(node) = cluster.member_names().into_iter().find(|it| !cluster.is_running(it)) {
+            return Err(UnmetNeed::Serving { node });
         }
         let ready_at = Instant::now();
         // In many stores only the leader serves, so silence means something only if all nodes do.
         let serving = self.nodes_that_always_serve.get().map_or(&[][..], Vec::as_slice);
-        while self.activity.has_no_successful_write_since(ready_at)
-            || serving.iter().any(|node| replies.served_at(node) < Some(ready_at))
-        {
-            sleep(POLL_INTERVAL).await;
-        }
+        let needs = RecoveryNeeds::new(&self.activity)
+            .write_since(ready_at)
+            .serving_since(serving, ready_at);
+        needs.wait_until(deadline).await?;
         let restart_ms =
             cluster.roles().iter().filter_map(|role| Some(role.times?.restart_ms)).max();
         sleep(Duration::from_millis(restart_ms.unwrap_or(0)).max(CATCH_UP_MIN)).await;
+        Ok(())
     }
 
     /// Notes the roles in which every node has served clients. Call it before the first fault.

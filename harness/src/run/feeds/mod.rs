@@ -92,7 +92,7 @@ impl FeedTasks {
     }
 
     /// Waits until every feed has been silent for [`FINAL_SILENCE`].
-    pub(super) async fn wait_until_drained(mut self) {
+    pub(super) async fn wait_until_drained(&mut self) {
         while self.tasks.join_next().await.is_some() {}
     }
 }

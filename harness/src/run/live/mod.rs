@@ -16,36 +16,29 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use squall_checker::check::fault_remarks::NOT_SERVING;
 use squall_checker::history::mark::HarnessObservation;
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use self::ledger::{FaultLedger, LockHolder, NodeLocks, RunLedger};
 use super::client_pool::ClientPool;
 use super::cluster::NodeCluster;
 use super::drivers::RunDrivers;
-use super::dropped_keys::DroppedKeyWatch;
 use super::faults::FaultEngine;
-use super::faults::activity::ClientActivity;
-use super::faults::mechanism::commands::CommandInjector;
 use super::faults::mechanism::host_inspection::{confirm_hosts_are_ready, report_stopped_store};
 use super::faults::stages::{StageEvent, record_stage};
-use super::final_reads::ReadRound;
 use super::header::build_header;
-use super::leader_watch::LeaderWatch;
 use super::lifeline::{RunStopReason, StopSignal};
-use super::min_evidence::RecoveryBaseline;
+use super::phases::{ClusterRun, ClusterSite};
 use super::record::{Recorder, RunClock};
-use super::serving::ServiceWatch;
-use crate::plan::{FINAL_PHASE, FaultInjection, RunPlan};
+use crate::plan::{FaultInjection, RunPlan};
 use crate::report::formatting::plural;
 use crate::report::stdout;
 use crate::results::RunDirectory;
 use crate::systems::cluster_file::{ClusterFileSettings, CustomFaultRunner, CustomFaultStep};
-use crate::systems::{Member, SideEffect, System, SystemPlan};
+use crate::systems::{SideEffect, System, SystemPlan};
 
 /// Timeout for the nodes to become ready at the start of the run.
 const INITIAL_READY_TIMEOUT: Duration = Duration::from_secs(10);
-
-const READY_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// How often the host of a node that is not ready is asked whether its store runs.
 const HOST_POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -127,9 +120,13 @@ pub(crate) fn describe_fault(
     settings: &ClusterFileSettings,
     (name, node): &(String, String),
 ) -> String {
-    let node_number = node.strip_prefix('n').and_then(|number| number.parse::<usize>().ok());
-    let address = node_number.and_then(|number| settings.cluster.nodes.get(number.checked_sub(1)?));
-    address.map_or_else(|| format!("`{name}`"), |address| format!("`{name}` on {address}"))
+    address_of(settings, node)
+        .map_or_else(|| format!("`{name}`"), |address| format!("`{name}` on {address}"))
+}
+
+fn address_of<'a>(settings: &'a ClusterFileSettings, node: &str) -> Option<&'a String> {
+    let number: usize = node.strip_prefix('n')?.parse().ok()?;
+    settings.cluster.nodes.get(number.checked_sub(1)?)
 }
 
 /// Returns the cluster file settings of a plan that targets an existing cluster.
@@ -188,207 +185,123 @@ async fn run_and_record(
         run_dir: run_dir.root().to_owned(),
         system: plan.system.clone(),
     });
-    let cluster =
-        NodeCluster::from_existing(Arc::clone(&system), members.clone(), recorder.handle())?;
+    let cluster = NodeCluster::from_existing(system, members, recorder.handle())?;
     cluster.set_roles(plan.system.roles());
     let pool = ClientPool::start(plan, &recorder, (stop_signal, None))?;
-    let run = LiveRun { pool, system, members, cluster, runner: Arc::new(own), ledger };
-    let ended = run.run_phases(&run_dir).await;
+    let site = ClusterSite::Running(RunningCluster { runner: Arc::new(own), ledger });
+    let run = ClusterRun { pool, cluster, dir: run_dir.clone(), site };
+    let ended = Box::pin(run.run_phases()).await;
     run.pool.stall.stop();
     super::close_history(recorder, ended, &run_dir).await
 }
 
-/// A test run against an existing cluster.
-struct LiveRun {
-    pool: ClientPool,
-    system: Arc<dyn System>,
-    members: Vec<Member>,
-    cluster: Arc<NodeCluster>,
-    runner: Arc<CustomFaultRunner>,
-    ledger: Arc<RunLedger>,
+/// What a run has in addition if its cluster is running already.
+pub(super) struct RunningCluster {
+    pub(super) runner: Arc<CustomFaultRunner>,
+    pub(super) ledger: Arc<RunLedger>,
 }
 
-impl LiveRun {
-    /// Runs all phases, or returns why the run stopped early. Either way, tries to heal every
-    /// fault.
-    async fn run_phases(&self, run_dir: &RunDirectory) -> Result<(), RunStopReason> {
-        self.pool
-            .await_unless_run_stops(self.wait_until_ready("start", INITIAL_READY_TIMEOUT))
-            .await?
-            .map_err(RunStopReason::HarnessError)?;
-        let names = self.cluster.member_names();
-        let hosts = confirm_hosts_are_ready(&self.runner, &self.pool.plan, (&names, true));
-        let no_fault = |why| RunStopReason::HarnessError(format!("no fault was injected: {why}"));
-        self.pool.await_unless_run_stops(hosts).await?.map_err(no_fault)?;
-        let (nodes, n_clients) =
-            ((&self.system, &*self.members), self.pool.plan.workload.clients());
-        let begun = self.pool.set_up_workloads(nodes, n_clients, run_dir);
-        self.pool.await_unless_run_stops(begun).await??;
-
-        let timing = self.pool.plan.timing;
-        let activity = ClientActivity::new(self.pool.plan.workload.clients());
-        let nodes: Arc<[Member]> = self.members.clone().into();
-        let ClientPool { plan, history, .. } = &self.pool;
-        let cluster = Arc::clone(&self.cluster);
-        let is_running = move |node: &str| cluster.is_running(node);
-        let leaders = LeaderWatch::start(plan, &self.system, &nodes, is_running, history);
-        let dropped_keys = DroppedKeyWatch::start(&self.pool, &self.system, &nodes).await;
-        self.pool.read_opening_balances((&self.system, &nodes)).await?;
-        let load = self.pool.start_clients((&self.system, &nodes), nodes.len(), &activity);
-        let service = ServiceWatch::start(&self.pool, (&self.system, &nodes), &activity);
-        let drivers = RunDrivers::new(&self.pool, (&*self.system, &nodes), run_dir)?.start()?;
-        let (runner, ledger) = (Some(Arc::clone(&self.runner)), Some(Arc::clone(&self.ledger)));
-        let (commands, history) = (CommandInjector { runner, ledger }, history.clone());
-        let faults = FaultEngine::new(
-            &self.cluster,
-            None,
-            history,
-            &activity,
-            Arc::default(),
-            plan,
-            commands,
-        );
-        let progress =
-            self.pool.show_progress(load.began, &activity, faults.active_fault_counter());
-        let fault_phase = async {
-            let began = self.pool.warm_up(load.began, &activity, (&service, &drivers)).await?;
-            self.inject_and_heal(&faults, began, (&activity, &|| load.stop())).await.map(|()| began)
-        };
-        let recovered = match fault_phase.await {
-            Ok(began) => self.run_recovery_phase(began, &activity, (&service, &drivers)).await,
-            Err(stop) => Err(stop),
-        };
-        self.pool.record_unfinished_script(&activity);
-        load.stop();
-        drop(leaders);
-        drivers.stop().await;
-        let written = self.pool.join_load(load).await;
-        let finished = match recovered {
-            Ok(()) => {
-                let bound = Duration::from_millis(timing.recovery_bound_ms);
-                let nodes = (&self.system, self.members.clone());
-                self.pool.enter_phase(FINAL_PHASE);
-                let (keys, round) = ((&written, &*run_dir.history()), ReadRound::new(bound));
-                self.pool.run_final_reads(nodes, keys, round).await.map(drop)
-            }
-            stopped => stopped,
-        };
-        dropped_keys.finish().await;
-        let finished = match finished {
-            Ok(()) => drivers.run_final_commands().await,
-            stopped => stopped,
-        };
-        progress.abort();
-        finished.and(self.pool.switch.reason().map_or(Ok(()), Err))
-    }
-
-    /// Runs the fault phase, and then heals all faults, even if the run is stopped.
-    async fn inject_and_heal(
-        &self,
-        faults: &Arc<FaultEngine>,
-        began: Instant,
-        (activity, stop_load): (&ClientActivity, &dyn Fn()),
-    ) -> Result<(), RunStopReason> {
-        let ClientPool { plan, history, .. } = &self.pool;
-        let end = began + Duration::from_millis(plan.timing.warm_up_ms + plan.timing.storm_ms);
-        let injected = self.pool.await_unless_run_stops(async {
-            if plan.system.has_client() && activity.n_succeeded() == 0 {
-                for FaultInjection { id, fault, .. } in &plan.schedule {
-                    record_stage(
-                        history,
-                        *id,
-                        fault.kind(),
-                        StageEvent::Skipped(NOT_SERVING.into()),
-                    );
-                }
-            } else {
-                faults.run_schedule(plan, began, end).await?;
-            }
-            tokio::time::sleep_until(end).await;
-            anyhow::Ok(())
-        });
-        // The heal waits for a `start` command that is still running.
-        let injected = injected.await.inspect_err(|_| stop_load());
+impl RunningCluster {
+    /// Heals all faults. Ctrl-C does not end this, because the hosts outlive the run.
+    pub(super) async fn heal(&self, faults: &Arc<FaultEngine>) -> Result<()> {
         let healed = faults.heal_all().await.and(faults.check_no_leftovers().await);
         if let Err(error) = &healed {
             // The user must learn of this even if the run was interrupted.
             stdout::print_note(&format!("warning: {error:#}; repair the node by hand"));
         }
         self.runner.wait_until_idle().await;
-        Ok(injected?.and(healed)?)
+        healed
+    }
+}
+
+impl ClusterRun {
+    /// Checks the nodes and their hosts, and prepares the store for the load.
+    pub(super) async fn set_up_running_cluster(
+        &self,
+        hosts: &RunningCluster,
+    ) -> Result<RunDrivers<'_>, RunStopReason> {
+        let ClusterRun { pool, cluster, dir, .. } = self;
+        let steps = async {
+            let names = cluster.member_names();
+            let checks = names.iter().map(|node| {
+                self.wait_for_host(hosts, node.clone(), "start", INITIAL_READY_TIMEOUT)
+            });
+            let results = JoinSet::from_iter(checks).join_all().await;
+            if let Some(why) = results.into_iter().filter_map(Result::err).min() {
+                bail!(why);
+            }
+            if let Err(why) =
+                confirm_hosts_are_ready(&hosts.runner, &pool.plan, (&names, true)).await
+            {
+                bail!("no fault was injected: {why}");
+            }
+            pool.set_up_workloads(
+                (cluster.system(), cluster.members()),
+                pool.plan.workload.clients(),
+                dir,
+            )
+            .await?;
+            self.open_drivers()
+        };
+        Ok(pool.await_unless_run_stops(steps).await??)
     }
 
-    /// Polls each node until it is ready or `timeout` expires, and records the result.
-    async fn wait_until_ready(&self, phase: &str, timeout: Duration) -> Result<(), String> {
-        let (mut result, began) = (Ok(()), Instant::now());
-        for (member, address) in self.members.iter().zip(&self.settings().cluster.nodes) {
-            let (mut host_message, mut asked_at) = (None, Instant::now());
-            let reason = loop {
-                let why = match self.system.status(member).await {
-                    Ok(status) if status.ready => break None,
-                    Ok(status) => status.said,
-                    Err(error) => format!("{error:#}"),
-                };
-                if began.elapsed() > timeout {
-                    break Some(why);
+    /// Skips all faults of a running cluster that has served no request.
+    pub(super) fn spare_unhealthy_cluster(&self) {
+        for FaultInjection { id, fault, .. } in &self.pool.plan.schedule {
+            record_stage(
+                &self.pool.history,
+                *id,
+                fault.kind(),
+                StageEvent::Skipped(NOT_SERVING.into()),
+            );
+        }
+    }
+
+    /// Waits until `node` is ready after `event`, and records the result. What its host says about a
+    /// stopped store takes the place of the node's log.
+    pub(super) fn wait_for_host(
+        &self,
+        hosts: &RunningCluster,
+        node: String,
+        event: &'static str,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<(), String>> + use<> {
+        let cluster = Arc::clone(&self.cluster);
+        let runner = Arc::clone(&hosts.runner);
+        let history = self.pool.history.clone();
+        let settings = existing_cluster_settings(&self.pool.plan.system).ok();
+        let address = settings.and_then(|it| address_of(it, &node)).unwrap_or(&node).clone();
+        async move {
+            let began = Instant::now();
+            let mut host_message = None;
+            let ask_host = async {
+                while host_message.is_none() {
+                    tokio::time::sleep(HOST_POLL_INTERVAL).await;
+                    host_message = report_stopped_store(&runner, &node).await;
                 }
-                if host_message.is_none() && asked_at.elapsed() > HOST_POLL_INTERVAL {
-                    host_message = report_stopped_store(&self.runner, &member.id).await;
-                    asked_at = Instant::now();
-                }
-                tokio::time::sleep(READY_POLL_INTERVAL).await;
+                std::future::pending().await
             };
-            let no_log = || "Squall cannot read the log of a running cluster".to_owned();
-            let log_tail =
-                Vec::from_iter(reason.is_some().then(|| host_message.unwrap_or_else(no_log)));
-            let reason = reason.map(|why| {
+            let status = tokio::select! {
+                status = cluster.poll_until_ready(&node, timeout) => status,
+                never = ask_host => never,
+            };
+            let reason = status.err().map(|why| {
                 format!(
                     "node {address} does not respond ({why}); start it, or remove it from `nodes`"
                 )
             });
-            if let Some(why) = &reason {
-                result = result.and(Err(why.clone()));
-            }
-            self.pool.history.record_finding(HarnessObservation::Ready {
-                node: member.id.clone(),
-                at: phase.to_owned(),
+            let log =
+                host_message.unwrap_or("Squall cannot read the log of a running cluster".into());
+            history.record_finding(HarnessObservation::Ready {
+                node,
+                at: event.to_owned(),
                 ok: reason.is_none(),
                 after_ms: u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX),
-                reason,
-                log_tail,
+                log_tail: if reason.is_some() { vec![log] } else { Vec::new() },
+                reason: reason.clone(),
             });
+            reason.map_or(Ok(()), Err)
         }
-        result
-    }
-
-    fn settings(&self) -> &ClusterFileSettings {
-        existing_cluster_settings(&self.pool.plan.system)
-            .expect("a live run has the settings of an existing cluster")
-    }
-
-    /// Runs the recovery phase: the workload continues while waiting for all nodes to be ready.
-    async fn run_recovery_phase(
-        &self,
-        began: Instant,
-        activity: &ClientActivity,
-        (service, drivers): (&ServiceWatch, &RunDrivers<'_>),
-    ) -> Result<(), RunStopReason> {
-        self.pool.enter_phase("recovery");
-        let all_serve = service.start_recovery(&|_| true);
-        let (recovery, drivers_report) =
-            (RecoveryBaseline::now(activity), drivers.start_recovery());
-        let timing = self.pool.plan.timing;
-        // A node that does not become ready is recorded as a finding for the checker.
-        let bound = Duration::from_millis(timing.recovery_bound_ms);
-        let _ = self.pool.await_unless_run_stops(self.wait_until_ready("recovery", bound)).await?;
-        // The commands of the faults may have taken longer than planned.
-        let earliest_end = recovery.began + Duration::from_millis(timing.recovery_ms / 2);
-        let end = earliest_end.max(began + Duration::from_millis(timing.total_ms()));
-        self.pool.await_unless_run_stops(tokio::time::sleep_until(end)).await?;
-        self.pool.await_unless_run_stops(all_serve).await?;
-        self.pool.await_unless_run_stops(drivers_report).await?;
-        self.pool
-            .await_unless_run_stops(recovery.wait_for_enough_operations(&self.pool.plan, activity))
-            .await
     }
 }

@@ -18,7 +18,7 @@ use squall_checker::check::serving::ReplyClass;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-pub(super) use self::probe::ServiceProber;
+use self::probe::ServiceProber;
 pub(crate) use self::replies::NodeReplyLog;
 use super::client_pool::ClientPool;
 use super::faults::activity::ClientActivity;
@@ -42,7 +42,7 @@ const HEAD_START_MAX: Duration = Duration::from_millis(250);
 const START_PATIENCE: Duration = Duration::from_secs(1);
 
 /// Finds out which nodes serve before the faults, and waits for them to serve afterwards. It does
-/// nothing unless the store promises to recover.
+/// nothing unless the store promises to recover, or the run ends with a restart.
 pub(super) struct ServiceWatch {
     shared: Option<Arc<ServiceWatchState>>,
     timing: RunTiming,
@@ -56,7 +56,10 @@ struct ServiceWatchState {
     nodes: Vec<Member>,
     activity: Arc<ClientActivity>,
     must_all_serve: bool,
-    /// Whether a write probe succeeded in the warm-up, and none since the faults.
+    must_write: bool,
+    /// Whether a write probe succeeded in the warm-up.
+    has_written: AtomicBool,
+    /// Whether write probes are being sent, and none has succeeded yet.
     awaits_write: AtomicBool,
     replies: Arc<NodeReplyLog>,
     n_probes: AtomicU64,
@@ -79,7 +82,11 @@ impl ServiceWatch {
             pool.plan.system.declares_that_every_node_serves(),
             pool.plan.system.promises_writes_again(),
         );
-        if !must_all_serve && !must_write {
+        let store = &pool.plan.system;
+        let is_restarted = pool.plan.last_restart().is_some()
+            && store.settings().is_from_cluster_file()
+            && store.has_client();
+        if !must_all_serve && !must_write && !is_restarted {
             return watch;
         }
         // The history does not show all nodes that a retried operation tried.
@@ -91,13 +98,15 @@ impl ServiceWatch {
             replies: if has_retries { Arc::default() } else { Arc::clone(&activity.replies) },
             activity: Arc::clone(activity),
             must_all_serve,
+            must_write,
+            has_written: AtomicBool::new(false),
             awaits_write: AtomicBool::new(false),
             n_probes: AtomicU64::new(0),
             is_warm_up_over: AtomicBool::new(false),
             are_refusals_normal: AtomicBool::new(false),
         });
         let delay = head_start(timing.warm_up_ms);
-        if must_write {
+        if must_write || (is_restarted && shared.prober.can_write()) {
             watch.warm_up_tasks.spawn(Arc::clone(&shared).write_in_warm_up());
         }
         for node in nodes.iter().filter(|_| must_all_serve) {
@@ -126,7 +135,9 @@ impl ServiceWatch {
         let (began, mut tasks, mut awaited) = (Instant::now(), JoinSet::new(), Vec::new());
         let mut writes = None;
         if let Some(shared) = &self.shared {
-            writes = Some(shared.await_write(began, self.timing));
+            if shared.must_write && shared.has_written.load(Ordering::Relaxed) {
+                writes = Some(shared.await_write(began, self.timing));
+            }
             let has_served = |node: &Member| {
                 shared.must_all_serve && shared.replies.latest(&node.id).served.is_some()
             };

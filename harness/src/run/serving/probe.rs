@@ -29,9 +29,6 @@ const WRITE_SEARCH_MAX: u64 = 1_000;
 /// The probes of the `sql` workload insert into the groups below this one, which nothing else uses.
 const FIRST_SQL_GROUP: i64 = -1_000;
 
-/// The first number of the writes that are not recorded. No recorded probe gets this far.
-const FIRST_UNRECORDED_NUMBER: u64 = 100_000;
-
 /// Sends the service probes of a run and records them in its history.
 pub(in crate::run) struct ServiceProber {
     pub(super) system: Arc<dyn System>,
@@ -50,19 +47,8 @@ impl ServiceProber {
         }
     }
 
-    /// Writes to fresh keys through one node after another, until a write succeeds. Records nothing.
-    pub(in crate::run) async fn write_until_served(&self, nodes: &[Member]) {
-        for (number, node) in (FIRST_UNRECORDED_NUMBER..).zip(nodes.iter().cycle()) {
-            let Some(request) = write_request(&self.workload, number) else { return };
-            let mut client = self.system.client(node, "write-probe");
-            let prepared = client.prepare(&request, IdempotencyKey(number), self.operation_timeout);
-            if prepared.await.is_ok()
-                && let (_, None) = self.send(&mut *client, &request).await
-            {
-                return;
-            }
-            tokio::time::sleep(super::PROBE_INTERVAL).await;
-        }
+    pub(super) fn can_write(&self) -> bool {
+        write_request(&self.workload, 0).is_some()
     }
 
     /// Sends the probe with the run-wide unique `number` to `node`. Clients with the same `name`

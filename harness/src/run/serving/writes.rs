@@ -12,7 +12,7 @@ use squall_checker::check::serving::ReplyClass;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use super::{POLL_INTERVAL, PROBE_INTERVAL, ServiceWatchState};
+use super::{POLL_INTERVAL, PROBE_INTERVAL, ServiceWatch, ServiceWatchState};
 use crate::plan::RunTiming;
 use crate::systems::Member;
 
@@ -22,6 +22,33 @@ const HEAD_START: Duration = Duration::from_millis(500);
 /// The number of new clients that ask a node during the recovery bound.
 const CLIENTS_PER_BOUND: u64 = 4;
 
+impl ServiceWatch {
+    /// Waits until a write succeeds after the last restart, as a store may serve reads long before
+    /// that. Unless later commands need it, this happens only if the probes worked in the warm-up.
+    pub(in crate::run) async fn write_after_restart(&self, is_needed: bool) {
+        let Some(shared) = &self.shared else { return };
+        let is_worth_trying =
+            shared.has_written.load(Ordering::Relaxed) || (is_needed && shared.prober.can_write());
+        if !is_worth_trying {
+            return;
+        }
+        // The client of the warm-up need not start first.
+        let quick_tries = async {
+            for node in shared.nodes.iter().chain(&shared.nodes) {
+                if shared.write(node, "write-probe").await {
+                    return;
+                }
+            }
+            pending().await
+        };
+        tokio::select! {
+            () = quick_tries => {}
+            // The checker counts the bound from the first probe, which may begin later than now.
+            () = shared.await_write(Instant::now() + 2 * HEAD_START, self.timing) => {}
+        }
+    }
+}
+
 impl ServiceWatchState {
     /// Asks one node after another until a write succeeds.
     pub(super) async fn write_in_warm_up(self: Arc<Self>) {
@@ -29,7 +56,7 @@ impl ServiceWatchState {
             self.nodes.iter().cycle().take_while(|_| !self.is_warm_up_over.load(Ordering::Relaxed))
         {
             if self.write(node, "write-probe").await {
-                return self.awaits_write.store(true, Ordering::Relaxed);
+                return self.has_written.store(true, Ordering::Relaxed);
             }
             sleep(POLL_INTERVAL).await;
         }
@@ -42,6 +69,7 @@ impl ServiceWatchState {
         began: Instant,
         timing: RunTiming,
     ) -> impl Future<Output = ()> + use<> {
+        self.awaits_write.store(true, Ordering::Relaxed);
         let (state, mut tasks) = (Arc::clone(self), JoinSet::new());
         for node in &self.nodes {
             tasks.spawn(Arc::clone(self).write_in_recovery(

@@ -3,31 +3,31 @@
 mod restarts;
 
 use std::cell::{Cell, OnceCell};
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::Context;
 use rand::seq::SliceRandom;
 use squall_checker::check::upgrade::{UPGRADE_EVENT, UpgradeEvent, UpgradeOutage};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
-use super::drivers::RunDrivers;
-use super::faults::FaultEngine;
-use super::faults::activity::ClientActivity;
-use super::final_reads::ReadRound;
+use super::active_load::ActiveLoad;
+use super::checkpoint::{CheckpointPurpose, ReadLimits};
 use super::lifeline::RunStopReason;
-use super::min_evidence::wait_while;
-use super::phases::SandboxedRun;
+use super::phases::ClusterRun;
+use super::recovery::{RecoveryNeeds, wait_while};
 use crate::codec;
 use crate::plan::upgrade::generate::UpgradedStore;
 use crate::plan::upgrade::versions::NodeVersions;
 use crate::plan::upgrade::{NodeVersion, StageName, UpgradePlan, UpgradeStage, UpgradeStep};
+use crate::report::formatting::plural;
 use crate::seed::generator;
 
 /// The old version, and the peers of a node that falls behind, get up to twice their time for this
 /// many writes. Many stores take no snapshot before that.
 const WRITES_FOR_SNAPSHOT: u64 = 300;
+
+/// How long the load runs again after a checkpoint, before the next step.
+const RESUME_TIME: Duration = Duration::from_millis(300);
 
 /// Why a stage has ended early.
 enum StageError {
@@ -45,11 +45,9 @@ impl<E: Into<RunStopReason>> From<E> for StageError {
 type StageResult<T = ()> = Result<T, StageError>;
 
 struct UpgradeRunner<'a> {
-    run: &'a SandboxedRun,
+    run: &'a ClusterRun,
     plan: &'a UpgradePlan,
-    activity: &'a ClientActivity,
-    faults: &'a Arc<FaultEngine>,
-    drivers: &'a RunDrivers<'a>,
+    load: &'a ActiveLoad<'a>,
     versions: &'a NodeVersions,
     /// The nodes that run the program, in the order in which they are chosen.
     nodes: Vec<String>,
@@ -60,12 +58,12 @@ struct UpgradeRunner<'a> {
     bound: Duration,
 }
 
-impl SandboxedRun {
+impl ClusterRun {
     /// Runs the stages until one is not verified.
     pub(super) async fn run_upgrade(
         &self,
         plan: &UpgradePlan,
-        (activity, faults, drivers): (&ClientActivity, &Arc<FaultEngine>, &RunDrivers<'_>),
+        load: &ActiveLoad<'_>,
     ) -> Result<(), RunStopReason> {
         let run_plan = &self.pool.plan;
         let versions = self.cluster.program_versions().context("the upgrade has no old program")?;
@@ -78,9 +76,7 @@ impl SandboxedRun {
         let runner = UpgradeRunner {
             run: self,
             plan,
-            activity,
-            faults,
-            drivers,
+            load,
             versions,
             nodes,
             next_fault_id,
@@ -164,9 +160,9 @@ impl UpgradeRunner<'_> {
     async fn run_faults(&self) -> StageResult {
         self.record(&UpgradeEvent::FaultsBegan);
         let warm_up = Duration::from_millis(self.run.pool.plan.timing.warm_up_ms);
-        self.run.run_schedule(self.faults, Instant::now() - warm_up).await?;
-        self.faults.heal_all().await?;
-        self.faults.check_no_leftovers().await?;
+        self.run.run_schedule(self.load, Instant::now() - warm_up).await?;
+        self.load.faults.heal_all().await?;
+        self.load.faults.check_no_leftovers().await?;
         self.wait_for_recovery(&self.run.cluster.member_names(), "the faults").await
     }
 
@@ -190,9 +186,9 @@ impl UpgradeRunner<'_> {
     /// Returns how long it takes until a new write is acknowledged, if that is less than `limit`.
     async fn wait_for_write(&self, limit: Duration) -> StageResult<Option<Duration>> {
         let began = Instant::now();
-        let is_waiting = || self.activity.has_no_successful_write_since(began);
-        self.unless_crashed(wait_while(began + limit, is_waiting)).await?;
-        Ok((!is_waiting()).then(|| began.elapsed()))
+        let needs = RecoveryNeeds::new(&self.load.activity).write_since(began);
+        let waited = self.unless_crashed(needs.wait_until(began + limit)).await?;
+        Ok(waited.ok().map(|()| began.elapsed()))
     }
 
     async fn unless_crashed<T>(&self, work: impl Future<Output = T>) -> StageResult<T> {
@@ -202,31 +198,50 @@ impl UpgradeRunner<'_> {
 
     /// Lets the store serve for `time`, and longer if it needs that for `n_writes`.
     async fn serve(&self, time: Duration, n_writes: u64) {
-        let (began, wanted) = (Instant::now(), self.activity.n_acknowledged_writes() + n_writes);
+        let (began, wanted) =
+            (Instant::now(), self.load.activity.n_acknowledged_writes() + n_writes);
         sleep(time).await;
-        let lacks_writes = || self.has_client() && self.activity.n_acknowledged_writes() < wanted;
+        let lacks_writes =
+            || self.has_client() && self.load.activity.n_acknowledged_writes() < wanted;
         wait_while(began + 2 * time.max(Duration::from_secs(2)), lacks_writes).await;
+    }
+
+    /// Pauses the load, reads everything, and returns what is wrong. After a loss the load stays paused,
+    /// so that no later write can hide it.
+    async fn take_checkpoint(&self) -> StageResult<Option<String>> {
+        let pool = &self.run.pool;
+        let gate = &self.load.activity.gate;
+        let purpose = CheckpointPurpose::Stage { paused_ns: pool.clock.now_ns() };
+        if timeout(self.bound + 2 * pool.operation_timeout(), gate.close()).await.is_err() {
+            return Ok(Some("the clients did not finish their requests".into()));
+        }
+        let keys = pool.history.written_keys().map(|it| it.clone()).unwrap_or_default();
+        let reads = self.run.read_everything(purpose, &keys, ReadLimits::new(self.bound));
+        let record =
+            self.unless_crashed(Box::pin(reads)).await.inspect_err(|_| gate.open())??.record;
+        if record.lost > 0 {
+            pool.lossy_checkpoint_ns.get_or_init(|| record.began_ns);
+            return Ok(Some(format!(
+                "every node lacked acknowledged writes of {}",
+                plural(record.lost, "key")
+            )));
+        }
+        gate.open();
+        // The next stop should hit a store that is busy with writes.
+        sleep(RESUME_TIME).await;
+        Ok((record.unread > 0).then(|| format!("{} of its reads got no result", record.unread)))
     }
 
     /// Lets the store serve, and reads everything that was written so far.
     async fn verify(&self, stage: &UpgradeStage) -> StageResult {
-        let (pool, cluster) = (&self.run.pool, &self.run.cluster);
+        let cluster = &self.run.cluster;
         let n_writes = if stage.name == StageName::Old { WRITES_FOR_SNAPSHOT } else { 0 };
         self.unless_crashed(self.serve(Duration::from_millis(stage.for_ms), n_writes)).await?;
         self.wait_for_recovery(&[], "its last step").await?;
         let failure = if self.has_client() {
-            let keys = pool.history.written_keys().map(|it| it.clone()).unwrap_or_default();
-            let round = ReadRound { is_under_load: true, ..ReadRound::new(self.bound) };
-            pool.read_all_keys(
-                (cluster.system(), &self.run.members_serving_clients()),
-                &keys,
-                round,
-            )
-            .await?;
-            let n_unread = pool.final_read_progress.given_up.load(Ordering::Relaxed);
-            (n_unread > 0).then(|| format!("{n_unread} of its reads got no result"))
+            self.take_checkpoint().await?
         } else {
-            let has_checked = self.unless_crashed(self.drivers.wait_for_check()).await?;
+            let has_checked = self.unless_crashed(self.load.drivers.wait_for_check()).await?;
             (!has_checked).then(|| "no driver evaluated an `always` assertion in it".into())
         };
         let stopped = cluster.member_names().into_iter().find(|node| !cluster.is_running(node));

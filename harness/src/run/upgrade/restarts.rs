@@ -155,7 +155,7 @@ impl UpgradeRunner<'_> {
         }
         if self.has_client()
             && !leaders.contains(&node)
-            && self.activity.replies.served_at(&node) < Some(back)
+            && self.load.activity.replies.served_at(&node) < Some(back)
         {
             let what = format!("the data of {node} after its catch-up (it neither served nor led)");
             self.record(&UpgradeEvent::Untested { what });
@@ -184,7 +184,7 @@ impl UpgradeRunner<'_> {
         let restart = self.same_version(nodes.to_vec());
         self.stop(&restart).await?;
         let served = self.wait_for_write(Duration::from_millis(plan.outage_limit_ms())).await;
-        self.faults.start_nodes(&restart).await?;
+        self.load.faults.start_nodes(&restart).await?;
         served.map(drop)
     }
 
@@ -211,7 +211,10 @@ impl UpgradeRunner<'_> {
 
     async fn stop(&self, restart: &NodeRestart) -> anyhow::Result<()> {
         let grace = STOP_GRACE + self.returns(&restart.nodes[0]);
-        self.faults.stop_nodes(restart, if self.plan.kills { Duration::ZERO } else { grace }).await
+        self.load
+            .faults
+            .stop_nodes(restart, if self.plan.kills { Duration::ZERO } else { grace })
+            .await
     }
 
     /// Stops the nodes, starts them no sooner than after `lag`, and waits until the store has
@@ -256,7 +259,8 @@ impl UpgradeRunner<'_> {
         if let Some((power, together)) = crash {
             let victims = if together { &nodes[..] } else { &nodes[..1] };
             let limits = (|| self.next_fault_id(), self.bound);
-            if self.faults.crash_starting_nodes((restart, victims), power, limits).await? == 0 {
+            if self.load.faults.crash_starting_nodes((restart, victims), power, limits).await? == 0
+            {
                 let what = format!(
                     "a crash in the first start of {} (no file operation was seen)",
                     nodes[0]
@@ -264,7 +268,7 @@ impl UpgradeRunner<'_> {
                 self.record(&UpgradeEvent::Untested { what });
             }
         } else {
-            self.faults.start_nodes(restart).await?;
+            self.load.faults.start_nodes(restart).await?;
         }
         let began = Instant::now();
         let event =

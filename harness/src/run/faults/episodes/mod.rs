@@ -33,6 +33,7 @@ use crate::plan::schedule::episode::FaultMilestone::{
 use crate::plan::schedule::episode::pace::StorePace;
 use crate::plan::schedule::episode::{EPISODE_STEP_EVENT, EpisodeStep, StepTarget};
 use crate::plan::{FaultInjection, RunPlan};
+use crate::run::recovery::RecoveryNeeds;
 
 /// Poll interval for acknowledged writes; short compared with a failover.
 const WRITE_POLL_INTERVAL: Duration = Duration::from_millis(3);
@@ -121,7 +122,7 @@ impl EpisodeRunner {
                 tasks.spawn(Arc::clone(&self).run_step(injection, step).instrument(span));
             }
             join_fault_tasks(tasks).await?;
-            let _ = timeout_at(self.window.end, self.wait_for_ready_members()).await;
+            self.wait_for_ready_members().await;
             // The next episode could take down the target of a held fault.
             for id in starting {
                 let _ =
@@ -137,12 +138,12 @@ impl EpisodeRunner {
         let cluster = &self.engine.cluster;
         let deadline = Instant::now() + Duration::from_millis(self.paces[&None].patience_ms);
         let held = self.engine.progress.active_steps();
-        let is_free = |node: &&String| held.iter().all(|step| !step.disabled.contains(node));
-        for node in
-            cluster.member_names().iter().filter(is_free).filter(|it| cluster.is_running(it))
-        {
-            let _ = cluster.poll_until_ready(node, deadline - Instant::now()).await;
-        }
+        let mut nodes = cluster.member_names();
+        nodes.retain(|node| {
+            cluster.is_running(node) && held.iter().all(|step| !step.disabled.contains(node))
+        });
+        let needs = RecoveryNeeds::new(&self.engine.activity).ready(cluster, nodes);
+        let _ = needs.wait_until(deadline.min(self.window.end)).await;
     }
 
     fn has_time_left(&self) -> bool {
@@ -297,13 +298,12 @@ impl EpisodeRunner {
     async fn wait_for_recovery(&self, planned: &FaultInjection) {
         let (id, patience) = (planned.id, self.patience(planned));
         let (step, cluster) = (self.engine.progress.step(id), &self.engine.cluster);
-        let restarted: BTreeSet<&String> =
-            step.disabled.iter().chain(&step.target).filter(|_| step.restarts_nodes).collect();
-        for node in restarted {
-            while !cluster.is_down_and_not_a_member(node)
-                && cluster.poll_until_ready(node, patience).await.is_err()
-            {
-                sleep(RESTART_POLL_INTERVAL).await;
+        if step.restarts_nodes {
+            let restarted: BTreeSet<String> =
+                step.disabled.iter().chain(&step.target).cloned().collect();
+            let needs = RecoveryNeeds::new(&self.engine.activity).ready(cluster, restarted);
+            if needs.wait_until(self.window.end).await.is_err() {
+                return;
             }
         }
         self.engine.progress.reach(id, Ready);
@@ -319,11 +319,7 @@ impl EpisodeRunner {
             return sleep(DRIVER_WORK_TIME).await;
         }
         let healed_at = step.reached_at(Healed).unwrap_or_else(Instant::now);
-        let deadline = Instant::now() + patience;
-        while self.engine.activity.has_no_successful_write_since(healed_at)
-            && Instant::now() < deadline
-        {
-            sleep(WRITE_POLL_INTERVAL).await;
-        }
+        let needs = RecoveryNeeds::new(&self.engine.activity).write_since(healed_at);
+        let _ = needs.wait_until(Instant::now() + patience).await;
     }
 }

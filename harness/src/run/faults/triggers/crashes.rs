@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use squall_nemeses::fault::disk::power::{PowerLossFault, PowerLossScope, TornWriteFault};
 use squall_nemeses::{Fault, ResolvedFault};
-use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::crash_points::{CrashEffect, CrashReach, CrashRequest};
 use super::gate::HeldCrashPoint;
 use super::{FaultTriggers, FiredTrigger};
 use crate::plan::FaultInjection;
 use crate::plan::schedule::trigger::FaultTrigger;
+use crate::run::recovery::{RecoveryNeeds, UnmetNeed};
 
 /// How long a node's file operation is blocked before the node is crashed, which simulates a slow
 /// disk. Meanwhile the node's other threads may acknowledge writes that are not yet durable.
@@ -85,7 +86,7 @@ impl FaultTriggers {
             request.reach = CrashReach::AllAtNewSyncs;
         }
         if !request.cuts_power {
-            timeout_at(deadline, self.wait_for_recovery(recovery)).await.map_err(
+            self.wait_for_recovery(recovery, deadline).await.map_err(
                 |_| "was not armed, because the store did not recover from the last crash in time",
             )?;
         }
@@ -95,7 +96,7 @@ impl FaultTriggers {
         // `biased` marks the store as recovering before the trigger is armed.
         let event = tokio::select! {
             biased;
-            () = self.wait_for_recovery(recovery) => event.await?,
+            _ = self.wait_for_recovery(recovery, deadline) => event.await?,
             event = &mut event => event?,
         };
         let hits_all = event.crash_point().is_some_and(|crash| crash.choice.hits_all);
@@ -104,21 +105,19 @@ impl FaultTriggers {
 
     /// Waits until the victims are ready and the store has acknowledged a write that began after
     /// their restart. Then clears `recovery`.
-    async fn wait_for_recovery(&self, recovery: &mut Option<PendingRecovery>) {
-        let Some(PendingRecovery { victims, restarted_at }) = recovery else { return };
+    async fn wait_for_recovery(
+        &self,
+        recovery: &mut Option<PendingRecovery>,
+        deadline: Instant,
+    ) -> Result<(), UnmetNeed> {
+        let Some(PendingRecovery { victims, restarted_at }) = recovery else { return Ok(()) };
         self.watch.update_crash_points(|points| points.begin_recovery(*restarted_at));
-        while self.activity.has_no_successful_write_since(*restarted_at) {
-            sleep(POLL_INTERVAL).await;
-        }
-        for node in victims.iter() {
-            while !self.cluster.is_down_and_not_a_member(node)
-                && self.cluster.poll_until_ready(node, Duration::from_secs(1)).await.is_err()
-            {
-                sleep(POLL_INTERVAL).await;
-            }
-        }
+        let needs =
+            RecoveryNeeds::new(&self.activity).ready(&self.cluster, victims.iter().cloned());
+        needs.write_since(*restarted_at).wait_until(deadline).await?;
         self.watch.update_crash_points(|points| points.begin_service(Instant::now()));
         *recovery = None;
+        Ok(())
     }
 
     /// Keeps a node blocked at its crash point for a moment, or until its peers have reached the

@@ -1,0 +1,73 @@
+//! Audits a checkpoint in the middle of a run, for the durability that the store promised.
+//!
+//! Later writes could hide a loss, and a rollback could undo it. A run therefore sends no more writes
+//! after a checkpoint with [`lost_keys`], and that checkpoint becomes its final state.
+
+use std::collections::BTreeSet;
+use std::iter::once;
+
+use serde_json::json;
+
+use super::{
+    DURABLE, FinalStateDuty, WorkloadAudit, audited_workloads, flag, forbids_lost_updates,
+};
+use crate::check::DroppedKeys;
+use crate::history::History;
+use crate::history::checkpoints::READS_SINCE_FIELD;
+use crate::invariants;
+
+/// Makes the `history` of an unfinished run end as if the reads since `began_ns` were its final reads.
+pub fn end_at_checkpoint(history: &mut History, began_ns: u64) {
+    let Some(phase) = history.marks.iter().rfind(|it| it.is_phase_or_end()).cloned() else {
+        return;
+    };
+    let events = [
+        ("phase", json!({ "name": "final", READS_SINCE_FIELD: began_ns })),
+        ("end", json!({ "reason": "complete" })),
+    ];
+    for (f, value) in events {
+        let mut mark = phase.clone();
+        mark.event.f = f.into();
+        mark.event.value = value;
+        history.marks.push(mark);
+    }
+}
+
+/// Returns the keys for which the last reads of all nodes lack a write that the store promised to keep.
+/// `with_current` adds those whose reads must be up to date, and which are invalid already.
+pub fn lost_keys(history: &History, with_current: bool) -> BTreeSet<String> {
+    let mut lost = BTreeSet::new();
+    if DroppedKeys::from_history(history).is_some() {
+        return lost;
+    }
+    for (_, own, duty) in audited_workloads(history, None, with_current) {
+        match duty {
+            FinalStateDuty::Agreement => {}
+            FinalStateDuty::Commits(level)
+                if !forbids_lost_updates(level) || flag(history, DURABLE) == Some(false) => {}
+            FinalStateDuty::RegisterWrites | FinalStateDuty::Current { is_set: false } => {
+                lost.extend(invariants::lost_keys(&own).into_iter().map(str::to_owned));
+            }
+            FinalStateDuty::Commits(_)
+            | FinalStateDuty::SetElements
+            | FinalStateDuty::Current { is_set: true } => {
+                lost.extend(WorkloadAudit::new(&own).lost_keys());
+            }
+        }
+    }
+    lost
+}
+
+impl WorkloadAudit<'_> {
+    fn lost_keys(&self) -> Vec<String> {
+        match &self.ledger {
+            Some(_) if self.find_losses(0).is_empty() => Vec::new(),
+            Some(ledger) => ledger.accounts().map(str::to_owned).collect(),
+            None => {
+                let lost =
+                    self.keys.iter().filter(|key| !self.writes.find_losses(once(*key)).is_empty());
+                lost.map(|key| key.name.clone()).collect()
+            }
+        }
+    }
+}

@@ -1,0 +1,50 @@
+//! Pauses the load of a run, so that a checkpoint reads data that nobody changes.
+
+use std::sync::{Arc, Mutex};
+
+use squall_workloads::{StoreRequest, TransactionPurpose};
+use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock, watch};
+
+use super::clients::wait_for_stop;
+
+/// Every request of the load passes through this.
+#[derive(Default)]
+pub(crate) struct LoadGate {
+    in_flight: Arc<RwLock<()>>,
+    closure: Mutex<Option<OwnedRwLockWriteGuard<()>>>,
+}
+
+/// Keeps the gate from closing while a request is in flight.
+pub(super) struct RequestPermit {
+    _guard: Option<OwnedRwLockReadGuard<()>>,
+}
+
+impl LoadGate {
+    /// Waits until `request` may be sent. Returns `None` if the load stops first.
+    pub(super) async fn enter(
+        &self,
+        request: &StoreRequest,
+        stop: &mut watch::Receiver<bool>,
+    ) -> Option<RequestPermit> {
+        // Checkpoints read no queues or locks, and a paused holder of a lock could lose its lease.
+        if matches!(request, StoreRequest::Transaction(it) if *it.purpose() == TransactionPurpose::Alone)
+        {
+            return Some(RequestPermit { _guard: None });
+        }
+        tokio::select! {
+            biased;
+            guard = Arc::clone(&self.in_flight).read_owned() => Some(RequestPermit { _guard: Some(guard) }),
+            () = wait_for_stop(stop) => None,
+        }
+    }
+
+    /// Holds back new requests, and waits for those in flight.
+    pub(super) async fn close(&self) {
+        let guard = Arc::clone(&self.in_flight).write_owned().await;
+        *self.closure.lock().expect("no holder of this lock panics") = Some(guard);
+    }
+
+    pub(super) fn open(&self) {
+        *self.closure.lock().expect("no holder of this lock panics") = None;
+    }
+}
