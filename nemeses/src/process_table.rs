@@ -78,19 +78,38 @@ pub(crate) fn has_stop_pending(pid: u32) -> bool {
     status.lines().any(shows_pending_sigstop)
 }
 
-/// Returns whether the process catches SIGTERM, or blocks it as `sigwait` requires.
-pub(crate) fn handles_sigterm(pid: u32) -> bool {
+/// Returns whether a process catches `signal`, or blocks it in order to read it later.
+pub(crate) fn handles_signal(pid: u32, signal: i32) -> bool {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-    status.lines().any(|line| has_signal(line, ["SigCgt:", "SigBlk:"], libc::SIGTERM))
+    let has =
+        |field: &str, signal: i32| status.lines().any(|line| has_signal(line, &[field], signal));
+    // A shell blocks all signals for the moment in which it starts a child.
+    let is_spawning = has("SigBlk:", libc::SIGSEGV) && !status.contains("State:\tS");
+    // A shell also catches SIGINT while it waits for a child, which a terminal would interrupt too.
+    let is_shell = matches!(program_name(pid).as_deref(), Some("sh" | "dash" | "bash" | "busybox"));
+    if is_shell && signal == libc::SIGINT {
+        return false;
+    }
+    has("SigCgt:", signal) || (has("SigBlk:", signal) && !is_spawning)
+}
+
+fn program_name(pid: u32) -> Option<String> {
+    let path = fs::read_link(format!("/proc/{pid}/exe")).ok()?;
+    Some(path.file_name()?.to_str()?.to_owned())
+}
+
+pub(crate) fn ignores_signal(pid: u32, signal: i32) -> bool {
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
+    status.lines().any(|line| has_signal(line, &["SigIgn:"], signal))
 }
 
 /// Returns whether a status line such as `ShdPnd: 0000000000040000` includes SIGSTOP. `ShdPnd`
 /// covers the process and `SigPnd` its main thread; bit n-1 stands for signal n.
 fn shows_pending_sigstop(status_line: &str) -> bool {
-    has_signal(status_line, ["ShdPnd:", "SigPnd:"], libc::SIGSTOP)
+    has_signal(status_line, &["ShdPnd:", "SigPnd:"], libc::SIGSTOP)
 }
 
-fn has_signal(status_line: &str, fields: [&str; 2], signal: i32) -> bool {
+fn has_signal(status_line: &str, fields: &[&str], signal: i32) -> bool {
     let mask = fields.iter().find_map(|field| status_line.strip_prefix(field));
     mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok())
         .is_some_and(|mask| mask & (1 << (signal - 1)) != 0)

@@ -9,6 +9,10 @@ use crate::history::History;
 /// The `f` of the harness events that hold an [`UpgradeEvent`].
 pub const UPGRADE_EVENT: &str = "upgrade";
 
+/// What a user can do about a stop that had to be forced.
+pub const FORCED_STOP_REMEDY: &str =
+    "set `stop_signal` or a longer `stop_grace_period` in the cluster file";
+
 /// Maximum length of a recorded name or reason, in characters.
 const TEXT_CHARS_MAX: usize = 300;
 
@@ -25,6 +29,7 @@ pub enum UpgradeEvent {
     FaultsBegan,
     Outage(UpgradeOutage),
     Untested { what: String },
+    StopForced { node: String, signal: String, waited_ms: u64 },
 }
 
 /// The time for which one node was down, without any other fault.
@@ -87,6 +92,9 @@ pub struct UpgradeRecord {
     pub outages: Vec<UpgradeOutage>,
     /// What the variant aimed at, but did not reach.
     pub untested: Vec<String>,
+    /// Describes each clean stop that ended with a kill.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub forced_stops: Vec<String>,
 }
 
 impl UpgradeRecord {
@@ -118,6 +126,12 @@ impl UpgradeRecord {
                     record.outages.push(UpgradeOutage { node: text(it.node), stage, ..it });
                 }
                 (UpgradeEvent::Untested { what }, _) => record.untested.push(text(what)),
+                (UpgradeEvent::StopForced { node, signal, waited_ms }, _) => {
+                    let waited_s = waited_ms as f64 / 1e3;
+                    record.forced_stops.push(text(format!(
+                        "{node} was killed, as it still ran {waited_s} s after {signal}"
+                    )));
+                }
                 _ => {}
             }
         }
@@ -127,6 +141,15 @@ impl UpgradeRecord {
     /// Returns the last stage that had begun by `time_ns`.
     pub fn stage_at(&self, time_ns: u64) -> Option<&RecordedStage> {
         self.stages.iter().rfind(|stage| stage.began_ns.is_some_and(|it| it <= time_ns))
+    }
+
+    /// Names the first stop that had to be forced, and counts the others.
+    pub fn describe_forced_stops(&self) -> Option<String> {
+        let first = self.forced_stops.first()?;
+        Some(match self.forced_stops.len() {
+            1 => format!("a stop was forced: {first}"),
+            n => format!("{n} stops were forced; first, {first}"),
+        })
     }
 
     /// Names the first stage that is not verified, and those after it.

@@ -7,6 +7,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use super::checkpoints::CHECKPOINT_EVENT;
 use super::event::EventProcess;
 use super::mark::HistoryHeader;
 use super::operation::Operation;
@@ -104,8 +105,9 @@ impl ConcurrentWorkload {
             })
         });
         // These say which reads are final, and which operations share a session.
-        let affects_verdict =
-            |it: &&NonClientEvent| it.is_phase_or_end() || it.event.f == SESSION_EVENT;
+        let affects_verdict = |it: &&NonClientEvent| {
+            it.is_phase_or_end() || [SESSION_EVENT, CHECKPOINT_EVENT].contains(&&*it.event.f)
+        };
         if let Some(header) = &mut header {
             header.workload.clone_from(&self.workload);
             header.extra.remove(PARTS);

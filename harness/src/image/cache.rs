@@ -42,7 +42,7 @@ const DEFAULT_SIZE_GB: u64 = 10;
 const GB: u64 = 1_000_000_000;
 
 /// Version of the way in which entries are built. Entries without a version have 0.
-const ENTRY_VERSION: u32 = 2;
+const ENTRY_VERSION: u32 = 3;
 
 /// Locks on the cache entries that this process uses, held until it exits.
 static IN_USE: Mutex<Vec<File>> = Mutex::new(Vec::new());

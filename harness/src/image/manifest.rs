@@ -69,6 +69,7 @@ fn parse_config(config: &Value) -> ImageConfig {
         user: text("User"),
         volumes: names(&config["Volumes"]).into_iter().map(PathBuf::from).collect(),
         ports,
+        stop_signal: Some(text("StopSignal")),
         health: string_array(&config["Healthcheck"]["Test"]),
     }
 }

@@ -83,6 +83,9 @@ pub(crate) struct ImageConfig {
     /// The `HEALTHCHECK`, such as `["CMD", "ping"]`.
     #[serde(default)]
     pub(crate) health: Vec<String>,
+    /// The `STOPSIGNAL`, which is empty if the image has none. Releases up to 0.2.2 did not record it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) stop_signal: Option<String>,
 }
 
 impl ImageConfig {

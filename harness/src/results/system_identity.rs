@@ -28,8 +28,10 @@ impl SystemIdentity {
         if let Some((name, rest)) = description.split_once(" (")
             && !name.contains(", ")
             && !name.contains(" with ")
-            && let Some((version, _)) =
-                rest.split_once(") with ").or_else(|| rest.split_once("), "))
+            && let Some((version, _)) = rest
+                .split_once(") with ")
+                .or_else(|| rest.split_once("), "))
+                .or_else(|| rest.rsplit_once(')'))
         {
             return SystemIdentity { name: name.into(), version: Some(version.into()) };
         }

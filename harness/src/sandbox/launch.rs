@@ -202,6 +202,15 @@ pub(super) fn start_init(
     Ok(init)
 }
 
+/// Tells a node's init that a clean stop begins. Linux and its programs do not use this signal.
+const STOP_NOTICE: Signal = Signal::SIGSTKFLT;
+
+/// Makes the node with `init_pid` last until its last process has exited, instead of its first one.
+pub(crate) fn announce_clean_stop(init_pid: u32) {
+    // The node may have just exited.
+    let _ = nix::sys::signal::kill(Pid::from_raw(init_pid.cast_signed()), STOP_NOTICE);
+}
+
 /// Runs `squall __init`, the node's PID 1: builds the mount tree, starts the node, reaps children
 /// and forwards SIGTERM.
 ///
@@ -215,6 +224,10 @@ pub fn run_node_init(spec_json: &str) -> Result<i32> {
     signals.thread_block().context("cannot block signals")?;
     let signals =
         SignalFd::with_flags(&signals, SfdFlags::SFD_CLOEXEC).context("cannot open a signalfd")?;
+    let notice = SigSet::from(STOP_NOTICE);
+    notice.thread_block().context("cannot block signals")?;
+    let notice = SignalFd::with_flags(&notice, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)
+        .context("cannot open a signalfd")?;
     if runtime_dir::is_in_unconfined_run() {
         unconfined::node::prepare_init(&launch)?;
     } else {
@@ -238,6 +251,13 @@ pub fn run_node_init(spec_json: &str) -> Result<i32> {
     );
     loop {
         if let Some(code) = reap_children(node, tracer.as_ref())? {
+            if notice.read_signal().context("cannot read a signal")?.is_some() {
+                // The end of init would kill the processes that are still shutting down.
+                while squall_nemeses::with_descendants(&[std::process::id()]).len() > 1 {
+                    std::thread::sleep(std::time::Duration::from_millis(5));
+                    reap_children(node, tracer.as_ref())?;
+                }
+            }
             warn_if_daemonised(code);
             return Ok(code);
         }

@@ -18,6 +18,8 @@ pub mod raft;
 pub(crate) mod recovery_times;
 pub(crate) mod roles;
 mod settings;
+#[doc(hidden)]
+pub mod stop;
 pub(crate) mod store_client;
 pub(crate) mod test_commands;
 mod transaction;
@@ -468,6 +470,12 @@ pub trait System: Send + Sync {
     /// Like [`System::first_files`], for a system whose nodes may run from different images.
     fn image_root(&self, _member: &Member) -> Option<PathBuf> {
         self.first_files()
+    }
+
+    /// Returns how an upgrade asks the node to shut down.
+    #[doc(hidden)]
+    fn stop_policy(&self, _member: &Member) -> stop::NodeStopPolicy {
+        stop::NodeStopPolicy::default()
     }
 
     /// Returns a likely mistake in the command of a node whose first start has failed.

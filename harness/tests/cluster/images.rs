@@ -46,7 +46,7 @@ fn setup_with(program: fn() -> Option<Squall>) -> Option<Squall> {
     ]);
     let config = json!({
         "Entrypoint": ["/store"], "Cmd": ["/data"], "Volumes": { "/../data": {}, "/run": {}, "/": {} },
-        "ExposedPorts": { "8080/tcp": {} },
+        "ExposedPorts": { "8080/tcp": {} }, "StopSignal": "SIGUSR2",
     });
     save_docker_archive(
         &squall.dir().join("store.tar"),
@@ -348,4 +348,14 @@ ready = "true"
         |path| fs::read_to_string(squall.latest().join("nodes/n2").join(path)).expect("a file");
     assert_eq!(read("programs/other.log").matches("serves /kept").count(), 2);
     assert_eq!(read("data/kept/conf"), "back 1");
+}
+
+#[test]
+#[ignore = "slow: runs an upgrade"]
+fn an_upgrade_stops_a_container_with_the_signal_of_its_image() {
+    let Some(squall) = setup_or_skip() else { return };
+    let output = run_with_cache(&squall, &[&SHORT_RUN[..], &["--upgrade-from=store.tar"]].concat());
+    assert_eq!(exit_code(&output), 0, "{}", output.text());
+    let history = fs::read_to_string(squall.latest().join("history.jsonl")).unwrap();
+    assert!(history.contains("(SIGUSR2)") && !history.contains("SIGKILL"));
 }

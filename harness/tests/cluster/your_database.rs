@@ -320,3 +320,26 @@ fn a_certificate_expires_and_is_renewed() {
     let log = fs::read_to_string(squall.latest().join("nodes/n1/log.txt")).expect("a log");
     assert!(!log.contains("FileNotFoundError"), "two writes met in one file: {log}");
 }
+
+#[test]
+#[ignore = "needs openssl and curl"]
+fn commands_get_all_peers_and_the_certificates_and_ready_may_use_https() {
+    let Some(squall) = crate::common::cluster_or_skip() else { return };
+    let fields = r#"
+        tls = true
+        setup = 'test -s "$TLS/key.pem"'
+        ready = 'https://$IP:8443/'
+        leader = 'test "$IP,$OTHER_PEERS" = "$PEERS"'
+        fault.look.start = 'test -s "$TLS/ca.pem"'
+    "#;
+    crate::controls::write_store(&squall, "", fields);
+    let path = squall.dir().join("store.toml");
+    let https =
+        "openssl s_server -www -accept $IP:8443 -cert $TLS/cert.pem -key $TLS/key.pem & exec";
+    fs::write(&path, fs::read_to_string(&path).unwrap().replace("exec", https)).unwrap();
+    let run =
+        squall.run(&["run", "store.toml", "--faults=look", "--time=6s", "--workload=register"]);
+    assert_eq!(exit_code(&run), 0, "{}", run.text());
+    let history = fs::read_to_string(squall.latest().join("history.jsonl")).unwrap();
+    assert!(history.contains(squall_checker::check::evidence::LEADER_CLAIM));
+}

@@ -1,7 +1,8 @@
-//! Stops a node as an operator would, with SIGTERM.
+//! Stops a node as an operator would, with a signal such as SIGTERM.
 //!
-//! A wrapper such as a shell would die of the signal at once, and take the server with it. A process
-//! that has children and does not handle the signal therefore gets it only after they have exited.
+//! A wrapper such as a shell would die of the signal at once. A process that has children and does not
+//! handle the signal therefore gets it only after they have exited. A handler is trusted to stop its
+//! children, and those that it leaves behind get the signal next.
 
 use std::time::{Duration, Instant};
 
@@ -9,38 +10,81 @@ use rustix::process::Signal;
 
 use crate::Result;
 use crate::pidfd::Pidfd;
-use crate::process_table::{ProcessEntry, handles_sigterm, namespace_processes};
+use crate::process_table::{
+    ProcessEntry, handles_signal, ignores_signal, namespace_processes, with_descendants,
+};
 
-/// Sends SIGTERM to the processes of the node with `init_pid`, until none is left or `timeout` has
-/// passed.
+/// How long the children of a handler may outlive it before they get the signal. The handler may have
+/// passed it on, and many servers abort their shutdown at a second one.
+const ORPHAN_PATIENCE: Duration = Duration::from_secs(1);
+
+/// Like [`stop_with_signal`], with SIGTERM.
 ///
 /// # Errors
 /// If the kernel forbids the signal, or `/proc` cannot be read.
 pub fn terminate(init_pid: u32, timeout: Duration) -> Result<()> {
-    let deadline = Instant::now() + timeout;
-    while Instant::now() < deadline {
-        let mut signaled = Vec::new();
-        for pid in recipients(init_pid, &namespace_processes(init_pid)?) {
-            signaled.extend(Pidfd::open(pid)?);
-        }
-        if signaled.is_empty() {
-            break;
-        }
-        signaled.iter().try_for_each(|process| process.signal(Signal::TERM).map(drop))?;
-        for process in signaled {
-            process.wait_until_dead(deadline.saturating_duration_since(Instant::now()))?;
-        }
-    }
-    Ok(())
+    stop_with_signal(init_pid, Signal::TERM, timeout).map(drop)
 }
 
-/// Returns the topmost descendants of `parent` that handle the signal or have no children.
-fn recipients(parent: u32, all: &[ProcessEntry]) -> Vec<u32> {
-    let of_child = |child: &ProcessEntry| match recipients(child.pid, all) {
-        below if below.is_empty() || handles_sigterm(child.pid) => vec![child.pid],
-        below => below,
-    };
-    all.iter().filter(|process| process.parent == parent).flat_map(of_child).collect()
+/// Sends `signal` to the processes of the node with `init_pid`, and returns whether all of them have
+/// exited within `timeout`.
+///
+/// # Errors
+/// If the kernel forbids the signal, or `/proc` cannot be read.
+pub fn stop_with_signal(init_pid: u32, signal: Signal, timeout: Duration) -> Result<bool> {
+    let mut deadline = Instant::now() + timeout;
+    let mut patience = ORPHAN_PATIENCE;
+    loop {
+        let pids = recipients(init_pid, &namespace_processes(init_pid)?, signal);
+        if pids.is_empty() || Instant::now() >= deadline {
+            return Ok(pids.is_empty());
+        }
+        let mut signaled = Vec::new();
+        let mut below = Vec::new();
+        for pid in with_descendants(&pids) {
+            let Some(process) = Pidfd::open(pid)? else { continue };
+            if pids.contains(&pid) {
+                // The background jobs of a script ignore SIGINT and SIGQUIT.
+                process.signal(if ignores_signal(pid, signal.as_raw()) {
+                    Signal::TERM
+                } else {
+                    signal
+                })?;
+                signaled.push(process);
+            } else {
+                below.push(process);
+            }
+        }
+        if !have_all_exited(&signaled, deadline)? {
+            return Ok(false);
+        }
+        if !have_all_exited(&below, Instant::now() + patience)? {
+            deadline += std::mem::take(&mut patience);
+        }
+    }
+}
+
+fn have_all_exited(processes: &[Pidfd], deadline: Instant) -> Result<bool> {
+    for process in processes {
+        if !process.wait_until_dead(deadline.saturating_duration_since(Instant::now()))? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Returns the topmost descendants of `parent` that handle `signal` or have no children.
+fn recipients(parent: u32, all: &[ProcessEntry], signal: Signal) -> Vec<u32> {
+    let mut found = Vec::new();
+    for child in all.iter().filter(|process| process.parent == parent) {
+        let below = recipients(child.pid, all, signal);
+        if below.is_empty() || handles_signal(child.pid, signal.as_raw()) {
+            found.push(child.pid);
+        } else {
+            found.extend(below);
+        }
+    }
+    found
 }
 
 #[cfg(test)]
@@ -50,9 +94,10 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn a_server_behind_a_shell_gets_the_signal_and_finishes_before_the_shell_ends() {
-        let server = "trap 'echo stopping; exit' TERM; echo ready; while :; do sleep 0.01; done";
+    /// Runs `server` behind a shell, and checks that `signal` reaches it.
+    fn stop_behind_shell(name: &str, signal: Signal) {
+        let server =
+            &format!("trap 'echo stopping; exit' {name}; echo ready; while :; do sleep 0.01; done");
         let mut init = Command::new("sh")
             .args(["-c", r#"sh -c 'sh -c "$0"; exec sleep 600' "$0"; echo ended"#, server])
             .stdout(Stdio::piped())
@@ -61,8 +106,14 @@ mod tests {
             .unwrap();
         let mut lines = BufReader::new(init.stdout.take().unwrap()).lines().map(|it| it.unwrap());
         assert_eq!(lines.next().unwrap(), "ready");
-        terminate(init.id(), Duration::from_secs(600)).unwrap();
+        assert!(stop_with_signal(init.id(), signal, Duration::from_secs(600)).unwrap());
         assert_eq!(lines.collect::<Vec<_>>(), ["stopping", "ended"]);
         init.wait().unwrap();
+    }
+
+    #[test]
+    fn a_server_behind_a_shell_gets_the_signal_and_finishes_before_the_shell_ends() {
+        stop_behind_shell("TERM", Signal::TERM);
+        stop_behind_shell("USR1", Signal::USR1);
     }
 }

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 
 use super::{EvidenceCheckInputs, RunEvidence};
-use crate::check::upgrade::{UpgradeOutage, UpgradeRecord, describe_stage_limit};
+use crate::check::upgrade::{
+    FORCED_STOP_REMEDY, UpgradeOutage, UpgradeRecord, describe_stage_limit,
+};
 
 const REMEDY: &str = "look for the cause in the node logs";
 
@@ -14,7 +16,11 @@ pub(super) fn check_upgrade(context: &EvidenceCheckInputs<'_>, evidence: &mut Ru
     };
     if let Some(message) = record.describe_unverified() {
         let stage = record.stage_at(u64::MAX).map_or("", |stage| &stage.name);
-        evidence.record_missing_essential_evidence(message, remedy(stage));
+        let remedy = match record.describe_forced_stops() {
+            Some(forced) => format!("{FORCED_STOP_REMEDY} ({forced})"),
+            None => remedy(stage),
+        };
+        evidence.record_missing_essential_evidence(message, remedy);
     }
     let mut unserved: Vec<&UpgradeOutage> =
         record.outages.iter().filter(|it| it.served_ms.is_none()).collect();
@@ -46,6 +52,13 @@ pub(super) fn check_upgrade(context: &EvidenceCheckInputs<'_>, evidence: &mut Ru
                 "`squall gate` compares this with the old version alone",
             ),
         }
+    }
+    if let Some(message) = record.describe_forced_stops() {
+        evidence.record_untested(
+            format!("a clean shutdown ({message}; {FORCED_STOP_REMEDY})"),
+            message,
+            FORCED_STOP_REMEDY,
+        );
     }
     for what in record.untested {
         let message = format!("the upgrade did not test {what}");

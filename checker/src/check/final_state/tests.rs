@@ -276,3 +276,48 @@ fn many_unknown_transfers_of_round_amounts_hide_no_lost_odd_one() {
         assert_eq!(violated(&check(header, &rows)), rules);
     }
 }
+
+/// Returns a run that is still in its fault phase.
+fn unfinished(fields: Value, rows: &[Row]) -> History {
+    let mut history = run(fields, rows);
+    history.marks.pop();
+    history.marks[0].event.value = json!({"name": "storm"});
+    history
+}
+
+#[test]
+fn a_checkpoint_has_lost_keys_exactly_if_it_would_be_an_invalid_final_state() {
+    let writes = [
+        txn(1, "n1", json!([["append", "x", 1]]), "ok"),
+        txn(2, "n1", json!([["append", "x", 2]]), "info"),
+    ];
+    let states = [json!(null), json!([1]), json!([1, 2])].map(|x| [x, json!(null)]);
+    let mut n_lossy = 0;
+    for fields in [
+        json!({"promises": "si"}),
+        json!({"promises": "rc"}),
+        json!({"promises": "si", "durable": false}),
+    ] {
+        for both in states.iter().flat_map(|one| states.iter().map(|it| [one.clone(), it.clone()]))
+        {
+            let rows = endings(&writes, both, 72);
+            let mut history = unfinished(fields.clone(), &rows);
+            end_at_checkpoint(&mut history, 50_000_000_000);
+            let lost = lost_keys(&history, true);
+            assert_eq!(lost.is_empty(), violated(&check(fields.clone(), &rows)).is_empty());
+            n_lossy += lost.len();
+        }
+    }
+    assert_eq!(n_lossy, 1);
+}
+
+#[test]
+fn a_set_that_lags_when_the_run_is_interrupted_has_lost_nothing() {
+    let rows = [(1, 1, "n1", "add", json!(1), "ok"), (51, 51, "n2", "read", json!([]), "ok")];
+    let mut history = run(json!({"workload": "tolerant-set", "run": "a"}), &rows);
+    assert_eq!(check_history(&history, NodeTraceAvailability::Missing).verdict, Verdict::Invalid);
+    history.marks[1].event.value = json!({"reason": "interrupted"});
+    history.marks.insert(0, history.marks[0].clone());
+    history.marks[0].event.f = "checkpoint".into();
+    assert_eq!(check_history(&history, NodeTraceAvailability::Missing).verdict, Verdict::Unknown);
+}

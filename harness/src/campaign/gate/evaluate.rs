@@ -160,20 +160,32 @@ pub(super) fn evaluate_check(
     runs: &GateCheckMeasurements,
 ) -> (GateOutcome, Vec<RequirementResult>) {
     let mut results = vec![check_safety(check, runs)];
+    let mut of_variants = 0..0;
     if check.upgrade_from_program().is_some() {
-        let control = check_upgrade_control_runs(runs);
+        let mut control = check_upgrade_control_runs(runs);
         let is_pending =
             runs.is_interrupted && runs.old.iter().all(|run| run.violated != Some(true));
         // A violation that also occurs with the old version alone is not blamed on the upgrade.
         if control.outcome == GateOutcome::Unknown && !is_pending {
             match runs.new.iter().find_map(|run| runs.unshared_failure(run)) {
-                Some(key) => results[0].measured += &format!("; no control run had `{key}`"),
+                Some(key) => {
+                    results[0].measured += &format!("; no control run had `{key}`");
+                    if check.expect == ExpectedVerdict::Invalid {
+                        control = RequirementResult::new(
+                            GateOutcome::Passed,
+                            "a failure that the old version alone lacks",
+                            format!("`{key}`"),
+                        );
+                    }
+                }
                 None => results[0].outcome = results[0].outcome.min(GateOutcome::Unknown),
             }
         }
         results.push(control);
         results.extend(check_upgrade_completed(runs));
+        of_variants.start = results.len();
         results.extend(check_variants(check, runs, results[0].outcome));
+        of_variants.end = results.len();
     }
     results.extend(check_minimums(check, runs));
     let required = check.sometimes.iter().filter(|_| !runs.has_violation());
@@ -216,11 +228,15 @@ pub(super) fn evaluate_check(
         let why = format!("that the time budget ran out after {done}");
         results.push(RequirementResult::new(GateOutcome::Unknown, requirement, why));
     }
-    // Without all runs, only a violation is certain. Without a conclusive one, nothing has passed.
+    // Without all runs, only a violation or a failed variant is certain.
+    // Without a conclusive one, nothing has passed.
     let is_violated = check.expect == ExpectedVerdict::Valid && runs.has_violation();
     let is_conclusive = runs.new.iter().any(|run| run.violated.is_some());
     for (index, result) in results.iter_mut().enumerate() {
-        let is_open = runs.is_interrupted && !(index == 0 && is_violated);
+        let has_variant_failed =
+            of_variants.contains(&index) && result.outcome == GateOutcome::Failed;
+        let is_certain = has_variant_failed || (index == 0 && is_violated);
+        let is_open = runs.is_interrupted && !is_certain;
         if is_open || (!is_conclusive && result.outcome == GateOutcome::Passed) {
             result.outcome = GateOutcome::Unknown;
         }

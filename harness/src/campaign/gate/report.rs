@@ -302,6 +302,7 @@ mod tests {
             run: "raft".into(),
             command: "squall run raft".into(),
             system: None,
+            identity: None,
             program: None,
             old_program: None,
             account: crate::campaign::JobAccount::default(),

@@ -153,6 +153,15 @@ impl GateCheckResult {
         let untested = upgrades.iter().flat_map(|it| &it.untested).map(String::as_str);
         let untested = untested.chain(lacks_rollback.then_some("a rollback"));
         self.caveats.extend(untested.map(|what| format!("the upgrade did not test {what}")));
+        if let Some(forced) = upgrades.iter().find_map(|it| it.describe_forced_stops()) {
+            self.caveats.extend([format!("the upgrade did not test a clean shutdown: {forced}")]);
+        }
+        let mut stages = upgrades.iter().flat_map(|it| &it.stages);
+        if !upgrades.is_empty() && stages.all(|it| it.name == "old" || it.began_ns.is_none()) {
+            self.caveats.extend([
+                "the new version never ran, as no run got past the stage `old`".to_owned()
+            ]);
+        }
         self.examples = runs.examples.iter().map(|run| GateExampleRun::from_dir(run)).collect();
         self.system = runs.new.iter().find_map(|run| run.details.system.clone());
         self.identity = runs.new.iter().find_map(|run| run.details.tested_system());

@@ -249,6 +249,11 @@ mod tests {
             let runs = GateCheckMeasurements { new, old, ..Default::default() };
             let (outcome, results) = evaluate_check(&check("--upgrade-variant calm"), &runs);
             assert_eq!(outcome, expected, "{results:?}");
+            let interrupted = GateCheckMeasurements { is_interrupted: true, ..runs };
+            assert_eq!(
+                evaluate_check(&check(""), &interrupted).0,
+                expected.max(GateOutcome::Unknown)
+            );
         }
     }
 

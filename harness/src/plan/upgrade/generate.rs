@@ -37,7 +37,7 @@ pub(crate) struct UpgradedStore<'a> {
     system: &'a SystemPlan,
     from: &'a Path,
     pub(crate) roles: Vec<NodeRole>,
-    limits: UpgradeTable,
+    pub(crate) limits: UpgradeTable,
 }
 
 impl<'a> UpgradedStore<'a> {
@@ -133,7 +133,7 @@ impl<'a> UpgradedStore<'a> {
         let mut plan = UpgradePlan {
             from: self.stored_path(),
             variant,
-            kills: kills && self.survives("kill"),
+            kills: kills && self.survives("kill") && !self.limits.clean_stop,
             stages: stages.map(|(name, steps)| UpgradeStage { name, steps, for_ms: 0 }).collect(),
         };
         let left_ms =

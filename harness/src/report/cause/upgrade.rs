@@ -61,11 +61,21 @@ impl<'a> RunFaults<'a> {
         let class = result.most_severe_finding().and_then(|finding| finding.class);
         let may_be_refusal =
             matches!(class, Some(ViolationClass::Crash | ViolationClass::Liveness));
-        let limit = describe_stage_limit(&stage.name).filter(|_| may_be_refusal);
+        let mut limit = Vec::new();
+        if may_be_refusal {
+            limit.extend(describe_stage_limit(&stage.name));
+            let was_killed = |it: &InjectionRecord| {
+                it.resolved.as_ref().is_some_and(|receipt| receipt["back_end"] == "sigkill")
+            };
+            if in_stage().any(|it| version_change(it).is_some() && was_killed(it)) {
+                limit.push("a node was killed before it changed its version; if the store forbids that, add `upgrade.clean_stop = true`".into());
+            }
+        }
         let line = format!(
             "a violation first showed in the upgrade's stage `{}`{after}{changes}",
             stage.name
         );
-        [line].into_iter().chain(limit).collect()
+        let forced = self.upgrade.as_ref().and_then(|it| it.describe_forced_stops());
+        [line].into_iter().chain(forced).chain(limit).collect()
     }
 }

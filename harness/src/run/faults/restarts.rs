@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
+use rustix::process::Signal;
 use serde_json::{Value, json};
 use squall_checker::history::mark::{FaultStageEvent, InjectionStage};
 use squall_nemeses::fault::disk::power::{PowerLossFault, PowerLossScope};
 use squall_nemeses::fault::process::KillFault;
-use squall_nemeses::process::terminate::terminate;
+use squall_nemeses::process::terminate::stop_with_signal;
 use squall_nemeses::{Fault, RecordedTargets, TargetChoice};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -21,10 +22,16 @@ use super::run_blocking;
 use super::stages::{StageEvent, record_stage};
 use super::triggers::start_sweep::StartSweeps;
 use crate::plan::FaultInjection;
+use crate::plan::upgrade::NodeVersion;
 use crate::run::cluster::NodeCluster;
+use crate::sandbox::launch::announce_clean_stop;
+use crate::systems::stop::ShutdownSignal;
 
 /// A store that touches many files in its start gets no more crashes than this.
 const START_CRASHES_MAX: usize = 32;
+
+/// How long the init of a node may outlive its last process.
+const INIT_EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The restart of some nodes in an upgrade.
 pub(in crate::run) struct NodeRestart {
@@ -34,6 +41,16 @@ pub(in crate::run) struct NodeRestart {
     pub(in crate::run) nodes: Vec<String>,
     /// A sentence such as `n2 was upgraded from 1.0 to 2.0`, if the version changes.
     pub(in crate::run) says: Option<String>,
+    /// The version that the nodes start with, unless they keep theirs.
+    pub(in crate::run) to: Option<NodeVersion>,
+}
+
+/// The clean stop of one node.
+#[derive(Clone)]
+pub(in crate::run) struct ShutdownRequest {
+    pub(in crate::run) node: String,
+    pub(in crate::run) signal: ShutdownSignal,
+    pub(in crate::run) grace: Duration,
 }
 
 impl FaultEngine {
@@ -49,20 +66,28 @@ impl FaultEngine {
         self.history.record_fault(restart.kind, event);
     }
 
-    /// Stops the nodes with SIGTERM, and kills those that still run after `grace`.
+    /// Stops the nodes, each by its entry in `requests`, or else by a kill. Returns the requests that
+    /// a kill had to follow.
     pub(in crate::run) async fn stop_nodes(
         &self,
         restart: &NodeRestart,
-        grace: Duration,
-    ) -> Result<()> {
-        let NodeRestart { id, kind, nodes, says } = restart;
+        requests: &[ShutdownRequest],
+    ) -> Result<Vec<ShutdownRequest>> {
+        let NodeRestart { id, kind, nodes, says, .. } = restart;
         self.record_restart(restart, InjectionStage::Asked, None);
         let mut stops = JoinSet::new();
         for node in nodes {
-            stops.spawn(stop_node(Arc::clone(&self.cluster), node.clone(), grace));
+            let request = requests.iter().find(|it| it.node == *node).cloned();
+            stops.spawn(stop_node(Arc::clone(&self.cluster), node.clone(), request));
         }
-        join_fault_tasks(stops).await?;
-        let back_end = if grace.is_zero() { "sigkill" } else { "sigterm" };
+        let mut forced = Vec::new();
+        while let Some(stopped) = stops.join_next().await {
+            forced.extend(stopped??);
+        }
+        let back_end = match requests.first() {
+            Some(request) if forced.is_empty() => request.signal.to_string().to_lowercase(),
+            _ => "sigkill".to_owned(),
+        };
         let resolved = json!({ "nodes": nodes, "state": { "down": nodes } });
         let receipt = json!({ "back_end": back_end, "resolved": resolved, "says": says });
         self.record_restart(restart, InjectionStage::Applied, Some(receipt));
@@ -75,7 +100,7 @@ impl FaultEngine {
             kind,
             StageEvent::Probed(json!({ "ok": ok, "endings": endings })),
         );
-        Ok(())
+        Ok(forced)
     }
 
     /// Starts the nodes that [`FaultEngine::stop_nodes`] stopped.
@@ -142,14 +167,30 @@ impl FaultEngine {
     }
 }
 
-async fn stop_node(cluster: Arc<NodeCluster>, node: String, grace: Duration) -> Result<()> {
+/// Returns `request` if it did not suffice.
+async fn stop_node(
+    cluster: Arc<NodeCluster>,
+    node: String,
+    request: Option<ShutdownRequest>,
+) -> Result<Option<ShutdownRequest>> {
     let programs = cluster.programs(&node);
     cluster.expect_exit(&node);
     // Otherwise, the first program to exit would end the whole node.
     programs.iter().try_for_each(|it| it.hold().and_then(|()| it.expect_exit()))?;
-    if let Some(init_pid) = cluster.target(&node).init_pid {
-        run_blocking(move || Ok(terminate(init_pid, grace)?)).await?;
+    let mut forced = None;
+    if let Some((init_pid, request)) = cluster.target(&node).init_pid.zip(request) {
+        announce_clean_stop(init_pid);
+        let signal = request.signal.to_signal();
+        let has_stopped =
+            run_blocking(move || Ok(stop_with_signal(init_pid, signal, request.grace)?)).await?;
+        if has_stopped && signal != Signal::KILL {
+            // A kill would replace the exit status that init is about to report.
+            let _ = cluster.wait_for_exit(&node, INIT_EXIT_TIMEOUT).await;
+        } else {
+            forced = Some(request);
+        }
     }
     kill_node(&cluster, &node, true).await?;
-    programs.iter().try_for_each(|it| it.release())
+    programs.iter().try_for_each(|it| it.release())?;
+    Ok(forced)
 }

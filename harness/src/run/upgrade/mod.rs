@@ -51,6 +51,8 @@ struct UpgradeRunner<'a> {
     versions: &'a NodeVersions,
     /// The nodes that run the program, in the order in which they are chosen.
     nodes: Vec<String>,
+    /// Whether a node may change its version only after a clean shutdown.
+    needs_clean_stop: bool,
     next_fault_id: Cell<u64>,
     /// The first outage in which the store acknowledged no write.
     first_unserved: OnceCell<UpgradeOutage>,
@@ -67,7 +69,7 @@ impl ClusterRun {
     ) -> Result<(), RunStopReason> {
         let run_plan = &self.pool.plan;
         let versions = self.cluster.program_versions().context("the upgrade has no old program")?;
-        let roles = UpgradedStore::new(&run_plan.system, &plan.from).roles;
+        let UpgradedStore { roles, limits, .. } = UpgradedStore::new(&run_plan.system, &plan.from);
         let mut nodes: Vec<String> = roles.into_iter().flat_map(|role| role.nodes).collect();
         nodes.shuffle(&mut generator(run_plan.seed, "upgrade.nodes"));
         let first_fault = run_plan.schedule.iter().map(|it| it.id + 1).max().unwrap_or(0);
@@ -79,6 +81,7 @@ impl ClusterRun {
             load,
             versions,
             nodes,
+            needs_clean_stop: limits.clean_stop,
             next_fault_id,
             first_unserved: OnceCell::new(),
             bound,

@@ -5,15 +5,15 @@ use std::time::Duration;
 use squall_checker::check::upgrade::{UpgradeEvent, UpgradeOutage};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::{StageResult, UpgradeRunner, WRITES_FOR_SNAPSHOT};
+use super::{StageError, StageResult, UpgradeRunner, WRITES_FOR_SNAPSHOT};
 use crate::plan::schedule::episode::mix::survives_concurrent_kills;
 use crate::plan::schedule::episode::pace::StorePace;
 use crate::plan::upgrade::{NodeVersion, SwitchedNodes};
 use crate::run::faults::groups::leaders_by_group;
-use crate::run::faults::restarts::NodeRestart;
+use crate::run::faults::restarts::{NodeRestart, ShutdownRequest};
 use crate::systems::roles::NodeRole;
 
-/// The time between SIGTERM and the kill, as under Docker. A store's `returns` is added.
+/// The default time between the stop signal and the kill, as under Docker. A store's `returns` is added.
 const STOP_GRACE: Duration = Duration::from_secs(10);
 
 /// The least time between the start of a node and the stop of another, in which it catches up.
@@ -34,7 +34,7 @@ impl UpgradeRunner<'_> {
     }
 
     fn same_version(&self, nodes: Vec<String>) -> NodeRestart {
-        NodeRestart { id: self.next_fault_id(), kind: "restart", nodes, says: None }
+        NodeRestart { id: self.next_fault_id(), kind: "restart", nodes, says: None, to: None }
     }
 
     fn next_fault_id(&self) -> u64 {
@@ -102,19 +102,10 @@ impl UpgradeRunner<'_> {
         if nodes.is_empty() {
             return Ok(());
         }
-        nodes.iter().for_each(|node| self.versions.set_version(node, to));
-        // A node that joins later gets the version of the whole cluster.
-        let of_spares =
-            if self.nodes_with(NodeVersion::Old, "").is_empty() { to } else { NodeVersion::Old };
-        self.run
-            .cluster
-            .spares()
-            .iter()
-            .for_each(|it| self.versions.set_version(&it.id, of_spares));
         let verb = if nodes.len() == 1 { "was" } else { "were" };
         let says = (old != new).then(|| format!("{} {verb} {change}", nodes.join(", ")));
         let kind = if says.is_some() { kind } else { "restart" };
-        let restart = NodeRestart { id: self.next_fault_id(), kind, nodes, says };
+        let restart = NodeRestart { id: self.next_fault_id(), kind, nodes, says, to: Some(to) };
         self.restart(&restart, Duration::ZERO, crash).await.map(drop)
     }
 
@@ -209,12 +200,44 @@ impl UpgradeRunner<'_> {
         Ok(served.map(|_| began.elapsed()))
     }
 
-    async fn stop(&self, restart: &NodeRestart) -> anyhow::Result<()> {
-        let grace = STOP_GRACE + self.returns(&restart.nodes[0]);
-        self.load
-            .faults
-            .stop_nodes(restart, if self.plan.kills { Duration::ZERO } else { grace })
-            .await
+    fn shutdown_request(&self, node: &str) -> ShutdownRequest {
+        let cluster = &self.run.cluster;
+        let policy = match self.versions.version_of(node) {
+            NodeVersion::Old => self.versions.old.stop_policy(cluster.member(node)),
+            NodeVersion::New => cluster.system().stop_policy(cluster.member(node)),
+        };
+        let grace = policy.grace_period.unwrap_or(STOP_GRACE + self.returns(node));
+        ShutdownRequest { node: node.to_owned(), signal: policy.signal, grace }
+    }
+
+    /// Stops the nodes, and gives them the version of their next start.
+    async fn stop(&self, restart: &NodeRestart) -> StageResult {
+        let mut requests = Vec::new();
+        if !self.plan.kills || self.needs_clean_stop {
+            requests.extend(restart.nodes.iter().map(|node| self.shutdown_request(node)));
+        }
+        let forced = self.load.faults.stop_nodes(restart, &requests).await?;
+        for ShutdownRequest { node, signal, grace } in forced.clone() {
+            let waited_ms = grace.as_millis().try_into().unwrap_or(u64::MAX);
+            self.record(&UpgradeEvent::StopForced { node, signal: signal.to_string(), waited_ms });
+        }
+        let Some(to) = restart.to else { return Ok(()) };
+        if self.needs_clean_stop
+            && let Some(ShutdownRequest { node, .. }) = forced.first()
+        {
+            self.load.faults.start_nodes(restart).await?;
+            return Err(StageError::Unverified(format!(
+                "{node} kept its version, as it had to be killed and the file has `upgrade.clean_stop`"
+            )));
+        }
+        restart.nodes.iter().for_each(|node| self.versions.set_version(node, to));
+        // A node that joins later gets the version of the whole cluster.
+        let of_spares =
+            if self.nodes_with(NodeVersion::Old, "").is_empty() { to } else { NodeVersion::Old };
+        for spare in self.run.cluster.spares() {
+            self.versions.set_version(&spare.id, of_spares);
+        }
+        Ok(())
     }
 
     /// Stops the nodes, starts them no sooner than after `lag`, and waits until the store has

@@ -14,7 +14,7 @@ mod settings;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
@@ -90,6 +90,7 @@ use crate::sandbox::launch::NodeCommandLine;
 use crate::sandbox::user::is_scratch;
 use crate::systems::protocols::ProtocolSettings;
 use crate::systems::roles::NodeRole;
+use crate::systems::stop::NodeStopPolicy;
 
 /// Timeout for nodes to become ready; some databases copy their data first.
 pub(crate) const START_TIMEOUT_MS: u64 = 60_000;
@@ -182,6 +183,11 @@ impl ClusterFileAdapter {
             }
             None => variables,
         };
+        // The command of a node replaces this with the node's own directory.
+        let variables = match CertificateAuthority::client_dir_of_run() {
+            Some(dir) if cluster.tls => variables.with("TLS", dir.display().to_string()),
+            _ => variables,
+        };
         let Some(existing) = self.find_existing_node(&member.id) else { return variables };
         let all =
             self.existing_nodes.iter().map(|it| (it.entry == existing.entry, it.entry.clone()));
@@ -215,18 +221,29 @@ impl ClusterFileAdapter {
         }
         let run = self.client_log.get().and_then(|log| log.parent()?.file_name()?.to_str());
         let time = run.and_then(|run| run.split('-').next()).unwrap_or("run");
-        Some(format!("squall-{time}-"))
+        // Runs that start in the same second may come from different machines.
+        static RUN_TOKEN: LazyLock<u32> = LazyLock::new(rand::random);
+        Some(format!("squall-{time}-{:08x}-", *RUN_TOKEN))
     }
 
     /// Returns the shell variables, such as `$NODE`, for a command that runs against `member`
-    /// alone. Variables that list the cluster's members contain only `member`.
+    /// alone.
     fn node_variables(&self, member: &Member) -> CommandVariables {
         let nodes = self.role_of(member).role.nodes.len().to_string();
-        let variables = self.variables(member, std::slice::from_ref(member)).with("N", nodes);
-        match self.certificates.get() {
-            Some(Ok(made)) => variables.with("TLS", made.client_dir().display().to_string()),
-            _ => variables,
+        let members = self.founders.get().map_or(std::slice::from_ref(member), Vec::as_slice);
+        self.variables(member, members).with("N", nodes)
+    }
+
+    /// Returns the variables of a request or a membership command, which must reach only `member`.
+    /// In a file without roles, their `$PEERS` has no other node.
+    fn request_variables(&self, member: &Member) -> CommandVariables {
+        let variables = self.node_variables(member);
+        let cluster = &self.settings.cluster;
+        if cluster.has_roles() || cluster.describes_existing_cluster() {
+            return variables;
         }
+        let own = variables.expand(cluster.peers.as_deref().unwrap_or("$IP"));
+        self.with_list(variables, "PEERS", &[(true, own)])
     }
 }
 
@@ -405,11 +422,7 @@ impl System for ClusterFileAdapter {
     fn command_environment(&self, members: &[Member]) -> BTreeMap<String, String> {
         let serving = self.members_for_clients(members);
         let Some(first) = serving.first() else { return BTreeMap::new() };
-        let mut environment = self.variables(first, members).environment(&self.path);
-        if let Some(Ok(authority)) = self.certificates.get() {
-            environment.insert("TLS".into(), authority.client_dir().display().to_string());
-        }
-        environment
+        self.variables(first, members).environment(&self.path)
     }
 
     fn first_files(&self) -> Option<PathBuf> {
@@ -418,6 +431,18 @@ impl System for ClusterFileAdapter {
 
     fn advise_on_failed_start(&self, member: &Member, files: &NodeFiles) -> Option<String> {
         self.advise_on_relative_paths(member, &files.data)
+    }
+
+    fn stop_policy(&self, member: &Member) -> NodeStopPolicy {
+        let OpenRole { file, image, .. } = self.role_of(member);
+        let of_image = || image.as_ref()?.config().stop_signal.clone()?.try_into().ok();
+        NodeStopPolicy {
+            signal: file.extensions().stop_signal.or_else(of_image).unwrap_or_default(),
+            grace_period: file
+                .extensions()
+                .stop_grace_period
+                .map(|it| Duration::from_millis(it.as_ms())),
+        }
     }
 
     fn image_root(&self, member: &Member) -> Option<PathBuf> {

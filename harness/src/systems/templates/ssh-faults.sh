@@ -5,6 +5,9 @@
 # The systemd unit of your store.
 unit=etcd
 
+# The TCP port on which the store itself listens. Set it if clients go through a proxy.
+store_port=$PORT
+
 # Put the user, the key, the port or a jump host here or into ~/.ssh/config.
 options=(-o BatchMode=yes -o StrictHostKeyChecking=yes -o ConnectTimeout=5
   -o ServerAliveInterval=1 -o ServerAliveCountMax=3 -o LogLevel=ERROR)
@@ -163,6 +166,27 @@ sockets() {
   done
 }
 
+# Prints the processes whose listening sockets match the filter $1, except systemd itself.
+listeners() { ss -Htlnp $1 | grep -o 'pid=[0-9]*' | cut -c5- | grep -vx 1 | sort -un; }
+
+# Fails unless `processes` has the server, and not only a client such as `docker run`. A server that
+# is starting has no socket yet, so that counts only if $1 is `ready`.
+require_server() {
+  local pid owners
+  command -v ss > /dev/null || fail "\`ss\` is needed; install iproute2"
+  for pid in $processes; do
+    # The sockets in a container are not visible here.
+    [[ -e /proc/$pid/ns/net && ! /proc/$pid/ns/net -ef /proc/self/ns/net ]] && return
+  done
+  owners=$(listeners "sport = :${store_port:-0}")
+  [[ $owners || $1 == ready ]] || return 0
+  for pid in $processes; do
+    grep -qx "$pid" <<< "${owners:-$(listeners)}" && return
+  done
+  fail "no process of ${unit:-\`pids\`} listens on port $store_port, so a kill would miss the store;" \
+    "in ssh-faults.sh, correct \`unit\` or \`store_port\`, or make \`pids\` print the processes of its container"
+}
+
 # Finds the store's processes, unless killing or pausing them is unsafe. $1 is the value of `--allow`.
 find_processes() {
   local pid risk
@@ -176,6 +200,7 @@ find_processes() {
     risk="has the action \`${BASH_REMATCH[0]}\` in its unit"
   [[ -z $risk || ,$1, == *,watchdog,* ]] ||
     fail "the store $risk, so a kill or a pause may reboot this host; to go on, add \`--allow watchdog\`"
+  require_server "$2"
 }
 
 # Checks that the store runs, and that it could be started again. It changes nothing.
@@ -189,7 +214,7 @@ inspect() {
     # The unit is active, so this only tests the permission.
     said=$(systemctl start --no-block --job-mode=ignore-dependencies -- "$unit" 2>&1) || fail "$said"
   fi
-  find_processes "$1"
+  find_processes "$1" ready
 }
 
 # None of the processes must react to the death of another, or fork meanwhile.
@@ -253,7 +278,7 @@ after_confirmation() {
 # match them. The heartbeat follows.
 host=$1
 login='set -- "${SSH_CLIENT%% *}"; [ "$(id -u)" = 0 ] || exec sudo -n bash -s "$1"'
-script="$(declare -p unit host; declare -f); controller=\$1; PATH=\$PATH:/usr/sbin:/sbin
+script="$(declare -p unit host store_port; declare -f); controller=\$1; PATH=\$PATH:/usr/sbin:/sbin
 echo squall-script-received; $(printf '%q ' "${@:2}")"
 exec 3<&0
 ssh -T "${options[@]}" "$host" bash < <(printf '%s\neval %q; exit\n' "$login" "$script"; exec cat <&3) |

@@ -74,8 +74,16 @@ units() {
   set_unit sentinel
   expect 255 'sentinel is dead' "${run[@]}"
   all 'systemctl start sentinel'
+  expect 255 'no process of sentinel listens on port 6379' "${run[@]}"
+  sed -i 's/^store_port=.*/store_port=26379/' ssh-faults.sh
   expect 3 'did not stop the store on h2' "${run[@]}"
+  sed -i 's/^store_port=.*/store_port=$PORT/' ssh-faults.sh
   all 'systemctl stop sentinel'
+  # As with `docker run`, this unit has only a client, and a hook stops the server cleanly.
+  all 'printf "[Unit]\nDefaultDependencies=no\n[Service]\nExecStart=sleep 999\nExecStopPost=systemctl stop redis-server\n" > /units/boxed.service
+    systemctl start boxed'
+  set_unit boxed
+  expect 1 'no process of boxed listens' doctor ssh.toml
   set_unit redis-server
   edit_unit 3 '1a RefuseManualStart=yes'
   expect 255 'could not be started again' "${run[@]}"

@@ -44,6 +44,8 @@ pub(super) struct ComposeService {
     pub(super) depends_on: BTreeMap<String, ComposeDependency>,
     pub(super) post_start: Vec<Map<String, Value>>,
     pub(super) restart: Option<String>,
+    pub(super) stop_signal: Option<String>,
+    pub(super) stop_grace_period: Value,
     pub(super) scale: Option<u32>,
     pub(super) deploy: Map<String, Value>,
     pub(super) ports: Vec<Map<String, Value>>,

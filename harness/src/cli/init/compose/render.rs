@@ -15,7 +15,8 @@ use crate::systems::test_commands::TESTS_DIR;
 
 /// The fields of a service in the order in which they are written.
 const FIELD_ORDER: &str = "role store once optional unsupported image hostname aliases address port user workdir \
-    stdin_open entrypoint command restart health health_timeout start_timeout post_start depends_on \
+    stdin_open entrypoint command restart health health_timeout start_timeout stop_signal \
+    stop_grace_period post_start depends_on \
     env config mounts";
 
 /// The fields that get a line for each of their entries.

@@ -175,6 +175,7 @@ fn the_text_gives_each_service_its_own_fields_back() {
         json!({
             "image": "x", "command": ["serve", odd], "environment": { "A.b": odd, "NAME": name, "PEER": "db.1", "UNSET": null },
             "secrets": [{ "source": "key" }], "restart": "on-failure:3",
+            "stop_signal": "SIGQUIT", "stop_grace_period": "1m30s",
             "healthcheck": { "test": ["CMD-SHELL", odd], "timeout": "1m30.5s", "retries": 40, "interval": "2s" },
             "volumes": [{ "type": "bind", "source": "/p/a b", "target": "/conf/", "read_only": true }],
             "depends_on": { "job": { "condition": "service_completed_successfully" } },
@@ -189,6 +190,7 @@ fn the_text_gives_each_service_its_own_fields_back() {
     let expected = json!({
         "role": "db", "store": true, "command": ["serve", odd], "env": { "A.b": odd, "NAME": "2", "PEER": "db.1" }, "aliases": ["app-db.2-1"],
         "health": odd, "health_timeout": "90500ms", "start_timeout": "80s", "restart": "on-failure",
+        "stop_signal": "SIGQUIT", "stop_grace_period": "90s",
         "depends_on": { "job-1": "completed", "job-2": "completed" },
         "mounts": {
             "/conf": { "type": "bind", "source": "../a b", "read_only": true },

@@ -22,13 +22,15 @@ use crate::systems::cluster_file::service_table::{
     MountKind, MountTable, PostStartHook, RestartPolicy, ServiceCommand, ServiceTable,
     StartCondition,
 };
-use crate::systems::cluster_file::{START_TIMEOUT_MS, is_kernel_path, natural_sort_key};
+use crate::systems::cluster_file::{
+    ClusterFileDuration, START_TIMEOUT_MS, is_kernel_path, natural_sort_key,
+};
 
 /// Keys without which a service still works: limits, logging, and how an engine manages it.
 const HARMLESS_KEYS: &str = "annotations attach blkio_config cap_add cap_drop cgroup_parent \
     develop dns dns_opt dns_search group_add init isolation logging mac_address oom_kill_disable \
     oom_score_adj pids_limit platform pre_stop pull_policy pull_refresh_after read_only \
-    security_opt shm_size stop_grace_period stop_signal storage_opt sysctls ulimits";
+    security_opt shm_size storage_opt sysctls ulimits";
 
 /// How the names of further harmless keys begin.
 const HARMLESS_PREFIXES: [&str; 3] = ["cpu", "mem", "x-"];
@@ -365,21 +367,22 @@ impl ServiceTranslator<'_> {
     }
 
     fn translate_health_check(&mut self, check: &ComposeHealthCheck) {
-        let to_field = |ms: u64| format!("{}ms", ms.min(DURATION_MS_MAX)).try_into().ok();
         let table = &mut self.to.table;
         table.health = match check.disable {
             true => Some(ServiceCommand::Words(Vec::new())),
             false => ServiceCommand::from_health_test(&words(&check.test)),
         };
-        table.health_timeout = duration_ms(&check.timeout).filter(|ms| *ms > 0).and_then(to_field);
+        table.health_timeout =
+            duration_ms(&check.timeout).filter(|ms| *ms > 0).and_then(to_duration_field);
         // Docker gives up after the start period and this many checks.
         let checks_ms = duration_ms(&check.interval)
             .unwrap_or(30_000)
             .saturating_mul(check.retries.unwrap_or(3));
         let start_ms = duration_ms(&check.start_period).unwrap_or(0).saturating_add(checks_ms);
         let is_stated = check.retries.is_some() || !check.start_period.is_null();
-        table.start_timeout =
-            (is_stated && start_ms > START_TIMEOUT_MS).then_some(start_ms).and_then(to_field);
+        table.start_timeout = (is_stated && start_ms > START_TIMEOUT_MS)
+            .then_some(start_ms)
+            .and_then(to_duration_field);
     }
 
     fn translate_lifecycle(&mut self) {
@@ -389,6 +392,12 @@ impl ServiceTranslator<'_> {
             Some(policy) if policy.starts_with("on-failure") => Some(RestartPolicy::OnFailure),
             _ => None,
         };
+        match self.from.stop_signal.clone().map(TryInto::try_into).transpose() {
+            Ok(signal) => self.to.table.stop_signal = signal,
+            Err(_) => self.to.ignored.extend(["stop_signal".into()]),
+        }
+        self.to.table.stop_grace_period =
+            duration_ms(&self.from.stop_grace_period).and_then(to_duration_field);
         for hook in &self.from.post_start {
             let list = hook.get("command").and_then(Value::as_array).into_iter().flatten();
             let command =
@@ -436,4 +445,8 @@ impl ServiceTranslator<'_> {
             }
         }
     }
+}
+
+fn to_duration_field(ms: u64) -> Option<ClusterFileDuration> {
+    format!("{}ms", ms.min(DURATION_MS_MAX)).try_into().ok()
 }

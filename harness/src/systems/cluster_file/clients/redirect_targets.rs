@@ -103,7 +103,7 @@ impl ClusterFileAdapter {
             address: self.client_address(member),
             listed_host: self.find_existing_node(&member.id).map(|node| node.host.clone()),
             service_names: self.service_names(member),
-            variables: self.node_variables(member),
+            variables: self.request_variables(member),
         }
     }
 

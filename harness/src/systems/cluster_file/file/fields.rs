@@ -31,6 +31,7 @@ use crate::systems::cluster_file::custom_faults::{CustomFault, FaultTable};
 use crate::systems::cluster_file::protocol::GuaranteeSource;
 use crate::systems::cluster_file::requests::RequestTable;
 use crate::systems::known::KnownBug;
+use crate::systems::stop::ShutdownSignal;
 
 /// Defines the file format, the facade and the conversions between them from one list of fields.
 macro_rules! cluster_file_fields {
@@ -287,6 +288,13 @@ cluster_file_fields! { released {
     /// lets reads miss. Such a loss is then only a note.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     durable: Option<bool>,
+    /// The signal that stops a node cleanly in an upgrade. Defaults to the image's `STOPSIGNAL`, or
+    /// `SIGTERM`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    stop_signal: Option<ShutdownSignal>,
+    /// How long a node may take to stop before it is killed. Defaults to `10s` plus `returns`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    stop_grace_period: Option<ClusterFileDuration>,
     /// Whether an environment variable of the `image` keeps its value if Squall has a variable of
     /// the same name, such as `ID` or `PEERS`. Squall's values remain available to `run` as
     /// `$SQUALL_ID`, `$SQUALL_PEERS` and so on. If omitted, Squall's values win, with a warning.

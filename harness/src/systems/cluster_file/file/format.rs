@@ -344,10 +344,18 @@ pub(in crate::systems::cluster_file) enum NodeProbe {
 }
 
 impl NodeProbe {
-    /// Treats `text` as a URL if it starts with `http://`, and as a command otherwise.
+    /// Treats `text` as a URL if it starts with `http://`, and as a command otherwise. `curl`
+    /// requests an `https://` URL.
     pub(in crate::systems::cluster_file) fn parse(text: &str) -> NodeProbe {
         if text.trim().starts_with("http://") {
             NodeProbe::Url(text.trim().to_owned())
+        } else if text.trim().starts_with("https://") {
+            let identity =
+                r#"${TLS:+--cacert "$TLS/ca.pem" --cert "$TLS/cert.pem" --key "$TLS/key.pem"}"#;
+            let url = text.trim();
+            NodeProbe::Command(format!(
+                r#"curl "{url}" -fgsSo /dev/null --noproxy '*' -w '%{{http_code}}' {identity} | grep -qx 200"#
+            ))
         } else {
             NodeProbe::Command(text.to_owned())
         }

@@ -16,6 +16,7 @@ use crate::spelling::suggest_or_list;
 use crate::systems::cluster_file::{ClusterFile, ClusterFileDuration, ClusterFileSettings};
 use crate::systems::recovery_times::StoreRecoveryTimes;
 use crate::systems::roles::NodeRole;
+use crate::systems::stop::ShutdownSignal;
 
 /// A set of nodes that run the same programs. A field that the role omits defaults to the field of
 /// the same name at the top of the file.
@@ -68,6 +69,13 @@ pub(crate) struct RoleTable {
     /// The failover time of this role, such as `6s`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(in crate::systems::cluster_file) takes_over: Option<ClusterFileDuration>,
+    /// The signal that stops a node cleanly in an upgrade. Defaults to the image's `STOPSIGNAL`, or
+    /// `SIGTERM`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(in crate::systems::cluster_file) stop_signal: Option<ShutdownSignal>,
+    /// How long a node may take to stop before it is killed. Defaults to `10s` plus `returns`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(in crate::systems::cluster_file) stop_grace_period: Option<ClusterFileDuration>,
     /// Further lists of this role's nodes: each entry gives the format for a variable `$PEERS_NAME`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(in crate::systems::cluster_file) peer_lists: BTreeMap<String, String>,
@@ -102,6 +110,8 @@ impl RoleTable {
             None => more.keep_image_env = None,
         }
         more.role.clear();
+        more.stop_signal = self.stop_signal.or(more.stop_signal);
+        more.stop_grace_period = self.stop_grace_period.or(more.stop_grace_period);
         more.config.extend(self.config);
         more.peer_lists = self.peer_lists;
         file.data.extend(self.data);

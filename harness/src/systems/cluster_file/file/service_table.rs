@@ -10,6 +10,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::systems::cluster_file::ClusterFileDuration;
+use crate::systems::stop::ShutdownSignal;
 
 /// One node, or an auxiliary process, with its own name and settings.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -79,6 +80,13 @@ pub(crate) struct ServiceTable {
     /// How long the service may take to become ready, or to finish. Defaults to `60s`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) start_timeout: Option<ClusterFileDuration>,
+    /// The signal that stops a node cleanly in an upgrade. Defaults to the image's `STOPSIGNAL`, or
+    /// `SIGTERM`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) stop_signal: Option<ShutdownSignal>,
+    /// How long a node may take to stop before it is killed. Defaults to `10s` plus `returns`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) stop_grace_period: Option<ClusterFileDuration>,
     /// The services that must have started, be healthy or have completed before the first start.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) depends_on: BTreeMap<String, StartCondition>,
@@ -223,7 +231,8 @@ impl ServiceTable {
             };
         }
         inherit!(
-            image user workdir hostname address port health health_timeout start_timeout restart;
+            image user workdir hostname address port health health_timeout start_timeout restart
+                stop_signal stop_grace_period;
             env mounts config depends_on;
             aliases post_start unsupported
         );

@@ -13,10 +13,13 @@ pub(crate) struct UpgradeTable {
     pub(crate) mixed: bool,
     /// Whether the leader must be upgraded last, so that no old node follows a new one.
     pub(crate) followers_first: bool,
+    /// Whether a node may change its version only after a clean shutdown.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) clean_stop: bool,
 }
 
 impl Default for UpgradeTable {
     fn default() -> UpgradeTable {
-        UpgradeTable { rollback: true, mixed: true, followers_first: false }
+        UpgradeTable { rollback: true, mixed: true, followers_first: false, clean_stop: false }
     }
 }

@@ -8,7 +8,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::Mutex;
+use std::sync::{Mutex, OnceLock};
 
 use anyhow::{Context, Result, bail};
 use litemap::LiteMap;
@@ -26,6 +26,9 @@ const VALID_DAYS: i32 = 30;
 
 /// Lifetime of a certificate that expired yesterday.
 const EXPIRED_DAYS: i32 = -1;
+
+/// Faults and feeds have adapters of their own, which create no certificates.
+static CLIENT_DIR: OnceLock<PathBuf> = OnceLock::new();
 
 const NEW_KEY_ARGS: [&str; 5] =
     ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"];
@@ -72,7 +75,13 @@ impl CertificateAuthority {
             last_serial: Mutex::default(),
         };
         authority.sign(&dir, "client", "DNS:client", VALID_DAYS)?;
+        CLIENT_DIR.get_or_init(|| dir);
         Ok(authority)
+    }
+
+    /// Returns the clients' directory, once the run of this process has one.
+    pub(in crate::systems::cluster_file) fn client_dir_of_run() -> Option<&'static PathBuf> {
+        CLIENT_DIR.get()
     }
 
     /// Returns the directory of the clients' certificate.

@@ -57,7 +57,8 @@ impl ClusterFileAdapter {
         }
         let location = (&*self.path, &*self.settings.files);
         let output =
-            probe::run_command(command, &self.node_variables(member), location, LIST_TIMEOUT).await;
+            probe::run_command(command, &self.request_variables(member), location, LIST_TIMEOUT)
+                .await;
         let output = output.map_err(|why| anyhow!("`members`: {why}"))?;
         let listed = output.lines().filter_map(parse_member);
         let (learners, voters) = listed.partition(|name| self.newcomers.contains(name));
@@ -131,7 +132,7 @@ impl ClusterFileAdapter {
                 "the cluster file has no command for this membership change".into(),
             );
         };
-        let variables = self.node_variables(node).with("LEADER", leader.id.clone());
+        let variables = self.request_variables(node).with("LEADER", leader.id.clone());
         let location = (&*self.path, &*self.settings.files);
         match probe::run_command(command, &variables, location, CHANGE_TIMEOUT).await {
             Ok(_) => AdminRequestOutcome::Done,

@@ -95,18 +95,16 @@ impl ClusterFileAdapter {
         member: &Member,
         members: &[Member],
     ) -> CommandVariables {
+        let members = match self.founders.get() {
+            Some(founders) if self.settings.cluster.has_roles() => founders,
+            _ => members,
+        };
         let format = self.settings.cluster.peers.as_deref().unwrap_or("$IP");
         let entry = |peer: &Member| {
             (peer.id == member.id, variables.clone().with_member(peer).expand(format))
         };
         let variables =
             self.with_list(variables.clone(), "PEERS", &Vec::from_iter(members.iter().map(entry)));
-        // A command that runs against one node is given no other members.
-        let members = self
-            .founders
-            .get()
-            .filter(|_| members.len() == 1 || self.settings.cluster.has_roles())
-            .map_or(members, Vec::as_slice);
         let list = |role: Option<&OpenRole>, format: &str| {
             let listed =
                 members.iter().filter(|peer| role.is_none_or(|it| it.role.contains(&peer.id)));

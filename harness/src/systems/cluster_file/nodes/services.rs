@@ -69,6 +69,8 @@ impl ClusterService {
         }
         more.config.extend(table.config);
         more.service.clear();
+        more.stop_signal = table.stop_signal.or(more.stop_signal);
+        more.stop_grace_period = table.stop_grace_period.or(more.stop_grace_period);
         file.port = table.port.unwrap_or(file.port);
         file.image = table.image.or(file.image);
         match file.image {
