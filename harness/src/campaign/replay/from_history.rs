@@ -9,7 +9,10 @@ use squall_checker::history::History;
 use squall_checker::history::mark::MODEL;
 
 use super::omissions::ReplayOmissions;
-use super::overrides::{FAULT_OPTIONS, LOAD_OPTIONS, ReplayOverrides, with_option_if_possible};
+use super::overrides::{
+    FAULT_OPTIONS, LOAD_OPTIONS, ReplayOverrides, describe_changed_settings,
+    with_option_if_possible,
+};
 use super::translate::clock::ReplayClock;
 use super::translate::nemesis::NemesisLog;
 use super::translate::nodes::RecordedNodes;
@@ -245,6 +248,7 @@ impl<'a> ReplayBuilder<'a> {
             plan.balancer = stored.balancer;
             plan.overlay = stored.overlay;
         }
+        self.omissions.minor.extend(describe_changed_settings(&stored.system, &plan.system));
         if stored.upgrade.is_some() && plan.upgrade.is_none() {
             self.omissions
                 .essential
@@ -456,6 +460,24 @@ mod tests {
             n_plans += 1;
         }
         assert!(n_plans > PROFILES.len());
+    }
+
+    #[test]
+    fn options_keep_the_recorded_settings_and_roles_or_name_the_difference() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("db.toml").display().to_string();
+        let text = "client = 'cat'\nsettings.mode = ['safe', 'fast']\n[role.db]\nport = 1\nrun = 'cat $mode $PEERS'";
+        std::fs::write(&file, text).unwrap();
+        let args = [&file, "--seed=1", "--set=mode=fast", "--nodes=db=4"].map(String::from);
+        let plan = crate::options::plan::plan_from_args(&args).unwrap();
+        let history = parse_history(&format!(
+            "{}\n",
+            json!({"squall_history": 1, "plan": plan.header_settings()})
+        ));
+        assert_eq!(reconstruct_plan(&history, &[file]).unwrap().plan.system, plan.system);
+        let changed = reconstruct_plan(&history, &["--set=mode=safe".into()]).unwrap();
+        assert_eq!(changed.plan.system.nodes(), 4);
+        assert_eq!(changed.omissions.minor, ["`mode` is safe instead of fast"]);
     }
 
     #[test]

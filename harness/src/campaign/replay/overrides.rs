@@ -1,12 +1,16 @@
 //! Combines the options after `--` with the settings that a history records.
 
+use std::collections::BTreeMap;
+
 use anyhow::Result;
 use squall_checker::history::History;
 
+use crate::codec;
 use crate::exit::usage;
 use crate::options::run_options::RunOptions;
 use crate::plan::RunPlan;
 use crate::systems::SystemPlan;
+use crate::systems::cluster_file::ClusterFileSettings;
 
 /// Options that shape generated operations.
 pub(super) const LOAD_OPTIONS: [&str; 9] = [
@@ -89,8 +93,75 @@ impl ReplayOverrides {
         }
         merged.test.seed.get_or_insert(header.map_or(1, |header| header.seed.max(1)));
         merged.test.faults.get_or_insert("none".into());
+        if let Some(SystemPlan::ClusterFile(file)) = stored.map(|it| &it.system) {
+            merged = with_recorded_choices(merged, file)?;
+        }
         Ok(merged)
     }
+}
+
+/// Adds the settings and the sizes of roles that a run of `recorded` had, where `options` name no
+/// others and their cluster file allows them.
+fn with_recorded_choices(
+    mut options: RunOptions,
+    recorded: &ClusterFileSettings,
+) -> Result<RunOptions> {
+    for (name, value) in recorded.cluster.changed_settings() {
+        if options.test.set.iter().all(|it| it.0 != name) {
+            options.test.set.push((name, value));
+            if options.to_plan().is_err() {
+                options.test.set.pop();
+            }
+        }
+    }
+    if options.test.nodes.is_empty() {
+        for (role, count) in recorded.role_sizes() {
+            options
+                .test
+                .nodes
+                .extend(RunOptions::parse(&[format!("--nodes={role}={count}")])?.test.nodes);
+            if options.to_plan().is_err() {
+                options.test.nodes.pop();
+            }
+        }
+    }
+    Ok(options)
+}
+
+/// Returns a sentence for each setting of the `recorded` system that has another value in `replayed`.
+pub(super) fn describe_changed_settings(
+    recorded: &SystemPlan,
+    replayed: &SystemPlan,
+) -> Vec<String> {
+    if std::mem::discriminant(recorded) != std::mem::discriminant(replayed) {
+        return Vec::new();
+    }
+    let now = settings_by_name(replayed);
+    let mut changes = Vec::new();
+    for (name, was) in settings_by_name(recorded) {
+        match now.get(&name) {
+            Some(value) if *value == was => {}
+            Some(value) => changes.push(format!("`{name}` is {value} instead of {was}")),
+            None => changes.push(format!("`{name}` is no longer {was}")),
+        }
+    }
+    changes
+}
+
+fn settings_by_name(system: &SystemPlan) -> BTreeMap<String, String> {
+    if let SystemPlan::ClusterFile(file) = system {
+        let mut settings = file.cluster.current_settings();
+        if let Some(guarantee) = codec::to_value(&file.cluster).get("promises") {
+            settings.insert("promises".into(), guarantee.to_string());
+        }
+        return settings;
+    }
+    let value = codec::to_value(system);
+    let fields = value[system.name()].as_object().into_iter().flatten();
+    fields
+        .filter(|it| it.0 != "nodes")
+        .map(|(name, value)| (name.clone(), value.to_string()))
+        .collect()
 }
 
 /// Returns `options` with one more, if the system allows it.

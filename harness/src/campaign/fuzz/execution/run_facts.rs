@@ -13,6 +13,7 @@ use crate::results::coverage::{self, RunCoverage};
 use crate::results::saved_verdict::SavedVerdict;
 use crate::results::system_identity::SystemIdentity;
 use crate::results::{self, LATEST};
+use crate::systems::program::PROGRAM_FIELD;
 
 /// Returns the summary from the report of the latest run in `out`.
 pub(in crate::campaign::fuzz) fn read_run_summary(out: &Path) -> Option<String> {
@@ -42,7 +43,13 @@ fn format_build_id(header: &HistoryHeader) -> Option<String> {
     let programs = cluster_file.get("programs")?.as_object()?;
     // Hash only the store's own files: an interpreter does not change when its script does.
     let own = programs.iter().filter(|(path, _)| Path::new(path).starts_with(files));
-    let hashes: Vec<&str> = own.filter_map(|(_, hash)| hash.as_str()).collect();
+    let mut hashes: Vec<&str> = own.filter_map(|(_, hash)| hash.as_str()).collect();
+    let named = header.extra.get(PROGRAM_FIELD).filter(|it| it["named"] == true);
+    if let Some(hash) = named.and_then(|it| it["sha256"].as_str())
+        && !hashes.contains(&hash)
+    {
+        hashes.push(hash);
+    }
     (!hashes.is_empty())
         .then(|| format!("{name}, build {}", coverage::short_hash(&hashes.concat())))
 }
