@@ -1,5 +1,5 @@
 //! Runs each fault and each workload against the simplest stores that it exists to catch, and against
-//! a correct one. All are `tests/data/control_store.py` with different switches.
+//! a correct one. Most are `tests/data/control_store.py` with different switches.
 //!
 //! A control names its fault or workload, and leaves the seed and other options at their defaults.
 
@@ -8,7 +8,9 @@
 mod applications;
 mod default_runs;
 mod faults;
+mod pairs;
 mod recovery;
+mod stops;
 mod workloads;
 
 use std::fs;

@@ -1,6 +1,6 @@
 //! The controls of the promises to keep commits and to recover.
 
-use super::{expect, run_control, try_all};
+use super::{expect, run_control, try_all, write_store};
 use crate::common::{Squall, cluster_or_skip};
 
 const APPENDS: &str = "--workload list-append --faults none --nodes 1";
@@ -51,4 +51,22 @@ fn a_store_that_never_recovers_breaks_only_what_it_promised() {
         let output = run_control(&Squall::new(), switches, fields, &format!("{options} --time 6s"));
         expect(&output, code, text)
     });
+}
+
+#[test]
+#[ignore = "slow: waits for the recovery bound"]
+fn a_write_is_tried_after_the_last_restart() {
+    let Some(squall) = cluster_or_skip() else { return };
+    write_store(
+        &squall,
+        "read-only",
+        "survives = ['concurrent-kills']\naccepts_writes_again = true",
+    );
+    let plan = squall.run(&["plan", "store.toml", "--nodes=1", "--time=6s", "--workload=register"]);
+    let mut plan: serde_json::Value = serde_json::from_str(&plan.stdout).unwrap();
+    plan["schedule"].as_array_mut().unwrap().retain(|it| it["after_final_reads"] == true);
+    plan["requested"] = serde_json::json!([]);
+    std::fs::write(squall.dir().join("plan.json"), plan.to_string()).unwrap();
+    expect(&squall.run(&["run", "--plan", "plan.json"]), 1, "of recovery after the last restart")
+        .unwrap();
 }
