@@ -195,6 +195,8 @@ class Handler(socketserver.StreamRequestHandler):
         return f"HTTP/1.1 {status} -\r\nContent-Length: {len(text)}\r\n\r\n{text}"
 
     def serve_redis(self, command, *words):
+        if command == "SCAN":
+            return "*2\r\n$1\r\n0\r\n*0\r\n"
         if command == "ROLE":
             return "*3\r\n$6\r\nmaster\r\n:0\r\n*0\r\n"
         if command == "INFO":

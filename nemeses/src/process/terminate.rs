@@ -2,8 +2,10 @@
 //!
 //! A wrapper such as a shell would die of the signal at once. A process that has children and does not
 //! handle the signal therefore gets it only after they have exited. A handler is trusted to stop its
-//! children, and those that it leaves behind get the signal next.
+//! children, and those that it leaves behind get the signal next. A filter such as `tee` must outlive
+//! the process whose output it reads.
 
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
@@ -35,13 +37,21 @@ pub fn stop_with_signal(init_pid: u32, signal: Signal, timeout: Duration) -> Res
     let mut deadline = Instant::now() + timeout;
     let mut patience = ORPHAN_PATIENCE;
     loop {
-        let pids = recipients(init_pid, &namespace_processes(init_pid)?, signal);
+        let all = namespace_processes(init_pid)?;
+        let (filters, others): (Vec<_>, Vec<_>) =
+            all.iter().cloned().partition(|it| reads_output_of_another(it.pid, &all));
+        let mut pids = recipients(init_pid, &others, signal);
+        if pids.is_empty() {
+            pids = recipients(init_pid, &all, signal);
+        }
         if pids.is_empty() || Instant::now() >= deadline {
             return Ok(pids.is_empty());
         }
         let mut signaled = Vec::new();
         let mut below = Vec::new();
-        for pid in with_descendants(&pids) {
+        let mut affected = with_descendants(&pids);
+        affected.extend(filters.iter().map(|it| it.pid));
+        for pid in affected {
             let Some(process) = Pidfd::open(pid)? else { continue };
             if pids.contains(&pid) {
                 // The background jobs of a script ignore SIGINT and SIGQUIT.
@@ -62,6 +72,18 @@ pub fn stop_with_signal(init_pid: u32, signal: Signal, timeout: Duration) -> Res
             deadline += std::mem::take(&mut patience);
         }
     }
+}
+
+fn reads_output_of_another(pid: u32, all: &[ProcessEntry]) -> bool {
+    let pipe = |pid: u32, descriptor: u8| {
+        let file = std::fs::metadata(format!("/proc/{pid}/fd/{descriptor}")).ok()?;
+        file.file_type().is_fifo().then(|| (file.dev(), file.ino()))
+    };
+    let input = pipe(pid, 0);
+    input.is_some()
+        && all.iter().any(|other| {
+            other.pid != pid && [pipe(other.pid, 1), pipe(other.pid, 2)].contains(&input)
+        })
 }
 
 fn have_all_exited(processes: &[Pidfd], deadline: Instant) -> Result<bool> {
@@ -99,7 +121,7 @@ mod tests {
         let server =
             &format!("trap 'echo stopping; exit' {name}; echo ready; while :; do sleep 0.01; done");
         let mut init = Command::new("sh")
-            .args(["-c", r#"sh -c 'sh -c "$0"; exec sleep 600' "$0"; echo ended"#, server])
+            .args(["-c", r#"sh -c 'sh -c "$0" | cat; exec sleep 600' "$0"; echo ended"#, server])
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
             .spawn()

@@ -62,7 +62,7 @@ pub(super) fn check_upgrade(context: &EvidenceCheckInputs<'_>, evidence: &mut Ru
     }
     for what in record.untested {
         let message = format!("the upgrade did not test {what}");
-        evidence.record_untested(what, message, "try other seeds");
+        evidence.record_untested(what, message, "try other seeds and variants");
     }
 }
 

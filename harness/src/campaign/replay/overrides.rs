@@ -114,15 +114,22 @@ fn with_recorded_choices(
             }
         }
     }
-    if options.test.nodes.is_empty() {
-        for (role, count) in recorded.role_sizes() {
-            options
-                .test
-                .nodes
-                .extend(RunOptions::parse(&[format!("--nodes={role}={count}")])?.test.nodes);
-            if options.to_plan().is_err() {
-                options.test.nodes.pop();
-            }
+    let given = options.to_args();
+    for (role, count) in recorded.role_sizes() {
+        let resizes = |entry: &str| entry.split_once('=').is_none_or(|(name, _)| name == role);
+        if given
+            .iter()
+            .filter_map(|it| it.strip_prefix("--nodes="))
+            .any(|list| list.split(',').any(resizes))
+        {
+            continue;
+        }
+        options
+            .test
+            .nodes
+            .extend(RunOptions::parse(&[format!("--nodes={role}={count}")])?.test.nodes);
+        if options.to_plan().is_err() {
+            options.test.nodes.pop();
         }
     }
     Ok(options)

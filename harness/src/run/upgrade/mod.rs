@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::Context;
 use rand::seq::SliceRandom;
 use squall_checker::check::upgrade::{UPGRADE_EVENT, UpgradeEvent, UpgradeOutage};
+use squall_workloads::TransactionWorkloadKind;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::active_load::ActiveLoad;
@@ -92,6 +93,16 @@ impl ClusterRun {
             stages,
             first_fault,
         });
+        let workloads = run_plan.workload.component_workloads();
+        let has_queue = workloads
+            .iter()
+            .any(|it| it.transaction_workload_kind() == Some(TransactionWorkloadKind::Queue));
+        if has_queue && plan.stages.iter().any(|it| it.name == StageName::RolledBack) {
+            let what =
+                "old elements of queues in the new version (they are drained after the rollback)"
+                    .into();
+            runner.record(&UpgradeEvent::Untested { what });
+        }
         for planned in &plan.stages {
             let stage = planned.name.to_string();
             self.pool.phase.send_replace(planned.name.into());
