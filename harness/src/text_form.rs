@@ -17,8 +17,31 @@ pub(crate) fn variable_words(text: &str) -> impl Iterator<Item = Range<usize>> {
 
 /// Returns the text before, between and after the [`variable_words`].
 pub(crate) fn fixed_parts(text: &str) -> Vec<&str> {
+    parts_around(text, variable_words(text))
+}
+
+/// Like [`variable_words`], except for the numbers with which a response states its outcome.
+pub(crate) fn variable_words_of_response(text: &str) -> impl Iterator<Item = Range<usize>> {
+    variable_words(text).filter(|word| {
+        let before = text[..word.start].trim_end_matches([' ', '"', ':', '=']);
+        let label = before
+            .rsplit(|it: char| !it.is_ascii_alphabetic())
+            .next()
+            .unwrap_or_default()
+            .to_ascii_lowercase();
+        let is_labeled =
+            ["code", "status", "errno", "error", "err"].iter().any(|it| label.ends_with(it));
+        !(is_labeled && text[word.clone()].bytes().all(|it| it.is_ascii_digit()))
+    })
+}
+
+pub(crate) fn fixed_parts_of_response(text: &str) -> Vec<&str> {
+    parts_around(text, variable_words_of_response(text))
+}
+
+fn parts_around(text: &str, words: impl Iterator<Item = Range<usize>>) -> Vec<&str> {
     let mut start = 0;
-    let words = variable_words(text).chain(std::iter::once(text.len()..text.len()));
+    let words = words.chain(std::iter::once(text.len()..text.len()));
     words.map(|word| &text[std::mem::replace(&mut start, word.end)..word.start]).collect()
 }
 

@@ -6,6 +6,7 @@ use std::num::NonZeroU8;
 
 use rustc_hash::FxHashMap;
 
+use super::guessed_outcomes::GuessedOutcomes;
 use super::ledger::check_accounting_for_input;
 use super::linearizable::{CheckOptions, ModelChoiceSource};
 use super::{
@@ -75,6 +76,12 @@ pub fn check_and_choose_interpretation<'a>(
         (result, chosen) = check_all_interpretations(interpretations, traces, config, level);
         result
     });
+    // No counterexample or count may rest on a guess either.
+    if result.verdict == Verdict::Invalid
+        && let Some(guesses) = GuessedOutcomes::from_history(&chosen)
+    {
+        chosen = Cow::Owned(guesses.withdraw(&chosen, &[]));
+    }
     (result, chosen)
 }
 

@@ -23,6 +23,7 @@ mod fault_notes;
 pub mod fault_remarks;
 #[doc(hidden)]
 pub mod final_state;
+mod guessed_outcomes;
 mod heal;
 mod idle;
 mod interpretations;
@@ -68,6 +69,8 @@ use self::ending::OnlineViolationConfirmation;
 pub use self::evidence::OPERATIONS_MIN;
 use self::evidence::RunEvidence;
 pub use self::external::check_with_external_model;
+#[doc(hidden)]
+pub use self::guessed_outcomes::GUESS_RULE;
 #[doc(hidden)]
 pub use self::interpretations::check_and_choose_interpretation;
 pub use self::interpretations::{check_interpretations, check_interpretations_at_level};
@@ -182,7 +185,16 @@ fn check_with_assumptions(
     config: &CheckOptions<'_>,
     assumptions: CheckAssumptions,
 ) -> CheckResult {
-    let check = |history: &History| check_all_rules(history, traces, config, assumptions);
+    let check_rules = |history: &History| check_all_rules(history, traces, config, assumptions);
+    let check = |history: &History| {
+        let result = check_rules(history);
+        if result.verdict == Verdict::Invalid
+            && let Some(guesses) = guessed_outcomes::GuessedOutcomes::from_history(history)
+        {
+            return guesses.reconsider(history, result, check_rules);
+        }
+        result
+    };
     let result = check(history);
     if result.verdict == Verdict::Invalid
         && let Some(distortion) = distortion::RunDistortion::earliest_in(history)
@@ -504,6 +516,7 @@ fn collect_notes(
     notes.extend(fault_notes::clock_fault_limitation_note(history));
     notes.extend(fault_notes::outside_write_note(history));
     notes.extend(crash::crash_notes(history, timeline).into_values());
+    notes.extend(guessed_outcomes::response_notes(history));
     notes.extend(logs::leader_conflict_note(history));
     notes.extend(assertions::assertion_notes(history));
     notes.extend(mixed::skipped_workload_notes(history));

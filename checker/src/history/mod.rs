@@ -63,6 +63,7 @@ mod plain_json;
 pub mod read;
 #[doc(hidden)]
 pub mod register_effect;
+pub mod responses;
 #[doc(hidden)]
 pub mod sessions;
 #[cfg(test)]

@@ -519,8 +519,18 @@ impl WitnessExplainer<'_> {
                     self.format_observed_version(dependency.from, found)
                 )
             }
-            (DependencyKind::WriteWrite, Some(DependencyKeyVersion { key, .. })) => {
+            (DependencyKind::WriteWrite, Some(DependencyKeyVersion { key, version })) => {
+                let later = facts.version_of(dependency.to, key);
+                let is_placed =
+                    later.is_some_and(|it| facts.versions[it as usize].rank != UNORDERED);
+                let has_read = facts.reads_of(dependency.to).iter().any(|it| it.version == version);
                 let key = key_text(history, key);
+                if !is_placed && !has_read {
+                    return format!(
+                        "both wrote {key}, and these reads have {from}'s write but not {to}'s, so that \
+                         came later, or only part of {to} took effect (ww dependency)"
+                    );
+                }
                 format!(
                     "both wrote {key}, and reads show that {from}'s write came first (ww \
                      dependency)"

@@ -34,6 +34,9 @@ pub(crate) struct JobAccount {
     /// The notes on crashes that were no violation, by their keys.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) crash_notes: BTreeMap<String, String>,
+    /// The message of a run whose violation rested on a guess about a response.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) guess: Option<String>,
 }
 
 impl Default for JobAccount {
@@ -49,6 +52,7 @@ impl Default for JobAccount {
             not_tested: COMMON_FAMILIES.map(String::from).into(),
             skipped_workloads: BTreeSet::new(),
             crash_notes: BTreeMap::new(),
+            guess: None,
         }
     }
 }
@@ -75,6 +79,7 @@ impl JobAccount {
         let mut sum = JobAccount::default();
         for part in parts {
             sum.add_runs(part.ran, part.conclusive, &part.tested);
+            sum.guess = sum.guess.or(part.guess.clone());
             sum.crash_notes.extend(part.crash_notes.clone());
             sum.skipped_workloads.extend(part.skipped_workloads.iter().cloned());
         }
@@ -85,7 +90,7 @@ impl JobAccount {
 
     /// Returns whether the job may be presented as a success: it finished, and tested something.
     pub(crate) fn supports_success(&self) -> bool {
-        !self.interrupted && self.conclusive > 0
+        !self.interrupted && self.conclusive > 0 && self.guess.is_none()
     }
 
     /// Returns `verdict`, or `Unknown` if that would be an unearned `Valid`.
@@ -133,7 +138,10 @@ impl JobAccount {
 
     /// Returns a line for each crash that was no violation.
     pub(crate) fn describe_crashes(&self) -> impl Iterator<Item = String> {
-        self.crash_notes.values().map(|note| format!("note: in a run, {}", escape_text(note)))
+        self.guess
+            .iter()
+            .chain(self.crash_notes.values())
+            .map(|note| format!("note: in a run, {}", escape_text(note)))
     }
 
     /// Starts a JUnit test suite. That of an interrupted job begins with an error.

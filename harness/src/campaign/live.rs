@@ -18,7 +18,13 @@ pub(crate) fn live_run_args(live_args: &[String], has_violation: bool) -> Vec<St
 /// or may not be after it.
 pub(crate) fn reason_to_stop(out: &Path) -> Option<String> {
     let RunOutcome { ending, message: why, .. } = RunOutcome::from_latest_run(out);
-    (!matches!(ending, RunEnding::Complete | RunEnding::Incomplete | RunEnding::StoppedServing))
-        .then_some(())?;
+    (!matches!(
+        ending,
+        RunEnding::Complete
+            | RunEnding::Incomplete
+            | RunEnding::StoppedServing
+            | RunEnding::RestsOnGuess
+    ))
+    .then_some(())?;
     Some(format!("the running cluster may not be healthy, so no further run starts: {why}"))
 }

@@ -8,10 +8,14 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use squall_checker::escape::printable;
-use squall_workloads::ObservedValue;
+use squall_checker::history::responses::{MeaningBasis, ResponseDeclarations, ResponseMeaning};
+use squall_workloads::{
+    ClientFunction, ClientOutcome, MISMATCH, ObservedValue, OperationArgument, OperationError,
+    StoreRequest,
+};
 
 use crate::secrets::hide;
-use crate::text_form::form_of;
+use crate::text_form::fixed_parts_of_response;
 
 /// Longer requests and responses are cut where they are quoted or saved.
 const QUOTE_CHARS_MAX: usize = 400;
@@ -25,6 +29,12 @@ tokio::task_local! {
 pub(crate) struct RawExchange {
     pub(crate) request: Option<String>,
     pub(crate) response: Option<RawResponse>,
+    /// What the meaning of `response` rests on.
+    pub(crate) basis: MeaningBasis,
+    /// For a guess, the lines that would settle it.
+    pub(crate) declarations: Option<ResponseDeclarations>,
+    /// Whether the result is in a body without a length, whose end looks like the death of its node.
+    pub(crate) may_be_cut: bool,
 }
 
 impl RawExchange {
@@ -86,7 +96,57 @@ impl RawResponse {
 
     /// Returns what this response has in common with others of its kind.
     pub(crate) fn form(&self) -> (Option<u16>, String) {
-        (self.code(), form_of(&self.text))
+        (self.code(), fixed_parts_of_response(self.text.trim()).join("#"))
+    }
+}
+
+/// Returns the outcome of a read whose response may have been cut off.
+pub(crate) fn cut_body_outcome() -> ClientOutcome {
+    ClientOutcome::Unknown(OperationError::new(
+        "connection-lost",
+        "the response has no length, and a kill may have cut it",
+    ))
+}
+
+/// Names the kind of `request`, as a table of requests does.
+pub(crate) fn request_kind(request: &StoreRequest) -> &'static str {
+    let StoreRequest::Operation(operation) = request else { return "transaction" };
+    match operation.f {
+        f if f.is_read_only() => "read",
+        ClientFunction::Cas => "cas",
+        _ if operation.argument == OperationArgument::None => "delete",
+        _ => "write",
+    }
+}
+
+/// Returns what a response to the `kind` of request counted as.
+pub(crate) fn meaning_of(
+    kind: &str,
+    response: Option<&RawResponse>,
+    outcome: &ClientOutcome,
+) -> ResponseMeaning {
+    match outcome {
+        ClientOutcome::Ok(ObservedValue::Nothing) if kind == "read" => ResponseMeaning::Absent,
+        ClientOutcome::Ok(_) if kind == "read" => ResponseMeaning::Value,
+        ClientOutcome::Ok(_)
+            if kind == "delete" && response.is_some_and(|it| !it.has_good_status()) =>
+        {
+            ResponseMeaning::Absent
+        }
+        ClientOutcome::Ok(_) => ResponseMeaning::Ok,
+        ClientOutcome::Failed(error) if error.kind == MISMATCH => ResponseMeaning::Mismatch,
+        ClientOutcome::Failed(_) => ResponseMeaning::Failed,
+        ClientOutcome::Unknown(_) => ResponseMeaning::Unknown,
+    }
+}
+
+/// Returns whether a violation can rest on this meaning of a response to the `kind` of request. A
+/// wrong value is wrong whatever the store meant, and a read that failed shows nothing.
+pub(crate) fn may_be_guess(kind: &str, meaning: ResponseMeaning) -> bool {
+    match meaning {
+        ResponseMeaning::Value | ResponseMeaning::Unknown => false,
+        ResponseMeaning::Failed => kind != "read",
+        _ => true,
     }
 }
 

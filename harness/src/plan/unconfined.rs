@@ -73,6 +73,9 @@ impl RunPlan {
             || self.topology.is_some()
             || self.schedule.iter().any(|injection| may_affect_clients(&injection.fault));
         config.is_intercepting = !self.has_built_in_store();
+        if let SystemPlan::ClusterFile(file) = &self.system {
+            config.localhost_ports = file.cluster.ports_by_node();
+        }
         config.seed = self.network_seed();
         config
     }

@@ -1,5 +1,6 @@
 //! Builds the outcome that a run reports to its job.
 
+use squall_checker::check::GUESS_RULE;
 use squall_checker::check::fault_remarks::NOT_SERVING;
 use squall_checker::check::serving::SERVING_RULE;
 use squall_checker::check::{CheckResult, RuleFinding};
@@ -48,6 +49,12 @@ pub(crate) fn outcome_of(
             let ending = if is_complete { RunEnding::Complete } else { RunEnding::Incomplete };
             (ending, String::from_iter(result.most_severe_finding().map(|it| &*it.message)))
         }
+    };
+    let (ending, message) = match result.findings.iter().find(|it| it.rule == GUESS_RULE) {
+        Some(guess) if error.is_none() && violations.is_empty() => {
+            (RunEnding::RestsOnGuess, guess.message.clone())
+        }
+        _ => (ending, message),
     };
     RunOutcome {
         verdict: Some(result.verdict),

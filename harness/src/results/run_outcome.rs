@@ -23,6 +23,8 @@ pub(crate) enum RunEnding {
     Incomplete,
     /// The run is inconclusive, and a node stopped serving in it.
     StoppedServing,
+    /// A violation rests on a guess about a response. No other run can make up for that.
+    RestsOnGuess,
     /// A node never became ready.
     NotStarted,
     /// A running cluster served no request, so it got no fault.

@@ -8,6 +8,7 @@ use anyhow::Context;
 use serde_json::json;
 use squall_checker::history::checkpoints::READS_SINCE_FIELD;
 use squall_checker::history::parts::{LEFT_OUT_WORKLOAD, SkippedWorkload};
+use squall_checker::history::responses::CLIENT_NOTE_EVENT;
 use squall_nemeses::Capability;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -87,6 +88,9 @@ impl ClientPool {
         let (history, failure) = (recorder.handle(), recorder.subscribe_to_failure());
         plan.history_events().for_each(|(name, part)| history.record_info(name.into(), part));
         plan.upgrade.iter().for_each(|_| history.track_written_keys());
+        if plan.system.settings().is_from_cluster_file() {
+            history.track_responses();
+        }
         super::stop_run_on_failure(failure, switch.clone(), RunStopReason::RecordingFailed);
         let workload = plan.open_workload().map_err(anyhow::Error::msg);
         Ok(ClientPool {
@@ -152,6 +156,10 @@ impl ClientPool {
         );
         let begun = self.clients.spawn(async move { own.begin(&all, &first).await });
         begun.await.unwrap_or_else(|panic| Err(panic.into()))?;
+        if let Some(note) = system.probe_for_surprises(members).await {
+            stdout::print_note(&format!("warning: {note}"));
+            self.history.record_info(CLIENT_NOTE_EVENT.into(), note.into());
+        }
         // The client self-test runs without load and does not need the other workloads.
         if n_clients > 0 {
             let others = parts[1..].iter().map(|part| (part.name(), work(part, part.clients())));
@@ -176,6 +184,7 @@ impl ClientPool {
             (name, is_required, self.clients.spawn(setup))
         });
         let mut skipped = BTreeSet::new();
+        let mut records = Vec::new();
         for (index, (name, is_required, setup)) in (1..).zip(setups.collect::<Vec<_>>()) {
             if let Err(why) = setup.await.unwrap_or_else(|panic| Err(panic.into())) {
                 let missing = why.downcast_ref::<MissingFeature>();
@@ -186,18 +195,23 @@ impl ClientPool {
                     Some(operation) => name.to_owned() + &skipped_operation_suffix(operation),
                     None => name.to_owned(),
                 };
-                self.record_skipped_workload(&name, format!("{why:#}"));
+                records.push(SkippedWorkload { workload: name, reason: format!("{why:#}") });
                 skipped.insert(index);
             }
         }
+        self.record_skipped_workloads(records);
         Ok(skipped)
     }
 
-    fn record_skipped_workload(&self, name: &str, reason: String) {
-        let reason = reason.split_whitespace().collect::<Vec<_>>().join(" ");
-        stdout::print_note(&format!("warning: skipped the workload {name}: {reason}"));
-        let record = SkippedWorkload { workload: name.into(), reason };
-        self.history.record_info(LEFT_OUT_WORKLOAD.into(), codec::to_value(&record));
+    fn record_skipped_workloads(&self, mut skipped: Vec<SkippedWorkload>) {
+        for record in &mut skipped {
+            record.reason = Vec::from_iter(record.reason.split_whitespace()).join(" ");
+            self.history.record_info(LEFT_OUT_WORKLOAD.into(), codec::to_value(record));
+        }
+        let Some(SkippedWorkload { workload, reason }) = skipped.first() else { return };
+        let others = Vec::from_iter(skipped[1..].iter().map(|it| &*it.workload)).join(", ");
+        let others = if others.is_empty() { others } else { format!("; also skipped: {others}") };
+        stdout::print_note(&format!("warning: skipped the workload {workload}: {reason}{others}"));
     }
 
     /// Returns whether `client` belongs to a workload that is skipped because its setup failed.
@@ -218,7 +232,10 @@ impl ClientPool {
         let (stop, began_ns) = (watch::Sender::new(false), self.clock.now_ns());
         let reports_leader = self.plan.system.capabilities().contains(&Capability::Leader);
         let has_listings = system.serves_listings().unwrap_or_else(|why| {
-            self.record_skipped_workload("listings", why);
+            self.record_skipped_workloads(vec![SkippedWorkload {
+                workload: "listings".into(),
+                reason: why,
+            }]);
             false
         });
         let client = |number: u32| {

@@ -16,7 +16,7 @@ use squall_workloads::{
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::client::raw_exchange::RawExchange;
+use crate::client::raw_exchange::{RawExchange, cut_body_outcome};
 use crate::client::{AttemptDecision, ClientOperationTracker};
 pub use crate::client::{BackOff, ClientIndex, ClientStats, fail_indeterminate_read};
 use crate::report::cause::REDIRECT_EVENT;
@@ -177,13 +177,17 @@ impl ClientDriver {
         loop {
             let was_prepared = prepared.is_ok();
             let sent = RawExchange::observe(self.send_once(request, prepared)).await;
-            let (((outcome, observed), returned_ns), RawExchange { response, .. }) = sent;
-            response.inspect(|it| pending.save_response(self.client.node(), it.to_string()));
+            let (((mut outcome, observed), returned_ns), raw) = sent;
+            if raw.may_be_cut && history.may_have_killed_since(pending.invoked_ns()) {
+                outcome = cut_body_outcome();
+            }
+            let operation = (self.retry_state.process(), pending.invoked_ns());
+            history.count_response(operation, request, &outcome, &raw);
+            raw.response.inspect(|it| pending.save_response(self.client.node(), it.to_string()));
             if self.last_redirect().is_some() || matches!(outcome, ClientOutcome::Ok(_)) {
                 pending.set_answering_node(self.client.node());
             }
             if let Some((from, to)) = self.last_redirect() {
-                let operation = (self.retry_state.process(), pending.invoked_ns());
                 let redirect = json!({ "operation": operation, "from": from, "to": to });
                 history.record_info(REDIRECT_EVENT.into(), redirect);
             }

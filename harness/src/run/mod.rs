@@ -29,6 +29,7 @@ mod leader_watch;
 mod lifeline;
 pub(crate) mod live;
 mod load_gate;
+mod localhost_ports;
 mod metrics;
 mod online;
 pub(crate) mod peer_trial;
@@ -125,6 +126,7 @@ pub fn run_in_sandbox(run_dir: &Path, args: &SandboxArgs) -> Result<i32> {
     // From here on the process is multi-threaded. This thread and all that it starts are in the
     // clients' network namespace.
     services::define_names(&star, &plan.system)?;
+    localhost_ports::forward(&star, &plan)?;
     let switch = StopSignal::new();
     lifeline::listen_to_parent(switch.clone())
         .context("cannot listen for messages from the parent process")?;
@@ -287,6 +289,12 @@ fn configure_cluster(
 ) -> Result<()> {
     cluster.set_roles(plan.system.roles());
     cluster.set_services(plan.system.services());
+    if let SystemPlan::ClusterFile(file) = &plan.system {
+        cluster.localhost_ports.get_or_init(|| file.cluster.ports_by_node());
+        if file.cluster.extensions().first_run.is_some() {
+            cluster.has_joiners.get_or_init(|| ());
+        }
+    }
     if let Some(upgrade) = RollingUpgrade::from_run_dir(run_dir)? {
         cluster.set_versions(upgrade.initial_node_versions(plan)?);
     }
@@ -395,6 +403,7 @@ async fn close_history(
         }
         Err(RunStopReason::HarnessError(why)) => (EndReason::HarnessError, Some(why)),
     };
+    recorder.handle().record_response_forms();
     info!(?reason, ?detail, "end");
     recorder.handle().record_finding(HarnessObservation::End { reason, detail });
     let recorded = tasks::run_blocking(move || recorder.close())

@@ -17,6 +17,7 @@ mod handle;
 pub(crate) mod line;
 #[cfg(test)]
 mod lost_writes;
+mod response_forms;
 mod seal;
 mod tap;
 pub(crate) mod transaction;

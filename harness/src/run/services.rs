@@ -44,10 +44,16 @@ pub(super) fn define_names(network: &SandboxNetwork, system: &SystemPlan) -> Res
     let lines: Vec<_> = network.nodes.iter().chain(&network.auxiliary).map(names_of).collect();
     let lines = lines.iter().filter(|(names, _)| !names.is_empty());
     let hosts = lines.clone().map(|(names, address)| (&**names, *address));
-    if runtime_dir::is_in_unconfined_run() {
-        return unconfined::network::define_hosts(&user::hosts_file(hosts));
+    let mut hosts = user::hosts_file(hosts);
+    if !file.cluster.ports_by_node().is_empty() {
+        // Only the ports of 127.0.0.1 are forwarded.
+        hosts = hosts.replace("::1 localhost\n", "");
     }
-    user::mount_etc_files(hosts).context("cannot set up user and host names in the sandbox")?;
+    if runtime_dir::is_in_unconfined_run() {
+        return unconfined::network::define_hosts(&hosts);
+    }
+    user::mount_etc_files_with(hosts)
+        .context("cannot set up user and host names in the sandbox")?;
     if services.is_empty() && file.cluster.images().is_empty() && file.cluster.driver().is_none() {
         return Ok(());
     }

@@ -152,6 +152,13 @@ impl ClusterRun {
     }
 
     pub(super) async fn start_cluster(&self) -> Result<(), RunStopReason> {
+        tokio::select! {
+            started = Box::pin(self.start_nodes_and_workloads()) => started,
+            why = self.watch_for_localhost_ports() => Err(RunStopReason::HarnessError(why)),
+        }
+    }
+
+    async fn start_nodes_and_workloads(&self) -> Result<(), RunStopReason> {
         let timeout = Duration::from_millis(self.pool.plan.timing.start_bound_ms);
         let (mut starts, results) = (JoinSet::new(), watch::Sender::default());
         for member in self.cluster.members().iter().chain(self.cluster.auxiliary()) {

@@ -220,6 +220,11 @@ pub(crate) fn hosts_file<'a>(hosts: impl Iterator<Item = (&'a str, std::net::Ipv
 pub fn mount_etc_files<'a>(
     hosts: impl Iterator<Item = (&'a str, std::net::Ipv4Addr)>,
 ) -> Result<()> {
+    mount_etc_files_with(hosts_file(hosts))
+}
+
+/// Does what [`mount_etc_files`] does, with `hosts` as the text of `/etc/hosts`.
+pub(crate) fn mount_etc_files_with(hosts: String) -> Result<()> {
     let files = [
         (
             "passwd",
@@ -229,7 +234,7 @@ pub fn mount_etc_files<'a>(
             ),
         ),
         ("group", format!("root:x:0:\nnode:x:{NODE_USER_ID}:\nnogroup:x:65534:\n")),
-        ("hosts", hosts_file(hosts)),
+        ("hosts", hosts),
         // No name server: a server that looks up its clients' names would wait for an unreachable
         // one.
         (

@@ -10,6 +10,11 @@ use regex::{Captures, Regex};
 
 const BYTES_MAX: u64 = 16 << 20;
 
+/// An escape in double quotes, such as `\n` or the octal `\0101`.
+static ESCAPE: LazyLock<Regex> = LazyLock::new(|| {
+    Regex::new(r#"\\([abtnvfr$"\\]|0[0-3][0-7]{2})"#).expect("the pattern is valid")
+});
+
 /// A name, and then nothing, or a value in single quotes, in double quotes or without quotes.
 static ENTRY: LazyLock<Regex> = LazyLock::new(|| {
     let value = r#"'((?s:[^'\\]|\\.)*)'|"((?s:[^"\\]|\\.)*)"|(.*)"#;
@@ -47,9 +52,9 @@ pub(crate) fn read(
             |name: &str| std::env::var(name).ok().or(project.get(name).or(all.get(name)).cloned());
         let value = match [2, 3, 4].map(|group| entry.get(group).map(|it| it.as_str())) {
             [Some(text), ..] => Some(text.replace(r"\'", "'")),
-            [_, Some(text), _] => Some(interpolate(&unescape(text), &look_up)),
+            [_, Some(text), _] => interpolate(&unescape(text), &look_up),
             [.., Some(text)] => {
-                text.split(" #").next().map(|it| interpolate(it.trim_end(), &look_up))
+                text.split(" #").next().and_then(|it| interpolate(it.trim_end(), &look_up))
             }
             _ => look_up(&entry[1]),
         };
@@ -59,24 +64,36 @@ pub(crate) fn read(
 }
 
 fn unescape(text: &str) -> String {
-    let escapes = [(r"\n", "\n"), (r"\r", "\r"), (r"\t", "\t"), ("\\\"", "\""), (r"\$", "$$")];
-    let replace =
-        |part: &str| escapes.iter().fold(part.to_owned(), |text, it| text.replace(it.0, it.1));
-    Vec::from_iter(text.split(r"\\").map(replace)).join(r"\")
+    let replace = |found: &Captures<'_>| match &found[1] {
+        "$" => "$$".to_owned(),
+        same @ ("\"" | "\\") => same.to_owned(),
+        code => {
+            // These letters stand for the control characters from 7 on.
+            let named = "abtnvfr".find(code).map(|position| position as u8 + 7);
+            char::from(named.or(u8::from_str_radix(code, 8).ok()).unwrap_or_default()).to_string()
+        }
+    };
+    ESCAPE.replace_all(text, replace).into_owned()
 }
 
-fn interpolate(text: &str, look_up: &dyn Fn(&str) -> Option<String>) -> String {
+fn interpolate(text: &str, look_up: &dyn Fn(&str) -> Option<String>) -> Option<String> {
+    // `${X:?why}` demands a value.
+    let mut is_complete = true;
     let replace = |found: &Captures<'_>| {
         let Some(name) = found.get(1).or(found.get(2)) else { return "$".to_owned() };
         let operator = found.get(3).map_or("", |it| it.as_str());
         let value =
             look_up(name.as_str()).filter(|it| !it.is_empty() || !operator.starts_with(':'));
-        match (operator.trim_start_matches(':'), value) {
+        let replacement = match (operator.trim_start_matches(':'), value) {
             ("-", None) | ("+", Some(_)) => interpolate(&found[4], look_up),
-            (_, value) => value.unwrap_or_default(),
-        }
+            ("?", None) => None,
+            (_, value) => Some(value.unwrap_or_default()),
+        };
+        is_complete &= replacement.is_some();
+        replacement.unwrap_or_default()
     };
-    VARIABLE.replace_all(text, replace).into_owned()
+    let text = VARIABLE.replace_all(text, replace).into_owned();
+    is_complete.then_some(text)
 }
 
 #[cfg(test)]

@@ -80,8 +80,15 @@ impl SecretMask {
             // Logs are masked line by line.
             let lines = value.lines().map(str::trim).filter(|it| SecretMask::covers(name, it));
             let in_url = || Some(value.split_once("://")?.1.rsplit_once('@')?.0.split_once(':')?.1);
-            let password = in_url().filter(|it| SecretMask::covers("PASS", it));
-            hidden.extend(lines.chain(password).map(|it| (name.as_str(), it)));
+            let parameters = value.split(['?', '&', ';', ' ']).filter_map(|it| it.split_once('='));
+            let in_query = parameters.filter(|it| {
+                ["password", "pwd", "secret", "token"]
+                    .iter()
+                    .any(|word| it.0.to_lowercase().contains(word))
+            });
+            let passwords =
+                in_query.map(|it| it.1).chain(in_url()).filter(|it| SecretMask::covers("PASS", it));
+            hidden.extend(lines.chain(passwords).map(|it| (name.as_str(), it)));
         }
         hidden.extend(passwords.iter().map(|it| ("password", it.as_str())));
         // A reference to another variable reveals nothing.
@@ -177,6 +184,7 @@ mod tests {
             ("B", "a b&é😀z"),
             ("A", "another-value"),
             ("URL", "pg://app:hunter2@db"),
+            ("DSN", "pg://db?user=app&password=swordfish&ssl=1"),
             ("PEM", "first-line\r\nsecond-line"),
             ("DB_PASS", "word"),
             ("HOST", "localhost"),
@@ -189,6 +197,7 @@ mod tests {
             (r"a b\u0026\u00e9\ud83d\ude00z, a+b%26\xc3\xa9😀z, 5%", "${B}, ${B}, 5%"),
             ("xanother-valuex", "x${A#2}x"),
             ("pg://app:hunter2@db, hunter2", "${URL}, ${URL#2}"),
+            ("app: swordfish", "app: ${DSN#2}"),
             ("second-line", "${PEM#2}"),
             (
                 r"word -pword \nword sword words",

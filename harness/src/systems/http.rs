@@ -5,7 +5,7 @@
 //! retry on their own, which can apply a write twice.
 
 use std::error::Error;
-use std::io;
+use std::io::{self, Read};
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, OwnedFd};
 use std::time::Duration;
@@ -69,7 +69,9 @@ pub(crate) struct HttpResponse {
     pub(crate) date: Option<String>,
     /// The `Location` header of a redirect.
     pub(crate) location: Option<String>,
-    /// The body, with any chunked encoding removed.
+    /// Whether only the end of the connection marked the end of the body (RFC 9112, 6.3).
+    pub(crate) lacks_length: bool,
+    /// The body, with any chunked encoding and gzip compression removed.
     pub(crate) body: Vec<u8>,
 }
 
@@ -77,7 +79,13 @@ pub(crate) struct HttpResponse {
 impl HttpResponse {
     /// Builds a response without headers, for tests.
     pub(crate) fn new(status: u16, body: impl AsRef<[u8]>) -> HttpResponse {
-        HttpResponse { status, date: None, location: None, body: body.as_ref().to_vec() }
+        HttpResponse {
+            status,
+            date: None,
+            location: None,
+            lacks_length: false,
+            body: body.as_ref().to_vec(),
+        }
     }
 }
 
@@ -180,11 +188,23 @@ impl HttpConnection {
         self.is_reusable =
             !closes.is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"close"));
         let text = |name| head.headers.get(name).and_then(|value| value.to_str().ok());
+        let mut body = body.to_bytes().to_vec();
+        if text(header::CONTENT_ENCODING) == Some("gzip") && !body.is_empty() {
+            let packed = std::mem::take(&mut body);
+            flate2::read::GzDecoder::new(&packed[..])
+                .take(BODY_BYTES_MAX as u64 + 1)
+                .read_to_end(&mut body)?;
+            if body.len() > BODY_BYTES_MAX {
+                return Err(HttpError::TooLong("body"));
+            }
+        }
+        let length = text(header::CONTENT_LENGTH).or(text(header::TRANSFER_ENCODING));
         Ok(HttpResponse {
+            lacks_length: length.is_none() && head.status != hyper::StatusCode::NO_CONTENT,
             status: head.status.as_u16(),
             date: text(header::DATE).map(str::to_owned),
             location: text(header::LOCATION).map(str::to_owned),
-            body: body.to_bytes().to_vec(),
+            body,
         })
     }
 }

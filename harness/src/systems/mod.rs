@@ -472,6 +472,27 @@ pub trait System: Send + Sync {
         self.first_files()
     }
 
+    /// Returns the text that stands for `key` in requests.
+    #[doc(hidden)]
+    fn key_as_sent(&self, key: &str) -> String {
+        key.to_owned()
+    }
+
+    /// Tries what the client relies on and no single response shows. Returns a note if it does not hold.
+    #[doc(hidden)]
+    fn probe_for_surprises<'a>(
+        &'a self,
+        _members: &'a [Member],
+    ) -> SystemFuture<'a, Option<String>> {
+        Box::pin(async { None })
+    }
+
+    /// Returns whether the first node, which is ready, also leads or accepts writes.
+    #[doc(hidden)]
+    fn accepts_joiners<'a>(&'a self, _first: &'a Member) -> SystemFuture<'a, bool> {
+        Box::pin(async { true })
+    }
+
     /// Returns how an upgrade asks the node to shut down.
     #[doc(hidden)]
     fn stop_policy(&self, _member: &Member) -> stop::NodeStopPolicy {

@@ -85,7 +85,13 @@ impl SshHosts {
     }
 
     fn expect(&self, line: &str, code: i32, expected: &str) -> String {
-        let output = wait_for_output(self.spawn(line));
+        let line = match line.split_once(' ') {
+            Some((verb @ ("run" | "replay" | "fuzz" | "gate"), rest)) => {
+                format!("{verb} --verbose {rest}")
+            }
+            _ => line.to_owned(),
+        };
+        let output = wait_for_output(self.spawn(&line));
         let text = output.text();
         assert!(
             exit_code(&output) == code && text.contains(expected),

@@ -198,9 +198,9 @@ fn a_stale_node_of_a_live_cluster_is_found_and_replayed_only_with_the_flag() {
     let values = || cluster.shared.values.lock().expect("no server panics").clone();
     let before = values();
     for args in [
-        &["replay", "latest", "--runs", "2"][..],
-        &["replay", "run.tar.gz"],
-        &["replay", "results/latest/history.jsonl", "--until-fail"],
+        &["replay", "--verbose", "latest", "--runs", "2"][..],
+        &["replay", "--verbose", "run.tar.gz"],
+        &["replay", "--verbose", "results/latest/history.jsonl", "--until-fail"],
         &["shrink", "run.tar.gz"],
     ] {
         let refused = squall.run(args);

@@ -25,6 +25,7 @@ mod exact;
 mod feeds;
 mod fuzz;
 mod fuzz_budget;
+mod habits;
 mod hosts;
 mod images;
 mod interruptions;

@@ -204,9 +204,10 @@ fn redis_is_tested_by_its_url() {
     assert_refused(&squall, &url.replace(USER, "plain"), ("refuses `INFO`", "--allow eviction"));
     let partial = run_url(&squall, &url.replace(USER, "plain"), &["--allow", "eviction"]);
     assert_eq!(exit_code(&partial), 0, "{}", partial.text());
-    for workload in ["list-append", "queue", "register with `cas`"] {
-        let note = format!("skipped the workload {workload}: NOPERM");
-        assert!(partial.stderr.contains(&note), "{}", partial.text());
+    let notes = partial.stderr.lines().filter(|it| it.contains("skipped the workload"));
+    let notes = String::from_iter(notes);
+    for expected in ["list-append", "queue", "register with `cas`", ": NOPERM"] {
+        assert!(notes.contains(expected), "{}", partial.text());
     }
 
     server.ask(&format!("acl setuser blind on >{PASSWORD} ~* +@all -info"));

@@ -47,7 +47,8 @@ fn a_line_protocol_gets_a_verdict_at_the_second_run() {
     add_proposed_lines(&squall, &first);
     let output = run_store(&squall, CALM, 0);
     assert!(
-        output.contains("ok = ['stored', 'swapped']") && output.contains("mismatch = ['differs']"),
+        output.contains("ok = ['stored', 'swapped']")
+            && output.contains(r"mismatch = [{ regex = '\Adiffers\s*\z' }]"),
         "{output}"
     );
     assert!(read_result(&squall, "history.jsonl").contains(r#""from":"n2""#));

@@ -22,6 +22,8 @@
 //! - `table`: verification by the conntrack table, for when no connection can be made
 
 mod flows;
+#[doc(hidden)]
+pub mod localhost;
 mod probe;
 mod rules;
 mod table;

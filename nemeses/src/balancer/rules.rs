@@ -32,7 +32,7 @@ pub(super) fn set_backends(nodes: &[Ipv4Addr], program_dirs: &[PathBuf]) -> Resu
 
 /// Installs `rules` with `iptables-restore`, trying its legacy, nft and default variants in turn.
 /// The same variant succeeds every time on a given machine.
-fn load_iptables_rules(rules: &str, program_dirs: &[PathBuf]) -> Result<()> {
+pub(super) fn load_iptables_rules(rules: &str, program_dirs: &[PathBuf]) -> Result<()> {
     let mut refused = Vec::new();
     // Plain `iptables-restore` is whichever variant the machine prefers.
     for name in ["iptables-legacy-restore", "iptables-nft-restore", "iptables-restore"] {
@@ -47,9 +47,7 @@ fn load_iptables_rules(rules: &str, program_dirs: &[PathBuf]) -> Result<()> {
     } else {
         refused.join("; ")
     };
-    Err(Error::Unusable(format!(
-        "cannot set up NAT for the load balancer on this machine: {reasons}"
-    )))
+    Err(Error::Unusable(format!("cannot set up NAT on this machine: {reasons}")))
 }
 
 fn run_iptables_restore(program: &Path, rules: &str) -> Result<()> {

@@ -177,6 +177,11 @@ impl RelayEngine {
             return None;
         }
         let endpoint = &self.endpoints[key.to];
+        if self.shares_port(key.to, key.port)
+            && let Some(local) = endpoint.local_listener(Ipv4Addr::LOCALHOST.into(), key.port)
+        {
+            return Some(local);
+        }
         if self.config.is_intercepting {
             return endpoint.public_listener(key.port);
         }
@@ -192,7 +197,14 @@ impl RelayEngine {
     ) -> io::Result<()> {
         let ip = destination.ip().to_canonical();
         let port = destination.port();
-        let (source, address) = match self.owner_of(ip) {
+        let mut owner = self.owner_of(ip);
+        if owner.is_none()
+            && (ip.is_loopback() || ip.is_unspecified())
+            && !self.shares_port(from, port)
+        {
+            owner = (0..self.endpoints.len()).find(|other| self.shares_port(*other, port));
+        }
+        let (source, address) = match owner {
             Some(to) => {
                 let address = self.first_hop(RouteKey { from, to, port })?;
                 (self.endpoints[from].addresses.public, address)
@@ -207,6 +219,13 @@ impl RelayEngine {
             return Err(Errno::CONNREFUSED.into());
         };
         sockets::begin_connection(socket, source, address)
+    }
+
+    fn shares_port(&self, endpoint: usize, port: u16) -> bool {
+        self.config
+            .localhost_ports
+            .get(&self.endpoints[endpoint].id)
+            .is_some_and(|it| it.contains(&port))
     }
 
     /// As in the sandbox, no other host can be reached. An address that would have led to a peer

@@ -44,6 +44,8 @@ pub struct RelayConfig {
     pub relays_others: bool,
     /// Whether the endpoints' programs are intercepted, so that the relay knows all their sockets.
     pub is_intercepting: bool,
+    /// The ports of each node that the others reach at their own loopback address.
+    pub localhost_ports: std::collections::BTreeMap<String, Vec<u16>>,
     /// The seed of the jitter.
     pub seed: u64,
 }

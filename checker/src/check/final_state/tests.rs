@@ -248,11 +248,14 @@ fn a_store_that_lost_a_commit_is_not_called_serializable() {
 #[test]
 fn each_edge_of_a_write_cycle_names_the_key_that_shows_it() {
     let write = |n| txn(n, "n1", json!([["append", "x", n], ["append", "y", n]]), "ok");
-    for y in [json!([2, 1]), json!([2])] {
+    for (y, order) in [
+        (json!([2, 1]), "wrote y, and reads show that T2's"),
+        (json!([2]), "only part of T1 took effect"),
+    ] {
         let read = txn(3, "n1", json!([["r", "x", [1, 2]], ["r", "y", y]]), "ok");
         let text =
             format!("{:?}", check(json!({"promises": "si"}), &[write(1), write(2), read]).findings);
-        for edge in ["wrote x, and reads show that T1's", "wrote y, and reads show that T2's"] {
+        for edge in ["wrote x, and reads show that T1's", order] {
             assert!(text.contains(edge), "{text}");
         }
     }

@@ -12,6 +12,7 @@ use crate::options::program;
 use crate::plan::RunPlan;
 use crate::report::formatting::plural;
 use crate::report::stdout;
+use crate::results::run_outcome::RunEnding;
 use crate::systems::SystemPlan;
 
 /// Number of times that the violation must reproduce on the bad revision before bisecting starts.
@@ -185,6 +186,9 @@ impl BisectDriver<'_> {
             let Some(trial) = self.trials.run(&self.plan)? else {
                 return Ok(RevisionTestResult::Interrupted);
             };
+            if trial.run.ending == RunEnding::RestsOnGuess {
+                return Ok(self.skip_revision(index, trial.run.message));
+            }
             if trial.outcome == AttemptOutcome::Inconclusive {
                 last_output = trial.run.message;
                 continue;

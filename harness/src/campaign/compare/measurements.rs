@@ -5,6 +5,7 @@ use std::fs::File;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
+use squall_checker::check::GUESS_RULE;
 use squall_checker::check::STALL_MS;
 use squall_checker::check::assertions::AssertionOutcome;
 use squall_checker::check::damage::{Damage, MissOutcome};
@@ -90,6 +91,9 @@ pub(crate) struct RunMeasurements {
     /// Whether the harness stalled for so long that a store's silence proves nothing.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) stalled: bool,
+    /// Whether a violation rested on a guess about a response.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) rests_on_guess: bool,
     /// Number of lost writes that no fault can have caused.
     pub(crate) lost_without_fault: u64,
     /// Number of faults that took effect, by kind.
@@ -203,6 +207,9 @@ impl RunMeasurements {
     /// Adds this run and its faults to `account`.
     pub(crate) fn add_to(&self, account: &mut JobAccount) {
         account.add_runs(1, self.violated.is_some().into(), self.effective_faults.keys());
+        if self.rests_on_guess {
+            account.guess.clone_from(&self.reason);
+        }
         account.crash_notes.extend(self.crash_notes.clone());
         account.skipped_workloads.extend(self.skipped_workloads.iter().cloned());
     }
@@ -394,6 +401,7 @@ fn measure_run_dir(dir: &RunDirectory) -> Option<RunMeasurements> {
     measured.details.program = TestedProgram::from_run_directory(dir);
     Some(RunMeasurements {
         sql: (is_sql && violated.is_some()).then(|| IsolationTallies::from_history(&history)),
+        rests_on_guess: violated.is_none() && file.findings.iter().any(|it| it.rule == GUESS_RULE),
         violated,
         reason,
         unstarted,

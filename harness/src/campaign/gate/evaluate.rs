@@ -320,6 +320,14 @@ fn safety_outcome(check: &GateCheck, runs: &GateCheckMeasurements) -> (GateOutco
         let found = format!("that the program did not start in {}: {message}", share(n_runs));
         return (GateOutcome::Failed, found);
     }
+    if broken == 0
+        && let Some(run) = runs.new.iter().find(|run| run.rests_on_guess)
+    {
+        return (
+            GateOutcome::Unknown,
+            format!("that {}", run.reason.as_deref().unwrap_or_default()),
+        );
+    }
     let inconclusive =
         || (GateOutcome::Unknown, format!("no verdict in {}{why}", share(undecided)));
     let none = || {

@@ -39,7 +39,7 @@ pub(in crate::report) fn describe_restarts(history: &History) -> Vec<String> {
     }
     let describe = |(name, (count, why))| {
         let times = crate::report::formatting::plural(count, "time");
-        format!("`restart` started the service `{name}` again {times}; at first, {why}")
+        format!("Squall started `{name}` again {times} after it had exited; at first, {why}")
     };
     by_name.into_iter().map(describe).collect()
 }

@@ -56,9 +56,15 @@ pub(super) fn quote_responses(
     // A rule that takes an open outcome for a failure makes a correct store invalid.
     let is_failed_write = |row: &WitnessRow| row.outcome == Outcome::Fail && row.f == "write";
     let excerpt = rows.iter().zip(&lines).filter(|it| is_failed_write(it.0)).map(|it| it.1.clone());
-    let excerpt = Vec::from_iter(excerpt.take(1));
+    let mut excerpt = Vec::from_iter(excerpt.take(1));
     let doubt =
         if excerpt.is_empty() { "" } else { "; `failed` must match only requests without effect" };
+    // The last write, and the read that contradicts it.
+    if excerpt.is_empty() {
+        let last_write = rows.iter().zip(&lines).rfind(|it| it.0.f != "read").map(|it| it.1);
+        excerpt.extend(last_write.into_iter().chain(lines.last()).cloned());
+        excerpt.dedup();
+    }
     let title = format!("responses to the operations of the counterexample{doubt}");
     Some(NodeQuotation { title, lines, excerpt })
 }

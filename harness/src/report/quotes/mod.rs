@@ -3,6 +3,7 @@
 //!
 //! A quotation says who said it and when, and never that it is the cause.
 
+mod common_errors;
 mod counterexample;
 mod last_error;
 mod stack_trace;
@@ -181,12 +182,19 @@ impl Report {
                 .or(instant_ns.zip(instant_ns))
                 .unwrap_or_default(),
         };
+        let responses = counterexample::quote_responses(self, run_dir, &logs);
+        let n_brief_errors = match self.judgement.verdict {
+            _ if responses.is_some() || outage.is_some() || crash.is_some() => 0,
+            Verdict::Invalid => 1,
+            _ => 2,
+        };
         let all = [
-            counterexample::quote_responses(self, run_dir, &logs),
+            responses,
             counterexample::quote_lines_with_values(self, &logs),
             stack_trace::quote(&logs, &criteria),
             outage.and_then(|it| logs.most_repeated_line(it.0, it.1)),
             outage.and_then(|(since_ns, _)| last_error::quote(history, since_ns, run_dir, &logs)),
+            common_errors::quote(history, &logs, n_brief_errors),
         ];
         self.objects.evidence.quotations = all.into_iter().flatten().collect();
     }

@@ -28,7 +28,7 @@ impl ClientSelfTest<'_> {
         let mut overheads = Vec::new();
         for number in 0..N_TIMED_OPS {
             let key = self.key_owned_by(&self.member, &format!("squall-timed-{number}")).await;
-            self.relay.intercept_key(&key, RelayResponseAction::Forward);
+            self.intercept_key(&key, RelayResponseAction::Forward);
             let operation = ClientOperation::read(&*key).into();
             if client.prepare(&operation, IdempotencyKey(1), PREPARE_TIMEOUT).await.is_err() {
                 return SelfTestOutcome::NotExamined(

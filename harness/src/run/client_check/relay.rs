@@ -54,9 +54,9 @@ pub(super) struct TcpRelay {
 }
 
 impl TcpRelay {
-    /// Starts a relay to `node_addr`, listening on the same port at the relay's address.
-    pub(super) async fn open(node_addr: SocketAddr) -> std::io::Result<TcpRelay> {
-        let listener = listen_as_client((RELAY_ADDRESS, node_addr.port()).into()).await?;
+    /// Starts a relay to `node_addr`, listening on `port` at the relay's address.
+    pub(super) async fn open(node_addr: SocketAddr, port: u16) -> std::io::Result<TcpRelay> {
+        let listener = listen_as_client((RELAY_ADDRESS, port).into()).await?;
         let watch = KeyInterceptionState {
             patterns: Vec::new(),
             action: RelayResponseAction::Forward,
@@ -218,7 +218,7 @@ mod tests {
         runtime.block_on(async {
             let node = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
             let to = node.local_addr().expect("it has an address");
-            let relay = TcpRelay::open(to).await.expect("the port is free there, too");
+            let relay = TcpRelay::open(to, to.port()).await.expect("the port is free there, too");
             let key = "squall-lost-7";
             for (shift, plain) in [(0, true), (0, false), (1, false), (2, false)] {
                 relay.intercept_key(key, RelayResponseAction::Disconnect);

@@ -48,9 +48,11 @@ pub(crate) async fn run_self_test(
         Some(owner) => owner.clone(),
         None => pick_serving_member(cluster, redirects.writable.as_ref()).await,
     };
-    let port = cluster.system().port_of(&member).unwrap_or_else(|| plan.system.port());
-    let address = SocketAddr::from((member.address, port));
-    let relay = match TcpRelay::open(address).await {
+    let via_relay = Member { id: RELAY_ADDRESS.to_string(), address: RELAY_ADDRESS };
+    let port_of =
+        |member: &Member| cluster.system().port_of(member).unwrap_or_else(|| plan.system.port());
+    let address = SocketAddr::from((member.address, port_of(&member)));
+    let relay = match TcpRelay::open(address, port_of(&via_relay)).await {
         Ok(relay) => relay,
         Err(error) => {
             return vec![self_test_step(
@@ -59,7 +61,6 @@ pub(crate) async fn run_self_test(
             )];
         }
     };
-    let via_relay = Member { id: RELAY_ADDRESS.to_string(), address: RELAY_ADDRESS };
     let bench = ClientSelfTest {
         cluster,
         member,
@@ -232,6 +233,10 @@ impl ClientSelfTest<'_> {
         }
     }
 
+    pub(super) fn intercept_key(&self, key: &str, action: RelayResponseAction) {
+        self.relay.intercept_key(&self.cluster.system().key_as_sent(key), action);
+    }
+
     async fn check_value_round_trip(&self) -> SelfTestOutcome {
         for (number, value) in [7, -1, (1 << 53) + 1].into_iter().enumerate() {
             let key = format!("squall-value-{number}");
@@ -263,7 +268,7 @@ impl ClientSelfTest<'_> {
     /// Checks that the client sends its requests to the address that it is given, here the relay's.
     async fn check_client_contacts_assigned_node(&self) -> SelfTestOutcome {
         let key = &*self.key_owned_by(&self.member, "squall-way").await;
-        self.relay.intercept_key(key, RelayResponseAction::Forward);
+        self.intercept_key(key, RelayResponseAction::Forward);
         let mut client = self.new_client(&self.via_relay, "way");
         let outcome = self.write_with_retries(&mut *client, key, 1).await;
         match (outcome, self.relay.n_requests()) {
@@ -287,7 +292,7 @@ impl ClientSelfTest<'_> {
         let key =
             if action == RelayResponseAction::Discard { "squall-lost" } else { "squall-cut-off" };
         let key = &*self.key_owned_by(&self.member, key).await;
-        self.relay.intercept_key(key, action);
+        self.intercept_key(key, action);
         let mut client = self.new_client(&self.via_relay, key);
         let began = Instant::now();
         let outcome = execute(&mut *client, &ClientOperation::write(key, 5)).await;
@@ -340,7 +345,7 @@ impl ClientSelfTest<'_> {
         if let Err(seen) = self.wait_for_value(&self.member, key, 6).await {
             return SelfTestOutcome::NotObserved(format!("wrote 6, but a read returned {seen}"));
         }
-        self.relay.intercept_key(key, RelayResponseAction::Disconnect);
+        self.intercept_key(key, RelayResponseAction::Disconnect);
         let mut client = self.new_client(&self.via_relay, "unread");
         match execute(&mut *client, &ClientOperation::read(key)).await {
             ClientOutcome::Ok(seen) if seen != ObservedValue::Number(6) => {
@@ -363,7 +368,7 @@ impl ClientSelfTest<'_> {
             let mut client = self.new_client(&self.member, "late-writer");
             self.write_with_retries(&mut *client, key, value).await;
         }
-        self.relay.intercept_key(late, RelayResponseAction::Delay(OP_TIMEOUT + OP_TIMEOUT / 2));
+        self.intercept_key(late, RelayResponseAction::Delay(OP_TIMEOUT + OP_TIMEOUT / 2));
         let mut client = self.new_client(&self.via_relay, "late");
         let first = execute(&mut *client, &ClientOperation::read(late)).await;
         if matches!(first, ClientOutcome::Ok(_)) {

@@ -5,6 +5,7 @@
 mod assertions;
 mod crash_watch;
 mod existing;
+mod joiners;
 mod log;
 mod log_scanner;
 mod node_state;
@@ -79,6 +80,10 @@ pub struct NodeCluster {
     /// Scans the nodes' logs, if the cluster file has log rules.
     log_scanner: OnceLock<LogScanner>,
     roles: OnceLock<Vec<NodeRole>>,
+    /// The ports of each node that others reach although it listens on its loopback address.
+    pub(super) localhost_ports: OnceLock<std::collections::BTreeMap<String, Vec<u16>>>,
+    /// Set if the other nodes join the first one.
+    pub(super) has_joiners: OnceLock<()>,
     /// The nodes' assertion files, if they come from a cluster file.
     assertions: OnceLock<NodeAssertions>,
     /// For a cluster that Squall did not start: the nodes that a fault keeps down.
@@ -182,6 +187,8 @@ impl NodeCluster {
             versions: OnceLock::new(),
             log_scanner: OnceLock::new(),
             roles: OnceLock::new(),
+            localhost_ports: OnceLock::new(),
+            has_joiners: OnceLock::new(),
             assertions: OnceLock::new(),
             stopped_hosts: None,
         }

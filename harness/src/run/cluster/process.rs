@@ -131,6 +131,9 @@ impl NodeCluster {
             state.has_run = true;
             state.service.record_start();
             state.service.is_restarted = is_by_policy;
+            if !is_by_policy {
+                state.service.requested_at = state.service.started_at;
+            }
             state.process = Some(NodeProcess {
                 init_pid,
                 exit_expected,
@@ -274,11 +277,19 @@ impl NodeCluster {
             None => describe_exit(code),
         };
         let (policy, has_met_fault) = (self.service(&node), self.history.has_recorded_fault());
+        let is_orderly_error = (1..126).contains(&code) && !cause.identity.is_defect;
+        let may_join_again = is_orderly_error
+            && self.may_have_failed_to_join(&node, &self.with_state(&node, |it| it.service));
         let (ended, service) = self.with_state(&node, |node| {
             (node.exit_status, node.service.exit_code) = (Some(status.clone()), Some(code));
             if let Some((policy, process)) = policy.zip(node.process.as_ref()) {
                 node.service.record_exit(policy, (process, code), has_met_fault);
             }
+            node.service.is_restart_due |= may_join_again
+                && node
+                    .process
+                    .as_ref()
+                    .is_some_and(|it| !it.exit_expected && !it.is_being_removed);
             (node.process.take(), node.service)
         });
         // `stop_all` has removed the process, so this exit is not recorded.

@@ -45,7 +45,9 @@ pub(crate) struct ServiceState {
     pub(super) is_in_setup: bool,
     /// The exit code since the last start.
     pub(super) exit_code: Option<i32>,
-    started_at: Option<Instant>,
+    pub(super) started_at: Option<Instant>,
+    /// The last start that did not follow an exit by itself.
+    pub(super) requested_at: Option<Instant>,
     n_starts: u32,
     /// Whether the service was killed or has failed after the set-up, and has not exited with 0 since.
     is_recovering: bool,

@@ -24,6 +24,10 @@ pub(super) enum ListeningScope {
 }
 
 impl NodeCluster {
+    pub(in crate::run) fn listeners_of(&self, node: &str) -> Vec<SocketAddr> {
+        self.target(node).init_pid.map(|pid| self.listen_addresses(node, pid)).unwrap_or_default()
+    }
+
     pub(super) fn listening_scope(&self, node: &str) -> ListeningScope {
         let Some(pid) = self.target(node).init_pid else { return ListeningScope::Nowhere };
         let port = self.system.port_of(self.member(node)).filter(|port| *port != 0);
@@ -44,7 +48,13 @@ impl NodeCluster {
     pub(super) fn find_listen_mismatch(&self, node: &str) -> Option<String> {
         let port = self.system.port_of(self.member(node))?;
         let target = self.target(node);
-        let listeners = self.listen_addresses(node, target.init_pid?);
+        let mut listeners = self.listen_addresses(node, target.init_pid?);
+        let forwarded = self.localhost_ports.get().and_then(|it| it.get(node));
+        for at in
+            listeners.iter_mut().filter(|at| forwarded.is_some_and(|it| it.contains(&at.port())))
+        {
+            at.set_ip(target.address.into());
+        }
         diagnose_listeners(node, (target.address, port).into(), &listeners)
     }
 

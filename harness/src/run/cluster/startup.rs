@@ -40,6 +40,7 @@ impl NodeCluster {
         let earlier = self.roles().iter().filter(|role| after.contains(&role.name));
         let mut all =
             Vec::from_iter(earlier.flat_map(|it| &it.nodes).map(|it| (it, StartStage::Done)));
+        all.extend(self.predecessor_of(node).map(|it| (it, StartStage::Healthy)));
         for (name, condition) in self.service(node).iter().flat_map(|it| &it.table.depends_on) {
             let stage = match condition {
                 StartCondition::Started => StartStage::Started,
@@ -171,6 +172,10 @@ impl NodeCluster {
                     Err(why) if service.is_optional() => print_note(&format!("note: {why}")),
                     result => result?,
                 }
+            }
+            if self.has_joiners.get().is_some() {
+                self.wait_for_turn_of_next_joiner(node).await;
+                reach(StartStage::Healthy);
             }
             if self.is_auxiliary(node) {
                 return Ok(NodeStatus::default());

@@ -16,6 +16,7 @@ use tokio::sync::{Semaphore, oneshot};
 
 use super::RunClock;
 use super::line::split_name_and_value;
+use super::response_forms::ResponseTally;
 use crate::client::raw_exchange::SavedResponse;
 
 /// Queue capacity in operation lines (about 10 MB). At 1,000 operations per second, this bridges a
@@ -95,6 +96,7 @@ pub struct RecorderHandle {
     clock: RunClock,
     written_keys: Arc<OnceLock<Mutex<BTreeSet<Arc<str>>>>>,
     first_fault: Arc<OnceLock<()>>,
+    pub(super) responses: Arc<OnceLock<Mutex<ResponseTally>>>,
 }
 
 impl RecorderHandle {
@@ -104,8 +106,8 @@ impl RecorderHandle {
         writer: Thread,
         clock: RunClock,
     ) -> RecorderHandle {
-        let (written_keys, first_fault) = Default::default();
-        RecorderHandle { queue, capacity, writer, clock, written_keys, first_fault }
+        let (written_keys, first_fault, responses) = Default::default();
+        RecorderHandle { queue, capacity, writer, clock, written_keys, first_fault, responses }
     }
 
     /// Notes that a fault begins, without recording it.
@@ -177,6 +179,9 @@ impl RecorderHandle {
         let time_ns = self.clock.now_ns();
         if stage.stage != InjectionStage::Skipped {
             self.mark_first_fault();
+        }
+        if let Some(mut tally) = self.response_tally() {
+            tally.note_fault(kind, &stage, time_ns);
         }
         self.push(RecorderEntry::Fault { time_ns, kind: kind.to_owned(), stage: Box::new(stage) });
         time_ns

@@ -208,7 +208,9 @@ impl ClusterFileAdapter {
 
     /// Returns the address at which clients reach `member`.
     fn client_address(&self, member: &Member) -> SocketAddr {
-        let default = || SocketAddr::from((member.address, self.role_of(member).file.port));
+        let default = || {
+            SocketAddr::from((member.address, self.role_of(member).file.client_port_of(&member.id)))
+        };
         self.find_existing_node(&member.id).map_or_else(default, |existing| existing.address)
     }
 
@@ -359,7 +361,9 @@ impl System for ClusterFileAdapter {
     fn shown_certificate(&self, member: &Member) -> CertificateStatus {
         self.certificate_authority().map_or_else(
             |why| CertificateStatus::Nothing(format!("{why:#}")),
-            |made| made.check_handshake(member, self.role_of(member).file.port),
+            |made| {
+                made.check_handshake(member, self.role_of(member).file.client_port_of(&member.id))
+            },
         )
     }
 
@@ -433,6 +437,28 @@ impl System for ClusterFileAdapter {
         self.advise_on_relative_paths(member, &files.data)
     }
 
+    fn probe_for_surprises<'a>(
+        &'a self,
+        members: &'a [Member],
+    ) -> SystemFuture<'a, Option<String>> {
+        Box::pin(async move {
+            let (settings, cluster) = self.protocol_settings()?;
+            for member in self.members_for_clients(members) {
+                let endpoint = cluster.endpoint(&self.to_redirect_target(&member));
+                let Some(is_ignored) = endpoint.ignores_watch(settings).await else { continue };
+                return is_ignored.then(|| format!(
+                    "`WATCH` had no effect on {}: `EXEC` ran although another connection had changed the key; compare-and-set and bank transfers rely on it",
+                    member.id
+                ));
+            }
+            None
+        })
+    }
+
+    fn accepts_joiners<'a>(&'a self, first: &'a Member) -> SystemFuture<'a, bool> {
+        Box::pin(self.serves_alone(first))
+    }
+
     fn stop_policy(&self, member: &Member) -> NodeStopPolicy {
         let OpenRole { file, image, .. } = self.role_of(member);
         let of_image = || image.as_ref()?.config().stop_signal.clone()?.try_into().ok();
@@ -453,8 +479,12 @@ impl System for ClusterFileAdapter {
         self.roles.iter().find(|open| open.role.serves_clients).map(|open| open.file.port)
     }
 
+    fn key_as_sent(&self, key: &str) -> String {
+        self.requests.as_ref().map_or_else(|| key.to_owned(), |it| it.key_text(key))
+    }
+
     fn port_of(&self, member: &Member) -> Option<u16> {
-        Some(self.role_of(member).file.port).filter(|port| *port != 0)
+        Some(self.role_of(member).file.client_port_of(&member.id)).filter(|port| *port != 0)
     }
 
     fn serves_listings(&self) -> Result<bool, String> {

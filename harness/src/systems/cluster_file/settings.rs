@@ -276,6 +276,7 @@ impl SystemSettings for ClusterFileSettings {
             ));
         }
         self.cluster.validate()?;
+        self.cluster.validate_habits(self.nodes)?;
         if self.nodes > 1 && self.cluster.assumes_single_primary() {
             return Err(format!(
                 "cannot infer what an isolation level guarantees across {} nodes; \

@@ -27,6 +27,7 @@ edit_unit() { on "$1" "sed -i '$2' /units/redis-server.service; systemctl daemon
 # expect CODES TEXT ARGUMENT...: runs Squall, whose exit code must match CODES.
 expect() {
   local code=0
+  if [ "$3" = run ]; then set -- "$@" --verbose; fi
   "$squall" "${@:3}" > out 2>&1 || code=$?
   [[ $code =~ ^($1)$ ]] && tr -s ' \n' ' ' < out | grep -qF -- "$2" && return
   echo "squall ${*:3}: expected $1 and \`$2\`, got $code" >&2

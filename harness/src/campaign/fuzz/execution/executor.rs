@@ -472,6 +472,7 @@ impl<'a> CampaignExecutor<'a> {
             symptoms: Vec::new(),
             other_violations: Vec::new(),
             stopped_serving: outcome.ending == RunEnding::StoppedServing,
+            rests_on_guess: outcome.ending == RunEnding::RestsOnGuess,
             overloaded,
             sentence: summary.map(|it| it + &caveat),
             took_ms: 0,

@@ -193,7 +193,10 @@ impl<'a> JobScheduler<'a> {
         let needs_retry = |record: &&RunRecord| {
             let second = (RunPurpose::Search, record.number, 1);
             let is_first = record.why == RunPurpose::Search && record.attempt == 0;
-            is_first && record.is_inconclusive() && is_run_not_started(store, active, &second)
+            is_first
+                && record.is_inconclusive()
+                && !record.rests_on_guess
+                && is_run_not_started(store, active, &second)
         };
         let record = store.records.values().find(needs_retry)?;
         Some(FuzzJob::Run {

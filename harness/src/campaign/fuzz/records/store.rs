@@ -252,6 +252,7 @@ impl CampaignStore {
                 record.has_failed()
                     || record.verdict.is_none()
                     || record.shows_node_stopped_serving()
+                    || record.rests_on_guess
             }
             why => why == RunPurpose::FromSimulator && record.has_failed(),
         };
@@ -478,6 +479,7 @@ pub(in crate::campaign::fuzz) mod tests {
             message: "it is broken".into(),
             settings: String::new(),
             stopped_serving: false,
+            rests_on_guess: false,
             overloaded: false,
             sentence: None,
             took_ms: 8_000,

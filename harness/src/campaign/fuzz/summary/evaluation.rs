@@ -194,8 +194,16 @@ impl CampaignResult {
                 inconclusive_reason(&systems, canary_found_in, &missing_shards, &inconclusive);
             if is_budget_first { too_short.or(other) } else { other.or(too_short) }
         });
-        let reason =
-            reason.or((!has_new_run).then(|| "no run with a new plan was conclusive".into()));
+        let guess = attempts.iter().find(|it| it.rests_on_guess).map(|run| {
+            let place = run.folder.as_ref().map_or_else(
+                || format!("`{}`", run.rerun_command()),
+                |it| format!("the report in {it}"),
+            );
+            format!("{}; {place} gives the lines to add", run.message)
+        });
+        let reason = guess
+            .or(reason)
+            .or((!has_new_run).then(|| "no run with a new plan was conclusive".into()));
         let verdict = match (&reason, groups.is_empty()) {
             (_, false) => Verdict::Invalid,
             (Some(_), true) => Verdict::Unknown,

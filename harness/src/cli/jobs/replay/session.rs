@@ -24,6 +24,7 @@ use crate::report::RunListEntry;
 use crate::report::formatting::{escape_text, plural, wrap_line};
 use crate::report::json_output;
 use crate::report::stdout;
+use crate::results::run_outcome::RunEnding;
 use crate::results::{CheckInput, RunDirectory};
 use crate::supervise::SignalReceiver;
 
@@ -40,6 +41,13 @@ pub(super) struct ReplaySession<'a> {
     pub(super) rate_file: RateFile,
     pub(super) omissions: &'a ReplayOmissions,
     pub(super) signals: Option<SignalReceiver>,
+}
+
+/// Ends a series of runs, as further ones cannot settle a guess about a response.
+fn report_guess(message: &str, run_dir: Option<&Path>) -> u8 {
+    stdout::print(&wrap_line(&format!("UNKNOWN  {}", escape_text(message))));
+    stdout::print(&report_line(run_dir));
+    exit::UNKNOWN
 }
 
 impl ReplaySession<'_> {
@@ -87,6 +95,9 @@ impl ReplaySession<'_> {
                 && let Some(tested) = directory.as_deref().and_then(|it| self.describe_test(it))
             {
                 stdout::print(&wrap_line(&tested));
+            }
+            if run.ending == RunEnding::RestsOnGuess && tally.hits + tally.n_other_violations == 0 {
+                return Ok(report_guess(&run.message, directory.as_deref()));
             }
             // A part of a run can prove a violation, but not its absence.
             if !is_interrupted || run.verdict == Some(Verdict::Invalid) {
@@ -184,6 +195,9 @@ impl ReplaySession<'_> {
                     stdout::print(&wrap_line(&escape_text(&sentence)));
                     stdout::print(&report_line(directory.as_deref()));
                     return Ok(exit::INVALID);
+                }
+                _ if run.ending == RunEnding::RestsOnGuess => {
+                    return Ok(report_guess(&run.message, directory.as_deref()));
                 }
                 Some(Verdict::Valid) => valid += 1,
                 _ => inconclusive += 1,

@@ -19,6 +19,7 @@ pub(in crate::systems::cluster_file) struct RedirectTarget {
     /// The host names of the node's service. They replace the node's own name, which another
     /// service may have.
     pub(in crate::systems::cluster_file) service_names: Vec<String>,
+    pub(in crate::systems::cluster_file) localhost_ports: Vec<u16>,
     pub(in crate::systems::cluster_file) variables: CommandVariables,
 }
 
@@ -26,6 +27,11 @@ impl RedirectTarget {
     /// A node that Squall started has its own address, so any port names it. Other nodes may share
     /// their host with unrelated servers.
     fn is_at(&self, host: &str, port: Option<u16>) -> bool {
+        if ["localhost", "127.0.0.1", "0.0.0.0", "::1", ""].contains(&host)
+            && !self.localhost_ports.is_empty()
+        {
+            return port.is_some_and(|it| self.localhost_ports.contains(&it));
+        }
         let names = match &self.service_names[..] {
             [] => std::slice::from_ref(self.listed_host.as_ref().unwrap_or(&self.node)),
             names => names,
@@ -103,6 +109,12 @@ impl ClusterFileAdapter {
             address: self.client_address(member),
             listed_host: self.find_existing_node(&member.id).map(|node| node.host.clone()),
             service_names: self.service_names(member),
+            localhost_ports: self
+                .settings
+                .cluster
+                .ports_by_node()
+                .remove(&member.id)
+                .unwrap_or_default(),
             variables: self.request_variables(member),
         }
     }
@@ -126,6 +138,7 @@ pub(in crate::systems::cluster_file) mod tests {
         for (number, (address, host)) in (1..).zip(nodes) {
             targets.add(RedirectTarget {
                 service_names: Vec::new(),
+                localhost_ports: Vec::new(),
                 node: format!("n{number}"),
                 address: address.parse().unwrap(),
                 listed_host: host.map(str::to_owned),

@@ -71,15 +71,15 @@ impl OptionalOperation {
 }
 
 impl ClusterFile {
-    /// Returns the entries of `operations`. If a file with `protocol` has none and tests registers,
+    /// Returns the entries of `operations`. If a file with `protocol` lacks that field and tests registers,
     /// they are all that the built-in client has.
     fn operation_entries(&self) -> &[DeclaredOperation] {
         use DeclaredOperation::{Cas, Delete, List};
-        match (self.protocol(), &self.extensions().operations[..]) {
-            (Some(_), []) if !self.protocol_workloads().contains(&"register") => &[],
-            (Some(WireProtocol::S3), []) => &[Cas, Delete, List],
-            (Some(_), []) => &[Cas, Delete],
-            (_, listed) => listed,
+        match (self.protocol(), self.extensions().operations.as_deref()) {
+            (Some(_), None) if !self.protocol_workloads().contains(&"register") => &[],
+            (Some(WireProtocol::S3), None) => &[Cas, Delete, List],
+            (Some(_), None) => &[Cas, Delete],
+            (_, listed) => listed.unwrap_or_default(),
         }
     }
 
@@ -88,7 +88,7 @@ impl ClusterFile {
         let more = self.extensions();
         let is_skippable =
             more.skippable_operations.iter().any(|it| it.as_update() == Some(operation));
-        self.protocol().is_some() && (more.operations.is_empty() || is_skippable)
+        self.protocol().is_some() && (more.operations.is_none() || is_skippable)
     }
 
     /// Lets a built-in client skip those entries of `operations` that satisfy `is_skippable`.
@@ -98,7 +98,7 @@ impl ClusterFile {
     ) {
         if self.protocol().is_some() {
             let more = &mut self.usual.extensions;
-            more.skippable_operations.clone_from(&more.operations);
+            more.skippable_operations = more.operations.clone().unwrap_or_default();
             more.skippable_operations.retain(|it| it.as_update().is_some_and(&is_skippable));
         }
     }

@@ -44,6 +44,7 @@ impl ClusterFile {
         let own = vec![
             ("init", self.init.as_mut()),
             ("run", Some(&mut self.run).filter(|run| !run.is_empty())),
+            ("first_run", more.first_run.as_mut()),
             ("ready", self.ready.as_mut()),
             ("setup", self.setup.as_mut()),
             ("client", self.client.as_mut()),
@@ -118,7 +119,7 @@ impl ClusterFile {
 
     /// Returns whether relative paths in a field start in a node's directory instead of `$FILES`.
     pub(crate) fn is_used_on_a_node(field: &str) -> bool {
-        let starts_node = matches!(field.rsplit('.').next(), Some("run" | "init"));
+        let starts_node = matches!(field.rsplit('.').next(), Some("run" | "first_run" | "init"));
         let in_role = field.strip_prefix("role.").and_then(|rest| rest.split_once('.'));
         let is_of_service = in_role.map_or(field, |(_, rest)| rest).starts_with("service.");
         (starts_node && field != "driver.run") || is_config_file(field) || is_of_service
@@ -148,6 +149,7 @@ impl ClusterFile {
             !role.as_ref().is_some_and(|it| self.role_serves_clients(it))
         });
         let on_host = files.iter().map(|(.., file)| file).filter(|file| file.image.is_none());
-        on_host.flat_map(ClusterFile::start_commands).map(|(_, it)| it.to_owned()).collect()
+        let commands = on_host.flat_map(ClusterFile::start_commands).map(|(_, it)| it.to_owned());
+        commands.chain(self.extensions().first_run.clone()).collect()
     }
 }

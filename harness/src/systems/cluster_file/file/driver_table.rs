@@ -133,7 +133,7 @@ impl ClusterFile {
             ("every_node_serves", more.every_node_serves),
             ("accepts_writes_again", more.accepts_writes_again == Some(true)),
             ("replicas_converge", more.replicas_converge),
-            ("operations", !more.operations.is_empty()),
+            ("operations", more.operations.iter().any(|it| !it.is_empty())),
             ("rate", self.rate.is_some()),
         ];
         let unused = for_clients.iter().find(|(_, is_set)| *is_set && !self.has_client());

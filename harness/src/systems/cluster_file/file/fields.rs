@@ -17,6 +17,7 @@ use super::defaults::RunDefaults;
 use super::driver_table::DriverTable;
 use super::format::HttpTable;
 use super::guarantee::{LockLease, StoreGuarantee};
+use super::habits::NodePorts;
 use super::log_table::LogSection;
 use super::program_table::ProgramTable;
 use super::role_table::RoleTable;
@@ -257,8 +258,8 @@ cluster_file_fields! { released {
     /// The register operations that the client implements besides reads and writes: `cas`
     /// (compare-and-set), `delete`, `range` and `list`. Default runs and fuzzing campaigns use
     /// them.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    operations: Vec<DeclaredOperation>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    operations: Option<Vec<DeclaredOperation>>,
     /// The faults that the store claims to survive besides those of the default run: fault kinds
     /// such as `power` or `clock`, `disk` for all disk faults, and `concurrent-kills` for the crash
     /// of any number of nodes at any time. Default runs then include these faults.
@@ -288,6 +289,14 @@ cluster_file_fields! { released {
     /// lets reads miss. Such a loss is then only a note.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     durable: Option<bool>,
+    /// The command of `n1`, for a store whose other nodes join that one. They start one after another,
+    /// with `run`, once `n1` serves.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    first_run: Option<String>,
+    /// The port or ports of each node, for a store whose nodes expect each other at 127.0.0.1. `port`
+    /// names the one at which `n1` serves clients.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    localhost_ports: Vec<NodePorts>,
     /// The signal that stops a node cleanly in an upgrade. Defaults to the image's `STOPSIGNAL`, or
     /// `SIGTERM`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -358,7 +367,10 @@ impl ClusterFile {
         let mut file = ClusterFile { returns: None, takes_over: None, ..self.clone() };
         let extensions = &mut file.usual.extensions;
         extensions.chosen_settings.clear();
-        extensions.operations.retain(|it| it.as_update().is_none());
+        if let Some(listed) = &mut extensions.operations {
+            listed.retain(|it| it.as_update().is_none());
+        }
+        extensions.operations.take_if(|it| it.is_empty());
         extensions.survives.clear();
         extensions.every_node_serves = false;
         (extensions.accepts_writes_again, extensions.replicas_converge) = (None, false);

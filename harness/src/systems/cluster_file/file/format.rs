@@ -175,6 +175,8 @@ impl ClusterFile {
             ("peer_lists", !self.extensions().peer_lists.is_empty()),
             ("members", self.members.is_some()),
             ("tls", self.tls),
+            ("first_run", self.extensions().first_run.is_some()),
+            ("localhost_ports", !self.extensions().localhost_ports.is_empty()),
             ("log", self.log.is_some()),
             ("usual.nodes", self.usual.nodes.is_some()),
         ];

@@ -12,6 +12,7 @@ pub(super) mod fields;
 pub(super) mod format;
 pub(super) mod from_url;
 pub(super) mod guarantee;
+mod habits;
 pub(super) mod log_table;
 pub(super) mod misplaced;
 pub(super) mod node_checks;

@@ -60,7 +60,11 @@ impl ClusterFileAdapter {
         let first =
             script.or_else(|| peers.entry.map(|_| NO_COMMAND.into())).map(|it| (it, marker));
         if file.extensions().programs.is_empty() {
-            return command(&file.run, first);
+            // After a removal, the first node joins like any other.
+            return match &file.extensions().first_run {
+                Some(run) if member.id == "n1" && peers.entry.is_none() => command(run, first),
+                _ => command(&file.run, first),
+            };
         }
         let programs =
             file.start_commands().into_iter().map(|(name, run)| (name.into(), command(run, None)));

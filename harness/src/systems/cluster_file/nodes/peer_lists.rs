@@ -101,7 +101,7 @@ impl ClusterFileAdapter {
         };
         let format = self.settings.cluster.peers.as_deref().unwrap_or("$IP");
         let entry = |peer: &Member| {
-            (peer.id == member.id, variables.clone().with_member(peer).expand(format))
+            (peer.id == member.id, self.with_identity(variables.clone(), peer).expand(format))
         };
         let variables =
             self.with_list(variables.clone(), "PEERS", &Vec::from_iter(members.iter().map(entry)));
@@ -141,6 +141,9 @@ impl ClusterFileAdapter {
         let mut variables = variables.with_member(member);
         if let Some(service) = service {
             variables = variables.with("HOSTNAME", service.hostname().to_owned());
+        }
+        if !file.extensions().localhost_ports.is_empty() {
+            variables = variables.with("PORT", file.client_port_of(&member.id).to_string());
         }
         if role.name.is_empty() {
             return variables;

@@ -150,6 +150,7 @@ impl ClusterFile {
         let settings = to_json(&self.extensions().settings);
         self.extensions().role.len() <= 1
             && self.services().is_empty()
+            && !self.relates_nodes()
             && !names_other_nodes(&(self.read_commands(dir, |_| true).0 + &settings))
     }
 
@@ -165,7 +166,11 @@ impl ClusterFile {
     /// Returns whether the file has a built-in client, and neither its commands nor their scripts in
     /// `dir` plainly name a peer. Squall 0.2.1 gave exactly these files one node, so they may rely on it.
     pub(crate) fn may_be_single_server(&self, dir: &Path) -> bool {
-        if self.protocol().is_none() || self.has_roles() || self.describes_existing_cluster() {
+        if self.protocol().is_none()
+            || self.has_roles()
+            || self.relates_nodes()
+            || self.describes_existing_cluster()
+        {
             return false;
         }
         let mut file = self.clone();

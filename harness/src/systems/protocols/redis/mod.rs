@@ -3,6 +3,7 @@
 mod requests;
 mod resp;
 mod server_setup;
+mod watch_trial;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -130,9 +131,10 @@ impl RedisSession {
         let code = words.next().unwrap_or_default();
         let refused = || ProtocolError::rejected(REFUSED, text);
         let error = match code {
-            // "Redis cluster specification", "Redirection and resharding".
+            // "Redis cluster specification", "Redirection and resharding". A server without slots
+            // names only the address.
             "MOVED" | ASK => {
-                let target = format_address(words.nth(1).unwrap_or_default(), &self.host);
+                let target = format_address(words.take(2).last().unwrap_or_default(), &self.host);
                 ProtocolError::rejected(REDIRECT, target)
             }
             // Another product may give these answers after it has run the command.
@@ -205,7 +207,7 @@ impl RedisSession {
     /// Runs `commands` atomically, and returns their replies.
     ///
     /// A replica answers reads, so a read in a cluster of several nodes also asks for the node's
-    /// `ROLE`, in the same transaction.
+    /// `ROLE`. A single read stays a plain command, as a server may treat a transaction as a write.
     async fn execute(
         &mut self,
         mut commands: Vec<RedisCommand>,
@@ -214,6 +216,10 @@ impl RedisSession {
     ) -> Result<Vec<RedisReply>, ProtocolError> {
         let may_use_replica = self.settings.reads_replicas && attempt.request.is_read_only();
         let checks_role = !writes && self.may_be_replica() && !may_use_replica;
+        if !writes && commands.len() == 1 && !self.is_watching {
+            attempt.is_committing = false;
+            return Ok(vec![self.read_plainly(commands, attempt, checks_role).await?]);
+        }
         commands.extend(checks_role.then(|| command(&["ROLE"])));
         self.announce_asking(attempt).await?;
         attempt.is_committing = writes;
@@ -228,6 +234,34 @@ impl RedisSession {
         };
         replies.pop_if(|_| checks_role).map_or(Ok(()), |role| self.check_role(role))?;
         Ok(replies)
+    }
+
+    /// Sends `reads` outside a transaction, and returns the last reply. With `checks_role`, the node
+    /// must be a primary before and after them.
+    async fn read_plainly(
+        &mut self,
+        reads: Vec<RedisCommand>,
+        attempt: &RequestAttempt<'_>,
+        checks_role: bool,
+    ) -> Result<RedisReply, ProtocolError> {
+        let role = || checks_role.then(|| command(&["ROLE"]));
+        let mut commands = Vec::from_iter(role());
+        for read in reads {
+            commands.extend(attempt.follows_ask.then(|| command(&["ASKING"])));
+            commands.push(read);
+        }
+        commands.extend(role());
+        let replies = self.pipeline(&commands).await?.into_iter().map(|reply| self.check(reply));
+        let mut replies = replies.collect::<Result<Vec<_>, _>>()?;
+        // The connection is inside a transaction that this client did not begin.
+        if let Some(queued) = replies.iter().find(|it| it.text() == Some("QUEUED")) {
+            return Err(unexpected(queued));
+        }
+        if checks_role {
+            self.check_role(replies.remove(0))?;
+            replies.pop().map_or(Ok(()), |role| self.check_role(role))?;
+        }
+        Ok(replies.pop().unwrap_or(RedisReply::Null))
     }
 
     fn check_role(&self, role: RedisReply) -> Result<(), ProtocolError> {
@@ -246,15 +280,16 @@ impl RedisSession {
         mut commands: Vec<RedisCommand>,
     ) -> Result<Vec<RedisReply>, ProtocolError> {
         let n_commands = commands.len();
-        commands.insert(0, command(&["MULTI"]));
+        // Behind a refused `MULTI`, the server would run the commands one by one.
+        let begun =
+            self.call(command(&["MULTI"])).await.map_err(ProtocolError::breaking_connection)?;
+        if begun.text() != Some("OK") {
+            return Err(unexpected(&begun));
+        }
         commands.push(command(&["EXEC"]));
         let mut replies = self.pipeline(&commands).await?;
         let result = replies.pop().unwrap_or(RedisReply::Null);
         let mut queued = replies.into_iter();
-        if let Some(Err(error)) = queued.next().map(|reply| self.check(reply)) {
-            // Without `MULTI`, the server has run the commands one by one.
-            return Err(error.not_definite().breaking_connection());
-        }
         match result {
             RedisReply::Array(results) if results.len() == n_commands => {
                 self.is_watching = false;

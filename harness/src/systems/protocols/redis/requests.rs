@@ -139,25 +139,9 @@ impl RedisSession {
         key: &str,
         attempt: &RequestAttempt<'_>,
     ) -> Result<RedisReply, ProtocolError> {
-        let mut commands = Vec::new();
-        for name in ["WATCH", "GET"] {
-            commands.extend(attempt.follows_ask.then(|| command(&["ASKING"])));
-            commands.push(command(&[name, key]));
-        }
-        // `MULTI` would end the `WATCH`, so the role is read both before and after the value.
-        let checks_role = self.may_be_replica();
-        if checks_role {
-            commands.insert(0, command(&["ROLE"]));
-            commands.push(command(&["ROLE"]));
-        }
         self.is_watching = true;
-        let replies = self.pipeline(&commands).await?.into_iter().map(|reply| self.check(reply));
-        let mut replies = replies.collect::<Result<Vec<_>, _>>()?;
-        if checks_role {
-            self.check_role(replies.remove(0))?;
-            replies.pop().map_or(Ok(()), |role| self.check_role(role))?;
-        }
-        Ok(replies.pop().unwrap_or(RedisReply::Null))
+        let reads = vec![command(&["WATCH", key]), command(&["GET", key])];
+        self.read_plainly(reads, attempt, self.may_be_replica()).await
     }
 
     async fn run_transaction(

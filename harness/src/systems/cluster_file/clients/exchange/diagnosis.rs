@@ -5,7 +5,8 @@ use squall_checker::history::mark::REFUSED;
 use squall_workloads::{ClientOutcome, OperationError};
 
 use super::super::redirect_targets::RedirectTargets;
-use super::super::requests::RequestTransport;
+use super::super::requests::wording::looks_like_error;
+use super::super::requests::{RequestTransport, ResponseRules};
 use super::operations::{TRIAL_VALUE, TrialObject};
 use super::proposals::{ProposedLines, is_followers_response, mentions_timeout};
 use super::survey::{NodeResponses, NodeSurvey, TrialWrite};
@@ -28,6 +29,10 @@ pub(super) enum SurveyProblem {
 }
 
 impl ExchangeAttempt {
+    pub(super) fn looks_like_error(&self) -> bool {
+        self.response.iter().any(looks_like_error)
+    }
+
     pub(super) fn is_incomplete(&self) -> bool {
         self.response.as_ref().is_some_and(|it| it.status == ResponseStatus::Incomplete)
     }
@@ -117,6 +122,21 @@ impl NodeSurvey {
         self.nodes.values().map(|it| &it.trial).filter(is_rejected).map(|it| &it.write)
     }
 
+    /// Tells `rules` which responses have shown what they mean.
+    pub(super) fn confirm_responses(&self, rules: &ResponseRules) {
+        let [prompt, _] = self.prompt_and_delayed_writes();
+        let is_refusal = |it: &&ExchangeAttempt| {
+            it.error().is_some()
+                && it.response.iter().any(|it| is_followers_response(it, &|_, _| false))
+        };
+        for write in prompt.into_iter().chain(self.rejected_writes().filter(is_refusal)) {
+            write.confirm("write", rules);
+        }
+        self.absences()
+            .filter(|it| it.error().is_none())
+            .for_each(|read| read.confirm("read", rules));
+    }
+
     /// Proposes `failed` for `refusals`, and `leader_hint` if one of them names a working node.
     fn propose_refusals(
         &self,
@@ -143,13 +163,14 @@ impl NodeSurvey {
         refusals.iter().any(|it| lines.add_location("leader_hint", it, &is_leader));
     }
 
-    /// Returns the writes that were acknowledged in a prompt form, and those in another form whose
-    /// effect came only later.
+    /// Returns the writes that were acknowledged in a prompt form, and those in another form that
+    /// looks like an error, or whose effect came only later.
     fn prompt_and_delayed_writes(&self) -> [Vec<&ExchangeAttempt>; 2] {
         let has_prompt = self.effective.iter().any(|it| !it.is_delayed);
         [false, true].map(|is_delayed| {
-            let own =
-                self.effective.iter().filter(|it| (it.is_delayed && has_prompt) == is_delayed);
+            let own = self.effective.iter().filter(|it| {
+                ((it.is_delayed && has_prompt) || it.write.looks_like_error()) == is_delayed
+            });
             own.map(|it| &it.write).collect()
         })
     }
@@ -170,7 +191,7 @@ impl NodeSurvey {
         if !delayed.is_empty() {
             ok.add_rules("ok", &responses(prompt), &responses(delayed.iter().copied()));
         }
-        let doubt = "this response counts as a success, but its write appeared only later";
+        let doubt = "this response counts as a success, but looks like an error, or its write appeared only later";
         failed.to_note(UNMATCHED, &unknown) + &ok.to_note(doubt, &delayed)
     }
 

@@ -2,7 +2,12 @@
 //! and a read on every node, and each other operation of the workload. Otherwise a mistake in the
 //! cluster file or in a client would show only as an inexplicable verdict.
 
+mod confirmation;
 mod diagnosis;
+mod first_node;
+#[cfg(test)]
+mod generated_stores;
+mod integer_keys;
 mod operations;
 mod proposals;
 mod survey;

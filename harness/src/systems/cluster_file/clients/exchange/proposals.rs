@@ -6,16 +6,15 @@ use serde_json::Value;
 use squall_checker::sorting::LightSort as _;
 use squall_workloads::OperationError;
 
+use super::super::requests::wording::{
+    format_rules, has_timeout_phrase, rule_for_form, toml_string,
+};
 use super::super::requests::{RequestTable, ResponseRule};
 use super::ExchangeAttempt;
 use crate::client::raw_exchange::RawResponse;
 use crate::codec;
 use crate::systems::cluster_file::ClusterFile;
 use crate::text_form::{fixed_parts, variable_words};
-
-/// Phrases that indicate a timeout, after which a write may still take effect.
-const TIMEOUT_PHRASES: &str =
-    "timeout,time-out,time out,timed out,time limit,deadline,too long,canceled,cancelled";
 
 /// Phrases with which followers refuse requests, without spaces and punctuation.
 const FOLLOWER_PHRASES: &str =
@@ -31,11 +30,6 @@ const RULE_BYTES_MAX: usize = 100;
 /// be proposed as a definite failure.
 pub(crate) fn mentions_timeout(error: &OperationError) -> bool {
     ["http-408", "http-504"].contains(&&*error.kind) || has_timeout_phrase(&error.message)
-}
-
-fn has_timeout_phrase(text: &str) -> bool {
-    let text = text.to_lowercase();
-    TIMEOUT_PHRASES.split(',').any(|phrase| text.contains(phrase))
 }
 
 /// Decides on a word of a response, given its field's name or the text before it, and the word.
@@ -65,6 +59,10 @@ impl ProposedLines {
         ProposedLines { name, table, lines: Vec::new(), common_text: String::new() }
     }
 
+    pub(super) fn add_integer_keys(&mut self) {
+        self.lines.push("integer_keys = true".into());
+    }
+
     pub(super) fn add_response_end(&mut self) {
         self.lines.extend(self.table.response_end.is_none().then(|| "response_end = ''".into()));
     }
@@ -92,18 +90,21 @@ impl ProposedLines {
         let (n_old, mut new) = (rules.len(), Vec::new());
         for response in wanted.iter().filter(|it| !has_timeout_phrase(&it.text)) {
             if !new.iter().any(|rule| is_match(rule, response)) {
-                new.extend(candidate_rules(response, &self.common_text).find(|rule| {
+                // What matches a part of `ok` or `absent` counts only in a form that was confirmed. The
+                // other lists are taken at their word.
+                let candidates = match field {
+                    "ok" | "absent" => candidate_rules(response, &self.common_text).collect(),
+                    _ if !response.text.trim().is_empty() => vec![rule_for_form(response)],
+                    "mismatch" => Vec::from_iter(response.code().map(ResponseRule::Status)),
+                    _ => Vec::new(),
+                };
+                new.extend(candidates.into_iter().find(|rule| {
                     !rules.contains(rule) && !others.iter().any(|it| is_match(rule, it))
                 }));
             }
         }
         rules.append(&mut new);
         if rules.len() > n_old {
-            let rules = rules.iter().map(|rule| match rule {
-                ResponseRule::Status(status) => status.to_string(),
-                ResponseRule::Text(text) => toml_string(text),
-                ResponseRule::Regex { regex } => format!("{{ regex = {} }}", toml_string(regex)),
-            });
             let condition = match field {
                 "failed" => "  # only if it never takes effect",
                 "absent"
@@ -115,7 +116,7 @@ impl ProposedLines {
                 }
                 _ => "",
             };
-            self.lines.push(format!("{field} = [{}]{condition}", Vec::from_iter(rules).join(", ")));
+            self.lines.push(format_rules(field, &rules) + condition);
         }
     }
 
@@ -144,13 +145,6 @@ impl fmt::Display for ProposedLines {
             write!(f, "\n{PROPOSAL_HEAD}`[{}]`:\n  {}", self.name, self.lines.join("\n  "))?;
         }
         Ok(())
-    }
-}
-
-fn toml_string(text: &str) -> String {
-    match text.contains(|it: char| it == '\'' || it.is_control()) {
-        true => Value::from(text).to_string(),
-        false => format!("'{text}'"),
     }
 }
 
@@ -197,12 +191,18 @@ fn candidate_rules<'a>(
             },
         }
     });
+    let exact = (text.len() <= RULE_BYTES_MAX && !is_empty).then(|| rule_for_form(response));
     let parts = parts.into_iter().filter(|it| it.len() <= RULE_BYTES_MAX);
     let (status, empty) = (
         response.code().map(ResponseRule::Status),
         is_empty.then(|| ResponseRule::Text(String::new())),
     );
-    parts.map(|it| ResponseRule::Text(it.into())).chain(whole).chain(status).chain(empty)
+    parts
+        .map(|it| ResponseRule::Text(it.into()))
+        .chain(whole)
+        .chain(empty)
+        .chain(exact)
+        .chain(status)
 }
 
 fn find_pointer(label: &str, json: &Value, is_wanted: IsWanted<'_>) -> Option<String> {

@@ -73,8 +73,9 @@ impl ExchangeAttempt {
     /// Returns whether the request succeeded, or may have, for all that the rules know of its
     /// response.
     pub(super) fn may_be_success(&self) -> bool {
-        self.error().is_none_or(|it| it.kind == UNMATCHED_RESPONSE && !mentions_timeout(it))
-            || self.is_incomplete()
+        self.error().is_none_or(|it| {
+            it.kind == UNMATCHED_RESPONSE && !mentions_timeout(it) && !self.looks_like_error()
+        }) || self.is_incomplete()
     }
 }
 
@@ -159,6 +160,9 @@ impl OpeningExchange<'_> {
             let timeout = if is_slow || !self.is_first { ATTEMPT_TIMEOUT } else { short };
             self.visit(member, &mut survey, timeout.max(short)).await?;
             n_visits += 1;
+            if self.is_first && survey.absence.is_none() && n_visits > self.members.len() {
+                self.refuse_if_keys_must_be_integers(member).await?;
+            }
             if !survey.effective.is_empty() {
                 let deadlines =
                     || [SETTLE_TIMEOUT, LAG_TIMEOUT].map(AdaptiveDeadline::for_process_tree);
@@ -185,6 +189,12 @@ impl OpeningExchange<'_> {
         let cluster = &self.system.settings.cluster;
         if let Some(problem) = survey.problem() {
             bail!(survey.explain(problem, cluster, &self.system.redirect_targets));
+        }
+        if let Some(requests) = &self.system.requests {
+            survey.confirm_responses(&requests.rules);
+            if let Some(working) = survey.working() {
+                self.confirm_updates(&working.write.last_node, &requests.rules).await?;
+            }
         }
         if self.is_first {
             let refusals = survey.refusals().filter(|_| !cluster.extensions().every_node_serves);

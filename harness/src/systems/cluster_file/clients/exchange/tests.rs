@@ -13,10 +13,31 @@ use crate::systems::cluster_file::ClusterFile;
 
 /// A node's responses to a write, and to reads of that key, of a key that n1 has, and of an unused
 /// key. Each begins with its status and a space.
-type Responses<'a> = [&'a str; 4];
+pub(super) type Responses<'a> = [&'a str; 4];
+
+/// Parses a status, a space and a text.
+pub(super) fn parse_response(table: &str, line: &str) -> RawResponse {
+    let (code, text) = line.split_once(' ').unwrap();
+    let status = match (table, code.parse().unwrap()) {
+        ("http", code) => Http(code),
+        ("command", code) => ExitCode(code),
+        _ => Complete,
+    };
+    RawResponse::new(status, text.as_bytes())
+}
 
 /// Returns the problem of a store whose nodes respond like this, and the message.
 fn examine(table: &str, rules: &str, nodes: &[Responses<'_>]) -> (Option<SurveyProblem>, String) {
+    let (_, problem, message) = exchange(table, rules, nodes);
+    (problem, message)
+}
+
+/// Also returns the rules, with what the exchange confirmed.
+pub(super) fn exchange(
+    table: &str,
+    rules: &str,
+    nodes: &[Responses<'_>],
+) -> (ResponseRules, Option<SurveyProblem>, String) {
     let requests = "read = 'GET /$KEY'\nwrite = 'PUT /$KEY/$VALUE'";
     let file = format!("port = 1\nrun = 'x'\n[{table}]\n{requests}\n{rules}");
     let file = ClusterFile::from_toml(&file).expect(rules);
@@ -25,13 +46,7 @@ fn examine(table: &str, rules: &str, nodes: &[Responses<'_>]) -> (Option<SurveyP
     let (rules, mut survey) = (rules.unwrap(), NodeSurvey::new(TrialObject::Register));
     for (node, responses) in ["n1", "n2", "n3"].into_iter().zip(nodes) {
         let attempt = |index: usize, operation: ClientOperation| {
-            let (code, text) = responses[index].split_once(' ').unwrap();
-            let status = match (table, code.parse().unwrap()) {
-                ("http", code) => Http(code),
-                ("command", code) => ExitCode(code),
-                _ => Complete,
-            };
-            let response = RawResponse::new(status, text.as_bytes());
+            let response = parse_response(table, responses[index]);
             let (node, request) = (node.to_owned(), operation.to_string());
             let outcome = rules.classify(&operation, &response);
             ExchangeAttempt {
@@ -55,9 +70,10 @@ fn examine(table: &str, rules: &str, nodes: &[Responses<'_>]) -> (Option<SurveyP
         survey.record_node(node, NodeResponses { trial, written, unwritten });
     }
     let targets = targets(&[("10.0.0.1:1", None), ("10.0.0.2:1", None)]);
+    survey.confirm_responses(&rules);
     match survey.problem() {
-        Some(problem) => (Some(problem), survey.explain(problem, &file, &targets)),
-        None => (None, survey.advise_on_responses(&file, &targets)),
+        Some(problem) => (rules, Some(problem), survey.explain(problem, &file, &targets)),
+        None => (rules, None, survey.advise_on_responses(&file, &targets)),
     }
 }
 
@@ -95,8 +111,8 @@ fn a_success_that_looks_like_a_refusal_is_quoted_with_the_lines_to_add() {
     let nodes = [LEADER, [r#"200 {"success": false, "leader": "n1"}"#; 4]];
     let lines = [
         r#"ok = ['"success": true, "index"']"#,
-        "absent = [404]",
-        r#"failed = ['"success": false, "leader"']"#,
+        "absent = ['']",
+        r#"failed = [{ regex = '\A\{"success": false, "leader": "[\w./+-]*\d[\w./+-]*"\}\s*\z' }]"#,
         "leader_hint = '/leader'",
     ];
     assert_proposes("http", "value = '/v'", &nodes, (HiddenRefusal, &lines));
@@ -109,7 +125,7 @@ fn a_success_that_looks_like_a_refusal_is_quoted_with_the_lines_to_add() {
 fn a_read_can_be_a_hidden_refusal_too() {
     let follower = ["409 no", "200 not leader", "200 not leader", "200 not leader"];
     let nodes = [working("200 ", "200 424242", "404 "), follower];
-    let lines = ["ok = ['']", "absent = [404]", "failed = ['not leader']"];
+    let lines = ["ok = ['']", "absent = ['']", r"failed = [{ regex = '\Anot leader\s*\z' }]"];
     assert_proposes("http", "", &nodes, (HiddenRefusal, &lines));
 }
 
@@ -132,7 +148,7 @@ fn all_lines_are_proposed_at_once() {
         "ok = ['OK']",
         r"value = '^VALUE \S+ (\S+)$'",
         "absent = ['(nil)']",
-        "failed = ['ERR not leader, try']",
+        r"failed = [{ regex = '\AERR not leader, try [\w./+-]*\d[\w./+-]*:\d+\s*\z' }]",
         r"leader_hint = '^ERR not leader, try (\S+):\S+$'",
     ];
     let nodes = [leader, ["0 ERR not leader, try 10.0.0.1:7000"; 4]];
@@ -147,21 +163,23 @@ fn all_lines_are_proposed_at_once() {
     let json = |fields| format!(r#"0 {{"result": null, "leader_hint": {fields}}}"#);
     let (done, refusal) = (json(r#"null, "error": null"#), json(r#"1, "error": "not leader""#));
     let (_, message) = examine("tcp", "", &[working(&done, "0 424242", &done), [&refusal; 4]]);
-    assert!(message.contains(r#"failed = ['"error": "not leader"']"#), "{message}");
+    assert!(message.contains(r#", "error": "not leader"\}\s*\z' }]"#), "{message}");
     assert!(message.ends_with("leader_hint = '/leader_hint'"), "{message}");
 
     let silent = working("0 ", "0 424242", "0 ");
-    assert_proposes("command", "", &[silent], (NotUnderstood, &["ok = [0]", "absent = ['']"]));
+    assert_proposes("command", "", &[silent], (NotUnderstood, &["ok = ['']", "absent = ['']"]));
 
     let shared = [working("200 ", "200 424242", "500 key not found"), ["500 not leader"; 4]];
-    let lines = ["absent = ['key not found']", "failed = ['not leader']"];
+    let lines = ["absent = ['key not found']", r"failed = [{ regex = '\Anot leader\s*\z' }]"];
     assert_proposes("http", "", &shared, (NotUnderstood, &lines));
 }
 
 #[test]
 fn a_response_that_may_precede_the_effect_is_never_proposed_as_a_failure() {
     let advice = |response| examine("http", "value = '/v'", &[LEADER, [response; 4]]);
-    assert!(advice("503 not the leader").1.contains("failed = ['not the leader']"));
+    assert!(
+        advice("503 not the leader").1.contains(r"failed = [{ regex = '\Anot the leader\s*\z' }]")
+    );
     for response in ["503 commit timed out", "504 ", "503 no quorum", "503 leader n1 unreachable"] {
         assert_eq!(advice(response), (None, String::new()));
     }

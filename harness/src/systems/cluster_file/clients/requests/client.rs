@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use litemap::LiteMap;
 use squall_checker::history::mark::REFUSED;
+use squall_checker::history::responses::{MeaningBasis, ResponseMeaning};
 use squall_workloads::{
     BoxFuture, ClientOperation, ClientOutcome, IdempotencyKey, MISMATCH, OperationError,
     RequestResult, StoreClient, StoreRequest,
@@ -19,7 +20,9 @@ use super::super::redirects::redirect_to;
 use super::command::CommandTurn;
 use super::tcp::LineConnection;
 use super::{RequestProtocol, RequestTemplate, command};
-use crate::client::raw_exchange::{RawExchange, RawResponse, ResponseStatus};
+use crate::client::raw_exchange::{
+    RawExchange, RawResponse, ResponseStatus, cut_body_outcome, request_kind,
+};
 use crate::systems::Member;
 use crate::systems::cluster_file::leaders::LeaderTracker;
 use crate::systems::cluster_file::readiness::ClientPortTracker;
@@ -51,6 +54,13 @@ pub(in crate::systems::cluster_file) struct RequestClient {
     idle: LiteMap<String, RequestChannel>,
     /// The next request as text, and its channel.
     prepared: Option<(String, RequestChannel)>,
+}
+
+/// What the headers of an HTTP response say.
+#[derive(Default)]
+struct ResponseHeaders {
+    location: Option<String>,
+    lacks_length: bool,
 }
 
 impl RequestClient {
@@ -140,23 +150,25 @@ impl RequestClient {
         &self,
         request: &str,
         channel: &mut RequestChannel,
-    ) -> Result<(RawResponse, Option<String>), OperationError> {
+    ) -> Result<(RawResponse, ResponseHeaders), OperationError> {
         let lost = |error: io::Error| OperationError::new("connection-lost", error.to_string());
         match channel {
             RequestChannel::Http(connection) => match connection.exchange().await {
                 Ok(it) => {
-                    Ok((RawResponse::new(ResponseStatus::Http(it.status), &it.body), it.location))
+                    let headers =
+                        ResponseHeaders { location: it.location, lacks_length: it.lacks_length };
+                    Ok((RawResponse::new(ResponseStatus::Http(it.status), &it.body), headers))
                 }
                 Err(HttpError::Io(error)) => Err(lost(error)),
                 Err(error) => Err(OperationError::new("malformed-reply", error.to_string())),
             },
             RequestChannel::Line(connection) => Ok((
                 connection.exchange(request, &self.protocol.framing).await.map_err(lost)?,
-                None,
+                ResponseHeaders::default(),
             )),
             RequestChannel::Command(shell, turn) => {
                 match self.protocol.commands.run(shell, turn).await {
-                    Ok(response) => Ok((response, None)),
+                    Ok(response) => Ok((response, ResponseHeaders::default())),
                     Err(error) => Err(OperationError::new("client", error.to_string())),
                 }
             }
@@ -177,13 +189,17 @@ impl RequestClient {
         let redirect = location.filter(|_| asks_to_repeat_elsewhere(response));
         let (note, has_failed) = match rules.classify(operation, response) {
             ClientOutcome::Failed(note) if note.kind != MISMATCH => (note, true),
-            ClientOutcome::Unknown(note) => (note, redirect.is_some()),
-            conclusive => return conclusive,
+            ClientOutcome::Unknown(note) if !rules.declares(ResponseMeaning::Unknown, response) => {
+                (note, redirect.is_some())
+            }
+            settled => return settled,
         };
         let hinted = rules.leader_hint(response).and_then(|it| self.targets.resolve_hint(&it));
         let hinted = hinted.map(|it| it.node.clone()).filter(|it| it != self.node());
         match (hinted, redirect) {
-            (Some(leader), _) if rules.is_declared_failure(response) => redirect_to(leader),
+            (Some(leader), _) if rules.declares(ResponseMeaning::Failed, response) => {
+                redirect_to(leader)
+            }
             (_, Some(location)) if self.is_sharded => redirect_to(location),
             (leader, _) if !has_failed && !operation.f.is_read_only() => {
                 ClientOutcome::Unknown(OperationError { leader, ..note })
@@ -192,6 +208,15 @@ impl RequestClient {
             (hinted, _) => {
                 let leader =
                     hinted.or_else(|| self.leaders.resolve_redirect(self.node(), location));
+                let by_port = || {
+                    Some(self.targets.resolve(location?)?.node.clone())
+                        .filter(|it| it != self.node())
+                };
+                let leader = if self.target.localhost_ports.is_empty() {
+                    leader
+                } else {
+                    leader.or_else(by_port)
+                };
                 let kind =
                     if leader.is_some() || self.has_leader { REFUSED.into() } else { note.kind };
                 ClientOutcome::Failed(OperationError { kind, leader, ..note })
@@ -235,9 +260,23 @@ impl StoreClient for RequestClient {
             RawExchange::report(|it| *it = RawExchange::default());
             let result = timeout(deadline, self.exchange(&text, &mut channel)).await;
             let timed_out = |_| OperationError::new("timeout", "timed out waiting for a response");
+            let mut raw = RawExchange::default();
             let (outcome, response) = match (result.map_err(timed_out), &channel) {
-                (Ok(Ok((response, location))), _) => {
-                    (self.interpret(operation, &response, location.as_deref()), Some(response))
+                (Ok(Ok((response, headers))), _) => {
+                    let mut outcome =
+                        self.interpret(operation, &response, headers.location.as_deref());
+                    raw = self.protocol.rules.assess(request_kind(request), &response, &outcome);
+                    raw.may_be_cut = headers.lacks_length
+                        && request.is_read_only()
+                        && response.has_good_status();
+                    if raw.may_be_cut
+                        && raw.basis == MeaningBasis::Guessed
+                        && response.text.is_empty()
+                        && self.protocol.rules.has_confirmed_absence()
+                    {
+                        outcome = cut_body_outcome();
+                    }
+                    (outcome, Some(response))
                 }
                 (Ok(Err(note)) | Err(note), RequestChannel::Line(connection)) => {
                     (ClientOutcome::Unknown(note), connection.incomplete_response())
@@ -248,7 +287,7 @@ impl StoreClient for RequestClient {
             if !matches!(outcome, ClientOutcome::Unknown(_)) {
                 self.idle.insert(self.target.node.clone(), channel);
             }
-            RawExchange::report(|it| *it = RawExchange { request: Some(text), response });
+            RawExchange::report(|it| *it = RawExchange { request: Some(text), response, ..raw });
             (add_leader_hint_or_fail_read(request, outcome, &self.leaders), Vec::new())
         })
     }

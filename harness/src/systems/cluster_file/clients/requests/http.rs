@@ -21,7 +21,8 @@ impl HttpRequestTemplate {
     /// If a line is malformed; the message quotes it.
     pub(super) fn parse(text: &str) -> Result<HttpRequestTemplate, String> {
         let text = text.trim_start();
-        let (head, body) = text.split_once("\n\n").unwrap_or((text.trim_end(), ""));
+        let splits = ["\n\n", "\r\n\r\n"].into_iter().filter_map(|it| text.split_once(it));
+        let (head, body) = splits.min_by_key(|it| it.0.len()).unwrap_or((text.trim_end(), ""));
         let mut lines = head.lines();
         let first = lines.next().unwrap_or_default();
         let wrong = || {
@@ -60,6 +61,10 @@ impl HttpRequestTemplate {
             text.extend([name, ": ", &variables.expand(value), "\n"]);
             let name: hyper::header::HeaderName = name.parse().map_err(|_| wrong())?;
             headers.insert(name, variables.expand(value).parse().map_err(|_| wrong())?);
+        }
+        // A pasted length fits only one value.
+        if let Some(length) = headers.get_mut(hyper::header::CONTENT_LENGTH) {
+            *length = body.len().into();
         }
         text.extend(["\n", &body]);
         connection.encode(self.method.clone(), &encode_path(&path), headers, body.into())?;

@@ -1,6 +1,7 @@
 //! The client for `[http]`, `[tcp]` and `[command]`: request templates and rules for their
 //! responses, over one of three transports (docs/cluster-file.md).
 
+mod basis;
 mod client;
 mod command;
 mod embedded_error;
@@ -10,8 +11,10 @@ mod table;
 mod tcp;
 #[cfg(test)]
 mod tests;
+pub(in crate::systems::cluster_file) mod wording;
 
 use std::collections::BTreeMap;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use squall_workloads::{ClientFunction, ClientOperation, OperationArgument};
@@ -60,7 +63,9 @@ impl RequestTemplate {
 pub(in crate::systems::cluster_file) struct RequestProtocol {
     /// By the name of their field.
     templates: BTreeMap<&'static str, RequestTemplate>,
-    rules: ResponseRules,
+    pub(in crate::systems::cluster_file) rules: ResponseRules,
+    /// With `integer_keys`, the number of each key that was used.
+    key_numbers: Mutex<BTreeMap<String, usize>>,
     framing: TcpFraming,
     commands: CommandGate,
 }
@@ -83,7 +88,13 @@ impl RequestProtocol {
             Ok((field, parsed.map_err(|why| format!("`{}.{field}`: {why}", transport.name()))?))
         });
         let templates = templates.collect::<Result<_, String>>()?;
-        Ok(Some(RequestProtocol { templates, rules, framing, commands: CommandGate::new() }))
+        Ok(Some(RequestProtocol {
+            templates,
+            rules,
+            framing,
+            key_numbers: Mutex::default(),
+            commands: CommandGate::new(),
+        }))
     }
 
     /// Returns a warning if the commands that have run so far were slow.
@@ -107,11 +118,24 @@ impl RequestProtocol {
             _ => return None,
         };
         let id = NEXT_REQUEST_ID.fetch_add(1, Ordering::Relaxed).to_string();
-        let mut variables = variables.with("KEY", operation.key.to_string()).with("REQUEST_ID", id);
+        let mut variables =
+            variables.with("KEY", self.key_text(&operation.key)).with("REQUEST_ID", id);
         for (name, number) in [("EXPECTED", expected), ("VALUE", value)] {
             variables =
                 number.into_iter().fold(variables, |all, it| all.with(name, it.to_string()));
         }
         Some((self.templates.get(field)?, variables))
+    }
+
+    /// Returns the value of `$KEY`.
+    pub(in crate::systems::cluster_file) fn key_text(&self, key: &str) -> String {
+        if !self.rules.table.integer_keys {
+            return key.to_owned();
+        }
+        let mut numbers = self.key_numbers.lock().expect("no holder of this lock panics");
+        // The self-test looks for its keys in the traffic, where a small number could be anything.
+        let is_of_self_test = key.starts_with("squall-") && !key.starts_with("squall-trial");
+        let next = numbers.len() + if is_of_self_test { 1_234_500_000 } else { 1 };
+        numbers.entry(key.to_owned()).or_insert(next).to_string()
     }
 }

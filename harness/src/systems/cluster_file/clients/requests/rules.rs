@@ -4,23 +4,26 @@ use std::ops::Range;
 
 use regex::bytes::Regex;
 use serde_json::Value;
+use squall_checker::history::responses::ResponseMeaning;
 use squall_workloads::{
     ClientFunction, ClientOperation, ClientOutcome, MISMATCH, ObservedValue, OperationArgument,
     OperationError,
 };
 
+use super::basis::ConfirmedResponses;
 use super::embedded_error::{error_message, find_embedded_error};
 use super::table::{RequestTable, RequestTransport, ResponseRule};
+use super::wording::has_timeout_phrase;
 use crate::client::raw_exchange::{RawResponse, ResponseStatus};
 use crate::secrets::hide;
 use crate::systems::cluster_file::log_table::compile_regex;
 
-/// 4xx statuses after which a request may still take effect: Request Timeout, Too Early and Too
-/// Many Requests.
-const INDETERMINATE_STATUSES: [u16; 3] = [408, 425, 429];
+/// 4xx statuses after which a request may still take effect: Request Timeout, Too Early, Too Many
+/// Requests, and the status that proxies use for a cancelled request.
+const INDETERMINATE_STATUSES: [u16; 4] = [408, 425, 429, 499];
 
 /// The default of `http.mismatch`: Conflict and Precondition Failed.
-const MISMATCH_STATUSES: [u16; 2] = [409, 412];
+pub(super) const MISMATCH_STATUSES: [u16; 2] = [409, 412];
 
 /// Error kind for a 2xx response whose body reports an error, which makes the outcome unknown.
 pub(crate) const ERROR_IN_RESPONSE: &str = "error-in-answer";
@@ -33,11 +36,24 @@ pub(super) fn compile_for_lines(text: &str) -> Result<Regex, String> {
     compile_regex(text).and_then(|_| compile_regex(&format!("(?mR){text}")))
 }
 
+/// How a list in the cluster file describes a response.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum RuleFit {
+    None,
+    /// A text matches a part of it.
+    Partial,
+    /// A text matches all of it, or a regular expression matches.
+    Exact,
+    Status,
+}
+
 /// A list of [`ResponseRule`]s, of which any may match.
 #[derive(Debug, Default)]
 struct ResponseMatcher {
     statuses: Vec<u16>,
     texts: Vec<String>,
+    /// The texts that match only whole words.
+    words: Vec<Regex>,
     expressions: Vec<Regex>,
 }
 
@@ -55,8 +71,7 @@ impl ResponseMatcher {
                     let is_word = |it: char| it.is_ascii_alphanumeric() || it == '_';
                     let [start, end] = [text.starts_with(is_word), text.ends_with(is_word)]
                         .map(|is_edge| if is_edge { r"\b" } else { "" });
-                    all.expressions
-                        .push(compile_regex(&format!("{start}{}{end}", regex::escape(text)))?);
+                    all.words.push(compile_regex(&format!("{start}{}{end}", regex::escape(text)))?);
                 }
                 ResponseRule::Text(text) => all.texts.push(text.clone()),
                 ResponseRule::Regex { regex } => all.expressions.push(compile_for_lines(regex)?),
@@ -72,8 +87,25 @@ impl ResponseMatcher {
     /// Returns the parts of the response that texts and expressions match.
     fn find(&self, RawResponse { text, .. }: &RawResponse) -> Vec<Range<usize>> {
         let texts = self.texts.iter().flat_map(|it| text.match_indices(it.as_str()));
-        let found = self.expressions.iter().flat_map(|it| it.find_iter(text.as_bytes()));
+        let found =
+            self.expressions.iter().chain(&self.words).flat_map(|it| it.find_iter(text.as_bytes()));
         texts.map(|(at, it)| at..at + it.len()).chain(found.map(|it| it.range())).collect()
+    }
+
+    fn fit(&self, response: &RawResponse) -> RuleFit {
+        let found = self.find(response);
+        let is_whole = found.iter().any(|it| it.len() >= response.text.trim().len());
+        if self.has_status_of(response) {
+            RuleFit::Status
+        } else if is_whole
+            || self.expressions.iter().any(|it| it.is_match(response.text.as_bytes()))
+        {
+            RuleFit::Exact
+        } else if found.is_empty() {
+            RuleFit::None
+        } else {
+            RuleFit::Partial
+        }
     }
 
     fn matches(&self, response: &RawResponse) -> bool {
@@ -116,7 +148,10 @@ impl ResponsePart {
 /// The compiled rules of a [`RequestTable`].
 #[derive(Debug)]
 pub(in crate::systems::cluster_file) struct ResponseRules {
-    is_http: bool,
+    pub(super) transport: RequestTransport,
+    pub(super) table: RequestTable,
+    pub(super) confirmed: ConfirmedResponses,
+    unknown: ResponseMatcher,
     failed: ResponseMatcher,
     mismatch: ResponseMatcher,
     ok: Option<ResponseMatcher>,
@@ -150,7 +185,10 @@ impl ResponseRules {
         let usual = is_http.then(|| MISMATCH_STATUSES.map(ResponseRule::Status).to_vec());
         let mismatch = table.mismatch.as_ref().or(usual.as_ref());
         Ok(ResponseRules {
-            is_http,
+            transport,
+            table: table.clone(),
+            confirmed: ConfirmedResponses::default(),
+            unknown: matcher("unknown", Some(&table.unknown))?.unwrap_or_default(),
             failed: matcher("failed", Some(&table.failed))?.unwrap_or_default(),
             mismatch: matcher("mismatch", mismatch)?.unwrap_or_default(),
             ok: matcher("ok", table.ok.as_ref())?,
@@ -160,9 +198,25 @@ impl ResponseRules {
         })
     }
 
-    /// Returns whether the file declares the response to be a definite failure.
-    pub(super) fn is_declared_failure(&self, response: &RawResponse) -> bool {
-        self.failed.matches(response)
+    fn is_http(&self) -> bool {
+        self.transport == RequestTransport::Http
+    }
+
+    /// Returns how the file's own list for `meaning` describes `response`.
+    pub(super) fn fit(&self, meaning: ResponseMeaning, response: &RawResponse) -> RuleFit {
+        let matcher = match meaning {
+            ResponseMeaning::Ok => self.ok.as_ref(),
+            ResponseMeaning::Absent => self.absent.as_ref(),
+            ResponseMeaning::Mismatch if self.table.mismatch.is_some() => Some(&self.mismatch),
+            ResponseMeaning::Failed => Some(&self.failed),
+            ResponseMeaning::Unknown => Some(&self.unknown),
+            _ => None,
+        };
+        matcher.map_or(RuleFit::None, |it| it.fit(response))
+    }
+
+    pub(super) fn declares(&self, meaning: ResponseMeaning, response: &RawResponse) -> bool {
+        self.fit(meaning, response) != RuleFit::None
     }
 
     /// Returns the text with which the response names the leader.
@@ -180,6 +234,12 @@ impl ResponseRules {
         let Some(absent) = self.absent.as_ref().filter(|it| it.matches(response)) else {
             return false;
         };
+        // These come from a proxy, or from a node that cannot look the key up.
+        if matches!(response.status, ResponseStatus::Http(502..=504))
+            && !absent.has_status_of(response)
+        {
+            return false;
+        }
         let found = absent.find(response);
         let is_inside = |part: &Range<usize>| {
             found.iter().any(|it| it != part && it.start <= part.start && part.end <= it.end)
@@ -200,6 +260,9 @@ impl ResponseRules {
             ResponseStatus::ExitCode(code) => error(&format!("exit-{code}")),
             _ => error("error-response"),
         };
+        if self.unknown.matches(response) {
+            return ClientOutcome::Unknown(by_status());
+        }
         // Only reads and deletes have no argument.
         let may_be_absent = operation.argument == OperationArgument::None;
         if may_be_absent && self.is_absent(response) {
@@ -208,7 +271,10 @@ impl ResponseRules {
         if self.failed.matches(response) {
             return ClientOutcome::Failed(by_status());
         }
-        if operation.f == ClientFunction::Cas && self.mismatch.matches(response) {
+        let has_timed_out = !response.has_good_status() && has_timeout_phrase(&response.text);
+        let may_be_mismatch =
+            operation.f == ClientFunction::Cas && (!has_timed_out || self.table.mismatch.is_some());
+        if may_be_mismatch && self.mismatch.matches(response) {
             return ClientOutcome::Failed(error(MISMATCH));
         }
         let reads = operation.f.is_read_only();
@@ -217,6 +283,7 @@ impl ResponseRules {
             _ if response.has_good_status() || is_listed => self
                 .interpret_success(response, reads)
                 .unwrap_or_else(|| ClientOutcome::Unknown(error(UNMATCHED_RESPONSE))),
+            _ if has_timed_out => ClientOutcome::Unknown(by_status()),
             ResponseStatus::Http(404) if may_be_absent && self.absent.is_none() => {
                 ClientOutcome::Ok(ObservedValue::Nothing)
             }
@@ -242,10 +309,10 @@ impl ResponseRules {
             return Some(ClientOutcome::Unknown(error));
         }
         if !reads {
-            let is_ok = self.ok.as_ref().map_or(self.is_http, |it| it.matches(response));
+            let is_ok = self.ok.as_ref().map_or(self.is_http(), |it| it.matches(response));
             return is_ok.then_some(ClientOutcome::Ok(ObservedValue::Nothing));
         }
-        let is_missing = self.is_http && pointer.is_some() && json.is_some();
+        let is_missing = self.is_http() && pointer.is_some() && json.is_some();
         let value = match &self.value {
             Some(part) => {
                 part.find(response, json.as_ref()).or(is_missing.then_some(Value::Null))?
@@ -255,7 +322,7 @@ impl ResponseRules {
         let is_understood = match parse_json_value(&value) {
             ObservedValue::Nothing if self.absent.is_some() => false,
             ObservedValue::Number(_) => true,
-            _ => self.is_http || self.value.is_some(),
+            _ => self.is_http() || self.value.is_some(),
         };
         is_understood.then(|| ClientOutcome::Ok(parse_json_value(&value)))
     }

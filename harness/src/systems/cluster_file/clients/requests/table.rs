@@ -5,6 +5,7 @@ use std::sync::LazyLock;
 use regex::bytes::Regex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use squall_checker::history::responses::ResponseMeaning;
 
 use crate::systems::cluster_file::claims::OptionalOperation;
 use crate::systems::cluster_file::format::{ClusterFile, HttpFailure, HttpTable};
@@ -68,6 +69,13 @@ pub(crate) struct RequestTable {
     /// The responses that mean that the operation definitely failed and will never take effect.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) failed: Vec<ResponseRule>,
+    /// The responses after which the operation may or may not take effect. This overrides every
+    /// other rule.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) unknown: Vec<ResponseRule>,
+    /// Whether `$KEY` is a positive integer instead of a name such as `k3`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) integer_keys: bool,
     /// The request that deletes a key. If it is set, default runs use deletes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) delete: Option<String>,
@@ -104,6 +112,17 @@ pub(crate) struct RequestTable {
 }
 
 impl RequestTable {
+    /// Returns the list that declares `meaning`, unless a default takes its place.
+    pub(crate) fn rules_of(&self, meaning: ResponseMeaning) -> Option<Vec<ResponseRule>> {
+        match meaning {
+            ResponseMeaning::Ok => self.ok.clone(),
+            ResponseMeaning::Absent => self.absent.clone(),
+            ResponseMeaning::Mismatch => self.mismatch.clone(),
+            ResponseMeaning::Failed => Some(self.failed.clone()),
+            _ => None,
+        }
+    }
+
     /// Moves out what the released [`HttpTable`] can hold.
     pub(in crate::systems::cluster_file) fn split_off_released(
         mut self,
@@ -202,13 +221,19 @@ impl ClusterFile {
         if table.cas.is_none() && (table.create.is_some() || table.mismatch.is_some()) {
             return Err(format!("`{name}.create` and `{name}.mismatch` require `{name}.cas`"));
         }
+        if table.integer_keys && self.describes_existing_cluster() {
+            return Err(format!(
+                "`{name}.integer_keys` cannot be used with `nodes`: only a prefix keeps the keys of a run apart from your data"
+            ));
+        }
         let has_ends = table.request_end.is_some() || table.response_end.is_some();
         if has_ends && transport != RequestTransport::Tcp {
             return Err(format!(
                 "`request_end` and `response_end` are for `[tcp]`, not `[{name}]`"
             ));
         }
-        let mut updates = self.extensions().operations.iter().filter_map(|it| it.as_update());
+        let mut updates =
+            self.extensions().operations.iter().flatten().filter_map(|it| it.as_update());
         if let Some(operation) = updates.find(|it| !table.has_template_for(*it)) {
             return Err(format!(
                 "`operations` lists `{0}`, but `[{name}]` has no request for it; add `{name}.{0}`",

@@ -1,0 +1,119 @@
+//! The record of the responses that a store gave, and of what their meanings rest on.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::History;
+
+/// The `f` of the harness events that hold a [`ResponseForm`]. A later one with the same `id` replaces it.
+pub const RESPONSE_FORM_EVENT: &str = "response-form";
+
+/// The `f` of the harness events that mark an outcome as a guess: `{"operation": [PROCESS, INVOKED_NS],
+/// "form": ID}`.
+pub const GUESS_EVENT: &str = "guess";
+
+/// The `f` of the harness events whose text says what a client found out about the store.
+pub const CLIENT_NOTE_EVENT: &str = "client-note";
+
+/// What a response counted as. Each is named like its field in a cluster file.
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    Default,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Serialize,
+    Deserialize,
+    strum::Display,
+)]
+#[serde(rename_all = "kebab-case")]
+#[strum(serialize_all = "kebab-case")]
+#[non_exhaustive]
+#[allow(missing_docs, reason = "docs/cluster-file.md defines the fields")]
+pub enum ResponseMeaning {
+    Ok,
+    Value,
+    Absent,
+    Mismatch,
+    Failed,
+    #[default]
+    Unknown,
+}
+
+/// Why a response has its meaning.
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    Default,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Serialize,
+    Deserialize,
+    strum::Display,
+)]
+#[serde(rename_all = "kebab-case")]
+#[strum(serialize_all = "kebab-case")]
+#[non_exhaustive]
+pub enum MeaningBasis {
+    /// The cluster file, the client or the protocol says so.
+    Declared,
+    /// The opening exchange saw that it is so.
+    Confirmed,
+    /// Only a default says so.
+    #[default]
+    Guessed,
+}
+
+/// The responses that differ only in keys, values, times and addresses.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ResponseForm {
+    /// Its number within the run.
+    pub id: u64,
+    /// The kind of request, such as `write`.
+    pub request: String,
+    /// The first such response, without secrets.
+    pub example: String,
+    /// The kind of error, unless the request succeeded.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+    /// The number of such responses.
+    pub count: u64,
+    /// What they counted as.
+    pub meaning: ResponseMeaning,
+    /// What that rests on.
+    pub basis: MeaningBasis,
+    /// For a guess, the lines that would settle it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub declarations: Option<ResponseDeclarations>,
+}
+
+/// The two lines of a cluster file of which one replaces a guess.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ResponseDeclarations {
+    /// The table in which they belong, such as `http`.
+    pub table: String,
+    /// Declares the guessed meaning.
+    pub definite: String,
+    /// Declares the outcome unknown.
+    pub unknown: String,
+}
+
+impl ResponseForm {
+    /// Returns the forms of a run by their numbers. Releases up to 0.2.2 recorded none.
+    pub fn all_in(history: &History) -> BTreeMap<u64, ResponseForm> {
+        let forms = history
+            .harness_events(RESPONSE_FORM_EVENT)
+            .filter_map(|it| ResponseForm::deserialize(&it.value).ok());
+        forms.map(|form| (form.id, form)).collect()
+    }
+}
