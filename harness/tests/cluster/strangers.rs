@@ -103,9 +103,11 @@ fn a_store_that_never_recovers_is_quoted() {
         run_subcommand(&squall.with_default_output(), "run", "--nodes 1 --faults kill --time 6s");
     let text = output.stdout.split_whitespace().collect::<Vec<_>>().join(" ");
     assert_ne!(exit_code(&output), 0, "{text}");
-    for expected in
-        ["in the logs, from n1 at", "IndexError: list", "lines like this: cannot commit"]
-    {
+    for expected in [
+        "a stack trace that n1 first logged at",
+        "IndexError: list",
+        "lines like this: cannot commit",
+    ] {
         assert!(text.contains(expected), "{expected}: {text}");
     }
 }
