@@ -39,7 +39,7 @@ impl ViolationDiagnosis {
                 format!("weaker guarantees held: `--promises {}`", kept.join(","))
             }
             kept => format!(
-                "the registers kept weaker guarantees ({}), but the whole history would not pass with them",
+                "the registers kept weaker guarantees ({}), but the whole history may not pass with them",
                 kept.join(", ")
             ),
         })

@@ -292,11 +292,16 @@ async fn a_redis_write_fails_only_if_it_was_refused_before_it_ran() {
         (write(), 2, &["+OK", ":2"], "ok"),
         (write(), 2, &["+OK", ":1"], "unknown"),
         (write(), 2, &["+OK", "-READONLY now a replica"], "unknown"),
-        (two_appends("k"), 0, &["+OK|+QUEUED|+QUEUED|*2|:1|:1"], "ok"),
-        (two_appends("k"), 0, &["+OK|+QUEUED|+QUEUED|*-1"], "failed"),
-        (two_appends("k"), 0, &["+OK|-MOVED 1 h:1|+QUEUED|-EXECABORT no"], "failed redirect: h:1"),
-        (two_appends("k"), 0, &["+OK|+QUEUED|+QUEUED|*2|:1|-OOM no"], "unknown"),
-        (two_appends("k"), 0, &["-NOPERM multi|:1|:1|-ERR EXEC without MULTI"], "unknown"),
+        (two_appends("k"), 0, &["+OK", "+QUEUED|+QUEUED|*2|:1|:1"], "ok"),
+        (two_appends("k"), 0, &["+OK", "+QUEUED|+QUEUED|*-1"], "failed"),
+        (
+            two_appends("k"),
+            0,
+            &["+OK", "-MOVED 1 h:1|+QUEUED|-EXECABORT no"],
+            "failed redirect: h:1",
+        ),
+        (two_appends("k"), 0, &["+OK", "+QUEUED|+QUEUED|*2|:1|-OOM no"], "unknown"),
+        (write(), 0, &["-MOVED 10.0.0.2:7001"], "failed redirect: 10.0.0.2:7001"),
     ] {
         let seen =
             exchange(ProtocolSettings { wait, ..settings(Redis) }, lines(replies), &request).await;
@@ -305,11 +310,25 @@ async fn a_redis_write_fails_only_if_it_was_refused_before_it_ran() {
 }
 
 #[tokio::test]
+async fn no_command_follows_a_refused_multi() {
+    let seen = exchange(settings(Redis), lines(&["-NOPERM multi"]), &two_appends("k")).await;
+    assert!(seen.outcome().starts_with("failed"), "{}", seen.outcome());
+    assert!(seen.received.ends_with("MULTI\r\n"), "{}", seen.received);
+}
+
+#[tokio::test]
 async fn a_redis_replica_answers_reads_only_on_request() {
     let read = ClientOperation::read("k").into();
     let cluster = || ProtocolSettings { has_several_nodes: true, ..settings(Redis) };
-    let replica = lines(&["+OK|+QUEUED|+QUEUED|*2|$1|7|*1|$5|slave"]);
-    assert!(exchange(cluster(), replica, &read).await.outcome().starts_with("failed refused"));
+    for (replies, expected) in [
+        ("*1|$5|slave|$1|7|*1|$6|master", "failed refused"),
+        ("*1|$6|master|$1|7|*1|$5|slave", "failed refused"),
+        ("*1|$6|master|$1|7|*1|$6|master", "ok"),
+    ] {
+        let seen = exchange(cluster(), lines(&[replies]), &read).await;
+        assert!(seen.outcome().starts_with(expected), "{replies}: {}", seen.outcome());
+        assert!(!seen.received.contains("MULTI"));
+    }
     let allowed = ProtocolSettings { reads_replicas: true, ..cluster() };
     assert_eq!(exchange(allowed, lines(&["+OK", "$1|7"]), &read).await.outcome(), "ok");
 }
@@ -462,7 +481,7 @@ async fn damaged_replies_never_cause_a_panic() {
         ),
         (Postgres, scram, write()),
         (Mysql, mysql_script(&[rows, mysql_ok(true), mysql_error(1213)]), two_appends("k")),
-        (Redis, lines(&["+OK|+QUEUED|+QUEUED|*2|$1|7|*1|:1"]), two_appends("k")),
+        (Redis, lines(&["+OK", "+QUEUED|+QUEUED|*2|$1|7|*1|:1"]), two_appends("k")),
         (S3, vec![listing_page(&[("k1", "e")], None)], listing()),
     ];
     let key = [&[0x30, 0x81, 0x86, 2, 0x81, 0x80][..], &[0xc1; 0x80], &[2, 1, 3]].concat();

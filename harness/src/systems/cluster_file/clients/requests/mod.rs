@@ -134,7 +134,9 @@ impl RequestProtocol {
         }
         let mut numbers = self.key_numbers.lock().expect("no holder of this lock panics");
         // The self-test looks for its keys in the traffic, where a small number could be anything.
-        let is_of_self_test = key.starts_with("squall-") && !key.starts_with("squall-trial");
+        let is_of_self_test = key
+            .strip_prefix("squall-")
+            .is_some_and(|it| !it.starts_with("trial") && !it.starts_with("probe"));
         let next = numbers.len() + if is_of_self_test { 1_234_500_000 } else { 1 };
         numbers.entry(key.to_owned()).or_insert(next).to_string()
     }
