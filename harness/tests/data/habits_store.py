@@ -1,4 +1,4 @@
-"""An HTTP store in which n1 holds all data, and the other nodes forward. Arguments select habits."""
+"""An HTTP store in which n1 holds all data, and the others forward. Arguments select habits."""
 
 import itertools
 import os
