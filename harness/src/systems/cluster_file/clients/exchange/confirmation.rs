@@ -1,7 +1,14 @@
-//! Confirms the responses to each kind of update, by reading what the update did.
+//! Confirms the responses to reads of missing keys, and to each kind of update by reading what it did.
+//!
+//! An occasional error can fit what was expected, as for the delete of a missing key. So a new form is
+//! confirmed only if the same step keeps getting it.
+
+use std::collections::BTreeMap;
 
 use anyhow::Result;
+use squall_checker::history::responses::MeaningBasis;
 use squall_workloads::ClientFunction::{Cas, Write};
+use squall_workloads::StoreClient;
 use squall_workloads::{ClientOperation, MISMATCH, ObservedValue, OperationArgument, StoreRequest};
 
 use super::super::requests::ResponseRules;
@@ -9,6 +16,42 @@ use super::{ExchangeAttempt, OpeningExchange, SHORT_ATTEMPT_TIMEOUT, new_key};
 use crate::client::raw_exchange::request_kind;
 use crate::systems::System;
 use crate::systems::cluster_file::OptionalOperation;
+
+/// How many more times than all others a step must get a form.
+const LEAD_MIN: usize = 4;
+
+const UPDATE_ROUNDS_MAX: usize = 8;
+const READ_ROUNDS_MAX: usize = 24;
+
+/// The forms of the fitting responses to one step.
+#[derive(Debug, Default)]
+struct StepResponses {
+    counts: BTreeMap<(Option<u16>, String), usize>,
+    /// Whether the step's ordinary response is known.
+    is_settled: bool,
+}
+
+impl StepResponses {
+    fn add(&mut self, kind: &str, attempt: &ExchangeAttempt, rules: &ResponseRules) {
+        let Some(response) = &attempt.response else { return };
+        if self.is_settled {
+            return;
+        }
+        let form = response.form();
+        *self.counts.entry(form.clone()).or_default() += 1;
+        let n_others = self.counts.values().sum::<usize>() - self.counts[&form];
+        let is_known =
+            rules.assess(kind, response, &attempt.outcome).basis != MeaningBasis::Guessed;
+        if is_known || self.counts[&form] >= n_others + LEAD_MIN {
+            attempt.confirm(kind, rules);
+            self.is_settled = true;
+        }
+    }
+
+    fn is_open(&self) -> bool {
+        !self.is_settled && !self.counts.is_empty()
+    }
+}
 
 impl ExchangeAttempt {
     pub(super) fn confirm(&self, kind: &str, rules: &ResponseRules) {
@@ -19,15 +62,53 @@ impl ExchangeAttempt {
 }
 
 impl OpeningExchange<'_> {
-    /// Sends `node` each update of the workload, for a key with a value and for one without. Their
-    /// responses often differ. The first surprise ends this, and leaves the rest as guesses.
-    pub(super) async fn confirm_updates(&self, node: &str, rules: &ResponseRules) -> Result<()> {
+    pub(super) async fn confirm_absence(&self, node: &str, rules: &ResponseRules) -> Result<()> {
         let Some(member) = self.members.iter().find(|it| it.id == node) else { return Ok(()) };
         let mut client = self.system.client(member, "trial");
         let timeout = self.work.operation_timeout.max(SHORT_ATTEMPT_TIMEOUT);
+        let limit = self.deadline();
+        let mut step = StepResponses::default();
+        for _ in 0..READ_ROUNDS_MAX {
+            let read =
+                self.send(&mut *client, &ClientOperation::read(new_key()).into(), timeout).await?;
+            if read.returned(&ObservedValue::Nothing) {
+                step.add("read", &read, rules);
+            }
+            if step.is_settled || limit.is_over() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) async fn confirm_updates(&self, node: &str, rules: &ResponseRules) -> Result<()> {
+        let Some(member) = self.members.iter().find(|it| it.id == node) else { return Ok(()) };
+        let mut client = self.system.client(member, "trial");
+        let limit = self.deadline();
+        let mut steps = Vec::new();
+        steps.resize_with(self.updates_to_confirm().len(), Default::default);
+        for _ in 0..UPDATE_ROUNDS_MAX {
+            self.try_updates(&mut *client, &mut steps, rules).await?;
+            if !steps.iter().flatten().any(StepResponses::is_open) || limit.is_over() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends each update of the workload, for a key with a value and for one without, as their
+    /// responses often differ. Each entry of `steps` is for an update and the read after it. The first
+    /// surprise ends the round.
+    async fn try_updates(
+        &self,
+        client: &mut dyn StoreClient,
+        steps: &mut [[StepResponses; 2]],
+        rules: &ResponseRules,
+    ) -> Result<()> {
+        let timeout = self.work.operation_timeout.max(SHORT_ATTEMPT_TIMEOUT);
         let key = new_key();
         let mut value = None;
-        for argument in self.updates_to_confirm() {
+        for (argument, [updates, reads]) in self.updates_to_confirm().into_iter().zip(steps) {
             let is_mismatch =
                 matches!(argument, OperationArgument::Pair(expected, _) if expected != value);
             let function =
@@ -47,9 +128,9 @@ impl OpeningExchange<'_> {
                 break;
             }
             if update.error().map_or(!is_mismatch, |it| is_mismatch && it.kind == MISMATCH) {
-                update.confirm(request_kind(&request), rules);
+                updates.add(request_kind(&request), &update, rules);
             }
-            read.confirm("read", rules);
+            reads.add("read", &read, rules);
         }
         Ok(())
     }
@@ -73,5 +154,30 @@ impl OpeningExchange<'_> {
             updates.extend([OperationArgument::None; 2]);
         }
         updates
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::{exchange, parse_response};
+    use super::*;
+
+    #[test]
+    fn an_occasional_error_that_fits_is_not_confirmed() {
+        let (rules, ..) = exchange("http", "", &[["200 ", "200 424242", "200 424242", "500 "]]);
+        let read = |line| {
+            let response = parse_response("http", line);
+            let outcome = rules.classify(&ClientOperation::read("k"), &response);
+            let (node, last_node, request) = Default::default();
+            ExchangeAttempt { node, last_node, request, response: Some(response), outcome }
+        };
+        let (error, usual) = (read("404 no shard"), read("404 no key"));
+        let mut step = StepResponses::default();
+        for attempt in [&error; 2].into_iter().chain([&usual; 6]).chain([&error; 9]) {
+            step.add("read", attempt, &rules);
+        }
+        let bases =
+            [error, usual].map(|it| rules.assess("read", &it.response.unwrap(), &it.outcome).basis);
+        assert_eq!(bases, [MeaningBasis::Guessed, MeaningBasis::Confirmed]);
     }
 }

@@ -74,7 +74,7 @@ impl NodeSurvey {
     }
 
     /// Returns how the nodes that serve reads respond for an unused key.
-    fn absences(&self) -> impl Iterator<Item = &ExchangeAttempt> {
+    pub(super) fn absences(&self) -> impl Iterator<Item = &ExchangeAttempt> {
         let serving = self.nodes.values().filter(|it| self.serves_reads(it));
         self.absence.iter().chain(serving.flat_map(|it| &it.unwritten))
     }
@@ -122,8 +122,8 @@ impl NodeSurvey {
         self.nodes.values().map(|it| &it.trial).filter(is_rejected).map(|it| &it.write)
     }
 
-    /// Tells `rules` which responses have shown what they mean.
-    pub(super) fn confirm_responses(&self, rules: &ResponseRules) {
+    /// Tells `rules` which responses to writes have shown what they mean.
+    pub(super) fn confirm_writes(&self, rules: &ResponseRules) {
         let [prompt, _] = self.prompt_and_delayed_writes();
         let is_refusal = |it: &&ExchangeAttempt| {
             it.error().is_some()
@@ -132,9 +132,6 @@ impl NodeSurvey {
         for write in prompt.into_iter().chain(self.rejected_writes().filter(is_refusal)) {
             write.confirm("write", rules);
         }
-        self.absences()
-            .filter(|it| it.error().is_none())
-            .for_each(|read| read.confirm("read", rules));
     }
 
     /// Proposes `failed` for `refusals`, and `leader_hint` if one of them names a working node.

@@ -191,7 +191,11 @@ impl OpeningExchange<'_> {
             bail!(survey.explain(problem, cluster, &self.system.redirect_targets));
         }
         if let Some(requests) = &self.system.requests {
-            survey.confirm_responses(&requests.rules);
+            survey.confirm_writes(&requests.rules);
+            let nodes = BTreeSet::from_iter(survey.absences().map(|it| it.last_node.clone()));
+            for node in nodes {
+                self.confirm_absence(&node, &requests.rules).await?;
+            }
             if let Some(working) = survey.working() {
                 self.confirm_updates(&working.write.last_node, &requests.rules).await?;
             }

@@ -70,7 +70,8 @@ pub(super) fn exchange(
         survey.record_node(node, NodeResponses { trial, written, unwritten });
     }
     let targets = targets(&[("10.0.0.1:1", None), ("10.0.0.2:1", None)]);
-    survey.confirm_responses(&rules);
+    survey.confirm_writes(&rules);
+    survey.absences().filter(|it| it.error().is_none()).for_each(|it| it.confirm("read", &rules));
     match survey.problem() {
         Some(problem) => (rules, Some(problem), survey.explain(problem, &file, &targets)),
         None => (rules, None, survey.advise_on_responses(&file, &targets)),
@@ -213,4 +214,11 @@ fn a_proposal_has_no_timestamp_and_no_greeting() {
     let (_, message) = examine("command", "", &[leader, ["1 08:00:22 try n1, 0 ms"; 4]]);
     assert!(message.contains("ok = ['OK']"), "{message}");
     assert!(message.ends_with(r"leader_hint = '^\S+:\S+:\S+ try (\S+), \d+ ms$'"), "{message}");
+}
+
+#[test]
+fn a_proposal_matches_the_secret_behind_a_mask() {
+    let (_, message) =
+        examine("http", "value = '/v'", &[LEADER, ["503 not leader for ${KEY_2}!"; 4]]);
+    assert!(message.contains(r"'\Anot leader for .+!\s*\z'"), "{message}");
 }

@@ -22,6 +22,8 @@ struct ConfirmedResponse {
     meaning: ResponseMeaning,
     form: (Option<u16>, String),
     example: RawResponse,
+    /// The delete of a missing key shows no effect, so this says nothing about other requests.
+    is_of_delete: bool,
 }
 
 #[derive(Debug, Default)]
@@ -43,16 +45,23 @@ impl ResponseRules {
         // A write may take effect in spite of an error.
         let is_chance =
             meaning == ResponseMeaning::Ok && kind != "delete" && looks_like_error(response);
-        if response.status != ACCEPTED && !is_chance && !self.is_confirmed(meaning, response) {
-            let confirmed =
-                ConfirmedResponse { meaning, form: response.form(), example: response.clone() };
+        if response.status != ACCEPTED && !is_chance && !self.is_confirmed(kind, meaning, response)
+        {
+            let confirmed = ConfirmedResponse {
+                meaning,
+                form: response.form(),
+                example: response.clone(),
+                is_of_delete: kind == "delete",
+            };
             self.confirmed.0.write().expect("no holder of this lock panics").push(confirmed);
         }
     }
 
-    fn is_confirmed(&self, meaning: ResponseMeaning, response: &RawResponse) -> bool {
+    fn is_confirmed(&self, kind: &str, meaning: ResponseMeaning, response: &RawResponse) -> bool {
         let form = response.form();
-        self.confirmed().iter().any(|it| it.meaning == meaning && it.form == form)
+        self.confirmed().iter().any(|it| {
+            it.meaning == meaning && it.form == form && (kind == "delete" || !it.is_of_delete)
+        })
     }
 
     pub(super) fn has_confirmed_absence(&self) -> bool {
@@ -69,7 +78,7 @@ impl ResponseRules {
         // The exchange has seen its responses without secrets, too.
         let response = &RawResponse::new(response.status, hide(&response.text).as_bytes());
         let meaning = meaning_of(kind, Some(response), outcome);
-        let basis = self.basis_of(meaning, response);
+        let basis = self.basis_of(kind, meaning, response);
         let is_guess = basis == MeaningBasis::Guessed && may_be_guess(kind, meaning);
         RawExchange {
             basis,
@@ -79,7 +88,12 @@ impl ResponseRules {
     }
 
     /// Returns why `response` has the `meaning` that [`ResponseRules::classify`] gave it.
-    fn basis_of(&self, meaning: ResponseMeaning, response: &RawResponse) -> MeaningBasis {
+    fn basis_of(
+        &self,
+        kind: &str,
+        meaning: ResponseMeaning,
+        response: &RawResponse,
+    ) -> MeaningBasis {
         let fit = self.fit(meaning, response);
         let has_usual_status = || {
             self.confirmed().iter().any(|it| it.meaning == meaning && it.form.0 == response.code())
@@ -102,7 +116,7 @@ impl ResponseRules {
         };
         if is_declared {
             MeaningBasis::Declared
-        } else if self.is_confirmed(meaning, response) {
+        } else if self.is_confirmed(kind, meaning, response) {
             MeaningBasis::Confirmed
         } else {
             MeaningBasis::Guessed

@@ -60,6 +60,12 @@ pub(in crate::systems::cluster_file) fn rule_for_form(response: &RawResponse) ->
         pattern += if is_number { r"\d+" } else { r"[\w./+-]*\d[\w./+-]*" };
     }
     pattern += &regex::escape(&text[start..]);
+    // Rules see the secret itself, not its mask.
+    while let Some((before, rest)) = pattern.split_once(r"\$\{")
+        && let Some((_, after)) = rest.split_once(r"\}")
+    {
+        pattern = format!("{before}.+{after}");
+    }
     let pattern = pattern.replace('\n', r"\n").replace('\r', r"\r");
     let before = if response.text.starts_with(text) { "" } else { r"\s*" };
     ResponseRule::Regex { regex: format!(r"\A{before}{pattern}\s*\z") }
