@@ -113,7 +113,9 @@ pub(super) fn write_cluster_file(
         .into(),
     );
     if ["leader", "follow"].contains(&row["binding"]) {
-        lines.push("leader = 'http://$IP:7000/leader'".into());
+        // Gates have no leader, so a fault that is aimed at theirs would be skipped.
+        let table = if ["roles", "hidden"].contains(&row["roles"]) { "role.db." } else { "" };
+        lines.push(format!("{table}leader = 'http://$IP:7000/leader'"));
     }
     if row["cluster"] == "live" {
         lines.push(format!("nodes = {addresses:?}"));
@@ -124,11 +126,11 @@ pub(super) fn write_cluster_file(
     let run = |peers: &str| format!("'$PROGRAM node $IP {peers} {switch} $mode'");
     lines.push(match row["roles"] {
         "roles" => format!(
-            "run = {}\nrole.db = {{ count = 2, clients = true }}\nrole.gate = {{ clients = true }}",
+            "run = {}\nrole.db.count = 2\nrole.db.clients = true\nrole.gate = {{ clients = true }}",
             run("$PEERS_DB")
         ),
         "hidden" => format!(
-            "run = {}\nrole.db = {{ count = 1 }}\nrole.gate = {{ count = 2, clients = true }}",
+            "run = {}\nrole.db.count = 1\nrole.gate = {{ count = 2, clients = true }}",
             run("$PEERS_DB")
         ),
         "programs" => {
