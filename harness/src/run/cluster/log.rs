@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use litemap::LiteMap;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::sync::mpsc;
 
 use crate::run::record::RunClock;
 use crate::sandbox::programs::{ProgramFiles, split_tagged_line};
@@ -15,6 +16,9 @@ use crate::secrets::{hide, hide_in_file};
 const TAIL_LINES: usize = 10;
 /// Maximum length of a line of node output. Longer lines are split, to bound memory use.
 const LINE_BYTES_MAX: u64 = 64 * 1024;
+
+/// How many lines may wait for the disk before the node has to.
+const UNWRITTEN_LINES_MAX: usize = 256;
 
 /// The last lines of a log, the oldest first.
 pub(super) type LogTail = VecDeque<String>;
@@ -29,36 +33,64 @@ pub(super) async fn pump_log(
     clock: RunClock,
     on_line: impl Fn(&str, &[u8]),
 ) {
+    // Reading does not wait for the disk, so that a line gets the time at which it was printed.
+    let (sender, receiver) = mpsc::channel(UNWRITTEN_LINES_MAX);
+    let read = async move {
+        let mut output = BufReader::new(output);
+        let mut line = Vec::new();
+        while let Ok(1..) = (&mut output).take(LINE_BYTES_MAX).read_until(b'\n', &mut line).await {
+            let (program, text) = split_tagged_line(&line).unwrap_or(("", &line));
+            on_line(program, text.trim_ascii_end());
+            let printed = PrintedLine {
+                time_ns: clock.now_ns(),
+                program: program.to_owned(),
+                text: String::from_utf8_lossy(text).into_owned(),
+            };
+            printed.add_to_tail(&tail);
+            if sender.send(printed).await.is_err() {
+                return;
+            }
+            line.clear();
+        }
+    };
+    tokio::join!(read, write_lines(receiver, log, programs));
+}
+
+/// A line of a node's output.
+struct PrintedLine {
+    time_ns: u64,
+    /// Empty if the node has only one program.
+    program: String,
+    text: String,
+}
+
+impl PrintedLine {
+    fn tagged_text(&self) -> String {
+        let separator = if self.program.is_empty() { "" } else { ": " };
+        format!("{}{separator}{}", self.program, self.text)
+    }
+
+    fn add_to_tail(&self, tail: &Mutex<LogTail>) {
+        let mut tail = tail.lock().expect("no holder of this lock panics");
+        if tail.len() == TAIL_LINES {
+            tail.pop_front();
+        }
+        tail.push_back(hide(self.tagged_text().trim_end()));
+    }
+}
+
+async fn write_lines(mut lines: mpsc::Receiver<PrintedLine>, log: PathBuf, programs: ProgramFiles) {
     let Some(mut file) = open_log(log).await else { return };
     let mut program_logs: LiteMap<String, Option<tokio::fs::File>> = LiteMap::new();
-    let mut output = BufReader::new(output);
-    let mut line = Vec::new();
-    loop {
-        line.clear();
-        match (&mut output).take(LINE_BYTES_MAX).read_until(b'\n', &mut line).await {
-            Ok(0) | Err(_) => return,
-            Ok(_) => {}
+    while let Some(line) = lines.recv().await {
+        let program = &line.program;
+        if !program.is_empty() && !program_logs.contains_key(program) {
+            program_logs.insert(program.clone(), open_log(programs.log(program)).await);
         }
-        let (program, line) = split_tagged_line(&line).unwrap_or(("", &line));
-        on_line(program, line.trim_ascii_end());
-        let (mut text, now_ns) = (String::from_utf8_lossy(line), clock.now_ns());
-        if !program.is_empty() {
-            if !program_logs.contains_key(program) {
-                program_logs.insert(program.to_owned(), open_log(programs.log(program)).await);
-            }
-            if let Some(Some(own)) = program_logs.get_mut(program) {
-                append_line(own, now_ns, &text).await;
-            }
-            text = format!("{program}: {text}").into();
+        if let Some(Some(own)) = program_logs.get_mut(program) {
+            append_line(own, line.time_ns, &line.text).await;
         }
-        {
-            let mut tail = tail.lock().expect("no holder of this lock panics");
-            if tail.len() == TAIL_LINES {
-                tail.pop_front();
-            }
-            tail.push_back(hide(text.trim_end()));
-        }
-        append_line(&mut file, now_ns, &text).await;
+        append_line(&mut file, line.time_ns, &line.tagged_text()).await;
     }
 }
 

@@ -14,6 +14,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
 use super::probe::READY_TIMEOUT;
+use crate::deadline::await_with_deadline;
 use crate::sandbox::connect_as_client;
 use crate::systems::cluster_file::ClusterFileAdapter;
 use crate::systems::cluster_file::format::NodeProbe;
@@ -81,9 +82,8 @@ impl ClientPortTracker {
         let ended = crate::tasks::spawn(async move {
             let _ = stream.shutdown().await;
             let discard = &mut tokio::io::sink();
-            let _ =
-                tokio::time::timeout(PROBE_CLOSE_TIMEOUT, tokio::io::copy(&mut stream, discard))
-                    .await;
+            let limit = AdaptiveDeadline::for_process_tree(PROBE_CLOSE_TIMEOUT);
+            await_with_deadline(&limit, tokio::io::copy(&mut stream, discard)).await;
             tokio::time::sleep(PROBE_LOG_DELAY).await;
             tracker.record_port_open(&node);
         });
