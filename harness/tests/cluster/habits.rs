@@ -42,6 +42,29 @@ fn a_violation_that_rests_on_a_guess_is_unknown_until_the_file_decides() {
 
 #[test]
 #[ignore = "slow: runs a real cluster"]
+fn no_job_claims_or_denies_a_violation_that_rests_on_a_guess() {
+    let Some(squall) = cluster_or_skip().map(Squall::with_default_output) else { return };
+    write_store(&squall, "conflict", "usual.nodes = 1", "");
+    for (job, options, false_claim) in [
+        ("run", "--faults none --time 5s --stop-on-violation", "proved the violation"),
+        ("fuzz", "--runs 1 --faults none -- --time 2s", "no violation"),
+    ] {
+        let text = expect_exit_code(&run_subcommand(&squall, job, options), 2);
+        assert!(text.contains("409: leadership lost") && !text.contains(false_claim), "{text}");
+    }
+}
+
+#[test]
+#[ignore = "slow: runs a real cluster"]
+fn an_error_that_follows_writes_is_not_proposed_for_missing_keys() {
+    let Some(squall) = cluster_or_skip().map(Squall::with_default_output) else { return };
+    write_store(&squall, "stumbles", "usual.nodes = 1", "");
+    let first = run_subcommand(&squall, "run", CALM);
+    assert_eq!(proposed_line(&first, "absent"), r#"absent = ["no such entry"]"#);
+}
+
+#[test]
+#[ignore = "slow: runs a real cluster"]
 fn nodes_join_the_first_one_once_it_serves_and_after_restarts() {
     let Some(squall) = cluster_or_skip() else { return };
     write_store(&squall, "join", "first_run = 'python3 store.py bootstrap'", "");

@@ -205,8 +205,8 @@ fn redis_is_tested_by_its_url() {
     let partial = run_url(&squall, &url.replace(USER, "plain"), &["--allow", "eviction"]);
     assert_eq!(exit_code(&partial), 0, "{}", partial.text());
     let notes = partial.stderr.lines().filter(|it| it.contains("skipped the workload"));
-    let notes = String::from_iter(notes);
-    for expected in ["list-append", "queue", "register with `cas`", ": NOPERM"] {
+    let notes = String::from_iter(notes.filter(|it| it.contains(": NOPERM")));
+    for expected in ["list-append", "queue", "register with `cas`"] {
         assert!(notes.contains(expected), "{}", partial.text());
     }
 

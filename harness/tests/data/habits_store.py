@@ -14,6 +14,7 @@ habits, number = sys.argv[1:], int(os.environ["ID"])
 log = Path("log").open("a+", buffering=1)
 log.seek(0)
 data = dict(line.split() for line in log)
+recent = []
 lock, writes, started = threading.Lock(), itertools.count(1), time.monotonic()
 
 
@@ -34,6 +35,9 @@ def answer(path, body):
         except OSError:
             return (200, "1") if "invents" in habits and not body else (503, "cut off")
     with lock:
+        recent.append(body)
+        if not body and path not in data and "stumbles" in habits:
+            return 500, "compacting" if any(recent[-4:]) else "no such entry"
         if not body:
             return 200, data.get(path, "")
         log.write(f"{path} {body.decode()}\n")

@@ -12,8 +12,9 @@ use squall_workloads::StoreClient;
 use squall_workloads::{ClientOperation, MISMATCH, ObservedValue, OperationArgument, StoreRequest};
 
 use super::super::requests::ResponseRules;
+use super::survey::NodeSurvey;
 use super::{ExchangeAttempt, OpeningExchange, SHORT_ATTEMPT_TIMEOUT, new_key};
-use crate::client::raw_exchange::request_kind;
+use crate::client::raw_exchange::{RawResponse, request_kind};
 use crate::systems::System;
 use crate::systems::cluster_file::OptionalOperation;
 
@@ -37,15 +38,21 @@ impl StepResponses {
         if self.is_settled {
             return;
         }
-        let form = response.form();
-        *self.counts.entry(form.clone()).or_default() += 1;
-        let n_others = self.counts.values().sum::<usize>() - self.counts[&form];
+        let has_lead = self.count(response);
         let is_known =
             rules.assess(kind, response, &attempt.outcome).basis != MeaningBasis::Guessed;
-        if is_known || self.counts[&form] >= n_others + LEAD_MIN {
+        if is_known || has_lead {
             attempt.confirm(kind, rules);
             self.is_settled = true;
         }
+    }
+
+    /// Counts a response, and returns whether its form is now the step's ordinary one.
+    fn count(&mut self, response: &RawResponse) -> bool {
+        let form = response.form();
+        *self.counts.entry(form.clone()).or_default() += 1;
+        let n_others = self.counts.values().sum::<usize>() - self.counts[&form];
+        self.counts[&form] >= n_others + LEAD_MIN
     }
 
     fn is_open(&self) -> bool {
@@ -62,6 +69,34 @@ impl ExchangeAttempt {
 }
 
 impl OpeningExchange<'_> {
+    /// Finds the response that a working node keeps giving for unused keys, whatever it counts as.
+    /// It is counted only while the node returns a written key, because errors come in bursts.
+    pub(super) async fn find_usual_absence(
+        &self,
+        survey: &NodeSurvey,
+    ) -> Result<Option<ExchangeAttempt>> {
+        let node = survey.absences().find(|it| it.response.is_some()).map(|it| &it.last_node);
+        let member = self.members.iter().find(|it| Some(&it.id) == node);
+        let Some((member, written)) = member.zip(survey.effective.first()) else { return Ok(None) };
+        let mut client = self.system.client(member, "trial");
+        let timeout = self.work.operation_timeout.max(SHORT_ATTEMPT_TIMEOUT);
+        let limit = self.deadline();
+        let mut step = StepResponses::default();
+        let written = ClientOperation::read(&*written.key).into();
+        for _ in 0..READ_ROUNDS_MAX {
+            let unused =
+                self.send(&mut *client, &ClientOperation::read(new_key()).into(), timeout).await?;
+            let is_serving = survey.shows_value(&self.send(&mut *client, &written, timeout).await?);
+            if is_serving && unused.response.as_ref().is_some_and(|it| step.count(it)) {
+                return Ok(Some(unused));
+            }
+            if limit.is_over() {
+                break;
+            }
+        }
+        Ok(None)
+    }
+
     pub(super) async fn confirm_absence(&self, node: &str, rules: &ResponseRules) -> Result<()> {
         let Some(member) = self.members.iter().find(|it| it.id == node) else { return Ok(()) };
         let mut client = self.system.client(member, "trial");

@@ -2,7 +2,7 @@
 //! that the second run works.
 
 use squall_checker::history::mark::REFUSED;
-use squall_workloads::{ClientOutcome, OperationError};
+use squall_workloads::{ClientOutcome, ObservedValue, OperationError};
 
 use super::super::redirect_targets::RedirectTargets;
 use super::super::requests::wording::looks_like_error;
@@ -233,9 +233,10 @@ impl NodeSurvey {
             let is_value = |_: &str, word: &str| word == TRIAL_VALUE.to_string();
             read.response.iter().for_each(|it| _ = lines.add_location("value", it, &is_value));
         }
-        let is_understood = self.absence.is_some();
-        let absence = self.absences().min_by_key(|it| it.is_unanswered());
-        if let Some(absence) = absence.filter(|_| !is_understood) {
+        let usual = self.usual_absence.as_ref();
+        let absence = usual.or(self.absences().min_by_key(|it| it.is_unanswered()));
+        let is_understood = absence.is_some_and(|it| it.returned(&ObservedValue::Nothing));
+        if !is_understood && let Some(absence) = absence {
             quotes.push(quote_expecting(absence, "no value, as the key was never written"));
         }
         // A refusal of another form must not count as a missing value either.
@@ -245,7 +246,7 @@ impl NodeSurvey {
             others.extend(responses(
                 reads.filter(|it| !absence.is_some_and(|own| own.has_form_of(it))).chain([read]),
             ));
-            lines.add_rules("absent", &responses(absence), &others);
+            lines.add_rules("absent", &responses(usual), &others);
         }
         if let Some(refusal) = hidden.first() {
             let is_write = self.unread.iter().any(|it| std::ptr::eq(&it.write, *refusal));

@@ -58,6 +58,8 @@ pub(super) struct NodeSurvey {
     pub(super) served: BTreeSet<String>,
     /// The first read of an unused key for which such a node returned no value.
     pub(super) absence: Option<ExchangeAttempt>,
+    /// The response that reads of unused keys kept getting. No other is proposed for `absent`.
+    pub(super) usual_absence: Option<ExchangeAttempt>,
     /// The key of a write to try again, because some stores create an object at its first use.
     retried_key: Option<String>,
     /// The number of writes with an unknown outcome, each of which may have been applied too.
@@ -89,6 +91,7 @@ impl NodeSurvey {
             unread,
             served,
             absence,
+            usual_absence: None,
             retried_key: None,
             n_unknown: 0,
         }
@@ -188,6 +191,7 @@ impl OpeningExchange<'_> {
         }
         let cluster = &self.system.settings.cluster;
         if let Some(problem) = survey.problem() {
+            survey.usual_absence = self.find_usual_absence(&survey).await?;
             bail!(survey.explain(problem, cluster, &self.system.redirect_targets));
         }
         if let Some(requests) = &self.system.requests {

@@ -70,6 +70,8 @@ pub(super) fn exchange(
         survey.record_node(node, NodeResponses { trial, written, unwritten });
     }
     let targets = targets(&[("10.0.0.1:1", None), ("10.0.0.2:1", None)]);
+    let usual = survey.absences().next().cloned();
+    survey.usual_absence = usual;
     survey.confirm_writes(&rules);
     survey.absences().filter(|it| it.error().is_none()).for_each(|it| it.confirm("read", &rules));
     match survey.problem() {
