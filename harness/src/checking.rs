@@ -102,7 +102,9 @@ impl Report {
             let account =
                 explain_violation(&chosen, &mut result, (options, level), initial_state_unknown);
             let mut cause = ViolationDiagnosis::find(&chosen, &result, &account);
-            cause.try_weaker_check(&chosen, &result, options);
+            // The hinted check starts from all outcomes of a run, including the guessed ones.
+            let hinted = if history.header.is_some() { history } else { &chosen };
+            cause.try_weaker_check(hinted, &result, options);
             // `find_violations` names those of another tool's history, if a job needs them.
             if chosen.header.is_some() {
                 let kinds = violation_kinds(&chosen, (&result, &account), (options, level));

@@ -90,6 +90,9 @@ fn unconfirmed_violation_finding(
     RuleFinding::new(RULE, Verdict::Unknown, message).with_evidence([evidence.to_owned()])
 }
 
+/// The start of the note of [`describe_stop_at_violation`].
+pub(super) const STOPPED_AT_VIOLATION: &str = "the run stopped at the first violation";
+
 /// Returns a note if the online checker stopped the run at a violation. The note says how many
 /// milliseconds the detection took.
 pub(super) fn describe_stop_at_violation(timeline: &Timeline) -> Option<String> {
@@ -105,7 +108,7 @@ pub(super) fn describe_stop_at_violation(timeline: &Timeline) -> Option<String> 
     };
     stopped.then(|| {
         format!(
-            "the run stopped at the first violation, which the online checker detected {after} at \
+            "{STOPPED_AT_VIOLATION}, which the online checker detected {after} at \
              {}",
             seconds(violation.completed_ns)
         )

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 
 use super::CheckResult;
+use super::ending::STOPPED_AT_VIOLATION;
 use crate::escape::printable;
 use crate::finding::RuleFinding;
 use crate::history::History;
@@ -100,6 +101,9 @@ impl GuessedOutcomes {
         checked.findings.retain(|it| it.verdict == Verdict::HarnessError);
         checked.findings.push(finding);
         checked.examination.objects.clear();
+        for note in checked.notes.iter_mut().filter(|it| it.starts_with(STOPPED_AT_VIOLATION)) {
+            *note = "the run stopped early, because the online checker trusts every guess".into();
+        }
         let verdict = Verdict::merge(checked.findings.iter().map(|it| it.verdict));
         CheckResult { verdict, witness: None, levels: None, ..checked }
     }

@@ -9,7 +9,7 @@ use crate::history::History;
 /// The `f` of the harness events that hold an [`UpgradeEvent`].
 pub const UPGRADE_EVENT: &str = "upgrade";
 
-/// What a user can do about a stop that had to be forced.
+/// The hint for a stop that had to be forced.
 pub const FORCED_STOP_REMEDY: &str =
     "set `stop_signal` or a longer `stop_grace_period` in the cluster file";
 

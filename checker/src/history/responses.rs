@@ -16,7 +16,7 @@ pub const GUESS_EVENT: &str = "guess";
 /// The `f` of the harness events whose text says what a client found out about the store.
 pub const CLIENT_NOTE_EVENT: &str = "client-note";
 
-/// What a response counted as. Each is named like its field in a cluster file.
+/// The outcome that a response stands for. Each is named like its field in a cluster file.
 #[derive(
     Debug,
     Clone,
@@ -33,13 +33,18 @@ pub const CLIENT_NOTE_EVENT: &str = "client-note";
 #[serde(rename_all = "kebab-case")]
 #[strum(serialize_all = "kebab-case")]
 #[non_exhaustive]
-#[allow(missing_docs, reason = "docs/cluster-file.md defines the fields")]
 pub enum ResponseMeaning {
+    /// The update took effect.
     Ok,
+    /// The read returned a value.
     Value,
+    /// The key has no value.
     Absent,
+    /// A compare-and-set found another value.
     Mismatch,
+    /// The request never takes effect.
     Failed,
+    /// The request may or may not take effect.
     #[default]
     Unknown,
 }
@@ -87,9 +92,9 @@ pub struct ResponseForm {
     pub error: Option<String>,
     /// The number of such responses.
     pub count: u64,
-    /// What they counted as.
+    /// The outcome that these responses stand for.
     pub meaning: ResponseMeaning,
-    /// What that rests on.
+    /// Why they have that meaning.
     pub basis: MeaningBasis,
     /// For a guess, the lines that would settle it.
     #[serde(skip_serializing_if = "Option::is_none")]

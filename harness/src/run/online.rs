@@ -200,8 +200,13 @@ impl OnlineCheckWorker {
         });
         let Some(reported_ns) = reported_ns else { return };
         let key = violation.key.as_deref().unwrap_or_default();
+        let doubt = if self.history.has_guessed_outcomes() {
+            ", unless a guess about a response is wrong"
+        } else {
+            ""
+        };
         self.stop_signal.stop(RunStopReason::Violation(format!(
-            "key `{}` is not linearizable (detected online, {} ms after the operation that \
+            "key `{}` is not linearizable{doubt} (detected online, {} ms after the operation that \
              revealed the violation)",
             printable(key, KEY_CHARS_MAX),
             reported_ns.saturating_sub(violation.completed_ns).div_ceil(1_000_000)

@@ -35,7 +35,7 @@ const START_GRACE_AFTER_CRASH: Duration = Duration::from_secs(2);
 /// Delay after which the user is told that the run waits for `setup_complete`.
 const SIGNAL_NOTICE: Duration = Duration::from_secs(8);
 
-/// What a run has in addition if it starts its cluster.
+/// The state of a run that starts its own cluster.
 pub(super) struct StartedCluster {
     pub(super) network: Arc<RunNetwork>,
     /// Source of the events that trigger faults.

@@ -44,7 +44,7 @@ pub(in crate::report) struct DamageTotal {
     /// The writes that the final reads lack, if that proves not all of them lost.
     #[serde(skip_serializing_if = "Option::is_none")]
     missing_from_final_reads: Option<u64>,
-    /// The registers that lost their value.
+    /// The registers that lost their latest write.
     #[serde(skip_serializing_if = "Option::is_none")]
     keys: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -280,7 +280,11 @@ impl DamageTotal {
             .map(|ns| format!(", by up to {}", format_duration(ns)))
             .unwrap_or_default();
         let keys = self.keys.filter(|n| *n < self.count).map(|n| {
-            format!("; {} lost {} value", plural(n, "key"), if n == 1 { "its" } else { "their" })
+            format!(
+                "; {} lost {} latest write",
+                plural(n, "key"),
+                if n == 1 { "its" } else { "their" }
+            )
         });
         let missing = self
             .missing_from_final_reads

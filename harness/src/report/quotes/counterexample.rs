@@ -59,9 +59,10 @@ pub(super) fn quote_responses(
     let mut excerpt = Vec::from_iter(excerpt.take(1));
     let doubt =
         if excerpt.is_empty() { "" } else { "; `failed` must match only requests without effect" };
-    // The last write, and the read that contradicts it.
+    // A failed compare-and-set or else the last write, and the operation that contradicts it.
     if excerpt.is_empty() {
-        let last_write = rows.iter().zip(&lines).rfind(|it| it.0.f != "read").map(|it| it.1);
+        let updates = rows.iter().zip(&lines).filter(|it| it.0.f != "read");
+        let last_write = updates.max_by_key(|it| it.0.outcome == Outcome::Fail).map(|it| it.1);
         excerpt.extend(last_write.into_iter().chain(lines.last()).cloned());
         excerpt.dedup();
     }

@@ -195,7 +195,7 @@ async fn run_and_record(
     super::close_history(recorder, ended, &run_dir).await
 }
 
-/// What a run has in addition if its cluster is running already.
+/// The state of a run against a cluster that is already running.
 pub(super) struct RunningCluster {
     pub(super) runner: Arc<CustomFaultRunner>,
     pub(super) ledger: Arc<RunLedger>,

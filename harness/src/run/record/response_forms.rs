@@ -117,6 +117,13 @@ impl RecorderHandle {
         Some(self.responses.get()?.lock().expect("no holder of this lock panics"))
     }
 
+    pub(crate) fn has_guessed_outcomes(&self) -> bool {
+        let is_guess = |it: &ResponseForm| {
+            it.basis == MeaningBasis::Guessed && may_be_guess(&it.request, it.meaning)
+        };
+        self.response_tally().is_some_and(|it| it.forms.values().any(is_guess))
+    }
+
     pub(crate) fn may_have_killed_since(&self, time_ns: u64) -> bool {
         self.response_tally().is_some_and(|it| !it.killing.is_empty() || it.last_kill_ns >= time_ns)
     }

@@ -194,12 +194,13 @@ impl CampaignResult {
                 inconclusive_reason(&systems, canary_found_in, &missing_shards, &inconclusive);
             if is_budget_first { too_short.or(other) } else { other.or(too_short) }
         });
-        let guess = attempts.iter().find(|it| it.rests_on_guess).map(|run| {
+        let guessed = attempts.iter().find(|it| it.rests_on_guess);
+        let guess = guessed.map(|run| {
             let place = run.folder.as_ref().map_or_else(
                 || format!("`{}`", run.rerun_command()),
                 |it| format!("the report in {it}"),
             );
-            format!("{}; {place} gives the lines to add", run.message)
+            format!("a violation rests on a guess about a response; {place} gives the lines to add")
         });
         let reason = guess
             .or(reason)
@@ -219,6 +220,7 @@ impl CampaignResult {
         };
         account.planned = first.and_then(|manifest| manifest.began.runs).map(|it| it + reruns.0);
         account.interrupted = is_interrupted(manifests);
+        account.guess = guessed.map(|run| run.message.clone());
         let replays = records.iter().filter(|it| it.why == RunPurpose::Corpus);
         CampaignResult {
             squall_fuzz: 1,

@@ -151,6 +151,9 @@ pub(crate) fn headline(campaign: &CampaignResult) -> String {
                 interruption.unwrap_or_default()
             )
         }
+        (0, Some(reason)) if campaign.account.guess.is_some() => {
+            format!("no proved violation in {runs}, but {reason}")
+        }
         (0, Some(reason)) => format!("no violation in {runs}, but {reason}"),
         (0, None) if !campaign.not_seen.is_empty() => {
             let failures = plural(campaign.not_seen.len() as u64, "accepted failure");

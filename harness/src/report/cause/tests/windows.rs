@@ -123,7 +123,7 @@ fn a_register_that_lost_many_writes_lost_one_value() {
     let (text, ..) =
         reports("register", "n1 write 1; n1 write 2; n1 write 3; final; n1 read null; end");
     assert!(
-        text.contains("at least 3 of 3 acknowledged writes were lost; 1 key lost its value"),
+        text.contains("at least 3 of 3 acknowledged writes were lost; 1 key lost its latest write"),
         "{text}"
     );
     assert!(text.contains("finished writing 3"), "{text}");
