@@ -14,5 +14,6 @@ mod scanner;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use self::formats::prepare_scanning;
 pub(crate) use self::report::{CrashReport, CrashSeverity};
 pub(crate) use self::scanner::{CrashScanner, ExitCause};

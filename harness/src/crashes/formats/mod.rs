@@ -80,6 +80,11 @@ const HEADS: &[(&str, HeadParser)] = &[
 static PHRASES: LazyLock<AhoCorasick> =
     LazyLock::new(|| AhoCorasick::new(HEADS.iter().map(|it| it.0)).expect("the phrases are few"));
 
+/// Builds the search for reports, which would otherwise delay the first lines of a node.
+pub(crate) fn prepare_scanning() {
+    LazyLock::force(&PHRASES);
+}
+
 pub(super) fn begin_report(line: &str, earlier: &[String]) -> Option<OpenReport> {
     PHRASES.find_iter(line).find_map(|found| {
         let (phrase, parse) = HEADS[found.pattern().as_usize()];

@@ -8,7 +8,7 @@ use squall_checker::history::crashes::{CRASH_REPORT, CrashContext, CrashIdentity
 
 use super::NodeCluster;
 use crate::codec;
-use crate::crashes::{CrashReport, CrashScanner, CrashSeverity, ExitCause};
+use crate::crashes::{CrashReport, CrashScanner, CrashSeverity, ExitCause, prepare_scanning};
 use crate::secrets::hide;
 
 /// The most reports that are recorded of one start, apart from that of its exit.
@@ -31,6 +31,7 @@ struct CrashWatchState {
 
 impl NodeCrashWatch {
     pub(super) fn new(cluster: &Arc<NodeCluster>, node: &str) -> Arc<NodeCrashWatch> {
+        prepare_scanning();
         let cluster = Arc::clone(cluster);
         Arc::new(NodeCrashWatch { cluster, node: node.to_owned(), state: Mutex::default() })
     }

@@ -84,7 +84,8 @@ impl ClientPortTracker {
             let discard = &mut tokio::io::sink();
             let limit = AdaptiveDeadline::for_process_tree(PROBE_CLOSE_TIMEOUT);
             await_with_deadline(&limit, tokio::io::copy(&mut stream, discard)).await;
-            tokio::time::sleep(PROBE_LOG_DELAY).await;
+            let delay = AdaptiveDeadline::for_process_tree(PROBE_LOG_DELAY);
+            await_with_deadline(&delay, std::future::pending::<()>()).await;
             tracker.record_port_open(&node);
         });
         let _ = ended.await;
