@@ -93,6 +93,8 @@ pub(super) struct SharedClientState {
     names_role: AtomicBool,
     /// Whether a Redis server responds with `OK` to commands that it does not know.
     acknowledges_anything: AtomicBool,
+    /// Whether a Redis server has answered `SET` with `OK`.
+    answers_set_with_ok: AtomicBool,
     has_unlogged_tables: AtomicBool,
     /// Whether the lone word before the `@` of a Redis URL turned out to be a user.
     logs_in_as_user: AtomicBool,

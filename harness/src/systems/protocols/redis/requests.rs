@@ -67,6 +67,14 @@ fn acknowledged(reply: &RedisReply) -> Result<ObservedValue, ProtocolError> {
 }
 
 impl RedisSession {
+    /// Checks the reply to `SET`. Some servers answer it with a number, but then always.
+    fn acknowledged_set(&self, reply: &RedisReply) -> Result<ObservedValue, ProtocolError> {
+        let is_ok = reply.text() == Some("OK");
+        let usually_is =
+            self.settings.shared.answers_set_with_ok.fetch_or(is_ok, Ordering::Relaxed);
+        if usually_is && !is_ok { Err(unexpected(reply)) } else { acknowledged(reply) }
+    }
+
     fn key(&self, key: &str) -> String {
         format!("{}{key}", self.key_prefix)
     }
@@ -124,7 +132,9 @@ impl RedisSession {
             _ => return Err(unsupported(operation)),
         };
         if !operation.f.is_read_only() {
-            return acknowledged(&self.write(vec![words], attempt).await?[0]);
+            let is_set = words[0] == "SET";
+            let reply = &self.write(vec![words], attempt).await?[0];
+            return if is_set { self.acknowledged_set(reply) } else { acknowledged(reply) };
         }
         match (operation.f, &self.execute(vec![words], attempt, false).await?[0]) {
             (ClientFunction::ReadSet, reply) => observe_collection(reply),
@@ -174,6 +184,7 @@ impl RedisSession {
         let observe = |(step, reply): (&ClientMicroOp, &RedisReply)| match step {
             ClientMicroOp::Read { .. } => observe_value(reply),
             ClientMicroOp::ReadList { .. } => observe_collection(reply),
+            ClientMicroOp::Write { .. } => self.acknowledged_set(reply),
             _ => acknowledged(reply),
         };
         transaction.micro_ops().iter().zip(&replies).map(observe).collect()
@@ -201,7 +212,7 @@ impl RedisSession {
             }
             commands.push(command(&["SET", &key, &balance.to_string()]));
         }
-        self.write(commands, attempt).await?.iter().map(acknowledged).collect()
+        self.write(commands, attempt).await?.iter().map(|it| self.acknowledged_set(it)).collect()
     }
 
     async fn run_queue_or_lock(
@@ -242,6 +253,7 @@ impl RedisSession {
             (ClientMicroOp::Acquire { .. }, RedisReply::Null) => {
                 Err(ProtocolError::rejected(CONFLICT, "another client holds the lock"))
             }
+            (ClientMicroOp::Acquire { .. }, reply) => self.acknowledged_set(reply),
             (_, reply) => acknowledged(reply),
         }
     }
