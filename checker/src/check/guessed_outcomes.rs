@@ -132,6 +132,16 @@ fn describe_guess(form: &ResponseForm) -> RuleFinding {
         .with_evidence(lines.map(|it| printable(&it, LINE_CHARS_MAX)))
 }
 
+/// Joins the message and the evidence of a finding about a guess into one sentence, with both lines.
+pub fn summarize_guess(message: &str, evidence: &[String]) -> String {
+    let lines = evidence.iter().filter_map(|it| it.strip_prefix("  ")?.rsplit_once("  # "));
+    let choices = Vec::from_iter(lines.map(|(line, condition)| format!("`{line}` {condition}")));
+    if choices.is_empty() {
+        return message.to_owned();
+    }
+    format!("{message}; {} {}", evidence[0], choices.join(", or "))
+}
+
 /// Returns what the clients found out, and a note on replies that cannot belong to their requests.
 pub(super) fn response_notes(history: &History) -> Vec<String> {
     let said = history.harness_events(CLIENT_NOTE_EVENT).filter_map(|it| it.value.as_str());

@@ -70,7 +70,7 @@ pub use self::evidence::OPERATIONS_MIN;
 use self::evidence::RunEvidence;
 pub use self::external::check_with_external_model;
 #[doc(hidden)]
-pub use self::guessed_outcomes::GUESS_RULE;
+pub use self::guessed_outcomes::{GUESS_RULE, summarize_guess};
 #[doc(hidden)]
 pub use self::interpretations::check_and_choose_interpretation;
 pub use self::interpretations::{check_interpretations, check_interpretations_at_level};

@@ -1,9 +1,9 @@
 //! Builds the outcome that a run reports to its job.
 
-use squall_checker::check::GUESS_RULE;
 use squall_checker::check::fault_remarks::NOT_SERVING;
 use squall_checker::check::serving::SERVING_RULE;
 use squall_checker::check::{CheckResult, RuleFinding};
+use squall_checker::check::{GUESS_RULE, summarize_guess};
 use squall_checker::verdict::Verdict;
 
 use super::Report;
@@ -52,7 +52,7 @@ pub(crate) fn outcome_of(
     };
     let (ending, message) = match result.findings.iter().find(|it| it.rule == GUESS_RULE) {
         Some(guess) if error.is_none() && violations.is_empty() => {
-            (RunEnding::RestsOnGuess, guess.message.clone())
+            (RunEnding::RestsOnGuess, summarize_guess(&guess.message, &guess.evidence))
         }
         _ => (ending, message),
     };

@@ -48,8 +48,10 @@ fn no_job_claims_or_denies_a_violation_that_rests_on_a_guess() {
     for (job, options, false_claim) in [
         ("run", "--faults none --time 5s --stop-on-violation", "proved the violation"),
         ("fuzz", "--runs 1 --faults none -- --time 2s", "no violation"),
+        ("compare", "--runs 1 --faults none --time 2s", "No violation"),
     ] {
         let text = expect_exit_code(&run_subcommand(&squall, job, options), 2);
+        assert!(text.contains("failed = [") && text.contains("unknown = ["), "{text}");
         assert!(text.contains("409: leadership lost") && !text.contains(false_claim), "{text}");
     }
 }

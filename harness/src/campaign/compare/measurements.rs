@@ -5,7 +5,6 @@ use std::fs::File;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
-use squall_checker::check::GUESS_RULE;
 use squall_checker::check::STALL_MS;
 use squall_checker::check::assertions::AssertionOutcome;
 use squall_checker::check::damage::{Damage, MissOutcome};
@@ -13,6 +12,7 @@ use squall_checker::check::evidence::RunEvidence;
 use squall_checker::check::kinds::crash_notes;
 use squall_checker::check::timeline::Timeline;
 use squall_checker::check::upgrade::UpgradeRecord;
+use squall_checker::check::{GUESS_RULE, summarize_guess};
 use squall_checker::history::History;
 use squall_checker::history::crashes::NodeCrashEvent;
 use squall_checker::history::operation::OpFunction;
@@ -91,9 +91,9 @@ pub(crate) struct RunMeasurements {
     /// Whether the harness stalled for so long that a store's silence proves nothing.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) stalled: bool,
-    /// Whether a violation rested on a guess about a response.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) rests_on_guess: bool,
+    /// The guess about a response on which a violation rested, and the lines that settle it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) guess: Option<String>,
     /// Number of lost writes that no fault can have caused.
     pub(crate) lost_without_fault: u64,
     /// Number of faults that took effect, by kind.
@@ -207,8 +207,8 @@ impl RunMeasurements {
     /// Adds this run and its faults to `account`.
     pub(crate) fn add_to(&self, account: &mut JobAccount) {
         account.add_runs(1, self.violated.is_some().into(), self.effective_faults.keys());
-        if self.rests_on_guess {
-            account.guess.clone_from(&self.reason);
+        if self.guess.is_some() {
+            account.guess.clone_from(&self.guess);
         }
         account.crash_notes.extend(self.crash_notes.clone());
         account.skipped_workloads.extend(self.skipped_workloads.iter().cloned());
@@ -377,6 +377,7 @@ fn measure_run_dir(dir: &RunDirectory) -> Option<RunMeasurements> {
     let trace_metrics = TraceMetrics::from_run(dir, &history);
     let startup = file.findings.iter().find(|it| it.startup_failure().is_some());
     let unstarted = startup.and_then(SavedFinding::startup_failure).map(str::to_owned);
+    let guess = file.findings.iter().find(|it| it.rule == GUESS_RULE && violated.is_none());
     let decisive = file.findings.iter().find(|it| it.verdict == file.verdict);
     let reason = startup.or(decisive).filter(|_| violated.is_none()).map(|finding| {
         // A node that never listens often logs nothing, so the last probe is all there is to say.
@@ -401,7 +402,7 @@ fn measure_run_dir(dir: &RunDirectory) -> Option<RunMeasurements> {
     measured.details.program = TestedProgram::from_run_directory(dir);
     Some(RunMeasurements {
         sql: (is_sql && violated.is_some()).then(|| IsolationTallies::from_history(&history)),
-        rests_on_guess: violated.is_none() && file.findings.iter().any(|it| it.rule == GUESS_RULE),
+        guess: guess.map(|it| summarize_guess(&it.message, &it.evidence)),
         violated,
         reason,
         unstarted,

@@ -321,7 +321,7 @@ fn safety_outcome(check: &GateCheck, runs: &GateCheckMeasurements) -> (GateOutco
         return (GateOutcome::Failed, found);
     }
     if broken == 0
-        && let Some(run) = runs.new.iter().find(|run| run.rests_on_guess)
+        && let Some(run) = runs.new.iter().find(|run| run.guess.is_some())
     {
         return (
             GateOutcome::Unknown,

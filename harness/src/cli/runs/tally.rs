@@ -54,6 +54,7 @@ impl VerdictTally {
     pub(in crate::cli) fn summary(&self) -> String {
         let total = plural(self.counts.values().sum::<usize>() as u64, "run");
         let found = match self.count(Verdict::Invalid) {
+            0 if self.count(Verdict::Unknown) > 0 => "no proved violation".to_owned(),
             0 => "no violation".to_owned(),
             count => format!("{count} with a violation"),
         };

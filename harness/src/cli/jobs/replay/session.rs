@@ -50,6 +50,10 @@ fn report_guess(message: &str, run_dir: Option<&Path>) -> u8 {
     exit::UNKNOWN
 }
 
+fn report_inconclusive_run(number: u32, message: &str) {
+    stdout::print_note(&format!("run {number} was inconclusive: {}", escape_text(message)));
+}
+
 impl ReplaySession<'_> {
     /// Executes one run, which prints its own verdict, and returns its exit code.
     pub(super) fn run_once(&mut self) -> Result<u8> {
@@ -96,8 +100,11 @@ impl ReplaySession<'_> {
             {
                 stdout::print(&wrap_line(&tested));
             }
-            if run.ending == RunEnding::RestsOnGuess && tally.hits + tally.n_other_violations == 0 {
-                return Ok(report_guess(&run.message, directory.as_deref()));
+            if run.ending == RunEnding::RestsOnGuess {
+                if tally.hits + tally.n_other_violations == 0 {
+                    return Ok(report_guess(&run.message, directory.as_deref()));
+                }
+                report_inconclusive_run(number, &run.message);
             }
             // A part of a run can prove a violation, but not its absence.
             if !is_interrupted || run.verdict == Some(Verdict::Invalid) {
@@ -200,7 +207,10 @@ impl ReplaySession<'_> {
                     return Ok(report_guess(&run.message, directory.as_deref()));
                 }
                 Some(Verdict::Valid) => valid += 1,
-                _ => inconclusive += 1,
+                _ => {
+                    inconclusive += 1;
+                    report_inconclusive_run(valid + inconclusive, &run.message);
+                }
             }
             stdout::print_note(&format!("{valid} of {n_runs_needed} valid runs"));
         }
