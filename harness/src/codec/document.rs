@@ -1,9 +1,13 @@
 //! Parses JSON or TOML that may be hand-written, and reports errors with their line and column.
 
+use std::collections::BTreeMap;
+
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use super::locate::{line_and_column, offset_in_json, offset_in_toml, offset_of_toml_path};
+use super::locate::{
+    line_and_column, offset_in_json, offset_in_toml, offset_of_toml_path, offsets_of_toml_keys,
+};
 use super::tree::{self, TreeError, ValuePathSegment};
 use super::unique::UniqueKeysValue;
 
@@ -149,9 +153,9 @@ impl<'a> SourceDocument<'a> {
         }
     }
 
-    /// Returns the byte offset of a TOML field, given by its dotted path.
-    pub(crate) fn offset_of_field(&self, path: &str) -> Option<usize> {
-        offset_of_toml_path(self.text, path)
+    /// Returns the byte offset of each key in a top-level TOML table. Each call parses the text.
+    pub(crate) fn offsets_of_keys(&self, table: &str) -> BTreeMap<String, usize> {
+        offsets_of_toml_keys(self.text, table).unwrap_or_default()
     }
 
     /// Returns the byte offset in the document of the item that `error` mentions. It looks for an
@@ -188,8 +192,6 @@ fn prefix_location((line, column): (usize, usize), message: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use serde::Deserialize;
 
     use super::*;

@@ -1,5 +1,7 @@
 //! Finds the position in JSON or TOML text at which a deserialisation error occurred.
 
+use std::collections::BTreeMap;
+
 use toml::de::{DeTable, DeValue};
 
 use super::tree::{TreeError, ValuePathSegment};
@@ -99,6 +101,18 @@ fn skip_value(text: &str, begin: usize) -> Option<usize> {
         }
     }
     (depth == 0 && !in_string).then_some(text.len())
+}
+
+/// Returns the offset of each key in the top-level TOML table `name`.
+pub(super) fn offsets_of_toml_keys(text: &str, name: &str) -> Option<BTreeMap<String, usize>> {
+    let document = DeTable::parse(text).ok()?;
+    let (_, value) = document.get_ref().iter().find(|(key, _)| key.get_ref() == name)?;
+    let DeValue::Table(table) = value.get_ref() else { return None };
+    let mut offsets = BTreeMap::new();
+    for (key, _) in table.iter() {
+        offsets.insert(key.get_ref().to_string(), key.span().start);
+    }
+    Some(offsets)
 }
 
 /// Returns the offset of the deepest key of the dotted `path` that the TOML text has.

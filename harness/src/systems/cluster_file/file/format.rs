@@ -100,6 +100,8 @@ impl ClusterFile {
     /// # Errors
     /// The message names the invalid field.
     pub fn validate(&self) -> Result<(), String> {
+        // This comes first, because other checks copy the file for each role.
+        self.validate_role_count()?;
         let mut clients = Vec::from_iter(self.client.iter().map(|_| "`client`".to_owned()));
         clients.extend(self.request_transports().map(|it| format!("`[{}]`", it.name())));
         match (&clients[..], self.protocol()) {

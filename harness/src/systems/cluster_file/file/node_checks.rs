@@ -7,6 +7,18 @@ use crate::systems::cluster_file::{ClusterFile, ClusterFileSettings};
 use crate::spelling::suggest_or_list;
 
 impl ClusterFile {
+    /// Rejects more roles than a cluster can have nodes. The sum of their sizes is checked later,
+    /// because `--nodes` may still reduce it.
+    pub(super) fn validate_role_count(&self) -> Result<(), String> {
+        let (count, most) = (self.extensions().role.len(), ClusterFileSettings::NODES_MAX);
+        if count > most as usize {
+            return Err(format!(
+                "`role` lists {count} roles, but a cluster can have at most {most} nodes"
+            ));
+        }
+        Ok(())
+    }
+
     pub(in crate::systems::cluster_file) fn validate_nodes(&self) -> Result<(), String> {
         self.validate_role_tables()?;
         self.validate_services()?;

@@ -109,7 +109,6 @@ impl RoleTable {
             Some(_) => file.program = None,
             None => more.keep_image_env = None,
         }
-        more.role.clear();
         more.stop_signal = self.stop_signal.or(more.stop_signal);
         more.stop_grace_period = self.stop_grace_period.or(more.stop_grace_period);
         more.config.extend(self.config);
@@ -135,12 +134,13 @@ impl ClusterFile {
     /// Returns the name of each role, in the order of their nodes, with the file as it applies to that
     /// role. A file without roles has one, with an empty name.
     pub(crate) fn role_files(&self) -> Vec<(String, ClusterFile)> {
-        let mut roles = Vec::from_iter(self.extensions().role.clone());
+        let mut shared = self.clone();
+        let mut roles = Vec::from_iter(std::mem::take(&mut shared.usual.extensions.role));
         if roles.is_empty() {
-            return vec![(String::new(), self.clone())];
+            return vec![(String::new(), shared)];
         }
         roles.sort_by_key(|(_, role)| role.order);
-        roles.into_iter().map(|(name, role)| (name, role.apply_to(self.clone()))).collect()
+        roles.into_iter().map(|(name, role)| (name, role.apply_to(shared.clone()))).collect()
     }
 
     /// Returns whether clients use the role `name`. A file's only role needs no `clients` field.
@@ -161,8 +161,9 @@ impl ClusterFile {
 
     /// Stores the order in which `document` lists the roles, which a plan would otherwise lose.
     pub(in crate::systems::cluster_file) fn number_roles(&mut self, document: &SourceDocument<'_>) {
+        let offsets = document.offsets_of_keys("role");
         let mut roles = Vec::from_iter(&mut self.usual.extensions.role);
-        roles.sort_by_key(|(name, _)| document.offset_of_field(&format!("role.{name}")));
+        roles.sort_by_key(|(name, _)| offsets.get(name.as_str()).copied());
         for (position, (_, role)) in (1..).zip(roles) {
             role.order.get_or_insert(position);
         }

@@ -5,7 +5,7 @@
 //! text, so the shell cannot parse it as syntax.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
@@ -132,9 +132,10 @@ impl TryFrom<Value> for SettingValues {
              fields that are not settings belong above the first table",
         )?;
         let mut values: Vec<SettingValue> = Vec::new();
+        let mut seen = BTreeSet::new();
         for value in list.iter().map(SettingValue::parse) {
             let value = value?;
-            if values.iter().any(|earlier| earlier.text == value.text) {
+            if !seen.insert(value.text.clone()) {
                 return Err(format!("the value `{}` is listed twice; remove one", value.text));
             }
             values.push(value);

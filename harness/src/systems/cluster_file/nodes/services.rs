@@ -1,6 +1,6 @@
 //! Assigns the services of a cluster file to its nodes, and gives each the file that applies to it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use squall_checker::history::driver_events::AUXILIARY_PREFIX;
@@ -68,7 +68,6 @@ impl ClusterService {
             more.config.clear();
         }
         more.config.extend(table.config);
-        more.service.clear();
         more.stop_signal = table.stop_signal.or(more.stop_signal);
         more.stop_grace_period = table.stop_grace_period.or(more.stop_grace_period);
         file.port = table.port.unwrap_or(file.port);
@@ -117,10 +116,13 @@ impl ClusterFile {
             }
         }
         more.service.retain(|name, _| !omitted.contains(name));
+        let mut sizes: BTreeMap<String, u32> = BTreeMap::new();
+        for role in more.service.values().filter_map(|it| it.role.clone()) {
+            *sizes.entry(role).or_default() += 1;
+        }
         for (name, role) in more.role.iter_mut().filter(|(name, _)| named_roles.contains(*name)) {
-            let own = more.service.values().filter(|it| it.role.as_ref() == Some(name));
             role.service = None;
-            match u32::try_from(own.count()).unwrap_or(u32::MAX) {
+            match sizes.get(name).copied().unwrap_or(0) {
                 0 => gone_roles.push(name.clone()),
                 count => role.count = role.count.or(Some(count)),
             }
@@ -198,9 +200,11 @@ impl ClusterFile {
     ) -> Vec<(Option<String>, Option<ClusterService>, ClusterFile)> {
         let (services, mut all) = (self.services(), Vec::new());
         let roles = self.role_files().into_iter().map(|(name, file)| (Some(name), file));
-        for (role, file) in roles.chain([(None, self.clone())]) {
+        for (role, mut file) in roles.chain([(None, self.clone())]) {
             let n_before = all.len();
             for service in services.iter().filter(|service| service.table.role == role) {
+                // A service's file lists no services. Copying them would take quadratic time.
+                file.usual.extensions.service.clear();
                 all.push((role.clone(), Some(service.clone()), service.apply_to(file.clone())));
             }
             if all.len() == n_before && role.is_some() {
