@@ -52,7 +52,7 @@ pub(in crate::cli) struct CompareArgs {
     sql: Vec<(String, String)>,
 
     /// For the `quorum` store: number of replicas of each key [default: 3]
-    #[arg(long, help_heading = BUILT_IN_HEADING, value_name = "NUM")]
+    #[arg(long, help_heading = BUILT_IN_HEADING, value_name = "NUM", value_parser = clap::value_parser!(u32).range(1..=100))]
     n: Option<u32>,
 
     /// For the `quorum` store: number of replies that a read waits for, as a number or a range
@@ -433,15 +433,15 @@ fn variants_from_args(args: &CompareArgs) -> Result<Vec<ComparedConfiguration>> 
     let all = QuorumSizeRange(1, n);
     let (QuorumSizeRange(r_from, r_to), QuorumSizeRange(w_from, w_to)) =
         (args.r.unwrap_or(all), args.w.unwrap_or(all));
+    for (name, largest) in [("R", r_to), ("W", w_to)] {
+        if largest > n {
+            let replicas = plural(n.into(), "replica");
+            stdout::print_note(&format!("skipped {name} above {n}: each key has only {replicas}"));
+        }
+    }
+    let (r_to, w_to) = (r_to.min(n), w_to.min(n));
     let mut variants = Vec::new();
     for (r, w) in (r_from..=r_to).flat_map(|r| (w_from..=w_to).map(move |w| (r, w))) {
-        if r > n || w > n {
-            stdout::print_note(&format!(
-                "skipped R={r} W={w}: each key has only {}",
-                plural(n.into(), "replica")
-            ));
-            continue;
-        }
         for versions in &args.versions {
             let both = [OnOff::Off, OnOff::On];
             let switches = if args.no_write_back_too { &both[..] } else { &args.write_back };
