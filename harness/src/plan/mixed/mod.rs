@@ -213,8 +213,9 @@ impl MixedWorkload {
 
     /// Returns the range of client indices of each component workload.
     fn client_ranges(&self) -> impl Iterator<Item = Range<u32>> {
-        self.workloads().scan(0, |first, part| {
-            let range = *first..*first + part.clients();
+        self.workloads().scan(0_u32, |first, part| {
+            // The number of clients may not be validated yet.
+            let range = *first..u32::saturating_add(*first, part.clients());
             *first = range.end;
             Some(range)
         })

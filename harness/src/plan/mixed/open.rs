@@ -1,6 +1,6 @@
 //! Generates the requests of a mixed workload's clients, and its final reads.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -18,13 +18,15 @@ const PINNED_BACKOFF_NS: u64 = 40_000_000;
 impl MixedWorkload {
     /// Returns each workload's key prefix, which keeps its objects apart from those of the others.
     fn key_prefixes(&self) -> impl Iterator<Item = String> {
-        let name = |index: usize| self.0[index].workload.name();
-        (0..self.0.len()).map(move |index| {
-            let before = (0..index).filter(|other| name(*other) == name(index)).count();
-            match (index, before) {
+        let mut counts: BTreeMap<String, usize> = BTreeMap::new();
+        self.workloads().enumerate().map(move |(index, workload)| {
+            let name = workload.name();
+            let count = counts.entry(name.to_owned()).or_default();
+            *count += 1;
+            match (index, *count) {
                 (0, _) => String::new(),
-                (_, 0) => format!("{}-", name(index)),
-                (_, before) => format!("{}{}-", name(index), before + 1),
+                (_, 1) => format!("{name}-"),
+                (_, number) => format!("{name}{number}-"),
             }
         })
     }
