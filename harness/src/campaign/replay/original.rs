@@ -1,9 +1,11 @@
 //! Loads the plan, program and violation of the original run that is being replayed.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
+use serde::de::IgnoredAny;
 
 use crate::campaign::replay::from_history::reconstruct_plan;
 use crate::campaign::replay::location::{ClusterDirArgs, ClusterDirNeeds, current_command_with};
@@ -350,9 +352,14 @@ impl RunToReplay {
     }
 }
 
-/// Returns whether the file at `path` contains a test plan rather than a history.
+/// Returns whether the file at `path` is a JSON plan, valid or not, rather than a history. Values
+/// are skipped, so that [`read_plan`] checks its limits before any are built.
 fn is_plan(path: &Path) -> bool {
-    codec::read_file(path).is_ok_and(|text| RunPlan::from_json(&text).is_ok())
+    let Ok(text) = codec::read_file(path) else { return false };
+    let fields: BTreeMap<String, IgnoredAny> = serde_json::from_str(&text).unwrap_or_default();
+    let has = |name: &str| fields.contains_key(name);
+    // The mistake may be in the name `squall_plan` itself.
+    has("squall_plan") || ["seed", "generator", "system", "schedule"].into_iter().all(has)
 }
 
 impl TargetFailure {
@@ -398,6 +405,7 @@ pub(crate) fn read_violations(
         return Ok(stored.into_outcome().violations);
     }
     if is_plan(&input.history_path()) {
+        read_plan(&input.history_path())?;
         return Ok(Vec::new());
     }
     Ok(find_violations(&history_file::read_history_interpretations(
