@@ -18,6 +18,7 @@ mod fields;
 mod formats;
 mod interrupt;
 mod invariants;
+mod limits;
 mod manual_files;
 mod memory;
 mod model_programs;
