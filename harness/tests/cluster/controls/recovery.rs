@@ -20,7 +20,7 @@ const CONTROLS: [(&str, &str, &str, i32, &str); 12] = [
     ),
     ("lag", "promises = 'si'\nreplicas_converge = true", APPENDS, 0, "not tested: kills, pauses"),
     ("read-only", "accepts_writes_again = true", KILLS, 1, "liveness: the store never recovered"),
-    ("read-only", "every_node_serves = true", KILLS, 1, "last fault was fault"),
+    ("read-only", "every_node_serves = true", KILLS, 1, "closest to that write was fault"),
     ("read-only", "", KILLS, 3, "add `accepts_writes_again = true`"),
     ("", "accepts_writes_again = true\nreplicas_converge = true", "--faults kill", 0, "VALID"),
     (

@@ -310,6 +310,16 @@ async fn a_redis_write_fails_only_if_it_was_refused_before_it_ran() {
 }
 
 #[tokio::test]
+async fn a_number_acknowledges_set_only_if_the_server_never_says_ok() {
+    for (says_ok, expected) in [(true, "unknown"), (false, "ok")] {
+        let settings = settings(Redis);
+        settings.shared.answers_set_with_ok.store(says_ok, std::sync::atomic::Ordering::Relaxed);
+        let seen = exchange(settings, lines(&[":7"]), &ClientOperation::write("k", 1).into()).await;
+        assert!(seen.outcome().starts_with(expected), "{}", seen.outcome());
+    }
+}
+
+#[tokio::test]
 async fn no_command_follows_a_refused_multi() {
     let seen = exchange(settings(Redis), lines(&["-NOPERM multi"]), &two_appends("k")).await;
     assert!(seen.outcome().starts_with("failed"), "{}", seen.outcome());
