@@ -1,12 +1,14 @@
 //! Defines the histories of the benchmark table. `histgen` generates the same histories from the
 //! same flags and seed.
 
+use super::files::BenchFormat;
 use super::simulate::{HistgenOptions, InjectedAnomaly};
 
 /// A benchmark history with its time and memory goals.
 pub(super) struct BenchCase {
     pub(super) name: &'static str,
     pub(super) flags: HistgenOptions,
+    pub(super) format: BenchFormat,
     /// Goal for the wall time of the whole process, in milliseconds.
     pub(super) goal_ms: f64,
     /// Goal for the peak resident memory in MB, if there is one.
@@ -31,7 +33,7 @@ fn case(
     goal_mb: Option<u64>,
 ) -> BenchCase {
     let flags = HistgenOptions { seed: 7, ..flags };
-    BenchCase { name, flags, goal_ms, goal_mb }
+    BenchCase { name, flags, format: BenchFormat::Operations, goal_ms, goal_mb }
 }
 
 /// Returns all benchmark cases in table order.
@@ -52,6 +54,10 @@ pub(super) fn cases() -> Vec<BenchCase> {
     let with_five_values = |flags: HistgenOptions| HistgenOptions { domain: 5, ..flags };
     let faulty = |flags: HistgenOptions, fault: InjectedAnomaly| HistgenOptions { fault, ..flags };
     let d = HistgenOptions { unknown: 0.01, ..sized(1e4, 5) };
+    let in_format = |name, format, goal_ms| BenchCase {
+        format,
+        ..case(name, HistgenOptions { keys: 100, ..sized(1e6, 10) }, goal_ms, None)
+    };
     vec![
         case("A", a, 2_000.0, Some(1_229)),
         case("A-stale", faulty(a, InjectedAnomaly::Stale), 2_000.0, Some(1_229)),
@@ -79,5 +85,8 @@ pub(super) fn cases() -> Vec<BenchCase> {
             10_000.0,
             None,
         ),
+        in_format("native", BenchFormat::Native, 900.0),
+        in_format("csv", BenchFormat::Csv, 1_800.0),
+        in_format("edn", BenchFormat::Edn, 1_800.0),
     ]
 }

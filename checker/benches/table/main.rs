@@ -18,6 +18,7 @@ use std::time::Instant;
 mod cases;
 #[path = "../../tests/common/certain.rs"]
 mod certain;
+mod files;
 mod measure;
 #[path = "../../tests/common/simulate.rs"]
 mod simulate;
@@ -51,7 +52,7 @@ fn generate_history(name: &str, path: &Path) -> Result<()> {
     flags.operations = flags.operations.min(operations_max()?);
     let simulated = simulate::simulate(&flags);
     let mut out = BufWriter::with_capacity(1 << 20, File::create(path)?);
-    simulate::write_history(&simulated.operations, &mut out)?;
+    case.format.write(&simulated.operations, &mut out)?;
     out.flush()?;
     writeln!(io::stdout(), "{} {}", simulated.operations.len(), simulated.is_certain)?;
     Ok(())
