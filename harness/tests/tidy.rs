@@ -21,6 +21,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
         "checker",
         &[],
         &[
+            "chrono",
             "divan",
             "flate2",
             "hashbrown",

@@ -3,9 +3,13 @@
 
 use std::collections::BTreeSet;
 
+use super::client_ties::check_client_order;
+use super::cut_row::doubt_last_row;
 use super::interpretations::check_each_interpretation;
 use super::ledger::check_accounting_for_input;
-use super::linearizable::{ModelCheckReport, ModelChoiceSource, findings_for_witness};
+use super::linearizable::{
+    CheckOptions, ModelCheckReport, ModelChoiceSource, findings_for_witness,
+};
 use super::timeline::Timeline;
 use super::{
     CheckResult, ClientCheckResult, NodeTraceAvailability, check_remaining_rules, vacuity,
@@ -34,7 +38,11 @@ pub fn check_with_external_model(
         let candidates: Vec<_> = std::iter::once(&file.main).chain(&file.others).collect();
         let flags: Vec<&[&'static str]> = candidates.iter().map(|one| &one.flags[..]).collect();
         check_each_interpretation(&flags, false, |index| {
-            check_interpretation(&candidates[index].history, traces, model, options)
+            let history = &candidates[index].history;
+            let config = &CheckOptions { model: None, options: *options };
+            let mut check = |it: &History| check_interpretation(it, traces, model, options);
+            let (result, _) = check_client_order(history, check(history), config, &mut check);
+            doubt_last_row(history, &result, check).unwrap_or(result)
         })
         .1
     })

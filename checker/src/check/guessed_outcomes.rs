@@ -124,7 +124,7 @@ fn describe_guess(form: &ResponseForm) -> RuleFinding {
     let lines = form.declarations.iter().flat_map(|it| {
         [
             format!("set one of these lines in `[{}]`:", it.table),
-            format!("  {}  # if it always does", it.definite),
+            format!("  {}  # if that guess is always right", it.definite),
             format!("  {}  # otherwise", it.unknown),
         ]
     });

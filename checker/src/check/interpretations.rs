@@ -6,6 +6,8 @@ use std::num::NonZeroU8;
 
 use rustc_hash::FxHashMap;
 
+use super::client_ties::check_client_order;
+use super::cut_row::doubt_last_row;
 use super::guessed_outcomes::GuessedOutcomes;
 use super::ledger::check_accounting_for_input;
 use super::linearizable::{CheckOptions, ModelChoiceSource};
@@ -97,7 +99,7 @@ fn check_all_interpretations<'a>(
         initial_state_unknown: !interpretations.initial_is_known,
         lacks_real_time: !interpretations.main.history.has_real_time(),
     };
-    let check = |history: &History, rewritten: &mut Option<History>| {
+    let check_by_time = |history: &History, rewritten: &mut Option<History>| {
         let result = check_interpretation(
             history,
             traces,
@@ -106,6 +108,15 @@ fn check_all_interpretations<'a>(
             (interpretations, rewritten),
         );
         key_value::downgrade_if_ignored_fields_matter(history, &interpretations.fields, result)
+    };
+    let check = |history: &History, rewritten: &mut Option<History>| {
+        let result = check_by_time(history, rewritten);
+        let (result, separated) =
+            check_client_order(history, result, config, |it| check_by_time(it, rewritten));
+        if result.verdict == Verdict::Invalid && rewritten.is_none() {
+            *rewritten = separated;
+        }
+        result
     };
     let mut candidates: Vec<&Interpretation> =
         std::iter::once(&interpretations.main).chain(&interpretations.others).collect();
@@ -123,11 +134,13 @@ fn check_all_interpretations<'a>(
     }
     let flags: Vec<&[&'static str]> = candidates.iter().map(|one| &one.flags[..]).collect();
     let breaks_ties = matches!(candidates[..], [main, other]
-        if other.history.moments.line_order_only_breaks_ties()
+        if other.history.breaks_ties_by_line()
             && main.flags == [EventOrder::Time.flag()]);
     let mut rewritten = vec![None; candidates.len()];
     let (index, result) = check_each_interpretation(&flags, breaks_ties, |index| {
-        check(&candidates[index].history, &mut rewritten[index])
+        let history = &candidates[index].history;
+        let result = check(history, &mut rewritten[index]);
+        doubt_last_row(history, &result, |it| check(it, &mut None)).unwrap_or(result)
     });
     let chosen = rewritten.swap_remove(index);
     let chosen = chosen.map_or(Cow::Borrowed(&candidates[index].history), Cow::Owned);

@@ -2,6 +2,7 @@
 //! depends on ignoring a field is unknown.
 
 use super::CheckResult;
+use super::client_ties::doubt_simultaneous_rows;
 use super::interpretations::conflicting_verdicts_result;
 use crate::finding::RuleFinding;
 use crate::formats::format_name_list;
@@ -26,6 +27,7 @@ pub(super) fn check_accounting_for_input(
     } else if matches!(result.verdict, Verdict::Unknown | Verdict::Vacuous) {
         result.notes.extend(find_deciding_role(file, &mut check));
     }
+    doubt_simultaneous_rows(&file.main.history, &mut result);
     result.notes.extend((!file.main.history.has_real_time()).then(|| NO_REAL_TIME_NOTE.to_owned()));
     result.notes.extend(file.ledger.notes());
     result
@@ -35,17 +37,28 @@ pub(super) fn check_accounting_for_input(
 fn find_deciding_role(
     file: &HistoryInterpretations,
     check: &mut impl FnMut(&HistoryInterpretations) -> CheckResult,
-) -> Option<String> {
-    file.ledger.candidates.iter().find_map(|candidate| {
+) -> Vec<String> {
+    let mut deciding_fields = None;
+    let notes = file.ledger.candidates.iter().filter_map(|candidate| {
+        // Only words have several meanings that the user must choose from.
+        if deciding_fields.is_some_and(|it| {
+            it != &candidate.fields || candidate.effect != CandidateEffect::Decides
+        }) {
+            return None;
+        }
         let other = file.ledger.read_with(file.fields.with_items(&candidate.items))?.ok()?;
         let gives_times = candidate.effect == CandidateEffect::Orders;
         (!gives_times || orders_many_operations(&other.main.history)).then_some(())?;
         let verdict = check(&other).verdict;
-        matches!(verdict, Verdict::Valid | Verdict::Invalid).then(|| {
+        let is_about_words =
+            matches!(candidate.effect, CandidateEffect::Reinterprets | CandidateEffect::Decides);
+        (is_about_words || matches!(verdict, Verdict::Valid | Verdict::Invalid)).then(|| {
+            deciding_fields = Some(&candidate.fields);
             let option = file.fields.to_fields_option(candidate.items.clone());
             format!("{}; with `{option}`, the verdict is {verdict}", describe_doubt(&[candidate]))
         })
-    })
+    });
+    notes.collect()
 }
 
 /// Returns an unknown result if a role for an ignored field could overturn `result`. If a role
@@ -59,7 +72,8 @@ fn find_doubt(
         (result.verdict == Verdict::Valid, result.verdict == Verdict::Invalid);
     let could_overturn = |candidate: &&RoleCandidate| match candidate.effect {
         CandidateEffect::Reveals | CandidateEffect::Orders | CandidateEffect::Refuses => is_valid,
-        CandidateEffect::Excuses => is_invalid,
+        CandidateEffect::Excuses | CandidateEffect::Reinterprets => is_invalid,
+        CandidateEffect::Decides => false,
         CandidateEffect::Either | CandidateEffect::Likely => is_valid || is_invalid,
     };
     let option = |items: Vec<String>| format!("`{}`", file.fields.to_fields_option(items));
@@ -114,9 +128,13 @@ fn describe_doubt(candidates: &[&RoleCandidate]) -> String {
     let fields = &candidates[0].fields;
     let mut roles: Vec<&str> = candidates.iter().map(|candidate| candidate.role).collect();
     roles.dedup();
-    let noun = if fields.len() == 1 { "field" } else { "fields" };
-    let ignored = if candidates[0].effect == CandidateEffect::Refuses { "" } else { "ignored " };
-    format!("the {ignored}{noun} {} could be {}", format_name_list(fields), roles.join(" or "))
+    let noun = match candidates[0].effect {
+        CandidateEffect::Reinterprets | CandidateEffect::Decides => "result",
+        CandidateEffect::Refuses => "field",
+        _ => "ignored field",
+    };
+    let plural = if fields.len() == 1 { "" } else { "s" };
+    format!("the {noun}{plural} {} could be {}", format_name_list(fields), roles.join(" or "))
 }
 
 /// Returns whether a quarter of the completed operations precede another operation. Real times do

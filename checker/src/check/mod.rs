@@ -7,7 +7,9 @@
 
 #[doc(hidden)]
 pub mod assertions;
+mod client_ties;
 mod crash;
+mod cut_row;
 #[doc(hidden)]
 pub mod damage;
 mod distortion;

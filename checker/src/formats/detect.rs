@@ -2,6 +2,7 @@
 
 use super::HistoryFormat;
 use super::jepsen_log;
+use super::records::has_table_header;
 use super::text::has_log_prefix;
 use crate::history::binary::MAGIC;
 use crate::history::feeds::is_feed_line;
@@ -53,7 +54,7 @@ impl FileSyntax {
                     _ => FileSyntax::Edn,
                 }
             }
-            _ if has_log_prefix(text) => FileSyntax::Json,
+            _ if has_log_prefix(text) && !has_table_header(text) => FileSyntax::Json,
             _ => FileSyntax::Unknown,
         }
     }
@@ -83,17 +84,17 @@ pub(super) fn has_squall_header(head: &[u8]) -> bool {
 /// form.
 fn skip_comments(mut text: &[u8]) -> &[u8] {
     loop {
-        let line = text.split(|&byte| byte == b'\n').next().unwrap_or_default();
+        let line = || text.split(|&byte| byte == b'\n').next().unwrap_or_default();
         let is_comment = match text {
             [b';', ..] | [b'/', b'/', ..] | [b'`', b'`', b'`', ..] => true,
             [b'#', next, ..] => {
                 matches!(next, b' ' | b'!' | b'#' | b'\t' | b'\r' | b'\n')
-                    || !line.iter().any(|byte| b"{([\"_".contains(byte))
+                    || !line().iter().any(|byte| b"{([\"_".contains(byte))
             }
             _ => false,
         };
         match text.first() {
-            _ if is_comment => text = &text[line.len()..],
+            _ if is_comment => text = &text[line().len()..],
             Some(byte) if byte.is_ascii_whitespace() || *byte == b',' => text = &text[1..],
             _ => return text,
         }

@@ -54,6 +54,8 @@ pub(crate) struct InputLedger {
     dropped_functions: Vec<(String, usize)>,
     /// The first line that is not an operation, and the number of such lines.
     skipped_lines: Option<(u64, u64)>,
+    /// The same for comments and titles.
+    comment_lines: Option<(u64, u64)>,
     /// The first `info` line of a client that completes no invocation, and their number.
     unpaired_lines: Option<(u64, u64)>,
     /// The roles that the ignored fields could have.
@@ -132,6 +134,7 @@ impl InputLedger {
         if !history.is_recorded_by_squall() {
             ledger.candidates = find_role_candidates(history, &unused, file, mapping);
             ledger.skipped_lines = file.skipped_lines;
+            ledger.comment_lines = file.comment_lines;
             let mut unpaired = history.marks.iter().filter(|mark| {
                 let is_actor = matches!(&mark.event.process, EventProcess::Named(name)
                     if NON_CLIENT_PROCESSES.contains(&name.as_str()));
@@ -175,6 +178,7 @@ impl InputLedger {
             fields("unrecognized fields were ignored", &self.ignored_fields),
             fields("only the model program interprets these fields", &self.model_fields),
             lines(self.skipped_lines, "is not an operation", "are not operations"),
+            lines(self.comment_lines, "is a comment or title", "are comments or titles"),
             lines(self.unpaired_lines, "completes no invocation", "complete no invocation"),
         ];
         notes.into_iter().flatten().chain(functions).collect()
@@ -242,19 +246,23 @@ pub(super) fn read_and_keep(
     Ok((file, ambiguities))
 }
 
-/// If an ignored field is probably the key or the outcome, makes that the main interpretation. A
+/// If an ignored field is probably the key or the outcome, or a result is no value, makes that the main interpretation. A
 /// counterexample then neither mixes different keys nor takes a failed write for a finished one.
 fn with_likely_role(
     file: HistoryFileInterpretations,
     saved: &SavedFile,
 ) -> HistoryFileInterpretations {
     let (plain, mapping) = (&file.interpretations, &saved.options.fields);
-    let mut keys = plain.ledger.candidates.iter().filter(|it| it.effect == CandidateEffect::Likely);
+    let mut keys =
+        plain.ledger.candidates.iter().filter(|it| {
+            matches!(it.effect, CandidateEffect::Likely | CandidateEffect::Reinterprets)
+        });
     let keyed =
         keys.find_map(|it| Some((it, saved.read_with(mapping.with_items(&it.items)).ok()?)));
     let Some((key, mut keyed)) = keyed else { return file };
     let name = format_name_list(&key.fields);
-    keyed.notes.push(format!("the field {name} may be {}", key.role));
+    let noun = if key.effect == CandidateEffect::Likely { "field" } else { "result" };
+    keyed.notes.push(format!("the {noun} {name} may be {}", key.role));
     let [used, ignored] = [key.items.clone(), key.ignoring_items()]
         .map(|items| leak_option_string(mapping.to_fields_option(items)));
     let set = &mut keyed.interpretations;
@@ -279,6 +287,9 @@ impl RoleCandidate {
     /// Returns the `--fields` items that deny the role.
     pub(crate) fn ignoring_items(&self) -> Vec<String> {
         match self.effect {
+            CandidateEffect::Reinterprets => {
+                self.fields.iter().map(|word| format!("ok={word}")).collect()
+            }
             CandidateEffect::Refuses => vec!["info=false".to_owned()],
             _ => self.fields.iter().map(|name| format!("ignore={name}")).collect(),
         }

@@ -58,7 +58,7 @@ pub use self::records::FieldMapping;
 pub(crate) use self::records::is_known_function;
 use self::records::{RecordSample, RecordSyntax};
 use self::route::ReaderChoice;
-use self::text::{ImportAmbiguities, PeekedSource, ReadDiagnostics};
+use self::text::{FileTail, ImportAmbiguities, PeekedSource, ReadDiagnostics};
 pub use self::transactions::{TransactionFile, read_transactions};
 use crate::history::History;
 use crate::history::binary;
@@ -272,6 +272,13 @@ fn read_and_interpret(
     let fields = &options.fields;
     let dropped = functions::drop_ignored_operations(&mut history, fields);
     unrecognized::check_fields_option_names_exist(&history, fields, &dropped)?;
+    if ambiguities.doubtful_row.is_some() {
+        history.annotations_mut().doubtful_row = ambiguities.doubtful_row;
+    }
+    for name in ambiguities.fields_with_role("index") {
+        history.annotations_mut().applied_fields.insert(name.to_owned());
+    }
+    let mut words = Vec::new();
     if !history.is_recorded_by_squall() && !fields.keeps_operations_verbatim() {
         functions::standardize_function_names(&mut history, fields, format, &ambiguities);
         nested::flatten_request_options(&mut history, fields);
@@ -280,6 +287,12 @@ fn read_and_interpret(
         let native = if format == HistoryFormat::OperationLines { "res" } else { "value" };
         let name = results[0].or(results[1]).unwrap_or(native);
         ambiguities.update_results = records::collect_update_results(&history, name);
+        if matches!(
+            format,
+            HistoryFormat::Squall | HistoryFormat::OperationLines | HistoryFormat::Edn
+        ) {
+            words = records::find_word_candidates(&history, &ambiguities, options);
+        }
     }
     if matches!(format, HistoryFormat::Edn | HistoryFormat::PorcupineKv | HistoryFormat::JepsenLog)
     {
@@ -299,8 +312,12 @@ fn read_and_interpret(
     if include_alternatives {
         interpret::add_sequential_interpretations(&mut interpretations, fields, &ambiguities);
     }
+    if !interpretations.main.history.is_recorded_by_squall() {
+        interpret::interpret_ties(&mut interpretations, order, &ambiguities);
+    }
     interpretations.ledger =
         InputLedger::from_history(&interpretations.main.history, fields, &ambiguities, dropped);
+    interpretations.ledger.candidates.splice(..0, words);
     Ok((HistoryFileInterpretations { interpretations, format, notes }, ambiguities))
 }
 
@@ -335,6 +352,8 @@ fn read_uninterpreted(
     let file_error = |kind| HistoryReadError { line: 1, column: None, operation: None, kind };
     let (text, header) =
         open_operations(source, &options.fields, &diagnostics).map_err(file_error)?;
+    let tail = FileTail::default();
+    let text = tail.follow(text);
     let route = route::choose_reader(text, &options.fields, options.format, sample, &diagnostics);
     let (read, format) = match route.map_err(file_error)? {
         ReaderChoice::FormatSpecific(text) => {
@@ -362,6 +381,12 @@ fn read_uninterpreted(
     }
     let (mut history, notes) = diagnostics.finish_history(read)?;
     history.header = history.header.or(header);
+    if let Some(cut) = history.cut_line
+        && !history.is_recorded_by_squall()
+    {
+        let function = records::find_function_in_text(&tail.last_line(cut.bytes), &history);
+        history.annotations_mut().cut_function = function;
+    }
     Ok(UninterpretedHistory { history, format, notes, ambiguities })
 }
 

@@ -81,16 +81,6 @@ pub(super) fn describe_known_file_type(first_bytes: &[u8]) -> Option<String> {
             "a Docker JSON log file; type `docker logs CONTAINER | squall check -`".into(),
         );
     }
-    if let Err(error) = std::str::from_utf8(first_bytes)
-        && error.error_len().is_some()
-        && !first_bytes.contains(&0)
-    {
-        return Some(
-            "not encoded as UTF-8 or UTF-16; if it is Latin-1, type `iconv -f LATIN1 -t UTF-8 \
-             FILE | squall check -`"
-                .into(),
-        );
-    }
     if text.starts_with(b"{") && has(b"\"squall_proof\"") {
         return Some(
             "a proof file; to verify it, type `squall check HISTORY --verify FILE`".into(),

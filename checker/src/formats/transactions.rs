@@ -106,6 +106,11 @@ fn read_transactions_inner(
     let (is_edn, has_ties, lines) = (scan.is_edn(), scan.has_timestamp_ties(), scan.n_lines_read());
     let aside = scan.take_nemesis_events_and_errors();
     let transactions = scan.finish()?.ok()?;
+    // Only the general reader lists such lines.
+    let file = diagnostics.take_ambiguities();
+    if file.skipped_lines.or(file.comment_lines).is_some() {
+        return None;
+    }
     let begun = History { lines: lines.into(), ..History::default() };
     let (base_history, mut notes) = diagnostics.finish_history(Ok(begun)).ok()?;
     let other = transactions.find_quoting_mismatch();

@@ -9,6 +9,7 @@ use rustc_hash::FxHashMap;
 
 use super::History;
 use super::operation::Operation;
+use super::tie_order::TwinOrder;
 use super::values::ValueId;
 
 /// Identifies an operation by its line number and process. Unlike its index, these stay the same
@@ -35,6 +36,15 @@ pub(crate) struct HistoryAnnotations {
     pub(crate) applied_fields: BTreeSet<String>,
     /// Whether the file lacks invocation or completion times, and so has no real-time order.
     pub(crate) lacks_real_time: bool,
+    /// Whether a client begins an operation at the time at which it ends another.
+    pub(crate) has_client_ties: bool,
+    pub(crate) twin_order: Option<Arc<TwinOrder>>,
+    /// The most rows that begin and end at one and the same time, unless the user chose an order.
+    pub(crate) n_simultaneous_rows: usize,
+    /// The function that a truncated last line still shows.
+    pub(crate) cut_function: Option<&'static str>,
+    /// The last line, if it has no line break and seems to end early.
+    pub(crate) doubtful_row: Option<DoubtfulRow>,
     /// The first line on which a read asks for parts of a map, as in `{"a":null}`.
     pub(crate) first_partial_read: Option<u64>,
     /// Whether the values were written as EDN.
@@ -49,6 +59,14 @@ pub(crate) struct HistoryAnnotations {
     pub(crate) first_metadata_field: Option<String>,
     /// Input fields that the importer recognises, but that the checkers cannot take into account.
     pub(crate) unsupported_fields: Vec<UnsupportedField>,
+}
+
+/// A last row that can be read, but whose last cell may have been cut.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct DoubtfulRow {
+    pub(crate) line: u64,
+    /// Whether only the operation's end is in doubt.
+    pub(crate) is_time: bool,
 }
 
 /// Preconditions, version tag and expiry of an operation on a key.

@@ -59,6 +59,10 @@ impl ExtraFields {
         self.info_completion_times.push((line, time_ns));
     }
 
+    pub(crate) fn delay_info_completions(&mut self, delay_ns: u64) {
+        self.info_completion_times.iter_mut().for_each(|(_, time_ns)| *time_ns += delay_ns);
+    }
+
     /// The names of all fields, in the order of their first appearance.
     pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
         self.names.iter()

@@ -2,7 +2,8 @@
 //!
 //! A final read begins after the object's last acknowledged write. It is in a run's final phase or
 //! marked `final`, if the history has either. A replica may need time to catch up, so only the last
-//! final read of each node counts, or of each session if the history names no nodes.
+//! final read of each node counts, or of each session if the history names no nodes. But a session may
+//! also ask the replicas in turn, so a write that any of its final reads returned is not proved lost.
 
 use rustc_hash::FxHashMap;
 
@@ -77,6 +78,8 @@ impl<'a> Replica<'a> {
 pub(crate) struct FinalReads<R> {
     /// The last final read of each replica, in the order of their completions.
     pub(crate) reads: Vec<R>,
+    /// The other final reads that name no node, and so may be of other replicas.
+    pub(crate) earlier: Vec<R>,
     /// The number of final reads, including those that a replica repeated.
     pub(crate) n_all: usize,
     pub(crate) basis: FinalReadBasis,
@@ -100,10 +103,12 @@ impl<R> FinalReads<R> {
         };
         let mut last: FxHashMap<Replica<'_>, ((i64, Option<u64>), R)> = FxHashMap::default();
         let mut n_all = 0;
+        let mut earlier = Vec::new();
         for (read, payload) in reads {
             let is_marked = has_marks && run.is_none() && history.has_flag(read, FINAL_FIELD);
             if is_marked && basis == FinalReadBasis::LeftUnmarked {
                 (last, n_all, basis) = (FxHashMap::default(), 0, FinalReadBasis::Marks);
+                earlier.clear();
             }
             let (start_ns, end_ns) = interval(history, read);
             if Some(start_ns) <= written_ns
@@ -114,13 +119,18 @@ impl<R> FinalReads<R> {
             }
             let (replica, order) =
                 (Replica::from_read(&sessions, read), (end_ns, read.complete_line()));
-            if last.get(&replica).is_none_or(|other| other.0 <= order) {
-                last.insert(replica, (order, payload));
+            let displaced = if last.get(&replica).is_none_or(|other| other.0 <= order) {
+                last.insert(replica, (order, payload)).map(|it| it.1)
+            } else {
+                Some(payload)
+            };
+            if read.node.is_none() {
+                earlier.extend(displaced);
             }
             n_all += 1;
         }
         let mut last: Vec<_> = last.into_values().collect();
         last.light_sort_by_key(|it| it.0);
-        FinalReads { reads: last.into_iter().map(|it| it.1).collect(), n_all, basis }
+        FinalReads { reads: last.into_iter().map(|it| it.1).collect(), earlier, n_all, basis }
     }
 }

@@ -9,7 +9,7 @@
 //! writes 1 and its reply is stamped 5. Client B's read, sent just before that reply arrived, is
 //! also stamped 5 and returns the old value. With half-open intervals A would precede B, a false
 //! positive. Invocations therefore sort before completions at equal times (Porcupine's `model.go`
-//! gives the same example).
+//! gives the same example). One client's own operations keep their order; see `ties.rs`.
 //!
 //! [`formats`]: crate::formats
 
@@ -70,6 +70,8 @@ pub mod sessions;
 pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
+pub(crate) mod tie_order;
+pub(crate) mod ties;
 #[doc(hidden)]
 pub mod time_mapping;
 pub(crate) mod value_map;

@@ -194,6 +194,23 @@ impl EventPairer {
     }
 }
 
+/// Adds an operation of another tool whose events, each with its line number, are already paired.
+pub(crate) fn add_operation(
+    history: &mut History,
+    process: u64,
+    (invocation, invoke_line): &(ParsedEventLine<'_>, u64),
+    completion: Option<&(ParsedEventLine<'_>, u64)>,
+) -> Result<(), ReadErrorKind> {
+    let time_ns = completion.map_or(0, |it| it.0.time).max(invocation.time);
+    if time_ns > TIME_NS_MAX {
+        return Err(ReadErrorKind::TimeTooLarge { time_ns });
+    }
+    let index = history.operations.len();
+    let operation = build_invocation(history, process, invocation, *invoke_line)?;
+    history.operations.push(operation);
+    completion.map_or(Ok(()), |(event, line)| apply_completion(history, index, event, *line, true))
+}
+
 /// Gives final process numbers to the clients that the file identifies by name. They continue after
 /// the highest process number in the file.
 pub(crate) fn renumber_named_processes(history: &mut History, names: Vec<Arc<str>>) {

@@ -44,7 +44,8 @@ pub struct RetimedEvent {
 
 impl TimeMapping {
     /// Converts an event's timestamp, as the checker uses it, back to the timestamp in the file.
-    pub(crate) fn to_file_time_ns(&self, time_ns: u64) -> u64 {
+    #[doc(hidden)]
+    pub fn to_file_time_ns(&self, time_ns: u64) -> u64 {
         match self {
             TimeMapping::Recorded | TimeMapping::Counted => time_ns,
             TimeMapping::Moved(events) => {

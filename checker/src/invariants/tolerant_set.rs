@@ -50,6 +50,8 @@ fn is_add(op: &TimedOperation<'_>) -> bool {
     ADDS.contains(&op.f)
 }
 
+const LOST_ELEMENT: &str = "lost an element";
+
 /// Returns the final reads of the named nodes, or else those of the sessions that name none.
 fn final_reads<'a>(object: &ObjectHistory<'a>, of_nodes: bool) -> FinalReads<TimedOperation<'a>> {
     let (history, indices) = (object.history, object.indices.iter().map(|it| *it as usize));
@@ -105,10 +107,29 @@ fn check_replicas(object: &ObjectHistory<'_>, compares_sessions: bool) -> Invari
     let of_nodes = !compares_sessions || !object.history.nodes.is_empty();
     let FinalReads { reads, basis, .. } = final_reads(object, of_nodes);
     let is_marked = matches!(basis, FinalReadBasis::Phase | FinalReadBasis::Marks);
-    let disagreement = find_disagreement(object, &reads).filter(|_| of_nodes || !is_marked);
-    let Some([add, lacking, having]) = disagreement else {
-        return check_final_set_reads(object);
-    };
+    if (of_nodes || !is_marked)
+        && let Some(disagreement) = find_disagreement(object, &reads)
+    {
+        return report_disagreement(object, disagreement, is_marked);
+    }
+    let violation = check_final_set_reads(object)?;
+    if violation.as_ref().is_some_and(|it| it.summary == LOST_ELEMENT) {
+        // Without nodes, any two marked reads may be of different replicas.
+        let FinalReads { reads, earlier, basis, .. } = final_reads(object, false);
+        if basis == FinalReadBasis::Marks
+            && let Some(disagreement) = find_disagreement(object, &[reads, earlier].concat())
+        {
+            return report_disagreement(object, disagreement, true);
+        }
+    }
+    Ok(violation)
+}
+
+fn report_disagreement(
+    object: &ObjectHistory<'_>,
+    [add, lacking, having]: [TimedOperation<'_>; 3],
+    is_marked: bool,
+) -> InvariantResult {
     let phrases = OperationFormatter::new(object.history, &[lacking.index, having.index]);
     let other = format!("{} returned it", phrases.describe_read(having.index));
     let mut violation = lost_add_violation(object, (&lacking, "which is a final read"), &add, 0);
@@ -178,7 +199,7 @@ fn vanished_element_violation(
         WitnessOperation::with_result_excerpt(final_read.index, &[]),
     ]);
     InvariantViolation {
-        summary: "lost an element",
+        summary: LOST_ELEMENT,
         explanation: format!(
             "{}, {why_final}, is missing {name}, although {} had returned that element",
             phrases.describe_read(final_read.index),
@@ -277,7 +298,7 @@ fn lost_add_violation(
         )
     });
     InvariantViolation {
-        summary: "lost an element",
+        summary: LOST_ELEMENT,
         explanation: format!(
             "{}, {why_final}, is missing {name}, although {} had finished adding that element at {}",
             phrases.describe_read(read.index),

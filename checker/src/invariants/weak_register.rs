@@ -88,6 +88,8 @@ pub(crate) fn kept_guarantees<'a>(
 struct ValueAccess<'a> {
     op: TimedOperation<'a>,
     value: ValueId,
+    /// Orders the operations of a client that end at the same time.
+    tie_rank: [u64; 3],
 }
 
 /// The write that a read saw. `None` is the initial value, which precedes all writes.
@@ -151,15 +153,15 @@ impl<'a> WeakRegisterHistory<'a> {
             if effect == RegisterEffect::Unsupported {
                 return Err(op.describe_invalid_value());
             }
-            let access = |value| ValueAccess { op, value };
+            let tie_rank = sessions::tie_rank(history, &op);
+            let access = |value| ValueAccess { op, value, tie_rank };
             reads.extend(effect.observed().filter(|_| op.is_ok()).map(access));
             writes.extend(effect.written().map(|value| (access(value), 0)));
         }
-        reads.light_sort_by_key(|read| (read.op.end_ns, read.op.result_line_number()));
+        reads.light_sort_by_key(|read| (read.op.end_ns, read.tie_rank));
         let mut acknowledged: Vec<_> =
             writes.iter().copied().filter(|it| it.0.op.is_ok()).collect();
-        acknowledged
-            .light_sort_by_key(|(write, _)| (write.op.end_ns, write.op.result_line_number()));
+        acknowledged.light_sort_by_key(|(write, _)| (write.op.end_ns, write.tie_rank));
         rank_writes(&mut acknowledged, |op| op.start_ns);
         writes.light_sort_by_key(|(write, _)| (write.value, write.op.start_ns));
         let mut by_value = ValueMap::with_capacity_and_hasher(writes.len(), Default::default());

@@ -16,6 +16,7 @@ use super::verify as registers;
 use crate::history::History;
 use crate::history::interval::interval;
 use crate::history::operation::{KeyId, Operation};
+use crate::history::ties::ClientTies;
 use crate::model::{
     CasRegisterModel, CounterModel, FetchAddCounterModel, InPlaceKvModel, ListAppendModel, Model,
     ModelCall, ModelChoice, ModelValue, MutexModel, OperationScope, QueueModel, RegisterModel,
@@ -137,10 +138,12 @@ impl<'a, M: Model> ProofFileVerifier<'a, M> {
                     })?;
                     self.verify_linearization(number, order).map_err(error)?;
                 }
-                Verdict::Invalid => match self.verify_counterexample(proof).map_err(error)? {
-                    None => invalid += 1,
-                    Some(reason) => gap = gap.or(Some(reason)),
-                },
+                Verdict::Invalid => {
+                    match self.verify_counterexample_with_ties(proof).map_err(error)? {
+                        None => invalid += 1,
+                        Some(reason) => gap = gap.or(Some(reason)),
+                    }
+                }
                 Verdict::Unknown => {
                     gap = gap.or_else(|| {
                         Some(format!(
@@ -197,6 +200,23 @@ impl<'a, M: Model> ProofFileVerifier<'a, M> {
             }
         }
         Ok(())
+    }
+
+    /// A counterexample may also rest on a client's own order at equal times.
+    fn verify_counterexample_with_ties(
+        &self,
+        proof: &ObjectProof,
+    ) -> Result<Option<String>, String> {
+        self.verify_counterexample(proof).or_else(|error| {
+            let verify = |it: History| {
+                ProofFileVerifier::new(&it, self.model, self.choice)
+                    .verify_counterexample(proof)
+                    .ok()
+            };
+            ClientTies::from_history(self.history)
+                .and_then(|it| it.proved_orders().find_map(verify))
+                .ok_or(error)
+        })
     }
 
     /// Verifies a proof that an object is not linearizable. Returns `Ok(Some(reason))` if the

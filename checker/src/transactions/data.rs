@@ -12,6 +12,7 @@ use super::ambiguous::extended::MicroOpTable;
 use super::interned::TxnStringInterner;
 use super::precedence::assign_sessions;
 pub use crate::history::operation::Outcome;
+use crate::history::tie_order::{ClientPosition, TwinOrder};
 use crate::history::value_text::REAL_NULL;
 
 /// An interned key of a transaction history.
@@ -141,6 +142,8 @@ pub struct TxnHistory {
     pub(super) starts_empty: bool,
     /// The [session](super::precedence::assign_sessions) of each transaction.
     pub(super) sessions: Vec<u32>,
+    /// `None` if the lines give the order of each session.
+    pub(super) twin_order: Option<Arc<TwinOrder>>,
     /// The value that every register starts with, spelled as in the history file. `None` means
     /// null.
     initial: Option<Box<str>>,
@@ -320,7 +323,11 @@ impl TxnHistoryBuilder {
         let (begins_empty, initial) = (history.starts_empty, history.initial.clone());
         let empty = TxnHistory { starts_empty: begins_empty, initial, ..TxnHistory::default() };
         TxnHistoryBuilder {
-            history: TxnHistory { clock_error_ns: history.clock_error_ns, ..empty },
+            history: TxnHistory {
+                clock_error_ns: history.clock_error_ns,
+                twin_order: history.twin_order.clone(),
+                ..empty
+            },
             ..TxnHistoryBuilder::default()
         }
     }
@@ -357,6 +364,10 @@ impl TxnHistoryBuilder {
     /// Sets the initial value of registers, as written in the file.
     pub(super) fn set_initial_value(&mut self, initial: &str) {
         self.history.initial = Some(initial.into());
+    }
+
+    pub(super) fn set_twin_order(&mut self, order: Option<Arc<TwinOrder>>) {
+        self.history.twin_order = order;
     }
 
     /// Records that `process` and `canonical_process` are process numbers of the same client.
@@ -490,7 +501,13 @@ impl TxnHistoryBuilder {
             return Err(TxnHistoryError::TooMany);
         }
         // Transactions may be added in completion order. Line numbers break ties in time.
-        history.transactions.sort_by_key(|one| (one.invoked_ns, one.lines[0]));
+        match history.twin_order.as_deref() {
+            None => history.transactions.sort_by_key(|one| (one.invoked_ns, one.lines[0])),
+            Some(twins) => history.transactions.sort_by_key(|one| ClientPosition {
+                line: one.lines[0],
+                ..one.client_position(twins)
+            }),
+        }
         history.sessions = assign_sessions(&history.transactions, &self.clients);
         history.check_key_types()?;
         history.recompute_lists_without_aborted_appends();

@@ -84,6 +84,7 @@ pub fn parse_transactions(
 /// and the process-to-client mapping from `history`.
 pub(super) fn new_txn_history_builder(history: &History, starts_empty: bool) -> TxnHistoryBuilder {
     let mut builder = TxnHistoryBuilder::new(history.clock_error_ns());
+    builder.set_twin_order(history.twin_order().cloned());
     if starts_empty {
         builder.assume_empty_start();
     }

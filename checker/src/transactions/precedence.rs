@@ -11,6 +11,7 @@
 use rustc_hash::FxHashMap;
 
 use super::data::{Outcome, Transaction, TxnHistory};
+use crate::history::tie_order::{ClientPosition, TwinOrder};
 
 /// Sentinel index for "none", such as the session predecessor of a client's first transaction.
 pub(super) const NONE: u32 = u32::MAX;
@@ -30,6 +31,29 @@ pub(super) fn assign_sessions(
     transactions.iter().map(session).collect()
 }
 
+impl Transaction {
+    pub(super) fn client_position(&self, twins: &TwinOrder) -> ClientPosition {
+        ClientPosition::new(
+            Some(twins),
+            self.process,
+            [self.invoked_ns, self.returned_ns],
+            self.lines[0],
+        )
+    }
+}
+
+/// Returns whether a client ended `first` before it began `second`. One clock stamps both, so there is
+/// no clock error.
+pub(super) fn ends_before(history: &TxnHistory, first: u32, second: u32) -> bool {
+    let [one, other] = [first, second].map(|txn| &history.transactions[txn as usize]);
+    let wins_tie = || match history.twin_order.as_deref() {
+        Some(twins) => one.client_position(twins) < other.client_position(twins),
+        None => one.lines[1] <= other.lines[0],
+    };
+    first < second
+        && (one.returned_ns < other.invoked_ns || one.returned_ns == other.invoked_ns && wins_tie())
+}
+
 /// The latest transactions of a session, which are the candidates to directly precede its next one.
 /// Usually there is one, but a client may run several transactions concurrently.
 #[derive(Debug, Clone, Default)]
@@ -46,17 +70,17 @@ impl SessionFrontier {
         history: &TxnHistory,
         txn: u32,
     ) -> impl Iterator<Item = u32> {
-        let precedes = move |first: u32, second: u32| {
-            let [one, other] = [first, second].map(|txn| &history.transactions[txn as usize]);
-            // One clock stamps both transactions, so there is no clock error. If the times are
-            // equal, line order shows whether the completion came first.
-            let is_touching = one.returned_ns == other.invoked_ns && one.lines[1] <= other.lines[0];
-            first < second && (one.returned_ns < other.invoked_ns || is_touching)
-        };
+        let precedes = move |first: u32, second: u32| ends_before(history, first, second);
         let invoked_ns = history.transactions[txn as usize].invoked_ns;
         let has_earlier = self.first_return_ns.is_some_and(|it| it <= invoked_ns);
         let earlier = if has_earlier { &self.latest[..] } else { &[] };
-        let newest = earlier.iter().rev().copied().find(|&other| precedes(other, txn));
+        // Skips the twins of `txn`, of which there may be very many.
+        let n_candidates = history.twin_order.as_deref().map_or(earlier.len(), |twins| {
+            let position = |txn: u32| history.transactions[txn as usize].client_position(twins);
+            earlier.partition_point(|other| position(*other) < position(txn))
+        });
+        let newest =
+            earlier[..n_candidates].iter().rev().copied().find(|&other| precedes(other, txn));
         if let Some(newest) = newest {
             self.latest.retain(|&other| !precedes(other, newest));
         }

@@ -5,6 +5,7 @@
 mod certain;
 mod damaged;
 mod damaged_clients;
+mod file_laws;
 mod fuzz;
 mod injected_objects;
 mod injected_registers;
@@ -14,5 +15,6 @@ mod oracle;
 mod random;
 #[path = "../common/simulate.rs"]
 mod simulate;
+mod ties;
 mod transaction_files;
 mod verified;

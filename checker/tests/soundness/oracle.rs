@@ -153,11 +153,23 @@ pub(crate) fn queue_front(state: &OracleState) -> i8 {
 
 /// Returns whether the operations have a linearization, by trying all orders.
 pub(crate) fn is_linearizable(operations: &[OracleOperation]) -> bool {
+    is_linearizable_with(operations, |_, _| false)
+}
+
+/// Also keeps the pairs of indices for which `is_ordered` holds in that order.
+pub(crate) fn is_linearizable_with(
+    all: &[OracleOperation],
+    is_ordered: impl Fn(usize, usize) -> bool,
+) -> bool {
+    let index = |operation: &OracleOperation| {
+        all.iter().position(|it| std::ptr::eq(it, operation)).expect("one of them")
+    };
     let operations: Vec<&OracleOperation> =
-        operations.iter().filter(|operation| operation.outcome != OracleOutcome::Failed).collect();
+        all.iter().filter(|operation| operation.outcome != OracleOutcome::Failed).collect();
     assert!(operations.len() <= OPERATIONS_MAX, "too many orders to try");
     let precedes = |first: &OracleOperation, then: &OracleOperation| {
-        first.outcome == OracleOutcome::Completed && first.returned_ns < then.invoked_ns
+        first.outcome == OracleOutcome::Completed
+            && (first.returned_ns < then.invoked_ns || is_ordered(index(first), index(then)))
     };
     let before = operations
         .iter()

@@ -12,6 +12,7 @@ mod defaults;
 mod documents;
 mod downloads;
 mod explanations;
+mod exported_files;
 mod external_histories;
 mod feeds;
 mod fields;

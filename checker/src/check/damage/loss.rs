@@ -78,6 +78,7 @@ impl<'o, 'a> FinalState<'o, 'a> {
             finals = select(None);
             if matches!(finals.basis, FinalReadBasis::Position | FinalReadBasis::LeftUnmarked) {
                 finals.reads.drain(..finals.reads.len().saturating_sub(usize::from(is_relied_on)));
+                finals.earlier.clear();
             }
         }
         // Without nodes or marks, the models of sets take only the very last read.
@@ -89,7 +90,11 @@ impl<'o, 'a> FinalState<'o, 'a> {
         {
             finals.reads.drain(..finals.reads.len().saturating_sub(1));
         }
-        let FinalReads { reads: last, n_all, basis } = finals;
+        let FinalReads { reads: mut last, earlier, n_all, basis } = finals;
+        // Without marks, a guarantee that relies on final reads defines them as the last ones.
+        if basis == FinalReadBasis::Marks || !is_relied_on {
+            last.extend(earlier);
+        }
         let is_asserted = match basis {
             FinalReadBasis::Marks => true,
             FinalReadBasis::Phase => is_relied_on || !history.is_recorded_by_squall(),

@@ -279,10 +279,10 @@ fn the_hint_for_renamed_wrappers_leads_to_the_verdict() {
 #[test]
 fn a_status_in_unknown_words_inside_a_response_is_decided_by_an_option() {
     let file = |seen: u8| {
-        let read = format!(r#"read null "response":{{"rc":0,"value":{seen}}}"#);
-        let write = |value, rc| format!(r#"write {value} "response":{{"rc":{rc},"value":null}}"#);
+        let read = format!(r#"read null "response":{{"rv":0,"value":{seen}}}"#);
+        let write = |value, rv| format!(r#"write {value} "response":{{"rv":{rv},"value":null}}"#);
         sequence(&[&write(1, 0), &write(2, 7), &read]).replace(r#""outcome":"ok","#, "")
     };
-    assert_decided_by(&file(1), "outcome=response.rc,ok=0,fail=7", Valid);
-    assert_decided_by(&file(2), "outcome=response.rc,ok=0,fail=7", Invalid);
+    assert_decided_by(&file(1), "outcome=response.rv,ok=0,fail=7", Valid);
+    assert_decided_by(&file(2), "outcome=response.rv,ok=0,fail=7", Invalid);
 }

@@ -16,6 +16,7 @@ mod order;
 mod ranking;
 mod results;
 mod stored_records;
+mod ties;
 mod transactions;
 mod unwritten;
 mod wrapped;
@@ -36,11 +37,13 @@ pub(super) use self::results::is_acknowledgement;
 #[doc(hidden)]
 pub use self::results::use_add_results_as_elements;
 pub(crate) use self::results::{SetElementOrigin, infer_element_origin};
+pub(super) use self::ties::interpret_ties;
 pub(crate) use self::unwritten::has_multi_key_operations;
 #[doc(hidden)]
 pub use self::unwritten::{UnwrittenValue, with_initial_writes};
 use super::ledger::InputLedger;
 use super::normalize::{self, AlternativeFieldMappings, NormalizeOptions};
+use super::records::looks_like_failure;
 use super::text::ImportAmbiguities;
 use super::{FieldMapping, HistoryFormat, IndependentKeyMode, ReadOptions};
 use crate::history::History;
@@ -49,6 +52,7 @@ use crate::history::line::UNNAMED;
 use crate::history::micro_operations;
 use crate::history::operation::{OpFunction, Operation, Outcome, SmallNameId, UNSPECIFIED_ERROR};
 use crate::history::values::ValueId;
+use crate::history::vocabulary::FieldMeaning;
 
 /// One possible interpretation of an ambiguous history file.
 #[derive(Debug, Clone)]
@@ -244,9 +248,15 @@ fn interpret_with_assumptions(
         transactions::recognise_transactions(&mut history);
     }
     stored_records::replace_writes_with_stored_records(&mut history);
-    transactions::copy_written_values_from_invocations(&mut history);
+    let only_acknowledges = context.options.fields.name_with_meaning(FieldMeaning::Ack).is_some();
+    let hint = format!(
+        "if results only acknowledge writes, type `{}`",
+        context.options.fields.to_fields_option(["ack=result".into()])
+    );
+    let doubt_hint = (!only_acknowledges).then_some(hint.as_str());
+    transactions::copy_written_values_from_invocations(&mut history, doubt_hint);
     require_function_names(&history)?;
-    normalize_register_values(&mut history)?;
+    normalize_register_values(&mut history, doubt_hint)?;
     results::interpret_results(&mut history);
     // Histories that Squall recorded encode each value in only one way.
     let requested = if include_alternatives && !history.is_recorded_by_squall() {
@@ -313,8 +323,11 @@ fn require_function_names(history: &History) -> Result<(), HistoryReadError> {
 
 /// Normalises register operations: clears the argument of each read, and checks that each `cas` has
 /// an `[expected new]` pair. A write is marked as ambiguous if its result is neither the written
-/// value nor an acknowledgement.
-fn normalize_register_values(history: &mut History) -> Result<(), HistoryReadError> {
+/// value nor an acknowledgement. `doubt_hint` is `None` if the user says that results only acknowledge.
+fn normalize_register_values(
+    history: &mut History,
+    doubt_hint: Option<&str>,
+) -> Result<(), HistoryReadError> {
     for index in 0..history.operations.len() {
         let mut operation = history.operations[index];
         match operation.f {
@@ -350,19 +363,22 @@ fn normalize_register_values(history: &mut History) -> Result<(), HistoryReadErr
                 let observed = operation.observed().filter(|&observed| {
                     observed != ValueId::NULL && observed != operation.argument
                 });
+                let is_refusal = |text: &str| text == "false" || looks_like_failure(text);
                 let is_ack = |text: &str| {
-                    text == "\"\""
+                    matches!(text, "\"\"" | "{}")
+                        || doubt_hint.is_none() && !is_refusal(text)
                         || results::is_acknowledgement(text)
                         || wrapped::equals_or_wraps(&history.value(operation.argument), text)
                 };
                 match observed.map(|observed| history.value(observed)) {
                     Some(text) if !is_ack(&text) => {
-                        results::mark_outcome_unknown(
-                            history,
-                            index,
-                            &mut operation,
-                            "the result differs from the value being written",
-                        );
+                        let mut why = "the result differs from the value being written".to_owned();
+                        if let Some(hint) = doubt_hint
+                            && !is_refusal(&text)
+                        {
+                            why = format!("{why}; {hint}");
+                        }
+                        results::mark_outcome_unknown(history, index, &mut operation, &why);
                     }
                     _ => operation.observed = operation.argument,
                 }

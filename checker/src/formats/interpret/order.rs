@@ -5,6 +5,7 @@
 //! then show which order is right.
 
 use super::error_at_line;
+use super::ties::TieSigns;
 use crate::history::History;
 use crate::history::error::{HistoryReadError, ReadErrorKind};
 use crate::history::operation::{NEVER_NS, Operation};
@@ -44,6 +45,13 @@ pub(super) fn candidate_orders(
         (TimeMapping::Counted, Some(EventOrder::Time)) => {
             reject("`--order time` needs timestamps, but this history has none")
         }
+        // Here, the option only decides the order of ties.
+        (TimeMapping::Recorded, Some(_))
+            if has_one_line_per_operation(history)
+                && TieSigns::from_history(history).may_have_ties =>
+        {
+            Ok(vec![None])
+        }
         (_, Some(EventOrder::Time)) if times_go_backwards_within_a_process(history) => reject(
             "cannot use `--order time`: by the timestamps, a process completes an operation \
                  before invoking it",
@@ -75,7 +83,7 @@ pub(super) fn candidate_orders(
 
 /// Returns whether the file logs an operation as one line, rather than as an invocation and a later
 /// completion. Line numbers then say nothing about concurrency.
-fn has_one_line_per_operation(history: &History) -> bool {
+pub(super) fn has_one_line_per_operation(history: &History) -> bool {
     history.operations.iter().any(|operation| {
         operation.complete_line().is_some_and(|line| line <= operation.invoke_line())
     })

@@ -1,6 +1,6 @@
 //! Recognises transactions by the shape of their values, whatever their function is called.
 
-use super::results::is_acknowledgement;
+use super::results::{is_acknowledgement, mark_outcome_unknown};
 use super::wrapped::equals_or_wraps;
 use crate::history::History;
 use crate::history::micro_operations::{
@@ -77,7 +77,13 @@ pub(super) fn recognise_transfers(history: &mut History, model: Option<ModelChoi
 /// Copies the values that each transaction wrote from its invocation to its completion. Some
 /// clients log a completed write with null, `"OK"` or another spelling in place of the written
 /// value.
-pub(super) fn copy_written_values_from_invocations(history: &mut History) {
+///
+/// A completion that omits a write is ambiguous, unless there is no `doubt_hint`: the user then says that
+/// it acknowledges all writes.
+pub(super) fn copy_written_values_from_invocations(
+    history: &mut History,
+    doubt_hint: Option<&str>,
+) {
     if history.functions.find(TXN).is_none() {
         return;
     }
@@ -93,7 +99,23 @@ pub(super) fn copy_written_values_from_invocations(history: &mut History) {
         else {
             continue;
         };
-        let mut is_changed = false;
+        let mut is_changed = omits_update(&invoked, &completed);
+        if is_changed {
+            let restored = restore_updates(&invoked, &completed);
+            let (None, Some(restored)) = (doubt_hint, restored) else {
+                let why = ["the result lacks a write of the request"].into_iter().chain(doubt_hint);
+                let mut operation = operation;
+                mark_outcome_unknown(
+                    history,
+                    index,
+                    &mut operation,
+                    &Vec::from_iter(why).join("; "),
+                );
+                history.operations[index] = operation;
+                continue;
+            };
+            completed = restored;
+        }
         for (invoked, completed) in invoked.iter().zip(&mut completed) {
             let is_ack = |answer| {
                 answer == "null"
@@ -110,6 +132,28 @@ pub(super) fn copy_written_values_from_invocations(history: &mut History) {
             history.operations[index].observed = history.values.intern(&text).unwrap_or(observed);
         }
     }
+}
+
+fn is_update(step: &[&str; 3]) -> bool {
+    MicroOpKind::from_json(step[0]).is_some_and(|kind| kind != MicroOpKind::Read)
+}
+
+fn omits_update(invoked: &[[&str; 3]], completed: &[[&str; 3]]) -> bool {
+    let count = |steps: &[[&str; 3]]| steps.iter().filter(|it| is_update(it)).count();
+    count(completed) < count(invoked)
+}
+
+/// Puts the omitted updates back between the steps of a completion, if those are in their requested order.
+fn restore_updates<'t>(
+    invoked: &[[&'t str; 3]],
+    completed: &[[&'t str; 3]],
+) -> Option<Vec<[&'t str; 3]>> {
+    let mut rest = completed.iter().peekable();
+    let steps = invoked.iter().filter_map(|step| {
+        rest.next_if(|it| it[..2] == step[..2]).or(is_update(step).then_some(step))
+    });
+    let restored = Vec::from_iter(steps.copied());
+    rest.next().is_none().then_some(restored)
 }
 
 fn format_transaction(steps: Vec<[&str; 3]>, format_step: impl Fn([&str; 3]) -> String) -> String {

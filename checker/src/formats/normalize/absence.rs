@@ -86,7 +86,10 @@ impl Normalizer<'_> {
                 classify_response_text(&json_to_name(&text), self.context.mapping),
                 Some((FieldMeaning::Absent, _))
             );
-        is_status || matches!(found, Some("false" | "0"))
+        // The user may also name a number, `""` or `{}`.
+        let is_named = !self.is_delete(operation)
+            && self.context.mapping.meaning_of(&text) == Some(FieldMeaning::Absent);
+        is_status || is_named || matches!(found, Some("false" | "0"))
     }
 
     /// Records what the result of each successful delete reveals about the key before the delete.

@@ -81,13 +81,19 @@ pub(in crate::formats) fn standardize_function_names(
     }
 }
 
-/// Renames `get` and `put` to `read` and `write` in key-value histories. In other models these
+/// Renames `get` and `put` to `read` and `write` in key-value histories and counters. In other models these
 /// names may mean something else.
 pub(in crate::formats) fn rename_get_put_to_read_write(history: &mut History) {
     if is_key_value_history(history) {
         let pair =
             |(external, canonical): (&str, &str)| (external.to_owned(), canonical.to_owned());
         rename_functions(history, &[("get", "read"), ("put", "write")].map(pair));
+    } else if history
+        .functions
+        .iter()
+        .all(|it| matches!(it, "get" | "inc" | "dec" | "increment" | "decrement"))
+    {
+        rename_functions(history, &[("get".into(), "read".into())]);
     }
 }
 

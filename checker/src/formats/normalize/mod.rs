@@ -78,6 +78,7 @@ pub(super) fn needs_normalization(history: &History, mapping: &FieldMapping) -> 
     };
     !history.is_recorded_by_squall()
         && (history.extra_field_names().any(is_applied)
+            || mapping.name_with_meaning(FieldMeaning::Absent).is_some()
             || history
                 .functions
                 .iter()
@@ -118,6 +119,7 @@ pub(super) fn normalize_history(
     };
     pass.lists_may_be_several_keys = pass.may_have_ranges && pass.key_lists_match_value_lists();
     pass.normalize_not_found_results();
+    pass.apply_mismatches();
     pass.apply_refusals();
     if !pass.group_transactions()? {
         pass.interpret_delete_results();

@@ -3,10 +3,25 @@
 
 use super::Normalizer;
 use crate::formats::records::json_to_name;
-use crate::history::operation::{MISMATCH, Operation, Outcome, UNSPECIFIED_ERROR};
+use crate::history::operation::{MISMATCH, OpFunction, Operation, Outcome, UNSPECIFIED_ERROR};
 use crate::history::vocabulary::FieldMeaning;
 
 impl Normalizer<'_> {
+    /// Makes each row of a compare-and-set whose status is a mismatch a definite failure.
+    pub(super) fn apply_mismatches(&mut self) {
+        for index in 0..self.history.operations.len() {
+            let mut row = self.history.operations[index];
+            if row.f == OpFunction::Cas
+                && row.outcome == Outcome::Unknown
+                && row.complete_line == row.invoke_line
+                && let Some((FieldMeaning::Mismatch, _)) = self.classify_status_or_error(&row)
+            {
+                self.mark_failed(&mut row, MISMATCH);
+                self.history.operations[index] = row;
+            }
+        }
+    }
+
     /// Corrects the outcome of each conditional update that succeeded only as a request.
     pub(super) fn apply_refusals(&mut self) {
         let (fields, mapping) = (self.fields, self.context.mapping);

@@ -196,8 +196,8 @@ fn describe_interpretation_choice(interpretations: &HistoryInterpretations) -> O
             only_in(&interpretations.main.flags, &other.flags),
             only_in(&other.flags, &interpretations.main.flags),
         );
-        let is_tie = other.history.moments.line_order_only_breaks_ties()
-            && two.iter().any(|it| it.starts_with("--order"));
+        let is_tie =
+            other.history.breaks_ties_by_line() && two.iter().any(|it| it.starts_with("--order"));
         let are_options = one.iter().chain(&two).all(|flag| flag.starts_with("--"));
         (!is_tie).then(|| match are_options {
             true => format!(

@@ -54,7 +54,10 @@ impl OverlapChecker {
         let before = *busy;
         *busy =
             ProcessLastOperation { until_ns: operation.returned_ns, line: operation.invoke_line };
-        reject_overlap(history, before, operation)
+        // An operation that took no time may belong before an earlier row with the same start.
+        self.unordered =
+            operation.returned_ns == operation.invoked_ns && operation.invoked_ns < before.until_ns;
+        if self.unordered { Ok(()) } else { reject_overlap(history, before, operation) }
     }
 
     /// Checks all operations for overlaps if the lines turned out to be unsorted.

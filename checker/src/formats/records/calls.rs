@@ -76,7 +76,7 @@ pub(super) fn parse_transactions(
             ("f", "\"txn\"".to_owned()),
             ("value", format!("[{}]", parts.join(","))),
         ];
-        RawRecord { line, fields: fields.map(|(name, value)| (name.to_owned(), value)).to_vec() }
+        RawRecord::new(line, fields.map(|(name, value)| (name.to_owned(), value)).to_vec())
     };
     Ok(transactions.map(record).collect())
 }

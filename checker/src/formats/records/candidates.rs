@@ -54,6 +54,10 @@ pub(crate) enum CandidateEffect {
     Likely,
     /// It may reveal a violation. The field is not ignored, but its `false` was read as unknown.
     Refuses,
+    /// Like `Likely`, but about words that would count as values, not about a field.
+    Reinterprets,
+    /// It can only decide what is undecided. It is about words too.
+    Decides,
 }
 
 /// A role that ignored fields could have.
@@ -114,7 +118,11 @@ pub(in crate::formats) fn find_role_candidates(
         }
         // A user's model gets all fields, and most texts are its own arguments.
         outcomes.retain(|it| is_status(it) || !mapping.keeps_operations_verbatim());
-        let is_status = outcomes.iter().any(is_status);
+        let code =
+            if is_interpreted && outcomes.is_empty() { field.as_return_code(file) } else { None };
+        let is_status =
+            outcomes.iter().any(is_status) || code.is_some() && !history.keys.is_empty();
+        outcomes.extend(code);
         let key = (!is_status && !mapping.has_role(FieldRole::Key)).then(|| field.as_key(file));
         // For such a model, only reads of written values show that a field is the key.
         let for_model = |key: RoleCandidate| match mapping.keeps_operations_verbatim() {
@@ -422,7 +430,7 @@ impl<'h> FieldValues<'h> {
         };
         let is_definite = has(EventType::Fail) || values.iter().any(is_response);
         let effect = if is_definite { Either } else { Excuses };
-        let is_text = values.iter().all(|value| value.starts_with('"'));
+        let is_text = values.iter().all(|value| value.starts_with('"') || *value == "{}");
         let is_boolean = values.iter().all(|value| matches!(*value, "true" | "false"));
         let n_truthy = self.present().filter(|it| !matches!(it.1, "false" | "\"\"")).count();
         let is_sometimes_set = (1..self.values.len()).contains(&n_truthy);
@@ -440,6 +448,26 @@ impl<'h> FieldValues<'h> {
             [(FieldRole::Outcome, as_status, is_status), (FieldRole::Error, effect, is_error)];
         let roles = roles.into_iter().filter(|it| it.2);
         roles.map(|(role, effect, _)| candidate(&[(role, &self.name)], effect)).collect()
+    }
+
+    /// Considers the field as a code that is 0 on success, as it is for all reads that returned a value.
+    fn as_return_code(&self, file: &ImportAmbiguities) -> Option<RoleCandidate> {
+        let has_value = |it: &Operation| {
+            is_completed_read(self.history, it)
+                && it.observed().is_some_and(|seen| seen != ValueId::NULL)
+        };
+        let fits = |(it, code): (&Operation, &str)| {
+            code == "0" || code.parse::<i32>().is_ok() && !has_value(it)
+        };
+        let is_successful_write =
+            |(it, code): (&Operation, &str)| code == "0" && !is_completed_read(self.history, it);
+        let is_code = file.has_implicit_outcomes
+            && !self.is_metadata()
+            && self.present().all(fits)
+            // A size is also 0 for reads, but positive for all writes.
+            && self.present().any(|it| is_successful_write(it) || it.1.starts_with('-'))
+            && self.present().any(|it| it.1 != "0");
+        is_code.then(|| candidate(&[(FieldRole::Error, &self.name)], CandidateEffect::Excuses))
     }
 
     /// Considers the field as the value of writes, if they all have none.

@@ -4,6 +4,136 @@
 //! reported figures, so it is inferred from the field name or the magnitude, and defaults to
 //! nanoseconds.
 
+use serde::Deserialize;
+
+use super::dates::parse_date_ns;
+
+/// The spellings of times that only a file's other times can tell apart.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct TimeNotation {
+    /// Whether `01/02/2026` is in February.
+    is_day_first: bool,
+    /// Whether `1,250` is more than a thousand.
+    groups_digits: bool,
+}
+
+impl TimeNotation {
+    /// Infers the notation from times as JSON text. Within one month, dates have the same order in
+    /// both notations.
+    pub(super) fn infer(times: &[&str]) -> TimeNotation {
+        let texts = times.iter().map(|it| it.trim_matches('"'));
+        let needs_day_first =
+            |it: &str| parse_date_ns(it, false).is_none() && parse_date_ns(it, true).is_some();
+        let shows_groups = |it: &str| {
+            it.matches([',', '.']).count() > 1
+                || it.parse::<f64>().is_ok_and(|it| (100.0..1e3).contains(&it))
+        };
+        TimeNotation {
+            is_day_first: texts.clone().any(needs_day_first),
+            groups_digits: texts.clone().all(has_groups_of_three)
+                && texts.clone().any(shows_groups),
+        }
+    }
+
+    /// Parses JSON text as a timestamp; `None` if it is not one.
+    pub(super) fn parse(self, json: &str) -> Option<RawTimestamp> {
+        if json.len() <= FAST_PATH_DIGITS_MAX
+            && let Ok(number) = json.parse::<u64>()
+        {
+            return Some(RawTimestamp::Number(i128::from(number) * BILLION));
+        }
+        if json.starts_with(['{', '[']) {
+            let time: SecondsAndNanos = serde_json::from_str(json).ok()?;
+            return Some(RawTimestamp::Date(
+                i128::from(time.secs) * BILLION + i128::from(time.nanos),
+            ));
+        }
+        let text = json.trim_matches('"').trim();
+        if NEVER_WORDS.contains(&text)
+            || text.starts_with("0001-01-01")
+            || text.starts_with("9999-12-31")
+        {
+            return Some(RawTimestamp::Never);
+        }
+        if text.contains(':') {
+            let unescaped =
+                text.contains('\\').then(|| serde_json::from_str::<String>(json).ok()).flatten();
+            return parse_date_ns(unescaped.as_deref().unwrap_or(text), self.is_day_first)
+                .map(RawTimestamp::Date);
+        }
+        if !text.contains(',') {
+            parse_decimal(text).or_else(|| parse_duration_ns(text).map(RawTimestamp::Date))
+        } else if !self.groups_digits {
+            parse_decimal(&text.replace(',', "."))
+        } else if has_groups_of_three(text) {
+            parse_decimal(&text.replace(',', ""))
+        } else {
+            None
+        }
+    }
+}
+
+fn has_groups_of_three(text: &str) -> bool {
+    let whole = text.split('.').next().unwrap_or_default();
+    !text.starts_with("0,") && whole.split(',').skip(1).all(|group| group.len() == 3)
+}
+
+/// Rust's `Duration` and `SystemTime`, a protobuf timestamp, or the pair of Node's `hrtime`.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct SecondsAndNanos {
+    #[serde(alias = "secs_since_epoch", alias = "seconds")]
+    secs: u64,
+    #[serde(default, alias = "nanos_since_epoch")]
+    nanos: u32,
+}
+
+/// What recorders write instead of a time. Go's zero time and the last date also mean "never".
+const NEVER_WORDS: [&str; 15] = [
+    "null",
+    "",
+    "never",
+    "none",
+    "None",
+    "inf",
+    "Inf",
+    "+Inf",
+    "Infinity",
+    "NaN",
+    "nan",
+    "NaT",
+    "undefined",
+    "<nil>",
+    "-",
+];
+
+/// An optional [`RawTimestamp`] in half of its size.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct PackedTimestamp([u8; 16]);
+
+impl PackedTimestamp {
+    /// A time beyond 2^125 is clamped, and so stays too large.
+    pub(super) fn new(time: Option<RawTimestamp>) -> PackedTimestamp {
+        let (tag, number) = match time {
+            None => (0, 0),
+            Some(RawTimestamp::Never) => (1, 0),
+            Some(RawTimestamp::Number(number)) => (2, number),
+            Some(RawTimestamp::Date(ns)) => (3, ns),
+        };
+        PackedTimestamp((number.clamp(i128::MIN >> 2, i128::MAX >> 2) << 2 | tag).to_ne_bytes())
+    }
+
+    pub(super) fn get(self) -> Option<RawTimestamp> {
+        let bits = i128::from_ne_bytes(self.0);
+        match bits & 3 {
+            0 => None,
+            1 => Some(RawTimestamp::Never),
+            2 => Some(RawTimestamp::Number(bits >> 2)),
+            _ => Some(RawTimestamp::Date(bits >> 2)),
+        }
+    }
+}
+
 /// A timestamp as parsed from the file, before scaling to nanoseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum RawTimestamp {
@@ -21,29 +151,20 @@ pub(super) enum RawTimestamp {
 /// longer and must take the slow path, because other tools write them to mean "never returned".
 const FAST_PATH_DIGITS_MAX: usize = 18;
 
-const BILLION: i128 = 1_000_000_000;
+pub(super) const BILLION: i128 = 1_000_000_000;
 
 /// Largest supported timestamp, in nanoseconds. The other history formats have the same limit.
 const TIME_NS_MAX: i128 = 1 << 62;
 
 impl RawTimestamp {
-    /// Parses JSON text as a timestamp; `None` if it is not one.
+    /// Parses JSON text in any notation, to find out whether a field holds times. A list is more likely
+    /// to be something else.
     pub(super) fn parse(json: &str) -> Option<RawTimestamp> {
-        if (1..=FAST_PATH_DIGITS_MAX).contains(&json.len())
-            && json.bytes().all(|byte| byte.is_ascii_digit())
-        {
-            return json.parse().ok().map(|number: i128| RawTimestamp::Number(number * BILLION));
+        if json.starts_with('[') {
+            return None;
         }
-        let text = json.trim_matches('"').trim();
-        if matches!(
-            text,
-            "null" | "" | "never" | "none" | "None" | "inf" | "+Inf" | "Infinity" | "NaN" | "nan"
-        ) {
-            return Some(RawTimestamp::Never);
-        }
-        parse_decimal(text).or_else(|| {
-            parse_duration_ns(text).or_else(|| parse_date_ns(text)).map(RawTimestamp::Date)
-        })
+        let other = TimeNotation { is_day_first: true, groups_digits: true };
+        TimeNotation::default().parse(json).or_else(|| other.parse(json))
     }
 
     /// Returns whether this is `i32::MAX`, `u32::MAX` or JavaScript's largest safe integer. Each
@@ -121,14 +242,12 @@ fn parse_decimal(text: &str) -> Option<RawTimestamp> {
     }
     (-30..=30).contains(&exponent).then_some(())?;
     // Shift the digits so that exactly nine follow the decimal point.
-    let mut digits = format!("{whole}{fraction}");
-    let shift = 9 + exponent - i32::try_from(fraction.len()).ok()?;
-    if shift >= 0 {
-        digits.push_str(&"0".repeat(shift as usize));
-    } else {
-        digits.truncate(digits.len().saturating_sub(shift.unsigned_abs() as usize));
-    }
-    let billionths: i128 = if digits.is_empty() { 0 } else { digits.parse().ok()? };
+    let n_digits = usize::try_from(i32::try_from(whole.len()).ok()? + 9 + exponent).unwrap_or(0);
+    let mut digits =
+        whole.bytes().chain(fraction.bytes()).chain(std::iter::repeat(b'0')).take(n_digits);
+    let billionths = digits
+        .try_fold(0_u128, |sum, digit| sum.checked_mul(10)?.checked_add((digit - b'0').into()))?;
+    let billionths = i128::try_from(billionths).ok()?;
     let largest = [i128::from(i64::MAX), i128::from(u64::MAX)];
     // Written as floats, the 64-bit maxima are rounded up to the next power of two.
     let is_largest =
@@ -140,91 +259,30 @@ fn parse_decimal(text: &str) -> Option<RawTimestamp> {
     })
 }
 
-/// Parses a number with a unit, such as `1.5ms`, into nanoseconds.
+/// Parses numbers with units, such as `1.5ms` or Go's `1m2.5s`, into nanoseconds.
 fn parse_duration_ns(text: &str) -> Option<i128> {
-    let end = text.find(|c: char| c.is_alphabetic())?;
-    let unit_ns = match &text[end..] {
-        "ns" => 1,
-        "us" | "µs" | "μs" => 1_000,
-        "ms" => 1_000_000,
-        "s" => BILLION,
-        _ => return None,
-    };
-    match parse_decimal(text[..end].trim_end())? {
-        RawTimestamp::Number(billionths) => Some(billionths.checked_mul(unit_ns)? / BILLION),
-        _ => None,
+    let mut rest = text;
+    let mut sum_ns = 0_i128;
+    while !rest.is_empty() {
+        let (number, tail) = rest.split_at(rest.find(char::is_alphabetic)?);
+        let (unit, next) =
+            tail.split_at(tail.find(|c: char| c.is_ascii_digit()).unwrap_or(tail.len()));
+        let unit_ns = match unit {
+            "ns" => 1,
+            "us" | "µs" | "μs" => 1_000,
+            "ms" => 1_000_000,
+            "s" => BILLION,
+            "m" => 60 * BILLION,
+            "h" => 3_600 * BILLION,
+            _ => return None,
+        };
+        let RawTimestamp::Number(billionths) = parse_decimal(number.trim_end())? else {
+            return None;
+        };
+        sum_ns = sum_ns.checked_add(billionths.checked_mul(unit_ns)? / BILLION)?;
+        rest = next;
     }
-}
-
-/// Parses an RFC 3339 date such as `2026-01-01T00:00:00.123456Z`. Also accepts a space, a decimal
-/// comma, missing seconds, a missing offset, or a time of day alone.
-fn parse_date_ns(text: &str) -> Option<i128> {
-    let bytes = text.as_bytes();
-    let has_date = bytes.get(4) == Some(&b'-');
-    if !has_date {
-        return (bytes.get(2) == Some(&b':')).then(|| parse_time_of_day_ns(text)).flatten();
-    }
-    let field = |from: usize, to: usize| -> Option<i64> {
-        let digits = text.get(from..to)?;
-        digits.bytes().all(|byte| byte.is_ascii_digit()).then(|| digits.parse().ok()).flatten()
-    };
-    let (year, month, day) = (field(0, 4)?, field(5, 7)?, field(8, 10)?);
-    if bytes.get(7) != Some(&b'-') || !(1..=12).contains(&month) || !(1..=31).contains(&day) {
-        return None;
-    }
-    let rest = text.get(10..)?.strip_prefix(['T', 't', ' '])?;
-    let days = i128::from(days_since_1970(year, month, day));
-    Some(days * 86_400 * BILLION + parse_time_of_day_ns(rest)?)
-}
-
-/// Parses a time such as `12:30:05.25+02:00` into nanoseconds since midnight UTC.
-fn parse_time_of_day_ns(text: &str) -> Option<i128> {
-    // Go also prints the zone name and the monotonic clock reading (`m=…`).
-    let text = text.split(" m=").next().unwrap_or_default();
-    let text = match text.rsplit_once(' ') {
-        Some((before, zone))
-            if before.contains(['+', '-'])
-                && zone.bytes().all(|byte| byte.is_ascii_uppercase()) =>
-        {
-            before
-        }
-        _ => text.trim_end_matches(" UTC"),
-    };
-    let text = text.trim();
-    let end = text.find(['Z', 'z', '+', '-']).unwrap_or(text.len());
-    let (clock, offset) = (text[..end].trim(), &text[end..]);
-    let two_digits = |text: &str, max: i128| -> Option<i128> {
-        let is_two = text.len() == 2 && text.bytes().all(|byte| byte.is_ascii_digit());
-        is_two.then(|| text.parse().ok()).flatten().filter(|number| *number <= max)
-    };
-    let mut parts = clock.split(':');
-    let (hours, minutes) = (two_digits(parts.next()?, 23)?, two_digits(parts.next()?, 59)?);
-    let seconds = parts.next().unwrap_or("00");
-    let (seconds, fraction) = seconds.split_once(['.', ',']).unwrap_or((seconds, ""));
-    if parts.next().is_some() || !fraction.bytes().all(|byte| byte.is_ascii_digit()) {
-        return None;
-    }
-    let fraction: String = fraction.chars().chain(std::iter::repeat('0')).take(9).collect();
-    let offset_s = match offset.as_bytes().first() {
-        Some(sign @ (b'+' | b'-')) => {
-            let digits = offset[1..].replace(':', "");
-            let minutes = if digits.len() == 2 { "00" } else { digits.get(2..)? };
-            let seconds = two_digits(digits.get(..2)?, 23)? * 3_600 + two_digits(minutes, 59)? * 60;
-            if *sign == b'+' { seconds } else { -seconds }
-        }
-        Some(_) if offset.len() > 1 => return None,
-        _ => 0,
-    };
-    let seconds = hours * 3_600 + minutes * 60 + two_digits(seconds, 60)? - offset_s;
-    Some(seconds * BILLION + fraction.parse::<i128>().ok()?)
-}
-
-/// Converts a Gregorian date to days since 1970. Years start in March, so that the leap day is
-/// last.
-fn days_since_1970(year: i64, month: i64, day: i64) -> i64 {
-    let (year, month) = if month <= 2 { (year - 1, month + 9) } else { (year, month - 3) };
-    let leap_days = year.div_euclid(4) - year.div_euclid(100) + year.div_euclid(400);
-    365 * year + leap_days + (153 * month + 2) / 5 + day - 1 - 719_468
+    Some(sum_ns)
 }
 
 /// Returns the nanoseconds per unit for a field name with a unit suffix such as `_ms`.
@@ -278,7 +336,8 @@ impl TimestampScale {
         let mut unit_ns = unit_ns.unwrap_or_else(by_size);
         // Choose a coarser unit if fractions of a nanosecond, and so the order of events, would be
         // lost.
-        while unit_ns < BILLION
+        while has_fractions
+            && unit_ns < BILLION
             && numbers.clone().any(|number| number.saturating_mul(unit_ns) % BILLION != 0)
         {
             unit_ns *= 10;
@@ -323,13 +382,20 @@ mod tests {
             "2026-01-01T00:00:00",
             "2026-01-01 02:00:00.000000000 +0200 CEST m=+0.5",
             "2026-01-01 00:00:00 UTC",
+            "2026/01/01 0:00:00",
+            "1/1/2026, 12:00:00\u{202f}AM",
+            "31/12/2025 23:00 -0100",
+            "01.01.2026 00:00:00,0",
+            "Thu Jan 01 2026 01:00:00 GMT+0100 (Central European Standard Time)",
+            "Thu, 01 Jan 2026 00:00:00 GMT",
+            "2026-01-01T01:00+01:00[Europe/Paris]",
         ] {
             assert_eq!(date(same), date("2026-01-01T00:00:00Z"), "{same}");
         }
         assert_eq!(date("00:01:00.25"), 60_250_000_000);
         assert_eq!([date("1.5ms"), date("2s")], [1_500_000, 2 * BILLION]);
         for none in
-            ["01/02/2026 10:00", "2026-13-01T00:00:00Z", "2026-01-01", "x", "12:61:00", "1:2"]
+            ["13/13/2026 10:00", "2026-13-01T00:00:00Z", "2026-01-01", "x", "12:61:00", "1:2"]
         {
             assert_eq!(RawTimestamp::parse(none), None, "{none}");
         }

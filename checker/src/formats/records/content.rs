@@ -8,6 +8,7 @@ use super::proposal::field_values;
 use super::record::{RawRecord, unquote};
 use super::roles::{FieldRole, normalize_name};
 use super::synonyms::{EventPhase, FunctionMeaning};
+use crate::history::event::EventType;
 use crate::history::vocabulary::FieldMeaning;
 
 /// Field names whose meaning must be inferred from their values. For example, `kind` may hold
@@ -104,6 +105,9 @@ fn role_by_name_and_values(
     if by_name == Some(FieldRole::Result) && is_outcome_field(name, sample) {
         return Some(FieldRole::Outcome);
     }
+    if let Some(role) = role_of_code_or_variant(name, sample, mapping) {
+        return role;
+    }
     // A `code` field need not be a status; it may be an identifier.
     if normalize_name(last) == "code" && !is_status_code_field(name, sample) {
         return None;
@@ -140,8 +144,49 @@ fn role_by_name_and_values(
     }
 }
 
+/// Returns the role, or its lack, of a return code or of the `Ok` in Rust's `Result`. Returns `None` for
+/// other fields.
+fn role_of_code_or_variant(
+    name: &str,
+    sample: &[RawRecord],
+    mapping: &FieldMapping,
+) -> Option<Option<FieldRole>> {
+    let (wrapper, last) = name.rsplit_once('.').unwrap_or(("", name));
+    let mut values = sample.iter().filter_map(|record| record.get(name));
+    if last == "Ok" && !wrapper.is_empty() {
+        let is_flag = values.all(|it| matches!(it, "true" | "false"));
+        return (!is_flag).then_some(Some(FieldRole::Result));
+    }
+    let code = normalize_name(last);
+    let is_return_code = ["rc", "retcode", "returncode"].contains(&code.as_str());
+    if !is_return_code && !["errno", "errcode", "exitcode", "exitstatus"].contains(&code.as_str()) {
+        return None;
+    }
+    // Beside an outcome, the code may say something else, such as whether a condition held.
+    let gives_outcome = |(other, value): &(String, String)| match mapping
+        .role(other)
+        .or(FieldRole::from_field_name(other))
+    {
+        Some(FieldRole::Outcome) => other != name,
+        Some(FieldRole::Type) => normalize_name(value) == "ok",
+        _ => false,
+    };
+    if code != "returncode" && sample.iter().flat_map(|it| &it.fields).any(gives_outcome) {
+        return Some(None);
+    }
+    // Some programs return 200 or 1 for a success.
+    if values.clone().any(|it| it == "200") {
+        return Some(Some(FieldRole::Outcome));
+    }
+    if !is_return_code || values.any(|it| it == "0") {
+        return Some(Some(FieldRole::Error));
+    }
+    Some((code == "returncode").then_some(FieldRole::Outcome))
+}
+
 /// Returns whether the field contains outcomes such as `OK`, rather than the values that operations
-/// returned. It counts as an outcome field only if each record also has a separate value field.
+/// returned. It counts as an outcome field only if there is a separate value field, and either each
+/// record has that or a read returns a word for success.
 fn is_outcome_field(field_name: &str, sample: &[RawRecord]) -> bool {
     let has_value = |record: &RawRecord| {
         record.fields.iter().any(|(other, value)| {
@@ -150,10 +195,21 @@ fn is_outcome_field(field_name: &str, sample: &[RawRecord]) -> bool {
                 && FieldRole::from_field_name(other) == Some(FieldRole::Value)
         })
     };
+    let is_successful_read = |record: &RawRecord| {
+        let is_read = |(_, value): &(String, String)| {
+            matches!(FunctionMeaning::from_name(value), FunctionMeaning::Known("read" | "get"))
+        };
+        record.get(field_name).is_some_and(|it| {
+            it.starts_with('"')
+                && EventPhase::from_synonym(it) == Some(EventPhase::Completed(EventType::Ok))
+        }) && record.fields.iter().any(is_read)
+    };
+    let mut with_field = sample.iter().filter(|record| record.get(field_name).is_some());
     matches!(
         FieldContent::classify(field_name, sample),
         FieldContent::EventTypes { has_invocations: false }
-    ) && sample.iter().filter(|record| record.get(field_name).is_some()).all(has_value)
+    ) && (with_field.clone().all(has_value)
+        || with_field.any(is_successful_read) && sample.iter().any(has_value))
 }
 
 /// Returns whether all values are integers and at least one is a success code (0 or HTTP 2xx).

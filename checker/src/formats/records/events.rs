@@ -1,20 +1,24 @@
 //! Converts records to events. An event is an invocation, a completion, or a whole operation on one
 //! line.
 
-use super::clock::RawTimestamp;
+use std::sync::Arc;
+
+use rustc_hash::FxHashMap;
+
+use super::clock::PackedTimestamp;
 use super::feed::{RawFeedRecord, is_change_feed_record};
 use super::functions::FunctionMap;
-use super::layout::FieldLayout;
+use super::layout::{FieldLayout, RoleValues};
 use super::mapping::FieldMapping;
+use super::outcomes::StatusMeaning;
 use super::proposal::requires_argument;
-use super::question::{FieldMappingAmbiguity, quote_name};
-use super::record::{RawRecord, unquote};
+use super::record::{RawRecord, plain_text, unquote};
 use super::roles::{FieldRole, normalize_name};
 use super::source::error_at_line;
-use super::synonyms::{EventPhase, RESULT_FUNCTIONS, is_ambiguous_status, means_no_error};
+use super::synonyms::{EventPhase, RESULT_FUNCTIONS};
 use crate::formats::normalize::functions::IGNORED_PREFIX;
 use crate::formats::normalize::is_batch_read;
-use crate::formats::text::ReadDiagnostics;
+use crate::formats::text::{ReadDiagnostics, SkippedLineKind};
 use crate::history::error::{HistoryReadError, ReadErrorKind};
 use crate::history::event::EventType;
 use crate::history::extra_fields::{ExtraFields, object_fields};
@@ -27,17 +31,20 @@ use crate::history::vocabulary::{FieldMeaning, field_reports_missing_key};
 /// Stands in for an index into the table of interned names when a record lacks the field.
 pub(super) const NO_NAME: u32 = u32::MAX;
 
+pub(super) const NO_INDEX: u64 = u64::MAX;
+
 /// An invocation, a completion or both, parsed from one record. The `u32` fields are indices of
 /// strings interned by the [`EventCollector`].
 #[derive(Debug, Clone, Copy)]
 pub(super) struct RecordEvent {
     pub(super) line: u64,
-    pub(super) index: Option<u64>,
+    /// [`NO_INDEX`] if the record has none.
+    pub(super) index: u64,
     /// The event's timestamp. If the record holds both invocation and completion, this is the
     /// invocation time.
-    pub(super) time: Option<RawTimestamp>,
+    pub(super) time: PackedTimestamp,
     /// Completion time, if the record is a whole operation.
-    pub(super) end: Option<RawTimestamp>,
+    pub(super) end: PackedTimestamp,
     pub(super) phase: EventPhase,
     pub(super) process: u32,
     pub(super) id: u32,
@@ -50,12 +57,22 @@ pub(super) struct RecordEvent {
     pub(super) result: ValueId,
 }
 
+/// A function, by Squall's name for it.
+pub(super) struct RecordFunction {
+    pub(super) name: String,
+    id: u32,
+    pub(super) returns_value: bool,
+}
+
 /// Converts the records of a file to events and accumulates them.
 pub(super) struct EventCollector<'a> {
     pub(super) layout: FieldLayout,
     pub(super) mapping: &'a FieldMapping,
-    diagnostics: &'a ReadDiagnostics,
+    pub(super) diagnostics: &'a ReadDiagnostics,
     functions: FunctionMap,
+    /// The meanings of the function names and statuses so far, by their JSON text.
+    known_functions: FxHashMap<Box<str>, Arc<RecordFunction>>,
+    pub(super) known_statuses: FxHashMap<Box<str>, StatusMeaning>,
     /// Whether a missing result means that the read returned null, as an empty cell does in a
     /// table.
     empty_is_null: bool,
@@ -66,11 +83,9 @@ pub(super) struct EventCollector<'a> {
     pub(super) feed_lines: Vec<RawFeedRecord>,
     /// Multipliers that bring all time fields to the same unit, such as 1,000 for a field in
     /// milliseconds when another is in microseconds.
-    time_unit_factors: Vec<(FieldRole, i128)>,
-    /// The first line that is not an operation, and the number of such lines.
-    pub(super) skipped: Option<(u64, u64)>,
+    pub(super) time_unit_factors: Vec<(FieldRole, i128)>,
     /// Number of the current line.
-    line: u64,
+    pub(super) line: u64,
 }
 
 impl<'a> EventCollector<'a> {
@@ -98,7 +113,8 @@ impl<'a> EventCollector<'a> {
             events: Vec::new(),
             names: NameTable::default(),
             values: ValueTable::default(),
-            skipped: None,
+            known_functions: FxHashMap::default(),
+            known_statuses: FxHashMap::default(),
             line: 0,
         }
     }
@@ -119,100 +135,101 @@ impl<'a> EventCollector<'a> {
             return Ok(());
         }
         self.layout.assign_roles_to_new_fields(record, self.mapping);
-        let text = |role: FieldRole| self.layout.get(record, role).filter(|value| *value != "null");
-        let process = text(FieldRole::Process).map(unquote);
-        let f = text(FieldRole::F).map(unquote);
-        // A table row without a function is a title or a totals row.
-        let is_other = self.empty_is_null
-            && self.layout.is_one_line_per_operation
-            && self.layout.has_role(FieldRole::F);
-        if f.is_none() && (is_other || (process.is_none() && text(FieldRole::Id).is_none())) {
-            let count = self.skipped.map_or(0, |(_, count)| count);
-            self.skipped = Some((self.skipped.map_or(line, |(first, _)| first), count + 1));
+        let mut values = self.layout.values_by_role(record);
+        if self.is_no_operation(&values) {
+            self.diagnostics.skip_line(line, SkippedLineKind::PossibleOperation);
             return Ok(());
         }
-        // Nemesis events have their own function names, which are not translated.
+        let process = values.non_null(FieldRole::Process).map(plain_text);
         let is_mark = process.as_deref().is_some_and(|name| NON_CLIENT_PROCESSES.contains(&name));
-        let f = match f {
-            Some(f) if is_mark => Some(f),
-            // Normalisation drops the operations of an ignored function.
-            Some(f) if self.mapping.ignores(&f) => Some(format!("{IGNORED_PREFIX}{f}")),
-            Some(f) => Some(self.canonical_function_name(f, line)?),
-            None => None,
-        };
+        let function = values
+            .non_null(FieldRole::F)
+            .map(|it| self.look_up_function(it, is_mark))
+            .transpose()?;
+        let function = function.as_deref();
+        let f = function.map(|it| it.name.as_str());
         let phase = if is_mark {
             EventPhase::Completed(EventType::Info)
         } else {
-            self.classify_phase(record)?
+            self.classify_phase(&values)?
         };
-        let phase = self.infer_outcome_from_response(record, f.as_deref(), phase).unwrap_or(phase);
-        let (time, end) = self.event_times(record, phase, is_mark)?;
-        let (argument, result) = self.intern_argument_and_result(record, f.as_deref(), phase)?;
-        if !is_mark {
-            self.save_unmapped_fields(record, f.as_deref(), phase);
+        let phase = self.apply_declared_result(&mut values, function, phase);
+        let values = &values;
+        let phase = self.infer_outcome_from_response(values, f, phase).unwrap_or(phase);
+        let (time, end) = self.event_times(values, phase, is_mark)?;
+        let (argument, result) =
+            self.intern_argument_and_result(record, values, function, phase)?;
+        if !is_mark && self.may_have_unmapped_fields(values) {
+            self.save_unmapped_fields(record, f, phase);
         }
-        let text = |role: FieldRole| self.layout.get(record, role).filter(|value| *value != "null");
-        let index = text(FieldRole::Index).and_then(|index| unquote(index).parse().ok());
-        let name = |role: FieldRole| text(role).map(unquote);
-        let (id, key, node) = (name(FieldRole::Id), self.layout.key(record), name(FieldRole::Node));
-        let error = text(FieldRole::Error).map(str::to_owned);
+        let name = |role: FieldRole| values.non_null(role).map(plain_text);
         let mut intern =
-            |name: Option<String>| name.map_or(NO_NAME, |name| self.names.intern(&name) as u32);
-        let step = RecordEvent {
+            |name: Option<&str>| name.map_or(NO_NAME, |name| self.names.intern(name) as u32);
+        self.events.push(RecordEvent {
             line,
-            index,
-            time,
-            end,
+            index: name(FieldRole::Index).and_then(|it| it.parse().ok()).unwrap_or(NO_INDEX),
+            time: PackedTimestamp::new(time),
+            end: PackedTimestamp::new(end),
             phase,
-            process: intern(process),
-            id: intern(id),
-            f: intern(f),
-            key: intern(key),
-            node: intern(node),
-            error: intern(error),
+            process: intern(process.as_deref()),
+            id: intern(name(FieldRole::Id).as_deref()),
+            f: function.map_or(NO_NAME, |it| it.id),
+            key: intern(self.layout.key(record, values).as_deref()),
+            node: intern(name(FieldRole::Node).as_deref()),
+            error: intern(values.non_null(FieldRole::Error)),
             argument,
             result,
-        };
-        self.events.push(step);
+        });
         Ok(())
     }
 
-    /// Returns the time of an event, or the invocation and completion times of a whole operation.
-    fn event_times(
-        &self,
-        record: &RawRecord,
-        phase: EventPhase,
-        is_mark: bool,
-    ) -> Result<(Option<RawTimestamp>, Option<RawTimestamp>), HistoryReadError> {
-        use FieldRole::{Begin, End, Time};
-        if self.layout.is_one_line_per_operation && !is_mark {
-            if phase == EventPhase::Invoked {
-                let message =
-                    "this line is an invocation, but the first lines have only completions";
-                return Err(error_at_line(self.line, ReadErrorKind::Operation(message.into())));
-            }
-            return Ok((self.invocation_time(record)?, self.completion_time(record)?));
-        }
-        let (own, other) = if phase == EventPhase::Invoked { (Begin, End) } else { (End, Begin) };
-        let roles =
-            if self.mapping.has_role(own) { [own, Time, other] } else { [Time, own, other] };
-        let mut times = roles.into_iter().filter_map(|it| self.parse_time(record, it).transpose());
-        Ok((times.next().transpose()?, None))
+    /// Only a completion or a transaction can do without a function.
+    fn is_no_operation(&self, values: &RoleValues<'_>) -> bool {
+        let lacks = |role| values.non_null(role).is_none();
+        let is_txn = || values.get(FieldRole::Value).is_some_and(|it| it.starts_with("[["));
+        // Such a row of a table is a title or has totals.
+        let needs_function = || {
+            self.empty_is_null
+                && self.layout.is_one_line_per_operation
+                && self.layout.has_role(FieldRole::F)
+        };
+        lacks(FieldRole::F)
+            && (needs_function() || lacks(FieldRole::Process) && lacks(FieldRole::Id) && !is_txn())
     }
 
-    /// Returns the invocation time of a whole operation.
-    fn invocation_time(
-        &self,
-        record: &RawRecord,
-    ) -> Result<Option<RawTimestamp>, HistoryReadError> {
-        if self.layout.has_role(FieldRole::Begin) || !self.layout.has_role(FieldRole::Duration) {
-            return self.parse_time(record, FieldRole::Begin);
+    fn look_up_function(
+        &mut self,
+        json: &str,
+        is_mark: bool,
+    ) -> Result<Arc<RecordFunction>, HistoryReadError> {
+        if !is_mark && let Some(known) = self.known_functions.get(json) {
+            return Ok(Arc::clone(known));
         }
-        let end =
-            self.parse_time(record, FieldRole::End)?.or(self.parse_time(record, FieldRole::Time)?);
-        let span = self.parse_time(record, FieldRole::Duration)?;
-        let unit_ns = self.layout.finest_unit_ns();
-        Ok(end.zip(span).and_then(|(end, span)| end.subtract_duration(span, unit_ns)))
+        let name = match unquote(json) {
+            // Nemesis events have their own function names, which are not translated.
+            name if is_mark => name,
+            // Normalisation drops the operations of an ignored function.
+            name if self.mapping.ignores(&name) => format!("{IGNORED_PREFIX}{name}"),
+            name => self.canonical_function_name(name, self.line)?,
+        };
+        let returns_value = RESULT_FUNCTIONS.contains(&name.as_str()) || is_batch_read(&name);
+        let function =
+            Arc::new(RecordFunction { id: self.names.intern(&name) as u32, name, returns_value });
+        if !is_mark {
+            self.known_functions.insert(json.into(), Arc::clone(&function));
+        }
+        Ok(function)
+    }
+
+    /// Rules out, for most records, that [`Self::save_unmapped_fields`] has anything to do.
+    fn may_have_unmapped_fields(&self, values: &RoleValues<'_>) -> bool {
+        use FieldRole::{Expected, Index, Key, Outcome, Result};
+        values.has_others
+            || self.mapping.interprets_extra_fields()
+            || [Expected, Outcome, Index].into_iter().any(|it| values.get(it).is_some())
+            || [Key, Result]
+                .into_iter()
+                .any(|it| values.get(it).is_some_and(|json| json.starts_with(['[', '{'])))
     }
 
     /// Saves the record's fields that a [`RecordEvent`] cannot represent, such as unrecognised
@@ -232,6 +249,10 @@ impl<'a> EventCollector<'a> {
                 }
                 None => true,
                 Some(FieldRole::Expected) => function != Some("cas"),
+                // It orders the rows that have the same times.
+                Some(FieldRole::Index) => {
+                    self.layout.is_one_line_per_operation && self.layout.has_role(FieldRole::Begin)
+                }
                 Some(FieldRole::Key) => value.starts_with('['),
                 Some(FieldRole::Outcome) => {
                     // The event type decides the outcome, and may contradict this field.
@@ -243,9 +264,7 @@ impl<'a> EventCollector<'a> {
                         )
                         && (value != "0" || !is_status_code(name))
                         && self.mapping.flag_outcome(value) != Outcome::Ok;
-                    value == "null"
-                        || is_overruled
-                        || self.means_not_found_or_mismatch(&unquote(value))
+                    value == "null" || is_overruled || self.means_not_found_or_mismatch(value)
                 }
                 // A write's completion event keeps the value and drops the response.
                 Some(FieldRole::Result)
@@ -269,45 +288,6 @@ impl<'a> EventCollector<'a> {
         }
     }
 
-    /// Returns whether a status or error text means "key not found" or "condition failed". Either
-    /// is a definite outcome, unlike a timeout.
-    fn means_not_found_or_mismatch(&self, response: &str) -> bool {
-        self.mapping.response_meaning(response).is_some()
-    }
-
-    /// Returns `ok` or `fail` for a completion that looks indeterminate but whose response says
-    /// "key not found" or "condition failed". Returns `None` for any other record.
-    ///
-    /// This applies only when the user supplies the model. If the operation stayed indeterminate,
-    /// the search could omit it, so the model could never reject it.
-    fn infer_outcome_from_response(
-        &self,
-        record: &RawRecord,
-        function: Option<&str>,
-        phase: EventPhase,
-    ) -> Option<EventPhase> {
-        if !self.mapping.keeps_operations_verbatim()
-            || phase != EventPhase::Completed(EventType::Info)
-        {
-            return None;
-        }
-        let word = |role: FieldRole| self.layout.get(record, role).map(unquote);
-        let is_info = |word: &String| {
-            self.mapping.event_phase_of(word).or_else(|| EventPhase::from_synonym(word))
-                == Some(phase)
-                && !self.means_not_found_or_mismatch(word)
-        };
-        let answers =
-            [FieldRole::Type, FieldRole::Outcome, FieldRole::Error].into_iter().filter_map(word);
-        let mut answers = answers.filter(|word| self.mapping.event_phase_of(word).is_none());
-        let term = answers.find_map(|it| self.mapping.response_meaning(&it))?;
-        let is_read = term == FieldMeaning::Absent
-            && function.is_some_and(|function| RESULT_FUNCTIONS.contains(&function));
-        let kind = if is_read { EventType::Ok } else { EventType::Fail };
-        // An explicit `info` type in the file takes precedence over the response.
-        word(FieldRole::Type).filter(is_info).is_none().then_some(EventPhase::Completed(kind))
-    }
-
     fn canonical_function_name(
         &mut self,
         name: String,
@@ -322,136 +302,16 @@ impl<'a> EventCollector<'a> {
         Ok(self.functions.get(&name).map_or(name, str::to_owned))
     }
 
-    /// Determines whether a record is an invocation or a completion, and a completion's outcome.
-    /// Uses the type, outcome and error fields.
-    fn classify_phase(&self, record: &RawRecord) -> Result<EventPhase, HistoryReadError> {
-        let phase_from = |role: FieldRole| -> Result<Option<EventPhase>, HistoryReadError> {
-            let Some(value) = self.layout.get(record, role).filter(|value| *value != "null") else {
-                return Ok(None);
-            };
-            let word = unquote(value);
-            let mapped = self.mapping.event_phase_of(&word);
-            if mapped.is_none()
-                && let Some(phase) = EventPhase::from_option_name(&word)
-            {
-                return Ok(Some(phase));
-            }
-            if mapped.is_none() && is_ambiguous_status(&word) {
-                self.diagnostics.update_ambiguities(|ambiguities| {
-                    ambiguities.ambiguous_status = Some(word.clone())
-                });
-                self.diagnostics.add_note(format!(
-                    "`{word}` in {} was treated as an unknown outcome; if it means that the \
-                     operation definitely failed, type `{}`",
-                    quote_name(self.layout.field_name_for(role)),
-                    self.mapping.to_fields_option([format!("fail={word}")])
-                ));
-            }
-            mapped.or_else(|| EventPhase::from_synonym(&word)).map(Some).ok_or_else(|| {
-                let field = self.layout.field_name_for(role);
-                let words = std::slice::from_ref(&word);
-                let mut question =
-                    FieldMappingAmbiguity::for_statuses(field, words, &[], self.mapping);
-                if role == FieldRole::Type {
-                    question
-                        .answers
-                        .insert(0, ("an invocation".into(), vec![format!("invoke={word}")]));
-                    let ignored =
-                        ("a field that should be ignored".into(), vec![format!("ignore={field}")]);
-                    question.answers.extend(self.layout.has_constant_type.then_some(ignored));
-                }
-                question.into_error(Some(self.line), self.mapping)
-            })
-        };
-        let phase = phase_from(FieldRole::Type)?;
-        // Where every line has the type `ok`, the other fields tell which operations failed.
-        let is_label =
-            self.layout.has_constant_type && phase == Some(EventPhase::Completed(EventType::Ok));
-        if !is_label && matches!(phase, Some(EventPhase::Invoked | EventPhase::Completed(_))) {
-            return Ok(phase.unwrap_or(EventPhase::Invoked));
-        }
-        let error = || {
-            let error = self.layout.get(record, FieldRole::Error).map(unquote);
-            error.filter(|error| !means_no_error(error))
-        };
-        Ok(match (phase_from(FieldRole::Outcome)?, error()) {
-            (Some(outcome @ EventPhase::Completed(_)), _) => outcome,
-            (_, Some(error)) => match self.mapping.event_phase_of(&error) {
-                Some(outcome @ EventPhase::Completed(_)) => outcome,
-                _ => EventPhase::Completed(EventType::Info),
-            },
-            _ => EventPhase::Returned,
-        })
-    }
-
-    fn parse_time(
-        &self,
-        record: &RawRecord,
-        role: FieldRole,
-    ) -> Result<Option<RawTimestamp>, HistoryReadError> {
-        let Some(value) = self.layout.get(record, role) else { return Ok(None) };
-        match RawTimestamp::parse(value) {
-            Some(RawTimestamp::Never) => Ok(None),
-            Some(time) => {
-                let factor = self.time_unit_factors.iter().find(|(of, _)| *of == role);
-                Ok(Some(factor.map_or(time, |(_, factor)| time.scaled_by(*factor))))
-            }
-            None => Err(error_at_line(
-                self.line,
-                ReadErrorKind::Row(format!(
-                    "{} is {}, which is not a timestamp; use a number, or a date like \
-                     `2026-01-31T12:00:00.5Z`",
-                    quote_name(self.layout.field_name_for(role)),
-                    quote_name(value)
-                )),
-            )),
-        }
-    }
-
-    /// Returns the completion time of a whole operation, or `Never` if it is missing or negative
-    /// (some recorders write -1).
-    fn completion_time(
-        &self,
-        record: &RawRecord,
-    ) -> Result<Option<RawTimestamp>, HistoryReadError> {
-        let role =
-            if self.layout.has_role(FieldRole::End) { FieldRole::End } else { FieldRole::Time };
-        if !self.layout.has_role(role) {
-            return self
-                .layout
-                .has_role(FieldRole::Duration)
-                .then(|| self.end_from_duration(record))
-                .transpose();
-        }
-        let begin = self.parse_time(record, FieldRole::Begin)?;
-        let is_below = |time: RawTimestamp| match (time, begin) {
-            (RawTimestamp::Number(time), Some(RawTimestamp::Number(begin))) => {
-                time < 0 && begin >= 0
-            }
-            _ => false,
-        };
-        let end = self.parse_time(record, role)?;
-        Ok(Some(end.filter(|end| !is_below(*end)).unwrap_or(RawTimestamp::Never)))
-    }
-
-    fn end_from_duration(&self, record: &RawRecord) -> Result<RawTimestamp, HistoryReadError> {
-        let begin = self.parse_time(record, FieldRole::Begin)?.unwrap_or(RawTimestamp::Never);
-        let span = self.parse_time(record, FieldRole::Duration)?.unwrap_or(RawTimestamp::Never);
-        begin.add_duration(span, self.layout.finest_unit_ns()).ok_or_else(|| {
-            let what = "the unit of the start time or of the duration is unknown; add the unit to the \
-                 field name, as in `took_ms`, or type `--fields duration_unit=ms`";
-            error_at_line(self.line, ReadErrorKind::Row(what.into()))
-        })
-    }
-
     /// Interns and returns the argument and the result of a record.
     fn intern_argument_and_result(
         &mut self,
         record: &RawRecord,
-        f: Option<&str>,
+        values: &RoleValues<'_>,
+        function: Option<&RecordFunction>,
         phase: EventPhase,
     ) -> Result<(ValueId, ValueId), HistoryReadError> {
-        let get = |role: FieldRole| self.layout.get(record, role);
+        let f = function.map(|it| it.name.as_str());
+        let get = |role: FieldRole| values.get(role);
         let too_deep =
             |_| error_at_line(self.line, ReadErrorKind::ValueTooDeep { limit: DEPTH_MAX });
         // The field that the user named as the result may also hold the argument.
@@ -471,7 +331,7 @@ impl<'a> EventCollector<'a> {
             .or(get(FieldRole::New).filter(|_| is_write && value.is_none()));
         let pair = get(FieldRole::Expected).zip(get(FieldRole::New).or(argument).or(value));
         let pair = pair.filter(|_| f == Some("cas")).map(|(old, new)| format!("[{old},{new}]"));
-        let returns_value = f.is_some_and(|f| RESULT_FUNCTIONS.contains(&f) || is_batch_read(f));
+        let returns_value = function.is_some_and(|it| it.returns_value);
         let is_txn = f == Some("txn") || f.is_none();
         // A completion without a result field holds its result in its value.
         let is_whole = self.layout.is_one_line_per_operation
@@ -486,7 +346,7 @@ impl<'a> EventCollector<'a> {
                     it.contains("false")
                         || phase == EventPhase::Completed(EventType::Ok)
                             && parse_status_word(it).is_some_and(|it| it != EventType::Ok)
-                        || self.means_not_found_or_mismatch(&unquote(it))
+                        || self.means_not_found_or_mismatch(it)
                 };
                 (argument.or(value), result.filter(may_refuse).or(value))
             }
@@ -498,7 +358,7 @@ impl<'a> EventCollector<'a> {
         };
         let is_absent = || {
             let mut answers = [FieldRole::Outcome, FieldRole::Error].into_iter().filter_map(get);
-            answers.any(|answer| self.means_not_found_or_mismatch(&unquote(answer)))
+            answers.any(|answer| self.means_not_found_or_mismatch(answer))
                 || record.fields.iter().any(|(name, value)| {
                     field_reports_missing_key(name, value)
                         || self.mapping.meaning_of(name) == Some(FieldMeaning::Found)
@@ -514,9 +374,9 @@ impl<'a> EventCollector<'a> {
             self.mapping.has_role(FieldRole::Result) && !record.fields.iter().any(is_found)
         };
         let returned = returned.or_else(|| {
-            let needs_none = is_verbatim || self.empty_is_null || is_absent() || is_omitted();
+            let needs_none = || is_verbatim || self.empty_is_null || is_absent() || is_omitted();
             let may_return = returns_value || f.is_none() && (is_verbatim || is_omitted());
-            (may_return && phase != EventPhase::Invoked && needs_none).then_some("null")
+            (may_return && phase != EventPhase::Invoked && needs_none()).then_some("null")
         });
         let invoked = invoked.or(is_verbatim.then_some("null"));
         let mut intern = |json: Option<&str>| match json {

@@ -103,6 +103,11 @@ impl FunctionMap {
         self.0.get(name).map(String::as_str)
     }
 
+    /// Returns whether each function acts on exactly one key.
+    pub(super) fn are_all_on_one_key(&self) -> bool {
+        self.0.values().all(|it| it != "txn" && super::is_known_function(it))
+    }
+
     /// Returns whether any name differs from Squall's name for it.
     pub(super) fn has_renames(&self) -> bool {
         self.0.iter().any(|(external, canonical)| external != canonical)

@@ -1,30 +1,27 @@
-//! Builds a history from collected events: scales the times, pairs completions with invocations,
-//! and assigns process numbers.
-
-use std::borrow::Cow;
-use std::collections::BTreeMap;
+//! Builds a history from collected events: scales the times, and pairs completions with invocations.
 
 use rustc_hash::FxHashMap;
 
-use super::clock::{RawTimestamp, TimestampScale};
-use super::events::{EventCollector, NO_NAME, RecordEvent};
+use super::clock::{PackedTimestamp, RawTimestamp, TimestampScale};
+use super::dates::DAY_NS;
+use super::events::{EventCollector, NO_INDEX, NO_NAME, RecordEvent};
 use super::layout::FieldLayout;
+use super::operations::OperationBuilder;
 use super::question::{FieldMappingAmbiguity, quote_name};
-use super::record::unquote;
 use super::roles::FieldRole;
 use super::source::error_at_line;
 use super::synonyms::EventPhase;
 use crate::formats::text::ReadDiagnostics;
 use crate::history::error::{HistoryReadError, ReadErrorKind};
 use crate::history::event::{EventProcess, EventType, HistoryEvent};
-use crate::history::line::{EventValue, ParsedEventLine, ProcessRef, StringOrIntName, UNNAMED};
-use crate::history::names::NameTable;
-use crate::history::pairing::{EventPairer, NON_CLIENT_PROCESSES, TIME_NS_MAX};
+use crate::history::pairing::NON_CLIENT_PROCESSES;
 use crate::history::time_mapping::SYNTHETIC_STEP_NS;
-use crate::history::values::ValueId;
-use crate::history::vocabulary::FieldMeaning;
+use crate::history::values::{ValueId, ValueTable};
 use crate::history::{History, NonClientEvent};
 use crate::sorting::LightSort as _;
+
+/// How many rows become operations before their memory is released.
+const ROWS_PER_RELEASE: usize = 1 << 16;
 
 const SECOND_NS: i128 = 1_000_000_000;
 
@@ -46,41 +43,24 @@ pub(super) fn build_history(
     diagnostics: &ReadDiagnostics,
 ) -> Result<History, HistoryReadError> {
     clear_placeholder_end_times(&mut collector.events);
-    let is_timed = collector.events.iter().any(|step| step.time.is_some() || step.end.is_some());
-    if !is_timed && collector.events.iter().all(|step| step.index.is_some()) {
+    let is_timed = collector.events.iter().any(|step| step.time.get().or(step.end.get()).is_some());
+    if !is_timed && collector.events.iter().all(|step| step.index != NO_INDEX) {
         collector.events.light_sort_by_key(|step| step.index);
     }
-    let times = event_times_ns(&collector, layout, is_timed, diagnostics)?;
-    let mut marks = Vec::new();
-    let joined = if layout.is_one_line_per_operation {
-        let (messages, operations): (Vec<usize>, Vec<usize>) = (0..collector.events.len())
-            .partition(|&index| is_message(&collector, &collector.events[index]));
-        for index in messages {
-            let time_ns = times[index][usize::from(times[index][1] != u64::MAX)];
-            marks.push(to_non_client_event(&collector, &collector.events[index], time_ns));
-        }
-        operations.into_iter().map(|it| EventPair { begin: Some(it), end: Some(it) }).collect()
+    let mut times = event_times_ns(&collector, layout, is_timed, diagnostics)?;
+    let feed_times = times.split_off(collector.events.len());
+    let mut builder = OperationBuilder::new(&mut collector, lines);
+    if layout.is_one_line_per_operation {
+        add_rows(&mut builder, &mut collector, times)?;
     } else {
-        let by_lines = pair_events(&collector, 0..collector.events.len(), &times, &mut marks);
-        match by_lines {
-            Err(_) if is_timed => {
-                marks.clear();
-                let mut indices: Vec<usize> = (0..collector.events.len()).collect();
-                indices.light_sort_by_key(|&index| times[index][0]);
-                pair_events(&collector, indices.into_iter(), &times, &mut marks).or(by_lines)
-            }
-            other => other,
-        }?
-    };
-    let has_begins = joined
-        .iter()
-        .all(|joined| joined.begin.is_some_and(|index| records_invocation_time(&collector, index)));
+        add_paired_events(&mut builder, &collector, &times, is_timed)?;
+    }
+    let has_begins = builder.has_all_begins();
     if !is_timed {
         diagnostics.record_missing_timestamps();
     }
     let lacks_ends = layout.lacks_completion_times();
     diagnostics.update_ambiguities(|ambiguities| {
-        ambiguities.skipped_lines = collector.skipped;
         ambiguities.lacks_invocations = !has_begins;
         ambiguities.lacks_completions = lacks_ends;
     });
@@ -100,25 +80,83 @@ pub(super) fn build_history(
         ),
     };
     note.into_iter().for_each(|note| diagnostics.add_note(note));
-    let mut history = History {
-        lines,
-        values: std::mem::take(&mut collector.values),
-        marks,
-        ..History::default()
-    };
-    history.set_extra_fields(std::mem::take(&mut collector.extra_fields));
-    let offset_ns = add_operations(&mut history, &collector, layout, joined, &times)?;
+    let (mut history, offset_ns) = builder.finish(&collector.names, lacks_ends);
     diagnostics.update_ambiguities(|ambiguities| ambiguities.time_offset_ns = offset_ns);
-    for (line, [time_ns, _]) in collector.feed_lines.iter().zip(&times[collector.events.len()..]) {
+    for (line, [time_ns, _]) in collector.feed_lines.iter().zip(feed_times) {
         line.append_to_feeds(&mut history.feeds, time_ns.saturating_add(offset_ns))?;
     }
     Ok(history)
 }
 
+/// Adds the events that are whole operations. They are freed meanwhile, which halves the peak memory.
+fn add_rows(
+    builder: &mut OperationBuilder,
+    collector: &mut EventCollector<'_>,
+    mut times: Vec<[u64; 2]>,
+) -> Result<(), HistoryReadError> {
+    let mut rows = std::mem::take(&mut collector.events);
+    rows.reverse();
+    times.reverse();
+    while let Some((row, [begin_ns, end_ns])) = rows.pop().zip(times.pop()) {
+        if is_message(collector, &row) {
+            let time_ns = if end_ns == u64::MAX { begin_ns } else { end_ns };
+            builder.history.marks.push(to_non_client_event(
+                collector,
+                &builder.history.values,
+                &row,
+                time_ns,
+            ));
+        } else {
+            builder.add(
+                &collector.names,
+                (&row, begin_ns),
+                row.time.get().is_some(),
+                Some((&row, end_ns)),
+            )?;
+        }
+        if rows.len().is_multiple_of(ROWS_PER_RELEASE) {
+            rows.shrink_to_fit();
+            times.shrink_to_fit();
+        }
+    }
+    Ok(())
+}
+
+/// Pairs the events in the order of their lines, or else in that of their times, and adds them.
+fn add_paired_events(
+    builder: &mut OperationBuilder,
+    collector: &EventCollector<'_>,
+    times: &[[u64; 2]],
+    is_timed: bool,
+) -> Result<(), HistoryReadError> {
+    let mut marks = Vec::new();
+    let mut pairs = pair_events(collector, 0..times.len(), &mut marks);
+    if pairs.is_err() && is_timed {
+        marks.clear();
+        let mut indices = Vec::from_iter(0..times.len());
+        indices.light_sort_by_key(|&index| times[index][0]);
+        pairs = pair_events(collector, indices.into_iter(), &mut marks).or(pairs);
+    }
+    let timed = |index: usize| (&collector.events[index], times[index][0]);
+    for (event, time_ns) in marks.into_iter().map(timed) {
+        builder.history.marks.push(to_non_client_event(
+            collector,
+            &builder.history.values,
+            event,
+            time_ns,
+        ));
+    }
+    for EventPair { begin, end } in pairs? {
+        let Some(first) = begin.or(end) else { continue };
+        builder.add(&collector.names, timed(first), begin.is_some(), end.map(timed))?;
+    }
+    Ok(())
+}
+
 /// Marks operations whose end time is a placeholder, such as `u32::MAX`, as never completed. A
 /// value counts as a placeholder only if it is the largest time in the file.
 fn clear_placeholder_end_times(events: &mut [RecordEvent]) {
-    let number = |stamp: Option<RawTimestamp>| match stamp {
+    let number = |stamp: PackedTimestamp| match stamp.get() {
         Some(RawTimestamp::Number(number)) => Some(number),
         _ => None,
     };
@@ -126,15 +164,9 @@ fn clear_placeholder_end_times(events: &mut [RecordEvent]) {
     let Some(last) = last.map(RawTimestamp::Number).filter(|last| last.may_mean_never()) else {
         return;
     };
-    for step in events.iter_mut().filter(|step| step.end == Some(last)) {
-        step.end = Some(RawTimestamp::Never);
+    for step in events.iter_mut().filter(|step| step.end.get() == Some(last)) {
+        step.end = PackedTimestamp::new(Some(RawTimestamp::Never));
     }
-}
-
-/// Returns whether the event at `index` says when its operation was invoked. This is false only in
-/// a file with one line per operation, for a line without a start time.
-fn records_invocation_time(collector: &EventCollector<'_>, index: usize) -> bool {
-    !collector.layout.is_one_line_per_operation || collector.events[index].time.is_some()
 }
 
 /// Returns the `[start, end]` of each event in nanoseconds. The times of the file's change feed
@@ -156,7 +188,11 @@ fn event_times_ns(
     }
     let lines = || {
         let feeds = collector.feed_lines.iter().map(|feed| (feed.line, Some(feed.time), None));
-        collector.events.iter().map(|step| (step.line, step.time, step.end)).chain(feeds)
+        collector
+            .events
+            .iter()
+            .map(|step| (step.line, step.time.get(), step.end.get()))
+            .chain(feeds)
     };
     let stamps = || lines().flat_map(|(_, time, end)| [time, end]).flatten();
     let is_date = |stamp: &RawTimestamp| matches!(stamp, RawTimestamp::Date(_));
@@ -181,12 +217,20 @@ fn event_times_ns(
         RawTimestamp::Date(ns) => Some(ns),
         RawTimestamp::Number(_) | RawTimestamp::Never => None,
     });
-    let first_date_ns = dates.min().unwrap_or_default().div_euclid(SECOND_NS) * SECOND_NS;
+    // Times of day that begin in the evening and go on after midnight.
+    let quarters =
+        dates.clone().map(|ns| if (0..DAY_NS).contains(&ns) { 4 * ns / DAY_NS } else { 1 });
+    let passes_midnight = quarters.fold(0_u8, |seen, quarter| seen | 1 << quarter) == 0b1001;
+    let unwrapped = |ns: i128| if passes_midnight && ns < DAY_NS / 2 { ns + DAY_NS } else { ns };
+    let first_date_ns =
+        dates.map(unwrapped).min().unwrap_or_default().div_euclid(SECOND_NS) * SECOND_NS;
     let mut latest_ns = 0;
     let each = lines().map(|(line, time, end)| {
         let ns = |stamp: Option<RawTimestamp>| match stamp {
             Some(RawTimestamp::Number(number)) => scale.to_ns(number).map(Some),
-            Some(RawTimestamp::Date(ns)) => u64::try_from(ns - first_date_ns).ok().map(Some),
+            Some(RawTimestamp::Date(ns)) => {
+                u64::try_from(unwrapped(ns) - first_date_ns).ok().map(Some)
+            }
             Some(RawTimestamp::Never) => Some(Some(u64::MAX)),
             None => Some(None),
         };
@@ -211,8 +255,7 @@ fn event_times_ns(
 fn pair_events(
     collector: &EventCollector<'_>,
     indices: impl Iterator<Item = usize>,
-    times: &[[u64; 2]],
-    marks: &mut Vec<NonClientEvent>,
+    marks: &mut Vec<usize>,
 ) -> Result<Vec<EventPair>, HistoryReadError> {
     let mut operations: Vec<EventPair> = Vec::new();
     // Pending operations, keyed by operation ID if there is one, otherwise by process.
@@ -231,9 +274,7 @@ fn pair_events(
             (NO_NAME, step.id)
         };
         match (step.phase, pending.remove(&who)) {
-            _ if is_actor(collector, step) => {
-                marks.push(to_non_client_event(collector, step, times[index][0]))
-            }
+            _ if is_actor(collector, step) => marks.push(index),
             (EventPhase::Invoked, None) => {
                 pending.insert(who, operations.len());
                 operations.push(EventPair { begin: Some(index), end: None });
@@ -246,7 +287,7 @@ fn pair_events(
             (EventPhase::Completed(EventType::Info), None)
                 if invokers.contains(&step.process) || is_message(collector, step) =>
             {
-                marks.push(to_non_client_event(collector, step, times[index][0]))
+                marks.push(index)
             }
             // Without its invocation, a completion would lose its own invocation time.
             (_, None)
@@ -317,229 +358,23 @@ fn overlapping_invocation_error(
 
 fn to_non_client_event(
     collector: &EventCollector<'_>,
+    values: &ValueTable,
     record: &RecordEvent,
     time: u64,
 ) -> NonClientEvent {
     let name = |index: u32| collector.names.get(index as usize).unwrap_or_default().to_owned();
     let value = if record.result == ValueId::NONE { record.argument } else { record.result };
     let event = HistoryEvent {
-        index: record.index.unwrap_or_default(),
+        index: if record.index == NO_INDEX { 0 } else { record.index },
         time,
         kind: EventType::Info,
         process: EventProcess::Named(name(record.process)),
         f: name(record.f),
         key: None,
-        value: serde_json::from_str(&collector.values.text(value)).unwrap_or_default(),
+        value: serde_json::from_str(&values.text(value)).unwrap_or_default(),
         node: None,
         error: None,
         extra: serde_json::Map::new(),
     };
     NonClientEvent { line: record.line, event }
-}
-
-/// Generates invocation times for operations that lack one. They precede all times in the file and
-/// keep each client's order.
-struct InvocationTimeGenerator {
-    counts: FxHashMap<u32, u64>,
-    /// Offset added to every time in the file, so that the generated invocation times, which start
-    /// at 0, come first.
-    offset_ns: u64,
-}
-
-impl InvocationTimeGenerator {
-    fn new(collector: &EventCollector<'_>, pairs: &[EventPair]) -> InvocationTimeGenerator {
-        let mut counts: FxHashMap<u32, u64> = FxHashMap::default();
-        for operation in pairs {
-            if let Some(end) = operation.end
-                && operation.begin.is_none_or(|begin| !records_invocation_time(collector, begin))
-            {
-                *counts.entry(collector.events[end].process).or_default() += 1;
-            }
-        }
-        let first_ns = counts.values().max().copied().unwrap_or_default();
-        InvocationTimeGenerator { counts: FxHashMap::default(), offset_ns: first_ns }
-    }
-
-    fn next_time_ns(&mut self, process: u32) -> u64 {
-        let count = self.counts.entry(process).or_default();
-        *count += 1;
-        *count - 1
-    }
-}
-
-/// Assigns process numbers to operations. A process runs one operation at a time, so an operation
-/// that overlaps another, or follows an indeterminate one, gets a separate number.
-struct ProcessAllocator<'a> {
-    names: &'a NameTable,
-    /// For each client name, its process numbers and the time until which each is busy.
-    lanes: FxHashMap<u32, Vec<(u64, u64)>>,
-    next: u64,
-    numbers_are_names: bool,
-    process_names: BTreeMap<u64, std::sync::Arc<str>>,
-}
-
-impl<'a> ProcessAllocator<'a> {
-    fn new(collector: &'a EventCollector<'_>) -> ProcessAllocator<'a> {
-        let number = |step: &RecordEvent| match collector.names.get(step.process as usize) {
-            Some(name) => name.parse::<u64>().ok().filter(|number| *number < 1 << 32),
-            None => Some(0),
-        };
-        let steps = collector.events.iter().filter(|step| !is_actor(collector, step));
-        let highest = steps.map(number).try_fold(0, |highest, number| Some(highest.max(number?)));
-        ProcessAllocator {
-            names: &collector.names,
-            lanes: FxHashMap::default(),
-            next: highest.map_or(0, |highest| highest + 1),
-            numbers_are_names: highest.is_some(),
-            process_names: BTreeMap::new(),
-        }
-    }
-
-    fn allocate_process(
-        &mut self,
-        client_name_id: u32,
-        begin_ns: u64,
-        end_ns: u64,
-        may_overlap: bool,
-    ) -> u64 {
-        let lanes = self.lanes.entry(client_name_id).or_default();
-        let free = lanes.iter_mut().find(|(_, until)| may_overlap || *until <= begin_ns);
-        if let Some((number, until)) = free.filter(|_| client_name_id != NO_NAME) {
-            *until = end_ns;
-            return *number;
-        }
-        let text = self.names.get(client_name_id as usize);
-        let own = text.and_then(|text| text.parse().ok());
-        let number = match own.filter(|_| lanes.is_empty() && self.numbers_are_names) {
-            Some(number) => number,
-            None => {
-                self.next += 1;
-                if let Some(text) = text {
-                    self.process_names.insert(self.next - 1, text.into());
-                }
-                self.next - 1
-            }
-        };
-        lanes.push((number, end_ns));
-        number
-    }
-}
-
-/// Adds the paired events to `history` as operations, validating them like lines in Squall's own
-/// format.
-///
-/// Returns the offset in nanoseconds that was added to every time in the file. The offset makes
-/// room for generated invocation times.
-fn add_operations(
-    history: &mut History,
-    collector: &EventCollector<'_>,
-    layout: &FieldLayout,
-    mut pairs: Vec<EventPair>,
-    times: &[[u64; 2]],
-) -> Result<u64, HistoryReadError> {
-    let begin_ns = |pairs: &EventPair| pairs.begin.or(pairs.end).map_or(0, |index| times[index][0]);
-    pairs.light_sort_by_key(begin_ns);
-    let mut pairing = EventPairer::allowing_write_value_mismatch();
-    let mut processes = ProcessAllocator::new(collector);
-    let mut synthetic = InvocationTimeGenerator::new(collector, &pairs);
-    let first_ns = synthetic.offset_ns;
-    let shift = |time_ns: u64| time_ns.saturating_add(first_ns);
-    for (number, operation) in (0..).zip(&pairs) {
-        let Some(first) = operation.begin.or(operation.end) else { continue };
-        let step = &collector.events[first];
-        let is_whole = operation.begin == operation.end || operation.begin.is_none();
-        let is_dated =
-            operation.begin.is_some_and(|index| records_invocation_time(collector, index));
-        let begin =
-            if is_dated { shift(times[first][0]) } else { synthetic.next_time_ns(step.process) };
-        let mut add_line = |line: &ParsedEventLine<'_>, number_of_line: u64| {
-            let taken = pairing.add_event(history, number, line, number_of_line);
-            taken.map_err(|kind| error_with_process_name(kind, number, collector, step))
-        };
-        add_line(
-            &to_history_event(collector, step, (number, begin), EventType::Invoke, None),
-            step.line,
-        )?;
-        let mut end_ns = u64::MAX;
-        if let Some(index) = operation.end {
-            let end = &collector.events[index];
-            let returned = shift(times[index][usize::from(is_whole)]);
-            let kind = match end.phase {
-                _ if returned == u64::MAX => EventType::Info,
-                EventPhase::Completed(kind) => kind,
-                EventPhase::Invoked | EventPhase::Returned => EventType::Ok,
-            };
-            let has_end = (begin..=TIME_NS_MAX).contains(&returned);
-            let time = if kind == EventType::Info && !has_end { begin } else { returned };
-            end_ns = if kind == EventType::Info { u64::MAX } else { returned };
-            add_line(
-                &to_history_event(collector, end, (number, time), kind, Some(step)),
-                end.line,
-            )?;
-        }
-        let may_overlap = !is_dated || layout.lacks_completion_times();
-        let process = processes.allocate_process(step.process, begin, end_ns, may_overlap);
-        if let Some(operation) = history.operations.last_mut() {
-            operation.process = process;
-        }
-    }
-    history.process_names = processes.process_names;
-    history.operations.light_sort_by_key(|operation| operation.invoke_line);
-    Ok(first_ns)
-}
-
-/// Builds an error that refers to the process by its name in the file.
-fn error_with_process_name(
-    kind: ReadErrorKind,
-    process: u64,
-    collector: &EventCollector<'_>,
-    event: &RecordEvent,
-) -> HistoryReadError {
-    let name = collector.names.get(event.process as usize).unwrap_or("without a name");
-    let text = kind
-        .to_string()
-        .replace(&format!("process {process} "), &format!("process {} ", quote_name(name)));
-    error_at_line(event.line, ReadErrorKind::OfClient(text))
-}
-
-/// Converts an invocation or completion to an event in Squall's own history format. For a
-/// completion, `invocation` is the event that it completes.
-fn to_history_event<'s>(
-    collector: &'s EventCollector<'_>,
-    event: &'s RecordEvent,
-    (process, time): (u64, u64),
-    kind: EventType,
-    invocation: Option<&'s RecordEvent>,
-) -> ParsedEventLine<'s> {
-    let name = |index: u32| collector.names.get(index as usize);
-    let text = |index: u32| name(index).map(|name| StringOrIntName(Cow::Borrowed(name)));
-    let f = name(event.f)
-        .or_else(|| invocation.and_then(|invocation| name(invocation.f)))
-        .unwrap_or(UNNAMED);
-    let is_done = |value: ValueId| matches!(&*collector.values.text(value), "true" | "false");
-    let (value, kind) = match (kind, f) {
-        (EventType::Invoke, _) => (event.argument, kind),
-        // The success flag of a `cas` is not a register value.
-        (EventType::Ok, "cas") if event.result == ValueId::NONE || is_done(event.result) => {
-            let was_refused =
-                event.result != ValueId::NONE && &*collector.values.text(event.result) == "false";
-            let argument = invocation.map_or(event.argument, |invocation| invocation.argument);
-            (argument, if was_refused { EventType::Fail } else { kind })
-        }
-        _ => (event.result, kind),
-    };
-    ParsedEventLine {
-        time,
-        kind,
-        process: ProcessRef::Client(process),
-        f: StringOrIntName(Cow::Borrowed(f)),
-        key: text(event.key),
-        value: (value != ValueId::NONE).then_some(EventValue::Known(value)),
-        node: text(event.node),
-        error: name(event.error).filter(|error| match kind {
-            EventType::Invoke => false,
-            EventType::Ok => FieldMeaning::from_response_text(&unquote(error)).is_some(),
-            EventType::Fail | EventType::Info => true,
-        }),
-    }
 }

@@ -3,16 +3,17 @@
 //! If two fields claim the same role and agree, one is used. If they disagree, the user is asked.
 //! So no time, process or value is ever dropped on a guess.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::clock::{RawTimestamp, epoch_unit_ns, suffix_unit_ns};
+use super::clock::{RawTimestamp, TimeNotation, epoch_unit_ns, suffix_unit_ns};
 use super::content::{
     DURATION_NAMES, candidate_fields_conflict, could_field_have_role, infer_role,
 };
 use super::mapping::FieldMapping;
 use super::proposal::{MappingProposal, field_values, requires_argument};
 use super::question::{FieldMappingAmbiguity, quote_name};
-use super::record::{RawRecord, unquote};
+use super::record::{RawRecord, plain_text, unquote};
 use super::roles::{FieldRole, normalize_name};
 use super::synonyms::EventPhase;
 use crate::formats::format_name_list;
@@ -35,6 +36,29 @@ pub(super) struct FieldLayout {
     /// The unit of the time fields whose names state none, if the duration has a unit.
     plain_unit_ns: Option<i128>,
     duration_unit_ns: Option<i128>,
+    pub(super) time_notation: TimeNotation,
+}
+
+/// The values of one record by their roles, as JSON text.
+#[derive(Default)]
+pub(super) struct RoleValues<'r> {
+    values: [Option<&'r str>; FieldRole::Ignore as usize],
+    /// Whether some field of the record has no role.
+    pub(super) has_others: bool,
+}
+
+impl<'r> RoleValues<'r> {
+    pub(super) fn get(&self, role: FieldRole) -> Option<&'r str> {
+        self.values[role as usize]
+    }
+
+    pub(super) fn remove(&mut self, role: FieldRole) {
+        self.values[role as usize] = None;
+    }
+
+    pub(super) fn non_null(&self, role: FieldRole) -> Option<&'r str> {
+        self.get(role).filter(|value| *value != "null")
+    }
 }
 
 fn named_unit_ns(mapping: &FieldMapping, setting: FieldMeaning) -> Option<i128> {
@@ -69,6 +93,9 @@ impl FieldLayout {
         layout.duration_unit_ns = named_unit_ns(mapping, FieldMeaning::DurationUnit)
             .or(suffix_unit_ns(layout.field_name_for(FieldRole::Duration)));
         layout.plain_unit_ns = layout.duration_unit_ns.and(plain_unit_ns);
+        let roles = [FieldRole::Time, FieldRole::Begin, FieldRole::End, FieldRole::Duration];
+        let times = sample.iter().flat_map(|record| roles.map(|role| layout.get(record, role)));
+        layout.time_notation = TimeNotation::infer(&Vec::from_iter(times.flatten()));
         Ok(layout)
     }
 
@@ -202,8 +229,30 @@ impl FieldLayout {
         }
     }
 
+    /// Does [`FieldLayout::get`] for all roles at once.
+    pub(super) fn values_by_role<'r>(&self, record: &'r RawRecord) -> RoleValues<'r> {
+        let mut all = RoleValues::default();
+        let mut n_found = 0;
+        for (role, name) in &self.fields {
+            let Some(value) = record.get(name) else { continue };
+            n_found += 1;
+            if all.non_null(*role).is_none() {
+                all.values[*role as usize] = Some(value);
+            }
+        }
+        all.has_others = n_found < record.fields.len();
+        all
+    }
+
     /// Returns the record's key. Several key fields are combined into a JSON array.
-    pub(super) fn key(&self, record: &RawRecord) -> Option<String> {
+    pub(super) fn key<'r>(
+        &self,
+        record: &'r RawRecord,
+        values: &RoleValues<'r>,
+    ) -> Option<Cow<'r, str>> {
+        if self.names(FieldRole::Key).nth(1).is_none() {
+            return values.non_null(FieldRole::Key).map(plain_text);
+        }
         let fields = self.fields.iter().filter(|(field_role, _)| *field_role == FieldRole::Key);
         let parts: Vec<&str> = fields
             .filter_map(|(_, name)| record.get(name))
@@ -211,8 +260,8 @@ impl FieldLayout {
             .collect();
         match parts[..] {
             [] => None,
-            [one] => Some(unquote(one)),
-            _ => Some(format!("[{}]", parts.join(","))),
+            [one] => Some(plain_text(one)),
+            _ => Some(format!("[{}]", parts.join(",")).into()),
         }
     }
 
@@ -518,9 +567,10 @@ impl FieldLayout {
             });
         }
         let mut answers = vec![(String::new(), items)];
-        // Only times and processes are optional; a file cannot be read without types or values.
+        // Only times and processes are optional; a file with writes cannot be read without values.
         let may_be_ignored = |(role, _): &(FieldRole, String)| {
             matches!(role, FieldRole::Time | FieldRole::Begin | FieldRole::End | FieldRole::Process)
+                || *role == FieldRole::Result && !sample.iter().any(needs_value)
         };
         let is_optional = !proposal.fields.is_empty() && proposal.fields.iter().all(may_be_ignored);
         if !lacks_function && has_value && is_optional {

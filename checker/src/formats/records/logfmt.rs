@@ -1,8 +1,8 @@
 //! Parses logfmt lines such as `time=1 client=a op=write value="a b"`.
 
+use super::cells::cell_to_json;
 use super::record::RawRecord;
 use super::roles::FieldRole;
-use super::table::cell_to_json;
 
 /// Minimum number of fields in an operation line.
 const FIELDS_MIN: usize = 3;
@@ -51,7 +51,7 @@ pub(super) fn parse_line(line: &str, line_number: u64) -> Option<RawRecord> {
         fields.extend(text.map(|text| (name.to_owned(), text)));
         rest = after[end..].trim_start();
     }
-    (fields.len() >= FIELDS_MIN).then_some(RawRecord { line: line_number, fields })
+    (fields.len() >= FIELDS_MIN).then_some(RawRecord::new(line_number, fields))
 }
 
 #[cfg(test)]

@@ -93,6 +93,11 @@ impl FieldMapping {
         self.is_verbatim
     }
 
+    /// Returns whether a field that has a role may also be needed as an extra field.
+    pub(super) fn interprets_extra_fields(&self) -> bool {
+        self.is_verbatim || !self.terms.is_empty()
+    }
+
     pub(crate) fn is_strict_mode(&self) -> bool {
         self.is_strict
     }

@@ -7,10 +7,13 @@
 //! source           JSON lines, EDN maps, tables and calls as name-value records
 //! layout           the role of each field
 //! candidates       roles that the ignored fields could have
-//! clock            timestamps from numbers, strings and dates
+//! result_words     meanings that words such as `timeout` could have as results
+//! clock, dates     timestamps from numbers, strings and dates
 //! lines            parallel parsing of JSON lines
 //! proposal         guesses for unknown names, suggested in error messages
-//! events, join     records become events, and events become operations
+//! events           records become events, with `event_times` and `outcomes`
+//! last_row         whether a row without a line break is whole
+//! join, operations events become operations
 //! question         errors that ask the user for a `--fields` option
 //! ```
 //!
@@ -19,19 +22,26 @@
 
 mod calls;
 mod candidates;
+mod cells;
 mod clock;
 mod content;
+mod dates;
+mod event_times;
 mod events;
 mod feed;
 mod functions;
 mod join;
+mod last_row;
 mod layout;
 mod lines;
 mod logfmt;
 mod mapping;
+mod operations;
+mod outcomes;
 mod proposal;
 mod question;
 mod record;
+mod result_words;
 mod roles;
 mod source;
 mod synonyms;
@@ -52,12 +62,15 @@ pub(super) use self::candidates::{
 use self::clock::RawTimestamp;
 use self::events::EventCollector;
 use self::functions::FunctionMap;
+pub(super) use self::last_row::find_function_in_text;
 use self::layout::FieldLayout;
 pub use self::mapping::FieldMapping;
 use self::record::{RawRecord, unquote};
+pub(super) use self::result_words::{find_word_candidates, looks_like_failure};
 use self::roles::FieldRole;
 pub(super) use self::source::RecordSyntax;
 use self::synonyms::EventPhase;
+pub(super) use self::table::has_table_header;
 use super::normalize::is_batch_read;
 use super::rename::FieldRenames;
 use super::text::{ByteSource, ImportAmbiguities, ReadDiagnostics};
@@ -130,8 +143,8 @@ impl RecordSample {
         mapping: &FieldMapping,
     ) -> RecordSample {
         let mut records = Vec::new();
-        let mut collect = |record: RawRecord| {
-            records.push(record);
+        let mut collect = |record: &RawRecord| {
+            records.push(record.clone());
             Ok(())
         };
         // Errors are ignored here; they are reported when the whole file is read.
@@ -157,7 +170,7 @@ impl RecordSample {
                     is_wanted |= *count <= RECORDS_PER_VALUE_KIND;
                 }
             }
-            records.extend(is_wanted.then_some(record));
+            records.extend(is_wanted.then(|| record.clone()));
             Ok(())
         }));
         RecordSample { syntax, records }
@@ -165,6 +178,15 @@ impl RecordSample {
 
     /// Keeps the records of clients, and flattens the objects that `mapping` refers to.
     pub(super) fn for_mapping(mut self, mapping: &FieldMapping) -> RecordSample {
+        // A status or a time that may be cut must not decide anything.
+        if let [.., before, last] = &mut self.records[..]
+            && let Some((name, _)) = &last.open_field
+            && before.get(name).is_some()
+            && FieldRole::from_field_name(name)
+                .is_some_and(|it| !it.is_optional() || it == FieldRole::Outcome)
+        {
+            last.fields.retain(|it| it.0 != *name);
+        }
         self.records.retain_mut(|record| {
             *record = record.flatten_for_mapping(mapping).into_owned();
             !is_non_client_record(record) && !feed::is_change_feed_record(record, mapping)
@@ -186,7 +208,9 @@ impl RecordSample {
         }
         let lists_keys =
             |record: &RawRecord| record.get("key").is_some_and(|key| key.starts_with('['));
-        if self.syntax == RecordSyntax::Json && self.records.iter().any(lists_keys) {
+        if self.syntax == RecordSyntax::Json
+            && self.records.iter().any(|it| it.has_non_finite || lists_keys(it))
+        {
             return false;
         }
         match self.syntax {
@@ -393,21 +417,32 @@ pub(super) fn read(
         diagnostics.update_ambiguities(|it| it.has_sequential_clients = true);
     }
     let is_table = matches!(sample.syntax, RecordSyntax::Table(_) | RecordSyntax::Logfmt);
+    let mut syntax = sample.syntax.clone();
+    // Elsewhere, `NULL` may mean that a row has no key.
+    if let RecordSyntax::Table(table) = &mut syntax
+        && layout.is_one_line_per_operation
+        && functions.are_all_on_one_key()
+    {
+        table.keep_text_of(layout.names(FieldRole::Key));
+    }
     let mut collector =
         EventCollector::new(layout.clone(), functions, mapping, diagnostics, is_table);
-    let lines = match &sample.syntax {
+    let lines = match &syntax {
         RecordSyntax::Json => lines::read(source, &mut collector, diagnostics, chunking)?,
         RecordSyntax::Edn => {
             // Extra fields are indexed by line, so maps on the same line each get their own number.
             let mut line = 0;
             RecordSyntax::Edn.for_each_record(source, diagnostics, &mut |record| {
                 line = record.line.max(line + 1);
-                collector.add_record(&record, line)
+                collector.add_record(record, line)
             })?
         }
-        other => other.for_each_record(source, diagnostics, &mut |record| {
-            collector.add_record(&record, record.line)
-        })?,
+        other => {
+            other.for_each_record(source, diagnostics, &mut |record| match &record.open_field {
+                Some(field) => collector.add_last_row(record, field, sample),
+                None => collector.add_record(record, record.line),
+            })?
+        }
     };
     let mapped = collector.layout.require_mapped_fields(mapping, |_| true);
     mapped.map_err(|question| question.into_error(None, mapping))?;

@@ -6,10 +6,11 @@ use serde_json::value::RawValue;
 
 use super::mapping::FieldMapping;
 use super::roles::{FieldRole, normalize_name, value_role_in_wrapper};
+use super::synonyms::FunctionMeaning;
 use crate::formats::edn::EdnForm;
 use crate::formats::edn::json::form_to_json;
 use crate::formats::keys::key_to_name;
-use crate::formats::text::float_to_integer;
+use crate::formats::text::{float_to_integer, replace_non_finite};
 use crate::history::extra_fields::object_fields;
 
 /// The fields of one input line or EDN map.
@@ -20,6 +21,10 @@ pub(super) struct RawRecord {
     /// Field names and their values as JSON text, in file order. Fields of a wrapper object such as
     /// `"data": {"op": …}` get dotted names: `data.op`.
     pub(super) fields: Vec<(String, String)>,
+    /// The field in which the file ends, if nothing marks the end of its value, and the line's length.
+    pub(super) open_field: Option<(String, usize)>,
+    /// Whether the line has `NaN` or `Infinity`, which the fast readers refuse.
+    pub(super) has_non_finite: bool,
 }
 
 /// Parses a JSON object into its fields, in order.
@@ -50,16 +55,59 @@ fn normalize_porcupine_event(fields: &mut [(String, &RawValue)]) {
     }
 }
 
+/// Splits an enum as serde writes it, such as `"op":{"Put":{"key":"a","value":1}}` or `{"Put":["a",1]}`,
+/// into the function and its operands.
+fn split_function_variant(name: &str, json: &str) -> Option<Vec<(String, String)>> {
+    let variant = json.strip_prefix('{')?.split('"').nth(1)?;
+    let is_request = FieldRole::from_field_name(name) == Some(FieldRole::F)
+        || ["request", "input", "action", "kind"].contains(&normalize_name(name).as_str());
+    let function = match is_request.then(|| FunctionMeaning::from_name(variant))? {
+        FunctionMeaning::Known(function) => function,
+        FunctionMeaning::Ambiguous(it) => it.name,
+        FunctionMeaning::Unknown => return None,
+    };
+    let [(_, payload)] = parse_fields(json.as_bytes()).ok()?[..] else { return None };
+    let items: Vec<&RawValue> = serde_json::from_str(payload.get()).unwrap_or_default();
+    let (roles, items): (&[&str], _) = match (function, items.len()) {
+        ("cas", 3) => (&["key", "expected", "new"], items),
+        ("write" | "put" | "append" | "insert", 2) => (&["key", "value"], items),
+        ("read" | "get" | "delete" | "del", _) => (&["key"], vec![payload]),
+        _ => (&["value"], vec![payload]),
+    };
+    let by_position = || roles.iter().map(|it| (*it).to_owned()).zip(items).collect();
+    let operands = parse_fields(payload.get().as_bytes()).unwrap_or_else(|_| by_position());
+    let operands = operands
+        .into_iter()
+        .map(|(inner, value)| (format!("{name}.{inner}"), value.get().to_owned()));
+    Some([(format!("{name}.f"), format!("\"{variant}\""))].into_iter().chain(operands).collect())
+}
+
 impl RawRecord {
-    /// Parses a line that holds one JSON object.
+    pub(super) fn new(line: u64, fields: Vec<(String, String)>) -> RawRecord {
+        RawRecord { line, fields, ..RawRecord::default() }
+    }
+
+    /// Parses a line that holds one JSON object, also as Python writes it.
     pub(super) fn from_json(text: &[u8], line: u64) -> Result<RawRecord, serde_json::Error> {
+        RawRecord::from_strict_json(text, line).or_else(|error| match replace_non_finite(text) {
+            Cow::Borrowed(_) => Err(error),
+            Cow::Owned(text) => {
+                Ok(RawRecord { has_non_finite: true, ..RawRecord::from_strict_json(&text, line)? })
+            }
+        })
+    }
+
+    fn from_strict_json(text: &[u8], line: u64) -> Result<RawRecord, serde_json::Error> {
         let mut fields = parse_fields(text)?;
         if fields.len() == PORCUPINE_EVENT_FIELDS.len() {
             normalize_porcupine_event(&mut fields);
         }
-        let mut record = RawRecord { line, fields: Vec::with_capacity(fields.len()) };
+        let mut record = RawRecord::new(line, Vec::with_capacity(fields.len()));
         for (name, value) in fields {
-            record.push_field(name, value.get(), 0);
+            match split_function_variant(&name, value.get()) {
+                Some(parts) => record.fields.extend(parts),
+                None => record.push_field(name, value.get(), 0),
+            }
         }
         Ok(record)
     }
@@ -67,7 +115,7 @@ impl RawRecord {
     /// Converts an EDN map; `None` for any other form.
     pub(super) fn from_edn(form: EdnForm, line: u64) -> Option<RawRecord> {
         let EdnForm::Map(pairs) = form.untagged() else { return None };
-        let mut record = RawRecord { line, fields: Vec::with_capacity(pairs.len()) };
+        let mut record = RawRecord::new(line, Vec::with_capacity(pairs.len()));
         for (name, value) in pairs {
             let name = match name {
                 EdnForm::Keyword(name) | EdnForm::Text(name) | EdnForm::Symbol(name) => name,
@@ -138,20 +186,25 @@ impl RawRecord {
 
 /// Converts JSON text to plain text: a string loses its quotes, and a keyword its colon.
 pub(super) fn unquote(json: &str) -> String {
+    plain_text(json).into_owned()
+}
+
+/// Like [`unquote`], but without a copy for most texts.
+pub(super) fn plain_text(json: &str) -> Cow<'_, str> {
     // Fast path for strings without escapes and for plain integers.
     let is_plain = |byte: u8| !matches!(byte, b'"' | b'\\' | 0..b' ');
     match json.strip_prefix('"').and_then(|text| text.strip_suffix('"')) {
         Some(text) if !text.starts_with(':') && text.bytes().all(is_plain) => {
-            return text.to_owned();
+            return text.into();
         }
-        None if json.bytes().all(|byte| byte.is_ascii_digit()) => return json.to_owned(),
+        None if json.bytes().all(|byte| byte.is_ascii_digit()) => return json.into(),
         _ => {}
     }
     if let Some(integer) = float_to_integer(json.as_bytes()) {
-        return integer;
+        return integer.into();
     }
     let text = serde_json::from_str::<String>(json).unwrap_or_else(|_| json.to_owned());
-    text.strip_prefix(':').map_or(text.clone(), str::to_owned)
+    text.strip_prefix(':').map_or(text.clone(), str::to_owned).into()
 }
 
 #[cfg(test)]

@@ -219,6 +219,12 @@ const KNOWN_FIELD_NAMES: [(FieldRole, &[&str]); 17] = [
             "exception",
             "failure",
             "failurereason",
+            "errno",
+            "errcode",
+            "rc",
+            "retcode",
+            "exitcode",
+            "exitstatus",
         ],
     ),
     (

@@ -5,10 +5,10 @@ use std::io::{BufRead, BufReader, Read};
 use super::calls;
 use super::logfmt;
 use super::record::RawRecord;
-use super::table::TableFormat;
+use super::table::{TableFormat, TableLine};
 use crate::escape::printable;
 use crate::formats::edn::reader::{EdnItem, EdnReader};
-use crate::formats::text::{ByteSource, ReadDiagnostics};
+use crate::formats::text::{ByteSource, ReadDiagnostics, decode_mixed_text};
 use crate::history::TruncatedLine;
 use crate::history::error::{HistoryReadError, ReadErrorKind};
 use crate::history::read::LINE_BYTES_MAX;
@@ -51,7 +51,7 @@ impl RecordSyntax {
         &self,
         source: ByteSource<'_>,
         diagnostics: &ReadDiagnostics,
-        visit: &mut dyn FnMut(RawRecord) -> Result<(), HistoryReadError>,
+        visit: &mut dyn FnMut(&RawRecord) -> Result<(), HistoryReadError>,
     ) -> Result<u64, HistoryReadError> {
         match self {
             RecordSyntax::Edn => for_each_edn_map(source, visit),
@@ -62,14 +62,14 @@ impl RecordSyntax {
                     .map_err(|error| error_at_line(1, error.into()))?;
                 let records = calls::parse_transactions(&text, *keeps_zeros)
                     .map_err(|(line, message)| error_at_line(line, ReadErrorKind::Row(message)))?;
-                records.into_iter().try_for_each(visit)?;
+                records.iter().try_for_each(visit)?;
                 Ok(text.lines().count() as u64)
             }
             RecordSyntax::Json => {
                 for_each_line(
                     source,
                     &mut |text, line, is_unterminated| match RawRecord::from_json(text, line) {
-                        Ok(record) => visit(record),
+                        Ok(record) => visit(&record),
                         Err(error) if error.is_eof() && is_unterminated => {
                             diagnostics
                                 .set_truncated_line(TruncatedLine { line, bytes: text.len() });
@@ -79,26 +79,37 @@ impl RecordSyntax {
                     },
                 )
             }
-            RecordSyntax::Logfmt => {
-                for_each_line(source, &mut |text, line, is_unterminated| match logfmt::parse_line(
-                    &String::from_utf8_lossy(text),
-                    line,
-                ) {
-                    Some(record) => visit(record),
-                    None if is_unterminated => {
-                        diagnostics.set_truncated_line(TruncatedLine { line, bytes: text.len() });
-                        Ok(())
-                    }
-                    None => {
-                        let message =
-                            "expected `name=value` pairs such as `time=1 op=write value=5`";
-                        Err(error_at_line(line, ReadErrorKind::Row(message.into())))
-                    }
-                })
-            }
+            RecordSyntax::Logfmt => for_each_logfmt_line(source, diagnostics, visit),
             RecordSyntax::Table(table) => for_each_row(table, source, diagnostics, visit),
         }
     }
+}
+
+fn for_each_logfmt_line(
+    source: ByteSource<'_>,
+    diagnostics: &ReadDiagnostics,
+    visit: &mut dyn FnMut(&RawRecord) -> Result<(), HistoryReadError>,
+) -> Result<u64, HistoryReadError> {
+    for_each_line(source, &mut |bytes, line, is_unterminated| {
+        let text = decode_mixed_text(bytes);
+        match logfmt::parse_line(&text, line) {
+            Some(mut record) => {
+                if is_unterminated {
+                    let name = text.rsplit_once('=').and_then(|it| it.0.rsplit(' ').next());
+                    record.open_field = name.map(|it| (it.to_owned(), bytes.len()));
+                }
+                visit(&record)
+            }
+            None if is_unterminated => {
+                diagnostics.set_truncated_line(TruncatedLine { line, bytes: bytes.len() });
+                Ok(())
+            }
+            None => {
+                let message = "expected `name=value` pairs such as `time=1 op=write value=5`";
+                Err(error_at_line(line, ReadErrorKind::Row(message.into())))
+            }
+        }
+    })
 }
 
 /// Calls `visit` with each row of a table, and returns the number of lines.
@@ -106,22 +117,37 @@ fn for_each_row(
     table: &TableFormat,
     source: ByteSource<'_>,
     diagnostics: &ReadDiagnostics,
-    visit: &mut dyn FnMut(RawRecord) -> Result<(), HistoryReadError>,
+    visit: &mut dyn FnMut(&RawRecord) -> Result<(), HistoryReadError>,
 ) -> Result<u64, HistoryReadError> {
     let mut rows = table.row_joiner();
     let mut is_cut = false;
+    let mut record = RawRecord::default();
     let n_lines = for_each_line(source, &mut |text, line, is_unterminated| {
         is_cut = is_unterminated;
-        let Some((line, row)) = rows.push(line, &String::from_utf8_lossy(text)) else {
+        let text = decode_mixed_text(text);
+        let Some((line, row)) = rows.push(line, &text) else {
             return Ok(());
         };
-        match table.parse_row(&row, line) {
-            Ok(record) => record.map_or(Ok(()), &mut *visit),
-            Err(_) if is_unterminated => {
+        match table.parse_row(&row, line, &mut record) {
+            Ok(TableLine::Row) => {
+                if is_unterminated {
+                    record.open_field = table.open_column(&row).map(|name| (name, row.len()));
+                }
+                visit(&record)
+            }
+            Ok(TableLine::Frame) => Ok(()),
+            // A cut row that begins with `#` has too few cells to be told from a comment.
+            Ok(TableLine::Skipped(kind)) if !is_unterminated || row.starts_with("# ") => {
+                diagnostics.skip_line(line, kind);
+                Ok(())
+            }
+            Err(message) if !is_unterminated => {
+                Err(error_at_line(line, ReadErrorKind::Row(message)))
+            }
+            _ => {
                 diagnostics.set_truncated_line(TruncatedLine { line, bytes: row.len() });
                 Ok(())
             }
-            Err(message) => Err(error_at_line(line, ReadErrorKind::Row(message))),
         }
     })?;
     match rows.unfinished() {
@@ -169,7 +195,7 @@ fn for_each_line(
         let text = line.strip_suffix(b"\n").unwrap_or(&line);
         let text = text.strip_suffix(b"\r").unwrap_or(text);
         if !text.trim_ascii().is_empty() {
-            visit(text, number, line.last() != Some(&b'\n'))?;
+            visit(text, number, text.len() == line.len())?;
         }
     }
 }
@@ -178,7 +204,7 @@ fn for_each_line(
 /// vector or list.
 fn for_each_edn_map(
     source: ByteSource<'_>,
-    visit: &mut dyn FnMut(RawRecord) -> Result<(), HistoryReadError>,
+    visit: &mut dyn FnMut(&RawRecord) -> Result<(), HistoryReadError>,
 ) -> Result<u64, HistoryReadError> {
     let mut reader = EdnReader::new(BufReader::new(source), 1);
     let mut closer = None;
@@ -198,7 +224,7 @@ fn for_each_edn_map(
                         ReadErrorKind::Operation("expected a map such as `{:process 0, …}`".into()),
                     )
                 })?;
-                visit(record)?;
+                visit(&record)?;
             }
             EdnItem::Close => closer = None,
             EdnItem::Eof => break,

@@ -91,12 +91,22 @@ pub(super) fn is_ambiguous_status(word: &str) -> bool {
         || http_status_class(word) == Some(4) && FieldMeaning::from_response_text(word).is_none()
 }
 
-/// Returns whether the value of an error field means that there was no error.
+/// Returns whether the value of an error field means that there was no error. Go and JavaScript write
+/// an ordinary error as `{}`.
 pub(super) fn means_no_error(error_value: &str) -> bool {
-    matches!(
-        normalize_name(error_value).as_str(),
-        "" | "null" | "false" | "nil" | "none" | "ok" | "success" | "0"
-    )
+    !error_value.starts_with('{')
+        && matches!(
+            normalize_name(error_value).as_str(),
+            "" | "null"
+                | "false"
+                | "nil"
+                | "none"
+                | "ok"
+                | "success"
+                | "0"
+                | "undefined"
+                | "noerror"
+        )
 }
 
 /// Returns the class (2, 4 or 5) of an HTTP success or error status.

@@ -1,13 +1,11 @@
 //! Parses tables whose columns are separated by commas, tabs, semicolons, bars or spaces, with an
 //! optional header line.
 
-use serde_json::Value;
-use serde_json::value::RawValue;
-
+use super::cells::{RowJoiner, for_each_cell, push_cell, push_string, split_cells};
 use super::record::RawRecord;
 use super::roles::FieldRole;
 use super::synonyms::FunctionMeaning;
-use crate::formats::text::float_to_integer;
+use crate::formats::text::SkippedLineKind;
 
 /// The separator and the columns of a table.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -17,6 +15,19 @@ pub(in crate::formats) struct TableFormat {
     pub(super) names: Vec<String>,
     /// Number of the last line before the data rows; 0 if there is none.
     header: u64,
+    /// Whether a row may begin with `#`, as with the key `#general`.
+    allows_leading_hash: bool,
+    /// The columns in which words such as `NA` and `true` are plain text.
+    literal_columns: Vec<usize>,
+}
+
+/// What a line of a table is.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum TableLine {
+    Row,
+    /// The header, a rule, or a row without content.
+    Frame,
+    Skipped(SkippedLineKind),
 }
 
 /// Minimum number of columns in a history table.
@@ -25,105 +36,195 @@ const COLUMNS_MIN: usize = 3;
 /// Number of leading lines that are searched for the header.
 const HEADER_SEARCH_LINES: usize = 20;
 
+/// The separators other than a space.
+const DELIMITERS: [char; 4] = ['\t', ',', ';', '|'];
+
+/// The cells of a row, after the number of its first line.
+type NumberedCells = (u64, Vec<String>);
+
+fn count_known_names(cells: &[String]) -> usize {
+    cells.iter().filter(|name| FieldRole::from_field_name(name).is_some()).count()
+}
+
+fn have_same_columns(two: &[NumberedCells]) -> bool {
+    two[0].1.len() >= COLUMNS_MIN && two[0].1.len() == two[1].1.len()
+}
+
+/// Returns whether a file begins with a row of column names, whatever JSON its cells hold.
+pub(in crate::formats) fn has_table_header(head: &[u8]) -> bool {
+    let line = String::from_utf8_lossy(head.split(|it| *it == b'\n').next().unwrap_or_default());
+    !line.contains('{')
+        && DELIMITERS.iter().any(|it| count_known_names(&split_cells(&line, *it).0) >= COLUMNS_MIN)
+}
+
+fn leading_rows(head: &str, separator: char) -> Vec<NumberedCells> {
+    let mut joiner = RowJoiner::new(separator);
+    let rows = (1_u64..).zip(head.lines()).filter_map(|(line, it)| joiner.push(line, it));
+    let rows = rows
+        .filter(|(_, row)| !is_rule(row))
+        .map(|(line, row)| (line, split_cells(&row, separator).0));
+    // A key may begin with `#`, as does NumPy's header.
+    let has_content = |cells: &[String]| {
+        separator != ' '
+            && cells.len() >= COLUMNS_MIN
+            && (count_known_names(cells) >= COLUMNS_MIN
+                || cells.iter().any(|it| is_function_name(it)))
+    };
+    let is_comment = |cells: &[String]| {
+        cells.first().is_some_and(|it| it.starts_with('#')) && !has_content(cells)
+    };
+    rows.filter(|(_, cells)| !is_comment(cells)).take(HEADER_SEARCH_LINES).collect()
+}
+
 impl TableFormat {
     /// Detects a table in `head`, the start of a file. If the column names are not recognised,
     /// further evidence is needed: the user passed `--fields`, or some column holds function names.
     pub(super) fn detect(head: &str, has_fields_option: bool) -> Option<TableFormat> {
-        ['\t', ',', ';', '|', ' '].into_iter().find_map(|separator| {
-            let mut joiner = RowJoiner { separator, open: None };
-            let rows = (1_u64..).zip(head.lines()).filter_map(|(line, it)| joiner.push(line, it));
-            let rows = rows.filter(|(_, row)| !is_decoration(row));
-            let rows: Vec<(u64, Vec<String>)> = rows
-                .take(HEADER_SEARCH_LINES)
-                .map(|(line, text)| (line, split_cells(&text, separator).0))
-                .collect();
-            let known = |names: &[String]| {
-                names.iter().filter(|name| FieldRole::from_field_name(name).is_some()).count()
-            };
-            let has_rows = |two: &[(u64, Vec<String>)]| {
-                two[0].1.len() >= COLUMNS_MIN && two[0].1.len() == two[1].1.len()
-            };
-            // Title lines above the header may have the same number of separators.
-            if let Some(two) = rows.windows(2).find(|two| has_rows(two) && known(&two[0].1) >= 2) {
-                let (line, names) = two[0].clone();
-                return Some(TableFormat { separator, names, header: line });
-            }
-            let (line, names) = &rows.windows(2).find(|two| has_rows(two))?[0];
-            let is_name = |name: &String| name.parse::<f64>().is_err() && !is_function_name(name);
-            let is_header = names.iter().all(is_name);
-            let numbers = (1..=names.len()).map(|number| number.to_string());
-            let (names, header) =
-                if is_header { (names.clone(), *line) } else { (numbers.collect(), line - 1) };
-            let is_table = match separator {
-                ' ' => !is_header && has_function_column(&rows),
-                _ => has_fields_option || has_function_column(&rows),
-            };
-            is_table.then_some(TableFormat { separator, names, header })
-        })
+        let by_header = |separator| TableFormat::from_known_header(head, separator);
+        let by_cells = |separator| TableFormat::from_cells(head, separator, has_fields_option);
+        let delimited = DELIMITERS
+            .into_iter()
+            .find_map(by_header)
+            .or_else(|| DELIMITERS.into_iter().find_map(by_cells));
+        delimited.or_else(|| by_header(' ')).or_else(|| by_cells(' '))
     }
 
-    /// Parses a line into a record; `None` for a title, header, rule or blank line.
+    fn from_known_header(head: &str, separator: char) -> Option<TableFormat> {
+        let rows = leading_rows(head, separator);
+        // Titles and comments above the header may have the same number of separators.
+        let is_header = |two: &&[NumberedCells]| {
+            have_same_columns(two)
+                && count_known_names(&two[0].1) >= 2
+                && !(two[0].1[0].starts_with('#') && count_known_names(&two[1].1) >= COLUMNS_MIN)
+        };
+        let (line, names) = rows.windows(2).find(is_header)?[0].clone();
+        Some(TableFormat::new(separator, names, line, &rows))
+    }
+
+    fn from_cells(head: &str, separator: char, has_fields_option: bool) -> Option<TableFormat> {
+        let rows = leading_rows(head, separator);
+        let (line, names) = &rows.windows(2).find(|two| have_same_columns(two))?[0];
+        let is_name = |name: &String| name.parse::<f64>().is_err() && !is_function_name(name);
+        let is_header = names.iter().all(is_name);
+        let numbers = (1..=names.len()).map(|number| number.to_string());
+        let (names, header) =
+            if is_header { (names.clone(), *line) } else { (numbers.collect(), line - 1) };
+        let is_table = match separator {
+            ' ' => !is_header && has_function_column(&rows),
+            _ => has_fields_option || has_function_column(&rows),
+        };
+        is_table.then(|| TableFormat::new(separator, names, header, &rows))
+    }
+
+    fn new(
+        separator: char,
+        names: Vec<String>,
+        header: u64,
+        rows: &[NumberedCells],
+    ) -> TableFormat {
+        let first_cells = rows.iter().filter(|it| it.0 > header).filter_map(|it| it.1.first());
+        let mut others = first_cells.filter(|it| !it.starts_with('#'));
+        let allows_leading_hash = match FieldRole::from_field_name(&names[0]) {
+            Some(FieldRole::Key | FieldRole::Value | FieldRole::Argument | FieldRole::Result) => {
+                true
+            }
+            Some(_) => others.next().is_none(),
+            None => others.all(|it| it.parse::<f64>().is_err()),
+        };
+        TableFormat { separator, names, header, allows_leading_hash, literal_columns: Vec::new() }
+    }
+
+    /// Takes the cells of these columns as plain text, so that different ones stay different.
+    pub(super) fn keep_text_of<'n>(&mut self, columns: impl Iterator<Item = &'n str>) {
+        self.literal_columns =
+            columns.filter_map(|name| self.names.iter().position(|it| it == name)).collect();
+    }
+
+    /// Returns the name of the last column, unless the row `text` marks the end of that cell.
+    pub(super) fn open_column(&self, text: &str) -> Option<String> {
+        if text.ends_with(['"', '|']) { None } else { self.names.last().cloned() }
+    }
+
+    /// Parses a line. If it is a row, its cells replace the fields of `record`, whose memory they reuse.
     ///
     /// # Errors
     /// Fails if the number of cells differs from the number of columns.
-    pub(super) fn parse_row(&self, text: &str, line: u64) -> Result<Option<RawRecord>, String> {
-        if line <= self.header || is_decoration(text) {
-            return Ok(None);
+    pub(super) fn parse_row(
+        &self,
+        text: &str,
+        line: u64,
+        record: &mut RawRecord,
+    ) -> Result<TableLine, String> {
+        // Each of several joined files may have a byte order mark and a header.
+        let text = text.trim_start_matches('\u{feff}');
+        if is_rule(text) {
+            return Ok(TableLine::Frame);
         }
-        let (cells, _) = split_cells(text, self.separator);
-        if cells.iter().all(String::is_empty) || cells == self.names {
-            return Ok(None);
+        let mut n_cells = 0;
+        let mut n_fields = 0;
+        let mut is_header = true;
+        for_each_cell(text, self.separator, |cell| {
+            if let Some(name) = self.names.get(n_cells) {
+                is_header = is_header && cell.trim() == name;
+                if n_fields == record.fields.len() {
+                    record.fields.push(Default::default());
+                }
+                n_fields +=
+                    usize::from(self.store_cell(n_cells, cell, &mut record.fields[n_fields]));
+            }
+            n_cells += 1;
+        });
+        record.fields.truncate(n_fields);
+        record.line = line;
+        let is_whole = n_cells == self.names.len();
+        if is_header && is_whole || n_fields == 0 {
+            return Ok(TableLine::Frame);
         }
-        if cells.len() != self.names.len() {
+        let comment = text.trim_start().strip_prefix('#');
+        let is_row = |rest: &str| self.allows_leading_hash && is_whole && !rest.starts_with(' ');
+        if line <= self.header || comment.is_some_and(|rest| !is_row(rest)) {
+            let has_function = self.separator != ' '
+                && n_cells > 1
+                && text.split(self.separator).any(is_function_name);
+            let may_be_row = has_function || is_whole && line > self.header;
+            return Ok(TableLine::Skipped(if may_be_row {
+                SkippedLineKind::PossibleOperation
+            } else {
+                SkippedLineKind::Comment
+            }));
+        }
+        if !is_whole {
             return Err(format!(
-                "the row has {} cells, but the table has {} columns",
-                cells.len(),
+                "the row has {n_cells} cells, but the table has {} columns",
                 self.names.len()
             ));
         }
-        // Empty cells are skipped, and an unnamed column is known by its number.
-        let fields = (1..).zip(&self.names).zip(&cells).filter_map(|((number, name), cell)| {
-            let name = if name.is_empty() { format!("{number}") } else { name.clone() };
-            Some((name, cell_to_json(cell)?))
-        });
-        Ok(Some(RawRecord { line, fields: fields.collect() }))
+        Ok(TableLine::Row)
+    }
+
+    /// Returns false for a cell without a value. An unnamed column is known by its number.
+    fn store_cell(&self, column: usize, cell: &str, (name, json): &mut (String, String)) -> bool {
+        if self.names[column].is_empty() {
+            *name = (column + 1).to_string();
+        } else {
+            name.clone_from(&self.names[column]);
+        }
+        json.clear();
+        // pandas writes the key 7 as `7.0`.
+        let is_json = || {
+            cell.starts_with(['[', '{'])
+                || cell.bytes().all(|it| it.is_ascii_digit() || b"-.".contains(&it))
+        };
+        if self.literal_columns.contains(&column) && !is_json() {
+            push_string(cell, json);
+        } else {
+            push_cell(cell.trim(), json);
+        }
+        !json.is_empty()
     }
 
     pub(super) fn row_joiner(&self) -> RowJoiner {
-        RowJoiner { separator: self.separator, open: None }
-    }
-}
-
-/// Joins the lines of a row whose quoted cell contains line breaks.
-pub(super) struct RowJoiner {
-    separator: char,
-    /// The first line and the text of the row that is still in a quoted cell.
-    open: Option<(u64, String)>,
-}
-
-impl RowJoiner {
-    /// Adds a line. If it ends a row, returns that row's first line and its text.
-    pub(super) fn push(&mut self, line: u64, text: &str) -> Option<(u64, String)> {
-        let (is_open, row) = match self.open.take() {
-            Some((first, row)) => {
-                let is_open = split_cells(&format!("\"{text}"), self.separator).1;
-                (is_open, (first, row + "\n" + text))
-            }
-            None => {
-                let has_quotes = text.contains('"') && !is_decoration(text);
-                (has_quotes && split_cells(text, self.separator).1, (line, text.to_owned()))
-            }
-        };
-        if is_open {
-            self.open = Some(row);
-            return None;
-        }
-        Some(row)
-    }
-
-    /// Returns the first line and the length of a row whose quoted cell was never closed.
-    pub(super) fn unfinished(self) -> Option<(u64, usize)> {
-        self.open.map(|(line, row)| (line, row.len()))
+        RowJoiner::new(self.separator)
     }
 }
 
@@ -133,7 +234,7 @@ fn is_function_name(cell: &str) -> bool {
 }
 
 /// Returns whether all rows have the same length and some column holds only function names.
-fn has_function_column(rows: &[(u64, Vec<String>)]) -> bool {
+fn has_function_column(rows: &[NumberedCells]) -> bool {
     // The first row may be a header.
     let rows = || rows.iter().skip(1).map(|(_, cells)| cells);
     let length = rows().next().map_or(0, Vec::len);
@@ -143,66 +244,12 @@ fn has_function_column(rows: &[(u64, Vec<String>)]) -> bool {
         && (0..length).any(|column| rows().all(|cells| is_function_name(&cells[column])))
 }
 
-/// Returns whether a line is blank, a comment, a code fence or a horizontal rule.
-fn is_decoration(line: &str) -> bool {
+/// Returns whether a line is blank, a code fence or a horizontal rule.
+fn is_rule(line: &str) -> bool {
     let line = line.trim();
     line.is_empty()
-        || line.starts_with('#')
         || line.starts_with("```")
-        || line.chars().all(|c| "-+|=: ".contains(c))
-}
-
-/// Splits a row into cells. A quoted cell may contain the separator, and `""` for a quote. Also
-/// returns whether the row ends inside quotes.
-fn split_cells(row: &str, separator: char) -> (Vec<String>, bool) {
-    if separator == ' ' {
-        return (row.split_whitespace().map(str::to_owned).collect(), false);
-    }
-    let row = match separator {
-        '|' => row.trim().trim_start_matches('|').trim_end_matches('|'),
-        _ => row.trim_end_matches(['\r', '\n']),
-    };
-    let mut cells = vec![String::new()];
-    let mut in_quotes = false;
-    let mut characters = row.chars().peekable();
-    while let Some(character) = characters.next() {
-        let Some(cell) = cells.last_mut() else { break };
-        match character {
-            '"' if in_quotes && characters.peek() == Some(&'"') => {
-                characters.next();
-                cell.push('"');
-            }
-            '"' if in_quotes || cell.trim().is_empty() => {
-                in_quotes = !in_quotes;
-                cell.truncate(if in_quotes { 0 } else { cell.len() });
-            }
-            other if other == separator && !in_quotes => cells.push(String::new()),
-            other => cell.push(other),
-        }
-    }
-    (cells.into_iter().map(|cell| cell.trim().to_owned()).collect(), in_quotes)
-}
-
-/// Converts a cell to JSON text, keeping numbers, arrays and objects and quoting anything else.
-/// Returns `None` for an empty cell or a spreadsheet placeholder such as `#N/A`.
-pub(super) fn cell_to_json(cell: &str) -> Option<String> {
-    match cell {
-        "" | "NaN" | "nan" | "n/a" | "N/A" | "NA" | "#N/A" => return None,
-        "null" | "NULL" | "nil" | "None" => return Some("null".to_owned()),
-        "true" | "True" | "TRUE" => return Some("true".to_owned()),
-        "false" | "False" | "FALSE" => return Some("false".to_owned()),
-        _ if cell.starts_with('#') && cell.ends_with(['!', '?']) => return None,
-        _ => {}
-    }
-    if let Some(integer) = float_to_integer(cell.as_bytes()) {
-        return Some(integer);
-    }
-    let may_be_json =
-        cell.starts_with(|first: char| "[{-".contains(first) || first.is_ascii_digit());
-    if may_be_json && serde_json::from_str::<&RawValue>(cell).is_ok() {
-        return Some(cell.to_owned());
-    }
-    Some(Value::from(cell).to_string())
+        || line.bytes().all(|it| matches!(it, b'-' | b'+' | b'|' | b'=' | b':' | b' '))
 }
 
 #[cfg(test)]
@@ -211,8 +258,10 @@ mod tests {
 
     fn parse_rows(text: &str) -> Vec<String> {
         let table = TableFormat::detect(text, false).unwrap_or_else(|| panic!("{text}"));
-        let rows =
-            (1..).zip(text.lines()).filter_map(|(line, text)| table.parse_row(text, line).unwrap());
+        let rows = (1..).zip(text.lines()).filter_map(|(line, text)| {
+            let mut record = RawRecord::default();
+            (table.parse_row(text, line, &mut record).unwrap() == TableLine::Row).then_some(record)
+        });
         let row = |record: RawRecord| {
             record.fields.into_iter().map(|(name, value)| format!("{name}:{value}")).collect()
         };
@@ -254,6 +303,11 @@ mod tests {
         let table = TableFormat::detect("a,write,1\nb,write,2\n", true).unwrap();
         assert_eq!(table.names, ["1", "2", "3"]);
         let table = TableFormat::detect("client,op,value\na,read,1\n", false).unwrap();
-        assert!(table.parse_row("a,read", 3).unwrap_err().contains("2 cells"));
+        assert!(
+            table
+                .parse_row("a,read", 3, &mut RawRecord::default())
+                .unwrap_err()
+                .contains("2 cells")
+        );
     }
 }

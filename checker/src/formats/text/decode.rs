@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use flate2::bufread::MultiGzDecoder;
 
+use super::latin1::{Latin1Reader, has_local_encoding};
 use super::{ByteSource, PeekedSource, ReadDiagnostics};
 use crate::history::binary::MAGIC;
 
@@ -77,6 +78,10 @@ pub(super) fn decode_to_utf8<'a>(
     }
     if text.head.starts_with(UTF8_BOM) {
         text.head.drain(..UTF8_BOM.len());
+    }
+    if has_local_encoding(&text.head) && !text.head.starts_with(&MAGIC) {
+        diagnostics.add_note("the bytes that are not UTF-8 were decoded as Latin-1");
+        text = PeekedSource::peek(Box::new(Latin1Reader::new(text.into_source())))?;
     }
     let has = |byte| memchr::memchr(byte, &text.head).is_some();
     if has(b'\r') && !has(b'\n') && !text.head.starts_with(&MAGIC) {

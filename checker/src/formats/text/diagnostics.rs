@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use crate::history::annotations::DoubtfulRow;
 use crate::history::error::HistoryReadError;
 use crate::history::extra_fields::ExtraFields;
 use crate::history::time_mapping::TimeMapping;
@@ -13,6 +14,14 @@ use crate::history::{History, TruncatedLine};
 /// finished.
 #[derive(Debug, Clone, Default)]
 pub(in crate::formats) struct ReadDiagnostics(Arc<Mutex<DiagnosticsState>>);
+
+/// The kind of a line that is left out of the history.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::formats) enum SkippedLineKind {
+    Comment,
+    /// `--strict` refuses such a line.
+    PossibleOperation,
+}
 
 /// Missing or ambiguous information in a file from another tool.
 #[derive(Debug, Default)]
@@ -45,6 +54,11 @@ pub(in crate::formats) struct ImportAmbiguities {
     pub(in crate::formats) ambiguous_status: Option<String>,
     /// The first line that was skipped because it is not an operation, and the number of such lines.
     pub(in crate::formats) skipped_lines: Option<(u64, u64)>,
+    /// The same for comments and titles.
+    pub(in crate::formats) comment_lines: Option<(u64, u64)>,
+    pub(in crate::formats) doubtful_row: Option<DoubtfulRow>,
+    /// The first error that made an outcome unknown.
+    pub(in crate::formats) first_error: Option<String>,
     /// Whether the reader has already mapped the file's operation names to Squall's, so that this
     /// is not done twice.
     pub(in crate::formats) has_translated_functions: bool,
@@ -84,6 +98,16 @@ impl ReadDiagnostics {
         if !state.notes.contains(&note) {
             state.notes.push(note);
         }
+    }
+
+    pub(in crate::formats) fn skip_line(&self, line: u64, kind: SkippedLineKind) {
+        let file = &mut self.lock_state().ambiguities;
+        let lines = match kind {
+            SkippedLineKind::Comment => &mut file.comment_lines,
+            SkippedLineKind::PossibleOperation => &mut file.skipped_lines,
+        };
+        let (first, count) = lines.unwrap_or((line, 0));
+        *lines = Some((first.min(line), count + 1));
     }
 
     /// Records that the last line is truncated and was dropped.

@@ -7,17 +7,21 @@
 mod decode;
 mod diagnostics;
 mod forms;
+mod latin1;
 mod numbered;
 mod objects;
+mod tail;
 mod wrapper;
 
 use std::io::{self, Cursor, Read};
 
-pub(super) use self::diagnostics::{ImportAmbiguities, ReadDiagnostics};
+pub(super) use self::diagnostics::{ImportAmbiguities, ReadDiagnostics, SkippedLineKind};
 use self::forms::TruncatedEdnFilter;
+pub(super) use self::latin1::decode_mixed_text;
 pub(super) use self::numbered::strip_line_numbers;
 use self::objects::JsonLinesAdapter;
-pub(super) use self::objects::{float_to_integer, has_log_prefix};
+pub(super) use self::objects::{float_to_integer, has_log_prefix, replace_non_finite};
+pub(super) use self::tail::FileTail;
 
 /// Number of leading bytes that are buffered to detect the format.
 const HEAD_BYTES: usize = 64 << 10;

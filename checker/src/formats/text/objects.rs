@@ -20,10 +20,10 @@ use serde::de::IgnoredAny;
 
 pub(in crate::formats) use self::lines::has_log_prefix;
 use self::lines::{NonObjectText, classify_non_object_text, measure_json_lines_prefix};
-pub(in crate::formats) use self::numbers::float_to_integer;
+pub(in crate::formats) use self::numbers::{float_to_integer, replace_non_finite};
 use self::scan::{ObjectScanStatus, ObjectScanner};
 use self::untimed::TimestampInserter;
-use super::{ReadDiagnostics, read_next_chunk};
+use super::{ReadDiagnostics, SkippedLineKind, read_next_chunk};
 use crate::escape::printable;
 use crate::history::error::{HistoryReadError, ReadErrorKind};
 use crate::history::read::LINE_BYTES_MAX;
@@ -253,7 +253,13 @@ impl<S: Read> JsonLinesAdapter<S> {
             }
             NonObjectText::Invisible(bytes) => self.offset += bytes,
             NonObjectText::Comment => {
-                self.diagnostics.add_note("comments were ignored");
+                let has_object = memchr::memmem::find(&rest[..length], b"{\"").is_some();
+                let kind = if has_object {
+                    SkippedLineKind::PossibleOperation
+                } else {
+                    SkippedLineKind::Comment
+                };
+                self.diagnostics.skip_line(self.line, kind);
                 self.offset += length;
             }
             NonObjectText::Prefixed(bytes) => {
@@ -301,7 +307,9 @@ impl<S: Read> JsonLinesAdapter<S> {
         let scan = std::mem::take(&mut self.scan);
         let object = &rest[..scan.length];
         // A line that lost its closing brace may appear to be closed by a later line.
-        if scan.lines > 0 && serde_json::from_slice::<IgnoredAny>(object).is_err() {
+        if scan.lines > 0
+            && serde_json::from_slice::<IgnoredAny>(&replace_non_finite(object)).is_err()
+        {
             self.pass_line_through();
             return true;
         }
@@ -336,7 +344,7 @@ impl<S: Read> JsonLinesAdapter<S> {
     fn process_unterminated_object(&mut self) {
         let scan = std::mem::take(&mut self.scan);
         let rest = self.input[self.offset..].trim_ascii_end();
-        let is_cut = serde_json::from_slice::<IgnoredAny>(rest)
+        let is_cut = serde_json::from_slice::<IgnoredAny>(&replace_non_finite(rest))
             .is_err_and(|error| error.is_eof() || scan.lines == 0);
         // An object that contains a second operation is malformed rather than truncated.
         let operations = [&b"\"type\""[..], b"\"proc\"", b"\"ClientId\""]

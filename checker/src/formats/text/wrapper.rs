@@ -1,11 +1,13 @@
 //! Extracts the operations from an enclosing JSON object, such as
 //! `{"run":7,"operations":[{…},{…}]}`.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::io::{self, Read};
 
 use serde_json::value::RawValue;
 
+use super::replace_non_finite;
 use super::{PeekedSource, ReadDiagnostics};
 use crate::escape::printable;
 
@@ -28,6 +30,9 @@ impl PeekedSource<'_> {
         }
         let mut all = Vec::new();
         self.into_source().read_to_end(&mut all)?;
+        if let Cow::Owned(replaced) = replace_non_finite(&all) {
+            all = replaced;
+        }
         let fields: BTreeMap<String, &RawValue> = serde_json::from_slice(&all).unwrap_or_default();
         let is_list = |value: &&RawValue| {
             serde_json::from_str::<Vec<BTreeMap<String, &RawValue>>>(value.get())

@@ -56,7 +56,7 @@ pub(crate) fn describe_reliance_on_unknown_write(object: &ObjectHistory<'_>) -> 
 
 pub(super) fn check_final_reads(register: &WeakRegisterHistory<'_>) -> InvariantResult {
     let Some((last_write, _)) = register.acknowledged.last() else { return Ok(None) };
-    let FinalReads { reads: finals, basis, .. } = final_reads(register);
+    let FinalReads { reads: mut finals, earlier, basis, .. } = final_reads(register);
     let superseded = |read: &ValueAccess<'_>| {
         let source = register.newest_source(read)?;
         Some((source, register.superseding_write(source, read)?))
@@ -67,6 +67,9 @@ pub(super) fn check_final_reads(register: &WeakRegisterHistory<'_>) -> Invariant
             last_write.op.invoke_line_number()
         ));
     };
+    if basis == FinalReadBasis::Marks && superseded(last).is_some() {
+        finals.extend(earlier);
+    }
     let describe = |read: &ValueAccess<'_>| {
         let node = register
             .history()

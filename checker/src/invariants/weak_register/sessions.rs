@@ -5,10 +5,12 @@
 use rustc_hash::FxHashMap;
 
 use super::{RankedWrite, ValueAccess, WeakRegisterHistory, precedes, rank_writes};
+use crate::history::History;
 use crate::history::sessions::{SessionId, Sessions};
 use crate::history::value_map::ValueMap;
 use crate::history::values::ValueId;
 use crate::invariants::InvariantViolation;
+use crate::invariants::object::TimedOperation;
 use crate::model::RegisterGuarantees;
 
 const WENT_BACK: &str = "went back to an older value";
@@ -18,8 +20,16 @@ const MISSED_OWN_WRITE: &str = "did not return a process's own write";
 pub(crate) const SESSION_VIOLATIONS: [&str; 2] = [WENT_BACK, MISSED_OWN_WRITE];
 
 /// Returns the place of a successful operation among those of its process.
-fn process_order(access: &ValueAccess<'_>) -> (i64, u64) {
-    (access.op.end_ns, access.op.result_line_number())
+fn process_order(access: &ValueAccess<'_>) -> (i64, [u64; 3]) {
+    (access.op.end_ns, access.tie_rank)
+}
+
+pub(super) fn tie_rank(history: &History, op: &TimedOperation<'_>) -> [u64; 3] {
+    if history.twin_order().is_none() {
+        return [0, 0, op.result_line_number()];
+    }
+    let position = history.client_position(op.operation);
+    [position.interval_ns[0], position.sequence_number, position.line.into()]
 }
 
 /// Returns whether `first` was acknowledged by the time at which the same client began `then`.

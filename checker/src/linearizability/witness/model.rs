@@ -209,11 +209,16 @@ pub(super) fn build_witness_row(
         |seen| format_filtered_result(operation, history, seen, shown_elements),
     );
     let seen = history.display_json(&seen).into_owned();
+    // Elsewhere, null is no value at all, and does not stand for the initial one.
+    let asked = match history.function(operation) {
+        "write" | "put" | "cas" | "txn" => history.display_value(operation.argument),
+        _ => history.value(operation.argument),
+    };
     let failed = operation.outcome == Outcome::Fail;
     WitnessRow {
         key: history.key(operation).map(str::to_owned),
         f: history.function(operation).to_owned(),
-        asked: Some(history.value(operation.argument).into_owned()),
+        asked: Some(asked.into_owned()),
         seen: (failed && operation.observed().is_some()).then(|| seen.clone()),
         value: seen,
         ..WitnessRow::from_operation(history, operation)

@@ -7,6 +7,7 @@ use rustc_hash::{FxHashMap, FxHashSet};
 
 use crate::transactions::data::{MicroOp, Outcome, PackedMicroOp, TxnHistory, TxnKey, TxnValue};
 use crate::transactions::level::{Isolation, IsolationLevel, OrderConstraint};
+use crate::transactions::precedence::ends_before;
 
 /// The contents of a key.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
@@ -420,10 +421,6 @@ pub(in crate::transactions) fn precedes_in_session(
     first: u32,
     second: u32,
 ) -> bool {
-    let [one, other] = [first, second].map(|txn| &history.transactions[txn as usize]);
-    // Line numbers break ties in time.
     history.sessions[first as usize] == history.sessions[second as usize]
-        && first < second
-        && (one.returned_ns < other.invoked_ns
-            || one.returned_ns == other.invoked_ns && one.lines[1] <= other.lines[0])
+        && ends_before(history, first, second)
 }

@@ -10,6 +10,7 @@ use super::extended::{
 };
 use crate::history::History;
 use crate::history::micro_operations::{MicroOpKind, parse_micro_ops, write_value_differs};
+use crate::history::tie_order::ClientPosition;
 use crate::history::value_text::{REAL_NULL, unquote_name};
 use crate::sorting::LightSort as _;
 use crate::transactions::data::{Outcome, TxnHistory, TxnHistoryBuilder, TxnHistoryError, TxnKey};
@@ -43,7 +44,14 @@ pub(in crate::transactions) fn parse_txn_history(
         parser.list_and_counter_keys = find_list_and_counter_keys(history);
     }
     let mut operations: Vec<_> = history.operations.iter().collect();
-    operations.light_sort_by_key(|operation| operation.invoked_ns);
+    // This must be the order of the finished history.
+    match history.twin_order() {
+        None => operations.light_sort_by_key(|operation| operation.invoked_ns),
+        Some(_) => operations.light_sort_by_key(|it| ClientPosition {
+            line: it.invoke_line,
+            ..history.client_position(it)
+        }),
+    }
     for (location, operation) in (0..).zip(operations) {
         let is_ok = operation.outcome == Outcome::Ok;
         let requested = history.value(operation.argument);

@@ -151,7 +151,7 @@ fn check_order_constraint(
             let first = first.entry(session).or_insert(transaction);
             let ended = |txn: u32| {
                 let one = &history.transactions[txn as usize];
-                (one.returned_ns, one.lines[1])
+                (one.returned_ns, if history.twin_order.is_some() { txn } else { one.lines[1] })
             };
             if ended(transaction) < ended(*first) {
                 *first = transaction;

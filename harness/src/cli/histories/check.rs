@@ -18,7 +18,7 @@ use squall_checker::verdict::Verdict;
 use super::interrupt::InterruptHandler;
 use crate::checking::{note_if_server_is_child_process, read_traces, write_replay_plan};
 use crate::cli::{page, proof};
-use crate::command_line::TypedArguments;
+use crate::command_line::{TypedArguments, shell_quote_path};
 use crate::exit::usage;
 use crate::memory;
 use crate::model_program::{self, ModelProgram};
@@ -38,6 +38,10 @@ pub(in crate::cli) struct CheckArgs {
     /// standard input
     #[arg(value_name = "RUN|FILE")]
     input: PathBuf,
+
+    /// Further files, which are accepted only to say how to join them
+    #[arg(hide = true)]
+    further_inputs: Vec<PathBuf>,
 
     /// Directory that contains the saved runs and `latest`
     #[arg(long, value_name = "DIR", default_value = "results")]
@@ -79,6 +83,7 @@ impl CheckArgs {
         let is_path = input.as_encoded_bytes().first().is_some_and(|first| *first != b'-');
         (command == "check" && is_path).then(|| CheckArgs {
             input: input.into(),
+            further_inputs: Vec::new(),
             out: "results".into(),
             numbers: false,
             json: JsonArgs::default(),
@@ -129,6 +134,7 @@ pub(in crate::cli) fn run_check(args: &CheckArgs) -> Result<u8> {
     stdout::set_verbose(args.numbers);
     memory::enable_oom_message();
     args.judging.reject_conflicting_level()?;
+    reject_several_files(args)?;
     let input = history_file::resolve_input(&args.input, &args.out)?;
     memory::name_history_in_oom_message(&input.history_path());
     if args.verify.is_some() || args.wishes.proof.is_some() {
@@ -154,6 +160,29 @@ pub(in crate::cli) fn run_check(args: &CheckArgs) -> Result<u8> {
             TypedArguments::from_process::<CheckArgs>().without(&INPUT_AND_OUTPUTS);
     }
     check_and_print_verdict(&input, &args.input, &args.history, &args.judging, &outputs, done)
+}
+
+fn reject_several_files(args: &CheckArgs) -> Result<()> {
+    if args.further_inputs.is_empty() {
+        return Ok(());
+    }
+    let paths = std::iter::once(&args.input).chain(&args.further_inputs);
+    if !paths.clone().all(|it| it.is_file()) {
+        let second = args.further_inputs[0].display();
+        return Err(usage(
+            format!("unexpected argument '{second}' found"),
+            "`squall check` takes one run or history file",
+        ));
+    }
+    let quoted = Vec::from_iter(paths.map(|it| shell_quote_path(it)));
+    Err(usage(
+        format!("`squall check` takes one history, but got {} files", quoted.len()),
+        format!(
+            "if they are parts of one history, type `awk 1 {} | squall check -`. They need the same \
+             fields, times from one clock, and a distinct name for each client",
+            quoted.join(" ")
+        ),
+    ))
 }
 
 /// Checks a run or history file, prints the verdict, saves it in the run directory if there is one,

@@ -278,7 +278,12 @@ pub(in crate::cli) fn verify_proof(
         verify_all_workload_proofs(path, history, level, &lines)?
     } else {
         let model_names = (header.model.as_str(), header.named.as_deref());
-        verify_workload_proofs(path, (history, begins_empty), model_names, level, &lines)?
+        let verify = |history: &History| {
+            verify_workload_proofs(path, (history, begins_empty), model_names, level, &lines)
+        };
+        verify(history).or_else(|error| {
+            history.with_ties_in_row_order().and_then(|it| verify(&it).ok()).ok_or(error)
+        })?
     };
     let mut gaps = if verdict == Verdict::Invalid { Vec::new() } else { coverage_gaps(history) };
     if gaps.is_empty() && verdict != Verdict::Unknown {

@@ -449,11 +449,17 @@ impl<'a> WindowFinder<'a> {
         // Some files order their operations without saying when they began.
         let is_timed =
             |it: &&MissedWrite<'_>| self.history.format_time(it.read.invoked_ns, 0).ends_with(" s");
+        // Ties were separated by nanoseconds that the file does not have.
+        let recorded_age_ns = |it: &MissedWrite<'_>| {
+            let [read_ns, written_ns] = [it.read.invoked_ns, returned_ns(it.write)]
+                .map(|ns| self.history.moments.to_file_time_ns(ns));
+            read_ns.saturating_sub(written_ns)
+        };
         let oldest = counted().filter(|_| !is_loss).max_by_key(|it| age_ns(it));
         let kept = counted().filter(|it| it.outcome == MissOutcome::Kept);
         Some(DamageWindow {
             when,
-            max_age_ns: oldest.filter(is_timed).map(age_ns).filter(|ns| *ns > 0),
+            max_age_ns: oldest.filter(is_timed).map(recorded_age_ns).filter(|ns| *ns > 0),
             label: plural(count, noun),
             from_ns,
             to_ns,

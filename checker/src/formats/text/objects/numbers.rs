@@ -1,6 +1,10 @@
 //! Recognises integers that are written as floats, such as `12.0` or `1e3`. Spreadsheets, pandas
 //! and JavaScript write integers this way.
 
+use std::borrow::Cow;
+
+use crate::scanner::json_string_len;
+
 /// Maximum digits of a converted integer, so that it always fits 64 bits.
 const DIGITS_MAX: usize = 18;
 
@@ -26,6 +30,9 @@ pub(in crate::formats) fn float_to_integer(number: &[u8]) -> Option<String> {
     {
         return None;
     }
+    if exponent == 0 && !fraction_part.ends_with('0') {
+        return None;
+    }
     let all = format!("{integer_part}{fraction_part}");
     let point = i64::try_from(integer_part.len()).ok()? + i64::from(exponent);
     let significant = all.trim_end_matches('0');
@@ -43,6 +50,34 @@ pub(in crate::formats) fn float_to_integer(number: &[u8]) -> Option<String> {
     }
     let integer = all[leading..point.min(all.len())].to_owned() + &"0".repeat(zeros);
     Some(format!("{sign}{integer}"))
+}
+
+/// Replaces Python's `NaN` with null, and puts its `Infinity` in quotes. The text may end inside such a
+/// word.
+pub(in crate::formats) fn replace_non_finite(text: &[u8]) -> Cow<'_, [u8]> {
+    const WORDS: [[&[u8]; 2]; 3] =
+        [[b"NaN", b"null"], [b"Infinity", b"\"Infinity\""], [b"-Infinity", b"\"-Infinity\""]];
+    let mut replaced = Vec::new();
+    let (mut offset, mut n_copied) = (0, 0);
+    while let rest @ [first, ..] = &text[offset..] {
+        if *first == b'"' {
+            offset += json_string_len(rest).unwrap_or(rest.len());
+        } else if let Some([word, json]) =
+            WORDS.iter().find(|it| rest.starts_with(it[0]) || it[0].starts_with(rest))
+        {
+            replaced.extend_from_slice(&text[n_copied..offset]);
+            replaced.extend_from_slice(json);
+            offset += word.len().min(rest.len());
+            n_copied = offset;
+        } else {
+            offset += 1;
+        }
+    }
+    if n_copied == 0 {
+        Cow::Borrowed(text)
+    } else {
+        Cow::Owned([&replaced, &text[n_copied..]].concat())
+    }
 }
 
 /// Returns the JSON that marks `integer` as having been written as a float: `12` becomes

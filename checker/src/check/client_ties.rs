@@ -1,0 +1,167 @@
+//! Checks that a history that is valid with equal times as concurrent stays so if each client's
+//! operations keep their order.
+//!
+//! | step | decides |
+//! |---|---|
+//! | the isolation checker, which knows sessions | most histories of registers, across all keys |
+//! | the orders that the file proves | every history without a shared tie, and the violations of one client |
+//! | all possible orders | the remaining histories, if they are short |
+
+use super::linearizable::CheckOptions;
+use super::{CheckResult, check_levels};
+use crate::finding::{RuleFinding, ViolationClass};
+use crate::history::History;
+use crate::history::ties::ClientTies;
+use crate::linearizability::ObjectResult;
+use crate::model::RegisterGuarantees;
+use crate::transactions::{
+    IsolationLevel, IsolationReport, Options, OrderConstraint, convert_operations,
+};
+use crate::verdict::Verdict;
+
+/// The number of operations that are checked in all possible orders together.
+const ENUMERATED_OPERATIONS_MAX: usize = 20_000;
+
+/// The isolation checker's budget: a fixed part, and a part for each operation.
+const SEARCH_STEPS_MIN: u64 = 2_000_000;
+const SEARCH_STEPS_PER_OPERATION: u64 = 300;
+
+/// Many twins give that checker a quadratic number of edges.
+const ORDERED_PAIRS_MAX: usize = 10_000_000;
+
+/// So many simultaneous rows get a note. Fewer suffice if no other operation has completed.
+const MANY_SIMULTANEOUS_ROWS: usize = 50;
+const FEW_SIMULTANEOUS_ROWS: usize = 3;
+
+const TIE_NOTE: &str = "at equal times, a client's operations were kept in their own order";
+
+/// Returns the result for `history`, which `check` found to be `result`. If that is about separated
+/// ties, also returns the history that has them.
+pub(super) fn check_client_order(
+    history: &History,
+    mut result: CheckResult,
+    config: &CheckOptions<'_>,
+    mut check: impl FnMut(&History) -> CheckResult,
+) -> (CheckResult, Option<History>) {
+    let is_due = matches!(result.verdict, Verdict::Valid | Verdict::Vacuous)
+        && result.levels.is_none()
+        && orders_by_time(&result);
+    let Some(ties) = is_due.then(|| ClientTies::from_history(history)).flatten() else {
+        return (result, None);
+    };
+    let is_shared = ties.shared_times_ns().next().is_some();
+    let as_sessions =
+        if is_shared { check_as_sessions(history, &ties, &result, config) } else { None };
+    if as_sessions.as_ref().is_some_and(|it| it.verdict == Verdict::Valid) {
+        return (result, None);
+    }
+    for separated in ties.proved_orders() {
+        let mut checked = check(&separated);
+        if checked.verdict != result.verdict {
+            checked.notes.push(TIE_NOTE.into());
+            return (checked, Some(separated));
+        }
+    }
+    if let Some(violated) = as_sessions {
+        return (CheckResult { notes: result.notes, ..violated }, None);
+    }
+    if !is_shared {
+        return (result, None);
+    }
+    let mut orders = ties.possible_orders();
+    let n_tries = ENUMERATED_OPERATIONS_MAX / history.operations.len();
+    let other = orders
+        .by_ref()
+        .take(n_tries)
+        .map(|it| check(&it).verdict)
+        .find(|it| *it != Verdict::Invalid);
+    if other.is_none() && orders.next().is_none() {
+        result.verdict = Verdict::Invalid;
+        result.findings = vec![describe_joint_violation(history, &ties, &result)];
+        result.examination.objects.clear();
+    } else if other != Some(result.verdict) {
+        result.notes.push(
+            "at equal times, each client's own order was checked, but not those of several clients \
+             together; record finer times to check that too"
+                .into(),
+        );
+    }
+    (result, None)
+}
+
+/// Returns whether the checked guarantee orders all operations by real time.
+fn orders_by_time(result: &CheckResult) -> bool {
+    let model = result.examination.model;
+    match (&result.levels, model.register_guarantees()) {
+        (Some(levels), _) => {
+            levels.promised.or(levels.asked).is_none_or(|it| it.order == OrderConstraint::RealTime)
+        }
+        (None, Some(guarantees)) => guarantees.implies(RegisterGuarantees::REGULAR),
+        (None, None) => !model.is_invariant(),
+    }
+}
+
+/// Checks registers for strict serializability. Returns `None` if that decides nothing.
+fn check_as_sessions(
+    history: &History,
+    ties: &ClientTies<'_>,
+    result: &CheckResult,
+    config: &CheckOptions<'_>,
+) -> Option<CheckResult> {
+    let is_plain =
+        result.examination.objects.iter().all(|it| matches!(it, ObjectResult::Register(_)))
+            && history.unexportable_field().is_none();
+    if !is_plain || ties.has_overlapping_client || ties.n_ordered_pairs() > ORDERED_PAIRS_MAX {
+        return None;
+    }
+    let converted = convert_operations(history, true).ok()?;
+    let steps = SEARCH_STEPS_MIN + SEARCH_STEPS_PER_OPERATION * history.operations.len() as u64;
+    let options = Options::default().with_steps(steps).with_stop(config.options.stop);
+    let mut levels = IsolationReport::check(&converted.transactions, &options).ok()?;
+    levels.set_time_source(history, true);
+    let checked = check_levels(levels, Some(IsolationLevel::STRICT_SERIALIZABLE));
+    let is_complete = converted.open.is_none() && converted.n_silent == 0;
+    (checked.verdict == Verdict::Invalid || checked.verdict == Verdict::Valid && is_complete)
+        .then_some(checked)
+}
+
+fn describe_joint_violation(
+    history: &History,
+    ties: &ClientTies<'_>,
+    valid: &CheckResult,
+) -> RuleFinding {
+    let model = valid.examination.model;
+    let rule = if model.is_invariant() { model.name() } else { "linearizability" };
+    let times_ns = Vec::from_iter(ties.shared_times_ns());
+    let tied = history
+        .operations
+        .iter()
+        .filter(|it| times_ns.contains(&it.invoked_ns) || times_ns.contains(&it.returned_ns));
+    let lines = Vec::from_iter(tied.map(|it| it.invoke_line().to_string())).join(", ");
+    let message = "no valid order of the operations keeps the order of every client";
+    RuleFinding::violation(rule, ViolationClass::Safety, message).with_evidence([format!(
+        "the operations on lines {lines} meet at equal times, and each way to interleave them has a violation"
+    )])
+}
+
+/// Qualifies a valid result if many rows have one and the same time, as after a spreadsheet's rounding.
+pub(super) fn doubt_simultaneous_rows(history: &History, result: &mut CheckResult) {
+    let n_rows = history.annotations().map_or(0, |it| it.n_simultaneous_rows);
+    if n_rows < FEW_SIMULTANEOUS_ROWS || result.verdict != Verdict::Valid || !orders_by_time(result)
+    {
+        return;
+    }
+    let message = format!(
+        "{n_rows} operations have one and the same time, which shows no real-time order among them"
+    );
+    if n_rows == history.operations.iter().filter_map(|it| it.returned_ns()).count() {
+        let remedy = "export the times with all their digits; to accept them as concurrent, type `--order time`";
+        result.verdict = Verdict::Unknown;
+        result.findings = vec![
+            RuleFinding::new("interpretation", Verdict::Unknown, message)
+                .with_evidence([remedy.to_owned()]),
+        ];
+    } else if n_rows >= MANY_SIMULTANEOUS_ROWS {
+        result.notes.push(message);
+    }
+}

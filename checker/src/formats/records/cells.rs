@@ -1,0 +1,140 @@
+//! Splits the rows of a table into cells, and converts those to JSON.
+
+use std::borrow::Cow;
+
+use serde_json::Value;
+use serde_json::value::RawValue;
+
+use crate::formats::text::float_to_integer;
+
+/// Joins the lines of a row whose quoted cell contains line breaks.
+pub(super) struct RowJoiner {
+    separator: char,
+    /// The first line and the text of the row that is still in a quoted cell.
+    open: Option<(u64, String)>,
+}
+
+impl RowJoiner {
+    pub(super) fn new(separator: char) -> RowJoiner {
+        RowJoiner { separator, open: None }
+    }
+
+    /// Adds a line. If it ends a row, returns that row's first line and its text.
+    pub(super) fn push<'t>(&mut self, line: u64, text: &'t str) -> Option<(u64, Cow<'t, str>)> {
+        if self.open.is_none() && (!text.contains('"') || text.starts_with("# ")) {
+            return Some((line, text.into()));
+        }
+        let (is_open, row) = match self.open.take() {
+            Some((first, row)) => {
+                let is_open = split_cells(&format!("\"{text}"), self.separator).1;
+                (is_open, (first, row + "\n" + text))
+            }
+            None => (split_cells(text, self.separator).1, (line, text.to_owned())),
+        };
+        if is_open {
+            self.open = Some(row);
+            return None;
+        }
+        Some((row.0, row.1.into()))
+    }
+
+    /// Returns the first line and the length of a row whose quoted cell was never closed.
+    pub(super) fn unfinished(self) -> Option<(u64, usize)> {
+        self.open.map(|(line, row)| (line, row.len()))
+    }
+}
+
+/// Splits a row into cells. Also returns whether the row ends inside quotes.
+pub(super) fn split_cells(row: &str, separator: char) -> (Vec<String>, bool) {
+    let mut cells = Vec::new();
+    let in_quotes = for_each_cell(row, separator, |cell| cells.push(cell.trim().to_owned()));
+    (cells, in_quotes)
+}
+
+/// Visits the cells of a row, and returns whether it ends inside quotes. A quoted cell may contain the
+/// separator, and `""` for a quote, and keeps its white space.
+pub(super) fn for_each_cell(row: &str, separator: char, mut visit: impl FnMut(&str)) -> bool {
+    if separator == ' ' {
+        row.split_whitespace().for_each(visit);
+        return false;
+    }
+    let mut rest = if separator == '|' { row.trim().trim_matches('|') } else { row };
+    let end_of =
+        |text: &str| text.bytes().position(|it| char::from(it) == separator).unwrap_or(text.len());
+    let mut quoted = String::new();
+    loop {
+        let mut end = end_of(rest);
+        let cell = rest[..end].trim_ascii();
+        if cell.starts_with('"') {
+            quoted.clear();
+            rest = rest.trim_ascii_start();
+            while let Some(inner) = rest.strip_prefix('"') {
+                let Some((part, after)) = inner.split_once('"') else {
+                    visit(&(quoted + inner));
+                    return true;
+                };
+                quoted.push_str(part);
+                quoted.extend(after.starts_with('"').then_some('"'));
+                rest = after;
+            }
+            end = end_of(rest);
+            quoted.push_str(rest[..end].trim_ascii_end());
+            visit(&quoted);
+        } else {
+            visit(cell);
+        }
+        let Some(next) = rest.get(end + 1..) else { return false };
+        rest = next;
+    }
+}
+
+/// Converts a cell to JSON text, keeping numbers, arrays and objects and quoting anything else.
+/// Returns `None` for an empty cell or a spreadsheet placeholder such as `#N/A`.
+pub(super) fn cell_to_json(cell: &str) -> Option<String> {
+    let mut json = String::new();
+    push_cell(cell, &mut json);
+    Some(json).filter(|it| !it.is_empty())
+}
+
+pub(super) fn push_cell(cell: &str, json: &mut String) {
+    let is_number =
+        cell.starts_with(|it: char| it == '-' || it.is_ascii_digit()) && !cell.contains(':');
+    match cell {
+        _ if is_number && !cell.starts_with('0') && cell.bytes().all(|it| it.is_ascii_digit()) => {
+            json.push_str(cell)
+        }
+        "" | "NaN" | "nan" | "n/a" | "N/A" | "NA" | "#N/A" => {}
+        _ if cell.starts_with('#')
+            && cell.ends_with(['!', '?'])
+            && !cell.contains(char::is_lowercase) => {}
+        "null" | "NULL" | "nil" | "None" => json.push_str("null"),
+        "true" | "True" | "TRUE" => json.push_str("true"),
+        "false" | "False" | "FALSE" => json.push_str("false"),
+        _ if !is_number && !cell.starts_with(['[', '{']) => push_string(cell, json),
+        _ => match float_to_integer(cell.as_bytes()) {
+            Some(integer) => json.push_str(&integer),
+            None if serde_json::from_str::<&RawValue>(cell).is_ok() => json.push_str(cell),
+            None => match python_list_to_json(cell) {
+                Some(list) => json.push_str(&list),
+                None => push_string(cell, json),
+            },
+        },
+    }
+}
+
+/// Converts a list of strings as Python prints it, such as `['a', 'b']`.
+fn python_list_to_json(cell: &str) -> Option<String> {
+    let json = (cell.starts_with("['") && !cell.contains(['"', '\\']))
+        .then(|| cell.replace('\'', "\""))?;
+    serde_json::from_str::<&RawValue>(&json).is_ok().then_some(json)
+}
+
+pub(super) fn push_string(text: &str, json: &mut String) {
+    if text.bytes().any(|it| matches!(it, b'"' | b'\\' | 0..b' ')) {
+        json.push_str(&Value::from(text).to_string());
+    } else {
+        json.push('"');
+        json.push_str(text);
+        json.push('"');
+    }
+}

@@ -1,0 +1,259 @@
+//! Finds the results that may be no values, but words for an outcome or a missing key, such as `timeout`,
+//! `STORED` or `(nil)`. Like all [candidates](super::candidates), they can only raise a doubt.
+
+use std::borrow::Cow;
+use std::cmp::Reverse;
+
+use rustc_hash::{FxHashMap, FxHashSet};
+
+use super::candidates::{CandidateEffect, RoleCandidate};
+use super::mapping::FieldMapping;
+use super::record::unquote;
+use super::roles::normalize_name;
+use super::synonyms::EventPhase;
+use crate::formats::ReadOptions;
+use crate::formats::edn::json::form_to_json;
+use crate::formats::interpret::is_acknowledgement;
+use crate::formats::normalize::needs_normalization;
+use crate::formats::text::ImportAmbiguities;
+use crate::history::History;
+use crate::history::event::EventType;
+use crate::history::operation::{Operation, Outcome};
+use crate::history::values::ValueId;
+use crate::history::vocabulary::FieldMeaning;
+use crate::sorting::LightSort as _;
+
+/// The roles of such candidates.
+const OUTCOME_OR_ABSENCE: &str = "an outcome or a missing key, instead of a value";
+const UPDATE_OUTCOME: &str = "the outcome of an update";
+const NO_ERROR: &str = "the word for a success";
+
+/// Without case and punctuation, so the empty one also stands for `-` and `{}`.
+const ABSENCE_WORDS: [&str; 14] = [
+    "",
+    "nil",
+    "null",
+    "none",
+    "undefined",
+    "nothing",
+    "empty",
+    "missing",
+    "miss",
+    "absent",
+    "novalue",
+    "notfound",
+    "nan",
+    "na",
+];
+
+/// Parts of the texts of errors.
+const FAILURE_PARTS: [&str; 14] = [
+    "timeout",
+    "timedout",
+    "deadline",
+    "error",
+    "exception",
+    "fail",
+    "refused",
+    "unavailable",
+    "unknown",
+    "connection",
+    "canceled",
+    "cancelled",
+    "busy",
+    "leader",
+];
+
+/// More different words than this are data.
+const WORDS_MAX: usize = 16;
+
+/// Limits on the results that are examined.
+const TEXTS_MAX: usize = 1_000;
+const TEXT_BYTES_MAX: usize = 500;
+
+pub(super) fn known_words() -> impl Iterator<Item = &'static str> {
+    ABSENCE_WORDS.into_iter().chain(FAILURE_PARTS)
+}
+
+/// Returns the name of a result in `--fields`: all of it, or the first word of a message with details.
+pub(super) fn option_word(text: &str) -> &str {
+    let has_details = text.contains([',', ':'])
+        || text.contains(' ') && text.contains(|it: char| it.is_ascii_digit());
+    match text.split([' ', ',', ':']).next() {
+        _ if text.is_empty() => "\"\"",
+        Some(first) if has_details && !first.is_empty() => first,
+        _ => text,
+    }
+}
+
+pub(in crate::formats) fn looks_like_failure(json: &str) -> bool {
+    let plain = normalize_name(json);
+    let is_status = matches!(
+        EventPhase::from_synonym(&plain),
+        Some(EventPhase::Completed(EventType::Fail | EventType::Info))
+    );
+    json.starts_with('"')
+        && plain.contains(char::is_alphabetic)
+        && (is_status
+            || ["err", "not", "econn"].iter().any(|it| plain.starts_with(it))
+            || FAILURE_PARTS.iter().any(|it| plain.contains(it)))
+}
+
+fn looks_like_absence(json: &str) -> bool {
+    let plain = normalize_name(json);
+    let is_word = ABSENCE_WORDS.contains(&plain.as_str())
+        || ["notfound", "nosuch", "notexist"].iter().any(|it| plain.contains(it))
+        || FieldMeaning::from_response_text(&plain) == Some(FieldMeaning::Absent) && plain != "404";
+    json == "{}" || json.starts_with('"') && is_word
+}
+
+/// What the successful operations returned although nobody wrote it, the commonest first.
+struct UnwrittenResults<'h> {
+    of_reads: Vec<Cow<'h, str>>,
+    of_writes: Vec<Cow<'h, str>>,
+    of_others: Vec<Cow<'h, str>>,
+    are_values_numbers: bool,
+}
+
+impl<'h> UnwrittenResults<'h> {
+    fn from_history(history: &'h History) -> Option<UnwrittenResults<'h>> {
+        // Without deletes, a number for a missing key is the initial value.
+        let has_deletes = history.functions.find("delete").is_some();
+        let may_be_word =
+            |it: ValueId| !it.is_inline() || has_deletes && matches!(it.integer(), Some(-1 | 0));
+        if history.values.is_empty() && !has_deletes {
+            return None;
+        }
+        let is_read = |it: &Operation| matches!(history.function(it), "read" | "get");
+        let updates =
+            history.operations.iter().filter(|it| !is_read(it) && history.function(it) != "delete");
+        let arguments =
+            updates.map(|it| history.values.pair(it.argument).map_or(it.argument, |pair| pair.1));
+        let written = FxHashSet::from_iter(arguments.filter(|it| may_be_word(*it)));
+        let mut counts: [FxHashMap<ValueId, usize>; 3] = Default::default();
+        for it in history.operations.iter().filter(|it| it.outcome == Outcome::Ok) {
+            let is_new = |result: &ValueId| {
+                (is_read(it) || *result != it.argument)
+                    && may_be_word(*result)
+                    && !written.contains(result)
+            };
+            let Some(result) = it.observed().filter(is_new) else { continue };
+            let kind = match history.function(it) {
+                "read" | "get" => 0,
+                "write" | "put" => 1,
+                "generate" => continue,
+                _ => 2,
+            };
+            if !history.value(result).starts_with('[') {
+                *counts[kind].entry(result).or_default() += 1;
+            }
+        }
+        let [of_reads, of_writes, of_others] = counts.map(|counts| {
+            let mut results = Vec::from_iter(counts);
+            results.light_sort_by_key(|(value, count)| (Reverse(*count), *value));
+            Vec::from_iter(
+                results
+                    .into_iter()
+                    .take(TEXTS_MAX)
+                    .map(|it| history.value(it.0))
+                    .filter(|it| it.len() <= TEXT_BYTES_MAX),
+            )
+        });
+        let are_values_numbers =
+            written.iter().all(|it| unquote(&history.value(*it)).parse::<f64>().is_ok());
+        Some(UnwrittenResults { of_reads, of_writes, of_others, are_values_numbers })
+    }
+}
+
+/// Returns the candidate with a meaning for each word, unless the user has given them one.
+fn candidate<'w>(
+    words: impl Iterator<Item = (&'static str, &'w Cow<'w, str>)>,
+    mapping: &FieldMapping,
+    (role, effect): (&'static str, CandidateEffect),
+) -> Option<RoleCandidate> {
+    let mut found = RoleCandidate { fields: Vec::new(), role, items: Vec::new(), effect };
+    for (meaning, json) in words {
+        let word = option_word(&unquote(json)).to_owned();
+        if mapping.event_phase_of(&word).is_none() && !found.fields.contains(&word) {
+            found.items.push(format!("{meaning}={word}"));
+            found.fields.push(word);
+        }
+    }
+    (1..=WORDS_MAX).contains(&found.items.len()).then_some(found)
+}
+
+/// Returns the meanings that the results in an uninterpreted history could have.
+pub(in crate::formats) fn find_word_candidates(
+    history: &History,
+    file: &ImportAmbiguities,
+    options: &ReadOptions,
+) -> Vec<RoleCandidate> {
+    let mapping = &options.fields;
+    let mut candidates = Vec::new();
+    if let Some(mut results) = UnwrittenResults::from_history(history) {
+        let initial = options.initial.as_ref().map(|it| form_to_json(&it.0));
+        let is_normalized = needs_normalization(history, mapping);
+        let is_understood = |json: &str| {
+            initial.as_deref() == Some(json)
+                || is_normalized && mapping.response_meaning(&unquote(json)).is_some()
+        };
+        results.of_reads.retain(|it| !is_understood(it));
+        candidates.extend(doubt_results(&results, history, file, mapping));
+        let words =
+            results.of_writes.iter().filter(|it| it.starts_with('"') && !is_acknowledgement(it));
+        let has_acknowledgement = results.of_writes.iter().any(|it| is_acknowledgement(it));
+        let success = words.clone().find(|it| !has_acknowledgement && !looks_like_failure(it));
+        for otherwise in ["info", "fail"] {
+            let meanings =
+                words.clone().map(|it| (if Some(it) == success { "ok" } else { otherwise }, it));
+            candidates.extend(candidate(
+                meanings,
+                mapping,
+                (UPDATE_OUTCOME, CandidateEffect::Decides),
+            ));
+        }
+    }
+    // If every operation has an error, it may be the recorder's word for none.
+    if let Some(error) = &file.first_error
+        && history.operations.iter().all(|it| it.outcome != Outcome::Ok)
+    {
+        let meaning = [("ok", &Cow::from(error))];
+        if !looks_like_failure(&format!("\"{error}\"")) {
+            candidates.extend(candidate(
+                meaning.into_iter(),
+                mapping,
+                (NO_ERROR, CandidateEffect::Decides),
+            ));
+        }
+    }
+    candidates.dedup();
+    candidates
+}
+
+/// Doubts the results that would otherwise count as values or successes.
+fn doubt_results(
+    results: &UnwrittenResults<'_>,
+    history: &History,
+    file: &ImportAmbiguities,
+    mapping: &FieldMapping,
+) -> Option<RoleCandidate> {
+    // Reads of appended texts return what nobody wrote as a whole.
+    let has_appends = history.functions.find("append").is_some();
+    let may_be_error = |json: &str| {
+        let is_text = json.starts_with('"')
+            && json.contains(char::is_alphabetic)
+            && !json.contains(|it: char| it.is_ascii_digit());
+        file.has_implicit_outcomes
+            && (looks_like_failure(json) || is_text && results.are_values_numbers)
+    };
+    let reads = results.of_reads.iter().filter_map(|it| match &**it {
+        "\"\"" if has_appends => None,
+        json if looks_like_absence(json) || matches!(json, "0" | "-1") => Some(("absent", it)),
+        json => may_be_error(json).then_some(("info", it)),
+    });
+    let is_failure = |it: &&Cow<'_, str>| {
+        looks_like_failure(it) && mapping.response_meaning(&unquote(it)).is_none()
+    };
+    let others = results.of_others.iter().filter(is_failure).map(|it| ("info", it));
+    candidate(reads.chain(others), mapping, (OUTCOME_OR_ABSENCE, CandidateEffect::Reinterprets))
+}

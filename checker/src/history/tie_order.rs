@@ -1,0 +1,104 @@
+//! Orders a client's operations where one begins at the very time at which another ends.
+//!
+//! If invocations and completions have their own lines, those give the order. A file with one row for
+//! each operation may have been sorted in any way. There, the intervals decide: `[3, 5]` precedes
+//! `[5, 5]`, which precedes `[5, 7]`. Rows with the same interval are *twins*. They are concurrent,
+//! unless they have sequence numbers or the order of the rows is trusted.
+
+use std::sync::Arc;
+
+use rustc_hash::{FxHashMap, FxHashSet};
+
+use super::History;
+use super::operation::{NEVER_NS, Operation};
+use super::sessions::Sessions;
+
+/// What orders the twins in a file with one row for each operation.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct TwinOrder {
+    /// The sequence number on each line.
+    pub(crate) sequence_numbers: FxHashMap<u32, u64>,
+    /// The processes whose rows are in the order in which they ran.
+    pub(crate) processes_in_row_order: FxHashSet<u64>,
+}
+
+/// The place of an operation among those of its client. Equal places are concurrent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ClientPosition {
+    /// An operation of unknown outcome counts as ending at once, since its client went on.
+    pub(crate) interval_ns: [u64; 2],
+    pub(crate) sequence_number: u64,
+    pub(crate) line: u32,
+}
+
+impl ClientPosition {
+    pub(crate) fn new(
+        twins: Option<&TwinOrder>,
+        process: u64,
+        [invoked_ns, returned_ns]: [u64; 2],
+        line: u32,
+    ) -> ClientPosition {
+        let is_line_trusted = twins.is_none_or(|it| it.processes_in_row_order.contains(&process));
+        ClientPosition {
+            interval_ns: [
+                invoked_ns,
+                if returned_ns == NEVER_NS { invoked_ns } else { returned_ns },
+            ],
+            sequence_number: twins
+                .and_then(|it| it.sequence_numbers.get(&line))
+                .map_or(0, |it| *it),
+            line: if is_line_trusted { line } else { 0 },
+        }
+    }
+}
+
+impl History {
+    /// Returns `None` if the lines give each client's order.
+    pub(crate) fn twin_order(&self) -> Option<&Arc<TwinOrder>> {
+        self.annotations()?.twin_order.as_ref()
+    }
+
+    pub(crate) fn client_position(&self, operation: &Operation) -> ClientPosition {
+        let times_ns = [operation.invoked_ns, operation.returned_ns];
+        ClientPosition::new(
+            self.twin_order().map(|it| &**it),
+            operation.process,
+            times_ns,
+            operation.invoke_line,
+        )
+    }
+
+    /// Returns whether this reading of a file differs from that by time only in the order of ties.
+    pub(crate) fn breaks_ties_by_line(&self) -> bool {
+        self.moments.line_order_only_breaks_ties()
+            || self.twin_order().is_some_and(|it| !it.processes_in_row_order.is_empty())
+    }
+
+    /// Returns the history with ties in the order of the rows, if that differs. The isolation proofs
+    /// of releases up to 0.2.2 number their transactions in that order.
+    #[doc(hidden)]
+    pub fn with_ties_in_row_order(&self) -> Option<History> {
+        self.twin_order()?;
+        let mut earlier = self.clone();
+        earlier.annotations_mut().twin_order = None;
+        Some(earlier)
+    }
+
+    /// Returns the indices of each client's operations, in the order of their positions.
+    pub(crate) fn operations_by_client(&self) -> Vec<Vec<u32>> {
+        let sessions = Sessions::from_names(self);
+        let mut numbers = FxHashMap::default();
+        let mut clients: Vec<Vec<u32>> = Vec::new();
+        for (index, operation) in (0..).zip(&self.operations) {
+            let number = *numbers.entry(sessions.session(operation)).or_insert(clients.len());
+            if number == clients.len() {
+                clients.push(Vec::new());
+            }
+            clients[number].push(index);
+        }
+        for own in &mut clients {
+            own.sort_by_key(|index| self.client_position(&self.operations[*index as usize]));
+        }
+        clients
+    }
+}

@@ -1,0 +1,52 @@
+//! Tests histories as people export them from their own tests.
+
+use std::fs;
+
+use crate::common::{Squall, exit_code};
+
+/// The arguments of `check`, its exit code, and a part of its output.
+const CASES: &[(&str, i32, &str)] = &[
+    ("ms-ties-bad.jsonl --proof p.jsonl", 1, "1 of 1 read was outdated;"),
+    ("ms-ties-bad.jsonl --verify p.jsonl", 1, "PROVED INVALID"),
+    ("rounded-times-bad.csv", 2, "invalid with `--order lines`"),
+    ("rounded-times-bad.csv --order lines", 1, "read -> 1"),
+    ("empty-error-good.jsonl --strict", 0, "1 unknown"),
+    ("exit-code-good.csv", 0, "2 unknown"),
+    ("timeout-result-good.csv", 2, "info=timeout`, invalid with `--fields ok=timeout`"),
+    ("timeout-result-good.csv --fields info=timeout", 0, "1 unknown"),
+    ("timeout-result-good.csv --fields ok=timeout", 1, "timeout"),
+    ("nil-word-good.csv", 2, "is valid with `--fields 'absent=(nil)'`"),
+    ("nil-word-good.csv --fields absent=(nil)", 0, "5 ok"),
+    ("stored-good.jsonl", 2, "`--fields ok=STORED,fail=NOT_STORED`"),
+    ("stored-good.jsonl --fields ok=STORED,fail=NOT_STORED", 0, "1 failed"),
+    ("nested-rc-bad.jsonl", 1, "3 ok"),
+    ("empty-output-bad.jsonl", 1, "1 unknown"),
+    ("hash-key-bad.csv --strict", 1, "`#general`"),
+    ("cut-cell-good.csv", 2, "line 5 has no line break"),
+    ("short-reply-bad.edn", 2, "`--fields ack=result`"),
+    ("short-reply-bad.edn --fields ack=result --level strong-ser", 1, "2 ok"),
+    ("completions-only-bad.edn --level ser", 1, "3 ok"),
+    ("decimal-comma-bad.csv", 1, "3 ok"),
+    ("one-digit-hour-bad.csv", 1, "3 ok"),
+    ("infinity-bad.json", 1, "1 unknown"),
+    ("zero-time-good.csv", 0, "1 unknown"),
+    ("rust-enums-bad.jsonl", 1, "3 ok"),
+    ("local-encoding-good.log", 0, "Latin-1"),
+    ("final-reads-in-turn.edn", 1, "INVALID 1 of 3 reads was stale"),
+    ("writes-initial-value.edn --init 0 --promises regular", 1, "process 0 write 0 line 3"),
+    ("exit-code-good.csv hash-key-bad.csv", 254, "one clock, and a distinct name"),
+];
+
+#[test]
+fn each_file_gets_its_verdict_or_the_option_that_leads_to_it() {
+    let squall = Squall::new().with_default_output();
+    for file in fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/exported")).unwrap() {
+        let file = file.unwrap();
+        fs::copy(file.path(), squall.dir().join(file.file_name())).unwrap();
+    }
+    for (arguments, code, part) in CASES {
+        let output = squall.run(&Vec::from_iter(["check"].into_iter().chain(arguments.split(' '))));
+        let text = Vec::from_iter(output.text().split_whitespace()).join(" ");
+        assert!(exit_code(&output) == *code && text.contains(part), "{arguments}: {text}");
+    }
+}
