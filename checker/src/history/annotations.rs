@@ -36,7 +36,7 @@ pub(crate) struct HistoryAnnotations {
     pub(crate) applied_fields: BTreeSet<String>,
     /// Whether the file lacks invocation or completion times, and so has no real-time order.
     pub(crate) lacks_real_time: bool,
-    /// Whether a client begins an operation at the time at which it ends another.
+    /// Whether a client may begin an operation at the time at which it ends another.
     pub(crate) has_client_ties: bool,
     pub(crate) twin_order: Option<Arc<TwinOrder>>,
     /// The most rows that begin and end at one and the same time, unless the user chose an order.

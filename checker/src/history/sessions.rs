@@ -50,7 +50,7 @@ impl<'a> Sessions<'a> {
         self.at(operation.process, operation.invoked_ns)
     }
 
-    fn at(&self, process: u64, time_ns: u64) -> SessionId<'a> {
+    pub(crate) fn at(&self, process: u64, time_ns: u64) -> SessionId<'a> {
         if let Some((_, session)) = self.changes.range((process, 0)..=(process, time_ns)).last() {
             return *session;
         }

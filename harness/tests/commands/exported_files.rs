@@ -19,6 +19,7 @@ const CASES: &[(&str, i32, &str)] = &[
     ("nil-word-good.csv --fields absent=(nil)", 0, "5 ok"),
     ("stored-good.jsonl", 2, "`--fields ok=STORED,fail=NOT_STORED`"),
     ("stored-good.jsonl --fields ok=STORED,fail=NOT_STORED", 0, "1 failed"),
+    ("emptied-bank-bad.edn", 1, "add up to 0"),
     ("nested-rc-bad.jsonl", 1, "3 ok"),
     ("empty-output-bad.jsonl", 1, "1 unknown"),
     ("hash-key-bad.csv --strict", 1, "`#general`"),

@@ -1,7 +1,7 @@
 //! Finds out what a file says about the [order of ties](crate::history::tie_order). If only the order of
 //! its rows orders twins, that becomes a second interpretation.
 
-use rustc_hash::FxHashMap;
+use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::order::has_one_line_per_operation;
 use super::{EventOrder, HistoryInterpretations};
@@ -9,6 +9,7 @@ use crate::formats::FieldMapping;
 use crate::formats::text::ImportAmbiguities;
 use crate::history::History;
 use crate::history::operation::Operation;
+use crate::history::sessions::Sessions;
 use crate::history::tie_order::TwinOrder;
 use crate::history::time_mapping::TimeMapping;
 use crate::history::vocabulary::same_name;
@@ -39,8 +40,10 @@ impl TieSigns {
             signs.has_instants |= it.invoked_ns == it.returned_ns;
             *free_ns = it.returned_ns.saturating_add(1);
         }
-        // A client gets another process after an unknown outcome, which may have a twin.
-        signs.may_have_ties |= signs.has_instants && !history.process_names.is_empty();
+        // A client gets another process after an error, so its ties may be between two processes.
+        let sessions = Sessions::from_names(history);
+        let clients = FxHashSet::from_iter(free_ns.keys().map(|process| sessions.at(*process, 0)));
+        signs.may_have_ties |= clients.len() < free_ns.len();
         signs
     }
 }

@@ -99,7 +99,7 @@ pub(in crate::formats) fn rename_get_put_to_read_write(history: &mut History) {
 
 /// Returns whether the history has only key-value operations, such as `get` and `put`. Operation
 /// names that Squall does not know are ignored.
-pub(super) fn is_key_value_history(history: &History) -> bool {
+pub(in crate::formats) fn is_key_value_history(history: &History) -> bool {
     history
         .functions
         .iter()

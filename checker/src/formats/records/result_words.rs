@@ -14,6 +14,7 @@ use super::synonyms::EventPhase;
 use crate::formats::ReadOptions;
 use crate::formats::edn::json::form_to_json;
 use crate::formats::interpret::is_acknowledgement;
+use crate::formats::normalize::functions::is_key_value_history;
 use crate::formats::normalize::needs_normalization;
 use crate::formats::text::ImportAmbiguities;
 use crate::history::History;
@@ -239,6 +240,8 @@ fn doubt_results(
 ) -> Option<RoleCandidate> {
     // Reads of appended texts return what nobody wrote as a whole.
     let has_appends = history.functions.find("append").is_some();
+    // A bank or a set that returns nothing has lost its contents.
+    let has_keys = is_key_value_history(history);
     let may_be_error = |json: &str| {
         let is_text = json.starts_with('"')
             && json.contains(char::is_alphabetic)
@@ -248,7 +251,9 @@ fn doubt_results(
     };
     let reads = results.of_reads.iter().filter_map(|it| match &**it {
         "\"\"" if has_appends => None,
-        json if looks_like_absence(json) || matches!(json, "0" | "-1") => Some(("absent", it)),
+        json if looks_like_absence(json) || matches!(json, "0" | "-1") => {
+            has_keys.then_some(("absent", it))
+        }
         json => may_be_error(json).then_some(("info", it)),
     });
     let is_failure = |it: &&Cow<'_, str>| {
