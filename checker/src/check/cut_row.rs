@@ -1,32 +1,29 @@
-//! Withdraws a violation that the cut end of a file could explain.
+//! Decides whether the cut end of a file could explain a violation.
 //!
 //! A row is written when its operation ends, so earlier rows may already show what it wrote.
 
 use rustc_hash::FxHashSet;
 
-use super::CheckResult;
-use crate::finding::RuleFinding;
+use super::recording_doubts::RecordingDoubt;
 use crate::history::History;
 use crate::history::operation::{OpFunction, Operation, Outcome};
 use crate::history::pairing::TIME_NS_MAX;
 use crate::history::register_effect::{RegisterEffect, attempted_value};
 use crate::history::values::ValueId;
-use crate::verdict::Verdict;
 
 /// How many of the last reads without a value are tried as the effect of a cut delete.
 const DELETES_TRIED_MAX: usize = 8;
 
-/// Returns an unknown result if the violation of `result` may be due to a cut last row.
+/// Returns a doubt if the violation in `history` may be due to a cut last row.
 pub(super) fn doubt_last_row(
     history: &History,
-    result: &CheckResult,
-    mut check: impl FnMut(&History) -> CheckResult,
-) -> Option<CheckResult> {
+    is_invalid: &mut dyn FnMut(&History) -> bool,
+) -> Option<RecordingDoubt> {
     let doubtful = history.annotations().and_then(|it| it.doubtful_row);
     let line = doubtful.map(|it| it.line).or(history.cut_line.map(|it| it.line))?;
     let has_rows = history.operations.iter().any(|it| it.complete_line == it.invoke_line)
         && history.operations.iter().all(|it| it.complete_line <= it.invoke_line);
-    if result.verdict != Verdict::Invalid || doubtful.is_none() && !has_rows {
+    if doubtful.is_none() && !has_rows {
         return None;
     }
     let mut rest = history.clone();
@@ -42,13 +39,19 @@ pub(super) fn doubt_last_row(
             it.with_unknown_outcome()
         };
     }
-    let writes = if may_be_write { possible_writes(&rest, function) } else { Vec::new() };
-    let mut explains = |write: Option<Operation>| {
+    let mut writes = Vec::from_iter(doubtful.map(|_| None));
+    if may_be_write && has_only_registers(history) {
+        writes.extend(possible_writes(&rest, function).into_iter().map(Some));
+    } else if may_be_write {
+        forget_last_results(&mut rest, line);
+        writes = vec![None];
+    }
+    let explains = |write: Option<Operation>| {
         let mut whole = rest.clone();
         whole.operations.extend(write);
-        check(&whole).verdict != Verdict::Invalid
+        !is_invalid(&whole)
     };
-    if !(doubtful.is_some() && explains(None) || writes.into_iter().map(Some).any(explains)) {
+    if !writes.into_iter().any(explains) {
         return None;
     }
     let (message, remedy) = match doubtful {
@@ -63,17 +66,29 @@ pub(super) fn doubt_last_row(
             "if it had no effect, remove that line",
         ),
     };
-    let violation = result.most_severe_finding().map(|it| format!("the violation: {}", it.message));
-    let finding = RuleFinding::new("interpretation", Verdict::Unknown, message)
-        .with_evidence(violation)
-        .with_evidence([remedy.to_owned()]);
-    Some(CheckResult {
-        verdict: Verdict::Unknown,
-        findings: vec![finding],
-        witness: None,
-        levels: None,
-        ..result.clone()
+    Some(RecordingDoubt { message, remedy })
+}
+
+fn has_only_registers(history: &History) -> bool {
+    history.operations.iter().all(|it| {
+        matches!(history.function(it), "read" | "get" | "write" | "put" | "cas" | "delete")
     })
+}
+
+/// Forgets the results that the update on the cut `line` may have influenced, whatever it was. It
+/// began after the last whole row of its client.
+fn forget_last_results(history: &mut History, line: u64) {
+    let last_ends = history.operations_by_client().into_iter().map(|own| {
+        let mut own = own.iter().map(|index| &history.operations[*index as usize]);
+        let last = own.rfind(|it| it.invoke_line() != line);
+        last.map_or(0, |it| history.client_position(it).interval_ns[1])
+    });
+    let since_ns = last_ends.min().unwrap_or_default();
+    for it in &mut history.operations {
+        if it.outcome == Outcome::Ok && it.returned_ns >= since_ns {
+            *it = it.with_unknown_outcome();
+        }
+    }
 }
 
 /// Returns the writes that the cut row may have been: that of a value that was only read, or else a

@@ -4,12 +4,12 @@
 use std::collections::BTreeSet;
 
 use super::client_ties::check_client_order;
-use super::cut_row::doubt_last_row;
 use super::interpretations::check_each_interpretation;
 use super::ledger::check_accounting_for_input;
 use super::linearizable::{
     CheckOptions, ModelCheckReport, ModelChoiceSource, findings_for_witness,
 };
+use super::recording_doubts::doubt_recording;
 use super::timeline::Timeline;
 use super::{
     CheckResult, ClientCheckResult, NodeTraceAvailability, check_remaining_rules, vacuity,
@@ -42,7 +42,7 @@ pub fn check_with_external_model(
             let config = &CheckOptions { model: None, options: *options };
             let mut check = |it: &History| check_interpretation(it, traces, model, options);
             let (result, _) = check_client_order(history, check(history), config, &mut check);
-            doubt_last_row(history, &result, check).unwrap_or(result)
+            doubt_recording(history, &result, check).unwrap_or(result)
         })
         .1
     })

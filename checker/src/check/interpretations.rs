@@ -7,10 +7,10 @@ use std::num::NonZeroU8;
 use rustc_hash::FxHashMap;
 
 use super::client_ties::check_client_order;
-use super::cut_row::doubt_last_row;
 use super::guessed_outcomes::GuessedOutcomes;
 use super::ledger::check_accounting_for_input;
 use super::linearizable::{CheckOptions, ModelChoiceSource};
+use super::recording_doubts::doubt_recording;
 use super::{
     CheckAssumptions, CheckResult, NodeTraceAvailability, check_history_with,
     check_with_assumptions, key_value, model_fit, unknown_functions,
@@ -140,7 +140,7 @@ fn check_all_interpretations<'a>(
     let (index, result) = check_each_interpretation(&flags, breaks_ties, |index| {
         let history = &candidates[index].history;
         let result = check(history, &mut rewritten[index]);
-        doubt_last_row(history, &result, |it| check(it, &mut None)).unwrap_or(result)
+        doubt_recording(history, &result, |it| check(it, &mut None)).unwrap_or(result)
     });
     let chosen = rewritten.swap_remove(index);
     let chosen = chosen.map_or(Cow::Borrowed(&candidates[index].history), Cow::Owned);

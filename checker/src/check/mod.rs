@@ -45,6 +45,7 @@ mod operations;
 mod outages;
 mod rare_states;
 mod readiness;
+mod recording_doubts;
 #[doc(hidden)]
 pub mod recovery;
 #[doc(hidden)]

@@ -24,7 +24,7 @@ use self::watch::EtcdWatch;
 use super::operation_lines::OperationLineReader;
 use super::text::ReadDiagnostics;
 use crate::escape::printable;
-use crate::history::error::{HistoryReadError, ReadErrorKind};
+use crate::history::error::{HistoryReadError, ReadErrorKind, is_truncated_json};
 use crate::history::feeds::ChangeFeeds;
 use crate::history::{History, TruncatedLine};
 
@@ -63,8 +63,10 @@ pub(super) fn read_etcd(
         match serde_json::from_slice(text) {
             _ if text.is_empty() => {}
             Ok(record) => records.push((number + 1, record)),
-            Err(error) if error.is_eof() && line.last() != Some(&b'\n') => diagnostics
-                .set_truncated_line(TruncatedLine { line: number + 1, bytes: text.len() }),
+            Err(error) if is_truncated_json(&error, text) && line.last() != Some(&b'\n') => {
+                diagnostics
+                    .set_truncated_line(TruncatedLine { line: number + 1, bytes: text.len() })
+            }
             Err(error) => {
                 let message = error.to_string();
                 let reason =

@@ -13,8 +13,10 @@ use std::panic::RefUnwindSafe;
 use std::sync::Arc;
 
 use super::interpret::{HistoryInterpretations, leak_option_string};
+use super::records::{
+    COUNTER_RESULT, RecordSample, count_reads_of_written_values, find_role_candidates,
+};
 pub(crate) use super::records::{CandidateEffect, RoleCandidate};
-use super::records::{RecordSample, count_reads_of_written_values, find_role_candidates};
 use super::text::ImportAmbiguities;
 use super::{
     EventOrder, FieldMapping, HistoryFileInterpretations, ReadOptions, format_name_list,
@@ -290,6 +292,7 @@ impl RoleCandidate {
             CandidateEffect::Reinterprets => {
                 self.fields.iter().map(|word| format!("ok={word}")).collect()
             }
+            _ if self.role == COUNTER_RESULT => vec![format!("value={}", self.fields[0])],
             CandidateEffect::Refuses => vec!["info=false".to_owned()],
             _ => self.fields.iter().map(|name| format!("ignore={name}")).collect(),
         }

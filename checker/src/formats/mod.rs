@@ -275,6 +275,9 @@ fn read_and_interpret(
     if ambiguities.doubtful_row.is_some() {
         history.annotations_mut().doubtful_row = ambiguities.doubtful_row;
     }
+    if ambiguities.rounding.is_some() && order != Some(EventOrder::Time) {
+        history.annotations_mut().rounding = ambiguities.rounding;
+    }
     for name in ambiguities.fields_with_role("index") {
         history.annotations_mut().applied_fields.insert(name.to_owned());
     }

@@ -22,7 +22,7 @@ use self::processes::OverlapChecker;
 use self::row::{DeserializedRow, FastPathRow};
 use crate::escape::printable;
 use crate::history::chunks::{self, ChunkOptions, LineConsumer};
-use crate::history::error::{HistoryReadError, ReadErrorKind};
+use crate::history::error::{HistoryReadError, ReadErrorKind, is_truncated_json};
 use crate::history::extra_fields::unknown_fields;
 use crate::history::line::ProcessRef;
 use crate::history::operation::{
@@ -116,7 +116,7 @@ impl LineConsumer for OperationLineReader {
                 self.store_extra_fields(text, &mut row);
                 self.add_deserialized_row(&row)
             }
-            Err(error) if error.is_eof() && line.last() != Some(&b'\n') => {
+            Err(error) if is_truncated_json(&error, text) && line.last() != Some(&b'\n') => {
                 self.history.cut_line =
                     Some(TruncatedLine { line: self.history.lines, bytes: line.len() });
                 Ok(())

@@ -45,6 +45,7 @@ pub(crate) struct HistoryAnnotations {
     pub(crate) cut_function: Option<&'static str>,
     /// The last line, if it has no line break and seems to end early.
     pub(crate) doubtful_row: Option<DoubtfulRow>,
+    pub(crate) rounding: Option<RoundingError>,
     /// The first line on which a read asks for parts of a map, as in `{"a":null}`.
     pub(crate) first_partial_read: Option<u64>,
     /// Whether the values were written as EDN.
@@ -59,6 +60,13 @@ pub(crate) struct HistoryAnnotations {
     pub(crate) first_metadata_field: Option<String>,
     /// Input fields that the importer recognises, but that the checkers cannot take into account.
     pub(crate) unsupported_fields: Vec<UnsupportedField>,
+}
+
+/// How wrong the times may be that were computed from another time and a duration.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RoundingError {
+    EarlyEnds { by_ns: u64 },
+    LateStarts { by_ns: u64 },
 }
 
 /// A last row that can be read, but whose last cell may have been cut.

@@ -10,7 +10,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use super::chunks::{self, ChunkOptions, LineConsumer};
-use super::error::{HistoryReadError, ReadErrorKind};
+use super::error::{HistoryReadError, ReadErrorKind, is_truncated_json};
 use super::event::{EventType, HistoryEvent};
 use super::extra_fields::unknown_fields;
 use super::fast_line::FastLine;
@@ -328,9 +328,7 @@ impl LineParseError {
             message.rsplit_once(" at line ").map_or(message.as_str(), |(reason, _)| reason);
         LineParseError {
             column,
-            // For a number truncated after its decimal point, serde_json reports a syntax error at
-            // the last byte rather than end of input.
-            is_truncated: error.is_eof() || (error.is_syntax() && error.column() >= text.len()),
+            is_truncated: is_truncated_json(error, text),
             kind: ReadErrorKind::Json(printable(reason, ERROR_CHARS_MAX)),
         }
     }

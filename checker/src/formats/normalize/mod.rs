@@ -25,6 +25,7 @@ mod entries;
 mod expiry;
 pub(super) mod functions;
 mod grouping;
+mod key_range;
 pub(super) mod nested;
 mod ranges;
 mod refusals;

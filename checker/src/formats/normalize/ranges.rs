@@ -7,6 +7,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
 use super::entries::{KeyValuePairs, json_array_items};
+use super::key_range::{KeyRange, SortedKeys};
 use super::{Normalizer, OperationField, RecognizedFields, SHOWN_CHARS_MAX, format_micro_op};
 use crate::escape::printable;
 use crate::formats::FieldMapping;
@@ -64,34 +65,6 @@ pub(super) fn may_contain_multi_key_operations(
         FieldMeaning::Keys,
     ]) || fields.table.names().any(|name| mapping.is_key_field(name))
         || history.functions.iter().any(is_multi_key_function)
-}
-
-/// A range of keys, bounded by an end key, a prefix or both.
-struct KeyRange {
-    start: String,
-    prefix: Option<String>,
-    /// The upper bound, and whether it is inclusive.
-    end: Option<(String, bool)>,
-    /// Whether keys are compared as integers, not byte by byte.
-    is_numeric: bool,
-}
-
-impl KeyRange {
-    fn compare_keys(&self, left: &str, right: &str) -> Ordering {
-        match (left.parse::<i128>(), right.parse::<i128>()) {
-            (Ok(left), Ok(right)) if self.is_numeric => left.cmp(&right),
-            _ => left.cmp(right),
-        }
-    }
-
-    fn contains(&self, key: &str) -> bool {
-        let is_before_end = |(end, is_included): &(String, bool)| {
-            self.compare_keys(key, end).is_lt() || (*is_included && key == end)
-        };
-        self.compare_keys(&self.start, key).is_le()
-            && self.prefix.as_ref().is_none_or(|prefix| key.starts_with(prefix))
-            && self.end.as_ref().is_none_or(is_before_end)
-    }
 }
 
 impl<'a> Normalizer<'a> {
@@ -183,6 +156,7 @@ impl<'a> Normalizer<'a> {
             .collect();
         let mut all_keys = single_keys;
         all_keys.extend(entries.iter().flatten().flatten().map(|(key, _)| key.clone()));
+        let sorted_keys = SortedKeys::new(&all_keys);
         let mut n_steps = 0;
         for (index, entries) in ranges.into_iter().zip(entries) {
             let mut operation = self.history.operations[index];
@@ -197,7 +171,7 @@ impl<'a> Normalizer<'a> {
             };
             if let Some((term, field)) = range {
                 let range = self.parse_key_range(&operation, term, field, &all_keys);
-                self.add_nulls_for_absent_keys(&operation, &range, &all_keys, &mut entries);
+                self.add_nulls_for_absent_keys(&operation, &range, &sorted_keys, &mut entries);
             }
             n_steps += entries.len();
             if n_steps > MICRO_OPS_MAX {
@@ -313,7 +287,7 @@ impl<'a> Normalizer<'a> {
         &mut self,
         operation: &Operation,
         range: &KeyRange,
-        all_keys: &BTreeSet<String>,
+        all_keys: &SortedKeys<'_>,
         entries: &mut KeyValuePairs,
     ) {
         let limit = self
@@ -329,9 +303,9 @@ impl<'a> Normalizer<'a> {
             !is_cut || (has(Ordering::Greater) && (is_ascending || has(Ordering::Less)))
         };
         // A returned key outside the range is also read as null, since the scan must not return it.
-        let outside = returned.iter().filter(|key| !range.contains(key));
-        let missing = all_keys.iter().filter(|key| range.contains(key) && !returned.contains(*key));
+        let outside = returned.iter().map(String::as_str).filter(|key| !range.contains(key));
+        let missing = all_keys.within(range).into_iter().filter(|key| !returned.contains(*key));
         let missing = missing.filter(|key| is_covered(key));
-        entries.extend(missing.chain(outside).map(|key| (key.clone(), "null".to_owned())));
+        entries.extend(missing.chain(outside).map(|key| (key.to_owned(), "null".to_owned())));
     }
 }

@@ -108,13 +108,14 @@ pub(super) fn push_cell(cell: &str, json: &mut String) {
             && cell.ends_with(['!', '?'])
             && !cell.contains(char::is_lowercase) => {}
         "null" | "NULL" | "nil" | "None" => json.push_str("null"),
+        "set()" => json.push_str("[]"),
         "true" | "True" | "TRUE" => json.push_str("true"),
         "false" | "False" | "FALSE" => json.push_str("false"),
         _ if !is_number && !cell.starts_with(['[', '{']) => push_string(cell, json),
         _ => match float_to_integer(cell.as_bytes()) {
             Some(integer) => json.push_str(&integer),
             None if serde_json::from_str::<&RawValue>(cell).is_ok() => json.push_str(cell),
-            None => match python_list_to_json(cell) {
+            None => match python_collection_to_json(cell) {
                 Some(list) => json.push_str(&list),
                 None => push_string(cell, json),
             },
@@ -122,11 +123,18 @@ pub(super) fn push_cell(cell: &str, json: &mut String) {
     }
 }
 
-/// Converts a list of strings as Python prints it, such as `['a', 'b']`.
-fn python_list_to_json(cell: &str) -> Option<String> {
-    let json = (cell.starts_with("['") && !cell.contains(['"', '\\']))
-        .then(|| cell.replace('\'', "\""))?;
-    serde_json::from_str::<&RawValue>(&json).is_ok().then_some(json)
+/// Converts a list, a dictionary or a set as Python prints it, such as `['a', 'b']` or `{1, 2}`.
+fn python_collection_to_json(cell: &str) -> Option<String> {
+    if !cell.starts_with(['[', '{']) || cell.contains(['"', '\\']) {
+        return None;
+    }
+    let is_json = |text: &String| serde_json::from_str::<&RawValue>(text).is_ok();
+    let json = cell.replace('\'', "\"");
+    if is_json(&json) {
+        return Some(json);
+    }
+    let members = json.strip_prefix('{')?.strip_suffix('}')?;
+    Some(format!("[{members}]")).filter(is_json)
 }
 
 pub(super) fn push_string(text: &str, json: &mut String) {

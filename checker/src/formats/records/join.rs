@@ -4,6 +4,7 @@ use rustc_hash::FxHashMap;
 
 use super::clock::{PackedTimestamp, RawTimestamp, TimestampScale};
 use super::dates::DAY_NS;
+use super::durations::allow_for_rounding;
 use super::events::{EventCollector, NO_INDEX, NO_NAME, RecordEvent};
 use super::layout::FieldLayout;
 use super::operations::OperationBuilder;
@@ -49,6 +50,7 @@ pub(super) fn build_history(
     }
     let mut times = event_times_ns(&collector, layout, is_timed, diagnostics)?;
     let feed_times = times.split_off(collector.events.len());
+    let rounding = allow_for_rounding(&collector, &mut times);
     let mut builder = OperationBuilder::new(&mut collector, lines);
     if layout.is_one_line_per_operation {
         add_rows(&mut builder, &mut collector, times)?;
@@ -63,6 +65,7 @@ pub(super) fn build_history(
     diagnostics.update_ambiguities(|ambiguities| {
         ambiguities.lacks_invocations = !has_begins;
         ambiguities.lacks_completions = lacks_ends;
+        ambiguities.rounding = rounding;
     });
     let note = match (is_timed, has_begins) {
         (true, true) if lacks_ends => Some(

@@ -49,6 +49,10 @@ impl EventCollector<'_> {
         names.push(name);
         names.sort_unstable();
         names.dedup();
+        let cell = record.get(name).map(unquote).unwrap_or_default();
+        let is_about_cut_cell = |error: &HistoryReadError| {
+            [name, &cell].iter().any(|it| error.to_string().contains(&quote_name(it)))
+        };
         let completeness = match self.add_record(record, line) {
             Ok(()) if self.events.len() == n_events => RowCompleteness::Whole,
             Ok(()) => names
@@ -57,7 +61,7 @@ impl EventCollector<'_> {
                 .max()
                 .unwrap_or(RowCompleteness::Whole),
             // An error in another cell is none of the cut's making.
-            Err(error) if !error.to_string().contains(&quote_name(name)) => return Err(error),
+            Err(error) if !is_about_cut_cell(&error) => return Err(error),
             Err(_) => RowCompleteness::Truncated,
         };
         if completeness == RowCompleteness::Truncated {
@@ -119,6 +123,13 @@ impl EventCollector<'_> {
                 cell.is_empty()
                     && (!RESULT_FUNCTIONS.contains(&function) || row.result == ValueId::NULL)
             }
+            Some(Key | Process)
+                if !self.layout.is_one_line_per_operation
+                    && !has_invocation(row, earlier)
+                    && row.phase != EventPhase::Invoked =>
+            {
+                return RowCompleteness::Truncated;
+            }
             Some(Key) => earlier.iter().any(|it| extends_name(it.key)),
             Some(Process) => earlier.iter().any(|it| extends_name(it.process)),
             _ => false,
@@ -153,6 +164,14 @@ impl EventCollector<'_> {
                         && cell != "null"
                 })
     }
+}
+
+fn has_invocation(row: &RecordEvent, earlier: &[RecordEvent]) -> bool {
+    let previous = earlier
+        .iter()
+        .rfind(|it| it.id == row.id && (it.process == row.process || row.id != NO_NAME));
+    previous
+        .is_some_and(|it| it.phase == EventPhase::Invoked && [it.key, NO_NAME].contains(&row.key))
 }
 
 /// Returns whether `row` lacks its time, has one of another kind than other rows, or ends before it began.

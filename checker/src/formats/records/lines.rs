@@ -6,7 +6,7 @@ use super::source::{error_at_line, json_error};
 use crate::formats::text::{ByteSource, ReadDiagnostics};
 use crate::history::TruncatedLine;
 use crate::history::chunks::{self, ChunkOptions, LineConsumer};
-use crate::history::error::{HistoryReadError, ReadErrorKind};
+use crate::history::error::{HistoryReadError, ReadErrorKind, is_truncated_json};
 use crate::history::read::LINE_BYTES_MAX;
 
 /// Adds all lines of a file to `collector`, and returns the number of lines.
@@ -73,7 +73,7 @@ impl LineConsumer for JsonRecordReader<'_, '_> {
         }
         match RawRecord::from_json(text, self.n_lines) {
             Ok(record) => self.collector.add_record(&record, self.n_lines),
-            Err(error) if error.is_eof() && line.last() != Some(&b'\n') => {
+            Err(error) if is_truncated_json(&error, text) && line.last() != Some(&b'\n') => {
                 self.diagnostics
                     .set_truncated_line(TruncatedLine { line: self.n_lines, bytes: text.len() });
                 Ok(())

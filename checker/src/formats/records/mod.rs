@@ -9,6 +9,7 @@
 //! candidates       roles that the ignored fields could have
 //! result_words     meanings that words such as `timeout` could have as results
 //! clock, dates     timestamps from numbers, strings and dates
+//! durations        the rounding error of a time and a duration
 //! lines            parallel parsing of JSON lines
 //! proposal         guesses for unknown names, suggested in error messages
 //! events           records become events, with `event_times` and `outcomes`
@@ -26,6 +27,7 @@ mod cells;
 mod clock;
 mod content;
 mod dates;
+mod durations;
 mod event_times;
 mod events;
 mod feed;
@@ -66,7 +68,7 @@ pub(super) use self::last_row::find_function_in_text;
 use self::layout::FieldLayout;
 pub use self::mapping::FieldMapping;
 use self::record::{RawRecord, unquote};
-pub(super) use self::result_words::{find_word_candidates, looks_like_failure};
+pub(super) use self::result_words::{COUNTER_RESULT, find_word_candidates, looks_like_failure};
 use self::roles::FieldRole;
 pub(super) use self::source::RecordSyntax;
 use self::synonyms::EventPhase;
@@ -395,6 +397,24 @@ fn resolve_functions(
     FunctionMap::resolve(names.into_iter(), mapping, returns_lists)
 }
 
+fn only_completions_lack_keys(
+    records: &[RawRecord],
+    layout: &FieldLayout,
+    mapping: &FieldMapping,
+) -> bool {
+    let is_invocation = |record: &RawRecord| {
+        let word = layout.get(record, FieldRole::Type).map(unquote).unwrap_or_default();
+        mapping.event_phase_of(&word).or(EventPhase::from_synonym(&word))
+            == Some(EventPhase::Invoked)
+    };
+    let lacks_key = |record: &&RawRecord| {
+        record.open_field.is_none()
+            && layout.get(record, FieldRole::Key).is_none_or(|it| it == "null")
+    };
+    let mut keyless = records.iter().filter(lacks_key).peekable();
+    !layout.is_one_line_per_operation && keyless.peek().is_some() && !keyless.any(is_invocation)
+}
+
 /// Reads a whole history file. The meaning of each field is inferred from `sample`, the file's
 /// first records.
 ///
@@ -420,7 +440,7 @@ pub(super) fn read(
     let mut syntax = sample.syntax.clone();
     // Elsewhere, `NULL` may mean that a row has no key.
     if let RecordSyntax::Table(table) = &mut syntax
-        && layout.is_one_line_per_operation
+        && !only_completions_lack_keys(&sample.records, &layout, mapping)
         && functions.are_all_on_one_key()
     {
         table.keep_text_of(layout.names(FieldRole::Key));

@@ -9,7 +9,7 @@ use rustc_hash::{FxHashMap, FxHashSet};
 use super::candidates::{CandidateEffect, RoleCandidate};
 use super::mapping::FieldMapping;
 use super::record::unquote;
-use super::roles::normalize_name;
+use super::roles::{FieldRole, normalize_name};
 use super::synonyms::EventPhase;
 use crate::formats::ReadOptions;
 use crate::formats::edn::json::form_to_json;
@@ -27,6 +27,7 @@ use crate::sorting::LightSort as _;
 /// The roles of such candidates.
 const OUTCOME_OR_ABSENCE: &str = "an outcome or a missing key, instead of a value";
 const UPDATE_OUTCOME: &str = "the outcome of an update";
+pub(in crate::formats) const COUNTER_RESULT: &str = "the result of an increment, not its amount";
 const NO_ERROR: &str = "the word for a success";
 
 /// Without case and punctuation, so the empty one also stands for `-` and `{}`.
@@ -227,8 +228,41 @@ pub(in crate::formats) fn find_word_candidates(
             ));
         }
     }
+    candidates.extend(doubt_increments(history, file, mapping));
     candidates.dedup();
     candidates
+}
+
+/// Doubts that the only value in the row of an increment is its amount, if the values count up as
+/// the counter itself does.
+fn doubt_increments(
+    history: &History,
+    file: &ImportAmbiguities,
+    mapping: &FieldMapping,
+) -> Option<RoleCandidate> {
+    history.functions.find("inc").or(history.functions.find("increment"))?;
+    let name = file.fields_with_role("value").next()?;
+    if mapping.has_role(FieldRole::Value) || file.fields_with_role("result").next().is_some() {
+        return None;
+    }
+    let is_row = |it: &&Operation| it.complete_line == it.invoke_line;
+    let (updates, reads): (Vec<&Operation>, Vec<&Operation>) = history
+        .operations
+        .iter()
+        .filter(is_row)
+        .partition(|it| !matches!(history.function(it), "read" | "get"));
+    let values = updates.iter().filter_map(|it| it.argument.integer());
+    let (least, most) = (values.clone().min()?, values.max()?);
+    let n_unknown = updates.iter().filter(|it| it.outcome == Outcome::Unknown).count() as i64;
+    let mut totals = reads.iter().filter_map(|it| it.observed()?.integer());
+    let counts_up = (1..=updates.len() as i64).contains(&(most - least))
+        && totals.all(|it| it <= most + n_unknown);
+    counts_up.then(|| RoleCandidate {
+        fields: vec![name.to_owned()],
+        role: COUNTER_RESULT,
+        items: vec![format!("result={name}")],
+        effect: CandidateEffect::Likely,
+    })
 }
 
 /// Doubts the results that would otherwise count as values or successes.

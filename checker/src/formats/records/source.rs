@@ -10,7 +10,7 @@ use crate::escape::printable;
 use crate::formats::edn::reader::{EdnItem, EdnReader};
 use crate::formats::text::{ByteSource, ReadDiagnostics, decode_mixed_text};
 use crate::history::TruncatedLine;
-use crate::history::error::{HistoryReadError, ReadErrorKind};
+use crate::history::error::{HistoryReadError, ReadErrorKind, is_truncated_json};
 use crate::history::read::LINE_BYTES_MAX;
 
 /// Maximum length of a parse error message, which may quote the line.
@@ -70,7 +70,7 @@ impl RecordSyntax {
                     source,
                     &mut |text, line, is_unterminated| match RawRecord::from_json(text, line) {
                         Ok(record) => visit(&record),
-                        Err(error) if error.is_eof() && is_unterminated => {
+                        Err(error) if is_truncated_json(&error, text) && is_unterminated => {
                             diagnostics
                                 .set_truncated_line(TruncatedLine { line, bytes: text.len() });
                             Ok(())

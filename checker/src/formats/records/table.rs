@@ -180,7 +180,7 @@ impl TableFormat {
         if is_header && is_whole || n_fields == 0 {
             return Ok(TableLine::Frame);
         }
-        let comment = text.trim_start().strip_prefix('#');
+        let comment = text.trim_start_matches(' ').strip_prefix('#');
         let is_row = |rest: &str| self.allows_leading_hash && is_whole && !rest.starts_with(' ');
         if line <= self.header || comment.is_some_and(|rest| !is_row(rest)) {
             let has_function = self.separator != ' '

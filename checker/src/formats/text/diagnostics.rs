@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::history::annotations::DoubtfulRow;
+use crate::history::annotations::{DoubtfulRow, RoundingError};
 use crate::history::error::HistoryReadError;
 use crate::history::extra_fields::ExtraFields;
 use crate::history::time_mapping::TimeMapping;
@@ -57,6 +57,7 @@ pub(in crate::formats) struct ImportAmbiguities {
     /// The same for comments and titles.
     pub(in crate::formats) comment_lines: Option<(u64, u64)>,
     pub(in crate::formats) doubtful_row: Option<DoubtfulRow>,
+    pub(in crate::formats) rounding: Option<RoundingError>,
     /// The first error that made an outcome unknown.
     pub(in crate::formats) first_error: Option<String>,
     /// Whether the reader has already mapped the file's operation names to Squall's, so that this

@@ -1,6 +1,8 @@
 //! Writes histories whose truth is known in many ways, and checks the laws of
 //! `checker/docs/formats.md` on each file.
 
+mod durations;
+mod losses;
 mod recording;
 mod writer;
 

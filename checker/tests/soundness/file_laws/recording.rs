@@ -16,6 +16,9 @@ pub(super) struct RecordedRows {
     pub(super) clients: Vec<u32>,
     /// The order in which the operations began.
     pub(super) sequence_numbers: Vec<usize>,
+    /// When each operation really began and ended.
+    pub(super) exact_times_ns: Vec<[u64; 2]>,
+    pub(super) tick_ns: u64,
     /// Whether no read was tampered with.
     pub(super) is_correct: bool,
 }
@@ -59,7 +62,10 @@ impl RecordedRows {
         }));
         let is_correct = rng.random() || !make_a_read_stale(&mut operations, rng);
         let (sequence_numbers, clients) = rows.iter().map(|it| (it.0, it.1.process)).unzip();
-        RecordedRows { operations, clients, sequence_numbers, is_correct }
+        let exact_times_ns = Vec::from_iter(rows.iter().map(|(_, it)| {
+            [it.invoked_ns, if it.is_unknown() { it.invoked_ns } else { it.returned_ns }]
+        }));
+        RecordedRows { operations, clients, sequence_numbers, exact_times_ns, tick_ns, is_correct }
     }
 
     /// A cut last row may have been any operation, but only a read leaves all violations as they are.

@@ -67,6 +67,13 @@ const OUTCOME_SPELLINGS: [[&str; 3]; 17] = [
     ["Result", "Ok", "Err"],
 ];
 
+/// A field, and its words for an invocation, a success and an unknown outcome.
+const EVENT_SPELLINGS: [[&str; 4]; 3] = [
+    ["type", "invoke", "ok", "info"],
+    ["kind", "call", "return", "timeout"],
+    ["event", "START", "END", "UNKNOWN"],
+];
+
 const MISSING_VALUES: [&str; 10] = [
     "null",
     "null",
@@ -212,6 +219,12 @@ impl RowSpelling {
         }
     }
 
+    fn add_header(&self, fields: &RowFields, lines: &mut Vec<String>) {
+        if lines.is_empty() && self.syntax.len() == 1 {
+            lines.push(Vec::from_iter(fields.iter().map(|it| it.0)).join(self.syntax));
+        }
+    }
+
     fn true_items(&self) -> Vec<String> {
         let [field, success, unknown] = self.outcome.map(|it| it.trim_matches('"'));
         let missing =
@@ -248,25 +261,11 @@ impl WrittenFile {
         if !rows.operations.iter().any(|it| matches!(it.action, SoundnessAction::Write(..))) {
             file.true_items.extend(["ignore=seq".into(), "ignore=rv".into()]);
         }
-        let column_rng = rng.clone();
-        let mut lines = Vec::new();
-        for (index, operation) in rows.operations.iter().enumerate() {
-            let mut fields = spelling.fields(&file, operation);
-            fields.push(("client", json!(rows.clients[index])));
-            fields.extend(
-                file.has_sequence_numbers.then(|| ("seq", json!(rows.sequence_numbers[index]))),
-            );
-            fields.shuffle(&mut column_rng.clone());
-            if index == 0 && spelling.syntax.len() == 1 {
-                lines.push(Vec::from_iter(fields.iter().map(|it| it.0)).join(spelling.syntax));
-            }
-            if index == 2 && !["edn", "logfmt"].contains(&spelling.syntax) && rng.random_bool(0.1) {
-                lines.push(format!("# {}", spelling.line(&fields)));
-                file.commented_line = Some(lines.len() as u64);
-            }
-            lines.push(spelling.line(&fields));
-            file.lines.push(lines.len() as u64);
-        }
+        let mut lines = if rng.random_bool(0.25) {
+            file.write_events(rows, &spelling, rng)
+        } else {
+            file.write_rows(rows, &spelling, rng)
+        };
         let last = lines.last_mut().expect("a row");
         if file.is_cut {
             // Most cuts that a reader cannot see are near the end.
@@ -277,5 +276,72 @@ impl WrittenFile {
         }
         file.text = lines.join(pick(&["\n", "\r\n"], rng));
         file
+    }
+
+    fn write_rows(
+        &mut self,
+        rows: &RecordedRows,
+        spelling: &RowSpelling,
+        rng: &mut ChaCha8Rng,
+    ) -> Vec<String> {
+        let column_rng = rng.clone();
+        let mut lines = Vec::new();
+        for (index, operation) in rows.operations.iter().enumerate() {
+            let mut fields = spelling.fields(self, operation);
+            fields.push(("client", json!(rows.clients[index])));
+            fields.extend(
+                self.has_sequence_numbers.then(|| ("seq", json!(rows.sequence_numbers[index]))),
+            );
+            fields.shuffle(&mut column_rng.clone());
+            spelling.add_header(&fields, &mut lines);
+            if index == 2 && !["edn", "logfmt"].contains(&spelling.syntax) && rng.random_bool(0.1) {
+                lines.push(format!("# {}", spelling.line(&fields)));
+                self.commented_line = Some(lines.len() as u64);
+            }
+            lines.push(spelling.line(&fields));
+            self.lines.push(lines.len() as u64);
+        }
+        lines
+    }
+
+    /// Writes a line for each invocation and completion, in their true order.
+    fn write_events(
+        &mut self,
+        rows: &RecordedRows,
+        spelling: &RowSpelling,
+        rng: &mut ChaCha8Rng,
+    ) -> Vec<String> {
+        let [field, invoked, ok, unknown] = pick(&EVENT_SPELLINGS, rng);
+        let spelling = RowSpelling { outcome: ["end", "", "null"], ..*spelling };
+        let times = rows.exact_times_ns.iter().enumerate();
+        let mut events = Vec::from_iter(times.flat_map(|(index, [begin_ns, end_ns])| {
+            [(*begin_ns, false, index), (*end_ns, true, index)]
+        }));
+        events.sort_by_key(|(time_ns, is_end, index)| {
+            (*time_ns, rows.sequence_numbers[*index], *is_end)
+        });
+        self.has_sequence_numbers = false;
+        self.is_cut &= events.last().is_some_and(|it| it.2 + 1 == rows.operations.len());
+        self.lines = vec![0; rows.operations.len()];
+        let mut lines = Vec::new();
+        for (time_ns, is_end, index) in events {
+            let mut operation = rows.operations[index].clone();
+            let mut word = if operation.outcome == OracleOutcome::Completed { ok } else { unknown };
+            if !is_end {
+                word = invoked;
+                operation.outcome = OracleOutcome::Unknown;
+            }
+            let mut fields = spelling.fields(self, &operation);
+            fields[0] = ("time", spelling.time(time_ns / rows.tick_ns));
+            fields[1] = (field, json!(word));
+            fields.push(("client", json!(rows.clients[index])));
+            fields.shuffle(&mut rng.clone());
+            spelling.add_header(&fields, &mut lines);
+            lines.push(spelling.line(&fields));
+            if !is_end {
+                self.lines[index] = lines.len() as u64;
+            }
+        }
+        lines
     }
 }
