@@ -32,6 +32,7 @@ impl Normalizer<'_> {
     /// observed the key to be missing.
     pub(super) fn normalize_not_found_results(&mut self) {
         let written = self.written_values();
+        let only_reads_set_found = self.do_only_reads_set_found();
         for index in 0..self.history.operations.len() {
             let mut operation = self.history.operations[index];
             let is_read = matches!(self.history.function(&operation), "read" | "get");
@@ -42,8 +43,11 @@ impl Normalizer<'_> {
             if self.is_multi_key_operation(&operation) {
                 continue;
             }
-            if self.is_key_not_found_response(&operation, &written)
-                && self.try_set_ok_or_fail(&mut operation, Outcome::Ok)
+            if self.is_key_not_found_response(
+                &operation,
+                &written,
+                is_read || !only_reads_set_found,
+            ) && self.try_set_ok_or_fail(&mut operation, Outcome::Ok)
             {
                 let origin = if is_read {
                     "a read that found no key"
@@ -59,10 +63,24 @@ impl Normalizer<'_> {
         }
     }
 
+    /// A Go struct has `Found: false` in every operation that does not set the field.
+    fn do_only_reads_set_found(&self) -> bool {
+        if !self.fields.has_any_meaning(&[FieldMeaning::Found]) {
+            return false;
+        }
+        let operations = self.history.operations.iter();
+        let updates = operations.filter(|it| !matches!(self.history.function(it), "read" | "get"));
+        let mut flags = updates
+            .filter_map(|it| Some((it, self.fields.find_by_meaning(it, FieldMeaning::Found)?)));
+        flags.clone().any(|(it, flag)| !self.is_delete(it) && flag.json == "false")
+            && flags.all(|(_, flag)| !flag.has_non_default_value())
+    }
+
     fn is_key_not_found_response(
         &mut self,
         operation: &Operation,
         written_values: &FxHashSet<(Option<KeyId>, ValueId)>,
+        sets_found: bool,
     ) -> bool {
         if let Some((FieldMeaning::Absent, word)) = self.classify_status_or_error(operation) {
             // Ambiguous: `fail` says that the operation did not happen, but its error reports an
@@ -89,7 +107,7 @@ impl Normalizer<'_> {
         // The user may also name a number, `""` or `{}`.
         let is_named = !self.is_delete(operation)
             && self.context.mapping.meaning_of(&text) == Some(FieldMeaning::Absent);
-        is_status || is_named || matches!(found, Some("false" | "0"))
+        is_status || is_named || sets_found && matches!(found, Some("false" | "0"))
     }
 
     /// Records what the result of each successful delete reveals about the key before the delete.

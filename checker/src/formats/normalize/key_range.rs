@@ -48,11 +48,11 @@ impl<'k> SortedKeys<'k> {
 
     /// Returns the keys in `range`, in the order of their texts.
     pub(super) fn within(&self, range: &KeyRange) -> Vec<&'k str> {
-        let keys = self.by_text.iter().copied();
         if !range.is_numeric {
             let least = range.start.as_str().max(range.prefix.as_deref().unwrap_or_default());
             let first = self.by_text.partition_point(|it| *it < least);
-            return keys.skip(first).take_while(|it| range.contains(it)).collect();
+            let rest = &self.by_text[first..];
+            return rest[..rest.partition_point(|it| range.contains(it))].to_vec();
         }
         let end = range.end.as_ref().and_then(|it| it.0.parse::<i128>().ok());
         let mut found: Vec<&str> = match range.start.parse::<i128>().ok().zip(end) {
@@ -60,7 +60,7 @@ impl<'k> SortedKeys<'k> {
                 let first = self.by_number.partition_point(|it| it.0 < start);
                 self.by_number[first..].iter().take_while(|it| it.0 <= end).map(|it| it.1).collect()
             }
-            _ => keys.collect(),
+            _ => self.by_text.clone(),
         };
         found.retain(|it| range.contains(it));
         found.sort_unstable();

@@ -67,6 +67,14 @@ pub(super) fn may_contain_multi_key_operations(
         || history.functions.iter().any(is_multi_key_function)
 }
 
+fn check_n_steps(n_steps: usize, operation: &Operation) -> Result<(), HistoryReadError> {
+    if n_steps <= MICRO_OPS_MAX {
+        return Ok(());
+    }
+    let kind = ReadErrorKind::TooMany { what: "keys in ranges", limit: MICRO_OPS_MAX as u64 };
+    Err(HistoryReadError { line: operation.invoke_line(), column: None, operation: None, kind })
+}
+
 impl<'a> Normalizer<'a> {
     pub(super) fn access_kind(&self, operation: &Operation) -> Option<KeyAccessKind> {
         match self.history.function(operation) {
@@ -157,6 +165,9 @@ impl<'a> Normalizer<'a> {
         let mut all_keys = single_keys;
         all_keys.extend(entries.iter().flatten().flatten().map(|(key, _)| key.clone()));
         let sorted_keys = SortedKeys::new(&all_keys);
+        if ranges.len().saturating_mul(all_keys.len()) > MICRO_OPS_MAX {
+            self.check_size_of_ranges(&ranges, &all_keys, &sorted_keys)?;
+        }
         let mut n_steps = 0;
         for (index, entries) in ranges.into_iter().zip(entries) {
             let mut operation = self.history.operations[index];
@@ -174,12 +185,7 @@ impl<'a> Normalizer<'a> {
                 self.add_nulls_for_absent_keys(&operation, &range, &sorted_keys, &mut entries);
             }
             n_steps += entries.len();
-            if n_steps > MICRO_OPS_MAX {
-                let kind =
-                    ReadErrorKind::TooMany { what: "keys in ranges", limit: MICRO_OPS_MAX as u64 };
-                let line = operation.invoke_line();
-                return Err(HistoryReadError { line, column: None, operation: None, kind });
-            }
+            check_n_steps(n_steps, &operation)?;
             let name =
                 field.map_or(self.history.function(&operation), |(_, it)| it.name).to_owned();
             self.mark_field_used(&name);
@@ -196,6 +202,29 @@ impl<'a> Normalizer<'a> {
                 if access == KeyAccessKind::Read { unread.collect() } else { completed.clone() };
             self.convert_to_transaction(&mut operation, &invoked, &completed)?;
             self.history.operations[index] = operation;
+        }
+        Ok(())
+    }
+
+    /// Refuses ranges with too many keys before any is expanded. One with a limit may cover fewer.
+    fn check_size_of_ranges(
+        &mut self,
+        indices: &[usize],
+        all_keys: &BTreeSet<String>,
+        sorted_keys: &SortedKeys<'_>,
+    ) -> Result<(), HistoryReadError> {
+        let mut n_steps = 0;
+        for index in indices {
+            let operation = self.history.operations[*index];
+            if operation.outcome == Outcome::Ok
+                && self.fields.find_by_meaning(&operation, FieldMeaning::Limit).is_none()
+                && let Some((term, field)) = self.find_range_bound_field(&operation)
+            {
+                n_steps += sorted_keys
+                    .within(&self.parse_key_range(&operation, term, field, all_keys))
+                    .len();
+                check_n_steps(n_steps, &operation)?;
+            }
         }
         Ok(())
     }

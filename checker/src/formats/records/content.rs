@@ -102,6 +102,9 @@ fn role_by_name_and_values(
     if last == "ret" && has_begin() {
         return Some(FieldRole::End);
     }
+    if last.eq_ignore_ascii_case("pid") && is_only_name_of_clients(name, sample) {
+        return Some(FieldRole::Process);
+    }
     if by_name == Some(FieldRole::Result) && is_outcome_field(name, sample) {
         return Some(FieldRole::Outcome);
     }
@@ -142,6 +145,13 @@ fn role_by_name_and_values(
         }
         _ => None,
     }
+}
+
+/// Many loggers add the ID of the one OS process, or of one whose threads are the clients.
+fn is_only_name_of_clients(name: &str, sample: &[RawRecord]) -> bool {
+    let mut fields = sample.iter().flat_map(|record| &record.fields);
+    field_values(name, sample).windows(2).any(|two| two[0] != two[1])
+        && fields.all(|it| FieldRole::from_field_name(&it.0) != Some(FieldRole::Process))
 }
 
 /// Returns the role, or its lack, of a return code or of the `Ok` in Rust's `Result`. Returns `None` for

@@ -61,6 +61,16 @@ impl FunctionMap {
         if !numbers.is_empty() {
             return Err(question_for_numeric_functions(&numbers));
         }
+        // Java's queues have `offer` and `poll`.
+        let is_queue = functions.values().any(|it| it == "enqueue")
+            || ambiguous.iter().any(|it| it.1.name == "offer");
+        if is_queue
+            && !mapping.keeps_operations_verbatim()
+            && functions.values().all(|it| it != "send")
+        {
+            let polls = functions.values_mut().filter(|canonical| *canonical == "poll");
+            polls.for_each(|canonical| "dequeue".clone_into(canonical));
+        }
         // On a queue, `put` means `enqueue` rather than a write.
         if !mapping.keeps_operations_verbatim()
             && functions.values().any(|it| it == "dequeue" || it == "drain")

@@ -1,6 +1,8 @@
-//! Parses logfmt lines such as `time=1 client=a op=write value="a b"`.
+//! Parses logfmt lines such as `time=1 client=a op=write value="a b"`, which may follow a logger's
+//! prefix with the date.
 
 use super::cells::cell_to_json;
+use super::dates::parse_date_ns;
 use super::record::RawRecord;
 use super::roles::FieldRole;
 
@@ -15,6 +17,7 @@ pub(super) fn is_logfmt(head: &str) -> bool {
     if !head.ends_with('\n') && lines.len() > 1 {
         lines.pop();
     }
+    lines.retain(|line| !is_log_message(line));
     let records: Option<Vec<RawRecord>> =
         lines.into_iter().map(|line| parse_line(line, 0)).collect();
     let has_function = |record: &RawRecord| {
@@ -24,10 +27,55 @@ pub(super) fn is_logfmt(head: &str) -> bool {
     records.is_some_and(|records| records.iter().any(has_function))
 }
 
+/// What a logger has put before the pairs of a line.
+struct LoggerPrefix<'a> {
+    time: String,
+    thread: Option<&'a str>,
+    n_bytes: usize,
+}
+
+impl<'a> LoggerPrefix<'a> {
+    fn parse(line: &'a str) -> Option<LoggerPrefix<'a>> {
+        let n_bytes = line.find('=').map_or(Some(line.len()), |end| line[..end].rfind(' '))?;
+        let words = Vec::from_iter(line[..n_bytes].split_whitespace());
+        let starts = [2, 1].into_iter().filter_map(|count| words.get(..count));
+        let mut times = starts.map(|it| it.join(" ").replace(['[', ']'], ""));
+        let time = times.find(|it| parse_date_ns(it, false).is_some())?;
+        let mut bracketed =
+            words.iter().skip(1).filter_map(|it| it.strip_prefix('[')?.strip_suffix(']'));
+        let thread = bracketed.find(|it| {
+            *it == "main" || it.ends_with(|last: char| last.is_ascii_digit()) && !it.contains(':')
+        });
+        Some(LoggerPrefix { time, thread, n_bytes })
+    }
+
+    /// Adds the time and the thread, unless the line has better ones.
+    fn complete(&self, fields: &mut Vec<(String, String)>) {
+        let roles =
+            Vec::from_iter(fields.iter().filter_map(|it| FieldRole::from_field_name(&it.0)));
+        if ![FieldRole::Time, FieldRole::Begin, FieldRole::End].iter().any(|it| roles.contains(it))
+        {
+            fields.splice(..0, cell_to_json(&self.time).map(|it| ("time".to_owned(), it)));
+        }
+        if !roles.contains(&FieldRole::Process) {
+            fields.splice(
+                ..0,
+                self.thread.and_then(cell_to_json).map(|it| ("thread".to_owned(), it)),
+            );
+        }
+    }
+}
+
+/// Returns whether a line has a logger's prefix, but no pairs.
+pub(super) fn is_log_message(line: &str) -> bool {
+    !line.contains('=') && LoggerPrefix::parse(line.trim()).is_some()
+}
+
 /// Parses one logfmt line; `None` if it is malformed or has too few fields.
 pub(super) fn parse_line(line: &str, line_number: u64) -> Option<RawRecord> {
     let mut fields = Vec::new();
-    let mut rest = line.trim();
+    let prefix = LoggerPrefix::parse(line.trim());
+    let mut rest = line.trim()[prefix.as_ref().map_or(0, |it| it.n_bytes)..].trim_start();
     while !rest.is_empty() {
         let (name, after) = rest.split_once('=')?;
         let is_name = !name.is_empty() && !name.contains(|c: char| c.is_whitespace() || c == '"');
@@ -51,6 +99,7 @@ pub(super) fn parse_line(line: &str, line_number: u64) -> Option<RawRecord> {
         fields.extend(text.map(|text| (name.to_owned(), text)));
         rest = after[end..].trim_start();
     }
+    prefix.inspect(|it| it.complete(&mut fields));
     (fields.len() >= FIELDS_MIN).then_some(RawRecord::new(line_number, fields))
 }
 

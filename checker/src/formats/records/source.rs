@@ -8,7 +8,7 @@ use super::record::RawRecord;
 use super::table::{TableFormat, TableLine};
 use crate::escape::printable;
 use crate::formats::edn::reader::{EdnItem, EdnReader};
-use crate::formats::text::{ByteSource, ReadDiagnostics, decode_mixed_text};
+use crate::formats::text::{ByteSource, ReadDiagnostics, SkippedLineKind, decode_mixed_text};
 use crate::history::TruncatedLine;
 use crate::history::error::{HistoryReadError, ReadErrorKind, is_truncated_json};
 use crate::history::read::LINE_BYTES_MAX;
@@ -102,6 +102,10 @@ fn for_each_logfmt_line(
             }
             None if is_unterminated => {
                 diagnostics.set_truncated_line(TruncatedLine { line, bytes: bytes.len() });
+                Ok(())
+            }
+            None if logfmt::is_log_message(&text) => {
+                diagnostics.skip_line(line, SkippedLineKind::PossibleOperation);
                 Ok(())
             }
             None => {
