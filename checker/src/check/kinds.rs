@@ -104,8 +104,10 @@ pub fn violation_kinds(
     );
     named.extend(drivers::exit_findings_with_kinds(history, &timeline));
     if violated().any(|(_, it)| it.rule == feeds::FEEDS) {
-        let excuse =
-            readiness::excuse_for_slow_recovery(&timeline, &super::check_recovery(&timeline));
+        let excuse = readiness::excuse_for_slow_recovery(
+            &timeline,
+            &super::check_recovery(history, &timeline),
+        );
         for reads_are_valid in [true, false] {
             named.extend(
                 feeds::check_feeds(history, reads_are_valid, excuse.as_deref())

@@ -333,7 +333,7 @@ fn check_remaining_rules(
     let reads_are_valid = findings.iter().all(|finding| finding.verdict == Verdict::Valid)
         && (levels.as_ref().is_none_or(meets_strict_serializability)
             || mixed::has_multiple_workloads(history));
-    let recovery_findings = check_recovery(timeline);
+    let recovery_findings = check_recovery(history, timeline);
     let slowness_excuse = readiness::excuse_for_slow_recovery(timeline, &recovery_findings);
     let feed_result = feeds::check_feeds(history, reads_are_valid, slowness_excuse.as_deref());
     findings.extend(feed_result.findings);
@@ -398,8 +398,9 @@ fn check_remaining_rules(
     }
 }
 
-fn check_recovery(timeline: &Timeline) -> Vec<RuleFinding> {
-    [readiness::check_readiness(timeline), heal::check_faults_were_healed(timeline)].concat()
+fn check_recovery(history: &History, timeline: &Timeline) -> Vec<RuleFinding> {
+    [readiness::check_readiness(history, timeline), heal::check_faults_were_healed(timeline)]
+        .concat()
 }
 
 /// Returns whether the history is strictly serializable. Also returns false if the store

@@ -8,6 +8,8 @@
 use super::crash::log_evidence;
 use super::timeline::{InjectionRecord, NodeReadinessWait, ReadinessWaitReason, Timeline};
 use crate::finding::{RuleFinding, ViolationClass};
+use crate::history::History;
+use crate::history::mark::NOT_REJOINED;
 use crate::seconds::seconds;
 use crate::verdict::Verdict;
 
@@ -33,12 +35,17 @@ pub(super) fn excuse_for_slow_recovery(
 }
 
 /// Returns a finding for each node that was not ready in time, in history order.
-pub(super) fn check_readiness(timeline: &Timeline) -> Vec<RuleFinding> {
+pub(super) fn check_readiness(history: &History, timeline: &Timeline) -> Vec<RuleFinding> {
+    let lacks_members = history.harness_events(NOT_REJOINED).next().is_some();
     let failed = timeline.readiness.iter().filter(|readiness| !readiness.ok);
-    failed.filter_map(|readiness| not_ready_finding(readiness, timeline)).collect()
+    failed.filter_map(|readiness| not_ready_finding(readiness, timeline, lacks_members)).collect()
 }
 
-fn not_ready_finding(readiness: &NodeReadinessWait, timeline: &Timeline) -> Option<RuleFinding> {
+fn not_ready_finding(
+    readiness: &NodeReadinessWait,
+    timeline: &Timeline,
+    lacks_members: bool,
+) -> Option<RuleFinding> {
     let found = match readiness.after {
         ReadinessWaitReason::Start => {
             let message = describe_failure(readiness, Some("its start"));
@@ -63,6 +70,9 @@ fn not_ready_finding(readiness: &NodeReadinessWait, timeline: &Timeline) -> Opti
                         readiness,
                         &format!("the harness itself stalled for {} ms", timeline.worst_stall_ms),
                     )
+                }
+                HealStatus::Verified if lacks_members => {
+                    inconclusive_finding(readiness, "a member that Squall removed has not rejoined")
                 }
                 HealStatus::Verified => {
                     let after = if readiness.after == ReadinessWaitReason::Restart {

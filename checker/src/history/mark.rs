@@ -129,6 +129,9 @@ pub const SCRIPTED_REQUESTS: &str = "scripted_requests";
 /// Header field with the number of faults that were translated from another tool's history.
 pub const TRANSLATED_FAULTS: &str = "translated_faults";
 
+/// The harness event that lists the members which Squall removed, and could not add back.
+pub const NOT_REJOINED: &str = "not-rejoined";
+
 /// The harness event of a run whose clients did not get to the end of their script.
 pub const UNFINISHED_SCRIPT: &str = "unfinished-script";
 

@@ -106,7 +106,13 @@ impl StoreClient for NodeSelectingClient {
                 self.current_operation = (stamp, Instant::now());
             }
             self.select_node().await;
-            let prepared = self.current.prepare(request, stamp, deadline).await;
+            // A leaving leader still gets writes, because no other node may accept them.
+            let prepared =
+                if !is_write(request) && self.activity.leaving_nodes().contains(self.node()) {
+                    Err(OperationError::new("not-sent", "the node is being removed"))
+                } else {
+                    self.current.prepare(request, stamp, deadline).await
+                };
             if let Err(note) = &prepared {
                 self.choice.record_outcome(&ClientOutcome::Failed(note.clone()), false);
             }

@@ -194,8 +194,8 @@ impl ClusterRun {
     ) -> PhaseResult<bool> {
         self.pool.enter_phase(FINAL_PHASE);
         let mut without_clients = self.cluster.member_names();
-        without_clients
-            .retain(|node| !self.cluster.system().serves_clients(self.cluster.member(node)));
+        let serving = self.members_serving_clients();
+        without_clients.retain(|node| serving.iter().all(|it| it.id != *node));
         if !without_clients.is_empty() {
             self.pool.history.record_info(WITHOUT_CLIENTS.into(), without_clients.into());
         }
@@ -245,8 +245,9 @@ impl ClusterRun {
     async fn record_readiness(&self, event: &'static str) -> ReadLimits {
         let bound = self.pool.recovery_bound();
         let mut checks = JoinSet::new();
-        for node in self.cluster.member_names().into_iter().filter(|it| self.cluster.is_running(it))
-        {
+        let mut nodes = self.cluster.member_names();
+        nodes.retain(|it| self.cluster.is_running(it) && !self.cluster.is_out_of_service(it));
+        for node in nodes {
             let cluster = Arc::clone(&self.cluster);
             if let ClusterSite::Running(hosts) = &self.site {
                 let ready = self.wait_for_host(hosts, node, event, bound);
@@ -311,6 +312,7 @@ impl ClusterRun {
     /// Returns the members whose client port has opened.
     pub(super) fn members_serving_clients(&self) -> Vec<Member> {
         let members = self.cluster.members().iter();
+        let members = members.filter(|member| !self.cluster.is_out_of_service(&member.id));
         members.filter(|member| self.cluster.system().serves_clients(member)).cloned().collect()
     }
 }

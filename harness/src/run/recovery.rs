@@ -121,7 +121,7 @@ impl<'a> RecoveryNeeds<'a> {
     /// Returns what the store still lacks.
     async fn pending(&mut self) -> Option<UnmetNeed> {
         while let Some((cluster, node)) = self.unready.first() {
-            if !cluster.is_down_and_not_a_member(node)
+            if !cluster.is_out_of_service(node)
                 && let Err(why) = cluster.poll_until_ready(node, READY_PATIENCE).await
             {
                 return Some(UnmetNeed::Ready { node: node.clone(), why });

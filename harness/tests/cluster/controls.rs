@@ -8,6 +8,7 @@
 mod applications;
 mod default_runs;
 mod faults;
+mod members;
 mod pairs;
 mod recovery;
 mod stops;

@@ -392,6 +392,11 @@ impl Planner {
         let needed_ms = rhythm.map_or(0, |rhythm| rhythm.min_run_duration_ms(n_kinds, storm_ms));
         match self.time.zip(self.source_of(|it| it.time.is_some())) {
             Some(chosen) => chosen,
+            None if self.faults_spec() == EPISODES
+                && recipe.kinds.iter().any(|it| it == "membership") =>
+            {
+                (needed_ms.max(default_ms) * 2, "twice the usual time, for membership changes")
+            }
             None if needed_ms > default_ms => {
                 (needed_ms, "long enough for `returns` and `takes_over`")
             }

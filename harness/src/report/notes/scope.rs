@@ -17,7 +17,7 @@ use crate::results::fault_family::{
     CLOCK_FAULTS, DISK_FAULTS, LINK_FAULTS, NODE_CRASHES, PARTITIONS, PAUSES, POWER_FAILURES,
     families_of, had_concurrent_kills,
 };
-use crate::systems::cluster_file::CONCURRENT_KILLS;
+use crate::systems::cluster_file::{CONCURRENT_KILLS, REMOVED_NODES};
 
 /// A workload with fewer acknowledged writes has hardly been tested.
 const WRITES_MIN: u64 = 20;
@@ -59,6 +59,16 @@ pub(in crate::report) fn find_untested(
         && file.as_ref().is_some_and(|it| {
             it.cluster.protocol().is_some() && !it.cluster.describes_existing_cluster()
         });
+    let supports = |kind: &str| {
+        file.as_ref().is_none_or(|it| {
+            !it.cluster.describes_existing_cluster() && !it.cluster.is_disclaimed(kind)
+        })
+    };
+    let has_link_faults = n_nodes > 1 && supports("delay");
+    let can_change_members =
+        supports("membership") && file.as_ref().is_some_and(|it| it.cluster.members.is_some());
+    let has_removed = !["membership", "shrink"].into_iter().all(lacks);
+    let has_changed = has_removed || !["grow", "replace"].into_iter().all(lacks);
     let (is_file, promises_level) =
         (file.is_some(), file.is_some_and(|it| it.cluster.promises.isolation().is_some()));
     let succeeded = |is_wanted: &dyn Fn(&Operation) -> bool| {
@@ -76,7 +86,8 @@ pub(in crate::report) fn find_untested(
         (PAUSES, lacks(PAUSES)),
         (POWER_FAILURES, lacks(POWER_FAILURES)),
         (CLOCK_FAULTS, lacks(CLOCK_FAULTS)),
-        (LINK_FAULTS, n_nodes > 1 && !is_file && lacks(LINK_FAULTS)),
+        (LINK_FAULTS, has_link_faults && lacks(LINK_FAULTS)),
+        ("membership changes", can_change_members && !has_changed),
         ("compare-and-set", has_registers && !succeeded(&|it| it.f == OpFunction::Cas)),
         (
             "deletes",
@@ -101,6 +112,7 @@ pub(in crate::report) fn find_untested(
     for kind in &claimed {
         let has_run = match kind.as_str() {
             CONCURRENT_KILLS => had_concurrent_kills(&Timeline::from_history(history), n_nodes),
+            REMOVED_NODES => has_removed,
             "disk" => !lacks(DISK_FAULTS),
             kind => faults.iter().any(|it| it.bit && it.kind == kind),
         };

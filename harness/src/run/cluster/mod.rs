@@ -214,12 +214,18 @@ impl NodeCluster {
         self.members().iter().map(|member| member.id.clone()).collect()
     }
 
-    /// Returns whether the node is down for a normal reason: it is a spare, or was removed from the
+    /// Returns whether the node is down for a normal reason: it is a spare, or may be outside the
     /// cluster.
     pub(crate) fn is_down_and_not_a_member(&self, node: &str) -> bool {
         let may_be_out =
-            self.is_spare(node) || self.with_state(node, |node| node.is_outside_cluster());
+            self.is_spare(node) || self.with_state(node, |node| node.may_not_be_a_member());
         may_be_out && !self.is_running(node)
+    }
+
+    /// Returns whether a membership change has taken `node` out, so that it need not serve.
+    pub(crate) fn is_out_of_service(&self, node: &str) -> bool {
+        self.is_down_and_not_a_member(node)
+            || self.with_state(node, |node| node.is_outside_cluster() || node.is_joining())
     }
 
     /// Returns whether `node` is a spare rather than an initial member.

@@ -136,15 +136,19 @@ impl NodeLifecycleState {
         self.is_removal_uncertain
     }
 
-    /// Returns whether the node is currently not a voting member of the cluster. Such a node must
-    /// not be restarted with its old data.
+    /// Returns whether the node's removal is final, so that the cluster does not need its data.
+    pub(crate) fn is_removed(&self) -> bool {
+        self.is_not_a_voter && !self.is_joining
+    }
+
+    /// Returns whether the node is currently not a voting member of the cluster.
     pub(crate) fn is_outside_cluster(&self) -> bool {
         self.is_not_a_voter
     }
 
     /// Returns whether the node is, or could be, outside the cluster's membership. Many systems
     /// shut such a node down, so its exit is not a crash.
-    pub(super) fn may_not_be_a_member(&self) -> bool {
+    pub(crate) fn may_not_be_a_member(&self) -> bool {
         self.is_joining || self.is_not_a_voter || self.is_removal_uncertain
     }
 }

@@ -23,6 +23,7 @@ use crate::sandbox::exec;
 use crate::sandbox::exposed::paths_to_expose;
 use crate::sandbox::launch::{LaunchSpec, describe_exit};
 use crate::sandbox::unconfined::network::route_peers;
+use crate::systems::JoinMode;
 use crate::tasks;
 
 /// Environment variable that gives a built-in node its start number. Starts are numbered from 1
@@ -179,8 +180,11 @@ impl NodeCluster {
     /// an exit of the node counts as a crash again.
     pub fn mark_membership_change_finished(&self, node: &str) {
         self.with_state(node, |node| node.mark_removal_settled());
-        self.expect_departure(node, false);
-        self.expect_no_exit(node);
+        let may_exit = self.is_exit_allowed(node);
+        self.update_process(node, |process| {
+            process.is_being_removed = false;
+            process.exit_expected = may_exit || process.is_hit_by_fault;
+        });
     }
 
     /// Undoes [`NodeCluster::expect_exit`], so that an exit of the node counts as a crash again.
@@ -297,7 +301,14 @@ impl NodeCluster {
         if self.handle_service_exit(&node, service) {
             return crashes.record_exit(cause, CrashContext::Exit);
         }
-        let may_exit = ended.exit_expected || ended.is_being_removed;
+        // A request to remove the node may take effect long after Squall has given up on it.
+        let may_have_left = code == 0
+            && self.system.joining() == JoinMode::Announced
+            && self.with_state(&node, |it| it.had_membership_change_request());
+        let may_exit = ended.exit_expected || ended.is_being_removed || may_have_left;
+        if may_have_left && !ended.is_hit_by_fault {
+            self.with_state(&node, |it| it.mark_removal_uncertain());
+        }
         let is_removal = may_exit && !ended.is_hit_by_fault && !self.is_disk_damaged(&node);
         let is_requested = may_exit && !(is_removal && cause.is_abort && cause.identity.is_defect);
         if cause.is_abort || !may_exit {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use squall_checker::sorting;
 use squall_workloads::ClientOutcome;
@@ -25,6 +25,8 @@ pub(crate) struct ClientActivity {
     has_writes: AtomicBool,
     /// Latest start time of any write that the store acknowledged.
     acknowledged_write: Mutex<Option<Instant>>,
+    /// The nodes that get no reads, because they are being removed.
+    leaving_nodes: Mutex<BTreeSet<String>>,
     pub(crate) writes: RecentWrites,
     pub(crate) cues: FaultCues,
     pub(crate) gate: LoadGate,
@@ -35,6 +37,10 @@ pub(crate) struct ClientActivity {
 impl ClientActivity {
     pub(crate) fn record_finished_client(&self) {
         self.n_finished_clients.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn leaving_nodes(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.leaving_nodes.lock().expect("no holder of this lock panics")
     }
 
     /// Returns whether any client has requests left.
@@ -51,6 +57,7 @@ impl ClientActivity {
             n_finished_clients: AtomicU64::new(0),
             has_writes: AtomicBool::new(false),
             acknowledged_write: Mutex::default(),
+            leaving_nodes: Mutex::default(),
             writes: RecentWrites::default(),
             gate: LoadGate::default(),
             cues: FaultCues::default(),

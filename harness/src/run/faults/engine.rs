@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 
-use squall_nemeses::{ActiveFaults, Capability, DesiredState, Fault, FaultMechanism};
+use squall_nemeses::{ActiveFaults, DesiredState, Fault, FaultMechanism};
 use tokio::sync::{Mutex, MutexGuard, RwLock};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -29,6 +29,7 @@ use super::triggers::gate::TriggerWatcher;
 use super::triggers::{FaultTriggers, FiredTrigger};
 use super::turns::has_only_separate_faults;
 use crate::plan::schedule::crash_points;
+use crate::plan::schedule::episode::FaultMoment;
 use crate::plan::schedule::episode::pace::StorePace;
 use crate::plan::{FaultInjection, RunPlan};
 use crate::run::cluster::NodeCluster;
@@ -48,7 +49,7 @@ pub(crate) struct FaultEngine {
     pub(super) triggers: FaultTriggers,
     pub(super) cluster: Arc<NodeCluster>,
     pub(super) activity: Arc<ClientActivity>,
-    pub(super) progress: EpisodeProgress,
+    pub(super) progress: Arc<EpisodeProgress>,
     pub(super) recent_faults: RecentFaults,
     /// Every fault holds this lock while it lasts, and one that runs alone holds it exclusively.
     pub(super) exclusive: RwLock<()>,
@@ -72,8 +73,9 @@ impl FaultEngine {
         commands: CommandInjector,
     ) -> Arc<FaultEngine> {
         let active_faults = Arc::default();
-        let can_transfer = plan.system.capabilities().contains(&Capability::Transfer);
-        let membership = MembershipInjector::new(cluster, &active_faults, can_transfer);
+        let progress = Arc::default();
+        let membership =
+            MembershipInjector::new(cluster, &active_faults, activity, &progress, plan);
         let topology = plan.topology.clone();
         let targets =
             Arc::new(TargetResolver::new(cluster, &membership, activity, topology, &active_faults));
@@ -94,7 +96,7 @@ impl FaultEngine {
             triggers: FaultTriggers::new(cluster, activity, watch, &targets),
             cluster: Arc::clone(cluster),
             activity: Arc::clone(activity),
-            progress: EpisodeProgress::default(),
+            progress,
             active_faults,
             membership,
             targets,
@@ -290,7 +292,7 @@ impl FaultEngine {
                     match injection.episode.as_ref().and_then(|step| step.until) {
                         Some(moment) => tokio::select! {
                             kept = kept => kept,
-                            () = self.progress.wait_until(moment) => Ok(()),
+                            () = self.wait_for_end_of_step(injection, moment) => Ok(()),
                         },
                         None => kept.await,
                     }
@@ -309,10 +311,20 @@ impl FaultEngine {
                 self.withdraw(injection, &resolved, reason).await
             }
             InjectionOutcome::Unconfirmed => {
-                tokio::time::sleep_until(due + duration).await;
+                if injection.episode.is_none() {
+                    tokio::time::sleep_until(due + duration).await;
+                }
                 self.revert_unconfirmed_fault(injection.id).await
             }
         }
+    }
+
+    async fn wait_for_end_of_step(&self, injection: &FaultInjection, moment: FaultMoment) {
+        // The store may confirm a membership change only after the event that ends it.
+        if injection.fault.mechanism() == FaultMechanism::System {
+            tokio::time::sleep(Duration::from_millis(moment.delay_ms)).await;
+        }
+        self.progress.wait_until(moment).await;
     }
 
     /// Returns the injector that applies and verifies `fault`.

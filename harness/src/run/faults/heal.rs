@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
+use squall_checker::history::mark::NOT_REJOINED;
 use squall_nemeses::switch::ReleaseReport;
 use squall_nemeses::{FaultMechanism, ResolvedFault};
 use tokio::time::Instant;
@@ -144,6 +145,11 @@ impl FaultEngine {
     pub(crate) async fn heal_all(&self) -> Result<()> {
         self.heal_active().await?;
         let (probe, lingering) = self.membership.restore_original_members().await?;
+        let mut outsiders = self.cluster.member_names();
+        outsiders.retain(|node| self.cluster.is_out_of_service(node));
+        if !outsiders.is_empty() {
+            self.history.record_info(NOT_REJOINED.into(), outsiders.into());
+        }
         self.record_faults_healed_together(lingering, probe);
         Ok(())
     }

@@ -11,6 +11,8 @@ use tracing::info;
 use super::cues::stranded_nodes;
 use super::engine::{FaultEngine, InjectionRetryDeadline};
 use super::mechanism::FaultToVerify;
+use super::membership::ChangeTimeLimit;
+use super::membership::requests::SystemRequest;
 use super::membership::secession::SecessionRequest;
 use super::run_blocking;
 use super::stages::{StageEvent, record_stage, to_json};
@@ -61,7 +63,7 @@ impl FaultEngine {
             self.targets.choose_targets_with_retry(injection, event, last_deadline).await;
         let waited_ms = u64::try_from(requested_at.elapsed().as_millis()).unwrap_or(u64::MAX);
         mechanism.save_counters().await?;
-        let resolved = match resolved {
+        let mut resolved = match resolved {
             Ok(resolved) => resolved,
             Err(reason) => {
                 return Ok(self.record_skipped_fault(injection, reason, InjectionOutcome::Skipped));
@@ -76,23 +78,29 @@ impl FaultEngine {
         let before = active_faults.desired();
         active_faults.inject(id, resolved.state.clone());
         self.recent_faults.record_injection(injection);
+        let mut update = self.apply_desired_state(before, &active_faults).await?;
+        let mut guard = Some(active_faults);
+        if !SystemRequest::from_change(&update.change).is_empty() {
+            // The response may have to wait for an election.
+            guard = None;
+            let limit = match (&injection.episode, last_deadline) {
+                (Some(_), _) => ChangeTimeLimit::Until(phase_end),
+                (None, Some(_)) => ChangeTimeLimit::LastOfKind { phase_end },
+                (None, None) => ChangeTimeLimit::Usual,
+            };
+            let request =
+                self.membership.request_change(injection, &mut resolved, &mut update, limit);
+            if let Some(reason) = request.await? {
+                return self.handle_unconfirmed_fault(injection, &update.change, reason).await;
+            }
+        }
         let mut fault = FaultToVerify {
             id,
             mechanism: injection.fault.mechanism(),
             resolved: &resolved,
-            update: self.apply_desired_state(before, &active_faults).await?,
-            guard: Some(active_faults),
+            update,
+            guard,
         };
-        let refused = self
-            .membership
-            .request_membership_change(
-                &mut fault,
-                last_deadline.map(|last_deadline| last_deadline.end),
-            )
-            .await?;
-        if let Some(reason) = refused {
-            return self.handle_unconfirmed_fault(injection, &fault.update.change, reason).await;
-        }
         if matches!(injection.fault, Fault::Wipe(_)) {
             let (cluster, node) = (Arc::clone(&self.cluster), resolved.nodes[0].clone());
             let wiped = run_blocking(move || cluster.wipe(&node)).await;

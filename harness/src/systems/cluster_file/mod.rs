@@ -23,7 +23,7 @@ use squall_workloads::{StoreClient, TransactionWorkloadKind};
 
 use self::certificates::CertificateAuthority;
 pub use self::certificates::CertificateStatus;
-pub(crate) use self::claims::{CONCURRENT_KILLS, OptionalOperation};
+pub(crate) use self::claims::{CONCURRENT_KILLS, OptionalOperation, REMOVED_NODES};
 use self::client_processes::ClientProcessPool;
 use self::clients::{
     client_processes, exchange, feeds, prefixed, program_client, protocol, redirect_targets,

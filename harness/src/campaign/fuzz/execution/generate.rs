@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use anyhow::Result;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
-use squall_nemeses::FaultMechanism;
+use squall_nemeses::{Capability, FaultMechanism};
 
 use super::focus::draw_focus;
 use super::pairs::{kinds_to_pair, pairs_for_turn};
@@ -183,7 +183,7 @@ impl RunGenerator<'_> {
     }
 
     /// Returns the user's options for a run of `system`, with one value for each setting.
-    fn given_options(&self, system: &String, seed: u64) -> Result<RunOptions> {
+    pub(super) fn given_options(&self, system: &String, seed: u64) -> Result<RunOptions> {
         let args: Vec<&String> = [system].into_iter().chain(self.extra_args).collect();
         let mut given = RunOptions::parse_for_job(&args)?;
         given.test.set = draw_settings(&given.test.set, seed);
@@ -296,9 +296,11 @@ impl RunGenerator<'_> {
         }
         let test = &mut drawn.test;
         (test.seed, test.rate) = (Some(seed), clients.test.rate);
-        // A store that declares its recovery time keeps the default duration, which fits its faults.
-        let is_slow =
-            file.as_ref().is_some_and(|it| it.store.settings().recovery_times().is_some());
+        // A store that declares its recovery time or changes its members keeps the default duration.
+        let is_slow = file.as_ref().is_some_and(|it| {
+            it.store.settings().recovery_times().is_some()
+                || it.store.capabilities().contains(&Capability::Membership)
+        });
         test.time = (!is_slow).then_some(u64::from(time_s) * 1_000);
         test.overlap = turn.map(|turn| turn.pairs.clone()).unwrap_or_default();
         test.faults = Some(if test.overlap.is_empty() { faults } else { EPISODES }.into());

@@ -5,6 +5,7 @@ pub(super) mod budget;
 pub(super) mod executor;
 mod focus;
 pub(crate) mod generate;
+mod long_runs;
 pub(super) mod pairs;
 pub(super) mod run_facts;
 pub(super) mod scheduler;

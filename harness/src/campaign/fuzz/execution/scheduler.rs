@@ -11,6 +11,7 @@ use anyhow::Result;
 use squall_checker::verdict::Verdict;
 
 use super::generate::RunGenerator;
+use super::long_runs::{has_time_for_long_run, lengthen_in_turn};
 use super::shrink_queue::ShrinkBudget;
 use crate::campaign::fuzz::batch::{BATCH_SIZE, BatchId, BatchPurpose};
 use crate::campaign::fuzz::corpus::{Corpus, CorpusEntry};
@@ -433,7 +434,11 @@ impl<'a> JobScheduler<'a> {
             .find(|number| is_run_not_started(store, active, &(RunPurpose::Search, *number, 0)));
         let is_within_limit = |number: &u64| self.options.runs.is_none_or(|limit| *number < limit);
         let Some(number) = number.filter(is_within_limit) else { return Ok(None) };
-        let args = self.new_run_generator(false).run_args(number)?;
+        let generator = self.new_run_generator(false);
+        let mut args = generator.run_args(number)?;
+        if has_time_for_long_run(self.options.budget, active.time_left) {
+            args = lengthen_in_turn(&generator, number, args)?;
+        }
         let system = args.first().cloned().unwrap_or_default();
         Ok(Some(FuzzJob::Run { id: (RunPurpose::Search, number, 0), args, system }))
     }

@@ -12,7 +12,7 @@ use self::parameters::is_aimed_at_a_node;
 use super::pace::StorePace;
 use super::{EpisodeStep, FaultMilestone, FaultMoment, StepTarget, can_end_on_event};
 use crate::plan::schedule::aim::FaultAim;
-use crate::plan::{FaultInjection, RunPlan};
+use crate::plan::{FaultInjection, RunPlan, fault_info, omission_reason};
 use crate::seed::generator;
 
 /// A store is assumed to fail over at most this many times faster than it declares. The estimate
@@ -126,6 +126,20 @@ impl<'a> EpisodeBuilder<'a> {
         self.plan.system.driver().is_some_and(|driver| driver.has_workload())
     }
 
+    /// Returns whether the store supports the fault `kind`, and does not disclaim it.
+    pub(super) fn is_injectable(&self, kind: &str) -> bool {
+        let deployment = self.plan.deployment_features();
+        fault_info(kind)
+            .is_ok_and(|it| omission_reason(it, &self.plan.system, deployment).is_none())
+    }
+
+    /// Returns whether a fault of this kind has hit a whole node of the role of `aim`.
+    pub(super) fn has_hit(&self, aim: &FaultAim, kind: &str) -> bool {
+        let mut faults =
+            self.schedule.iter().filter(|it| it.fault.kind() == kind && it.program.is_none());
+        faults.any(|it| it.role.as_ref().is_none_or(|role| *role == aim.role.name))
+    }
+
     pub(super) fn n_injections(&self) -> usize {
         self.schedule.len()
     }
@@ -165,7 +179,7 @@ impl<'a> EpisodeBuilder<'a> {
         self.earliest_ms += delay_ms / 4;
         self.latest_ms += delay_ms + MOVE_MS_MAX;
         match event {
-            FaultMilestone::Injected | FaultMilestone::Healed => {}
+            FaultMilestone::Requested | FaultMilestone::Injected | FaultMilestone::Healed => {}
             FaultMilestone::Ready | FaultMilestone::Recovered => {
                 self.latest_ms += self.pace.patience_ms;
             }

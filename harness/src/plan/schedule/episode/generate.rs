@@ -7,6 +7,7 @@
 //!
 //! A run opens with the steps that it must not miss ([`opening`]), and goes on in its [`style`].
 
+mod members;
 mod opening;
 mod scripted;
 mod start;
@@ -17,6 +18,7 @@ use std::ops::RangeInclusive;
 
 use rand::RngExt;
 
+use self::members::MEMBERSHIP;
 use self::style::{LastingCondition, ScheduleStyle};
 use super::FaultMilestone::{self, Elected, Healed, Injected, Ready, Recovered, Settled};
 use super::builder::{AddedStep, EpisodeBuilder, StepScope};
@@ -165,8 +167,14 @@ impl<'a> EpisodeWalk<'a> {
     /// Adds a random episode. Returns `false` if no step is possible.
     fn add_episode(&mut self) -> bool {
         let (n_before, repeatable) = (self.steps.n_injections(), &self.recipe.repeatable);
-        let is_solo = |kind: &str| StepAction::from_kind(kind, repeatable) == StepAction::Solo;
-        if self.mix.has(is_solo)
+        let is_solo = |kind: &str| {
+            StepAction::from_kind(kind, repeatable) == StepAction::Solo && kind != MEMBERSHIP
+        };
+        if self.can_change_members()
+            && (self.chance(50) || !self.mix.has(|kind| kind != MEMBERSHIP))
+        {
+            self.add_any_change();
+        } else if self.mix.has(is_solo)
             && self.held.is_empty()
             && (self.chance(25) || !self.mix.has(|kind| !is_solo(kind)))
             && let Some(kind) = self.mix.draw(&mut self.steps.rng, is_solo)

@@ -95,6 +95,10 @@ pub enum FaultMilestone {
     Settled,
     /// After the heal, the restarted nodes are ready.
     Ready,
+    /// The store is being asked for a membership change, which is `injected` once it is confirmed.
+    Requested,
+    /// After the heal of a membership change, the removed node is on its way back into the cluster.
+    Joining,
 }
 
 /// The node that a step of an episode targets.
@@ -154,6 +158,10 @@ impl fmt::Display for FaultMoment {
             FaultMilestone::Recovered => write!(formatter, "the store recovers from fault {fault}"),
             FaultMilestone::Elected => write!(formatter, "the election after fault {fault}"),
             FaultMilestone::Settled => write!(formatter, "the store settles under fault {fault}"),
+            FaultMilestone::Requested => write!(formatter, "fault {fault} is requested"),
+            FaultMilestone::Joining => {
+                write!(formatter, "the node of fault {fault} begins to rejoin")
+            }
             FaultMilestone::Ready => write!(formatter, "the nodes of fault {fault} are ready"),
         }
     }
@@ -224,11 +232,11 @@ fn inherit_moment(
     removed: &BTreeMap<u64, EpisodeStep>,
     id_limit: u64,
 ) -> Option<FaultMoment> {
-    use FaultMilestone::{Healed, Ready, Recovered};
+    use FaultMilestone::{Healed, Joining, Ready, Recovered};
     // Hand-written ends may form a cycle, whereas `after` always refers to a lower id.
     let mut n_ends_left = removed.len();
     while let Some((old, gone)) = moment.and_then(|it| Some((it, removed.get(&it.fault)?))) {
-        let is_end = matches!(old.event, Healed | Ready | Recovered) && n_ends_left > 0;
+        let is_end = matches!(old.event, Healed | Joining | Ready | Recovered) && n_ends_left > 0;
         n_ends_left -= usize::from(is_end);
         let end = gone.until.filter(|until| is_end && until.fault < id_limit);
         moment = end.or(gone.after).map(|new| FaultMoment {

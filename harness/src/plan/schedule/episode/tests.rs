@@ -6,6 +6,7 @@ use std::ops::Range;
 use super::*;
 use crate::options::plan::plan_from_args;
 
+mod members;
 mod scripted;
 mod styles;
 mod whole_cluster;

@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::Result;
-
+use squall_nemeses::Fault;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tracing::{Instrument, info_span};
@@ -28,8 +28,9 @@ use super::groups::leaders_by_group;
 use super::inject::InjectionOutcome;
 use super::stages::to_json;
 use crate::plan::schedule::episode::FaultMilestone::{
-    Elected, Healed, Injected, Ready, Recovered, Served, Settled,
+    Elected, Healed, Injected, Joining, Ready, Recovered, Requested, Served, Settled,
 };
+use crate::plan::schedule::episode::mix::survives_concurrent_kills;
 use crate::plan::schedule::episode::pace::StorePace;
 use crate::plan::schedule::episode::{EPISODE_STEP_EVENT, EpisodeStep, StepTarget};
 use crate::plan::{FaultInjection, RunPlan};
@@ -63,6 +64,12 @@ pub(super) struct EpisodeRunner {
     awaited_elections: BTreeSet<u64>,
     /// False if only drivers send requests. Readiness, leaders and time then pace the steps.
     sees_writes: bool,
+    /// Whether steps meet unfinished membership changes of a store that needs a majority alive.
+    crashes_only_minorities: bool,
+}
+
+fn is_crash(fault: &Fault) -> bool {
+    matches!(fault, Fault::Kill(_) | Fault::Power(_) | Fault::Torn(_))
 }
 
 impl EpisodeRunner {
@@ -72,6 +79,8 @@ impl EpisodeRunner {
         let paces = paces.chain([(None, StorePace::from_plan(plan))]).collect();
         let steps = plan.schedule.iter().filter_map(|injection| injection.episode.as_ref());
         let moments = steps.flat_map(|step| step.after.into_iter().chain(step.until));
+        let crashes_only_minorities = !survives_concurrent_kills(&plan.system)
+            && moments.clone().any(|it| matches!(it.event, Requested | Joining));
         let awaited_elections =
             moments.filter(|it| it.event == Elected).map(|it| it.fault).collect();
         let (engine, lessons) = (Arc::clone(engine), Mutex::default());
@@ -84,6 +93,7 @@ impl EpisodeRunner {
             latest_hits: Mutex::default(),
             awaited_elections,
             sees_writes,
+            crashes_only_minorities,
         })
     }
 
@@ -163,7 +173,9 @@ impl EpisodeRunner {
                 Ok(victim) => {
                     let fault = async {
                         self.inject_and_heal(planned.clone(), victim.as_ref()).await?;
-                        [Injected, Healed].into_iter().for_each(|it| progress.reach(id, it));
+                        [Injected, Healed, Joining]
+                            .into_iter()
+                            .for_each(|it| progress.reach(id, it));
                         let _ = timeout_at(end, self.wait_for_recovery(&planned)).await;
                         anyhow::Ok(())
                     };
@@ -186,7 +198,7 @@ impl EpisodeRunner {
             }
         }
         // Steps that wait for this one go ahead even if it was skipped.
-        for milestone in [Injected, Elected, Served, Settled, Healed, Ready, Recovered] {
+        for milestone in [Injected, Elected, Served, Settled, Healed, Joining, Ready, Recovered] {
             progress.reach(id, milestone);
         }
         Ok(())
@@ -203,16 +215,19 @@ impl EpisodeRunner {
             self.engine.progress.wait_until(moment).await;
         }
         if let Some(other) = step.on.and_then(StepTarget::other_fault) {
-            let is_successor = matches!(step.on, Some(StepTarget::SuccessorOf(_)));
-            self.engine
-                .progress
-                .wait_for(other, if is_successor { Elected } else { Injected })
-                .await;
+            let milestone = match (step.on, step.after) {
+                (Some(StepTarget::SuccessorOf(_)), _) => Elected,
+                (_, Some(moment)) if moment.event == Requested => Requested,
+                _ => Injected,
+            };
+            self.engine.progress.wait_for(other, milestone).await;
         }
-        match step.on {
-            Some(target) => self.find_victim(target, planned).await.map(Some),
-            None => Ok(None),
+        let Some(target) = step.on else { return Ok(None) };
+        let victim = self.find_victim(target, planned).await?;
+        if self.crashes_only_minorities && is_crash(&planned.fault) {
+            self.engine.membership.check_minority_crash(&victim.node).await?;
         }
+        Ok(Some(victim))
     }
 
     async fn inject_and_heal(

@@ -20,7 +20,7 @@ pub(in crate::run::faults) struct StepProgress {
     pub(super) disabled: Vec<String>,
     /// Whether healing the fault may restart nodes.
     pub(super) restarts_nodes: bool,
-    reached: [Option<Instant>; 7],
+    reached: [Option<Instant>; 9],
 }
 
 impl StepProgress {
@@ -45,12 +45,18 @@ impl EpisodeProgress {
     /// Records that a step has reached `milestone` now, unless it did so earlier.
     pub(in crate::run::faults) fn reach(&self, id: u64, milestone: FaultMilestone) {
         self.update(id, |step| {
+            step.reached[FaultMilestone::Requested as usize].get_or_insert_with(Instant::now);
             step.reached[milestone as usize].get_or_insert_with(Instant::now);
         });
     }
 
     pub(super) fn record_target(&self, id: u64, node: &str, led: Option<Vec<String>>) {
         self.update(id, |step| (step.target, step.led) = (Some(node.to_owned()), led));
+    }
+
+    /// Records that a step removes or adds `node`, which may not be the one that it chose.
+    pub(in crate::run::faults) fn record_changing_node(&self, id: u64, node: &str) {
+        self.update(id, |step| step.target = Some(node.to_owned()));
     }
 
     /// Records that a step's fault has taken effect.

@@ -202,7 +202,7 @@ async fn verify_restart(
         return FaultObservation::no_effect_on_node(
             node,
             true,
-            "the node has left the cluster in the meantime",
+            "a membership change decides whether the node runs",
         );
     }
     if still_down {

@@ -6,15 +6,18 @@
 //! ([`MembershipInjector::restore_original_members`]).
 //!
 //! - [`requests`]: retries one request until a leader reports it as applied
-//! - [`secession`]: sends one request to a partitioned leader
-//! - [`spares`]: systems whose nodes start before they are added to the cluster
-//! - [`announced`], [`steps`]: systems whose nodes are added before they start
+//! - [`leader`]: finds the leader, and its list of the members
+//! - [`secession`]: sends requests to a partitioned leader
+//! - [`spares`]: systems that change several members at once, and take back a node with its data
+//! - [`stepwise`], [`steps`], [`nodes`]: systems that change one member at a time
 
-mod announced;
+mod leader;
+mod nodes;
 pub(crate) mod requests;
 pub(super) mod secession;
 mod spares;
 mod steps;
+mod stepwise;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,18 +25,25 @@ use std::time::Duration;
 
 use anyhow::Result;
 use squall_nemeses::{
-    ActiveFaults, Capability, Fault, FaultMechanism, ProbeEvidence, StateTransition,
+    ActiveFaults, Capability, Fault, FaultMechanism, ProbeEvidence, ResolvedFault, StateTransition,
+    TargetChoice,
 };
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 use tracing::warn;
 
-use self::requests::{HEAL_TIMEOUT, INJECT_TIMEOUT, NO_LEADER, SystemRequest};
+use self::requests::{HEAL_TIMEOUT, INJECT_TIMEOUT, NO_LEADER};
 use self::steps::MembershipGoal;
-use super::mechanism::{FaultToVerify, Injector, InjectorFuture};
+use super::activity::ClientActivity;
+use super::episodes::progress::EpisodeProgress;
+use super::mechanism::{FaultStateUpdate, FaultToVerify, Injector, InjectorFuture};
 use super::probe::{FaultObservation, FaultVerification};
+use crate::plan::schedule::episode::FaultMilestone;
+use crate::plan::schedule::episode::pace::StorePace;
+use crate::plan::{FaultInjection, RunPlan};
 use crate::run::cluster::NodeCluster;
-use crate::systems::JoinMode;
+use crate::systems::cluster_file::REMOVED_NODES;
+use crate::systems::{JoinMode, SystemPlan};
 
 /// Injects membership changes and leadership transfers through the system's own API.
 pub(super) struct MembershipInjector {
@@ -41,33 +51,68 @@ pub(super) struct MembershipInjector {
     /// The set of active faults. Its lock is held while a node is started or stopped, so that no
     /// other fault interferes.
     active_faults: Arc<Mutex<ActiveFaults>>,
-    /// Whether the system supports leadership transfer.
-    can_transfer: bool,
+    activity: Arc<ClientActivity>,
+    progress: Arc<EpisodeProgress>,
+    rules: MembershipRules,
     /// IDs of faults whose healing (removing or re-adding nodes) the system has not confirmed.
     unconfirmed_heals: std::sync::Mutex<BTreeSet<u64>>,
     /// Spare nodes that were started to join the cluster and may still be members.
     active_spares: std::sync::Mutex<BTreeSet<String>>,
     /// Serialises membership changes in systems that allow only one at a time.
     change_lock: Mutex<()>,
-    /// Time at which a node-by-node membership change last completed a step, such as adding or
-    /// promoting a node.
+    /// When a stepwise change last added or removed a node.
     last_change_at: std::sync::Mutex<Option<Instant>>,
 }
 
-/// How long to keep retrying a membership change.
-#[derive(Debug, Clone, Copy)]
-struct MembershipChangeTimeout {
-    /// Timeout for each node that joins or leaves.
-    per_node: Duration,
-    /// The time at which fault injection ends. Set only for the last fault of its kind in a run,
-    /// which some systems allow to retry for longer.
-    fault_phase_end: Option<Instant>,
+/// How a store changes its members.
+struct MembershipRules {
+    can_transfer: bool,
+    /// Whether the requests are the user's commands, whose failures prove nothing.
+    uses_commands: bool,
+    starts_before_join: bool,
+    keeps_removed_nodes: bool,
+    /// How long a slow failover takes.
+    patience: Duration,
 }
 
-impl From<Duration> for MembershipChangeTimeout {
-    fn from(bound: Duration) -> MembershipChangeTimeout {
-        MembershipChangeTimeout { per_node: bound, fault_phase_end: None }
+impl MembershipRules {
+    fn from_plan(plan: &RunPlan) -> MembershipRules {
+        let file = match &plan.system {
+            SystemPlan::ClusterFile(settings) => Some(&settings.cluster),
+            _ => None,
+        };
+        MembershipRules {
+            can_transfer: plan.system.capabilities().contains(&Capability::Transfer),
+            uses_commands: file.is_some(),
+            starts_before_join: file.is_some_and(|it| it.extensions().start_before_join),
+            keeps_removed_nodes: file.is_some_and(|it| it.claims_to_survive(REMOVED_NODES)),
+            patience: Duration::from_millis(StorePace::from_plan(plan).patience_ms),
+        }
     }
+}
+
+/// What changes the time limit of a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ChangeTimeLimit {
+    Usual,
+    /// A step of an episode gives up at the end of the fault phase.
+    Until(Instant),
+    /// Some systems allow the last fault of its kind to retry for longer.
+    LastOfKind {
+        phase_end: Instant,
+    },
+}
+
+/// The conditions of one request.
+#[derive(Debug, Clone, Copy)]
+struct ChangeTerms {
+    /// Timeout for each node that joins or leaves.
+    per_node: Duration,
+    limit: ChangeTimeLimit,
+    /// The fault whose milestones the request reaches.
+    fault_id: Option<u64>,
+    /// Whether a follower may leave in place of a leader that refuses to.
+    may_spare_leader: bool,
 }
 
 impl Injector for MembershipInjector {
@@ -103,11 +148,16 @@ impl Injector for MembershipInjector {
     ) -> InjectorFuture<'a, Option<FaultVerification>> {
         Box::pin(async {
             fault.unlock_active_faults();
-            let change = &fault.update.change;
-            let mut proofs = self.apply_membership_change(change, HEAL_TIMEOUT).await?;
-            let is_retried_later = !change.leave.is_empty()
-                || (!change.add.is_empty()
-                    && self.cluster.system().joining() == JoinMode::Announced);
+            let change = &mut fault.update.change;
+            let is_stepwise = self.needs_stepwise_change(change);
+            if is_stepwise {
+                change.add.extend(self.members_in_doubt().await);
+            } else {
+                self.progress.reach(fault.id, FaultMilestone::Joining);
+            }
+            let terms = ChangeTerms { fault_id: Some(fault.id), ..self.heal_terms() };
+            let mut proofs = self.apply_membership_change(change, terms).await?;
+            let is_retried_later = is_stepwise || !change.leave.is_empty();
             if is_retried_later && proofs.iter().any(|proof| !proof.ok) {
                 warn!(
                     id = fault.id,
@@ -137,12 +187,16 @@ impl MembershipInjector {
     pub(super) fn new(
         cluster: &Arc<NodeCluster>,
         active_faults: &Arc<Mutex<ActiveFaults>>,
-        can_transfer: bool,
+        activity: &Arc<ClientActivity>,
+        progress: &Arc<EpisodeProgress>,
+        plan: &RunPlan,
     ) -> Arc<MembershipInjector> {
         Arc::new(MembershipInjector {
             cluster: Arc::clone(cluster),
             active_faults: Arc::clone(active_faults),
-            can_transfer,
+            activity: Arc::clone(activity),
+            progress: Arc::clone(progress),
+            rules: MembershipRules::from_plan(plan),
             unconfirmed_heals: std::sync::Mutex::default(),
             active_spares: std::sync::Mutex::default(),
             change_lock: Mutex::default(),
@@ -150,38 +204,75 @@ impl MembershipInjector {
         })
     }
 
-    /// Asks the system to make the membership or leadership change that `fault` calls for. Returns
-    /// `None` on success, or the reason why the system did not confirm the change.
-    ///
-    /// `fault_phase_end` is given only for the last fault of its kind in a run, which may retry for
-    /// longer.
-    pub(super) async fn request_membership_change(
-        &self,
-        fault: &mut FaultToVerify<'_>,
-        fault_phase_end: Option<Instant>,
-    ) -> Result<Option<String>> {
-        if SystemRequest::from_change(&fault.update.change).is_empty() {
-            return Ok(None);
+    fn heal_terms(&self) -> ChangeTerms {
+        ChangeTerms {
+            per_node: HEAL_TIMEOUT.max(self.cluster.system().join_bound()),
+            limit: ChangeTimeLimit::Usual,
+            fault_id: None,
+            may_spare_leader: false,
         }
-        // The response may have to wait for an election.
-        fault.unlock_active_faults();
-        let bound = match self.needs_stepwise_change(&fault.update.change)
-            || !fault.update.change.join.is_empty()
-        {
-            true => self.cluster.system().join_bound(),
-            false => INJECT_TIMEOUT,
+    }
+
+    /// Returns the nodes that should be members, but may not be because of an earlier request.
+    async fn members_in_doubt(&self) -> BTreeSet<String> {
+        let removed = self.active_faults.lock().await.desired().removed;
+        let mut nodes = &self.cluster.members_targeted_for_removal() - &removed;
+        nodes.retain(|node| self.cluster.with_state(node, |it| it.may_not_be_a_member()));
+        nodes
+    }
+
+    /// Checks that the crash of `victim` leaves a majority of both the old and the new members.
+    pub(super) async fn check_minority_crash(&self, victim: &str) -> Result<(), String> {
+        let mut leaving = self.active_faults.lock().await.desired().removed;
+        leaving.extend(self.members_in_doubt().await);
+        let n_lost = leaving.len() + usize::from(!leaving.contains(victim));
+        if leaving.is_empty() || 2 * n_lost < self.cluster.members().len() {
+            return Ok(());
+        }
+        Err(format!(
+            "a membership change is unfinished, and the store does not claim to survive the loss \
+             of a majority with {victim}"
+        ))
+    }
+
+    /// Asks the system for the membership or leadership change of `update`. Returns `None` on success,
+    /// or the reason why the system did not confirm it. `resolved` gets the nodes that have left.
+    pub(super) async fn request_change(
+        &self,
+        injection: &FaultInjection,
+        resolved: &mut ResolvedFault,
+        update: &mut FaultStateUpdate,
+        limit: ChangeTimeLimit,
+    ) -> Result<Option<String>> {
+        let change = &mut update.change;
+        let is_stepwise = self.needs_stepwise_change(change);
+        let is_slow = is_stepwise || !change.join.is_empty();
+        let may_choose = match &injection.fault {
+            Fault::Membership(fault) => !matches!(fault.target, TargetChoice::Node(_)),
+            fault => matches!(fault, Fault::Shrink(_)),
         };
-        let proofs = self
-            .apply_membership_change(
-                &fault.update.change,
-                MembershipChangeTimeout { per_node: bound, fault_phase_end },
-            )
-            .await?;
-        let refused = proofs.iter().filter_map(|proof| proof.answered.as_ref());
-        if let Some(refused) = refused.into_iter().find(|answered| !answered.ok) {
+        let terms = ChangeTerms {
+            per_node: if is_slow { self.cluster.system().join_bound() } else { INJECT_TIMEOUT },
+            limit,
+            fault_id: Some(injection.id),
+            may_spare_leader: may_choose && self.rules.uses_commands,
+        };
+        if let Some(node) = change.remove.last() {
+            self.progress.record_changing_node(injection.id, node);
+        }
+        if !is_stepwise {
+            self.progress.reach(injection.id, FaultMilestone::Requested);
+        }
+        let proofs = self.apply_membership_change(change, terms).await?;
+        if terms.may_spare_leader && change.remove != resolved.state.removed {
+            resolved.nodes = change.remove.iter().cloned().collect();
+            resolved.state.removed.clone_from(&change.remove);
+        }
+        let mut answers = proofs.iter().filter_map(|proof| proof.answered.as_ref());
+        if let Some(refused) = answers.find(|answered| !answered.ok) {
             return Ok(Some(refused.said.clone()));
         }
-        fault.update.evidence.extend(proofs);
+        update.evidence.extend(proofs);
         Ok(None)
     }
 
@@ -195,15 +286,24 @@ impl MembershipInjector {
     ) -> Option<Instant> {
         let is_change =
             |needed: &Capability| matches!(needed, Capability::Membership | Capability::Grow);
-        let moved = *self.last_change_at.lock().expect("no holder of this lock panics");
-        let system = self.cluster.system();
-        system
-            .last_change_deadline(fault_phase_end, moved)
-            .filter(|_| fault.info().needs.iter().any(is_change))
+        fault
+            .info()
+            .needs
+            .iter()
+            .any(is_change)
+            .then(|| self.last_change_deadline(fault_phase_end))?
     }
 
-    /// Returns whether `change` adds or removes nodes, in a system where a node is added to the
-    /// cluster before it is started ([`JoinMode::Announced`]).
+    fn last_change_deadline(&self, fault_phase_end: Instant) -> Option<Instant> {
+        let moved = *self.last_change_at.lock().expect("no holder of this lock panics");
+        self.cluster.system().last_change_deadline(fault_phase_end, moved)
+    }
+
+    fn record_progress(&self) {
+        *self.last_change_at.lock().expect("no holder of this lock panics") = Some(Instant::now());
+    }
+
+    /// Returns whether `change` adds or removes nodes, in a system that changes one at a time.
     fn needs_stepwise_change(&self, change: &StateTransition) -> bool {
         self.cluster.system().joining() == JoinMode::Announced
             && MembershipGoal::from_change(change) != MembershipGoal::default()
@@ -216,23 +316,19 @@ impl MembershipInjector {
     /// If a process cannot be started or stopped.
     async fn apply_membership_change(
         &self,
-        change: &StateTransition,
-        timeout: impl Into<MembershipChangeTimeout>,
+        change: &mut StateTransition,
+        terms: ChangeTerms,
     ) -> Result<Vec<ProbeEvidence>> {
-        let timeout = timeout.into();
         change.join.iter().for_each(|node| {
             self.cluster.with_state(node, |node| node.mark_membership_change_requested())
         });
         match self.cluster.system().joining() {
-            JoinMode::Started => {
-                self.start_nodes_then_change_members(change, timeout.per_node).await
-            }
+            JoinMode::Started => self.start_nodes_then_change_members(change, terms.per_node).await,
             JoinMode::Announced => {
-                let mut proofs = self.change_members_one_by_one(change, timeout).await?;
+                let mut proofs = self.change_members_one_by_one(change, terms).await?;
                 if proofs.iter().all(|proof| proof.ok) {
                     proofs.extend(
-                        self.send_requests(&leadership_transfer_only(change), timeout.per_node)
-                            .await,
+                        self.send_requests(&leadership_transfer_only(change), terms.per_node).await,
                     );
                 }
                 Ok(proofs)
@@ -241,12 +337,12 @@ impl MembershipInjector {
     }
 
     /// Applies `change`, which undoes the membership changes that faults made. A timeout is not an
-    /// error here: the affected nodes will then never become ready, and the checker reports that.
+    /// error here, because the change is tried again after all other faults are healed.
     ///
     /// # Errors
     /// If a process cannot be started or stopped.
     pub(super) async fn restore_membership(&self, change: &StateTransition) -> Result<()> {
-        self.apply_membership_change(change, HEAL_TIMEOUT).await.map(drop)
+        self.apply_membership_change(&mut change.clone(), self.heal_terms()).await.map(drop)
     }
 
     /// Restores the cluster's original members after all other faults are healed. Spare nodes are
@@ -262,7 +358,7 @@ impl MembershipInjector {
     ) -> Result<(FaultVerification, BTreeSet<u64>)> {
         // Include every node that was ever asked to join or leave: an unanswered request may have
         // taken effect later.
-        let change = StateTransition {
+        let mut change = StateTransition {
             leave: self.cluster.spares_asked_to_join(),
             add: self.cluster.members_targeted_for_removal(),
             ..StateTransition::default()
@@ -270,12 +366,19 @@ impl MembershipInjector {
         if change.leave.is_empty() && change.add.is_empty() {
             return Ok((FaultVerification::from_evidence_list(true, Vec::new()), BTreeSet::new()));
         }
-        let proofs = self.apply_membership_change(&change, HEAL_TIMEOUT).await?;
+        let proofs = self.apply_membership_change(&mut change, self.heal_terms()).await?;
         // If the cluster has a leader and still refuses the change, healing has failed.
         let without_leader = |proof: &ProbeEvidence| {
             proof.answered.as_ref().is_some_and(|answered| answered.said == NO_LEADER)
         };
         let ok = proofs.iter().all(|proof| proof.ok || without_leader(proof));
+        // Only members take part in the recovery and the final reads.
+        for node in
+            change.add.iter().filter(|node| self.cluster.with_state(node, |it| it.is_removed()))
+        {
+            self.kill_removed_node(node).await?;
+        }
+        self.activity.leaving_nodes().clear();
         if proofs.iter().all(|proof| proof.ok) {
             // No fault is active and every node serves through a majority, so any unanswered
             // request has been applied or lost by now.

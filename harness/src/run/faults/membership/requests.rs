@@ -13,6 +13,7 @@ use squall_nemeses::{AdminRequestResult, ProbeEvidence, StateTransition};
 use tokio::time::Instant;
 
 use super::MembershipInjector;
+use super::leader::LeaderReport;
 use crate::systems::{AdminRequestOutcome, Member, MembershipView, SystemFuture};
 
 /// Time that the system gets to confirm a membership or leadership request, enough for a few
@@ -143,7 +144,9 @@ impl MembershipInjector {
         let mut ok = false;
         let deadline = AdaptiveDeadline::for_process_tree(timeout);
         while !ok && !deadline.is_over() {
-            if let Some((leader, status)) = self.find_current_leader().await {
+            if let Some(LeaderReport { leader, view: status, .. }) =
+                self.find_current_leader().await
+            {
                 if request.is_applied(&leader.id, &status.member_list()) {
                     (ok, message) = (
                         true,
@@ -202,36 +205,6 @@ impl MembershipInjector {
                 system.transfer(leader, self.cluster.member(node)).await
             }
         }
-    }
-
-    /// Returns the self-declared leader with the highest term. A partitioned former leader may
-    /// still claim leadership.
-    pub(crate) async fn find_current_leader(&self) -> Option<(Member, MembershipView)> {
-        let cluster = &self.cluster;
-        let mut newest: Option<(Member, MembershipView)> = None;
-        for member in cluster.nodes().iter().filter(|member| cluster.is_running(&member.id)) {
-            let Ok(Some(status)) = cluster.system().standing(member).await else {
-                continue;
-            };
-            let status = resolve_member_names(status, cluster.nodes());
-            if status.leads && newest.as_ref().is_none_or(|(_, known)| status.term > known.term) {
-                newest = Some((member.clone(), status));
-            }
-        }
-        newest
-    }
-}
-
-/// Replaces the member addresses in `status` with node names.
-fn resolve_member_names(status: MembershipView, nodes: &[Member]) -> MembershipView {
-    let name = |voter: String| {
-        let found = nodes.iter().find(|node| node.address.to_string() == voter);
-        found.map_or(voter, |node| node.id.clone())
-    };
-    MembershipView {
-        voters: status.voters.into_iter().map(name).collect(),
-        learners: status.learners.into_iter().map(name).collect(),
-        ..status
     }
 }
 
@@ -328,22 +301,5 @@ mod tests {
             ..StateTransition::default()
         };
         assert_eq!(SystemRequest::from_change(&replaced), [members(&["n4"], &["n2"])]);
-    }
-
-    #[test]
-    fn addresses_are_resolved_to_node_names() {
-        let node = |id: &str, last| Member { id: id.into(), address: [10, 77, 0, last].into() };
-        let status = MembershipView {
-            leads: true,
-            term: 1,
-            voters: vec!["n1".into(), "10.77.0.4".into()],
-            learners: vec!["10.77.0.5".into()],
-            changing: false,
-        };
-        let named = resolve_member_names(status, &[node("n1", 1), node("n4", 4), node("n5", 5)]);
-        assert_eq!(
-            (named.voters, named.learners),
-            (vec!["n1".into(), "n4".into()], vec!["n5".to_owned()])
-        );
     }
 }

@@ -7,14 +7,19 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::Result;
 use squall_nemeses::StateTransition;
 use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 use super::MembershipInjector;
 use super::requests::{INJECT_TIMEOUT, SystemRequest};
 use crate::systems::{AdminRequestOutcome, JoinMode, Member};
+
+/// How long the next removal waits for the response to the one before.
+const RESPONSE_WAIT: Duration = Duration::from_millis(60);
 
 /// A removal request that was sent to a partitioned leader.
 pub(in crate::run::faults) struct SecessionRequest {
@@ -33,9 +38,8 @@ impl MembershipInjector {
         leader: &str,
     ) -> SecessionRequest {
         let joining = self.cluster.system().joining();
-        let n_at_once = if joining == JoinMode::Announced { 1 } else { usize::MAX };
         let others = self.cluster.members().iter().filter(|member| member.id != leader);
-        let others: Vec<Member> = others.take(n_at_once).cloned().collect();
+        let others: Vec<Member> = others.cloned().collect();
         // The request may take effect at any later time, so recheck these nodes after the fault
         // phase.
         others.iter().for_each(|other| {
@@ -45,14 +49,42 @@ impl MembershipInjector {
         let (membership, target) = (Arc::clone(self), self.cluster.member(leader).clone());
         let mut request = JoinSet::new();
         request.spawn(async move {
-            match (joining, others.as_slice()) {
-                (JoinMode::Announced, [other]) => {
-                    membership.request_removal(&target, &other.id).await
+            match joining {
+                JoinMode::Announced => membership.request_removals(target, others).await,
+                JoinMode::Started => {
+                    membership.cluster.system().change_members(&target, &[], &others).await
                 }
-                _ => membership.cluster.system().change_members(&target, &[], &others).await,
             }
         });
         SecessionRequest { leader: leader.to_owned(), others: names, request }
+    }
+
+    /// Asks `leader` to remove one node after another, without waiting long for its responses. The
+    /// result is a refusal only if none of the removals can have begun.
+    async fn request_removals(
+        self: Arc<Self>,
+        leader: Member,
+        nodes: Vec<Member>,
+    ) -> AdminRequestOutcome {
+        let mut requests = JoinSet::new();
+        let mut outcomes = Vec::new();
+        for node in nodes {
+            let (injector, leader) = (Arc::clone(&self), leader.clone());
+            requests.spawn(async move { injector.request_removal(&leader, &node.id).await });
+            if let Ok(Some(Ok(outcome))) = timeout(RESPONSE_WAIT, requests.join_next()).await {
+                outcomes.push(outcome);
+            }
+        }
+        outcomes.extend(requests.join_all().await);
+        let may_have_begun = outcomes.iter().any(|it| self.may_have_applied(it));
+        match outcomes.into_iter().find(|it| *it != AdminRequestOutcome::Done) {
+            Some(AdminRequestOutcome::NotYet(why) | AdminRequestOutcome::Refused(why))
+                if may_have_begun =>
+            {
+                AdminRequestOutcome::Unknown(why)
+            }
+            failure => failure.unwrap_or(AdminRequestOutcome::Done),
+        }
     }
 
     /// Heals a `secede` fault: adds the removed members back, and returns leadership to the node
@@ -80,7 +112,7 @@ impl MembershipInjector {
         others.retain(|other| !removed.contains(other));
         self.restore_membership(&StateTransition { add: others, ..StateTransition::default() })
             .await?;
-        if !self.can_transfer {
+        if !self.rules.can_transfer {
             return Ok(format!("{leader} {answer}"));
         }
         let led = self

@@ -1,4 +1,4 @@
-//! Membership changes for systems in which a node starts before it is added to the cluster.
+//! Membership changes for systems that change several members in one request.
 //!
 //! A spare node runs from when a fault adds it until the cluster confirms its removal. Stopping it
 //! earlier would leave the cluster with a voter that is down.
@@ -14,10 +14,6 @@ use squall_nemeses::{AdminRequestResult, DesiredState, ProbeEvidence, StateTrans
 use super::MembershipInjector;
 use crate::run::faults::mechanism::processes::kill_node;
 use crate::systems::Member;
-
-/// Time to wait for a node to exit by itself after its removal from the cluster. After that it is
-/// killed.
-const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl MembershipInjector {
     /// Returns the spare nodes that could join the cluster: those that are stopped and not used by
@@ -39,7 +35,7 @@ impl MembershipInjector {
 
     /// Returns `change` without the restarts of nodes that should not be started:
     ///
-    /// - members that were removed from the cluster, because they will rejoin later without data;
+    /// - members that may have been removed, unless the store claims to survive that;
     /// - spare nodes that are already running, or that are no longer needed.
     ///
     /// A spare that is about to leave is still restarted, because its vote may be needed to commit
@@ -55,7 +51,11 @@ impl MembershipInjector {
             let may_vote =
                 state_after.joined.contains(node) || self.lock_active_spares().contains(node);
             let is_wanted = !self.cluster.is_spare(node) || (may_vote && !will_run);
-            is_wanted && !self.cluster.with_state(node, |node| node.is_outside_cluster())
+            let is_leaving = state_after.removed.contains(node);
+            let may_be_gone = self
+                .cluster
+                .with_state(node, |it| it.is_removed() || is_leaving && it.is_removal_uncertain());
+            is_wanted && (!may_be_gone || is_leaving && self.rules.keeps_removed_nodes)
         });
         change
     }
@@ -101,7 +101,7 @@ impl MembershipInjector {
         self.active_spares.lock().expect("no holder of this lock panics")
     }
 
-    pub(super) async fn wait_until_serving(
+    async fn wait_until_serving(
         &self,
         node: &str,
         join_description: &str,
@@ -118,22 +118,6 @@ impl MembershipInjector {
             ),
         };
         AdminRequestResult { ok, said: message, duration_us: saturating_micros(began.elapsed()) }
-    }
-
-    /// Waits for a removed node to exit, and kills it if it does not.
-    pub(super) async fn wait_for_removed_exit(&self, node: &str) -> Result<Option<ProbeEvidence>> {
-        let began = Instant::now();
-        if self.cluster.wait_for_exit(node, EXIT_TIMEOUT).await.is_err() {
-            return self.kill_removed_node(node).await;
-        }
-        Ok(Some(ProbeEvidence::from(AdminRequestResult {
-            ok: true,
-            said: format!(
-                "{node} was removed from the cluster, and {}",
-                self.cluster.exit_description(node)
-            ),
-            duration_us: saturating_micros(began.elapsed()),
-        })))
     }
 
     /// Kills a removed node. Returns `None` if the node is not running.

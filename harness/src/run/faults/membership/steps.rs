@@ -1,5 +1,4 @@
-//! Chooses the next step of a membership change, for systems in which a node is added to the
-//! cluster before it starts.
+//! Chooses the next step of a membership change, for systems that change one member at a time.
 //!
 //! Each step is derived from the cluster's current state rather than from a fixed sequence. The
 //! leader may refuse, exit or lose leadership at any time, and other faults start and end
@@ -19,6 +18,8 @@ pub(super) struct MembershipGoal {
     pub(super) join: BTreeSet<String>,
     /// Nodes that must be removed.
     pub(super) leave: BTreeSet<String>,
+    /// Whether a node must be running before it is added.
+    pub(super) starts_first: bool,
 }
 
 /// The state of a node's process, as the harness sees it. The leader's member list does not show
@@ -26,12 +27,17 @@ pub(super) struct MembershipGoal {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct MemberProcessState {
     pub(super) is_running: bool,
-    /// Whether the node is in the member list but has not been started since it was added.
+    /// Whether the cluster was asked to add the node, which has not been started since.
     pub(super) never_ran: bool,
     /// Whether the node was started as a member but has not served a request yet.
     pub(super) never_served: bool,
-    /// Whether another fault requires the node to stay stopped.
+    /// Whether another fault keeps the node stopped or paused.
     pub(super) is_kept_down: bool,
+    /// Whether the cluster may need the node's data, because no removal of it is final.
+    pub(super) may_be_needed: bool,
+    pub(super) is_removal_requested: bool,
+    /// Whether the node has been joining for so long that it had better begin again.
+    pub(super) is_overdue: bool,
 }
 
 impl MemberProcessState {
@@ -45,7 +51,9 @@ impl MemberProcessState {
 /// One step of a membership change, with the node it applies to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum MembershipStep {
-    /// Adds the node to the cluster as a learner (a non-voting member), before the node is started.
+    /// Kills a removed node, which would respond in place of the new member.
+    Stop(String),
+    /// Adds the node to the cluster, if possible as a learner (a non-voting member).
     Announce(String),
     /// Starts the node without data.
     Start(String),
@@ -64,12 +72,8 @@ impl MembershipGoal {
         MembershipGoal {
             join: change.add.union(&change.join).cloned().collect(),
             leave: change.remove.union(&change.leave).cloned().collect(),
+            starts_first: false,
         }
-    }
-
-    pub(super) fn is_reached<T: AsRef<str>>(&self, list: &ReportedMembership<'_, T>) -> bool {
-        self.join.iter().all(|node| list.is_voter(node))
-            && !self.leave.iter().any(|node| list.contains(node))
     }
 
     /// Returns whether one of the joining nodes has been added as a learner but not yet promoted to
@@ -98,11 +102,19 @@ impl MembershipGoal {
                 .join
                 .iter()
                 .filter(is_learner)
-                .filter_map(|node| next_join_step(node, membership, node_state(node)))
+                .filter_map(|node| {
+                    next_join_step(node, membership, node_state(node), self.starts_first)
+                })
                 .collect();
         }
-        let entering =
-            self.join.iter().filter_map(|node| next_join_step(node, membership, node_state(node)));
+        // A node that has begun to join finishes before the next one begins.
+        let has_begun =
+            |node: &&String| node_state(node).never_served && !membership.is_voter(node);
+        let begun = self.join.iter().find(has_begun);
+        let entering = self.join.iter().filter(|node| begun.is_none_or(|it| it == *node));
+        let entering = entering.filter_map(|node| {
+            next_join_step(node, membership, node_state(node), self.starts_first)
+        });
         let mut leaving: Vec<&String> =
             self.leave.iter().filter(|node| membership.contains(node)).collect();
         // Remove dead nodes first and the leader last, so that the remaining nodes commit each
@@ -118,6 +130,7 @@ fn next_join_step<T: AsRef<str>>(
     node: &str,
     list: &ReportedMembership<'_, T>,
     state: MemberProcessState,
+    starts_first: bool,
 ) -> Option<MembershipStep> {
     let step_for_node = |step: fn(String) -> MembershipStep| Some(step(node.to_owned()));
     match (list.is_voter(node), list.contains(node)) {
@@ -126,11 +139,24 @@ fn next_join_step<T: AsRef<str>>(
         }
         // Other faults decide whether a voter runs.
         (true, _) => None,
+        (false, true) if state.is_overdue => step_for_node(MembershipStep::Remove),
+        (false, false) if state.is_removal_requested => None,
+        // The store may be adding a node that it does not list yet.
+        (false, false) if state.is_overdue || state.needs_restart() && !state.is_kept_down => {
+            step_for_node(MembershipStep::Remove)
+        }
         (false, _) if state.is_kept_down => None,
+        (false, false) if starts_first && state.never_served && state.is_running => {
+            step_for_node(MembershipStep::Announce)
+        }
+        (false, false) if state.may_be_needed => None,
+        (false, false) if state.is_running => step_for_node(MembershipStep::Stop),
+        (false, false) if starts_first => step_for_node(MembershipStep::Start),
         (false, false) => step_for_node(MembershipStep::Announce),
         (false, true) if state.never_ran => step_for_node(MembershipStep::Start),
         (false, true) if state.is_running => step_for_node(MembershipStep::Promote),
-        // The learner exited and its data directory is in an unknown state, so replace it.
+        // In a store without learners, its vote may be needed even to remove it.
+        (false, true) if state.may_be_needed => step_for_node(MembershipStep::Resume),
         (false, true) => step_for_node(MembershipStep::Remove),
     }
 }
@@ -161,12 +187,15 @@ mod tests {
         never_ran: false,
         never_served: false,
         is_kept_down: false,
+        may_be_needed: false,
+        is_removal_requested: false,
+        is_overdue: false,
     };
     const DEAD: MemberProcessState = MemberProcessState { is_running: false, ..RUNNING };
 
     fn goal(enter: &[&str], leave: &[&str]) -> MembershipGoal {
         let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
-        MembershipGoal { join: names(enter), leave: names(leave) }
+        MembershipGoal { join: names(enter), leave: names(leave), starts_first: false }
     }
 
     fn list<'a>(voters: &'a [&'a str], learners: &'a [&'a str]) -> ReportedMembership<'a, &'a str> {
@@ -187,11 +216,47 @@ mod tests {
         assert_eq!(next(&list(THREE, &["n4"]), RUNNING), [MembershipStep::Promote("n4".into())]);
         let four = list(&["n1", "n2", "n3", "n4"], &[]);
         assert_eq!(next(&four, RUNNING), []);
-        assert!(joins.is_reached(&four) && !joins.is_reached(&list(THREE, &["n4"])));
         assert!(
             joins.has_unpromoted_learner(&list(THREE, &["n4"]))
                 && !joins.has_unpromoted_learner(&four)
         );
+    }
+
+    #[test]
+    fn a_node_can_start_before_it_is_added() {
+        let joins = MembershipGoal { starts_first: true, ..goal(&["n4"], &[]) };
+        let next = |state| joins.possible_next_steps("n1", &list(THREE, &[]), |_| state);
+        assert_eq!(next(RUNNING), [MembershipStep::Stop("n4".into())]);
+        assert_eq!(next(DEAD), [MembershipStep::Start("n4".into())]);
+        let started = MemberProcessState { never_served: true, may_be_needed: true, ..RUNNING };
+        assert_eq!(next(started), [MembershipStep::Announce("n4".into())]);
+    }
+
+    #[test]
+    fn no_step_stops_or_erases_a_node_whose_removal_can_be_rolled_back() {
+        for bits in 0..32 {
+            let [is_running, never_served, is_kept_down, is_overdue, starts_first] =
+                [1, 2, 4, 8, 16].map(|bit| bits & bit != 0);
+            let state = MemberProcessState {
+                is_running,
+                never_served,
+                is_kept_down,
+                is_overdue,
+                may_be_needed: true,
+                ..DEAD
+            };
+            let joins = MembershipGoal { starts_first, ..goal(&["n3"], &[]) };
+            for members in
+                [list(THREE, &[]), list(&THREE[..2], &[]), list(&THREE[..2], &THREE[2..])]
+            {
+                for step in joins.possible_next_steps("n1", &members, |_| state) {
+                    assert!(
+                        !matches!(step, MembershipStep::Start(_) | MembershipStep::Stop(_)),
+                        "{state:?}"
+                    );
+                }
+            }
+        }
     }
 
     #[test]

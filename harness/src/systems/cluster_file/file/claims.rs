@@ -13,6 +13,9 @@ use crate::systems::cluster_file::ClusterFile;
 /// The entry of `survives` which claims that any number of nodes may be killed at any time.
 pub(crate) const CONCURRENT_KILLS: &str = "concurrent-kills";
 
+/// The entry of `survives` which claims that a removed member may keep running with its data.
+pub(crate) const REMOVED_NODES: &str = "removed-nodes";
+
 /// The entry of `survives` that stands for every disk fault that a store can survive.
 const DISK_FAULTS: &str = "disk";
 
@@ -129,7 +132,7 @@ impl ClusterFile {
         OptionalOperation::ALL.into_iter().filter(is_declared).collect()
     }
 
-    /// Returns whether `survives` covers `fault`, which is a fault kind or [`CONCURRENT_KILLS`].
+    /// Returns whether `survives` covers `fault`, which is a fault kind or another of its entries.
     pub(crate) fn claims_to_survive(&self, fault: &str) -> bool {
         let lists = |entry: &str| self.extensions().survives.iter().any(|listed| listed == entry);
         let is_implied = match fault_info(fault) {
@@ -168,7 +171,7 @@ impl ClusterFile {
                 ));
             }
         }
-        let groups = [CONCURRENT_KILLS, DISK_FAULTS];
+        let groups = [CONCURRENT_KILLS, REMOVED_NODES, DISK_FAULTS];
         for entry in &self.extensions().survives {
             if !groups.contains(&entry.as_str()) && fault_info(entry).is_err() {
                 let kinds = FAULTS.iter().chain(self.custom_fault_kinds()).map(|info| info.name);

@@ -262,7 +262,8 @@ cluster_file_fields! { released {
     operations: Option<Vec<DeclaredOperation>>,
     /// The faults that the store claims to survive besides those of the default run: fault kinds
     /// such as `power` or `clock`, `disk` for all disk faults, and `concurrent-kills` for the crash
-    /// of any number of nodes at any time. Default runs then include these faults.
+    /// of any number of nodes at any time. With `removed-nodes`, a removed member may keep running
+    /// with its data. Default runs then include these faults.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     survives: Vec<String>,
     /// The file system behavior that the store relies on, which decides what a power failure loses.
@@ -293,6 +294,9 @@ cluster_file_fields! { released {
     /// with `run`, once `n1` serves.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     first_run: Option<String>,
+    /// Whether a new member must be running when `join` is called. By default, it starts afterwards.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    start_before_join: bool,
     /// The port or ports of each node, for a store whose nodes expect each other at 127.0.0.1. `port`
     /// names the one at which `n1` serves clients.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use squall_checker::sorting;
 
+use super::claims::REMOVED_NODES;
 pub use super::fields::ClusterFile;
 use super::log_table::LogSection;
 use super::misplaced::explain_misplaced_field;
@@ -157,6 +158,14 @@ impl ClusterFile {
                  `leader`"
                     .into(),
             );
+        }
+        for (name, is_set) in [
+            ("start_before_join", self.extensions().start_before_join),
+            (REMOVED_NODES, self.claims_to_survive(REMOVED_NODES)),
+        ] {
+            if is_set && self.members.is_none() {
+                return Err(format!("`{name}` needs `members`, `join` and `leave`"));
+            }
         }
         self.validate_claims()
     }

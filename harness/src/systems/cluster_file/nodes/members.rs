@@ -1,9 +1,9 @@
 //! Membership changes through three commands of a cluster file: `members` runs at the leader and
 //! lists the members, one per line, by name or address; `join` adds a node; `leave` removes one.
 //!
-//! A new node is added before it starts, and always starts with an empty directory, because most
-//! stores never accept an old identity again. A refusal may be temporary, so the command is
-//! retried.
+//! A new node always starts with an empty directory, because most stores never accept an old
+//! identity again. A command that fails may have given up on a request that the cluster still
+//! applies, so its caller concludes nothing from that.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -77,15 +77,7 @@ impl ClusterFileAdapter {
             let result = self
                 .run_membership_command(leader, node, self.settings.cluster.join.as_deref())
                 .await;
-            // A command that fails may have given up on a request that the cluster still applies.
-            let result = match result {
-                AdminRequestOutcome::NotYet(why) => AdminRequestOutcome::Unknown(why),
-                result => result,
-            };
-            if matches!(result, AdminRequestOutcome::Done | AdminRequestOutcome::Unknown(_)) {
-                self.newcomers
-                    .update(|all| all.extend([node.id.clone(), node.address.to_string()]));
-            }
+            self.newcomers.update(|all| all.extend([node.id.clone(), node.address.to_string()]));
             if result != AdminRequestOutcome::Done {
                 return result;
             }

@@ -86,6 +86,8 @@ impl EpisodeBuilder<'_> {
                 delay.quality.delay_us = (scale_ms * percent / 100).max(10) * 1_000;
                 delay.quality.jitter_us = delay.quality.jitter_us.min(delay.quality.delay_us / 4);
             }
+            // Many stores have special code for a cluster of one.
+            Fault::Shrink(shrink) if self.rng.random_bool(0.6) => shrink.to = 1,
             Fault::Reset(reset) => reset.on = self.draw_links(target, is_everywhere),
             _ => {}
         }
@@ -201,5 +203,5 @@ pub(super) fn is_aimed_at_a_node(fault: &Fault) -> bool {
                 .as_object()
                 .is_some_and(|it| it.contains_key("order") || it.values().any(has_target))
     }
-    matches!(fault, Fault::Partition(_)) || has_target(&codec::to_value(fault))
+    matches!(fault, Fault::Partition(_) | Fault::Secede(_)) || has_target(&codec::to_value(fault))
 }

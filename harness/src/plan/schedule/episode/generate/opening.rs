@@ -2,14 +2,17 @@
 //!
 //! The number of episodes that fit into a run is not known in advance. A run therefore begins with
 //! the pairs that the user asked for, each custom fault, and one outage for each role and program.
+//! A kill, a membership change and a pause follow, if the run has had none.
 
 use rand::RngExt;
 use squall_nemeses::FaultMechanism;
 
-use super::super::FaultMilestone::{Healed, Injected, Settled};
+use super::super::FaultMilestone::{Healed, Injected, Requested, Settled};
 use super::super::StepTarget;
 use super::super::builder::StepScope;
 use super::super::classes::StepAction::{Crash, Isolate, Pause, Solo, StopProgram};
+use super::members::MEMBERSHIP;
+use super::scripted::RECONNECT_MS;
 use super::{EpisodeWalk, SymbolicNode};
 use crate::plan::fault_info;
 use crate::plan::schedule::aim::FaultAim;
@@ -47,8 +50,44 @@ impl EpisodeWalk<'_> {
                 restarted = self.add_first_outage(aim).or(restarted);
             }
         }
+        if !self.steps.is_existing_cluster() {
+            self.add_missing_kinds();
+        }
         if self.mix.allows("wipe") && custom.iter().all(|kind| *kind != "wipe") {
             self.add_solo_episode("wipe", None, 200);
+        }
+    }
+
+    fn add_missing_kinds(&mut self) {
+        self.add_outage_if_missing("partition");
+        self.add_outage_if_missing("kill");
+        if self.can_change_members() {
+            self.add_change(MEMBERSHIP);
+        }
+        if !self.has_stale_leader() {
+            self.add_outage_if_missing("pause");
+        }
+        if self.can_secede() {
+            self.add_secession();
+        }
+    }
+
+    /// Briefly takes out a leader, whose predecessor may still be catching up.
+    fn add_outage_if_missing(&mut self, kind: &str) {
+        if self.mix.allows(kind)
+            && !self.steps.has_hit(&self.aims[0], kind)
+            && self.has_room()
+            && self.aims[0].program.is_none()
+        {
+            if self.style.parity() == 0 && self.has_leader() {
+                self.calm_ms = Some(RECONNECT_MS);
+            }
+            self.add_outage(
+                (kind, self.action_of(kind)),
+                (0, StepScope::One(StepTarget::Leader)),
+                true,
+            );
+            self.finish_episode();
         }
     }
 
@@ -148,7 +187,10 @@ impl EpisodeWalk<'_> {
             Pause | Isolate => action == Crash,
             _ => first_action != action,
         };
+        let must_hit_leaver =
+            first_kind == MEMBERSHIP && action == Crash && !self.may_crash_staying_member();
         let target = match first_scope {
+            _ if must_hit_leaver => StepTarget::SameAs(first.first_id()),
             _ if kind == "transfer" => StepTarget::Follower,
             _ if first.has_target && (is_alone || (can_share && self.chance(60))) => {
                 StepTarget::SameAs(first.first_id())
@@ -156,7 +198,8 @@ impl EpisodeWalk<'_> {
             StepScope::One(StepTarget::Leader) if first.has_target => StepTarget::Follower,
             _ => StepTarget::Leader,
         };
-        let after = self.steps.moment(&first, Injected, 30..=200);
+        let event = if must_hit_leaver { Requested } else { Injected };
+        let after = self.steps.moment(&first, event, 30..=200);
         let second = self.steps.add(kind, StepScope::One(target), Some(after));
         let until = self.steps.moment(&second, Injected, 100..=350);
         self.steps.end_at(&first, until);

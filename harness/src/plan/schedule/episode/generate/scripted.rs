@@ -6,10 +6,10 @@ use std::ops::RangeInclusive;
 use super::super::FaultMilestone::{Healed, Injected, Recovered, Settled};
 use super::super::builder::{AddedStep, StepScope};
 use super::super::classes::StepAction::{Crash, Isolate, Pause, SkewClock};
-use super::super::classes::StepRelation::{All, Leader};
+use super::super::classes::StepRelation::All;
 use super::super::{FaultMoment, StepTarget};
 use super::start::{ERRORS_MS, QUICK_RESTART_MS};
-use super::style::{LastingCondition, ScheduleStyle};
+use super::style::LastingCondition;
 use super::{EpisodeWalk, SymbolicNode};
 use crate::plan::schedule::aim::FaultAim;
 
@@ -17,7 +17,7 @@ use crate::plan::schedule::aim::FaultAim;
 const WITHIN_LEASE_MS: RangeInclusive<u64> = 1..=5;
 
 /// After this time, a node that has returned is usually connected again, and still catching up.
-const RECONNECT_MS: RangeInclusive<u64> = 150..=450;
+pub(super) const RECONNECT_MS: RangeInclusive<u64> = 150..=450;
 
 /// A leader that is to fall far behind stays out for this fraction of the fault phase after its
 /// failover.
@@ -26,6 +26,13 @@ const LAG_FRACTION: u64 = 8;
 /// The range of a brief pause for even and odd seeds, in percent of the declared failover time.
 /// Stores declare up to twice the time that they take.
 const BRIEF_PAUSE_PERCENT: [[u64; 2]; 2] = [[22, 32], [38, 48]];
+
+/// A role may have a leader without saying so, but the length of a brief pause is a guess then.
+fn fails_over(FaultAim { role, program, .. }: &FaultAim, is_brief: bool) -> bool {
+    let has_failovers = role.has_leader || role.times.is_some_and(|it| it.failover_ms > 0);
+    let may_fail_over = has_failovers || (role.serves_clients && !is_brief);
+    may_fail_over && role.nodes.len() > 1 && program.is_none()
+}
 
 impl EpisodeWalk<'_> {
     /// Restarts a role of one node, such as a coordinator. Returns the index of that role's aim,
@@ -55,19 +62,22 @@ impl EpisodeWalk<'_> {
         }
     }
 
+    fn has_stale_leader_kinds(&self) -> bool {
+        ["delay", "pause", "partition"].iter().all(|kind| self.mix.allows(kind))
+    }
+
+    /// Returns whether an episode of [`Self::add_stale_leader`] follows the opening.
+    pub(super) fn has_stale_leader(&self) -> bool {
+        let is_brief = self.style.parity() == 0;
+        self.has_stale_leader_kinds() && self.aims.iter().any(|aim| fails_over(aim, is_brief))
+    }
+
     /// Pauses a leader while responses are on their way to it, and resumes it behind a partition.
     /// It then reads those old responses, and nothing newer. A brief pause ends before the leader's
     /// own timeouts do, and a longer one after the failover.
     pub(super) fn add_stale_leader(&mut self, is_brief: bool) {
-        let fails_over = |FaultAim { role, program, .. }: &FaultAim| {
-            let has_failovers = role.has_leader || role.times.is_some_and(|it| it.failover_ms > 0);
-            // A role may have a leader without saying so, but the length of a brief pause is a
-            // guess then.
-            let may_fail_over = has_failovers || (role.serves_clients && !is_brief);
-            may_fail_over && role.nodes.len() > 1 && program.is_none()
-        };
-        let has_kinds = ["delay", "pause", "partition"].iter().all(|kind| self.mix.allows(kind));
-        let Some(aim) = self.draw_aim(fails_over).filter(|_| has_kinds && self.has_room()) else {
+        let is_possible = self.has_stale_leader_kinds() && self.has_room();
+        let Some(aim) = self.draw_aim(|aim| is_possible && fails_over(aim, is_brief)) else {
             return;
         };
         self.calm_ms = Some(RECONNECT_MS);
@@ -103,29 +113,20 @@ impl EpisodeWalk<'_> {
     }
 
     /// Damages all disks, lets the store serve, and cuts all power before a compaction or a peer
-    /// can repair the damage. Without that claim, it kills one node if the style may allow no later
-    /// crash.
-    pub(super) fn add_first_crash(&mut self) {
-        if !self.has_room() || self.aims[0].program.is_some() {
+    /// can repair the damage.
+    pub(super) fn add_first_power_failure(&mut self) {
+        let is_claimed = self.recipe.concurrent_kills && self.mix.allows("power");
+        if !is_claimed || !self.has_room() || self.aims[0].program.is_some() {
             return;
         }
-        if self.recipe.concurrent_kills && self.mix.allows("power") {
-            // Slow links keep unfinished requests in every snapshot, and put off compactions.
-            if self.style.parity() == 1 && self.can_have(LastingCondition::SlowLinks) {
-                self.start_background(LastingCondition::SlowLinks);
-            }
-            let aim = self.draw_role();
-            let after = self.damage_disks(aim).or_else(|| self.next_moment(false));
-            self.drawn.push((Crash, All));
-            self.add_outage_at(after, ("power", Crash), (aim, StepScope::All), true);
-        } else if matches!(self.style, ScheduleStyle::HeldBridge | ScheduleStyle::Repeated)
-            && self.mix.allows("kill")
-        {
-            self.drawn.push((Crash, Leader));
-            self.start_outage("kill", Crash, Leader);
-        } else {
-            return;
+        // Slow links keep unfinished requests in every snapshot, and put off compactions.
+        if self.style.parity() == 1 && self.can_have(LastingCondition::SlowLinks) {
+            self.start_background(LastingCondition::SlowLinks);
         }
+        let aim = self.draw_role();
+        let after = self.damage_disks(aim).or_else(|| self.next_moment(false));
+        self.drawn.push((Crash, All));
+        self.add_outage_at(after, ("power", Crash), (aim, StepScope::All), true);
         self.walk(0);
     }
 

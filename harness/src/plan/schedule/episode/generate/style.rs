@@ -9,6 +9,7 @@ use super::super::FaultMoment;
 use super::super::builder::{AddedStep, StepScope};
 use super::super::classes::StepAction::{Cut, DegradeLinks, SkewClock};
 use super::EpisodeWalk;
+use super::members::MEMBERSHIP;
 use crate::plan::RunPlan;
 use crate::plan::schedule::aim::FaultAim;
 
@@ -122,8 +123,12 @@ impl EpisodeWalk<'_> {
             if self.style.parity() == 1 {
                 self.add_stale_leader(false);
             }
+            if self.can_change_members() {
+                let shrinks = self.style.parity() == 0 && self.steps.is_injectable("shrink");
+                self.add_change(if shrinks { "shrink" } else { MEMBERSHIP });
+            }
             self.hold_conditions(|condition| condition == SkewedClock);
-            self.add_first_crash();
+            self.add_first_power_failure();
             self.hold_conditions(|condition| matches!(condition, SlowLinks | SlowReplica));
             for condition in self.style.passing_conditions() {
                 self.add_passing_condition(*condition);

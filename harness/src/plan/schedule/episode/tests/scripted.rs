@@ -21,8 +21,8 @@ fn kinds(episode: &[FaultInjection]) -> Vec<&str> {
 #[test]
 fn a_leader_resumes_behind_a_partition_with_old_responses_waiting() {
     for plan in plans(LEADER, "") {
-        let [delay, pause, cut] = episodes(&plan)[1] else { panic!("seed {}", plan.seed) };
-        assert_eq!(kinds(episodes(&plan)[1]), ["delay", "pause", "partition"]);
+        let [delay, pause, cut] = episodes(&plan)[2] else { panic!("seed {}", plan.seed) };
+        assert_eq!(kinds(episodes(&plan)[2]), ["delay", "pause", "partition"]);
         assert!(to_json(&delay.fault).contains(r#""to""#));
         assert_eq!([step(pause).on, step(cut).on], [Some(SameAs(delay.id)); 2]);
         let moments = [step(delay).until, step(cut).after, step(cut).until];
@@ -36,7 +36,7 @@ fn a_leader_resumes_behind_a_partition_with_old_responses_waiting() {
 
 #[test]
 fn every_second_run_pauses_a_node_until_the_store_has_gone_on_without_it() {
-    for (fields, index) in [(LEADER, 2), ("", 1)] {
+    for (fields, index) in [(LEADER, 3), ("", 2)] {
         for plan in plans(fields, "").iter().filter(|it| it.seed % 2 == 1) {
             let [_, pause, cut] = episodes(plan)[index] else { panic!("seed {}", plan.seed) };
             assert_eq!(pause.fault.kind(), "pause");
@@ -69,7 +69,9 @@ fn consecutive_runs_damage_all_disks_in_both_ways_and_then_cut_the_power() {
 #[test]
 fn a_store_without_a_leader_serves_undisturbed_under_its_wrong_clock() {
     for plan in plans(DISKS, "").iter().filter(|it| it.seed % 2 == 0) {
-        let [_, clock, next, ..] = &plan.schedule[..] else { panic!("too few faults") };
+        let [_partition, _kill, _pause, clock, next, ..] = &plan.schedule[..] else {
+            panic!("too few faults")
+        };
         assert!(step(clock).held && clock.fault.kind() == "clock");
         assert!(step(next).after.unwrap().delay_ms >= 1_500, "{next:?}");
     }

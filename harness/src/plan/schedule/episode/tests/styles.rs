@@ -45,7 +45,7 @@ fn a_store_without_a_leader_serves_under_asymmetric_faults_early() {
     let by_style: [&[&str]; 4] =
         [&[slow_replica, "bridge", "one-way"], &["one-way"], &[slow_replica, "bridge"], &[]];
     for (plan, parts) in plans_of_seeds(0..12, "", "").iter().zip(by_style.iter().cycle()) {
-        let early = plan.schedule.iter().filter(|it| step(it).number < 5);
+        let early = plan.schedule.iter().filter(|it| step(it).number < 7);
         let lasting = early.filter(|it| step(it).until.is_none() && it.for_ms >= 1_000);
         let texts = String::from_iter(lasting.map(|it| to_json(&it.fault)));
         assert!(parts.iter().all(|part| texts.contains(part)), "seed {}: {texts}", plan.seed);

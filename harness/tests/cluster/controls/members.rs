@@ -1,0 +1,98 @@
+//! Controls of membership changes: the built-in Raft store behind a cluster file.
+
+use std::fs;
+
+use squall_checker::check::timeline::{InjectionRecord, Timeline};
+use squall_checker::history::History;
+
+use crate::common::{Squall, cluster_or_skip, exit_code, require_python};
+use crate::quirky_store::{expect_exit_code, run_store, run_subcommand};
+
+const ONE_CHANGE: &str = "--faults membership --time 8s --seed 1 --bind node";
+
+/// Writes the store's files, with one replacement in the cluster file.
+fn write_store(from: &str, to: &str) -> Option<Squall> {
+    let squall = cluster_or_skip()?.with_default_output();
+    require_python();
+    let file = include_str!("../../data/members/store.toml");
+    assert!(file.contains(from), "{from}");
+    fs::write(squall.dir().join("store.toml"), file.replace(from, to)).expect("a file");
+    fs::write(squall.dir().join("admin.py"), include_str!("../../data/members/admin.py"))
+        .expect("a file");
+    fs::copy(env!("CARGO_BIN_EXE_squall"), squall.dir().join("squall")).expect("a file");
+    Some(squall)
+}
+
+fn read_faults(squall: &Squall) -> Vec<InjectionRecord> {
+    let text = fs::read(squall.latest().join("history.jsonl")).expect("a history");
+    Timeline::from_history(&History::read(&text[..]).expect("a history")).injections
+}
+
+#[test]
+#[ignore = "nightly: a default run with membership changes takes 40 s"]
+fn a_correct_store_survives_outages_during_its_membership_changes() {
+    let Some(squall) = write_store("", "") else { return };
+    let text = run_store(&squall, "--seed 1", 0);
+    assert!(text.contains("membership change"), "{text}");
+    let faults = read_faults(&squall);
+    let mut changes = faults.iter().filter(|it| it.kind == "membership");
+    let is_hit = |change: &InjectionRecord| {
+        let mut outages =
+            faults.iter().filter(|it| ["kill", "pause", "partition"].contains(&&*it.kind));
+        outages.any(|it| it.applied_ns < change.applied_ns && it.heal_asked_ns > change.asked_ns)
+    };
+    assert!(changes.any(is_hit), "{faults:?}");
+}
+
+#[test]
+#[ignore = "slow: runs two real clusters"]
+fn a_removed_node_gets_reads_only_if_the_file_claims_that() {
+    let options = format!("{ONE_CHANGE} --set bug=cache");
+    let Some(claiming) = write_store("", "") else { return };
+    run_store(&claiming, &options, 1);
+    let Some(modest) = write_store(", \"removed-nodes\"", "") else { return };
+    run_store(&modest, &options, 0);
+}
+
+#[test]
+#[ignore = "slow: runs a real cluster"]
+fn a_follower_leaves_if_the_leader_refuses() {
+    let Some(squall) = write_store("", "") else { return };
+    run_store(&squall, &format!("{ONE_CHANGE} --set removals=followers"), 0);
+    let first = read_faults(&squall).remove(0);
+    assert_eq!(first.asked.unwrap()["membership"]["target"], "leader");
+    assert_eq!((first.bit, first.healed), (Some(true), Some(true)));
+}
+
+#[test]
+#[ignore = "nightly: waits for two time limits"]
+fn a_join_that_does_nothing_ends_without_an_accusation() {
+    let Some(squall) = write_store("python3 -S admin.py join", "true") else { return };
+    let text = run_store(&squall, ONE_CHANGE, 255);
+    assert!(text.contains("membership") && !text.contains("was not ready"), "{text}");
+}
+
+#[test]
+#[ignore = "slow: runs a real cluster"]
+fn a_run_without_a_change_says_so() {
+    let Some(squall) = write_store("", "") else { return };
+    let text = run_store(&squall, "--faults none --time 2s", 0);
+    assert!(text.contains("membership changes") && text.contains("removed-nodes (in"), "{text}");
+}
+
+#[test]
+#[ignore = "nightly: up to eight default runs"]
+fn an_isolated_leader_that_removes_the_others_is_caught() {
+    let Some(squall) = write_store("", "") else { return };
+    for bug in ["R31", "R32"] {
+        let run = |seed| {
+            run_subcommand(
+                &squall,
+                "run",
+                &format!("--set bug={bug} --set removals=batched --seed {seed}"),
+            )
+        };
+        let output = (1..4).map(run).find(|it| exit_code(it) == 1).unwrap_or_else(|| run(4));
+        expect_exit_code(&output, 1);
+    }
+}
