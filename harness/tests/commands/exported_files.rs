@@ -35,7 +35,7 @@ const CASES: &[(&str, i32, &str)] = &[
     ("unset-found-good.jsonl --fields duration=Latency,duration_unit=ns", 0, "4 ok"),
     ("java-queue-good.csv --fields value=item", 0, "5 ok"),
     ("logback-bad.log", 1, "pool-1-thread"),
-    ("go-log-bad.log --fields duration=took", 1, "1 unknown"),
+    ("go-log-bad.log --fields duration=took", 1, "read -> 1 line 7"),
     ("short-reply-bad.edn", 2, "`--fields ack=result`"),
     ("short-reply-bad.edn --fields ack=result --level strong-ser", 1, "2 ok"),
     ("completions-only-bad.edn --level ser", 1, "3 ok"),

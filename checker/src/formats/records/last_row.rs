@@ -1,6 +1,7 @@
 //! Decides whether a last row without a line break is whole. An editor may have left out the line break,
 //! but a crash may also have cut `1042` down to `10`.
 
+use super::clock::PackedTimestamp;
 use super::clock::RawTimestamp::{Date, Never, Number};
 use super::events::{EventCollector, NO_NAME, RecordEvent};
 use super::proposal::requires_argument;
@@ -49,6 +50,13 @@ impl EventCollector<'_> {
         names.push(name);
         names.sort_unstable();
         names.dedup();
+        let is_lost_function = |it: &&String| {
+            self.layout.role_of(it) == Some(FieldRole::F) && record.get(it).is_none()
+        };
+        if self.layout.is_one_line_per_operation && names.iter().any(is_lost_function) {
+            self.diagnostics.set_truncated_line(TruncatedLine { line, bytes: *bytes });
+            return Ok(());
+        }
         let cell = record.get(name).map(unquote).unwrap_or_default();
         let is_about_cut_cell = |error: &HistoryReadError| {
             [name, &cell].iter().any(|it| error.to_string().contains(&quote_name(it)))
@@ -92,6 +100,11 @@ impl EventCollector<'_> {
         let function = self.names.get(row.f as usize).unwrap_or_default();
         let is_doubtful = match self.layout.role_of(name).or(FieldRole::from_field_name(name)) {
             Some(Time | Begin | End) if has_impossible_time(row, earlier) => {
+                return RowCompleteness::Truncated;
+            }
+            Some(Begin)
+                if column.any(|it| it.len() > cell.len()) && starts_too_early(row, earlier) =>
+            {
                 return RowCompleteness::Truncated;
             }
             Some(role @ (Time | End | Duration)) => {
@@ -164,6 +177,23 @@ impl EventCollector<'_> {
                         && cell != "null"
                 })
     }
+}
+
+/// Returns whether `row` starts before the end of an earlier operation of its sequential client.
+fn starts_too_early(row: &RecordEvent, earlier: &[RecordEvent]) -> bool {
+    let number = |time: PackedTimestamp| match time.get()? {
+        Number(it) | Date(it) => Some(it),
+        Never => None,
+    };
+    let own = earlier.iter().filter(|it| it.process == row.process && row.process != NO_NAME);
+    let mut own =
+        Vec::from_iter(own.map(|it| (number(it.time), number(it.end).or(number(it.time)))));
+    // One that ends on the next day has no place among times of day.
+    own.retain(|(begin, end)| begin <= end);
+    own.sort_unstable();
+    let ends_within =
+        |end| number(row.time) < end && number(row.end).is_none_or(|last| end <= Some(last));
+    own.is_sorted_by(|one, next| one.1 <= next.0) && own.iter().any(|it| ends_within(it.1))
 }
 
 fn has_invocation(row: &RecordEvent, earlier: &[RecordEvent]) -> bool {

@@ -443,7 +443,11 @@ pub(super) fn read(
         && !only_completions_lack_keys(&sample.records, &layout, mapping)
         && functions.are_all_on_one_key()
     {
-        table.keep_text_of(layout.names(FieldRole::Key));
+        // A column in which every sampled key is `NA` has no role yet.
+        let is_key = |name: &str| {
+            layout.role_of(name).or(FieldRole::from_field_name(name)) == Some(FieldRole::Key)
+        };
+        table.keep_text_of(is_key);
     }
     let mut collector =
         EventCollector::new(layout.clone(), functions, mapping, diagnostics, is_table);

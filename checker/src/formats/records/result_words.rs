@@ -74,7 +74,7 @@ const TEXTS_MAX: usize = 1_000;
 const TEXT_BYTES_MAX: usize = 500;
 
 pub(super) fn known_words() -> impl Iterator<Item = &'static str> {
-    ABSENCE_WORDS.into_iter().chain(FAILURE_PARTS)
+    ABSENCE_WORDS.into_iter().chain(FAILURE_PARTS).chain(["not_found", "server_error"])
 }
 
 /// Returns the name of a result in `--fields`: all of it, or the first word of a message with details.

@@ -17,6 +17,8 @@ pub(in crate::formats) struct TableFormat {
     header: u64,
     /// Whether a row may begin with `#`, as with the key `#general`.
     allows_leading_hash: bool,
+    /// Whether the last column has `""`, so that a final quote may be half of one.
+    has_inner_quotes: bool,
     /// The columns in which words such as `NA` and `true` are plain text.
     literal_columns: Vec<usize>,
 }
@@ -131,18 +133,27 @@ impl TableFormat {
             Some(_) => others.next().is_none(),
             None => others.all(|it| it.parse::<f64>().is_err()),
         };
-        TableFormat { separator, names, header, allows_leading_hash, literal_columns: Vec::new() }
+        let has_inner_quotes = rows.iter().filter_map(|it| it.1.last()).any(|it| it.contains('"'));
+        TableFormat {
+            separator,
+            names,
+            header,
+            allows_leading_hash,
+            has_inner_quotes,
+            literal_columns: Vec::new(),
+        }
     }
 
-    /// Takes the cells of these columns as plain text, so that different ones stay different.
-    pub(super) fn keep_text_of<'n>(&mut self, columns: impl Iterator<Item = &'n str>) {
+    /// Takes the cells of some columns as plain text, so that different ones stay different.
+    pub(super) fn keep_text_of(&mut self, is_chosen: impl Fn(&str) -> bool) {
         self.literal_columns =
-            columns.filter_map(|name| self.names.iter().position(|it| it == name)).collect();
+            (0..self.names.len()).filter(|it| is_chosen(&self.names[*it])).collect();
     }
 
     /// Returns the name of the last column, unless the row `text` marks the end of that cell.
     pub(super) fn open_column(&self, text: &str) -> Option<String> {
-        if text.ends_with(['"', '|']) { None } else { self.names.last().cloned() }
+        let is_closed = text.ends_with('|') || text.ends_with('"') && !self.has_inner_quotes;
+        if is_closed { None } else { self.names.last().cloned() }
     }
 
     /// Parses a line. If it is a row, its cells replace the fields of `record`, whose memory they reuse.

@@ -258,7 +258,8 @@ impl WrittenFile {
             has_text_values: rng.random(),
             true_items: spelling.true_items(),
         };
-        if !rows.operations.iter().any(|it| matches!(it.action, SoundnessAction::Write(..))) {
+        let whole = &rows.operations[..rows.operations.len() - usize::from(file.is_cut)];
+        if !whole.iter().any(|it| matches!(it.action, SoundnessAction::Write(..))) {
             file.true_items.extend(["ignore=seq".into(), "ignore=rv".into()]);
         }
         let mut lines = if rng.random_bool(0.25) {

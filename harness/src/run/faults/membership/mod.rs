@@ -53,7 +53,7 @@ pub(super) struct MembershipInjector {
     active_faults: Arc<Mutex<ActiveFaults>>,
     activity: Arc<ClientActivity>,
     progress: Arc<EpisodeProgress>,
-    rules: MembershipRules,
+    rules: MemberChangeRules,
     /// IDs of faults whose healing (removing or re-adding nodes) the system has not confirmed.
     unconfirmed_heals: std::sync::Mutex<BTreeSet<u64>>,
     /// Spare nodes that were started to join the cluster and may still be members.
@@ -65,7 +65,7 @@ pub(super) struct MembershipInjector {
 }
 
 /// How a store changes its members.
-struct MembershipRules {
+struct MemberChangeRules {
     can_transfer: bool,
     /// Whether the requests are the user's commands, whose failures prove nothing.
     uses_commands: bool,
@@ -75,13 +75,13 @@ struct MembershipRules {
     patience: Duration,
 }
 
-impl MembershipRules {
-    fn from_plan(plan: &RunPlan) -> MembershipRules {
+impl MemberChangeRules {
+    fn from_plan(plan: &RunPlan) -> MemberChangeRules {
         let file = match &plan.system {
             SystemPlan::ClusterFile(settings) => Some(&settings.cluster),
             _ => None,
         };
-        MembershipRules {
+        MemberChangeRules {
             can_transfer: plan.system.capabilities().contains(&Capability::Transfer),
             uses_commands: file.is_some(),
             starts_before_join: file.is_some_and(|it| it.extensions().start_before_join),
@@ -196,7 +196,7 @@ impl MembershipInjector {
             active_faults: Arc::clone(active_faults),
             activity: Arc::clone(activity),
             progress: Arc::clone(progress),
-            rules: MembershipRules::from_plan(plan),
+            rules: MemberChangeRules::from_plan(plan),
             unconfirmed_heals: std::sync::Mutex::default(),
             active_spares: std::sync::Mutex::default(),
             change_lock: Mutex::default(),

@@ -103,11 +103,15 @@ impl EpisodeWalk<'_> {
         }
         let after = self.steps.moment(&delay, Healed, 5..=30);
         let cut = self.steps.add("partition", same, Some(after));
-        self.keep_active(cut, Isolate, leader);
+        self.keep_active(cut.clone(), Isolate, leader);
         if self.mix.allows("clock") && self.chance(60) {
             self.start_degradation("clock", SkewClock);
         }
         self.await_store();
+        if is_brief {
+            // Its reads are stale only once the successor has acknowledged a write.
+            self.cursor = Some((cut, Settled));
+        }
         self.end_step(0);
         self.walk(0);
     }
