@@ -94,7 +94,9 @@ pub(in crate::formats) fn looks_like_failure(json: &str) -> bool {
         EventPhase::from_synonym(&plain),
         Some(EventPhase::Completed(EventType::Fail | EventType::Info))
     );
+    // A message begins with a word, a code or the name of an exception. Markup is data.
     json.starts_with('"')
+        && !option_word(&unquote(json)).contains("</")
         && plain.contains(char::is_alphabetic)
         && (is_status
             || ["err", "not", "econn"].iter().any(|it| plain.starts_with(it))
