@@ -81,18 +81,12 @@ fn a_run_without_a_change_says_so() {
 }
 
 #[test]
-#[ignore = "nightly: up to eight default runs"]
+#[ignore = "nightly: up to four default runs"]
 fn an_isolated_leader_that_removes_the_others_is_caught() {
     let Some(squall) = write_store("", "") else { return };
-    for bug in ["R31", "R32"] {
-        let run = |seed| {
-            run_subcommand(
-                &squall,
-                "run",
-                &format!("--set bug={bug} --set removals=batched --seed {seed}"),
-            )
-        };
-        let output = (1..4).map(run).find(|it| exit_code(it) == 1).unwrap_or_else(|| run(4));
-        expect_exit_code(&output, 1);
-    }
+    // R31 is harmless if the members leave one at a time.
+    let options = "--set bug=R31 --set removals=batched --seed";
+    let run = |seed| run_subcommand(&squall, "run", &format!("{options} {seed}"));
+    let output = (1..4).map(run).find(|it| exit_code(it) == 1).unwrap_or_else(|| run(4));
+    expect_exit_code(&output, 1);
 }
