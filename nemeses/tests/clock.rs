@@ -14,7 +14,6 @@ mod support;
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -317,8 +316,10 @@ fn follows_scripts_and_launchers_to_the_real_program() {
         format!("#!/bin/sh\nexec 3<&0\nkill -URG $$\n({line} <&3) &\nwait\n"),
     ];
     for text in scripts {
-        std::fs::write(&script, &text).unwrap();
-        std::fs::set_permissions(&script, std::fs::Permissions::from_mode(0o755)).unwrap();
+        // Another test's child could inherit the open script, which would make it "busy".
+        let draft = script.with_extension("txt");
+        std::fs::write(&draft, &text).unwrap();
+        assert!(Command::new("install").args([&draft, &script]).status().unwrap().success());
         check_launcher(Command::new(&script), &fixture.page);
     }
     let mut shell = Command::new("/bin/sh");
