@@ -5,6 +5,9 @@
 # - an image with squall, your store, and squall.toml and triage.toml (may be empty) in /store;
 # - a ReadWriteMany volume claim named `squall`, for the results and the corpora.
 #
+# The shards' pods are privileged. A default pod needs `--no-sandbox`, which rules out disk faults,
+# most link faults, `cpu` and `memory`.
+#
 # `--shard auto` reads the number of shards from SQUALL_SHARDS, which must equal `completions`.
 # Both jobs derive the seed and the directory from the date, so schedule them on the same UTC day.
 apiVersion: batch/v1
