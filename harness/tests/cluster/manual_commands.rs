@@ -85,7 +85,12 @@ fn the_page_on_fuzzing_finds_accepts_and_merges_a_failure() {
 #[ignore = "nightly: replays, shrinks and bisects a failure"]
 fn the_page_on_reproducing_leads_to_the_commit_and_its_fix() {
     let failure = "squall run --seed 1 --faults partition || cp -rL results/latest RUN";
-    follow("reproduce.md", &format!("{PROJECT}\n{failure}"), &[1, 1, 0, 0, 0, 1]);
+    // The same run as Jepsen would record it, with partitions that keep n1 from replicating.
+    let history = r#"squall export RUN | sed >history.edn \
+        -e '/:start-partition/s/:value {.*/:value [:isolated {"n2" #{"n1"}, "n3" #{"n1"}}]}/' \
+        -e '/:stop-partition/s/:value {.*/:value :network-healed}/'"#;
+    let setup = format!("{PROJECT}\n{failure}\n{history}");
+    follow("reproduce.md", &setup, &[1, 1, 1, 1, 0, 0, 0, 1]);
 }
 
 #[test]
