@@ -11,6 +11,7 @@ use super::guessed_outcomes::GuessedOutcomes;
 use super::ledger::check_accounting_for_input;
 use super::linearizable::{CheckOptions, ModelChoiceSource};
 use super::recording_doubts::doubt_recording;
+use super::unnamed_clients::has_owners;
 use super::{
     CheckAssumptions, CheckResult, NodeTraceAvailability, check_history_with,
     check_with_assumptions, key_value, model_fit, unknown_functions,
@@ -373,7 +374,10 @@ fn check_trying_alternative_guesses(
             ..result
         };
     }
-    let weaker = if is_guessed { weaker_models(history, model) } else { Vec::new() };
+    let mut weaker = if is_guessed { weaker_models(history, model) } else { Vec::new() };
+    if file.0.ledger.lacks_clients {
+        weaker.retain(|it| !has_owners(*it));
+    }
     let result = cross_check_with_other_models(history, traces, config, result, &weaker);
     match result.verdict {
         Verdict::Invalid => {

@@ -4,6 +4,7 @@
 use super::CheckResult;
 use super::client_ties::doubt_simultaneous_rows;
 use super::interpretations::conflicting_verdicts_result;
+use super::unnamed_clients::doubt_unnamed_clients;
 use crate::finding::RuleFinding;
 use crate::formats::format_name_list;
 use crate::formats::interpret::HistoryInterpretations;
@@ -21,6 +22,10 @@ pub(super) fn check_accounting_for_input(
     file: &HistoryInterpretations,
     mut check: impl FnMut(&HistoryInterpretations) -> CheckResult,
 ) -> CheckResult {
+    let mut check = |file: &HistoryInterpretations| {
+        let result = check(file);
+        if file.ledger.lacks_clients { doubt_unnamed_clients(result) } else { result }
+    };
     let mut result = check(file);
     if let Some(unknown) = find_doubt(file, &mut result, &mut check) {
         result = unknown;
@@ -79,6 +84,7 @@ fn find_doubt(
     let option = |items: Vec<String>| format!("`{}`", file.fields.to_fields_option(items));
     let mut doubts: Vec<(&RoleCandidate, CheckResult)> = Vec::new();
     let evidence = |it: &CheckResult| it.most_severe_finding().map(|it| it.evidence.clone());
+    let mut harmless_roles = Vec::new();
     let (mut untried, mut notes) = (None, Vec::new());
     for candidate in file.ledger.candidates.iter().filter(could_overturn) {
         // The options in one message must exclude each other.
@@ -101,9 +107,14 @@ fn find_doubt(
         };
         if differs || gives_times && orders_many_operations(&other.main.history) {
             doubts.push((candidate, checked));
-        } else if is_invalid && evidence(&checked) != evidence(result) {
+            continue;
+        }
+        if is_invalid && evidence(&checked) != evidence(result) {
             let (doubt, option) = (describe_doubt(&[candidate]), option(candidate.items.clone()));
-            notes.push(format!("{doubt}; with {option}, another violation remains"));
+            notes.push(format!("{doubt}; with {option}, the history is still invalid"));
+        }
+        if ["duration=", "applied="].iter().any(|role| candidate.items[0].starts_with(role)) {
+            harmless_roles.push((candidate, checked));
         }
     }
     let Some((first, _)) = doubts.first() else {
@@ -118,7 +129,12 @@ fn find_doubt(
             vec![RuleFinding::new("interpretation", verdict, message).with_evidence(evidence)];
         return Some(CheckResult { verdict, findings, witness: None, ..result.clone() });
     };
-    let roles = doubts.iter().map(|(candidate, other)| (option(candidate.items.clone()), other));
+    // The field's true role may be one that leaves the verdict as it is.
+    harmless_roles.retain(|(it, _)| it.fields == first.fields);
+    let roles = doubts
+        .iter()
+        .chain(&harmless_roles)
+        .map(|(candidate, other)| (option(candidate.items.clone()), other));
     let alternatives: Vec<_> = roles.chain([(option(first.ignoring_items()), &*result)]).collect();
     let reason = describe_doubt(&doubts.iter().map(|(it, _)| *it).collect::<Vec<_>>());
     Some(conflicting_verdicts_result(&reason, &alternatives, result.clone()))

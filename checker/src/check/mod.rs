@@ -60,6 +60,7 @@ pub mod timeline;
 mod traces;
 mod transactions;
 mod unknown_functions;
+mod unnamed_clients;
 #[doc(hidden)]
 pub mod upgrade;
 mod vacuity;

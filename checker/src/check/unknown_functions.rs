@@ -4,7 +4,7 @@
 use super::CheckResult;
 use crate::escape::printable;
 use crate::finding::RuleFinding;
-use crate::formats::{FieldMapping, is_known_function};
+use crate::formats::{FieldMapping, guess_function, is_known_function, is_transaction_control};
 use crate::history::History;
 use crate::history::operation::{OpFunction, Outcome};
 use crate::history::values::ValueId;
@@ -98,10 +98,14 @@ pub(super) fn unknown_functions_finding(
     history: &History,
     field_names: &FieldMapping,
 ) -> Option<RuleFinding> {
-    let unknown_names: Vec<&str> =
+    let mut unknown_names: Vec<&str> =
         history.functions.iter().filter(|name| !is_known_function(name)).collect();
     if unknown_names.is_empty() {
         return None;
+    }
+    // `begin` and `commit` are understood once the statements between them are.
+    if unknown_names.iter().any(|name| guess_function(name).is_some()) {
+        unknown_names.retain(|name| !is_transaction_control(name));
     }
     let shown = |name: &&str| format!("`{}`", printable(name, SHOWN_CHARS_MAX));
     let mut names: Vec<String> = unknown_names.iter().take(SHOWN_MAX).map(shown).collect();
@@ -124,11 +128,16 @@ pub(super) fn unknown_functions_finding(
                 .push(format!("for {object}, type `{}`", field_names.to_fields_option(mappings)));
         }
     }
+    suggestions.dedup();
     if suggestions.is_empty() {
-        let mappings: Vec<String> = unknown_names.iter().map(|name| format!("…={name}")).collect();
+        let mappings = unknown_names.iter().map(|name| {
+            // A phrase is the message of a log line.
+            let otherwise = if name.contains(' ') { "ignore" } else { "…" };
+            format!("{}={name}", guess_function(name).unwrap_or(otherwise))
+        });
         suggestions.push(format!(
             "if these are standard operations under different names, map them with `{}`; `squall \
-             check --help` lists the standard names",
+             check --help` lists the standard names, and `ignore` skips lines that change nothing",
             field_names.to_fields_option(mappings)
         ));
     }
@@ -172,8 +181,10 @@ fn suggest_mappings(
     }
     let item = |unknown_name: &&str| {
         let signature = infer_signature(history, unknown_name);
-        let index =
-            unused.iter().position(|(_, candidate)| candidate.is_compatible_with(signature))?;
+        let index = match guess_function(unknown_name) {
+            Some(function) => unused.iter().position(|it| it.0 == function)?,
+            None => unused.iter().position(|it| it.1.is_compatible_with(signature))?,
+        };
         Some(format!("{}={unknown_name}", unused.remove(index).0))
     };
     let mappings: Vec<String> = unknown_names.iter().map(item).collect::<Option<_>>()?;

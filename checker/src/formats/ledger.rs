@@ -14,7 +14,8 @@ use std::sync::Arc;
 
 use super::interpret::{HistoryInterpretations, leak_option_string};
 use super::records::{
-    COUNTER_RESULT, RecordSample, count_reads_of_written_values, find_role_candidates,
+    COUNTER_RESULT, RecordSample, count_distinct_results, count_reads_of_written_values,
+    find_role_candidates,
 };
 pub(crate) use super::records::{CandidateEffect, RoleCandidate};
 use super::text::ImportAmbiguities;
@@ -60,6 +61,8 @@ pub(crate) struct InputLedger {
     comment_lines: Option<(u64, u64)>,
     /// The first `info` line of a client that completes no invocation, and their number.
     unpaired_lines: Option<(u64, u64)>,
+    /// Whether no field names the clients, so that each operation got a process of its own.
+    pub(crate) lacks_clients: bool,
     /// The roles that the ignored fields could have.
     pub(crate) candidates: Vec<RoleCandidate>,
     source: Option<SavedFile>,
@@ -135,6 +138,7 @@ impl InputLedger {
         let mut ledger = InputLedger { dropped_functions, ..InputLedger::default() };
         if !history.is_recorded_by_squall() {
             ledger.candidates = find_role_candidates(history, &unused, file, mapping);
+            ledger.lacks_clients = file.lacks_processes;
             ledger.skipped_lines = file.skipped_lines;
             ledger.comment_lines = file.comment_lines;
             let mut unpaired = history.marks.iter().filter(|mark| {
@@ -248,13 +252,19 @@ pub(super) fn read_and_keep(
     Ok((file, ambiguities))
 }
 
-/// If an ignored field is probably the key or the outcome, or a result is no value, makes that the main interpretation. A
-/// counterexample then neither mixes different keys nor takes a failed write for a finished one.
+/// Makes a likely role the main interpretation. A counterexample then neither mixes different keys
+/// nor takes a failed write for a finished one.
 fn with_likely_role(
     file: HistoryFileInterpretations,
     saved: &SavedFile,
 ) -> HistoryFileInterpretations {
     let (plain, mapping) = (&file.interpretations, &saved.options.fields);
+    // Values say nothing about a field until the functions are understood.
+    if !mapping.keeps_operations_verbatim()
+        && !plain.main.history.functions.iter().all(super::is_known_function)
+    {
+        return file;
+    }
     let mut keys =
         plain.ledger.candidates.iter().filter(|it| {
             matches!(it.effect, CandidateEffect::Likely | CandidateEffect::Reinterprets)
@@ -268,6 +278,17 @@ fn with_likely_role(
     let [used, ignored] = [key.items.clone(), key.ignoring_items()]
         .map(|items| leak_option_string(mapping.to_fields_option(items)));
     let set = &mut keyed.interpretations;
+    // Unlike a key that the user has named, a guessed one may have further parts.
+    if key.items[0].starts_with("key=") {
+        for part in plain.ledger.candidates.iter().filter(|it| it.role == key.role && *it != key) {
+            let items = vec![format!("key={}", part.fields[0])];
+            set.ledger.candidates.push(RoleCandidate {
+                items,
+                effect: CandidateEffect::Excuses,
+                ..part.clone()
+            });
+        }
+    }
     std::iter::once(&mut set.main).chain(&mut set.others).for_each(|it| it.flags.push(used));
     for mut other in std::iter::once(file.interpretations.main).chain(file.interpretations.others) {
         other.flags.push(ignored);
@@ -310,12 +331,22 @@ fn find_wrapper_option(sample: &RecordSample, saved: &SavedFile) -> Option<Strin
     Some(mapping.to_fields_option(fits.filter(|it| it.0 > 0).max_by_key(|it| it.0)?.1))
 }
 
+fn is_printed_by_python(saved: &SavedFile) -> bool {
+    let mut start = [0; 3];
+    let is_read = (saved.open)().and_then(|mut source| source.read_exact(&mut start)).is_ok();
+    is_read && matches!(&start, [b'{', b'\'', _] | b"[{'")
+}
+
 /// Adds to a refusal the options with which the file can be read, unless it already names one.
 fn add_repairs(error: HistoryReadError, saved: &SavedFile) -> HistoryReadError {
     let (message, mapping) = (error.kind.to_string(), &saved.options.fields);
     let is_about_syntax =
         matches!(error.kind, ReadErrorKind::Io(_) | ReadErrorKind::Json(_) | ReadErrorKind::Edn(_))
             || matches!(error.kind, ReadErrorKind::Binary(_) | ReadErrorKind::Foreign(_));
+    if is_about_syntax && is_printed_by_python(saved) {
+        let message = "these are Python's printed dictionaries; write each with `json.dumps`";
+        return HistoryReadError { kind: ReadErrorKind::Meaning(message.into()), ..error };
+    }
     if is_about_syntax {
         return error;
     }
@@ -327,21 +358,29 @@ fn add_repairs(error: HistoryReadError, saved: &SavedFile) -> HistoryReadError {
     if message.contains("type `") && !message.contains("=…") {
         return error;
     }
+    let value_names = sample.as_ref().map(|it| it.names_of_results(mapping)).unwrap_or_default();
     let names = sample.map(|it| it.unrecognized_names(mapping)).unwrap_or_default();
     // As the named result, the value may be left out when it is empty.
-    let value = ("value", &REPAIR_ROLES[..1]);
+    let values = value_names.iter().map(|name| (&**name, &REPAIR_ROLES[..1]));
     let fields = names.iter().take(REPAIR_FIELDS_MAX).map(|name| (&**name, &REPAIR_ROLES[..]));
-    let items = fields.chain([value]).filter_map(|(name, roles)| {
+    let items = values.chain(fields).filter_map(|(name, roles)| {
         let read_as = |role: &&str| {
             let item = format!("{role}={name}");
             let file = saved.read_with(mapping.with_items(std::slice::from_ref(&item))).ok()?;
             let history = &file.interpretations.main.history;
-            Some(((count_reads_of_written_values(history), history.has_real_time()), item))
+            let is_word = |name: &str| name.starts_with(char::is_alphabetic) && name != "true";
+            if *role == "f" && !history.functions.iter().all(is_word) {
+                return None;
+            }
+            let n_results = count_distinct_results(history);
+            // In a field that never changes, every read seems to return a written value.
+            let n_matches = count_reads_of_written_values(history).min(n_results);
+            Some(((n_matches, n_results > 0, history.has_real_time()), item))
         };
         // Of equally good roles, the first one wins.
         roles.iter().rev().filter_map(read_as).max_by_key(|(fit, _)| *fit)
     });
-    let items: Vec<((usize, bool), String)> = items.collect();
+    let items: Vec<((usize, bool, bool), String)> = items.collect();
     let most = items.iter().map(|(fit, _)| *fit).max();
     let best = items.into_iter().filter(|(fit, _)| Some(*fit) == most).take(REPAIRS_MAX);
     let options: Vec<String> =

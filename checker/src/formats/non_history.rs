@@ -120,12 +120,15 @@ pub(super) fn guess_file_type(head: &[u8]) -> Option<String> {
         let count = columns(first);
         if count >= 2 && !first.contains(&b'{') && lines.iter().all(|line| columns(line) == count) {
             return Some(format!(
-                "a table separated by {name} that starts with `{excerpt}`; convert each row to a \
-                 JSON object, for example in pandas with `to_json(orient=\"records\", lines=True)`"
+                "a table separated by {name} that starts with `{excerpt}`; if its rows are \
+                 operations, name the column of their functions: type `--fields f=…`"
             ));
         }
     }
-    Some(format!("not JSON, EDN or a Jepsen log, and starts with `{excerpt}`"))
+    Some(format!(
+        "not JSON, EDN or a Jepsen log, and starts with `{excerpt}`; a table needs a \
+         header row, such as `client,op,key,value,start,end`, and a cell for each column"
+    ))
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use super::History;
 use super::operation::{NEVER_NS, Operation};
 use super::sessions::Sessions;
 
-/// What orders the twins in a file with one row for each operation.
+/// The order of twins in a file with one row for each operation.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct TwinOrder {
     /// The sequence number on each line.

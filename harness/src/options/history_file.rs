@@ -2,6 +2,7 @@
 
 mod source;
 
+use squall_checker::history::error::ReadErrorKind;
 use std::cell::Cell;
 use std::fs::File;
 use std::io;
@@ -384,7 +385,11 @@ fn parse_history_interpretations(
     let import = import.map_err(|error| {
         // An error that already suggests an option needs no further hint.
         let has_own_hint = error.to_string().contains("type `");
-        let hint = "`squall check --help` lists the formats; choose one with `--format`";
+        let hint = match error.kind {
+            // The format was recognised, so another one would not help.
+            ReadErrorKind::Row(_) | ReadErrorKind::OfClient(_) => "see docs/formats.md",
+            _ => "`squall check --help` lists the formats; choose one with `--format`",
+        };
         let hint = if has_own_hint { "" } else { hint };
         usage(
             format!("{}: {}", path.display(), name_file_in_command(&error.to_string(), path)),

@@ -64,9 +64,9 @@ fn the_option_is_filled_in_for_names_of_any_language() {
     assert_eq!(verdict_with_fields(&lines("x"), &option), Valid);
     assert_eq!(verdict_with_fields(&lines("y"), &option), Invalid);
     // A single remaining field is suggested as the value; a lock needs no value.
-    let queue = r#"{"start":1,"end":2,"client":0,"op":"enqueue","item":"x"}"#;
+    let queue = r#"{"start":1,"end":2,"client":0,"op":"enqueue","cosa":"x"}"#;
     let both = format!("{queue}\n{}\n", queue.replace("enqueue", "dequeue"));
-    assert_eq!(suggested_fields(&check_and_describe(&both, "").unwrap_err()), "value=item");
+    assert_eq!(suggested_fields(&check_and_describe(&both, "").unwrap_err()), "value=cosa");
     assert_eq!(verdict_with_fields(&queue.replace("enqueue", "lock"), ""), Valid);
     // A row may be a whole operation.
     let table =

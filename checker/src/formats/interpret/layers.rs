@@ -24,6 +24,8 @@ pub(super) enum WrapperLayer {
     JsonString,
     /// Quoting within a string: `'a'`, Python's `b'a'`, or the keyword `:a`.
     Quotes,
+    /// A printed option: Java's `Optional[a]` or Rust's `Some(1)`.
+    Optional,
     /// A base64-encoded string.
     Base64,
     /// A hex-encoded string.
@@ -63,6 +65,7 @@ impl WrapperLayer {
             WrapperLayer::Whitespace
             | WrapperLayer::JsonString
             | WrapperLayer::Quotes
+            | WrapperLayer::Optional
             | WrapperLayer::Base64
             | WrapperLayer::Hex => {
                 let text: String = serde_json::from_str(json).ok()?;
@@ -90,6 +93,12 @@ impl WrapperLayer {
                     .or_else(|| inside(text_of_bytes, '"').filter(|_| text_of_bytes != text))
                     .or_else(|| text.strip_prefix(':').map(to_json_string))
             }
+            WrapperLayer::Optional => {
+                let inside = |(start, end)| text.strip_prefix(start)?.strip_suffix(end);
+                let inner = [("Optional[", ']'), ("Some(", ')')].into_iter().find_map(inside)?;
+                let is_json = serde_json::from_str::<&RawValue>(inner).is_ok();
+                Some(if is_json { inner.to_owned() } else { to_json_string(inner) })
+            }
             WrapperLayer::Base64 => utf8_to_json_string(decode_base64(text)?),
             WrapperLayer::Hex => {
                 let digits = text.strip_prefix("0x").or_else(|| text.strip_prefix("\\x"));
@@ -115,6 +124,7 @@ fn possible_outer_layers(json: &str) -> WrapperLayers {
                 WrapperLayer::Whitespace,
                 WrapperLayer::JsonString,
                 WrapperLayer::Quotes,
+                WrapperLayer::Optional,
                 WrapperLayer::Base64,
                 WrapperLayer::Hex,
             ]
@@ -292,6 +302,8 @@ mod tests {
             r#""'fig'""#,
             r#""b'fig'""#,
             r#"":fig""#,
+            r#""Optional[fig]""#,
+            r#""Some(\"fig\")""#,
             r#""Zmln""#,
             r#""\\x666967""#,
             "[102,105,103]",

@@ -156,7 +156,7 @@ fn enumerate_interpretations(
             let is_txn = |operation: &Operation| {
                 micro_operations::parse_known_micro_ops(&raw.value(operation.argument)).is_some()
             };
-            if !raw.operations.first().is_some_and(is_txn) {
+            if raw.keys.is_empty() && !raw.operations.first().is_some_and(is_txn) {
                 notes.extend(guess.assumption_note(context.format));
             }
             guess.tuple_settings_to_try().to_vec()

@@ -27,6 +27,10 @@ const CONTROLS: [(TxnControl, &[&str]); 3] = [
     (TxnControl::Abort, &["abort", "rollback"]),
 ];
 
+pub(crate) fn is_transaction_control(function: &str) -> bool {
+    CONTROLS.iter().flat_map(|it| it.1).any(|name| same_name(name, function))
+}
+
 impl<'a> Normalizer<'a> {
     fn control_statement(&self, operation: &Operation) -> Option<TxnControl> {
         let OpFunction::Other(_) = operation.f else { return None };

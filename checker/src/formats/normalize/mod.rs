@@ -36,6 +36,7 @@ use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
 
+pub(crate) use self::grouping::is_transaction_control;
 pub(super) use self::ranges::is_batch_read;
 use super::records::json_to_name;
 use super::text::ImportAmbiguities;

@@ -11,14 +11,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::clock::{RawTimestamp, suffix_unit_ns};
+use super::content::DURATION_NAMES;
 use super::mapping::FieldMapping;
 use super::record::unquote;
-use super::roles::{FieldRole, normalize_name};
+use super::roles::{FieldRole, normalize_name, value_role_in_wrapper};
 use super::synonyms::{EventPhase, RESULT_FUNCTIONS};
 use crate::formats::text::ImportAmbiguities;
 use crate::history::History;
 use crate::history::event::EventType;
 use crate::history::extra_fields::{ExtraFields, object_fields};
+use crate::history::micro_operations::parse_known_micro_ops;
 use crate::history::operation::{KeyId, OpFunction, Operation, Outcome, UNSPECIFIED_ERROR};
 use crate::history::time_mapping::TimeMapping;
 use crate::history::values::ValueId;
@@ -35,6 +37,9 @@ const METADATA_NAMES: [&str; 20] = [
 
 /// In a history of at most this many operations, no key need occur twice.
 const FEW_OPERATIONS: usize = 8;
+
+/// So many rows show whether a field mostly reports a success.
+const SAMPLED_ROWS: usize = 1_000;
 
 /// The most fields of a nested object that are considered.
 const INNER_FIELDS_MAX: usize = 16;
@@ -123,7 +128,9 @@ pub(in crate::formats) fn find_role_candidates(
         let is_status =
             outcomes.iter().any(is_status) || code.is_some() && !history.keys.is_empty();
         outcomes.extend(code);
-        let key = (!is_status && !mapping.has_role(FieldRole::Key)).then(|| field.as_key(file));
+        let may_be_key =
+            !is_status && !field.is_named_like_result() && !mapping.has_role(FieldRole::Key);
+        let key = may_be_key.then(|| field.as_key(file));
         // For such a model, only reads of written values show that a field is the key.
         let for_model = |key: RoleCandidate| match mapping.keeps_operations_verbatim() {
             true => Some(RoleCandidate { effect: CandidateEffect::Excuses, ..key })
@@ -137,7 +144,8 @@ pub(in crate::formats) fn find_role_candidates(
             field
                 .as_written_value()
                 .or_else(|| field.as_result())
-                .or_else(|| field.as_expected_value()),
+                .or_else(|| field.as_expected_value())
+                .or_else(|| field.as_named_result(file)),
         );
         if file.lacks_real_time() || history.moments == TimeMapping::Counted || file.has_one_end() {
             let parts = field.inner_fields().into_iter().chain([field]);
@@ -173,7 +181,7 @@ fn time_candidates(
     for (field, times) in fields {
         let name = field.name.as_str();
         let mut add = |roles: &[(FieldRole, &str)], effect| found.push(candidate(roles, effect));
-        let is_duration = could_be_durations(times);
+        let is_duration = could_be_durations(times) || field.is_named_like_duration();
         match (known(Time), known(Begin), known(End)) {
             (_, Some(_), None) if !file.lacks_real_time() => add(&[(End, name)], Either),
             (_, None, Some(_)) if !file.lacks_real_time() => add(&[(Begin, name)], Either),
@@ -316,7 +324,8 @@ impl<'h> FieldValues<'h> {
         Some(self.values.iter().map(name).collect::<Option<FxHashSet<&str>>>()?.len())
     }
 
-    /// Parses the values as timestamps. Returns `None` if one is not, or if they are all equal.
+    /// Parses the values as timestamps. Returns `None` if one is not, or if they are all equal and no
+    /// durations.
     fn timestamps(&self) -> Option<OperationTimestamps> {
         let time = |json: &str| {
             RawTimestamp::parse(json).map(|stamp| match stamp {
@@ -331,7 +340,7 @@ impl<'h> FieldValues<'h> {
         let times: OperationTimestamps = self.values.iter().map(both).collect::<Option<_>>()?;
         let mut all = times.iter().flatten().flatten();
         let first = all.next()?;
-        all.any(|time| time != first).then_some(times)
+        (all.any(|time| time != first) || self.is_named_like_duration()).then_some(times)
     }
 
     /// Returns the coarsest unit in which most `durations` fit between two operations of a process.
@@ -365,6 +374,9 @@ impl<'h> FieldValues<'h> {
         let known: Vec<&str> = file.fields_with_role("key").collect();
         let has_key = !history.keys.is_empty();
         let is_txn = |operation: &Operation| history.function(operation) == "txn";
+        if known.is_empty() && has_keyless_statements(history) && !self.is_metadata() {
+            return Some(candidate(&[(FieldRole::Key, &self.name)], CandidateEffect::Excuses));
+        }
         // Transactions and `[key value]` tuples hold their keys in their values.
         if has_key && known.is_empty()
             || history.has_sql_transactions()
@@ -377,8 +389,15 @@ impl<'h> FieldValues<'h> {
         self.present().find(|(it, value)| *by_key.entry(it.key).or_insert(value) != *value)?;
         let (own, others) = self.count_reads_by_key_of_write();
         let is_few = self.values.len() <= FEW_OPERATIONS && history.functions.is_empty();
+        // A bank has all its accounts in one object, and most rows have one and the same status.
+        let is_success = |it: &(&Operation, &str)| {
+            EventPhase::from_synonym(it.1) == Some(EventPhase::Completed(EventType::Ok))
+        };
+        let is_unlikely = history.functions.find("transfer").is_some()
+            || 2 * self.present().take(SAMPLED_ROWS).filter(is_success).count()
+                > self.values.len().min(SAMPLED_ROWS);
         // A store that mixes up its keys causes only a few reads of another key's value.
-        let effect = match (repeats, self.is_metadata(), 10 * others > own) {
+        let effect = match (repeats, self.is_metadata() || is_unlikely, 10 * others > own) {
             (true, false, false) => CandidateEffect::Likely,
             _ if has_key => return None,
             (true, true, false) if own > 0 => CandidateEffect::Either,
@@ -401,7 +420,9 @@ impl<'h> FieldValues<'h> {
         let mut written: FxHashMap<ValueId, Option<(Option<KeyId>, &str)>> = FxHashMap::default();
         for (operation, part) in self.present() {
             let key = (operation.key, part);
-            if let Some(value) = written_value(history, operation) {
+            // Every key is null at first, so reading null says nothing about another key's delete.
+            if let Some(value) = written_value(history, operation).filter(|it| *it != ValueId::NULL)
+            {
                 let only = written.entry(value).or_insert(Some(key));
                 *only = only.filter(|only| *only == key);
             }
@@ -499,6 +520,24 @@ impl<'h> FieldValues<'h> {
             .then(|| candidate(&[(FieldRole::Result, &self.name)], CandidateEffect::Either))
     }
 
+    fn is_named_like_duration(&self) -> bool {
+        let name = self.plain_name();
+        DURATION_NAMES.iter().any(|it| name.contains(it))
+    }
+
+    fn is_named_like_result(&self) -> bool {
+        value_role_in_wrapper(&self.name) == Some(Some(FieldRole::Result))
+    }
+
+    /// Considers a field such as `reply` as the result, whatever its values.
+    fn as_named_result(&self, file: &ImportAmbiguities) -> Option<RoleCandidate> {
+        let has_result = file.fields_with_role(FieldRole::Result.option_name()).next().is_some();
+        if has_result || !self.is_named_like_result() {
+            return None;
+        }
+        Some(candidate(&[(FieldRole::Result, &self.name)], CandidateEffect::Excuses))
+    }
+
     /// Considers the field as the condition of writes, if it holds only other writes' values.
     fn as_expected_value(&self) -> Option<RoleCandidate> {
         let history = self.history;
@@ -512,6 +551,13 @@ impl<'h> FieldValues<'h> {
         (!self.is_metadata() && self.present().all(is_other_value))
             .then(|| candidate(&[(FieldRole::Expected, &self.name)], CandidateEffect::Reveals))
     }
+}
+
+/// Returns whether the first transaction was put together from rows without a key.
+fn has_keyless_statements(history: &History) -> bool {
+    let Some(first) = history.operations.first() else { return false };
+    let text = history.value(first.argument);
+    parse_known_micro_ops(&text).is_some_and(|steps| steps.iter().any(|[_, key, _]| *key == "\"\""))
 }
 
 fn written_value(history: &History, operation: &Operation) -> Option<ValueId> {
@@ -541,6 +587,13 @@ pub(in crate::formats) fn collect_update_results(history: &History, name: &str) 
     let mut table = ExtraFields::default();
     results.into_iter().for_each(|(line, result)| table.push(line, name, &history.value(result)));
     table
+}
+
+/// Counts the different values, other than null, that reads returned.
+pub(in crate::formats) fn count_distinct_results(history: &History) -> usize {
+    let reads = history.operations.iter().filter(|it| is_completed_read(history, it));
+    FxHashSet::from_iter(reads.filter_map(Operation::observed).filter(|it| *it != ValueId::NULL))
+        .len()
 }
 
 /// Counts the reads that returned a value that some operation wrote.

@@ -58,7 +58,9 @@ pub(super) fn for_each_cell(row: &str, separator: char, mut visit: impl FnMut(&s
         row.split_whitespace().for_each(visit);
         return false;
     }
-    let mut rest = if separator == '|' { row.trim().trim_matches('|') } else { row };
+    // Markdown has a bar at both ends of a row. Elsewhere, a bar at one end borders an empty cell.
+    let framed = || row.trim().strip_prefix('|')?.strip_suffix('|');
+    let mut rest = if separator == '|' { framed().unwrap_or(row) } else { row };
     let end_of =
         |text: &str| text.bytes().position(|it| char::from(it) == separator).unwrap_or(text.len());
     let mut quoted = String::new();
@@ -97,6 +99,8 @@ pub(super) fn cell_to_json(cell: &str) -> Option<String> {
 }
 
 pub(super) fn push_cell(cell: &str, json: &mut String) {
+    // redis-cli names the type of a number.
+    let cell = cell.strip_prefix("(integer) ").unwrap_or(cell);
     let is_number =
         cell.starts_with(|it: char| it == '-' || it.is_ascii_digit()) && !cell.contains(':');
     match cell {
@@ -107,7 +111,7 @@ pub(super) fn push_cell(cell: &str, json: &mut String) {
         _ if cell.starts_with('#')
             && cell.ends_with(['!', '?'])
             && !cell.contains(char::is_lowercase) => {}
-        "null" | "NULL" | "nil" | "None" => json.push_str("null"),
+        "null" | "NULL" | "nil" | "None" | "\\N" => json.push_str("null"),
         "set()" => json.push_str("[]"),
         "true" | "True" | "TRUE" => json.push_str("true"),
         "false" | "False" | "FALSE" => json.push_str("false"),

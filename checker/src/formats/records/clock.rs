@@ -88,7 +88,7 @@ struct SecondsAndNanos {
     nanos: u32,
 }
 
-/// What recorders write instead of a time. Go's zero time and the last date also mean "never".
+/// The placeholders for a missing time. Go's zero time and the last date also mean "never".
 const NEVER_WORDS: [&str; 15] = [
     "null",
     "",

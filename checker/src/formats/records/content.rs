@@ -16,7 +16,8 @@ use crate::history::vocabulary::FieldMeaning;
 const GENERIC_NAMES: [&str; 5] = ["action", "kind", "state", "name", "what"];
 
 /// Substrings of field names that denote the duration of an operation.
-pub(super) const DURATION_NAMES: [&str; 4] = ["latency", "duration", "elapsed", "took"];
+pub(super) const DURATION_NAMES: [&str; 5] =
+    ["latency", "duration", "elapsed", "took", "timetotal"];
 
 /// The kind of values that a field holds.
 #[derive(PartialEq)]

@@ -47,7 +47,9 @@ impl EventCollector<'_> {
             self.parse_time(values, FieldRole::End)?.or(self.parse_time(values, FieldRole::Time)?);
         let span = self.parse_time(values, FieldRole::Duration)?;
         let unit_ns = self.layout.finest_unit_ns();
-        Ok(end.zip(span).and_then(|(end, span)| end.subtract_duration(span, unit_ns)))
+        let Some((end, span)) = end.zip(span) else { return Ok(None) };
+        end.add_duration(span, unit_ns).ok_or_else(|| self.unknown_unit_error())?;
+        Ok(end.subtract_duration(span, unit_ns))
     }
 
     fn parse_time(
@@ -61,6 +63,11 @@ impl EventCollector<'_> {
             Some(time) => {
                 let factor = self.time_unit_factors.iter().find(|(of, _)| *of == role);
                 Ok(Some(factor.map_or(time, |(_, factor)| time.scaled_by(*factor))))
+            }
+            None if value.starts_with("{\"0\":") => {
+                let what = "the file stores columns, not operations; with pandas, export it with \
+                     `to_json(orient=\"records\")`";
+                Err(error_at_line(self.line, ReadErrorKind::Row(what.into())))
             }
             None => Err(error_at_line(
                 self.line,
@@ -104,10 +111,19 @@ impl EventCollector<'_> {
     fn end_from_duration(&self, values: &RoleValues<'_>) -> Result<RawTimestamp, HistoryReadError> {
         let begin = self.parse_time(values, FieldRole::Begin)?.unwrap_or(RawTimestamp::Never);
         let span = self.parse_time(values, FieldRole::Duration)?.unwrap_or(RawTimestamp::Never);
-        begin.add_duration(span, self.layout.finest_unit_ns()).ok_or_else(|| {
-            let what = "the unit of the start time or of the duration is unknown; add the unit to the \
-                 field name, as in `took_ms`, or type `--fields duration_unit=ms`";
-            error_at_line(self.line, ReadErrorKind::Row(what.into()))
-        })
+        begin
+            .add_duration(span, self.layout.finest_unit_ns())
+            .ok_or_else(|| self.unknown_unit_error())
+    }
+
+    fn unknown_unit_error(&self) -> HistoryReadError {
+        let options = ["ms", "ns", "us", "s"]
+            .map(|unit| self.mapping.to_fields_option([format!("duration_unit={unit}")]));
+        let what = format!(
+            "the unit of the start time or of the duration is unknown; add the unit to the field \
+             name, as in `took_ms`, or type `{}`",
+            options.join("` or `")
+        );
+        error_at_line(self.line, ReadErrorKind::Row(what))
     }
 }

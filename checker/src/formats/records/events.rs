@@ -156,7 +156,14 @@ impl<'a> EventCollector<'a> {
         let phase = self.apply_declared_result(&mut values, function, phase);
         let values = &values;
         let phase = self.infer_outcome_from_response(values, f, phase).unwrap_or(phase);
-        let (time, end) = self.event_times(values, phase, is_mark)?;
+        let (mut time, end) = self.event_times(values, phase, is_mark)?;
+        // A skipped log line has no duration, which must not cost the others their real-time order.
+        if time.is_none()
+            && self.layout.has_role(FieldRole::Duration)
+            && f.is_some_and(|it| it.starts_with(IGNORED_PREFIX))
+        {
+            time = end;
+        }
         let (argument, result) =
             self.intern_argument_and_result(record, values, function, phase)?;
         if !is_mark && self.may_have_unmapped_fields(values) {
@@ -248,7 +255,10 @@ impl<'a> EventCollector<'a> {
                     true
                 }
                 None => true,
-                Some(FieldRole::Expected) => function != Some("cas"),
+                Some(FieldRole::Expected) => {
+                    function != Some("cas")
+                        && (value != "null" || FieldRole::from_field_name(name).is_some())
+                }
                 // It orders the rows that have the same times.
                 Some(FieldRole::Index) => {
                     self.layout.is_one_line_per_operation && self.layout.has_role(FieldRole::Begin)
@@ -326,12 +336,18 @@ impl<'a> EventCollector<'a> {
             true => (get(FieldRole::Result), None),
             false => (get(FieldRole::Value), get(FieldRole::Result)),
         };
-        let is_write = matches!(f, Some("write" | "put"));
+        let is_write = matches!(f, Some("write" | "put" | "cas"));
         let argument = get(FieldRole::Argument)
             .or(get(FieldRole::New).filter(|_| is_write && value.is_none()));
         let pair = get(FieldRole::Expected).zip(get(FieldRole::New).or(argument).or(value));
         let pair = pair.filter(|_| f == Some("cas")).map(|(old, new)| format!("[{old},{new}]"));
         let returns_value = function.is_some_and(|it| it.returns_value);
+        // People put a dash into the cells that do not apply to an update.
+        let is_blank = result == Some("\"-\"")
+            && self.empty_is_null
+            && !returns_value
+            && !self.mapping.keeps_operations_verbatim();
+        let result = if is_blank { None } else { result };
         let is_txn = f == Some("txn") || f.is_none();
         // A completion without a result field holds its result in its value.
         let is_whole = self.layout.is_one_line_per_operation
@@ -351,7 +367,7 @@ impl<'a> EventCollector<'a> {
                 (argument.or(value), result.filter(may_refuse).or(value))
             }
             _ if pair.is_some() => (pair.as_deref(), result),
-            _ if is_whole && !returns_value => (argument.or(value), result),
+            _ if is_whole && !returns_value && !is_txn => (argument.or(value), result),
             _ if is_txn => (argument.or(value), result.or(value)),
             _ if returns_value && result.is_none() => (argument, value),
             _ => (argument.or(value), result.or(value)),

@@ -61,22 +61,9 @@ impl FunctionMap {
         if !numbers.is_empty() {
             return Err(question_for_numeric_functions(&numbers));
         }
-        // Java's queues have `offer` and `poll`.
-        let is_queue = functions.values().any(|it| it == "enqueue")
-            || ambiguous.iter().any(|it| it.1.name == "offer");
-        if is_queue
-            && !mapping.keeps_operations_verbatim()
-            && functions.values().all(|it| it != "send")
-        {
-            let polls = functions.values_mut().filter(|canonical| *canonical == "poll");
-            polls.for_each(|canonical| "dequeue".clone_into(canonical));
-        }
-        // On a queue, `put` means `enqueue` rather than a write.
-        if !mapping.keeps_operations_verbatim()
-            && functions.values().any(|it| it == "dequeue" || it == "drain")
-        {
-            let puts = functions.values_mut().filter(|canonical| *canonical == "put");
-            puts.for_each(|canonical| "enqueue".clone_into(canonical));
+        if !mapping.keeps_operations_verbatim() {
+            let has_offer = ambiguous.iter().any(|it| it.1.name == "offer");
+            rename_by_context(&mut functions, has_offer);
         }
         let objects = infer_data_types(functions.values().map(String::as_str));
         let mut unresolved = Vec::new();
@@ -113,6 +100,10 @@ impl FunctionMap {
         self.0.get(name).map(String::as_str)
     }
 
+    pub(super) fn canonical_names(&self) -> impl Iterator<Item = &str> {
+        self.0.values().map(String::as_str)
+    }
+
     /// Returns whether each function acts on exactly one key.
     pub(super) fn are_all_on_one_key(&self) -> bool {
         self.0.values().all(|it| it != "txn" && super::is_known_function(it))
@@ -127,6 +118,26 @@ impl FunctionMap {
     /// records may bring new function names.
     pub(super) fn extend(&mut self, others: FunctionMap) {
         self.0.extend(others.0);
+    }
+}
+
+/// Renames the functions whose usual meaning does not fit the others.
+fn rename_by_context(functions: &mut BTreeMap<String, String>, has_offer: bool) {
+    let has = |name: &str| functions.values().any(|it| it == name);
+    // Java's queues have `offer` and `poll`, and its maps have `remove`.
+    let polls_queue = has("poll") && (has("enqueue") || has_offer) && !has("send");
+    let is_queue = polls_queue || has("dequeue") || has("drain");
+    let is_map = (has("put") || has("write")) && !has("add") && !is_queue;
+    let upserts_values = has("delete") || has("get");
+    for function in functions.values_mut() {
+        let meant = match function.as_str() {
+            "poll" if polls_queue => "dequeue",
+            "put" if is_queue => "enqueue",
+            "remove" if is_map => "delete",
+            "upsert" if upserts_values => "write",
+            _ => continue,
+        };
+        meant.clone_into(function);
     }
 }
 

@@ -68,7 +68,7 @@ impl EventCollector<'_> {
                 .map(|it| self.assess_cell(record, it, sample))
                 .max()
                 .unwrap_or(RowCompleteness::Whole),
-            // An error in another cell is none of the cut's making.
+            // The cut cannot explain an error in another cell.
             Err(error) if !is_about_cut_cell(&error) => return Err(error),
             Err(_) => RowCompleteness::Truncated,
         };

@@ -3,12 +3,15 @@
 //! If two fields claim the same role and agree, one is used. If they disagree, the user is asked.
 //! So no time, process or value is ever dropped on a guess.
 
+mod missing_roles;
+
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::clock::{RawTimestamp, TimeNotation, epoch_unit_ns, suffix_unit_ns};
 use super::content::{
     DURATION_NAMES, candidate_fields_conflict, could_field_have_role, infer_role,
+    name_suggests_role,
 };
 use super::mapping::FieldMapping;
 use super::proposal::{MappingProposal, field_values, requires_argument};
@@ -26,6 +29,8 @@ pub(super) struct FieldLayout {
     fields: Vec<(FieldRole, String)>,
     /// Fields without a known role, or that duplicate another field.
     pub(super) ignored: Vec<String>,
+    /// The roles that follow only from the words of a name, as `--fields` items.
+    pub(super) assumed_items: Vec<String>,
     /// The names of all fields so far, and of those that have had a value other than null.
     names: Vec<String>,
     names_with_values: Vec<String>,
@@ -120,6 +125,7 @@ impl FieldLayout {
                 Some(role) => layout.fields.push((role, name.to_owned())),
             }
         }
+        layout.fill_missing_roles(sample, mapping);
         layout
     }
 
@@ -193,6 +199,9 @@ impl FieldLayout {
             if mapping.role(name).is_some()
                 || self.role_of(name).is_some_and(|it| !it.is_optional())
             {
+                continue;
+            }
+            if self.role_of(name).is_some() && !name_suggests_role(name) {
                 continue;
             }
             self.fields.retain(|it| it.1 != *name);
@@ -530,6 +539,7 @@ impl FieldLayout {
         let begins = proposal.event_types.iter().map(|(ours, word)| {
             let what = match *ours {
                 "invoke" => "an invocation",
+                "info" => "an unknown outcome",
                 _ => "a successful completion",
             };
             format!("{} looks like {what}", quote_name(word))
@@ -543,6 +553,12 @@ impl FieldLayout {
                  write)",
                 format_field_names(sample)
             );
+        }
+        let lists_steps = |(name, value): &(String, String)| {
+            value.starts_with('[') || normalize_name(name).starts_with("write")
+        };
+        if lacks_function && sample.iter().flat_map(|it| &it.fields).any(lists_steps) {
+            what += r#"; record a transaction as its steps in order, as in `"value":[["r","x",1],["w","y",2]]`"#;
         }
         if lacks_value {
             items.push("value=…".to_owned());

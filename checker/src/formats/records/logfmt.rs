@@ -27,7 +27,7 @@ pub(super) fn is_logfmt(head: &str) -> bool {
     records.is_some_and(|records| records.iter().any(has_function))
 }
 
-/// What a logger has put before the pairs of a line.
+/// The text that a logger puts before the pairs of a line.
 struct LoggerPrefix<'a> {
     time: String,
     thread: Option<&'a str>,

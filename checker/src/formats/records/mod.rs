@@ -38,6 +38,7 @@ mod layout;
 mod lines;
 mod logfmt;
 mod mapping;
+mod name_words;
 mod operations;
 mod outcomes;
 mod proposal;
@@ -59,7 +60,8 @@ use rustc_hash::{FxBuildHasher, FxHashMap};
 
 pub(crate) use self::candidates::{CandidateEffect, RoleCandidate};
 pub(super) use self::candidates::{
-    collect_update_results, count_reads_of_written_values, find_role_candidates,
+    collect_update_results, count_distinct_results, count_reads_of_written_values,
+    find_role_candidates,
 };
 use self::clock::RawTimestamp;
 use self::events::EventCollector;
@@ -67,6 +69,7 @@ use self::functions::FunctionMap;
 pub(super) use self::last_row::find_function_in_text;
 use self::layout::FieldLayout;
 pub use self::mapping::FieldMapping;
+pub(crate) use self::name_words::guess_function;
 use self::record::{RawRecord, unquote};
 pub(super) use self::result_words::{COUNTER_RESULT, find_word_candidates, looks_like_failure};
 use self::roles::FieldRole;
@@ -253,6 +256,16 @@ impl RecordSample {
         FieldLayout::from_names(&self.records, mapping).unmapped_fields(mapping)
     }
 
+    /// Returns the fields that hold the results of reads.
+    pub(super) fn names_of_results(&self, mapping: &FieldMapping) -> Vec<String> {
+        let layout = FieldLayout::from_names(&self.records, mapping);
+        layout
+            .names(FieldRole::Result)
+            .chain(layout.names(FieldRole::Value))
+            .map(str::to_owned)
+            .collect()
+    }
+
     /// Returns alternative `--fields` items that name an inner field of each unrecognised object,
     /// which makes its other fields visible too.
     pub(super) fn ways_to_open_wrappers(&self, mapping: &FieldMapping) -> Vec<Vec<String>> {
@@ -432,6 +445,10 @@ pub(super) fn read(
         .map_err(|question| question.into_error(None, mapping))?;
     let functions = resolve_functions(&sample.records, &layout, mapping)
         .map_err(|question| question.into_error(None, mapping))?;
+    if !layout.assumed_items.is_empty() {
+        let option = question::format_fields_option(&layout.assumed_items);
+        diagnostics.add_note(format!("inferred from the field names: `{option}`"));
+    }
     if matches!(sample.syntax, RecordSyntax::Calls { .. }) {
         diagnostics.add_note("read as transactions in the form `r(key,value,session,transaction)`");
         diagnostics.update_ambiguities(|it| it.has_sequential_clients = true);

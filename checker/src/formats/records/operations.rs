@@ -157,9 +157,9 @@ impl<'a> ProcessAllocator<'a> {
         }
         let text = self.names.get(client_name_id as usize);
         let own = text.and_then(|text| text.parse().ok());
-        let number = match own.filter(|_| is_new && self.numbers_are_names) {
-            Some(number) => number,
-            None => {
+        let number = match own {
+            Some(number) if is_new && self.numbers_are_names => number,
+            _ => {
                 self.next += 1;
                 if let Some(text) = text {
                     self.process_names.insert(self.next - 1, text.into());

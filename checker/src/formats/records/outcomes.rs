@@ -11,7 +11,7 @@ use crate::history::error::HistoryReadError;
 use crate::history::event::EventType;
 use crate::history::vocabulary::FieldMeaning;
 
-/// What a value of the type or outcome field means.
+/// The meaning of a value in the type or outcome field.
 #[derive(Clone, Copy)]
 pub(super) struct StatusMeaning {
     phase: EventPhase,
@@ -116,16 +116,19 @@ impl EventCollector<'_> {
         values: &RoleValues<'_>,
     ) -> Result<EventPhase, HistoryReadError> {
         let phase = self.phase_in_field(values, FieldRole::Type)?;
-        // Where every line has the type `ok`, the other fields tell which operations failed.
-        let is_label =
-            self.layout.has_constant_type && phase == Some(EventPhase::Completed(EventType::Ok));
-        if !is_label && matches!(phase, Some(EventPhase::Invoked | EventPhase::Completed(_))) {
-            return Ok(phase.unwrap_or(EventPhase::Invoked));
-        }
         let error = || {
             let error = values.non_null(FieldRole::Error).map(plain_text);
             error.filter(|error| !means_no_error(error))
         };
+        // The user maps a word such as `op finished` to `ok`, as no option means "returned".
+        let is_mapped =
+            || values.get(FieldRole::Type).is_some_and(|it| EventPhase::from_synonym(it) != phase);
+        // Where every line has the type `ok`, the other fields tell which operations failed.
+        let is_label = phase == Some(EventPhase::Completed(EventType::Ok))
+            && (self.layout.has_constant_type || error().is_some() && is_mapped());
+        if !is_label && matches!(phase, Some(EventPhase::Invoked | EventPhase::Completed(_))) {
+            return Ok(phase.unwrap_or(EventPhase::Invoked));
+        }
         Ok(match (self.phase_in_field(values, FieldRole::Outcome)?, error()) {
             (Some(outcome @ EventPhase::Completed(_)), _) => outcome,
             (_, Some(error)) => match self.mapping.event_phase_of(&error) {

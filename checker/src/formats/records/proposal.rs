@@ -127,6 +127,7 @@ impl RoleGuesser<'_> {
         let times: Vec<(&String, Vec<i128>)> = self
             .unassigned
             .iter()
+            .filter(|name| !self.is_row_index(name))
             .filter_map(|name| Some((name, field_timestamps(name, self.sample)?)))
             .collect();
         let mut pairs: Vec<(i128, [String; 2])> = Vec::new();
@@ -144,6 +145,11 @@ impl RoleGuesser<'_> {
             self.unassigned.retain(|name| *name != begin && *name != end);
             self.proposal.fields.extend([(FieldRole::Begin, begin), (FieldRole::End, end)]);
         }
+    }
+
+    /// pandas writes its index in a first column, which alone has no name.
+    fn is_row_index(&self, name: &str) -> bool {
+        name == "1" && self.sample.iter().all(|record| record.get("2").is_none())
     }
 
     /// Guesses which field tells invocations from completions (Jepsen's `:type`), and what its
@@ -257,6 +263,12 @@ impl RoleGuesser<'_> {
             counts.into_iter().filter(|(word, _)| self.parse_event_phase(word).is_none()).collect();
         unknown.light_sort_by_key(|(_, count)| std::cmp::Reverse(*count));
         let mut words: Vec<String> = unknown.into_iter().map(|(word, _)| word.clone()).collect();
+        // JavaScript rejects a promise for any error, even a timeout.
+        if words == ["fulfilled"] {
+            self.proposal
+                .event_types
+                .extend([("ok", words.remove(0)), ("info", "rejected".to_owned())]);
+        }
         if !is_known && words.len() > 1 {
             self.proposal.event_types.push(("ok", words.remove(0)));
         }

@@ -6,7 +6,7 @@ use serde_json::value::RawValue;
 
 use super::mapping::FieldMapping;
 use super::roles::{FieldRole, normalize_name, value_role_in_wrapper};
-use super::synonyms::FunctionMeaning;
+use super::synonyms::{EventPhase, FunctionMeaning};
 use crate::formats::edn::EdnForm;
 use crate::formats::edn::json::form_to_json;
 use crate::formats::keys::key_to_name;
@@ -55,6 +55,16 @@ fn normalize_porcupine_event(fields: &mut [(String, &RawValue)]) {
     }
 }
 
+/// Returns the parameters that a function has in a key-value store.
+fn keyed_parameters(function: &str) -> &'static [&'static str] {
+    match function {
+        "cas" => &["key", "expected", "new"],
+        "write" | "put" | "append" | "insert" => &["key", "value"],
+        "read" | "get" | "delete" | "del" => &["key"],
+        _ => &[],
+    }
+}
+
 /// Splits an enum as serde writes it, such as `"op":{"Put":{"key":"a","value":1}}` or `{"Put":["a",1]}`,
 /// into the function and its operands.
 fn split_function_variant(name: &str, json: &str) -> Option<Vec<(String, String)>> {
@@ -68,10 +78,9 @@ fn split_function_variant(name: &str, json: &str) -> Option<Vec<(String, String)
     };
     let [(_, payload)] = parse_fields(json.as_bytes()).ok()?[..] else { return None };
     let items: Vec<&RawValue> = serde_json::from_str(payload.get()).unwrap_or_default();
-    let (roles, items): (&[&str], _) = match (function, items.len()) {
-        ("cas", 3) => (&["key", "expected", "new"], items),
-        ("write" | "put" | "append" | "insert", 2) => (&["key", "value"], items),
-        ("read" | "get" | "delete" | "del", _) => (&["key"], vec![payload]),
+    let (roles, items): (&[&str], _) = match keyed_parameters(function) {
+        roles @ ["key"] => (roles, vec![payload]),
+        roles @ [_, ..] if roles.len() == items.len() => (roles, items),
         _ => (&["value"], vec![payload]),
     };
     let by_position = || roles.iter().map(|it| (*it).to_owned()).zip(items).collect();
@@ -99,6 +108,18 @@ impl RawRecord {
 
     fn from_strict_json(text: &[u8], line: u64) -> Result<RawRecord, serde_json::Error> {
         let mut fields = parse_fields(text)?;
+        // serde writes an enum of events as `{"Call":{…}}`.
+        if let [(variant, event)] = &fields[..]
+            && EventPhase::from_synonym(variant).is_some()
+            && let Ok(inner) = parse_fields(event.get().as_bytes())
+            && inner.len() > 1
+        {
+            let mut record = RawRecord::from_strict_json(event.get().as_bytes(), line)?;
+            record
+                .fields
+                .push(("event".to_owned(), serde_json::Value::from(&**variant).to_string()));
+            return Ok(record);
+        }
         if fields.len() == PORCUPINE_EVENT_FIELDS.len() {
             normalize_porcupine_event(&mut fields);
         }
@@ -161,7 +182,7 @@ impl RawRecord {
     /// Flattens the nested objects that `mapping` refers to. For example, if it mentions
     /// `data.step`, the object `data` is replaced by its fields, with dotted names.
     pub(super) fn flatten_for_mapping(&self, mapping: &FieldMapping) -> Cow<'_, RawRecord> {
-        let mut record = Cow::Borrowed(self);
+        let mut record = self.with_named_arguments(mapping).map_or(Cow::Borrowed(self), Cow::Owned);
         for path in mapping.field_names() {
             for (dot, _) in path.match_indices('.') {
                 let is_outer = |(name, _): &(String, String)| *name == path[..dot];
@@ -176,6 +197,38 @@ impl RawRecord {
             }
         }
         record
+    }
+
+    /// Splits the arguments of a call, as in `"args":["a",1]`, if they begin with its key.
+    fn with_named_arguments(&self, mapping: &FieldMapping) -> Option<RawRecord> {
+        let items: Vec<&RawValue> = serde_json::from_str(self.get("args")?).ok()?;
+        let field_with = |role| {
+            let has_role =
+                |name: &str| mapping.role(name).or(FieldRole::from_field_name(name)) == Some(role);
+            self.fields.iter().find(|it| has_role(&it.0))
+        };
+        if mapping.keeps_operations_verbatim()
+            || mapping.role("args").is_some()
+            || field_with(FieldRole::Key).is_some()
+        {
+            return None;
+        }
+        let name = unquote(&field_with(FieldRole::F)?.1);
+        let parameters =
+            match FunctionMeaning::from_name(mapping.canonical_function(&name).unwrap_or(&name)) {
+                FunctionMeaning::Known(function) => keyed_parameters(function),
+                FunctionMeaning::Ambiguous(it) => keyed_parameters(it.name),
+                FunctionMeaning::Unknown => return None,
+            };
+        if items.is_empty() || parameters.len() != items.len() {
+            return None;
+        }
+        let mut record = self.clone();
+        record.fields.retain(|it| it.0 != "args");
+        for (parameter, item) in parameters.iter().zip(items) {
+            record.fields.push((format!("args.{parameter}"), item.get().to_owned()));
+        }
+        Some(record)
     }
 
     /// The value of a field.

@@ -31,8 +31,9 @@ pub(in crate::formats) const COUNTER_RESULT: &str = "the result of an increment,
 const NO_ERROR: &str = "the word for a success";
 
 /// Without case and punctuation, so the empty one also stands for `-` and `{}`.
-const ABSENCE_WORDS: [&str; 14] = [
+const ABSENCE_WORDS: [&str; 15] = [
     "",
+    "optionalempty",
     "nil",
     "null",
     "none",
@@ -111,7 +112,7 @@ fn looks_like_absence(json: &str) -> bool {
     json == "{}" || json.starts_with('"') && is_word
 }
 
-/// What the successful operations returned although nobody wrote it, the commonest first.
+/// The results of successful operations that nobody wrote, the commonest first.
 struct UnwrittenResults<'h> {
     of_reads: Vec<Cow<'h, str>>,
     of_writes: Vec<Cow<'h, str>>,

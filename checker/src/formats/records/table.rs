@@ -21,9 +21,11 @@ pub(in crate::formats) struct TableFormat {
     has_inner_quotes: bool,
     /// The columns in which words such as `NA` and `true` are plain text.
     literal_columns: Vec<usize>,
+    /// The columns in which `7.0` stands for 7.
+    integer_columns: Vec<usize>,
 }
 
-/// What a line of a table is.
+/// The kind of a line in a table.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum TableLine {
     Row,
@@ -134,6 +136,9 @@ impl TableFormat {
             None => others.all(|it| it.parse::<f64>().is_err()),
         };
         let has_inner_quotes = rows.iter().filter_map(|it| it.1.last()).any(|it| it.contains('"'));
+        let data_rows = &rows[rows.partition_point(|it| it.0 <= header)..];
+        let integer_columns =
+            (0..names.len()).filter(|it| holds_integers(data_rows, *it)).collect();
         TableFormat {
             separator,
             names,
@@ -141,6 +146,7 @@ impl TableFormat {
             allows_leading_hash,
             has_inner_quotes,
             literal_columns: Vec::new(),
+            integer_columns,
         }
     }
 
@@ -152,7 +158,8 @@ impl TableFormat {
 
     /// Returns the name of the last column, unless the row `text` marks the end of that cell.
     pub(super) fn open_column(&self, text: &str) -> Option<String> {
-        let is_closed = text.ends_with('|') || text.ends_with('"') && !self.has_inner_quotes;
+        let is_closed = text.starts_with('|') && text.ends_with('|')
+            || text.ends_with('"') && !self.has_inner_quotes;
         if is_closed { None } else { self.names.last().cloned() }
     }
 
@@ -204,6 +211,9 @@ impl TableFormat {
                 SkippedLineKind::Comment
             }));
         }
+        if n_cells == 1 && is_row_count(text) {
+            return Ok(TableLine::Skipped(SkippedLineKind::Comment));
+        }
         if !is_whole {
             return Err(format!(
                 "the row has {n_cells} cells, but the table has {} columns",
@@ -221,10 +231,11 @@ impl TableFormat {
             name.clone_from(&self.names[column]);
         }
         json.clear();
-        // pandas writes the key 7 as `7.0`.
         let is_json = || {
             cell.starts_with(['[', '{'])
-                || cell.bytes().all(|it| it.is_ascii_digit() || b"-.".contains(&it))
+                || is_integer(cell)
+                || cell.strip_suffix(".0").is_some_and(is_integer)
+                    && self.integer_columns.contains(&column)
         };
         if self.literal_columns.contains(&column) && !is_json() {
             push_string(cell, json);
@@ -237,6 +248,25 @@ impl TableFormat {
     pub(super) fn row_joiner(&self) -> RowJoiner {
         RowJoiner::new(self.separator)
     }
+}
+
+/// Recognises the footer of an SQL client, such as `(65 rows)` or `65 rows in set`.
+fn is_row_count(line: &str) -> bool {
+    let words = line.trim().trim_start_matches('(').split_once(' ');
+    words.is_some_and(|(count, rest)| is_integer(count) && rest.starts_with("row"))
+}
+
+fn is_integer(cell: &str) -> bool {
+    cell.strip_prefix('-').unwrap_or(cell).bytes().all(|it| it.is_ascii_digit())
+}
+
+/// pandas writes a whole column of integers as `7` or as `7.0`, so the spelling changes only where
+/// two files were joined.
+fn holds_integers(rows: &[NumberedCells], column: usize) -> bool {
+    let cells = rows.iter().filter_map(|it| it.1.get(column)).filter(|it| !it.is_empty());
+    let mut spellings = Vec::from_iter(cells.clone().map(|it| it.ends_with(".0")));
+    spellings.dedup();
+    spellings.len() <= 2 && cells.map(|it| it.strip_suffix(".0").unwrap_or(it)).all(is_integer)
 }
 
 /// Returns whether a cell is an unambiguous function name.

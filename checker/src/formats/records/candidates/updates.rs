@@ -94,7 +94,10 @@ impl<'h> FieldValues<'h> {
         let (results, n) = self.distinct_values(|it| is_conditional(history, it) && counts(it));
         let mut words: Vec<&str> = results.iter().flatten().copied().collect();
         let is_few = words.len() <= RESULTS_MAX;
+        // A log level such as `info` is on every line.
+        let is_constant = self.is_metadata() && self.count_names() == Some(1);
         if words.is_empty()
+            || is_constant
             || !(is_few || results.contains(&None) || results.contains(&Some("\"\"")))
         {
             return Vec::new();
@@ -118,7 +121,8 @@ impl<'h> FieldValues<'h> {
         };
         let first_line = self.present().map(|(it, _)| it.invoke_line()).min();
         let [writes, reads] = [true, false].map(|is_write| {
-            let is_plain = |it: &Operation| !is_conditional(history, it) && counts(it);
+            // A delete may find nothing, as its count of affected rows then shows.
+            let is_plain = |it: &Operation| !is_conditional(history, it) && !is_delete(history, it);
             // That a recorder began to write the field late says nothing about the operations.
             let is_recorded = |it: &Operation| Some(it.invoke_line()) >= first_line;
             self.distinct_values(|it| {

@@ -58,7 +58,8 @@ pub(in crate::formats) fn replace_non_finite(text: &[u8]) -> Cow<'_, [u8]> {
     const WORDS: [[&[u8]; 2]; 3] =
         [[b"NaN", b"null"], [b"Infinity", b"\"Infinity\""], [b"-Infinity", b"\"-Infinity\""]];
     let mut replaced = Vec::new();
-    let (mut offset, mut n_copied) = (0, 0);
+    let mut offset = 0;
+    let mut n_copied = 0;
     while let rest @ [first, ..] = &text[offset..] {
         if *first == b'"' {
             offset += json_string_len(rest).unwrap_or(rest.len());
