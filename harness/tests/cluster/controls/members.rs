@@ -81,12 +81,14 @@ fn a_run_without_a_change_says_so() {
 }
 
 #[test]
-#[ignore = "nightly: up to four default runs"]
+#[ignore = "nightly: up to four default runs for each bug"]
 fn an_isolated_leader_that_removes_the_others_is_caught() {
     let Some(squall) = write_store("", "") else { return };
-    // R31 is harmless if the members leave one at a time.
-    let options = "--set bug=R31 --set removals=batched --seed";
-    let run = |seed| run_subcommand(&squall, "run", &format!("{options} {seed}"));
-    let output = (1..4).map(run).find(|it| exit_code(it) == 1).unwrap_or_else(|| run(4));
-    expect_exit_code(&output, 1);
+    for bug in ["R31", "R32"] {
+        // These bugs are harmless if the members leave one at a time.
+        let options = format!("--set bug={bug} --set removals=batched --seed");
+        let run = |seed| run_subcommand(&squall, "run", &format!("{options} {seed}"));
+        let output = (1..4).map(run).find(|it| exit_code(it) == 1).unwrap_or_else(|| run(4));
+        expect_exit_code(&output, 1);
+    }
 }

@@ -37,7 +37,9 @@ def leave(leader, node):
         sys.exit("the leader cannot leave")
     if os.environ["removals"] == "batched":
         os.makedirs(f"/tmp/batch/{node}", exist_ok=True)
-        time.sleep(0.09)
+        deadline = time.monotonic() + 0.3
+        while len(os.listdir("/tmp/batch")) < 2 and time.monotonic() < deadline:
+            time.sleep(0.005)
         nodes = os.listdir("/tmp/batch")
         os.rmdir(f"/tmp/batch/{node}")
     leaving = [member for member in members(leader) if member.split(".")[0] in nodes]

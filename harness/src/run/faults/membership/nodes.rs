@@ -56,6 +56,13 @@ impl MembershipInjector {
             .mark_joined(node, disk_fault.as_ref().is_some_and(DiskFaultState::may_crash_node));
     }
 
+    /// Keeps reads away from a node that leaves, unless the store claims that they are safe.
+    pub(super) fn withhold_reads_from(&self, node: &str) {
+        if self.rules.uses_commands && !self.rules.keeps_removed_nodes {
+            self.activity.leaving_nodes().insert(node.to_owned());
+        }
+    }
+
     pub(super) fn may_have_applied(&self, outcome: &AdminRequestOutcome) -> bool {
         self.rules.uses_commands
             || matches!(outcome, AdminRequestOutcome::Done | AdminRequestOutcome::Unknown(_))

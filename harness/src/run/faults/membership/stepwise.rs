@@ -283,6 +283,7 @@ impl<'a> StepwiseChange<'a> {
             if !list.contains(node) && is_gone {
                 cluster.expect_departure(node, true);
                 cluster.with_state(node, |it| it.mark_removed());
+                self.injector.withhold_reads_from(node);
                 n_placed += usize::from(is_leaving);
             } else if list.is_voter(node) && !is_leaving {
                 n_placed += usize::from(self.settle_voter(node).await?);
@@ -348,6 +349,15 @@ impl<'a> StepwiseChange<'a> {
         self.recent_steps.iter().any(|(done, _)| done == step)
     }
 
+    /// Returns whether the removed nodes still need time for an election. If they have not learned of
+    /// their removal, they may form a second cluster, which erasing them would hide.
+    fn awaits_split(&self) -> bool {
+        self.goal.join.len() > 1
+            && self.started_at.is_empty()
+            && self.disturbed_at.elapsed() < self.injector.rules.patience / 2
+            && self.best.1.elapsed() < self.terms.per_node / 2
+    }
+
     /// Tries the possible steps in order, until one succeeds.
     async fn take_next_step(&mut self, report: &LeaderReport) -> Result<StepOutcome> {
         let leader = &report.leader.id;
@@ -359,7 +369,9 @@ impl<'a> StepwiseChange<'a> {
         let list = report.view.member_list();
         let steps = self.goal.possible_next_steps(leader, &list, |node| self.node_state(node));
         for (index, step) in steps.into_iter().enumerate() {
-            if self.is_recent(&step) {
+            if self.is_recent(&step)
+                || matches!(step, MembershipStep::Stop(_)) && self.awaits_split()
+            {
                 break;
             }
             let outcome = self.execute_step(&step, &report.leader).await?;
@@ -417,7 +429,8 @@ impl<'a> StepwiseChange<'a> {
         leader: &Member,
     ) -> Result<AdminRequestOutcome> {
         let injector = self.injector;
-        let (cluster, system) = (&injector.cluster, injector.cluster.system());
+        let cluster = &injector.cluster;
+        let system = cluster.system();
         Ok(match step {
             MembershipStep::Stop(node) => {
                 injector.kill_removed_node(node).await?;
@@ -435,9 +448,7 @@ impl<'a> StepwiseChange<'a> {
                     injector.progress.record_changing_node(id, node);
                     injector.progress.reach(id, FaultMilestone::Requested);
                 }
-                if injector.rules.uses_commands && !injector.rules.keeps_removed_nodes {
-                    injector.activity.leaving_nodes().insert(node.clone());
-                }
+                injector.withhold_reads_from(node);
                 let outcome = injector.request_removal(leader, node).await;
                 self.sighting.iter_mut().for_each(|it| it.since = Instant::now());
                 outcome

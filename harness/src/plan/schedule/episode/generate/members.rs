@@ -3,14 +3,13 @@
 
 use std::ops::RangeInclusive;
 
-use super::super::FaultMilestone::{Healed, Injected, Joining, Requested, Settled};
+use super::super::FaultMilestone::{Healed, Injected, Joining, Requested, Served, Settled};
 use super::super::FaultMoment;
 use super::super::StepTarget::{self, Follower, Leader, OtherThan, SameAs};
 use super::super::builder::{AddedStep, StepScope};
-use super::super::classes::StepAction::Isolate;
+use super::EpisodeWalk;
 use super::start::QUICK_RESTART_MS;
 use super::style::LastingCondition;
-use super::{EpisodeWalk, SymbolicNode};
 
 pub(super) const MEMBERSHIP: &str = "membership";
 
@@ -38,7 +37,7 @@ impl EpisodeWalk<'_> {
 
     /// Adds an episode with any kind of change.
     pub(super) fn add_any_change(&mut self) {
-        match self.draw_index(&[6, 3, 1]) {
+        match self.draw_index(&[5, 3, 2]) {
             Some(1) if self.steps.is_injectable("shrink") => self.add_change("shrink"),
             Some(2) if self.can_secede() => self.add_secession(),
             _ => self.add_change(MEMBERSHIP),
@@ -105,6 +104,7 @@ impl EpisodeWalk<'_> {
         }
         let scope = if is_shrink { StepScope::Fixed } else { self.leader_or_follower(0, 35) };
         let change = self.steps.add(kind, scope, after);
+        self.steps.shrink_to_minority(&change);
         let after = self.steps.moment(&change, Requested, 2..=150);
         let outage = self.add_outage_during(&change, after);
         (change, Vec::from_iter(outage))
@@ -164,21 +164,30 @@ impl EpisodeWalk<'_> {
             && self.steps.is_injectable("secede")
     }
 
-    /// Asks an isolated leader to remove all others. Afterwards it may get to lead again.
+    /// Asks an isolated leader to remove all others. Afterwards it leads again, with whatever it has kept
+    /// of that request.
     pub(super) fn add_secession(&mut self) {
         let after = self.next_moment(false);
         self.steps.aim_at(&self.aims[0]);
         let step = self.steps.add("secede", StepScope::One(Leader), after);
-        let until = self.steps.moment(&step, Settled, 100..=500);
+        // A leader that goes on serving must not end the cut before the others serve too.
+        let until = self.steps.moment(&step, Served, 200..=600);
         self.steps.end_at(&step, until);
-        if self.chance(70) {
-            let after = self.steps.moment(&step, Healed, 200..=600);
-            let cut = self.steps.add("partition", StepScope::One(Leader), Some(after));
-            let node = SymbolicNode { aim: 0, fault: cut.first_id(), was_leader: true };
-            self.keep_active(cut, Isolate, node);
-            self.await_store();
-            self.end_step(0);
-        }
+        self.hand_leadership_back(&step);
         self.finish_change(step);
+    }
+
+    /// Lets another follower fall behind, and then cuts the leader off. Of three members, only the
+    /// target of `step` can win the election that follows.
+    fn hand_leadership_back(&mut self, step: &AddedStep) {
+        let after = self.steps.moment(step, Healed, 200..=600);
+        let rival = StepScope::One(OtherThan(step.first_id()));
+        let lag = self.steps.add("partition", rival, Some(after));
+        let after = self.steps.moment(&lag, Settled, 20..=100);
+        let cut = self.steps.add("partition", StepScope::One(Leader), Some(after));
+        let until = self.steps.moment(&cut, Injected, 0..=0);
+        self.steps.end_at(&lag, until);
+        let until = self.steps.moment(&cut, Settled, 100..=500);
+        self.steps.end_at(&cut, until);
     }
 }

@@ -67,7 +67,10 @@ impl EpisodeWalk<'_> {
         if !self.has_stale_leader() {
             self.add_outage_if_missing("pause");
         }
-        if self.can_secede() {
+        // The runs of a campaign begin with pairs, and have no time for all kinds of change.
+        if !self.recipe.pairs.is_empty() && self.can_change_members() {
+            self.add_any_change();
+        } else if self.can_secede() {
             self.add_secession();
         }
     }

@@ -119,13 +119,16 @@ impl EpisodeWalk<'_> {
     /// Adds the episodes that follow the opening.
     pub(super) fn continue_in_style(&mut self) {
         if !self.steps.is_existing_cluster() {
+            let shrinks = self.style.parity() == 0 && self.steps.is_injectable("shrink");
+            if shrinks && self.can_change_members() {
+                self.add_change("shrink");
+            }
             self.add_stale_leader(true);
             if self.style.parity() == 1 {
                 self.add_stale_leader(false);
             }
-            if self.can_change_members() {
-                let shrinks = self.style.parity() == 0 && self.steps.is_injectable("shrink");
-                self.add_change(if shrinks { "shrink" } else { MEMBERSHIP });
+            if !shrinks && self.can_change_members() {
+                self.add_change(MEMBERSHIP);
             }
             self.hold_conditions(|condition| condition == SkewedClock);
             self.add_first_power_failure();

@@ -63,3 +63,27 @@ fn each_kind_of_change_can_be_disclaimed() {
     assert_eq!(changes("'shrink', 'partition'"), [true, false, false]);
     assert_eq!(changes("'membership'"), [false; 3]);
 }
+
+#[test]
+fn a_shrink_removes_a_majority() {
+    let plans = plans(MEMBERS, "");
+    let sizes = plans.iter().flat_map(|plan| &plan.schedule).filter_map(|it| match &it.fault {
+        squall_nemeses::Fault::Shrink(shrink) => Some(shrink.to),
+        _ => None,
+    });
+    assert_eq!(BTreeSet::from_iter(sizes), [1].into());
+}
+
+#[test]
+fn a_secession_lasts_until_the_others_serve_and_then_its_leader_is_favoured() {
+    for plan in plans(MEMBERS, "") {
+        let first = plan.schedule.iter().position(|it| it.fault.kind() == "secede").unwrap();
+        let [secession, lag, cut] = [0, 1, 2].map(|it| step(&plan.schedule[first + it]));
+        assert_eq!(secession.until.unwrap().event, FaultMilestone::Served);
+        assert_eq!(lag.on, Some(StepTarget::OtherThan(first as u64)));
+        assert_eq!(
+            (cut.on, lag.until.unwrap().fault),
+            (Some(StepTarget::Leader), first as u64 + 2)
+        );
+    }
+}
