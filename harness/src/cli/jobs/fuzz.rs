@@ -49,7 +49,7 @@ pub(in crate::cli) struct FuzzArgs {
     #[arg(long, value_name = "TIME", value_parser = parse_time_ms)]
     budget: Option<u64>,
 
-    /// Total number of runs, across all shards
+    /// Number of new runs, across all shards; reruns of failures come on top
     #[arg(long, value_name = "NUM")]
     runs: Option<u64>,
 

@@ -24,6 +24,9 @@ const STOP_TIME_MIN: Duration = Duration::from_secs(2);
 /// does this extend beyond the deadline.
 const SHUTDOWN_TIME_MIN: Duration = Duration::from_secs(13);
 
+/// From this budget on, a campaign makes long runs, and keeps searching while it reruns failures.
+pub(super) const AMPLE_BUDGET: Duration = Duration::from_secs(5 * 60);
+
 /// The deadline of a campaign, and the earlier times that follow from it.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::campaign::fuzz) struct CampaignBudget {

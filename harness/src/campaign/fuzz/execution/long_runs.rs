@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 
+use super::budget::AMPLE_BUDGET;
 use super::generate::RunGenerator;
 use crate::options::run_options::RunOptions;
 
@@ -16,11 +17,10 @@ const RUNS_PER_LONG_RUN: u64 = 11;
 /// The number of the first long run, which even a short campaign reaches.
 const FIRST_LONG_RUN: u64 = 3;
 
-const BUDGET_MIN: Duration = Duration::from_secs(5 * 60);
 const TIME_LEFT_MIN: Duration = Duration::from_secs(100);
 
 pub(super) fn has_time_for_long_run(budget: Option<Duration>, left: Option<Duration>) -> bool {
-    budget >= Some(BUDGET_MIN) && left >= Some(TIME_LEFT_MIN)
+    budget >= Some(AMPLE_BUDGET) && left >= Some(TIME_LEFT_MIN)
 }
 
 /// Lengthens run `number` if it is its turn, unless the user has chosen its duration.

@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::Result;
 use squall_checker::verdict::Verdict;
 
+use super::budget::AMPLE_BUDGET;
 use super::generate::RunGenerator;
 use super::long_runs::{has_time_for_long_run, lengthen_in_turn};
 use super::shrink_queue::ShrinkBudget;
@@ -131,6 +132,12 @@ impl<'a> JobScheduler<'a> {
         if let Some(job) = self.next_canary_job(store, active) {
             return Ok(Some(job));
         }
+        if !is_campaign_ending
+            && self.is_search_behind(store, active)
+            && let Some(job) = self.search_job(store, active)?
+        {
+            return Ok(Some(job));
+        }
         if let Some(job) = self.next_failure_rerun_job(store, active) {
             return Ok(Some(job));
         }
@@ -156,6 +163,14 @@ impl<'a> JobScheduler<'a> {
             return Ok(Some(job));
         }
         self.search_job(store, active)
+    }
+
+    /// Returns whether reruns outnumber new runs. A store with several bugs would otherwise spend the
+    /// whole budget on its first plans. A short campaign has time to study only its first failure.
+    fn is_search_behind(&self, store: &CampaignStore, active: &ActiveJobs) -> bool {
+        let count = |why| store.records.keys().chain(&active.runs).filter(|id| id.0 == why).count();
+        let n_reruns = count(RunPurpose::Again) + count(RunPurpose::Experiment);
+        self.options.budget >= Some(AMPLE_BUDGET) && n_reruns > count(RunPurpose::Search)
     }
 
     /// Returns a run of the canary, a deliberately broken store that tests the checker, if one is

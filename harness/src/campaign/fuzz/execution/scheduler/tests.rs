@@ -32,7 +32,17 @@ fn run_scheduler_with(
     known: &[KnownFailure],
     fails: impl Fn(RunId) -> bool,
 ) -> Vec<RunId> {
-    let (root, options) = (tempfile::tempdir().unwrap(), options());
+    run_campaign(options(), tuning, steps, known, fails)
+}
+
+fn run_campaign(
+    options: FuzzOptions,
+    tuning: &AdvancedFuzzOptions,
+    steps: usize,
+    known: &[KnownFailure],
+    fails: impl Fn(RunId) -> bool,
+) -> Vec<RunId> {
+    let root = tempfile::tempdir().unwrap();
     let mut store = CampaignStore::open(root.path(), sample_manifest(0, 1), 1 << 30).unwrap();
     (store.known_failures, store.triage) =
         (known.to_vec(), tuning.triage.clone().unwrap_or_default());
@@ -84,6 +94,16 @@ fn a_failure_is_repeated_at_once_and_each_tenth_hit_later() {
     let again =
         |number| order.iter().filter(|id| id.0 == RunPurpose::Again && id.1 == number).count();
     assert_eq!((again(0), again(1), again(9), again(19)), (5, 0, 2, 2));
+}
+
+#[test]
+fn with_an_ample_budget_new_runs_alternate_with_reruns() {
+    use RunPurpose::{Again, Search};
+    let options = FuzzOptions { budget: Some(AMPLE_BUDGET), ..options() };
+    let order =
+        run_campaign(options, &AdvancedFuzzOptions::default(), 20, &[], |id| id == (Search, 0, 0));
+    let purposes = Vec::from_iter(order[1..10].iter().map(|id| id.0));
+    assert_eq!(purposes, [Search, Again, Again, Search, Again, Search, Again, Search, Again]);
 }
 
 #[test]
