@@ -64,7 +64,7 @@ pub fn unsupported_reason(
 ) -> Option<String> {
     if info.mechanism == FaultMechanism::Commands {
         let is_own =
-            system.settings().user_defined_fault_kinds().iter().any(|own| own.name == info.name);
+            matches!(system, SystemPlan::ClusterFile(it) if it.cluster.has_custom_fault(info.name));
         return (!is_own).then(|| {
             format!(
                 "this is a custom fault, and {} has no `[fault.NAME]` table that defines it",

@@ -3,6 +3,7 @@
 //! This crate never sees the commands, only the fault names. The code that reads the cluster file
 //! must register each name with [`register_user_fault`] first.
 
+use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use schemars::JsonSchema;
@@ -35,9 +36,9 @@ struct UserFaultKind {
 
 /// Registry of user-defined fault kinds. Entries are leaked, which is bounded by the number that
 /// cluster files define.
-static USER_FAULTS: Mutex<Vec<UserFaultKind>> = Mutex::new(Vec::new());
+static USER_FAULTS: Mutex<BTreeMap<&str, UserFaultKind>> = Mutex::new(BTreeMap::new());
 
-fn lock_user_faults() -> MutexGuard<'static, Vec<UserFaultKind>> {
+fn lock_user_faults() -> MutexGuard<'static, BTreeMap<&'static str, UserFaultKind>> {
     USER_FAULTS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -45,7 +46,7 @@ fn lock_user_faults() -> MutexGuard<'static, Vec<UserFaultKind>> {
 /// rather than once for the cluster.
 pub fn register_user_fault(name: &str, is_per_node: bool) -> &'static FaultInfo {
     let mut registry = lock_user_faults();
-    if let Some(known) = registry.iter_mut().find(|known| known.info.name == name) {
+    if let Some(known) = registry.get_mut(name) {
         known.is_per_node = is_per_node;
         return known.info;
     }
@@ -64,21 +65,21 @@ pub fn register_user_fault(name: &str, is_per_node: bool) -> &'static FaultInfo 
             })
         },
     }));
-    registry.push(UserFaultKind { info, is_per_node });
+    registry.insert(info.name, UserFaultKind { info, is_per_node });
     info
 }
 
 /// Returns the user-defined fault kind called `name`, or `None` if it is not registered.
 #[must_use]
 pub fn find_user_fault(name: &str) -> Option<&'static FaultInfo> {
-    lock_user_faults().iter().find(|known| known.info.name == name).map(|known| known.info)
+    lock_user_faults().get(name).map(|known| known.info)
 }
 
 /// Generates a fault of the user-defined kind `name`, or `None` if that kind is not registered. A
 /// random target is drawn even if the kind needs none, so that every kind consumes the same random
 /// numbers.
 pub(super) fn generate_user_fault(name: &str, rng: &mut super::FaultRng<'_>) -> Option<Fault> {
-    let is_per_node = lock_user_faults().iter().find(|known| known.info.name == name)?.is_per_node;
+    let is_per_node = lock_user_faults().get(name)?.is_per_node;
     let target = Some(rng.random_target_node()).filter(|_| is_per_node);
     Some(Fault::Command(CommandFault { name: name.to_owned(), target }))
 }

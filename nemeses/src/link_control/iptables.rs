@@ -151,9 +151,11 @@ mod tests {
             ("iptables-restore v1.8.9 (legacy)", BackEnd::IptablesLegacy),
             ("iptables-restore v1.6.1", BackEnd::IptablesLegacy),
         ] {
-            std::fs::write(&plain, format!("#!/bin/sh\necho '{version}'\n")).unwrap();
-            std::fs::set_permissions(&plain, std::os::unix::fs::PermissionsExt::from_mode(0o755))
-                .unwrap();
+            // Another test's child could inherit the open script, which would make it "busy".
+            let draft = dir.path().join("draft");
+            std::fs::write(&draft, format!("#!/bin/sh\necho '{version}'\n")).unwrap();
+            let installed = std::process::Command::new("install").args([&draft, &plain]).status();
+            assert!(installed.unwrap().success());
             let program_dirs = [dir.path().to_path_buf()];
             let found = find_variant(variant, &program_dirs).unwrap();
             assert_eq!(

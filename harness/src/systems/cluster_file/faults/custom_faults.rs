@@ -192,6 +192,10 @@ impl ClusterFile {
         Err(format!("`fault.{name}`: {wrong}"))
     }
 
+    pub(crate) fn has_custom_fault(&self, name: &str) -> bool {
+        self.fault.contains_key(name) && !self.has_host_fault(name)
+    }
+
     /// Returns the registered descriptions of the file's custom faults.
     pub(in crate::systems::cluster_file) fn custom_fault_kinds(&self) -> Vec<&'static FaultInfo> {
         self.fault.keys().filter_map(|name| command::find_user_fault(name)).collect()
