@@ -156,6 +156,7 @@ fn a_run_directory_gets_a_witness_that_is_invalid_by_itself() {
         );
         let witness = dir.join("witness.jsonl").display().to_string();
         checker.assert_exit(&["check", &witness, "--model", model], 1, &[sentence]);
+        checker.assert_exit(&["check", &witness], 1, &[sentence]);
         let page = fs::read_to_string(dir.join("witness.html")).expect("there is a picture");
         assert!(page.contains(sentence) && !page.contains("linearizable"), "{page}");
     }

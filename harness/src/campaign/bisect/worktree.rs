@@ -18,6 +18,8 @@ use crate::systems::SystemPlan;
 use crate::systems::cluster_file::ClusterFileSettings;
 use crate::systems::program::TestedProgram;
 
+const BUILD_LOG_BYTES_MAX: u64 = 64 << 20;
+
 const BUILD_TIMEOUT: Duration = Duration::from_secs(6 * 60 * 60);
 
 /// Time between SIGTERM and SIGKILL for an interrupted build.
@@ -103,7 +105,9 @@ impl BuildWorktree {
             ["checkout", "--quiet", "--force", "--detach"].map(OsStr::new),
             [hash],
         )?;
-        let log = File::create(&self.log).context("cannot create the build log")?;
+        File::create(&self.log).context("cannot create the build log")?;
+        let log =
+            File::options().append(true).open(&self.log).context("cannot open the build log")?;
         let mut build = Command::new("sh");
         build
             .args(["-c", &self.build])
@@ -116,6 +120,10 @@ impl BuildWorktree {
             .context("cannot start the build command")?;
         let mut is_interrupted = false;
         let ended = build.finish_while(BUILD_TIMEOUT, || {
+            // A failed build explains itself at the end.
+            if fs::metadata(&self.log).is_ok_and(|it| it.len() > BUILD_LOG_BYTES_MAX) {
+                fs::write(&self.log, "[squall: the earlier output was discarded]\n")?;
+            }
             is_interrupted = signals.drain_termination_signals()? > 0;
             if is_interrupted { bail!("interrupted") } else { Ok(()) }
         });

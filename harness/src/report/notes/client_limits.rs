@@ -25,8 +25,8 @@ pub(in crate::report) fn client_limit_hints(history: &History, timeline: &Timeli
         }
         false => (
             "a new process of the client program",
-            "make the program start faster, and respond with `\"keep\": true` so that it is not \
-             replaced after an unknown outcome",
+            "make the program start faster; a process is replaced if it misses a deadline, or \
+             reports an unknown outcome without `\"keep\": true`",
         ),
     };
     let waits = plural(n_waits, "time");

@@ -2,6 +2,8 @@
 //! such as a crash, gets the evidence of its finding, so every rule has a `witness.txt`.
 
 use squall_checker::check::{CheckResult, RuleFinding};
+use squall_checker::history::read::FORMAT_VERSION;
+use squall_checker::model::ModelChoice::{CasRegister, Kv, Register, WeakRegister};
 use squall_checker::transactions::IsolationViolation;
 use squall_checker::verdict::Verdict;
 
@@ -29,7 +31,27 @@ pub(in crate::report) fn witness_files(
     for finding in violations {
         text += &format!("\n{}", format_finding(finding));
     }
-    Some((text, history))
+    Some((text, with_guarantee(history, result)))
+}
+
+/// Names the violated level or model in the header of a witness, so that checking it needs no option.
+fn with_guarantee(history: String, result: &CheckResult) -> String {
+    if history.is_empty() {
+        return history;
+    }
+    let model = result.examination.model;
+    let (field, name) = match decisive_transactions(result) {
+        Some(violation) if result.witness.is_none() => ("promises", violation.level.to_string()),
+        // The checker has named the guarantees of registers.
+        _ if matches!(model, Register | CasRegister | Kv | WeakRegister(_)) => return history,
+        _ => ("model", model.name().to_owned()),
+    };
+    // A header must begin with its version.
+    let start = format!(r#"{{"squall_history":{FORMAT_VERSION}"#);
+    match history.strip_prefix(&start) {
+        Some(rest) => format!(r#"{start},"{field}":"{name}"{rest}"#),
+        None => format!("{start},\"{field}\":\"{name}\"}}\n{history}"),
+    }
 }
 
 /// Returns the transactions that make the run invalid, if an isolation level decided the verdict.

@@ -17,6 +17,9 @@ const TAIL_LINES: usize = 10;
 /// Maximum length of a line of node output. Longer lines are split, to bound memory use.
 const LINE_BYTES_MAX: u64 = 64 * 1024;
 
+/// Later lines are still searched for crashes and forbidden messages, but not saved.
+const LOG_BYTES_MAX: u64 = 256 << 20;
+
 /// How many lines may wait for the disk before the node has to.
 const UNWRITTEN_LINES_MAX: usize = 256;
 
@@ -80,29 +83,47 @@ impl PrintedLine {
 }
 
 async fn write_lines(mut lines: mpsc::Receiver<PrintedLine>, log: PathBuf, programs: ProgramFiles) {
-    let Some(mut file) = open_log(log).await else { return };
-    let mut program_logs: LiteMap<String, Option<tokio::fs::File>> = LiteMap::new();
+    let Some(mut file) = NodeLogFile::open(log).await else { return };
+    let mut program_logs: LiteMap<String, Option<NodeLogFile>> = LiteMap::new();
     while let Some(line) = lines.recv().await {
         let program = &line.program;
         if !program.is_empty() && !program_logs.contains_key(program) {
-            program_logs.insert(program.clone(), open_log(programs.log(program)).await);
+            program_logs.insert(program.clone(), NodeLogFile::open(programs.log(program)).await);
         }
         if let Some(Some(own)) = program_logs.get_mut(program) {
-            append_line(own, line.time_ns, &line.text).await;
+            own.append_line(line.time_ns, &line.text).await;
         }
-        append_line(&mut file, line.time_ns, &line.tagged_text()).await;
+        file.append_line(line.time_ns, &line.tagged_text()).await;
     }
 }
 
-async fn open_log(path: PathBuf) -> Option<tokio::fs::File> {
-    tokio::fs::OpenOptions::new().create(true).append(true).open(path).await.ok()
+/// The log of a node or of one of its programs, across all restarts.
+struct NodeLogFile {
+    file: tokio::fs::File,
+    n_bytes: u64,
 }
 
-async fn append_line(log: &mut tokio::fs::File, time_ns: u64, text: &str) {
-    let stamped = format!("{:>12.6} {}\n", time_ns as f64 / 1e9, hide_in_file(text.trim_end()));
-    // The recorder already reports a full disk, so ignore write errors here.
-    let _ = log.write_all(stamped.as_bytes()).await;
-    let _ = log.flush().await;
+impl NodeLogFile {
+    async fn open(path: PathBuf) -> Option<NodeLogFile> {
+        let file = tokio::fs::OpenOptions::new().create(true).append(true).open(path).await.ok()?;
+        let n_bytes = file.metadata().await.ok()?.len();
+        Some(NodeLogFile { file, n_bytes })
+    }
+
+    async fn append_line(&mut self, time_ns: u64, text: &str) {
+        if self.n_bytes >= LOG_BYTES_MAX {
+            return;
+        }
+        let seconds = time_ns as f64 / 1e9;
+        let mut stamped = format!("{seconds:>12.6} {}\n", hide_in_file(text.trim_end()));
+        self.n_bytes += stamped.len() as u64;
+        if self.n_bytes >= LOG_BYTES_MAX {
+            stamped += &format!("{seconds:>12.6} [squall: the log is full, and ends here]\n");
+        }
+        // The recorder already reports a full disk, so ignore write errors here.
+        let _ = self.file.write_all(stamped.as_bytes()).await;
+        let _ = self.file.flush().await;
+    }
 }
 
 /// Reads the last lines of a log file, without their timestamps.
@@ -113,4 +134,24 @@ pub(super) fn read_tail(log: &Path) -> LogTail {
         tail.push_front(hide(line.trim_start().split_once(' ').unwrap_or_default().1));
     }
     tail
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_full_log_stops_growing_even_after_a_restart() {
+        let saved = tempfile::NamedTempFile::new().unwrap();
+        saved.as_file().set_len(LOG_BYTES_MAX - 1).unwrap();
+        let mut sizes = Vec::new();
+        for _ in 0..2 {
+            let mut log = NodeLogFile::open(saved.path().to_owned()).await.unwrap();
+            for _ in 0..2 {
+                log.append_line(0, "a line").await;
+                sizes.push(saved.as_file().metadata().unwrap().len());
+            }
+        }
+        assert!(sizes[0] > LOG_BYTES_MAX && sizes == [sizes[0]; 4], "{sizes:?}");
+    }
 }

@@ -350,6 +350,11 @@ impl NodeCluster {
         self.failure.subscribe()
     }
 
+    /// Ends the run with a harness error.
+    pub(crate) fn report_harness_failure(&self, message: String) {
+        self.failure.send_replace(Some(message));
+    }
+
     /// Returns whether a node has a process. A paused node counts as running.
     pub fn is_running(&self, node: &str) -> bool {
         let is_running = || match &self.stopped_hosts {

@@ -24,6 +24,9 @@ const CONFIG_ARGS: [&str; 3] = ["config", "--format", "json"];
 
 const INCLUDE_DEPTH_MAX: u32 = 3;
 
+const HANG_HINT: &str = "run that command yourself to see what it waits for. Or run `docker compose \
+    config --format json > compose.json` elsewhere, and `squall init compose.json` here";
+
 const INSTALL_HINT: &str = "install Compose 2 or newer: the package `docker-compose-plugin` from \
     Docker, `docker-compose-v2` on Ubuntu, or `docker-compose` from Debian 13 or conda-forge. It \
     needs no engine. Or run `docker compose config --format json > compose.json` elsewhere, and \
@@ -57,12 +60,14 @@ struct ComposeProgram {
 impl ComposeProgram {
     fn find(path: &Path) -> Result<ComposeProgram> {
         let mut obstacle = None;
+        let mut hint = INSTALL_HINT;
         for words in PROGRAMS {
             let mut program = ComposeProgram { words, files: Vec::new() };
             let version = match program.command(&["version", "--short"], &[]) {
                 Ok(output) if output.status.success() => output,
                 Err(error) if error.kind() == ErrorKind::TimedOut => {
                     obstacle = Some(error.to_string());
+                    hint = HANG_HINT;
                     continue;
                 }
                 _ => continue,
@@ -72,6 +77,7 @@ impl ComposeProgram {
                 let name = words.join(" ");
                 obstacle =
                     Some(format!("`{name}` is version {version}, which is too old to print JSON"));
+                hint = INSTALL_HINT;
                 continue;
             }
             let is_default =
@@ -84,7 +90,7 @@ impl ComposeProgram {
         }
         let what =
             obstacle.unwrap_or("neither `docker compose` nor `docker-compose` is installed".into());
-        Err(usage(format!("cannot read {}: {what}", path.display()), INSTALL_HINT))
+        Err(usage(format!("cannot read {}: {what}", path.display()), hint))
     }
 
     /// Runs Compose with marks around the values of `marked`. The error is its message.

@@ -137,7 +137,8 @@ impl FaultTriggers {
             // An infrequent sync is often that of a snapshot, whose predecessor may be gone too early.
             for disk in self.cluster.nodes().iter().filter_map(|node| self.cluster.disk(&node.id)) {
                 if let Err(error) = disk.commit_journal_during_file_sync() {
-                    tracing::warn!("{error}");
+                    // The disk may now be in a state that no real one can reach.
+                    self.cluster.report_harness_failure(error.to_string());
                 }
             }
         }
