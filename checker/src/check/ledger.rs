@@ -57,11 +57,15 @@ fn find_deciding_role(
         let verdict = check(&other).verdict;
         let is_about_words =
             matches!(candidate.effect, CandidateEffect::Reinterprets | CandidateEffect::Decides);
-        (is_about_words || matches!(verdict, Verdict::Valid | Verdict::Invalid)).then(|| {
-            deciding_fields = Some(&candidate.fields);
-            let option = file.fields.to_fields_option(candidate.items.clone());
-            format!("{}; with `{option}`, the verdict is {verdict}", describe_doubt(&[candidate]))
-        })
+        (is_about_words || gives_times || matches!(verdict, Verdict::Valid | Verdict::Invalid))
+            .then(|| {
+                deciding_fields = Some(&candidate.fields);
+                let option = file.fields.to_fields_option(candidate.items.clone());
+                format!(
+                    "{}; with `{option}`, the verdict is {verdict}",
+                    describe_doubt(&[candidate])
+                )
+            })
     });
     notes.collect()
 }
@@ -76,7 +80,10 @@ fn find_doubt(
     let (is_valid, is_invalid) =
         (result.verdict == Verdict::Valid, result.verdict == Verdict::Invalid);
     let could_overturn = |candidate: &&RoleCandidate| match candidate.effect {
-        CandidateEffect::Reveals | CandidateEffect::Orders | CandidateEffect::Refuses => is_valid,
+        CandidateEffect::Reveals
+        | CandidateEffect::Orders
+        | CandidateEffect::Refuses
+        | CandidateEffect::Answers => is_valid,
         CandidateEffect::Excuses | CandidateEffect::Reinterprets => is_invalid,
         CandidateEffect::Decides => false,
         CandidateEffect::Either | CandidateEffect::Likely => is_valid || is_invalid,
@@ -146,6 +153,7 @@ fn describe_doubt(candidates: &[&RoleCandidate]) -> String {
     roles.dedup();
     let noun = match candidates[0].effect {
         CandidateEffect::Reinterprets | CandidateEffect::Decides => "result",
+        CandidateEffect::Answers => "status",
         CandidateEffect::Refuses => "field",
         _ => "ignored field",
     };

@@ -314,6 +314,7 @@ impl RoleCandidate {
                 self.fields.iter().map(|word| format!("ok={word}")).collect()
             }
             _ if self.role == COUNTER_RESULT => vec![format!("value={}", self.fields[0])],
+            CandidateEffect::Answers => vec![format!("info={}", self.fields[0])],
             CandidateEffect::Refuses => vec!["info=false".to_owned()],
             _ => self.fields.iter().map(|name| format!("ignore={name}")).collect(),
         }
@@ -343,7 +344,7 @@ fn add_repairs(error: HistoryReadError, saved: &SavedFile) -> HistoryReadError {
     let is_about_syntax =
         matches!(error.kind, ReadErrorKind::Io(_) | ReadErrorKind::Json(_) | ReadErrorKind::Edn(_))
             || matches!(error.kind, ReadErrorKind::Binary(_) | ReadErrorKind::Foreign(_));
-    if is_about_syntax && is_printed_by_python(saved) {
+    if is_printed_by_python(saved) {
         let message = "these are Python's printed dictionaries; write each with `json.dumps`";
         return HistoryReadError { kind: ReadErrorKind::Meaning(message.into()), ..error };
     }

@@ -136,6 +136,10 @@ fn interpret_cas_result(
             "the result could be the newly written value or the previous value",
         ),
         _ if text.starts_with(['[', '{']) || is_acknowledgement(&text) => ResultMeaning::Applied,
+        _ if matches!(&*text, "0" | "1") => ResultMeaning::Ambiguous(
+            "the result could be the register's previous value or unrelated to that value; if it \
+             counts the changed values, add `ok=1,fail=0` to `--fields`",
+        ),
         _ => ResultMeaning::Ambiguous(
             "the result could be the register's previous value or unrelated to that value, such \
              as a revision number",

@@ -47,6 +47,8 @@ const INNER_FIELDS_MAX: usize = 16;
 /// Which verdicts a candidate can overturn.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CandidateEffect {
+    /// A status of failed reads may be an answer, which may reveal a violation.
+    Answers,
     /// It may reveal a violation.
     Reveals,
     /// It may explain a violation away.

@@ -12,7 +12,7 @@ use super::layout::{FieldLayout, RoleValues};
 use super::mapping::FieldMapping;
 use super::outcomes::StatusMeaning;
 use super::proposal::requires_argument;
-use super::record::{RawRecord, plain_text, unquote};
+use super::record::{RawRecord, plain_text, unquote, unwrap_nullable};
 use super::roles::{FieldRole, normalize_name};
 use super::source::error_at_line;
 use super::synonyms::{EventPhase, RESULT_FUNCTIONS};
@@ -239,6 +239,15 @@ impl<'a> EventCollector<'a> {
                 .any(|it| values.get(it).is_some_and(|json| json.starts_with(['[', '{'])))
     }
 
+    /// Go fills the fields of a `cas` with zeros in all other operations.
+    fn is_unset_expectation(&self, function: Option<&str>, json: &str) -> bool {
+        self.layout.has_expectation_in_every_row
+            && matches!(json, "0" | "\"\"")
+            && function != Some("cas")
+            && !self.mapping.keeps_operations_verbatim()
+            && self.functions.canonical_names().any(|it| it == "cas")
+    }
+
     /// Saves the record's fields that a [`RecordEvent`] cannot represent, such as unrecognised
     /// ones, in `extra_fields`.
     fn save_unmapped_fields(
@@ -249,6 +258,7 @@ impl<'a> EventCollector<'a> {
     ) {
         for (name, value) in &record.fields {
             let is_kept = match self.layout.role_of(name) {
+                Some(FieldRole::Expected) if self.is_unset_expectation(function, value) => false,
                 _ if self.mapping.keeps_operations_verbatim()
                     || self.mapping.meaning_of(name).is_some() =>
                 {
@@ -321,7 +331,11 @@ impl<'a> EventCollector<'a> {
         phase: EventPhase,
     ) -> Result<(ValueId, ValueId), HistoryReadError> {
         let f = function.map(|it| it.name.as_str());
-        let get = |role: FieldRole| values.get(role);
+        let is_verbatim = self.mapping.keeps_operations_verbatim();
+        let get = |role: FieldRole| {
+            let json = values.get(role)?;
+            Some(if is_verbatim { json } else { unwrap_nullable(json).unwrap_or(json) })
+        };
         let too_deep =
             |_| error_at_line(self.line, ReadErrorKind::ValueTooDeep { limit: DEPTH_MAX });
         // The field that the user named as the result may also hold the argument.
@@ -380,8 +394,6 @@ impl<'a> EventCollector<'a> {
                         || self.mapping.meaning_of(name) == Some(FieldMeaning::Found)
                 })
         };
-        // A user-supplied model finds the values among the extra fields, so none is required here.
-        let is_verbatim = self.mapping.keeps_operations_verbatim();
         // The user's result field may be left out when it is empty, as with Go's `omitempty`.
         let is_omitted = || {
             let is_found = |(name, value): &(String, String)| {
@@ -389,6 +401,7 @@ impl<'a> EventCollector<'a> {
             };
             self.mapping.has_role(FieldRole::Result) && !record.fields.iter().any(is_found)
         };
+        // A user-supplied model finds the values among the extra fields, so none is required here.
         let returned = returned.or_else(|| {
             let needs_none = || is_verbatim || self.empty_is_null || is_absent() || is_omitted();
             let may_return = returns_value || f.is_none() && (is_verbatim || is_omitted());

@@ -63,7 +63,10 @@ impl FunctionMap {
         }
         if !mapping.keeps_operations_verbatim() {
             let has_offer = ambiguous.iter().any(|it| it.1.name == "offer");
-            rename_by_context(&mut functions, has_offer);
+            let is_mapped_read = |name: &&String| mapping.canonical_function(name) == Some("read");
+            let reads_scalars =
+                functions.keys().filter(is_mapped_read).any(|it| !returns_lists(it));
+            rename_by_context(&mut functions, has_offer, reads_scalars);
         }
         let objects = infer_data_types(functions.values().map(String::as_str));
         let mut unresolved = Vec::new();
@@ -122,17 +125,23 @@ impl FunctionMap {
 }
 
 /// Renames the functions whose usual meaning does not fit the others.
-fn rename_by_context(functions: &mut BTreeMap<String, String>, has_offer: bool) {
+fn rename_by_context(
+    functions: &mut BTreeMap<String, String>,
+    has_offer: bool,
+    reads_scalars: bool,
+) {
     let has = |name: &str| functions.values().any(|it| it == name);
     // Java's queues have `offer` and `poll`, and its maps have `remove`.
     let polls_queue = has("poll") && (has("enqueue") || has_offer) && !has("send");
     let is_queue = polls_queue || has("dequeue") || has("drain");
     let is_map = (has("put") || has("write")) && !has("add") && !is_queue;
-    let upserts_values = has("delete") || has("get");
+    let upserts_values = has("delete") || has("get") || reads_scalars;
+    let only_counts = has("add") && !has("put") && !has("write") && !has("append");
     for function in functions.values_mut() {
         let meant = match function.as_str() {
             "poll" if polls_queue => "dequeue",
             "put" if is_queue => "enqueue",
+            "get" if only_counts => "read",
             "remove" if is_map => "delete",
             "upsert" if upserts_values => "write",
             _ => continue,

@@ -38,6 +38,8 @@ pub(super) struct FieldLayout {
     pub(super) is_one_line_per_operation: bool,
     /// Whether every line has the same event type, which then says nothing about its outcome.
     pub(super) has_constant_type: bool,
+    /// Whether even the reads have an expected value.
+    pub(super) has_expectation_in_every_row: bool,
     /// The unit of the time fields whose names state none, if the duration has a unit.
     plain_unit_ns: Option<i128>,
     duration_unit_ns: Option<i128>,
@@ -90,6 +92,9 @@ impl FieldLayout {
         layout.is_one_line_per_operation =
             !types.iter().any(|it| phase(it) == Some(EventPhase::Invoked));
         layout.has_constant_type = types.iter().all(|word| *word == types[0]);
+        layout.has_expectation_in_every_row = sample
+            .iter()
+            .all(|it| layout.get(it, FieldRole::Expected).is_some_and(|json| json != "null"));
         layout.drop_unusable_id_field(sample, mapping);
         layout.drop_unused_time_fields(mapping);
         layout.require_essential_roles(sample, mapping)?;
@@ -121,6 +126,9 @@ impl FieldLayout {
             match mapping.role(name).or_else(|| infer_role(name, sample, mapping)) {
                 // Normalisation interprets such a field, for example `if_match`.
                 None if mapping.meaning_of(name).is_some() || is_term(name) => {}
+                Some(FieldRole::Outcome)
+                    if mapping.role(name).is_none()
+                        && mapping.meaning_of(name) == Some(FieldMeaning::Found) => {}
                 Some(FieldRole::Ignore) | None => layout.ignored.push(name.to_owned()),
                 Some(role) => layout.fields.push((role, name.to_owned())),
             }

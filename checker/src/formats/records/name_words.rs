@@ -24,6 +24,9 @@ const VALUE_QUALIFIERS: &str = "v val value";
 /// Words that add nothing to any name, as in `op_status`.
 const PREFIXES: &str = "op operation";
 
+/// Without a word for time, these may count bytes.
+const COUNT_WORDS: &str = "sent send requested issued received recv responded ret";
+
 const ANY_TYPE: &str = "";
 const REGISTERS: &str = "write put";
 const COUNTERS: &str = "inc increment";
@@ -45,6 +48,8 @@ const ROLE_WORDS: &[RoleWords] = &[
         "end ended finish finished complete completed return returned",
         TIME_QUALIFIERS,
     ),
+    words(Begin, ANY_TYPE, "sent send requested issued", TIME_QUALIFIERS),
+    words(End, ANY_TYPE, "received recv responded ret", TIME_QUALIFIERS),
     words(Process, "read get", "task backend coroutine fiber tester teller", "id pid name"),
     words(Process, "acquire", "owner holder", NAME_QUALIFIERS),
     words(
@@ -65,7 +70,7 @@ const ROLE_WORDS: &[RoleWords] = &[
     words(Result, COUNTERS, "count total", "new"),
     words(Expected, "cas", "old expect expected from", VALUE_QUALIFIERS),
     words(New, "cas", "new to", VALUE_QUALIFIERS),
-    words(Outcome, ANY_TYPE, "ok success successful worked", "is was"),
+    words(Outcome, ANY_TYPE, "ok success successful worked committed", "is was"),
     words(
         Error,
         ANY_TYPE,
@@ -114,6 +119,9 @@ pub(super) fn role_by_words(name: &str, functions: &[&str]) -> Option<FieldRole>
         {
             return Some(role);
         }
+    }
+    if is_listed(COUNT_WORDS, &words.concat()) {
+        return None;
     }
     let fits = |entry: &&RoleWords| {
         let is_head = |word: &String| is_listed(entry.heads, word);

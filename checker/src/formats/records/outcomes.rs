@@ -4,7 +4,7 @@ use super::events::{EventCollector, RecordFunction};
 use super::layout::RoleValues;
 use super::question::{FieldMappingAmbiguity, quote_name};
 use super::record::{plain_text, unquote};
-use super::result_words::option_word;
+use super::result_words::{may_report_absence, option_word};
 use super::roles::FieldRole;
 use super::synonyms::{EventPhase, RESULT_FUNCTIONS, is_ambiguous_status, means_no_error};
 use crate::history::error::HistoryReadError;
@@ -135,7 +135,10 @@ impl EventCollector<'_> {
                 Some(outcome @ EventPhase::Completed(_)) => outcome,
                 _ => {
                     self.diagnostics.update_ambiguities(|it| {
-                        _ = it.first_error.get_or_insert_with(|| error.to_string())
+                        it.first_error.get_or_insert_with(|| error.to_string());
+                        if it.absence_error.is_none() && may_report_absence(&error, self.mapping) {
+                            it.absence_error = Some(error.to_string());
+                        }
                     });
                     EventPhase::Completed(EventType::Info)
                 }

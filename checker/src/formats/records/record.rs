@@ -55,6 +55,26 @@ fn normalize_porcupine_event(fields: &mut [(String, &RawValue)]) {
     }
 }
 
+/// Returns the value in one of Go's `sql.Null` types, such as `{"Int64": 7, "Valid": true}`.
+pub(super) fn unwrap_nullable(json: &str) -> Option<&str> {
+    const TYPES: [&str; 8] = ["String", "Int64", "Int32", "Int16", "Byte", "Float64", "Bool", "V"];
+    if !json.starts_with('{') || !json.contains("\"Valid\"") {
+        return None;
+    }
+    let fields = parse_fields(json.as_bytes()).ok()?;
+    let [(name, value), (flag, is_valid)] = fields.as_slice() else { return None };
+    if flag != "Valid" || !TYPES.contains(&name.as_str()) {
+        return None;
+    }
+    let is_valid: bool = is_valid.get().parse().ok()?;
+    Some(if is_valid { value.get() } else { "null" })
+}
+
+fn is_rust_result(name: &str, json: &str) -> bool {
+    matches!(json.split('"').nth(1), Some("Ok" | "Err"))
+        && FieldRole::from_field_name(name) == Some(FieldRole::Result)
+}
+
 /// Returns the parameters that a function has in a key-value store.
 fn keyed_parameters(function: &str) -> &'static [&'static str] {
     match function {
@@ -166,7 +186,7 @@ impl RawRecord {
     fn push_field(&mut self, name: String, value: &str, depth: usize) {
         if value.starts_with('{')
             && depth < 2
-            && value_role_in_wrapper(&name).is_some()
+            && (value_role_in_wrapper(&name).is_some() || is_rust_result(&name, value))
             && let Ok(inner) = parse_fields(value.as_bytes())
             && inner.iter().any(|(inner, _)| FieldRole::from_field_name(inner).is_some())
         {

@@ -28,6 +28,7 @@ use crate::sorting::LightSort as _;
 const OUTCOME_OR_ABSENCE: &str = "an outcome or a missing key, instead of a value";
 const UPDATE_OUTCOME: &str = "the outcome of an update";
 pub(in crate::formats) const COUNTER_RESULT: &str = "the result of an increment, not its amount";
+const ABSENCE: &str = "a missing key, instead of a failure";
 const NO_ERROR: &str = "the word for a success";
 
 /// Without case and punctuation, so the empty one also stands for `-` and `{}`.
@@ -67,6 +68,10 @@ const FAILURE_PARTS: [&str; 14] = [
     "leader",
 ];
 
+/// Parts of the errors with which client libraries report a missing key.
+const ABSENCE_ERROR_PARTS: [&str; 7] =
+    ["norows", "nodocuments", "redisnil", "recordnotfound", "keynotfound", "keyerror", "nosuchkey"];
+
 /// More different words than this are data.
 const WORDS_MAX: usize = 16;
 
@@ -102,6 +107,14 @@ pub(in crate::formats) fn looks_like_failure(json: &str) -> bool {
         && (is_status
             || ["err", "not", "econn"].iter().any(|it| plain.starts_with(it))
             || FAILURE_PARTS.iter().any(|it| plain.contains(it)))
+}
+
+/// Returns whether an error without a known meaning resembles "key not found", and fits into `--fields`.
+pub(super) fn may_report_absence(error: &str, mapping: &FieldMapping) -> bool {
+    let plain = normalize_name(error);
+    ABSENCE_ERROR_PARTS.iter().any(|it| plain.contains(it))
+        && !error.contains(',')
+        && mapping.response_meaning(error).is_none()
 }
 
 fn looks_like_absence(json: &str) -> bool {
@@ -231,9 +244,53 @@ pub(in crate::formats) fn find_word_candidates(
             ));
         }
     }
+    // Whether it was refused or had nothing to change, such an update of a set had no effect.
+    let changed_nothing = |it: &Operation| {
+        matches!(history.function(it), "add" | "remove")
+            && it.observed().is_some_and(|result| history.value(result) == "false")
+    };
+    if history.functions.find("add").is_some() && history.operations.iter().any(changed_nothing) {
+        let meaning = [("fail", &Cow::from("false"))];
+        candidates.extend(candidate(
+            meaning.into_iter(),
+            mapping,
+            (UPDATE_OUTCOME, CandidateEffect::Decides),
+        ));
+    }
     candidates.extend(doubt_increments(history, file, mapping));
+    candidates.extend(doubt_failed_reads(history, file, mapping));
+    candidates.extend(file.absence_error.iter().map(|error| RoleCandidate {
+        fields: vec![error.clone()],
+        role: ABSENCE,
+        items: vec![format!("absent={error}")],
+        effect: CandidateEffect::Answers,
+    }));
     candidates.dedup();
     candidates
+}
+
+/// Doubts that `false` is a failure if only reads have it, and nothing else stands for a missing
+/// key. That is how Go's `value, ok := get(key)` is recorded.
+fn doubt_failed_reads(
+    history: &History,
+    file: &ImportAmbiguities,
+    mapping: &FieldMapping,
+) -> Option<RoleCandidate> {
+    let word = file.ambiguous_status.as_deref().filter(|it| it.eq_ignore_ascii_case("false"))?;
+    let fits = |it: &Operation| {
+        if matches!(history.function(it), "read" | "get") {
+            it.observed().is_none_or(|result| history.value(result) != "null")
+        } else {
+            it.outcome == Outcome::Ok
+        }
+    };
+    let is_explained =
+        file.fields_with_role("error").next().is_some() || mapping.meaning_of(word).is_some();
+    if is_explained || !is_key_value_history(history) || !history.operations.iter().all(fits) {
+        return None;
+    }
+    let meaning = [("absent", &Cow::from(word))];
+    candidate(meaning.into_iter(), mapping, (ABSENCE, CandidateEffect::Answers))
 }
 
 /// Doubts that the only value in the row of an increment is its amount, if the values count up as

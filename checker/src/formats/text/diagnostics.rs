@@ -60,6 +60,8 @@ pub(in crate::formats) struct ImportAmbiguities {
     pub(in crate::formats) rounding: Option<RoundingError>,
     /// The first error that made an outcome unknown.
     pub(in crate::formats) first_error: Option<String>,
+    /// The first error that may be a client library's way to report a missing key.
+    pub(in crate::formats) absence_error: Option<String>,
     /// Whether the reader has already mapped the file's operation names to Squall's, so that this
     /// is not done twice.
     pub(in crate::formats) has_translated_functions: bool,

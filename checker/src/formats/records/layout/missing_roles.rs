@@ -20,6 +20,14 @@ fn count_times(name: &str, sample: &[RawRecord]) -> usize {
     values.iter().filter(|it| **it != "null" && notation.parse(it).is_some()).count()
 }
 
+/// A duration such as `call_ms`, taken as the start, would make all operations concurrent.
+fn precedes_all(name: &str, end: &str, sample: &[RawRecord]) -> bool {
+    let numbers =
+        |name| field_values(name, sample).into_iter().filter_map(|it| it.parse::<f64>().ok());
+    let first_end = numbers(end).filter(|it| *it > 0.0).reduce(f64::min);
+    numbers(name).reduce(f64::max).zip(first_end).is_some_and(|(last, first_end)| last < first_end)
+}
+
 impl FieldLayout {
     pub(super) fn fill_missing_roles(&mut self, sample: &[RawRecord], mapping: &FieldMapping) {
         if self.has_role(Type) || mapping.keeps_operations_verbatim() || mapping.is_strict_mode() {
@@ -34,12 +42,20 @@ impl FieldLayout {
         implied.retain(|(role, name)| match role {
             Begin | End => 2 * count_times(name, sample) > sample.len(),
             Process => BTreeSet::from_iter(field_values(name, sample)).len() > 1,
+            // `committed` may also hold a time or a log index.
+            FieldRole::Outcome if normalize_name(name) == "committed" => {
+                let is_flag = |it: &String| ["t", "f", "true", "false", "null"].contains(&&**it);
+                field_values(name, sample).iter().all(is_flag)
+            }
             // A flag may only say which kind of operation a row is.
             Argument | Result => {
                 field_values(name, sample).iter().any(|it| it != "true" && it != "false")
             }
             _ => true,
         });
+        let implied_end = implied.iter().find(|it| it.0 == End).map(|it| it.1.clone());
+        let end = implied_end.as_deref().unwrap_or(self.field_name_for(End));
+        implied.retain(|(role, name)| *role != Begin || !precedes_all(name, end, sample));
         let is_implied = |role| implied.iter().any(|it| it.0 == role);
         let returned = self.field_name_for(End);
         if ["return", "returned"].contains(&normalize_name(returned).as_str())
