@@ -93,3 +93,23 @@ fn the_trace_that_is_new_near_the_violation_is_preferred() {
         ["panic: new"]
     );
 }
+
+#[test]
+fn the_errors_of_an_outage_do_not_hide_a_rare_one() {
+    let form = |id: usize, request: &str, example: &str, count: u64| {
+        let value = serde_json::json!({
+            "id": id, "request": request, "example": example, "count": count, "error": "refused"
+        });
+        serde_json::from_value(value).unwrap()
+    };
+    let mut forms = vec![form(0, "read", "QUEUED", 3)];
+    for example in ["no leader", "loading", "500", "503"] {
+        for request in ["read", "write", "cas"] {
+            forms.push(form(forms.len(), request, example, 100));
+        }
+    }
+    let errors = common_errors::rank_errors(forms);
+    assert_eq!(errors.len(), 5);
+    assert_eq!((&*errors[0].request, errors[0].count), ("read or write or cas", 300));
+    assert_eq!(errors[4].example, "QUEUED");
+}
