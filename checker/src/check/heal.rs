@@ -5,11 +5,14 @@ use serde_json::Value;
 
 use super::evidence::failed_fault_command_output;
 use super::timeline::Timeline;
+use crate::escape::printable;
 use crate::finding::{REMEDY_PREFIX, RuleFinding};
 use crate::seconds::seconds;
 use crate::verdict::Verdict;
 
 const RULE: &str = "heal";
+
+const REASON_CHARS_MAX: usize = 400;
 
 /// Returns a harness error for each fault that a probe found still in effect after it was healed,
 /// in schedule order.
@@ -25,6 +28,13 @@ pub(super) fn check_faults_were_healed(timeline: &Timeline) -> Vec<RuleFinding> 
                 );
                 return RuleFinding::new(RULE, Verdict::HarnessError, message)
                     .with_evidence([remedy]);
+            }
+            let mut proofs = probe.and_then(|it| it["proofs"].as_array()).into_iter().flatten();
+            if let Some(request) = proofs.find(|it| it["answered"]["ok"] == false) {
+                let why = describe_probe(&request["answered"]["said"]);
+                let message =
+                    format!("{name} could not be healed: {}", printable(&why, REASON_CHARS_MAX));
+                return RuleFinding::new(RULE, Verdict::HarnessError, message);
             }
             let when = injection.healed_ns.map(seconds).unwrap_or_default();
             let message = format!(

@@ -97,7 +97,10 @@ impl GateCheck {
         let why = "limits on outages and latency assume single faults; add a check without limits";
         let planner = self.run_options(seed, TestedVersion::New).planner().ok()?;
         let plans = self.plan.is_none().then(|| planner.first_plans(seed, n_runs))?;
-        planner.describe_untested_claims(&plans, is_limited.then_some(why), took_effect)
+        let claims =
+            planner.describe_untested_claims(&plans, is_limited.then_some(why), took_effect);
+        let membership = took_effect.and_then(|it| planner.describe_untested_membership(it));
+        claims.into_iter().chain(membership).reduce(|one, other| format!("{one}; {other}"))
     }
 
     /// Returns the plan file to repeat. If `plan` is a run directory, that is the plan saved in it.

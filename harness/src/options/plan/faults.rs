@@ -279,6 +279,21 @@ impl Planner {
         (!parts.is_empty()).then(|| format!("left out of `survives`: {}", parts.join("; ")))
     }
 
+    /// Returns a line if the file can change its members, but no such fault `took_effect`.
+    pub(crate) fn describe_untested_membership(
+        &self,
+        took_effect: &dyn Fn(&str) -> bool,
+    ) -> Option<String> {
+        let SystemPlan::ClusterFile(file) = &self.store else { return None };
+        let is_supported =
+            file.cluster.members.is_some() && !file.cluster.is_disclaimed("membership");
+        if !is_supported || ["membership", "shrink", "grow", "replace"].into_iter().any(took_effect)
+        {
+            return None;
+        }
+        Some("not tested: membership changes".to_owned())
+    }
+
     /// Returns the plans of the first runs of a series, which show what faults the series has.
     pub(crate) fn first_plans(&self, seed: u64, n_runs: u32) -> Vec<RunPlan> {
         let seeds = (0..n_runs.min(50)).map(|number| seed_for_run(seed, number.into()));

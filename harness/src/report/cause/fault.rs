@@ -207,7 +207,8 @@ impl<'a> RunFaults<'a> {
     /// Names the fault behind one violation. If it may be a loss or a stale read, it has two `sites`.
     pub(super) fn attribute(&self, sites: &[ViolationSite<'_>]) -> FaultAttribution {
         let Some(site) = sites.first() else { return FaultAttribution::default() };
-        if let Some(change) = self.version_change_behind(site) {
+        let removal = || sites.iter().find_map(|site| self.removal_behind(site));
+        if let Some(change) = self.version_change_behind(site).or_else(removal) {
             let likely_fault = Some(SuspectFault::new(change));
             return FaultAttribution { likely_fault, ..Default::default() };
         }
@@ -242,6 +243,21 @@ impl<'a> RunFaults<'a> {
             candidate_faults: listed.map(|(_, it)| SuspectFault::new(it.1)).collect(),
             leader_change: self.find_leader_change(site, is_clear.then_some(first)).cloned(),
         }
+    }
+
+    /// Returns the change that had removed all the nodes that gave wrong results, while they did so.
+    fn removal_behind(&self, site: &ViolationSite<'_>) -> Option<&'a InjectionRecord> {
+        if site.is_loss || site.nodes.is_empty() {
+            return None;
+        }
+        let (first_ns, last_ns) = site.affected_ns;
+        self.begun_by(first_ns).find(|fault| {
+            matches!(&*fault.kind, "membership" | "shrink")
+                && start_ns(fault).1 <= first_ns.saturating_add(LAG_NS)
+                && first_ns <= end_ns(fault).0
+                && last_ns <= end_ns(fault).1
+                && site.nodes.iter().all(|node| targets(fault).contains(node))
+        })
     }
 
     /// Returns the fault that deposed the leader: the last one that hit it, if possible not merely
@@ -493,7 +509,10 @@ impl SuspectFault {
         };
         let until = self.to_ns.map(|to_ns| format!(" to {}", seconds(to_ns))).unwrap_or_default();
         let kind = printable(&self.kind, NAME_CHARS_MAX);
-        format!("{kind}{target} from {}{until}", seconds(self.from_ns))
+        // A change of the members takes effect long before it is confirmed.
+        let is_gradual = matches!(&*self.kind, "membership" | "shrink" | "grow" | "replace");
+        let from_ns = if is_gradual { self.asked_ns } else { self.from_ns };
+        format!("{kind}{target} from {}{until}", seconds(from_ns))
     }
 }
 

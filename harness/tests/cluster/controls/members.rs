@@ -73,11 +73,16 @@ fn a_join_that_does_nothing_ends_without_an_accusation() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "slow: runs two real clusters"]
 fn a_run_without_a_change_says_so() {
     let Some(squall) = write_store("", "") else { return };
     let text = run_store(&squall, "--faults none --time 2s", 0);
     assert!(text.contains("membership changes") && text.contains("removed-nodes (in"), "{text}");
+    let gate = "squall_gate = 1\n[[check]]\nname = 'calm'\nrun = 'store.toml --faults none --time 2s'\nruns = 1\n";
+    fs::write(squall.dir().join("gate.toml"), gate).expect("a file");
+    let output = squall.run(&["gate", "gate.toml"]);
+    let text = Vec::from_iter(output.text().split_whitespace()).join(" ");
+    assert!(text.contains("not tested: membership changes"), "{text}");
 }
 
 #[test]

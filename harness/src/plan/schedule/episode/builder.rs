@@ -3,7 +3,6 @@
 
 mod parameters;
 
-use squall_nemeses::Fault;
 use std::ops::{Range, RangeInclusive};
 
 use rand::RngExt;
@@ -229,15 +228,6 @@ impl<'a> EpisodeBuilder<'a> {
     fn injections_mut(&mut self, step: &AddedStep) -> impl Iterator<Item = &mut FaultInjection> {
         let ids = step.ids.clone();
         self.schedule[ids.start as usize..ids.end as usize].iter_mut()
-    }
-
-    /// Lets a `shrink` remove a majority, whose votes could elect a second leader.
-    pub(super) fn shrink_to_minority(&mut self, step: &AddedStep) {
-        for injection in self.injections_mut(step) {
-            if let Fault::Shrink(shrink) = &mut injection.fault {
-                shrink.to = shrink.to.min((shrink.order.len() as u32 - 1) / 2);
-            }
-        }
     }
 
     /// Makes `step` last for a random time.

@@ -154,6 +154,13 @@ fn a_fault_is_singled_out_by_its_node_and_time_or_else_listed() {
 }
 
 #[test]
+fn the_stale_read_of_a_removed_node_is_blamed_on_its_removal() {
+    let rows = "n1 write 1; +pause n2; n1 write 2; +membership n2; -pause n2; n2 read 1; n1 read 2";
+    let text = cause("register", rows).1;
+    assert!(text.starts_with("likely cause: membership (n2)"), "{text}");
+}
+
+#[test]
 fn a_fault_that_was_long_over_is_not_singled_out_but_a_delay_that_deposed_the_leader_is() {
     let idle = "n3 read 9 fail; ".repeat(30);
     let rows = format!("n1 write 1; +kill n1; -kill n1; {idle} n1 write 2; n1 read 1; n1 write 3");

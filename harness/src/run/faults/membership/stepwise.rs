@@ -375,7 +375,10 @@ impl<'a> StepwiseChange<'a> {
                 break;
             }
             let outcome = self.execute_step(&step, &report.leader).await?;
-            self.obstacle = describe_outcome(&outcome, leader);
+            // The removal of a node that failed to join only prepares another try.
+            if !matches!(&step, MembershipStep::Remove(node) if self.goal.join.contains(node)) {
+                self.obstacle = describe_outcome(&step, &outcome, leader);
+            }
             let is_for_leader = matches!(step, MembershipStep::TransferLeadership(_))
                 || step == MembershipStep::Remove(leader.clone());
             let is_addition = matches!(step, MembershipStep::Announce(_));
@@ -494,12 +497,15 @@ impl<'a> StepwiseChange<'a> {
     }
 }
 
-/// Says why a change is unfinished if nothing follows the step with this `outcome`.
-fn describe_outcome(outcome: &AdminRequestOutcome, leader: &str) -> String {
+/// Says why a change is unfinished if nothing follows `step`.
+fn describe_outcome(step: &MembershipStep, outcome: &AdminRequestOutcome, leader: &str) -> String {
     match outcome {
-        AdminRequestOutcome::Done => {
-            format!("the request succeeded, but {leader} does not list the requested members")
-        }
+        AdminRequestOutcome::Done => match step {
+            MembershipStep::Announce(node) | MembershipStep::Start(node) => {
+                format!("{node} was to join, but {leader} does not list it as a member")
+            }
+            _ => format!("the request succeeded, but {leader} does not list the requested members"),
+        },
         AdminRequestOutcome::NotYet(why) => format!("{leader} {REFUSED} the request: {why}"),
         AdminRequestOutcome::Unknown(why) => format!("{leader} did not confirm the request: {why}"),
         AdminRequestOutcome::Refused(why) => {

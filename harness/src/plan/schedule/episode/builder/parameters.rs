@@ -88,6 +88,8 @@ impl EpisodeBuilder<'_> {
             }
             // Many stores have special code for a cluster of one.
             Fault::Shrink(shrink) if self.rng.random_bool(0.6) => shrink.to = 1,
+            // A removed majority could elect a second leader.
+            Fault::Shrink(shrink) => shrink.to = shrink.to.min((shrink.order.len() as u32 - 1) / 2),
             Fault::Reset(reset) => reset.on = self.draw_links(target, is_everywhere),
             _ => {}
         }

@@ -104,7 +104,6 @@ impl EpisodeWalk<'_> {
         }
         let scope = if is_shrink { StepScope::Fixed } else { self.leader_or_follower(0, 35) };
         let change = self.steps.add(kind, scope, after);
-        self.steps.shrink_to_minority(&change);
         let after = self.steps.moment(&change, Requested, 2..=150);
         let outage = self.add_outage_during(&change, after);
         (change, Vec::from_iter(outage))
