@@ -392,6 +392,14 @@ fn a_full_disk_accepts_writes_again_after_a_file_is_removed() {
         std::fs::File::open(&machine.mount).unwrap().sync_all().unwrap();
         assert_eq!(machine.disk.free_bytes(), Some(6 * 4_096));
         assert_eq!(errno(overwrite(b"LOG")), None);
-        assert_eq!(errno(overwrite(&[3; 28_000])), Some(libc::ENOSPC), "but no more than there is");
+        // The kernel may split a write, and a part that replaces bytes gives its room back.
+        let append = |bytes: &[u8]| {
+            use std::io::Write;
+            let file = std::fs::OpenOptions::new().append(true).open(&path);
+            file.and_then(|mut file| file.write_all(bytes))
+        };
+        assert_eq!(errno(overwrite(&[3; 4_096])), None);
+        let too_much = [3; 6 * 4_096 + 1];
+        assert_eq!(errno(append(&too_much)), Some(libc::ENOSPC), "but no more than there is");
     });
 }
