@@ -93,6 +93,7 @@ const CASES: &[(&str, i32, &str)] = &[
     ("no-rows-bad.csv", 2, "absent=sql: no rows in result set"),
     ("changed-count-good.csv", 2, "`ok=1,fail=0`"),
     ("changed-count-good.csv --fields ok=1,fail=0", 0, "1 failed"),
+    ("changed-count-good.csv --fields applied=result", 0, "1 failed"),
     ("go-zeros-good.jsonl", 0, "begin=call_ns,end=ret_ns"),
     ("rust-result-good.jsonl", 0, "1 unknown"),
     ("java-set-good.csv", 2, "with `--fields fail=false`, the verdict is valid"),

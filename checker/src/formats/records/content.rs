@@ -9,7 +9,6 @@ use super::record::{RawRecord, unquote};
 use super::roles::{FieldRole, normalize_name};
 use super::synonyms::{EventPhase, FunctionMeaning};
 use crate::history::event::EventType;
-use crate::history::vocabulary::FieldMeaning;
 
 /// Field names whose meaning must be inferred from their values. For example, `kind` may hold
 /// function names (`read`) or event types (`invoke`).
@@ -72,9 +71,30 @@ pub(super) fn infer_role(
     sample: &[RawRecord],
     mapping: &FieldMapping,
 ) -> Option<FieldRole> {
-    let is_flag =
-        matches!(mapping.meaning_of(name), Some(FieldMeaning::Applied | FieldMeaning::Refused));
-    role_by_name_and_values(name, sample, mapping).filter(|it| !is_flag && !mapping.has_role(*it))
+    let role = role_by_name_and_values(name, sample, mapping)?;
+    let is_only_flag = mapping.is_condition_flag(name) && !holds_read_values(name, sample);
+    (!is_only_flag && !mapping.has_role(role)).then_some(role)
+}
+
+/// Returns whether the values that reads returned can only be in this field.
+fn holds_read_values(name: &str, sample: &[RawRecord]) -> bool {
+    let is_value = |(field, value): &&(String, String)| {
+        !matches!(value.as_str(), "null" | "true" | "false")
+            && matches!(
+                FieldRole::from_field_name(field),
+                Some(FieldRole::Value | FieldRole::Result)
+            )
+    };
+    let reads = sample.iter().filter(|record| is_read(record));
+    let values = reads.flat_map(|record| &record.fields).filter(is_value);
+    let holders: BTreeSet<&str> = values.map(|(field, _)| field.as_str()).collect();
+    holders == BTreeSet::from([name])
+}
+
+fn is_read(record: &RawRecord) -> bool {
+    record.fields.iter().any(|(_, value)| {
+        matches!(FunctionMeaning::from_name(value), FunctionMeaning::Known("read" | "get"))
+    })
 }
 
 fn role_by_name_and_values(
@@ -207,13 +227,10 @@ fn is_outcome_field(field_name: &str, sample: &[RawRecord]) -> bool {
         })
     };
     let is_successful_read = |record: &RawRecord| {
-        let is_read = |(_, value): &(String, String)| {
-            matches!(FunctionMeaning::from_name(value), FunctionMeaning::Known("read" | "get"))
-        };
         record.get(field_name).is_some_and(|it| {
             it.starts_with('"')
                 && EventPhase::from_synonym(it) == Some(EventPhase::Completed(EventType::Ok))
-        }) && record.fields.iter().any(is_read)
+        }) && is_read(record)
     };
     let mut with_field = sample.iter().filter(|record| record.get(field_name).is_some());
     matches!(

@@ -361,7 +361,9 @@ impl<'a> EventCollector<'a> {
             && self.empty_is_null
             && !returns_value
             && !self.mapping.keeps_operations_verbatim();
-        let result = if is_blank { None } else { result };
+        let is_flag = f == Some("cas")
+            && self.layout.names(FieldRole::Result).any(|it| self.mapping.is_condition_flag(it));
+        let result = if is_blank || is_flag { None } else { result };
         let is_txn = f == Some("txn") || f.is_none();
         // A completion without a result field holds its result in its value.
         let is_whole = self.layout.is_one_line_per_operation

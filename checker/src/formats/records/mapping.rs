@@ -297,6 +297,11 @@ impl FieldMapping {
         self.fields.iter().any(|(mapped, _)| *mapped == role)
     }
 
+    /// Returns whether the field says if a conditional update applied.
+    pub(super) fn is_condition_flag(&self, name: &str) -> bool {
+        matches!(self.meaning_of(name), Some(FieldMeaning::Applied | FieldMeaning::Refused))
+    }
+
     /// Parses a single item that Squall generated. An invalid item gives an empty mapping.
     pub(in crate::formats) fn from_option_item(item: &str) -> FieldMapping {
         FieldMapping::parse(std::iter::once(item)).unwrap_or_default()
