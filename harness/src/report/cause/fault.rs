@@ -485,6 +485,11 @@ pub(super) fn is_on_node(fault: &InjectionRecord, node: &str) -> bool {
     fault.effect().is_on(node_of(node))
 }
 
+/// A change of the members takes effect long before it is confirmed, and so does its reversal.
+fn is_gradual(fault_kind: &str) -> bool {
+    matches!(fault_kind, "membership" | "shrink" | "grow" | "replace")
+}
+
 impl SuspectFault {
     fn new(fault: &InjectionRecord) -> SuspectFault {
         SuspectFault {
@@ -497,7 +502,11 @@ impl SuspectFault {
             ),
             from_ns: start_ns(fault).1,
             asked_ns: start_ns(fault).0,
-            to_ns: fault.heal_asked_ns.or(fault.healed_ns),
+            to_ns: if is_gradual(&fault.kind) {
+                fault.healed_ns
+            } else {
+                fault.heal_asked_ns.or(fault.healed_ns)
+            },
         }
     }
 
@@ -509,9 +518,7 @@ impl SuspectFault {
         };
         let until = self.to_ns.map(|to_ns| format!(" to {}", seconds(to_ns))).unwrap_or_default();
         let kind = printable(&self.kind, NAME_CHARS_MAX);
-        // A change of the members takes effect long before it is confirmed.
-        let is_gradual = matches!(&*self.kind, "membership" | "shrink" | "grow" | "replace");
-        let from_ns = if is_gradual { self.asked_ns } else { self.from_ns };
+        let from_ns = if is_gradual(&self.kind) { self.asked_ns } else { self.from_ns };
         format!("{kind}{target} from {}{until}", seconds(from_ns))
     }
 }
@@ -592,4 +599,27 @@ pub(super) fn describe_foreign_nemesis_event(history: &History, line: u64) -> Op
     })?;
     let f = printable(&mark.event.f, NAME_CHARS_MAX);
     Some(format!("last nemesis event before it: {f}, on line {}", mark.line))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_membership_change_lasts_from_its_request_until_its_reversal_is_confirmed() {
+        for (kind, period) in [("membership", "1.000 s to 4.000 s"), ("kill", "2.000 s to 3.000 s")]
+        {
+            let stages = (1..).zip(["asked", "applied", "heal-asked", "healed"]);
+            let lines = String::from_iter(stages.map(|(second, stage): (u64, _)| {
+                let event = serde_json::json!({
+                    "index": second - 1, "time": second * 1_000_000_000, "type": "info",
+                    "process": "nemesis", "f": kind, "value": { "id": 0, "stage": stage },
+                });
+                format!("{event}\n")
+            }));
+            let timeline = Timeline::from_history(&History::read(lines.as_bytes()).unwrap());
+            let text = SuspectFault::new(&timeline.injections[0]).describe();
+            assert!(text.ends_with(period), "{text}");
+        }
+    }
 }

@@ -63,8 +63,12 @@ struct StepwiseChange<'a> {
     /// When each joining node was started without data.
     started_at: BTreeMap<String, Instant>,
     recent_steps: Vec<(MembershipStep, Instant)>,
-    /// The most nodes that have been in their place, and since when. Only this extends the time limit.
+    /// The most nodes that have been in their place, and since when.
     best: (usize, Instant),
+    /// The most joining nodes that a leader has listed; `None` until there is a leader.
+    most_listed: Option<usize>,
+    /// When that number last grew. Only this and `best` extend the time limit.
+    listed_at: Instant,
     n_leader_refusals: u32,
     /// Why the goal is not reached yet.
     obstacle: String,
@@ -132,6 +136,8 @@ impl<'a> StepwiseChange<'a> {
             started_at: BTreeMap::new(),
             recent_steps: Vec::new(),
             best: (0, Instant::now()),
+            most_listed: None,
+            listed_at: Instant::now(),
             n_leader_refusals: 0,
             obstacle: "timed out waiting for other membership changes to finish".to_owned(),
         }
@@ -147,7 +153,7 @@ impl<'a> StepwiseChange<'a> {
     }
 
     fn deadline(&self) -> Instant {
-        let usual = self.best.1 + self.terms.per_node;
+        let usual = self.best.1.max(self.listed_at) + self.terms.per_node;
         match self.terms.limit {
             ChangeTimeLimit::Usual => usual,
             ChangeTimeLimit::Until(end) => usual.min(end),
@@ -255,6 +261,12 @@ impl<'a> StepwiseChange<'a> {
     fn record_sighting(&mut self, report: &LeaderReport) -> bool {
         let leader = &report.leader.id;
         self.members = report.members();
+        // An election and the store's refusals must not use up a node's time to catch up.
+        let n_listed = Some(self.goal.join.intersection(&self.members).count());
+        if !report.is_doubtful && n_listed > self.most_listed {
+            self.most_listed = n_listed;
+            self.listed_at = Instant::now();
+        }
         self.sighting
             .take_if(|it| report.is_doubtful || it.leader != *leader || it.members != self.members);
         if self.sighting.is_some() {
@@ -504,6 +516,7 @@ fn describe_outcome(step: &MembershipStep, outcome: &AdminRequestOutcome, leader
             MembershipStep::Announce(node) | MembershipStep::Start(node) => {
                 format!("{node} was to join, but {leader} does not list it as a member")
             }
+            MembershipStep::Resume(node) => format!("{node} exited before it had joined"),
             _ => format!("the request succeeded, but {leader} does not list the requested members"),
         },
         AdminRequestOutcome::NotYet(why) => format!("{leader} {REFUSED} the request: {why}"),
