@@ -44,10 +44,10 @@ pub(in crate::campaign::replay) struct NemesisLog {
 
 impl NemesisLog {
     pub(in crate::campaign::replay) fn read(history: &History) -> NemesisLog {
-        let entries = history
-            .marks
-            .iter()
-            .filter(|it| it.event.process.to_string() == "nemesis" && it.fault_stage().is_none());
+        let is_export = NemesisLog::is_exported_by_squall(history);
+        let entries = history.marks.iter().filter(|it| {
+            it.event.process.to_string() == "nemesis" && (is_export || it.fault_stage().is_none())
+        });
         let mut entries = entries.peekable();
         let mut log = NemesisLog::default();
         while let Some(first) = entries.next() {
@@ -59,6 +59,12 @@ impl NemesisLog {
         }
         log.nodes.remove(ALL_NODES);
         log
+    }
+
+    /// An export keeps what each fault did, but not the fault itself.
+    pub(in crate::campaign::replay) fn is_exported_by_squall(history: &History) -> bool {
+        let mut stages = history.marks.iter().filter(|it| it.fault_stage().is_some());
+        history.header.is_none() && stages.any(|it| it.event.f.starts_with("start-"))
     }
 
     /// Counts the faults, whether they can be translated or not.

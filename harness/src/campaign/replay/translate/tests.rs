@@ -115,6 +115,24 @@ fn no_fault_is_dropped_silently() {
 }
 
 #[test]
+fn the_faults_of_squalls_own_export_are_replayed() {
+    let cuts = r#"{"state" {"cuts" [["n2" "n1"] ["n2" "n3"]]}}"#;
+    let down = r#"{"nodes" ["n3"] "state" {"down" ["n3"]}}"#;
+    let replay = with_faults(
+        &[
+            &format!(r#"start-partition|nil|{{"id" 0 "stage" "applied" "resolved" {cuts}}}"#),
+            &format!(r#"start-kill|nil|{{"id" 1 "stage" "applied" "resolved" {down}}}"#),
+            r#"stop-kill|nil|{"id" 1 "stage" "healed"}"#,
+            r#"stop-partition|nil|{"id" 0 "stage" "healed"}"#,
+        ],
+        "raft",
+    );
+    let faults = Vec::from_iter(replay.plan.schedule.iter().map(|it| (it.fault.kind(), it.for_ms)));
+    assert_eq!(faults, [("partition", 3_000), ("kill", 1_000)]);
+    assert_eq!(replay.omissions.essential, [""; 0]);
+}
+
+#[test]
 fn any_grudge_gives_exactly_its_cuts() {
     let mut rng = crate::seed::generator(1, "grudges");
     for round in 0..90 {
