@@ -138,10 +138,22 @@ impl CheckpointReader<'_> {
             // The reads of queues and locks change them.
             _ => !it.transaction_kind().is_some_and(TransactionWorkloadKind::is_single_op),
         });
-        // The first workload has most of the keys, so the others are read meanwhile.
+        self.read_side_by_side(&workloads).await
+    }
+
+    /// Reads the other workloads while the first one is read, as it has most of the keys. So it goes
+    /// on while they have keys, or their times for optional reads would add up.
+    async fn read_side_by_side(&self, workloads: &[FinalReadGenerator<'_>]) -> u64 {
         let (first, others) = workloads.split_at(workloads.len().min(1));
-        let (of_first, of_others) =
-            tokio::join!(self.read_in_turn(first), self.read_in_turn(others));
+        let read_others = async {
+            // Others depend on a running cluster, so it gets few connections.
+            if others.first().is_some_and(|it| it.has_keys()) && !self.run.cluster.is_existing() {
+                Box::pin(self.read_side_by_side(others)).await
+            } else {
+                self.read_in_turn(others).await
+            }
+        };
+        let (of_first, of_others) = tokio::join!(self.read_in_turn(first), read_others);
         of_first + of_others
     }
 
