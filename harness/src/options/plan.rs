@@ -200,7 +200,7 @@ pub(crate) struct PlanArgs {
     /// [default: 1s]
     #[arg(long, value_name = "TIME", value_parser = parse_time_ms, help_heading = "Clients")]
     #[serde(serialize_with = "write_time")]
-    operation_timeout: Option<u64>,
+    pub(crate) operation_timeout: Option<u64>,
 
     /// How each client chooses the node for its operations. Clients start evenly spread over the
     /// nodes. Below, an error is a timeout, a connection failure or a rejected request, but not a

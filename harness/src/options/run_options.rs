@@ -94,6 +94,10 @@ impl RunOptions {
 
     /// Parses the options that a user gives to a job, which decides itself how to execute its runs.
     pub(crate) fn parse_for_job(args: &[impl AsRef<str>]) -> Result<RunOptions> {
+        if args.iter().any(|it| it.as_ref() == "--no-sandbox") {
+            let hint = "give it to the command itself, before any `--`";
+            return Err(usage("`--no-sandbox` applies to all runs of a command", hint));
+        }
         let options = RunOptions::parse(args)?;
         let own = RunOptions {
             plan: options.plan.clone(),

@@ -7,6 +7,7 @@ mod focus;
 pub(crate) mod generate;
 mod long_runs;
 pub(super) mod pairs;
+mod retry;
 pub(super) mod run_facts;
 pub(super) mod scheduler;
 pub(super) mod settings;

@@ -13,6 +13,7 @@ use squall_checker::verdict::Verdict;
 use super::budget::AMPLE_BUDGET;
 use super::generate::RunGenerator;
 use super::long_runs::{has_time_for_long_run, lengthen_in_turn};
+use super::retry::retry_args;
 use super::shrink_queue::ShrinkBudget;
 use crate::campaign::fuzz::batch::{BATCH_SIZE, BatchId, BatchPurpose};
 use crate::campaign::fuzz::corpus::{Corpus, CorpusEntry};
@@ -199,8 +200,7 @@ impl<'a> JobScheduler<'a> {
         Some(FuzzJob::Run { id, args: args(id.1), system: "quorum".into() })
     }
 
-    /// Returns a retry of an inconclusive run, with twice the duration. On a loaded machine, the
-    /// clients may complete too few operations before the first fault.
+    /// Returns the second attempt of an inconclusive run, if one is due.
     fn next_inconclusive_retry_job(
         &self,
         store: &CampaignStore,
@@ -217,7 +217,7 @@ impl<'a> JobScheduler<'a> {
         let record = store.records.values().find(needs_retry)?;
         Some(FuzzJob::Run {
             id: (RunPurpose::Search, record.number, 1),
-            args: with_double_duration(&record.words).unwrap_or_else(|_| record.words.clone()),
+            args: retry_args(record, &self.options.with).unwrap_or_else(|_| record.words.clone()),
             system: record.system().to_owned(),
         })
     }
@@ -464,12 +464,6 @@ pub(in crate::campaign::fuzz) fn mean_run_duration(store: &CampaignStore) -> Dur
     let runs = || store.records.values().filter(|record| record.why != RunPurpose::Canary);
     let total_ms: u64 = runs().map(|record| record.took_ms).sum();
     Duration::from_millis(total_ms.checked_div(runs().count() as u64).unwrap_or(0))
-}
-
-fn with_double_duration(args: &[String]) -> Result<Vec<String>> {
-    let mut run = RunOptions::parse(args)?;
-    run.test.time = Some(2 * run.to_plan()?.timing.total_ms());
-    Ok(run.to_args())
 }
 
 fn is_run_not_started(store: &CampaignStore, active: &ActiveJobs, id: &RunId) -> bool {

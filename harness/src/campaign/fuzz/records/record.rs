@@ -286,12 +286,29 @@ impl RunRecord {
     }
 
     /// Returns what the run is an example of. A campaign keeps a few directories of each kind.
-    pub(in crate::campaign::fuzz) fn example_kind(&self) -> (Option<FailureKey>, bool) {
-        (self.failures().next().cloned(), self.stopped_serving)
+    pub(in crate::campaign::fuzz) fn example_kind(&self) -> RunExampleKind {
+        RunExampleKind {
+            failure: self.failures().next().cloned(),
+            stopped_serving: self.stopped_serving,
+            rests_on_guess: self.rests_on_guess,
+        }
+    }
+
+    /// Returns whether this is the second attempt of a run, and as inconclusive as the first.
+    pub(in crate::campaign::fuzz) fn is_inconclusive_retry(&self) -> bool {
+        self.why == RunPurpose::Search && self.attempt > 0 && self.is_inconclusive()
     }
 
     /// Returns whether the run is neither valid nor invalid.
     pub(in crate::campaign::fuzz) fn is_inconclusive(&self) -> bool {
         !matches!(self.verdict, Some(Verdict::Valid | Verdict::Invalid))
     }
+}
+
+/// The properties by which runs can stand in for each other as examples.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::campaign::fuzz) struct RunExampleKind {
+    failure: Option<FailureKey>,
+    stopped_serving: bool,
+    rests_on_guess: bool,
 }

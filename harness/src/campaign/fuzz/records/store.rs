@@ -253,6 +253,7 @@ impl CampaignStore {
                     || record.verdict.is_none()
                     || record.shows_node_stopped_serving()
                     || record.rests_on_guess
+                    || record.is_inconclusive_retry()
             }
             why => why == RunPurpose::FromSimulator && record.has_failed(),
         };

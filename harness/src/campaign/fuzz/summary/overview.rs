@@ -46,6 +46,10 @@ pub(crate) fn summarize(campaign: &CampaignResult) -> ResultSummary {
     if campaign.reason.is_some()
         && let Some(runs) = campaign.repeated.iter().find(|it| it.still_inconclusive > 0)
     {
+        if let Some(folder) = &runs.folder {
+            let kept = format!("logs of an inconclusive run: `{}`", escape_text(folder));
+            summary.next.push(SummaryLine::new(kept));
+        }
         let next = format!("next: repeat an inconclusive run: `{}`", runs.command);
         summary.next.push(SummaryLine::new(next));
     }

@@ -27,6 +27,9 @@ pub(crate) struct RepeatedRuns {
     pub(crate) still_inconclusive: u32,
     /// The command that starts the first of these runs.
     pub(crate) command: String,
+    /// The directory of a second attempt that was inconclusive too, if one was kept.
+    #[serde(skip)]
+    pub(crate) folder: Option<String>,
 }
 
 impl RepeatedRuns {
@@ -105,8 +108,8 @@ pub(in crate::campaign::fuzz) fn group_repeated_runs(records: &[&RunRecord]) -> 
     let searches = || records.iter().filter(|record| record.why == RunPurpose::Search);
     let seconds = || searches().filter(|record| record.attempt > 0);
     let repeated: BTreeSet<u64> = seconds().map(|it| it.number).collect();
-    let inconclusive: BTreeSet<u64> =
-        seconds().filter(|it| it.is_inconclusive()).map(|it| it.number).collect();
+    let inconclusive: BTreeMap<u64, &RunRecord> =
+        seconds().filter(|it| it.is_inconclusive()).map(|it| (it.number, *it)).collect();
     let mut groups: BTreeMap<Option<String>, RepeatedRuns> = BTreeMap::new();
     for first in searches().filter(|it| it.attempt == 0 && repeated.contains(&it.number)) {
         let verdict = first.verdict.map_or_else(|| "no verdict".into(), |it| it.to_string());
@@ -119,10 +122,14 @@ pub(in crate::campaign::fuzz) fn group_repeated_runs(records: &[&RunRecord]) -> 
             overloaded: 0,
             still_inconclusive: 0,
             command: first.rerun_command(),
+            folder: None,
         });
         group.runs += 1;
         group.overloaded += u32::from(first.overloaded);
-        group.still_inconclusive += u32::from(inconclusive.contains(&first.number));
+        if let Some(second) = inconclusive.get(&first.number) {
+            group.still_inconclusive += 1;
+            group.folder = group.folder.take().or_else(|| second.folder.clone());
+        }
     }
     let mut groups: Vec<RepeatedRuns> = groups.into_values().collect();
     groups.light_sort_by_key(|group| std::cmp::Reverse(group.runs));
@@ -215,6 +222,15 @@ mod tests {
         let reason = "vacuous: only 2 operations";
         assert!(report::render_text(&result).contains(&format!("repeated: 3 runs ({reason})")));
         assert!(page::render_html(&result, root.path()).contains(reason));
+    }
+
+    #[test]
+    fn a_run_that_stays_inconclusive_is_kept_and_named() {
+        let first = sample_record(0, Verdict::Vacuous);
+        let root = tempfile::tempdir().unwrap();
+        let result = merge(root.path(), 1, &[first.clone(), RunRecord { attempt: 1, ..first }]);
+        assert!(root.path().join("0/failures/search-0-1").is_dir());
+        assert!(report::render_text(&result).contains("0/failures/search-0-1"));
     }
 
     #[test]

@@ -194,14 +194,3 @@ fn a_simulated_campaign_starts_no_real_process() {
     let tuning = AdvancedFuzzOptions { simulated: true, ..AdvancedFuzzOptions::default() };
     assert!(run_scheduler(&tuning, 3, |_| false).is_empty());
 }
-
-#[test]
-fn a_retry_lasts_twice_as_long_however_the_duration_was_given() {
-    for (args, total_ms) in
-        [("raft --time 8s", 16_000), ("raft --time=5500ms", 11_000), ("raft", 30_000)]
-    {
-        let args =
-            with_double_duration(&Vec::from_iter(args.split(' ').map(String::from))).unwrap();
-        assert_eq!(RunOptions::parse(&args).unwrap().test.time, Some(total_ms));
-    }
-}
