@@ -3,9 +3,9 @@
 //! A client certainly holds a lock from the completion of its `acquire` until it invokes its next
 //! operation on that lock, whatever the outcome. Two such intervals of different clients must not
 //! overlap. For locks that never expire this is exactly linearizability, since every hold can
-//! shrink to its certain part. A client's final `acquire` is ignored: the client may have exited,
-//! and many stores then free its lock. An indeterminate `acquire` is ignored too, since it may
-//! never have taken effect.
+//! shrink to its certain part. A client's final `acquire` starts no interval: the client may have
+//! exited, and many stores then free its lock. But it must not lie wholly within another's. An
+//! indeterminate `acquire` is ignored, since it may never have taken effect.
 //!
 //! **Without a header** it is unknown whether the lock expires, so only a successful `release`
 //! proves that the client still held it.
@@ -48,15 +48,33 @@ fn check_mutual_exclusion(object: &ObjectHistory<'_>) -> InvariantResult {
     let mut holds = definitely_held_intervals(object);
     holds.light_sort_by_key(|hold| (hold.from_ns, hold.acquire_index));
     let mut longest: Option<LockHold> = None;
-    for hold in holds {
+    for &hold in &holds {
         if let Some(before) = longest.filter(|before| before.until_ns > hold.from_ns) {
-            return Ok(Some(overlap_violation(object, before, hold)));
+            return Ok(Some(overlap_violation(
+                object,
+                before,
+                hold.acquire_index,
+                Some(hold.end_index),
+            )));
         }
         if longest.is_none_or(|longest| longest.until_ns < hold.until_ns) {
             longest = Some(hold);
         }
     }
-    Ok(None)
+    Ok(find_grant_within_hold(object, &holds))
+}
+
+/// Finds an `acquire` that began and succeeded while another client held the lock. `holds` must be
+/// in order, and must not overlap.
+fn find_grant_within_hold(
+    object: &ObjectHistory<'_>,
+    holds: &[LockHold],
+) -> Option<InvariantViolation> {
+    let mut grants = object.ops_including_failed().filter(|op| op.f == "acquire" && op.is_ok());
+    grants.find_map(|grant| {
+        let hold = holds[..holds.partition_point(|it| it.from_ns < grant.start_ns)].last()?;
+        (grant.end_ns < hold.until_ns).then(|| overlap_violation(object, *hold, grant.index, None))
+    })
 }
 
 fn definitely_held_intervals(object: &ObjectHistory<'_>) -> Vec<LockHold> {
@@ -94,12 +112,14 @@ fn lease_ms(history: &History) -> Option<i64> {
 fn overlap_violation(
     object: &ObjectHistory<'_>,
     first: LockHold,
-    second: LockHold,
+    second_acquire: usize,
+    second_end: Option<usize>,
 ) -> InvariantViolation {
-    let indices = [first.acquire_index, first.end_index, second.acquire_index, second.end_index];
+    let mut indices = vec![first.acquire_index, first.end_index, second_acquire];
+    indices.extend(second_end);
     let phrases = OperationFormatter::new(object.history, &indices);
     let (one, other) =
-        (phrases.format_process(first.acquire_index), phrases.format_process(second.acquire_index));
+        (phrases.format_process(first.acquire_index), phrases.format_process(second_acquire));
     let notes = lease_ms(object.history).map(|ms| {
         format!(
             "a lease expires {ms} ms after the lock is acquired, and the first holder's lease had \
@@ -113,10 +133,10 @@ fn overlap_violation(
              at {}",
             phrases.completed_at(first.acquire_index),
             phrases.format_invocation_time(first.end_index),
-            phrases.completed_at(second.acquire_index)
+            phrases.completed_at(second_acquire)
         ),
         notes: notes.into_iter().collect(),
         witnesses: indices.iter().copied().map(WitnessOperation::new).collect(),
-        failing_operation: (second.acquire_index, format!("{one} held the lock")),
+        failing_operation: (second_acquire, format!("{one} held the lock")),
     }
 }

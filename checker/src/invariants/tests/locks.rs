@@ -58,8 +58,9 @@ fn two_clients_never_hold_a_lock_at_once() {
     assert_lock_verdict(&format!("{HELD} 2 acquire 5 7"), Verdict::Valid);
     assert_lock_verdict(&format!("{HELD} 2 acquire 2 5"), Verdict::Valid);
     assert_lock_verdict(&format!("{HELD} 2 acquire 2 4\n 2 release 6 7"), Verdict::Invalid);
+    assert_lock_verdict(&format!("{HELD} 2 acquire 2 4"), Verdict::Invalid);
     // Process 2 never releases, so it may have crashed and lost the lock to process 1.
-    assert_lock_verdict(&format!("{HELD} 2 acquire 2 4"), Verdict::Valid);
+    assert_lock_verdict(&format!("{HELD} 2 acquire 1 4"), Verdict::Valid);
     for harmless in ["2 acquire 2 4!", "2 acquire 2 -", "2 release 2 4"] {
         assert_lock_verdict(&format!("{HELD} {harmless}"), Verdict::Valid);
     }
@@ -115,4 +116,26 @@ fn locks_without_a_lease_agree_with_linearizability() {
         count[usize::from(expected == Verdict::Valid)] += 1;
     }
     assert!(count.iter().all(|&count| count > rounds(500)), "{count:?}");
+}
+
+#[test]
+fn an_acquire_without_a_release_needs_a_moment_at_which_the_lock_may_be_free() {
+    let mut rng = ChaCha8Rng::seed_from_u64(12);
+    let mut n_decisive = 0;
+    for _ in 0..rounds(5_000) {
+        let others = random_rows(&mut rng);
+        let began = rng.random_range(0..20);
+        let ended = began + rng.random_range(1..4);
+        let rows = format!("{others}4 acquire {began} {ended}\n");
+        let numbers = Vec::from_iter(others.split_whitespace().filter_map(|it| it.parse().ok()));
+        // Each hold has two rows of a process and two times.
+        let is_held = |ms: i32| numbers.chunks(6).any(|it: &[i32]| it[2] < ms && ms < it[4]);
+        let are_others_valid =
+            object_verdict(&lock_history(&others, None), Mutex) != Verdict::Invalid;
+        let is_valid = are_others_valid && !(began..=ended).all(is_held);
+        let verdict = object_verdict(&lock_history(&rows, None), Lock);
+        assert_eq!(verdict == Verdict::Valid, is_valid, "{rows}");
+        n_decisive += usize::from(!is_valid && are_others_valid);
+    }
+    assert!(n_decisive > 0);
 }
