@@ -61,16 +61,16 @@ impl EpisodeWalk<'_> {
     fn add_missing_kinds(&mut self) {
         self.add_outage_if_missing("partition");
         self.add_outage_if_missing("kill");
+        // The runs of a campaign begin with pairs, and have no time for all kinds of change.
+        let has_pairs = !self.recipe.pairs.is_empty();
         if self.can_change_members() {
-            self.add_change(MEMBERSHIP);
+            let shrinks = has_pairs && self.steps.is_injectable("shrink") && self.chance(50);
+            self.add_change(if shrinks { "shrink" } else { MEMBERSHIP });
         }
         if !self.has_stale_leader() {
             self.add_outage_if_missing("pause");
         }
-        // The runs of a campaign begin with pairs, and have no time for all kinds of change.
-        if !self.recipe.pairs.is_empty() && self.can_change_members() {
-            self.add_any_change();
-        } else if self.can_secede() {
+        if self.can_secede() {
             self.add_secession();
         }
     }

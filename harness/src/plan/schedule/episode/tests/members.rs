@@ -54,6 +54,18 @@ fn without_a_claim_a_change_of_three_members_kills_only_the_changing_node() {
 }
 
 #[test]
+fn the_runs_of_a_campaign_begin_with_all_kinds_of_change() {
+    let first_two = |plan: &RunPlan| {
+        let kinds = plan.schedule.iter().map(|it| it.fault.kind());
+        let changes = kinds.filter(|it| ["membership", "shrink", "secede"].contains(it));
+        Vec::from_iter(changes.take(2)).join(" ")
+    };
+    let openings =
+        BTreeSet::from_iter(plans(MEMBERS, "--overlap kill+pause").iter().map(first_two));
+    assert_eq!(Vec::from_iter(openings), ["membership secede", "shrink secede"]);
+}
+
+#[test]
 fn each_kind_of_change_can_be_disclaimed() {
     let changes = |disclaimed: &str| {
         let plans = plans(&format!("{MEMBERS}\ndisclaims = [{disclaimed}]"), "");
