@@ -59,7 +59,7 @@ pub(super) fn doubt_last_row(
             format!(
                 "line {line} has no line break and may be truncated, which would explain a violation"
             ),
-            "if that line is whole, end it with a line break",
+            "if that line is whole, end it with a line break; otherwise, remove it",
         ),
         None => (
             format!("the truncated line {line} may be a write that explains a violation"),

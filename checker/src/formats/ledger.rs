@@ -215,6 +215,7 @@ pub(super) fn read_and_keep(
     let limit = if reopen.is_some() { SMALL_FILE_BYTES } else { SMALL_STREAM_BYTES };
     let mut bytes = Vec::with_capacity(TRIAL_BYTES);
     source.take(limit as u64).read_to_end(&mut bytes).map_err(unreadable)?;
+    refuse_if_printed_by_python(&bytes)?;
     let start = (bytes.len() >= SMALL_FILE_BYTES).then(|| keep(bytes[..TRIAL_BYTES].to_vec()));
     let trial = || Some(start.as_ref()?.read_with(options.fields.clone()));
     let has_candidates =
@@ -332,10 +333,14 @@ fn find_wrapper_option(sample: &RecordSample, saved: &SavedFile) -> Option<Strin
     Some(mapping.to_fields_option(fits.filter(|it| it.0 > 0).max_by_key(|it| it.0)?.1))
 }
 
-fn is_printed_by_python(saved: &SavedFile) -> bool {
-    let mut start = [0; 3];
-    let is_read = (saved.open)().and_then(|mut source| source.read_exact(&mut start)).is_ok();
-    is_read && matches!(&start, [b'{', b'\'', _] | b"[{'")
+/// Such a file would pass for EDN with odd symbols.
+fn refuse_if_printed_by_python(start: &[u8]) -> Result<(), HistoryReadError> {
+    if !start.starts_with(b"{'") && !start.starts_with(b"[{'") {
+        return Ok(());
+    }
+    let message = "these are Python's printed dictionaries; write each with `json.dumps`";
+    let kind = ReadErrorKind::Meaning(message.into());
+    Err(HistoryReadError { line: 1, column: None, operation: None, kind })
 }
 
 /// Adds to a refusal the options with which the file can be read, unless it already names one.
@@ -344,10 +349,6 @@ fn add_repairs(error: HistoryReadError, saved: &SavedFile) -> HistoryReadError {
     let is_about_syntax =
         matches!(error.kind, ReadErrorKind::Io(_) | ReadErrorKind::Json(_) | ReadErrorKind::Edn(_))
             || matches!(error.kind, ReadErrorKind::Binary(_) | ReadErrorKind::Foreign(_));
-    if is_printed_by_python(saved) {
-        let message = "these are Python's printed dictionaries; write each with `json.dumps`";
-        return HistoryReadError { kind: ReadErrorKind::Meaning(message.into()), ..error };
-    }
     if is_about_syntax {
         return error;
     }

@@ -591,11 +591,14 @@ pub(in crate::formats) fn collect_update_results(history: &History, name: &str) 
     table
 }
 
-/// Counts the different values, other than null, that reads returned.
+/// Counts the different values, other than null and flags, that reads returned.
 pub(in crate::formats) fn count_distinct_results(history: &History) -> usize {
     let reads = history.operations.iter().filter(|it| is_completed_read(history, it));
-    FxHashSet::from_iter(reads.filter_map(Operation::observed).filter(|it| *it != ValueId::NULL))
-        .len()
+    let results = FxHashSet::from_iter(reads.filter_map(Operation::observed));
+    results
+        .into_iter()
+        .filter(|it| !matches!(&*history.value(*it), "null" | "true" | "false"))
+        .count()
 }
 
 /// Counts the reads that returned a value that some operation wrote.

@@ -101,6 +101,8 @@ pub(super) fn cell_to_json(cell: &str) -> Option<String> {
 pub(super) fn push_cell(cell: &str, json: &mut String) {
     // redis-cli names the type of a number.
     let cell = cell.strip_prefix("(integer) ").unwrap_or(cell);
+    // Java prints a value that may be missing in this way.
+    let cell = cell.strip_prefix("Optional[").and_then(|it| it.strip_suffix(']')).unwrap_or(cell);
     let is_number =
         cell.starts_with(|it: char| it == '-' || it.is_ascii_digit()) && !cell.contains(':');
     match cell {
@@ -111,7 +113,7 @@ pub(super) fn push_cell(cell: &str, json: &mut String) {
         _ if cell.starts_with('#')
             && cell.ends_with(['!', '?'])
             && !cell.contains(char::is_lowercase) => {}
-        "null" | "NULL" | "nil" | "None" | "\\N" => json.push_str("null"),
+        "null" | "NULL" | "nil" | "None" | "Optional.empty" | "\\N" => json.push_str("null"),
         "set()" => json.push_str("[]"),
         "true" | "True" | "TRUE" => json.push_str("true"),
         "false" | "False" | "FALSE" => json.push_str("false"),

@@ -71,11 +71,26 @@ pub(super) fn is_log_message(line: &str) -> bool {
     !line.contains('=') && LoggerPrefix::parse(line.trim()).is_some()
 }
 
+/// Returns the pairs in `Op[a=1, b=2]`, as Java, Kotlin and Python print an object.
+fn fields_of_printed_object(text: &str) -> Option<&str> {
+    let body = text.trim_start_matches(char::is_alphanumeric);
+    let brackets = [('[', ']'), ('(', ')'), ('{', '}')];
+    brackets.into_iter().find_map(|(open, close)| body.strip_prefix(open)?.strip_suffix(close))
+}
+
+/// Returns the length of the value at the start of `text`, whose pairs are separated by commas.
+fn end_before_next_pair(text: &str) -> usize {
+    text.match_indices('=').find_map(|(next, _)| text[..next].rfind(", ")).unwrap_or(text.len())
+}
+
 /// Parses one logfmt line; `None` if it is malformed or has too few fields.
 pub(super) fn parse_line(line: &str, line_number: u64) -> Option<RawRecord> {
     let mut fields = Vec::new();
     let prefix = LoggerPrefix::parse(line.trim());
     let mut rest = line.trim()[prefix.as_ref().map_or(0, |it| it.n_bytes)..].trim_start();
+    rest = fields_of_printed_object(rest).unwrap_or(rest);
+    let has_commas = rest.split_whitespace().next().is_some_and(|it| it.ends_with(','))
+        && rest.matches(", ").count() + 1 >= rest.matches('=').count();
     while !rest.is_empty() {
         let (name, after) = rest.split_once('=')?;
         let is_name = !name.is_empty() && !name.contains(|c: char| c.is_whitespace() || c == '"');
@@ -89,15 +104,22 @@ pub(super) fn parse_line(line: &str, line_number: u64) -> Option<RawRecord> {
                 });
                 quote? + 2
             }
+            None if has_commas => end_before_next_pair(after),
             None => after.find(char::is_whitespace).unwrap_or(after.len()),
         };
         if !is_name {
             return None;
         }
         let cell = &after[..end];
-        let text = if cell.starts_with('"') { Some(cell.to_owned()) } else { cell_to_json(cell) };
+        let text = match cell.strip_prefix('\'').and_then(|it| it.strip_suffix('\'')) {
+            // Java's generated `toString` also puts quotes around null.
+            Some("null") if has_commas => cell_to_json("null"),
+            Some(quoted) if has_commas => serde_json::to_string(quoted).ok(),
+            _ if cell.starts_with('"') => Some(cell.to_owned()),
+            _ => cell_to_json(cell),
+        };
         fields.extend(text.map(|text| (name.to_owned(), text)));
-        rest = after[end..].trim_start();
+        rest = after[end..].trim_start_matches(',').trim_start();
     }
     prefix.inspect(|it| it.complete(&mut fields));
     (fields.len() >= FIELDS_MIN).then_some(RawRecord::new(line_number, fields))
@@ -106,6 +128,18 @@ pub(super) fn parse_line(line: &str, line_number: u64) -> Option<RawRecord> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_printed_object_has_the_same_fields_as_plain_pairs() {
+        let plain = parse_line(r#"op=put key="a, b" value=3 old=null"#, 1).unwrap().fields;
+        for text in [
+            r#"op=put, key="a, b", value=3, old=null"#,
+            "Op[op=put, key=a, b, value=Optional[3], old=Optional.empty]",
+            "Op(op='put', key='a, b', value=3, old=None)",
+        ] {
+            assert_eq!(parse_line(text, 1).unwrap().fields, plain, "{text}");
+        }
+    }
 
     #[test]
     fn names_with_values_are_a_record() {
