@@ -14,8 +14,8 @@ use std::sync::Arc;
 
 use super::interpret::{HistoryInterpretations, leak_option_string};
 use super::records::{
-    COUNTER_RESULT, RecordSample, count_distinct_results, count_reads_of_written_values,
-    find_role_candidates,
+    COUNTER_RESULT, DURATION_NAMES, RecordSample, count_distinct_results,
+    count_reads_of_written_values, find_role_candidates,
 };
 pub(crate) use super::records::{CandidateEffect, RoleCandidate};
 use super::text::ImportAmbiguities;
@@ -361,7 +361,9 @@ fn add_repairs(error: HistoryReadError, saved: &SavedFile) -> HistoryReadError {
         return error;
     }
     let value_names = sample.as_ref().map(|it| it.names_of_results(mapping)).unwrap_or_default();
-    let names = sample.map(|it| it.unrecognized_names(mapping)).unwrap_or_default();
+    let mut names = sample.map(|it| it.unrecognized_names(mapping)).unwrap_or_default();
+    // Durations repeat, so reads would seem to return what was written.
+    names.retain(|name| !DURATION_NAMES.iter().any(|it| name.to_lowercase().contains(it)));
     // As the named result, the value may be left out when it is empty.
     let values = value_names.iter().map(|name| (&**name, &REPAIR_ROLES[..1]));
     let fields = names.iter().take(REPAIR_FIELDS_MAX).map(|name| (&**name, &REPAIR_ROLES[..]));

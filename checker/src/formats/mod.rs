@@ -343,8 +343,8 @@ fn open_operations<'a>(
     let mut text =
         strip_line_number_prefixes(PeekedSource::open(source, diagnostics)?, diagnostics)?;
     let header = header::extract_custom_header(&mut text);
-    let array = mapping.name_with_meaning(FieldMeaning::Array);
-    Ok((text.unwrap_operation_array(array, diagnostics)?, header))
+    let arrays = Vec::from_iter(mapping.names_with_meaning(FieldMeaning::Array));
+    Ok((text.unwrap_operation_array(&arrays, diagnostics)?, header))
 }
 
 fn read_uninterpreted(
@@ -376,11 +376,17 @@ fn read_uninterpreted(
     };
     let ambiguities = diagnostics.take_ambiguities();
     if read.is_err() && !ambiguities.arrays.is_empty() {
-        let option =
-            |name| format!("`{}`", options.fields.to_fields_option([format!("array={name}")]));
-        let choices: Vec<String> = ambiguities.arrays.iter().take(8).map(option).collect();
-        let message =
+        let option = |names: &[String]| {
+            let items = names.iter().map(|name| format!("array={name}"));
+            format!("`{}`", options.fields.to_fields_option(items))
+        };
+        let choices: Vec<String> = ambiguities.arrays.chunks(1).take(8).map(option).collect();
+        let mut message =
             format!("to choose the array with the operations, type {}", choices.join(" or "));
+        if choices.len() > 1 {
+            message +=
+                &format!("; if all are parts of one history, type {}", option(&ambiguities.arrays));
+        }
         return Err(file_error(ReadErrorKind::Meaning(message)));
     }
     let (mut history, notes) = diagnostics.finish_history(read)?;

@@ -228,7 +228,7 @@ impl ModelChoice {
             ModelChoice::OrderedQueue => {
                 "enqueue, dequeue, drain; each element is dequeued once, in order"
             }
-            ModelChoice::Lock => "acquire, release; one holder at a time",
+            ModelChoice::Lock => "acquire, release; one holder at a time, but the lock may expire",
             ModelChoice::Log => "send, poll, txn, assign, subscribe; messages with offsets",
             ModelChoice::OwnerLock => "acquire, release; only the owner may release the lock",
             ModelChoice::ReentrantLock => "acquire, release; the owner may acquire the lock again",

@@ -101,8 +101,15 @@ pub(super) fn cell_to_json(cell: &str) -> Option<String> {
 pub(super) fn push_cell(cell: &str, json: &mut String) {
     // redis-cli names the type of a number.
     let cell = cell.strip_prefix("(integer) ").unwrap_or(cell);
-    // Java prints a value that may be missing in this way.
-    let cell = cell.strip_prefix("Optional[").and_then(|it| it.strip_suffix(']')).unwrap_or(cell);
+    let Some(inner) = unwrap_printed_value(cell) else { return push_plain_cell(cell, json) };
+    if let Ok(text) = serde_json::from_str::<String>(inner) {
+        push_string(&text, json);
+    } else if inner != "()" {
+        push_plain_cell(inner, json);
+    }
+}
+
+fn push_plain_cell(cell: &str, json: &mut String) {
     let is_number =
         cell.starts_with(|it: char| it == '-' || it.is_ascii_digit()) && !cell.contains(':');
     match cell {
@@ -127,6 +134,18 @@ pub(super) fn push_cell(cell: &str, json: &mut String) {
             },
         },
     }
+}
+
+/// Returns the value in an optional or a successful result, as Java and Rust print them.
+fn unwrap_printed_value(cell: &str) -> Option<&str> {
+    const WRAPPERS: [(&str, char); 3] = [("Optional[", ']'), ("Some(", ')'), ("Ok(", ')')];
+    let mut inner = cell;
+    while let Some(next) =
+        WRAPPERS.iter().find_map(|(open, close)| inner.strip_suffix(*close)?.strip_prefix(open))
+    {
+        inner = next;
+    }
+    (inner.len() < cell.len()).then_some(inner)
 }
 
 /// Converts a list, a dictionary or a set as Python prints it, such as `['a', 'b']` or `{1, 2}`.

@@ -15,7 +15,7 @@ use crate::history::event::EventType;
 const GENERIC_NAMES: [&str; 5] = ["action", "kind", "state", "name", "what"];
 
 /// Substrings of field names that denote the duration of an operation.
-pub(super) const DURATION_NAMES: [&str; 5] =
+pub(in crate::formats) const DURATION_NAMES: [&str; 5] =
     ["latency", "duration", "elapsed", "took", "timetotal"];
 
 /// The kind of values that a field holds.

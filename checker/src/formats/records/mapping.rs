@@ -192,10 +192,7 @@ impl FieldMapping {
 
     /// Returns the field name or response in the file to which the user assigned `meaning`.
     pub(in crate::formats) fn name_with_meaning(&self, meaning: FieldMeaning) -> Option<&str> {
-        self.terms
-            .iter()
-            .find(|(canonical, _)| *canonical == meaning)
-            .map(|(_, external)| external.as_str())
+        self.names_with_meaning(meaning).next()
     }
 
     /// Returns whether the user maps a status or error to `fail` or `info`.
@@ -295,6 +292,13 @@ impl FieldMapping {
     /// Returns whether the mapping names a field for `role`.
     pub(super) fn has_role(&self, role: FieldRole) -> bool {
         self.fields.iter().any(|(mapped, _)| *mapped == role)
+    }
+
+    pub(in crate::formats) fn names_with_meaning(
+        &self,
+        meaning: FieldMeaning,
+    ) -> impl Iterator<Item = &str> {
+        self.terms.iter().filter(move |it| it.0 == meaning).map(|it| it.1.as_str())
     }
 
     /// Returns whether the field says if a conditional update applied.

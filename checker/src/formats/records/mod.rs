@@ -64,6 +64,7 @@ pub(super) use self::candidates::{
     find_role_candidates,
 };
 use self::clock::RawTimestamp;
+pub(super) use self::content::DURATION_NAMES;
 use self::events::EventCollector;
 use self::functions::FunctionMap;
 pub(super) use self::last_row::find_function_in_text;
@@ -407,6 +408,13 @@ fn resolve_functions(
         });
         seen.any(|value| value.starts_with('['))
     };
+    let names_queue = |field: &String| {
+        matches!(&*roles::normalize_name(field), "queue" | "queuename" | "queueid")
+    };
+    let mut fields = records.iter().flat_map(|record| &record.fields);
+    if !layout.has_role(FieldRole::Key) && fields.any(|it| names_queue(&it.0)) {
+        functions::ask_if_put_may_enqueue(&names, mapping)?;
+    }
     FunctionMap::resolve(names.into_iter(), mapping, returns_lists)
 }
 

@@ -10,19 +10,20 @@ use serde_json::value::RawValue;
 use super::replace_non_finite;
 use super::{PeekedSource, ReadDiagnostics};
 use crate::escape::printable;
+use crate::sorting::LightSort as _;
 
 /// Maximum length of a field name quoted in a note.
 const SHOWN_CHARS_MAX: usize = 40;
 
 impl PeekedSource<'_> {
-    /// If the file is one JSON object with arrays of objects, returns the `chosen` or only array.
-    /// Otherwise returns the file unchanged, and records the names of any arrays.
+    /// If the file is one JSON object with arrays of objects, returns the only array, or the
+    /// `chosen` ones as one. Otherwise returns the file unchanged, and records the names of any arrays.
     ///
     /// # Errors
     /// Fails if the file cannot be read.
     pub(in crate::formats) fn unwrap_operation_array(
         self,
-        chosen: Option<&str>,
+        chosen: &[&str],
         diagnostics: &ReadDiagnostics,
     ) -> io::Result<Self> {
         if !is_object_wrapping_array(&self.head) {
@@ -39,22 +40,42 @@ impl PeekedSource<'_> {
                 .is_ok_and(|objects| !objects.is_empty())
         };
         let lists: Vec<_> = fields.iter().filter(|(_, value)| is_list(value)).collect();
-        let mut wanted = lists.iter().filter(|(name, _)| chosen.is_none_or(|it| it == *name));
-        let (Some((name, list)), None) = (wanted.next(), wanted.next()) else {
+        let is_wanted = |name: &str| chosen.is_empty() || chosen.contains(&name);
+        let exists = |name: &&str| lists.iter().any(|it| it.0 == name);
+        if !chosen.iter().all(exists) || chosen.is_empty() && lists.len() != 1 {
             diagnostics
                 .update_ambiguities(|it| it.arrays = lists.iter().map(|it| it.0.clone()).collect());
             return PeekedSource::peek(Box::new(io::Cursor::new(all)));
-        };
-        diagnostics.add_note(format!(
-            "the operations were read from the field `{}`",
-            printable(name, SHOWN_CHARS_MAX)
-        ));
-        // Pad with newlines to preserve the line numbers.
-        let begin = list.get().as_ptr() as usize - all.as_ptr() as usize;
-        let mut text = vec![b'\n'; memchr::memchr_iter(b'\n', &all[..begin]).count()];
-        text.extend_from_slice(list.get().as_bytes());
-        PeekedSource::peek(Box::new(io::Cursor::new(text)))
+        }
+        let mut wanted: Vec<&str> = Vec::new();
+        for (name, list) in lists {
+            let shown = printable(name, SHOWN_CHARS_MAX);
+            if is_wanted(name) {
+                diagnostics.add_note(format!("the operations were read from the field `{shown}`"));
+                wanted.push(list.get());
+            } else {
+                let length = serde_json::from_str::<Vec<&RawValue>>(list.get())?.len();
+                diagnostics.add_note(format!("skipped the array `{shown}`, of length {length}"));
+            }
+        }
+        PeekedSource::peek(Box::new(io::Cursor::new(join_arrays(&all, wanted))))
     }
+}
+
+/// Joins nonempty `arrays`, which are slices of `file`. Each element keeps its line number.
+fn join_arrays(file: &[u8], mut arrays: Vec<&str>) -> Vec<u8> {
+    arrays.light_sort_by_key(|array| array.as_ptr());
+    let mut text = Vec::new();
+    let mut end = 0;
+    for array in arrays {
+        let begin = array.as_ptr() as usize - file.as_ptr() as usize;
+        text.extend(file[end..begin].iter().filter(|byte| **byte == b'\n'));
+        text.push(if end == 0 { b'[' } else { b',' });
+        end = begin + array.len();
+        text.extend_from_slice(&file[begin + 1..end - 1]);
+    }
+    text.push(b']');
+    text
 }
 
 /// Returns whether the file appears to be a single object that contains an array of objects.
@@ -99,7 +120,7 @@ mod tests {
     fn the_only_list_of_objects_is_taken_out_of_its_object() {
         let unwrap = |text: &str| {
             let text = PeekedSource::from_bytes(text.as_bytes().to_vec())
-                .unwrap_operation_array(None, &ReadDiagnostics::default())
+                .unwrap_operation_array(&[], &ReadDiagnostics::default())
                 .unwrap();
             String::from_utf8(text.head).unwrap()
         };
