@@ -8,7 +8,7 @@ use super::unnamed_clients::doubt_unnamed_clients;
 use crate::finding::RuleFinding;
 use crate::formats::format_name_list;
 use crate::formats::interpret::HistoryInterpretations;
-use crate::formats::ledger::{CandidateEffect, RoleCandidate};
+use crate::formats::ledger::{CandidateEffect, QUEUE_FUNCTIONS, RoleCandidate};
 use crate::history::History;
 use crate::history::operation::NEVER_NS;
 use crate::verdict::Verdict;
@@ -155,6 +155,7 @@ fn describe_doubt(candidates: &[&RoleCandidate]) -> String {
         CandidateEffect::Reinterprets | CandidateEffect::Decides => "result",
         CandidateEffect::Answers => "status",
         CandidateEffect::Refuses => "field",
+        _ if candidates[0].role == QUEUE_FUNCTIONS => "function",
         _ => "ignored field",
     };
     let plural = if fields.len() == 1 { "" } else { "s" };

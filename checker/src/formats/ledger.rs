@@ -17,7 +17,7 @@ use super::records::{
     COUNTER_RESULT, DURATION_NAMES, RecordSample, count_distinct_results,
     count_reads_of_written_values, find_role_candidates,
 };
-pub(crate) use super::records::{CandidateEffect, RoleCandidate};
+pub(crate) use super::records::{CandidateEffect, QUEUE_FUNCTIONS, RoleCandidate};
 use super::text::ImportAmbiguities;
 use super::{
     EventOrder, FieldMapping, HistoryFileInterpretations, ReadOptions, format_name_list,
@@ -315,6 +315,7 @@ impl RoleCandidate {
                 self.fields.iter().map(|word| format!("ok={word}")).collect()
             }
             _ if self.role == COUNTER_RESULT => vec![format!("value={}", self.fields[0])],
+            _ if self.role == QUEUE_FUNCTIONS => vec!["write=put".into(), "read=get".into()],
             CandidateEffect::Answers => vec![format!("info={}", self.fields[0])],
             CandidateEffect::Refuses => vec!["info=false".to_owned()],
             _ => self.fields.iter().map(|name| format!("ignore={name}")).collect(),

@@ -128,7 +128,7 @@ fn push_plain_cell(cell: &str, json: &mut String) {
         _ => match float_to_integer(cell.as_bytes()) {
             Some(integer) => json.push_str(&integer),
             None if serde_json::from_str::<&RawValue>(cell).is_ok() => json.push_str(cell),
-            None => match python_collection_to_json(cell) {
+            None => match python_collection_to_json(cell).or_else(|| go_slice_to_json(cell)) {
                 Some(list) => json.push_str(&list),
                 None => push_string(cell, json),
             },
@@ -160,6 +160,13 @@ fn python_collection_to_json(cell: &str) -> Option<String> {
     }
     let members = json.strip_prefix('{')?.strip_suffix('}')?;
     Some(format!("[{members}]")).filter(is_json)
+}
+
+/// Converts a slice of integers as Go prints it, such as `[1 2]`.
+pub(super) fn go_slice_to_json(cell: &str) -> Option<String> {
+    let items = cell.strip_prefix('[')?.strip_suffix(']')?.split_whitespace();
+    let numbers: Vec<i64> = items.map(|it| it.parse().ok()).collect::<Option<_>>()?;
+    Some(Value::from(numbers).to_string())
 }
 
 pub(super) fn push_string(text: &str, json: &mut String) {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::clock::RawTimestamp;
 use super::mapping::FieldMapping;
+use super::name_words::role_by_words;
 use super::proposal::field_values;
 use super::record::{RawRecord, unquote};
 use super::roles::{FieldRole, normalize_name};
@@ -120,6 +121,9 @@ fn role_by_name_and_values(
             || !mapping.has_completion_time_field()
                 && begins.any(|(_, begin)| sample.iter().all(|it| follows(it, begin)))
     };
+    if matches!(last, "ret" | "returned") && cannot_be_completion_time(name, sample) {
+        return Some(FieldRole::Result);
+    }
     if last == "ret" && has_begin() {
         return Some(FieldRole::End);
     }
@@ -166,6 +170,29 @@ fn role_by_name_and_values(
         }
         _ => None,
     }
+}
+
+/// Returns whether no value of the field resembles the time of the invocation, although some are more than
+/// placeholders for operations that never completed.
+fn cannot_be_completion_time(name: &str, sample: &[RawRecord]) -> bool {
+    let time = |json: &str| match RawTimestamp::parse(json)? {
+        RawTimestamp::Number(time) | RawTimestamp::Date(time) => Some(time),
+        _ => None,
+    };
+    let is_begin = |field: &str| {
+        FieldRole::from_field_name(field).or_else(|| role_by_words(field, &[]))
+            == Some(FieldRole::Begin)
+    };
+    let resembles_invocation = |record: &RawRecord| {
+        let value = record.get(name).filter(|it| *it != "null")?;
+        let begin = record.fields.iter().filter(|it| is_begin(&it.0)).find_map(|it| time(&it.1))?;
+        // A time that is only a little early is a mistake in the file, which must be reported.
+        Some(time(value).is_some_and(|end| begin / 1_000 <= end))
+    };
+    sample.iter().filter_map(resembles_invocation).max() == Some(false)
+        && field_values(name, sample)
+            .iter()
+            .any(|it| it == "true" || it.parse::<i64>().is_ok_and(|number| number > 0))
 }
 
 /// Many loggers add the ID of the one OS process, or of one whose threads are the clients.

@@ -1,7 +1,7 @@
 //! Maps the function names of a file to Squall's functions. The names are resolved together: next
 //! to `enqueue`, `pop` means `dequeue`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::mapping::FieldMapping;
 use super::question::{FieldMappingAmbiguity, quote_name};
@@ -48,6 +48,11 @@ impl FunctionMap {
             }
             match FunctionMeaning::from_name(&name) {
                 FunctionMeaning::Known(canonical) => {
+                    let canonical = match canonical {
+                        "put" if chosen_type == Some("a queue") => "enqueue",
+                        "get" if chosen_type == Some("a queue") => "dequeue",
+                        other => other,
+                    };
                     drop(functions.insert(name, canonical.to_owned()))
                 }
                 FunctionMeaning::Ambiguous(meanings) if !meanings.applies_to(chosen_type) => {
@@ -177,30 +182,6 @@ fn infer_data_types<'a>(functions: impl Iterator<Item = &'a str>) -> Vec<&'stati
     let functions: Vec<&str> = functions.collect();
     let has = |(_, of): &&(&str, &[&str])| of.iter().any(|one| functions.contains(one));
     DATA_TYPES.iter().filter(has).map(|(object, _)| *object).collect()
-}
-
-/// Python's queues have `put` and `get`, as key-value stores do. Call this for a file that names a queue.
-pub(super) fn ask_if_put_may_enqueue(
-    names: &BTreeSet<String>,
-    mapping: &FieldMapping,
-) -> Result<(), FieldMappingAmbiguity> {
-    let mut unmapped = names.iter().filter(|it| mapping.canonical_function(it).is_none());
-    let put = unmapped.clone().find(|it| it.eq_ignore_ascii_case("put"));
-    let get = unmapped.find(|it| it.eq_ignore_ascii_case("get"));
-    let may_be_queue = !mapping.keeps_operations_verbatim()
-        && mapping.model().is_none_or(|model| model_data_type(model) == "a queue");
-    match put.zip(get) {
-        Some((put, get)) if may_be_queue => Err(FieldMappingAmbiguity {
-            problem: format!(
-                "`{put}` and `{get}` can be the operations of a queue or of a register"
-            ),
-            answers: vec![
-                ("a queue".into(), vec![format!("enqueue={put}"), format!("dequeue={get}")]),
-                ("a register".into(), vec![format!("write={put}"), format!("read={get}")]),
-            ],
-        }),
-        _ => Ok(()),
-    }
 }
 
 /// Asks the user what numeric function codes mean, since each program has its own convention.

@@ -1,7 +1,7 @@
 //! Parses logfmt lines such as `time=1 client=a op=write value="a b"`, which may follow a logger's
 //! prefix with the date.
 
-use super::cells::cell_to_json;
+use super::cells::{cell_to_json, go_slice_to_json};
 use super::dates::parse_date_ns;
 use super::record::RawRecord;
 use super::roles::FieldRole;
@@ -115,6 +115,11 @@ pub(super) fn parse_line(line: &str, line_number: u64) -> Option<RawRecord> {
             // Java's generated `toString` also puts quotes around null.
             Some("null") if has_commas => cell_to_json("null"),
             Some(quoted) if has_commas => serde_json::to_string(quoted).ok(),
+            _ if cell.starts_with("\"[")
+                && FieldRole::from_field_name(name) != Some(FieldRole::Key) =>
+            {
+                go_slice_to_json(cell.trim_matches('"')).or_else(|| Some(cell.to_owned()))
+            }
             _ if cell.starts_with('"') => Some(cell.to_owned()),
             _ => cell_to_json(cell),
         };

@@ -72,6 +72,7 @@ use self::layout::FieldLayout;
 pub use self::mapping::FieldMapping;
 pub(crate) use self::name_words::guess_function;
 use self::record::{RawRecord, unquote};
+pub(crate) use self::result_words::QUEUE_FUNCTIONS;
 pub(super) use self::result_words::{COUNTER_RESULT, find_word_candidates, looks_like_failure};
 use self::roles::FieldRole;
 pub(super) use self::source::RecordSyntax;
@@ -408,13 +409,6 @@ fn resolve_functions(
         });
         seen.any(|value| value.starts_with('['))
     };
-    let names_queue = |field: &String| {
-        matches!(&*roles::normalize_name(field), "queue" | "queuename" | "queueid")
-    };
-    let mut fields = records.iter().flat_map(|record| &record.fields);
-    if !layout.has_role(FieldRole::Key) && fields.any(|it| names_queue(&it.0)) {
-        functions::ask_if_put_may_enqueue(&names, mapping)?;
-    }
     FunctionMap::resolve(names.into_iter(), mapping, returns_lists)
 }
 

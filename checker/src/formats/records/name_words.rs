@@ -67,6 +67,7 @@ const ROLE_WORDS: &[RoleWords] = &[
     words(Result, REGISTERS, "read", VALUE_QUALIFIERS),
     words(Argument, "add inc increment", "delta by", ""),
     words(Result, "contains", "reply", ""),
+    words(Result, "add", "items elements members reply", ""),
     words(Result, COUNTERS, "count total", "new"),
     words(Expected, "cas", "old expect expected from", VALUE_QUALIFIERS),
     words(New, "cas", "new to", VALUE_QUALIFIERS),

@@ -28,6 +28,7 @@ use crate::sorting::LightSort as _;
 const OUTCOME_OR_ABSENCE: &str = "an outcome or a missing key, instead of a value";
 const UPDATE_OUTCOME: &str = "the outcome of an update";
 pub(in crate::formats) const COUNTER_RESULT: &str = "the result of an increment, not its amount";
+pub(crate) const QUEUE_FUNCTIONS: &str = "those of a queue";
 const ABSENCE: &str = "a missing key, instead of a failure";
 const NO_ERROR: &str = "the word for a success";
 
@@ -207,7 +208,7 @@ pub(in crate::formats) fn find_word_candidates(
     options: &ReadOptions,
 ) -> Vec<RoleCandidate> {
     let mapping = &options.fields;
-    let mut candidates = Vec::new();
+    let mut candidates = Vec::from_iter(doubt_put_and_get(history, file, mapping));
     if let Some(mut results) = UnwrittenResults::from_history(history) {
         let initial = options.initial.as_ref().map(|it| form_to_json(&it.0));
         let is_normalized = needs_normalization(history, mapping);
@@ -322,6 +323,36 @@ fn doubt_increments(
         role: COUNTER_RESULT,
         items: vec![format!("result={name}")],
         effect: CandidateEffect::Likely,
+    })
+}
+
+/// Python's queues have `put` and `get`, as key-value stores do. A short history with a stale read is
+/// valid for a queue too, so the names of the fields or the number of items must speak for one.
+fn doubt_put_and_get(
+    history: &History,
+    file: &ImportAmbiguities,
+    mapping: &FieldMapping,
+) -> Option<RoleCandidate> {
+    const ITEMS_MIN: usize = 5;
+    let is_unmapped = |name: &&str| {
+        history.functions.find(name).is_some() && mapping.canonical_function(name).is_none()
+    };
+    let names = ["put", "get"];
+    if !history.keys.is_empty() || mapping.model().is_some() || !names.iter().all(is_unmapped) {
+        return None;
+    }
+    let is_of_queue = |field: &String| {
+        ["queue", "item", "job"].iter().any(|word| normalize_name(field).starts_with(word))
+    };
+    let gets = history.operations.iter().filter(|it| history.function(it) == "get");
+    let n_items = gets.filter_map(Operation::observed).filter(|it| *it != ValueId::NULL).count();
+    let is_plausible = file.sampled_fields.iter().any(is_of_queue)
+        || n_items >= ITEMS_MIN && super::count_distinct_results(history) == n_items;
+    is_plausible.then(|| RoleCandidate {
+        fields: names.map(String::from).into(),
+        role: QUEUE_FUNCTIONS,
+        items: vec!["enqueue=put".into(), "dequeue=get".into()],
+        effect: CandidateEffect::Excuses,
     })
 }
 

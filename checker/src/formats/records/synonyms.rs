@@ -213,8 +213,9 @@ pub(super) struct OverloadedFunctionName {
     pub(super) meanings: &'static [(&'static str, &'static str)],
 }
 
-const AMBIGUOUS_FUNCTIONS: [OverloadedFunctionName; 16] = [
+const AMBIGUOUS_FUNCTIONS: [OverloadedFunctionName; 17] = [
     OverloadedFunctionName { name: "push", meanings: &[("a queue", "enqueue")] },
+    OverloadedFunctionName { name: "shift", meanings: &[("a queue", "dequeue")] },
     OverloadedFunctionName { name: "pop", meanings: &[("a queue", "dequeue")] },
     OverloadedFunctionName {
         name: "publish",

@@ -60,6 +60,8 @@ fn has_digit(text: &str) -> bool {
     text.contains(|c: char| c.is_ascii_digit())
 }
 
+const APPLIED_NAMES: [&str; 4] = ["applied", "swapped", "acquired", "granted"];
+
 type ValueSet<'h> = FxHashSet<Option<&'h str>>;
 
 impl<'h> FieldValues<'h> {
@@ -149,6 +151,13 @@ impl<'h> FieldValues<'h> {
             (true, _) if !are_labels && (are_choices || words.len() > 2) => Excuses,
             _ => Either,
         };
+        // A counterexample must not show an update that plainly says that it was refused.
+        if effect == Either
+            && words == ["false", "true"]
+            && APPLIED_NAMES.contains(&&*self.plain_name())
+        {
+            return vec![self.candidate_for(FieldMeaning::Applied, CandidateEffect::Likely)];
+        }
         let applied = self.candidate_for(FieldMeaning::Applied, effect);
         if !are_choices {
             let is_either_way = !names_refusal && !successes.is_empty();
