@@ -73,6 +73,8 @@ struct MemberChangeRules {
     keeps_removed_nodes: bool,
     /// How long a slow failover takes.
     patience: Duration,
+    /// How long a node may take to become ready after the last fault.
+    recovery_bound: Duration,
 }
 
 impl MemberChangeRules {
@@ -87,6 +89,7 @@ impl MemberChangeRules {
             starts_before_join: file.is_some_and(|it| it.extensions().start_before_join),
             keeps_removed_nodes: file.is_some_and(|it| it.claims_to_survive(REMOVED_NODES)),
             patience: Duration::from_millis(StorePace::from_plan(plan).patience_ms),
+            recovery_bound: Duration::from_millis(plan.timing.recovery_bound_ms),
         }
     }
 }
@@ -101,6 +104,8 @@ pub(super) enum ChangeTimeLimit {
     LastOfKind {
         phase_end: Instant,
     },
+    /// After the last fault, a listed node gets as long to become ready as any other member.
+    Recovery,
 }
 
 /// The conditions of one request.
@@ -366,7 +371,8 @@ impl MembershipInjector {
         if change.leave.is_empty() && change.add.is_empty() {
             return Ok((FaultVerification::from_evidence_list(true, Vec::new()), BTreeSet::new()));
         }
-        let proofs = self.apply_membership_change(&mut change, self.heal_terms()).await?;
+        let terms = ChangeTerms { limit: ChangeTimeLimit::Recovery, ..self.heal_terms() };
+        let proofs = self.apply_membership_change(&mut change, terms).await?;
         // If the cluster has a leader and still refuses the change, healing has failed.
         let without_leader = |proof: &ProbeEvidence| {
             proof.answered.as_ref().is_some_and(|answered| answered.said == NO_LEADER)

@@ -155,13 +155,21 @@ impl<'a> StepwiseChange<'a> {
     fn deadline(&self) -> Instant {
         let usual = self.best.1.max(self.listed_at) + self.terms.per_node;
         match self.terms.limit {
-            ChangeTimeLimit::Usual => usual,
+            ChangeTimeLimit::Recovery if self.has_node_catching_up() => {
+                usual.max(self.listed_at + self.injector.rules.recovery_bound)
+            }
+            ChangeTimeLimit::Usual | ChangeTimeLimit::Recovery => usual,
             ChangeTimeLimit::Until(end) => usual.min(end),
             ChangeTimeLimit::LastOfKind { phase_end } => {
                 let last = self.injector.last_change_deadline(phase_end);
                 last.map_or(usual, |last| last.max(usual))
             }
         }
+    }
+
+    fn has_node_catching_up(&self) -> bool {
+        let mut listed = self.goal.join.intersection(&self.members).map(|it| self.node_state(it));
+        self.sighting.is_some() && listed.any(|it| it.is_running && it.never_served)
     }
 
     /// Takes steps until a leader confirms the goal, and returns that leader. Blocks other changes
