@@ -287,6 +287,10 @@ fn parse_duration_ns(text: &str) -> Option<i128> {
 
 /// Returns the nanoseconds per unit for a field name with a unit suffix such as `_ms`.
 pub(super) fn suffix_unit_ns(name: &str) -> Option<i128> {
+    // Spreadsheets have headings such as `Duration (ms)`.
+    let spelled = name.trim_end_matches([')', ']']).rsplit_once(['(', '[', ' ', '-']);
+    let suffix = spelled.map(|(_, unit)| format!("_{}", unit.replace(['µ', 'μ'], "u")));
+    let name = suffix.as_deref().unwrap_or(name);
     let ends = |ends: &[&str]| ends.iter().any(|end| name.ends_with(end));
     Some(match () {
         () if ends(&["_ns", "Ns", "nanos", "Nanos", "nanoseconds"]) => 1,

@@ -121,7 +121,9 @@ fn role_by_name_and_values(
             || !mapping.has_completion_time_field()
                 && begins.any(|(_, begin)| sample.iter().all(|it| follows(it, begin)))
     };
-    if matches!(last, "ret" | "returned") && cannot_be_completion_time(name, sample) {
+    if matches!(&*normalize_name(last), "ret" | "return" | "returned")
+        && cannot_be_completion_time(name, sample, mapping)
+    {
         return Some(FieldRole::Result);
     }
     if last == "ret" && has_begin() {
@@ -174,13 +176,16 @@ fn role_by_name_and_values(
 
 /// Returns whether no value of the field resembles the time of the invocation, although some are more than
 /// placeholders for operations that never completed.
-fn cannot_be_completion_time(name: &str, sample: &[RawRecord]) -> bool {
+fn cannot_be_completion_time(name: &str, sample: &[RawRecord], mapping: &FieldMapping) -> bool {
     let time = |json: &str| match RawTimestamp::parse(json)? {
         RawTimestamp::Number(time) | RawTimestamp::Date(time) => Some(time),
         _ => None,
     };
     let is_begin = |field: &str| {
-        FieldRole::from_field_name(field).or_else(|| role_by_words(field, &[]))
+        mapping
+            .role(field)
+            .or(FieldRole::from_field_name(field))
+            .or_else(|| role_by_words(field, &[]))
             == Some(FieldRole::Begin)
     };
     let resembles_invocation = |record: &RawRecord| {

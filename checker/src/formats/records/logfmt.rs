@@ -66,8 +66,12 @@ impl<'a> LoggerPrefix<'a> {
     }
 }
 
-/// Returns whether a line has a logger's prefix, but no pairs.
+/// Returns whether a line is from `go test`, or has a logger's prefix but no pairs.
 pub(super) fn is_log_message(line: &str) -> bool {
+    let is_banner = ["=== ", "--- ", "PASS", "FAIL", "ok  "].iter().any(|it| line.starts_with(it));
+    if is_banner {
+        return !line.trim_start_matches('=').contains('=');
+    }
     !line.contains('=') && LoggerPrefix::parse(line.trim()).is_some()
 }
 
@@ -105,7 +109,12 @@ pub(super) fn parse_line(line: &str, line_number: u64) -> Option<RawRecord> {
                 quote? + 2
             }
             None if has_commas => end_before_next_pair(after),
-            None => after.find(char::is_whitespace).unwrap_or(after.len()),
+            None => {
+                let slice = after.find(']').map(|last| last + 1);
+                let slice = slice.filter(|end| go_slice_to_json(&after[..*end]).is_some());
+                let from = slice.unwrap_or(0);
+                after[from..].find(char::is_whitespace).map_or(after.len(), |end| from + end)
+            }
         };
         if !is_name {
             return None;
