@@ -154,6 +154,23 @@ fn a_node_that_is_killed_comes_back_with_its_clock_as_wrong_as_it_was() {
     );
 }
 
+#[test]
+#[ignore = "slow: runs a real cluster"]
+fn a_jump_that_cancels_another_has_taken_effect() {
+    let Some(squall) = cluster_or_skip() else { return };
+    let path = write_plan(&squall, "quorum", "10s", |start_ms| {
+        json!([
+            {"id": 0, "at_ms": start_ms, "for_ms": 6_000, "fault": clock_jump("n1", 60_000)},
+            {"id": 1, "at_ms": start_ms + 2_500, "for_ms": 500, "fault": clock_jump("n1", -60_000)},
+        ])
+    });
+    let run = squall.run(&["run", "--plan", &path.display().to_string()]);
+    assert_eq!(exit_code(&run), 0, "{}", run.text());
+    let probed = clock_probes(&squall, "probed");
+    let off_minutes = probed.iter().map(|it| (it["off_us"].as_f64().unwrap() / 60e6).round());
+    assert_eq!(Vec::from_iter(off_minutes), [1.0, 0.0], "{probed:?}");
+}
+
 /// Writes an `etcd` wrapper script that runs `prelude` and then the real etcd. Returns the script's
 /// directory, or `None` if etcd is not installed.
 fn write_etcd_wrapper(squall: &Squall, prelude: &str) -> Option<PathBuf> {

@@ -81,11 +81,15 @@ impl Injector for ClockInjector {
     ) -> InjectorFuture<'a, FaultVerification> {
         Box::pin(async {
             fault.unlock_active_faults();
-            let clocks = fault.resolved.state.clocks.keys();
-            fault
-                .update
-                .evidence
-                .extend(self.probe_clocks(clocks, ClockExpectation::Skewed).await?);
+            for node in fault.resolved.state.clocks.keys() {
+                let expectation = if self.cancels_earlier_skew(node, &fault.update)? {
+                    ClockExpectation::AsConfigured
+                } else {
+                    ClockExpectation::Skewed
+                };
+                let evidence = self.probe_clock(node, expectation).await?;
+                fault.update.evidence.push(evidence.into());
+            }
             Ok(fault.conclude_injection())
         })
     }
@@ -129,6 +133,14 @@ impl Injector for ClockInjector {
 impl ClockInjector {
     pub(super) fn new(cluster: &Arc<NodeCluster>) -> ClockInjector {
         ClockInjector { cluster: Arc::clone(cluster) }
+    }
+
+    /// Returns whether `update` has made a wrong clock right, as the second of two opposite jumps does.
+    fn cancels_earlier_skew(&self, node: &str, update: &FaultStateUpdate) -> Result<bool> {
+        let params = self.node_clocks()?.clock_params(node);
+        let now_ns = true_time_ns();
+        let is_right = params.is_steady() && params.skewed_time_ns(now_ns) == now_ns;
+        Ok(is_right && update.before.clocks.contains_key(node))
     }
 
     /// Probes each node's clock until it meets `expectation` or the time limit expires.
