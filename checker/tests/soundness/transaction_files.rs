@@ -176,7 +176,8 @@ fn the_fast_path_agrees_with_the_general_path() {
     let levels = [None, None, Some(IsolationLevel::STRICT_SERIALIZABLE), "si".parse().ok()];
     let (mut n_valid, mut n_others, mut n_damaged) = (0, 0, 0);
     let mut differ = Vec::new();
-    for seed in 0..n {
+    // The file of the last seed reads a list from a key that has no appends.
+    for seed in (0..n).chain([3_398]) {
         let (text, is_damaged) = random_file(seed);
         let level = levels[(seed % 4) as usize];
         let file_text = || String::from_utf8_lossy(&text).into_owned();

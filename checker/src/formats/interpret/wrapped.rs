@@ -99,6 +99,11 @@ impl<'a> DataTypeGuess<'a> {
         }
     }
 
+    /// Where all updates are appends, a key without any holds a list too.
+    fn holds_list(&self, key: &str) -> bool {
+        self.appended.contains(key) || self.registers.is_empty() && !self.appended.is_empty()
+    }
+
     /// Calls `visit(is_list, json)` for each value that `operation` read or wrote, as `side`
     /// selects. `is_list` is true if the value is a list of elements, such as the result of reading
     /// a set.
@@ -124,7 +129,7 @@ impl<'a> DataTypeGuess<'a> {
                     let is_nothing =
                         value == "null" || value == "[]" && !self.registers.contains(key);
                     if is_read == (side == AccessDirection::Read) && !is_nothing {
-                        visit(is_read && self.appended.contains(key), value);
+                        visit(is_read && self.holds_list(key), value);
                     }
                 }
             }
@@ -526,7 +531,7 @@ fn unwrap_operation(
             return rewrite_micro_ops(history, value, |[f, key, value]| {
                 let is_wanted = (MicroOpKind::from_json(f) == Some(MicroOpKind::Read)) == is_read
                     && value != "null";
-                let is_list = is_read && key_types.appended.contains(key);
+                let is_list = is_read && key_types.holds_list(key);
                 let value = if is_wanted { unwrap(is_list, value) } else { value.to_owned() };
                 format!("[{f},{key},{value}]")
             });
