@@ -9,6 +9,8 @@ pub(super) struct BenchCase {
     pub(super) name: &'static str,
     pub(super) flags: HistgenOptions,
     pub(super) format: BenchFormat,
+    /// The unit of the file's times. An operation takes a millisecond on average.
+    pub(super) tick_ns: u64,
     /// Goal for the wall time of the whole process, in milliseconds.
     pub(super) goal_ms: f64,
     /// Goal for the peak resident memory in MB, if there is one.
@@ -33,7 +35,7 @@ fn case(
     goal_mb: Option<u64>,
 ) -> BenchCase {
     let flags = HistgenOptions { seed: 7, ..flags };
-    BenchCase { name, flags, format: BenchFormat::Operations, goal_ms, goal_mb }
+    BenchCase { name, flags, format: BenchFormat::Operations, tick_ns: 1, goal_ms, goal_mb }
 }
 
 /// Returns all benchmark cases in table order.
@@ -88,5 +90,7 @@ pub(super) fn cases() -> Vec<BenchCase> {
         in_format("native", BenchFormat::Native, 900.0),
         in_format("csv", BenchFormat::Csv, 1_800.0),
         in_format("edn", BenchFormat::Edn, 1_800.0),
+        BenchCase { tick_ns: 1_000_000, ..in_format("native-ms", BenchFormat::Native, 1_200.0) },
+        BenchCase { tick_ns: 1_000_000, ..in_format("csv-ms", BenchFormat::Csv, 2_400.0) },
     ]
 }

@@ -31,7 +31,8 @@ impl BenchFormat {
             .iter()
             .flat_map(|it| [(it.invoked_ns, "invoke", it), (it.returned_ns, "ok", it)]);
         let mut events = Vec::from_iter(events);
-        events.sort_by_key(|(time_ns, kind, _)| (*time_ns, *kind));
+        // The sort is stable, so a client's lines keep their order at equal times.
+        events.sort_by_key(|(time_ns, ..)| *time_ns);
         for (time, kind, operation @ HistgenOperation { process, key, .. }) in events {
             let (f, value) = function_and_value(operation, kind == "ok");
             if let BenchFormat::Edn = self {

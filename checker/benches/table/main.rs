@@ -24,11 +24,13 @@ mod measure;
 mod simulate;
 
 use self::cases::{BenchCase, cases};
-use self::measure::{CheckMeasurements, measure_check};
+use self::files::BenchFormat;
+use self::measure::{CheckMeasurements, measure_check, measure_full_check};
 
-/// Child process tasks: `GENERATE_TASK` takes a case name and a file, `CHECK_TASK` takes a file.
+/// Child process tasks: `GENERATE_TASK` takes a case name and a file, the others take a file.
 const GENERATE_TASK: &str = "make-history";
 const CHECK_TASK: &str = "judge-history";
+const FULL_CHECK_TASK: &str = "check-file";
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
@@ -40,6 +42,7 @@ fn main() -> Result<ExitCode> {
             generate_history(name, Path::new(path)).map(|()| ExitCode::SUCCESS)
         }
         [CHECK_TASK, path] => measure_check(Path::new(path)).map(|()| ExitCode::SUCCESS),
+        [FULL_CHECK_TASK, path] => measure_full_check(Path::new(path)).map(|()| ExitCode::SUCCESS),
         _ => print_table(&args),
     }
 }
@@ -50,7 +53,11 @@ fn generate_history(name: &str, path: &Path) -> Result<()> {
     let case = cases().into_iter().find(|case| case.name == name).ok_or("no such case")?;
     let mut flags = case.flags;
     flags.operations = flags.operations.min(operations_max()?);
-    let simulated = simulate::simulate(&flags);
+    let mut simulated = simulate::simulate(&flags);
+    for operation in simulated.operations.iter_mut().filter(|it| !it.is_unknown()) {
+        operation.invoked_ns /= case.tick_ns;
+        operation.returned_ns /= case.tick_ns;
+    }
     let mut out = BufWriter::with_capacity(1 << 20, File::create(path)?);
     case.format.write(&simulated.operations, &mut out)?;
     out.flush()?;
@@ -109,8 +116,9 @@ fn run_case(case: &BenchCase, path: &Path) -> Result<BenchRow> {
     let generated = run_child([OsStr::new(GENERATE_TASK), case.name.as_ref(), path.as_ref()])?;
     let (operations, is_certain) =
         generated.trim().split_once(' ').ok_or("the maker said nothing")?;
+    let task = if let BenchFormat::Operations = case.format { CHECK_TASK } else { FULL_CHECK_TASK };
     let started = Instant::now();
-    let checked = run_child([OsStr::new(CHECK_TASK), path.as_ref()])?;
+    let checked = run_child([OsStr::new(task), path.as_ref()])?;
     let wall_ms = started.elapsed().as_secs_f64() * 1e3;
     let measurements: CheckMeasurements = serde_json::from_str(&checked)?;
     let expected = match (case.is_fault_free(), is_certain) {

@@ -8,7 +8,8 @@ use std::path::Path;
 use std::time::Instant;
 
 use serde::{Deserialize, Serialize};
-use squall_checker::formats::{ReadOptions, read};
+use squall_checker::check::{CheckOptions, NodeTraceAvailability, check_interpretations};
+use squall_checker::formats::{ReadOptions, read, read_interpretations};
 use squall_checker::linearizability::{LinearizabilityWitness, check, first_violation};
 use squall_checker::verdict::Verdict;
 
@@ -41,14 +42,30 @@ pub(super) fn measure_check(path: &Path) -> Result<()> {
             .and_then(|result| LinearizabilityWitness::from_key_result(&history, result)),
     );
     let algorithms: BTreeSet<&str> = results.iter().map(|result| result.algorithm).collect();
-    let verdict = match Verdict::merge(results.iter().map(|result| result.verdict)) {
+    let verdict = Verdict::merge(results.iter().map(|result| result.verdict));
+    print_measurements(verdict, Vec::from_iter(algorithms).join(", "), read_ms)
+}
+
+/// Like [`measure_check`], but tries each interpretation and every rule, as `squall check` does.
+pub(super) fn measure_full_check(path: &Path) -> Result<()> {
+    let started = Instant::now();
+    let file = BufReader::with_capacity(1 << 20, File::open(path)?);
+    let file = read_interpretations(file, &ReadOptions::default(), None)?.interpretations;
+    let read_ms = started.elapsed().as_secs_f64() * 1e3;
+    let result =
+        check_interpretations(&file, NodeTraceAvailability::Missing, &CheckOptions::default());
+    print_measurements(result.verdict, "all rules".to_owned(), read_ms)
+}
+
+fn print_measurements(verdict: Verdict, algorithms: String, read_ms: f64) -> Result<()> {
+    let verdict = match verdict {
         Verdict::Valid => "valid",
         Verdict::Invalid => "invalid",
         _ => "unknown",
     };
     let measurements = CheckMeasurements {
         verdict: verdict.to_owned(),
-        algorithms: Vec::from_iter(algorithms).join(", "),
+        algorithms,
         read_ms,
         cpu_ms: cpu_ms()?,
         peak_kb: peak_kb()?,

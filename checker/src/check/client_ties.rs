@@ -3,7 +3,8 @@
 //!
 //! | step | decides |
 //! |---|---|
-//! | the isolation checker, which knows sessions | most histories of registers, across all keys |
+//! | one sweep over all keys | most valid histories of reads and unique writes |
+//! | the isolation checker, which knows sessions | most other histories of registers |
 //! | the orders that the file proves | every history without a shared tie, and the violations of one client |
 //! | all possible orders | the remaining histories, if they are short |
 
@@ -12,7 +13,7 @@ use super::{CheckResult, check_levels};
 use crate::finding::{RuleFinding, ViolationClass};
 use crate::history::History;
 use crate::history::ties::ClientTies;
-use crate::linearizability::ObjectResult;
+use crate::linearizability::{ObjectResult, finds_order_of_all_clients};
 use crate::model::RegisterGuarantees;
 use crate::transactions::{
     IsolationLevel, IsolationReport, Options, OrderConstraint, convert_operations,
@@ -45,10 +46,12 @@ pub(super) fn check_client_order(
 ) -> (CheckResult, Option<History>) {
     let is_due = matches!(result.verdict, Verdict::Valid | Verdict::Vacuous)
         && result.levels.is_none()
-        && orders_by_time(&result);
-    let Some(ties) = is_due.then(|| ClientTies::from_history(history)).flatten() else {
+        && orders_by_time(&result)
+        && history.annotations().is_some_and(|it| it.has_client_ties);
+    if !is_due || (has_plain_registers(history, &result) && finds_order_of_all_clients(history)) {
         return (result, None);
-    };
+    }
+    let Some(ties) = ClientTies::from_history(history) else { return (result, None) };
     let is_shared = ties.shared_times_ns().next().is_some();
     let as_sessions =
         if is_shared { check_as_sessions(history, &ties, &result, config) } else { None };
@@ -101,6 +104,12 @@ fn orders_by_time(result: &CheckResult) -> bool {
     }
 }
 
+/// Returns whether the objects are registers without tags or expiry.
+fn has_plain_registers(history: &History, result: &CheckResult) -> bool {
+    result.examination.objects.iter().all(|it| matches!(it, ObjectResult::Register(_)))
+        && history.unexportable_field().is_none()
+}
+
 /// Checks registers for strict serializability. Returns `None` if that decides nothing.
 fn check_as_sessions(
     history: &History,
@@ -108,10 +117,10 @@ fn check_as_sessions(
     result: &CheckResult,
     config: &CheckOptions<'_>,
 ) -> Option<CheckResult> {
-    let is_plain =
-        result.examination.objects.iter().all(|it| matches!(it, ObjectResult::Register(_)))
-            && history.unexportable_field().is_none();
-    if !is_plain || ties.has_overlapping_client || ties.n_ordered_pairs() > ORDERED_PAIRS_MAX {
+    if !has_plain_registers(history, result)
+        || ties.has_overlapping_client
+        || ties.n_ordered_pairs() > ORDERED_PAIRS_MAX
+    {
         return None;
     }
     let converted = convert_operations(history, true).ok()?;

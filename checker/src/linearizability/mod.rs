@@ -46,6 +46,7 @@
 //! ```
 
 mod budget;
+mod client_order;
 mod effect;
 mod failed_cas;
 mod frontier;
@@ -73,6 +74,7 @@ pub mod witness;
 
 pub use self::budget::{Budget, SearchCutoff, SearchStopCallback};
 pub use self::certificate::{Certificate, ConflictingValueOps};
+pub(crate) use self::client_order::finds_order_of_all_clients;
 pub(crate) use self::effect::RegisterEffect;
 pub use self::object_proof::ObjectProof;
 pub use self::objects::{ObjectResult, check_objects, first_object_violation};

@@ -4,6 +4,7 @@
 mod cases;
 #[path = "../../../tests/common/certain.rs"]
 mod certain;
+mod client_order;
 mod differential;
 mod failed_cas;
 mod fuzz;
