@@ -6,9 +6,9 @@ use super::client_ties::doubt_simultaneous_rows;
 use super::interpretations::conflicting_verdicts_result;
 use super::unnamed_clients::doubt_unnamed_clients;
 use crate::finding::RuleFinding;
-use crate::formats::format_name_list;
 use crate::formats::interpret::HistoryInterpretations;
 use crate::formats::ledger::{CandidateEffect, QUEUE_FUNCTIONS, RoleCandidate};
+use crate::formats::{format_name_list, is_known_function};
 use crate::history::History;
 use crate::history::operation::NEVER_NS;
 use crate::verdict::Verdict;
@@ -44,7 +44,12 @@ fn find_deciding_role(
     check: &mut impl FnMut(&HistoryInterpretations) -> CheckResult,
 ) -> Vec<String> {
     let mut deciding_fields = None;
+    let has_unknown_function = !file.main.history.functions.iter().all(is_known_function);
     let notes = file.ledger.candidates.iter().filter_map(|candidate| {
+        // Any key would decide, by separating the operations that are understood from the others.
+        if has_unknown_function && candidate.items[0].starts_with("key=") {
+            return None;
+        }
         // Only words have several meanings that the user must choose from.
         if deciding_fields.is_some_and(|it| {
             it != &candidate.fields || candidate.effect != CandidateEffect::Decides

@@ -387,9 +387,15 @@ fn add_repairs(error: HistoryReadError, saved: &SavedFile) -> HistoryReadError {
     });
     let items: Vec<((usize, bool, bool), String)> = items.collect();
     let most = items.iter().map(|(fit, _)| *fit).max();
-    let best = items.into_iter().filter(|(fit, _)| Some(*fit) == most).take(REPAIRS_MAX);
+    let mut best = Vec::from_iter(items.into_iter().filter(|it| Some(it.0) == most).map(|it| it.1));
+    // Beside the field that holds the values, any field that reads lack would fit as their result.
+    let is_value = |item: &String| value_names.iter().any(|name| *item == format!("result={name}"));
+    if best.iter().any(is_value) {
+        best.retain(|item| is_value(item) || !item.starts_with("result="));
+    }
+    best.truncate(REPAIRS_MAX);
     let options: Vec<String> =
-        best.map(|(_, item)| format!("`{}`", mapping.to_fields_option([item]))).collect();
+        best.into_iter().map(|item| format!("`{}`", mapping.to_fields_option([item]))).collect();
     let mut repairs = Vec::new();
     if !options.is_empty() {
         repairs.push(format!("if it fits the field's meaning, type {}", options.join(" or ")));

@@ -383,8 +383,8 @@ fn parse_history_interpretations(
     });
     let import = formats::read_reopenable_interpretations(source, reopen, &options, order);
     let import = import.map_err(|error| {
-        // An error that already suggests an option needs no further hint.
-        let has_own_hint = error.to_string().contains("type `");
+        // An error that already names an option needs no further hint.
+        let has_own_hint = ["type `", "`--"].iter().any(|it| error.to_string().contains(it));
         let hint = match error.kind {
             // The format was recognised, so another one would not help.
             ReadErrorKind::Row(_) | ReadErrorKind::OfClient(_) => "see docs/formats.md",

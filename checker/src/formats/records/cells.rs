@@ -148,6 +148,16 @@ fn unwrap_printed_value(cell: &str) -> Option<&str> {
     (inner.len() < cell.len()).then_some(inner)
 }
 
+/// Converts a JSON string that holds such a printed result, as `"Ok(Some(2))"` does.
+pub(super) fn printed_result_to_json(json: &str) -> Option<String> {
+    if !json.ends_with(")\"") && !json.ends_with("]\"") {
+        return None;
+    }
+    let text: String = serde_json::from_str(json).ok()?;
+    unwrap_printed_value(&text)?;
+    Some(cell_to_json(&text).unwrap_or_else(|| "null".to_owned()))
+}
+
 /// Converts a list, a dictionary or a set as Python prints it, such as `['a', 'b']` or `{1, 2}`.
 fn python_collection_to_json(cell: &str) -> Option<String> {
     if !cell.starts_with(['[', '{']) || cell.contains(['"', '\\']) {

@@ -72,6 +72,12 @@ impl FunctionMap {
             let reads_scalars =
                 functions.keys().filter(is_mapped_read).any(|it| !returns_lists(it));
             rename_by_context(&mut functions, has_offer, reads_scalars);
+            // Of a key-value store, `list` reads a range.
+            let has = |name: &str| functions.values().any(|it| it == name);
+            if has("add") && has("contains") && !has("put") && !has("write") {
+                let lists = unknown.extract_if(.., |it| it.eq_ignore_ascii_case("list"));
+                functions.extend(lists.map(|name| (name, "read".to_owned())));
+            }
         }
         let objects = infer_data_types(functions.values().map(String::as_str));
         let mut unresolved = Vec::new();

@@ -216,7 +216,7 @@ impl RecordSample {
         let lists_keys =
             |record: &RawRecord| record.get("key").is_some_and(|key| key.starts_with('['));
         if self.syntax == RecordSyntax::Json
-            && self.records.iter().any(|it| it.has_non_finite || lists_keys(it))
+            && self.records.iter().any(|it| it.needs_general_reader || lists_keys(it))
         {
             return false;
         }

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use serde_json::value::RawValue;
 
+use super::cells::printed_result_to_json;
 use super::mapping::FieldMapping;
 use super::roles::{FieldRole, normalize_name, value_role_in_wrapper};
 use super::synonyms::{EventPhase, FunctionMeaning};
@@ -23,8 +24,8 @@ pub(super) struct RawRecord {
     pub(super) fields: Vec<(String, String)>,
     /// The field in which the file ends, if nothing marks the end of its value, and the line's length.
     pub(super) open_field: Option<(String, usize)>,
-    /// Whether the line has `NaN` or `Infinity`, which the fast readers refuse.
-    pub(super) has_non_finite: bool,
+    /// Whether the line has `NaN`, `Infinity` or a printed result, which the fast readers lack.
+    pub(super) needs_general_reader: bool,
 }
 
 /// Parses a JSON object into its fields, in order.
@@ -120,9 +121,10 @@ impl RawRecord {
     pub(super) fn from_json(text: &[u8], line: u64) -> Result<RawRecord, serde_json::Error> {
         RawRecord::from_strict_json(text, line).or_else(|error| match replace_non_finite(text) {
             Cow::Borrowed(_) => Err(error),
-            Cow::Owned(text) => {
-                Ok(RawRecord { has_non_finite: true, ..RawRecord::from_strict_json(&text, line)? })
-            }
+            Cow::Owned(text) => Ok(RawRecord {
+                needs_general_reader: true,
+                ..RawRecord::from_strict_json(&text, line)?
+            }),
         })
     }
 
@@ -203,6 +205,13 @@ impl RawRecord {
     /// `data.step`, the object `data` is replaced by its fields, with dotted names.
     pub(super) fn flatten_for_mapping(&self, mapping: &FieldMapping) -> Cow<'_, RawRecord> {
         let mut record = self.with_named_arguments(mapping).map_or(Cow::Borrowed(self), Cow::Owned);
+        if !mapping.keeps_operations_verbatim() {
+            for (index, json) in record.printed_results(mapping) {
+                let record = record.to_mut();
+                record.fields[index].1 = json;
+                record.needs_general_reader = true;
+            }
+        }
         for path in mapping.field_names() {
             for (dot, _) in path.match_indices('.') {
                 let is_outer = |(name, _): &(String, String)| *name == path[..dot];
@@ -217,6 +226,19 @@ impl RawRecord {
             }
         }
         record
+    }
+
+    /// Returns the places and plain values of the fields that a logger has printed, as in `Some(2)`.
+    fn printed_results(&self, mapping: &FieldMapping) -> Vec<(usize, String)> {
+        let mut results = Vec::new();
+        for (index, (name, value)) in self.fields.iter().enumerate() {
+            if let Some(json) = printed_result_to_json(value)
+                && mapping.role(name).or(FieldRole::from_field_name(name)) != Some(FieldRole::Key)
+            {
+                results.push((index, json));
+            }
+        }
+        results
     }
 
     /// Splits the arguments of a call, as in `"args":["a",1]`, if they begin with its key.

@@ -102,7 +102,11 @@ fn timed_lines(witness: &LinearizabilityWitness, has_line_numbers: bool) -> Vec<
         };
         let mut row = vec![period, format!("process {process}{place}"), description];
         if has_line_numbers && !invoked.starts_with("line") {
-            row.push(format!("line {}", operation.invoke_line));
+            let first = operation.invoke_line;
+            row.push(match operation.complete_line {
+                Some(last) if operation.folded > 0 => format!("lines {first} to {last}"),
+                _ => format!("line {first}"),
+            });
         }
         table.add_row(row.iter().map(|it| printable(it, LIMITS.line_chars)));
     }
