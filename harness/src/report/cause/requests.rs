@@ -18,6 +18,8 @@ pub(crate) const LISTING_EVENT: &str = "listing";
 /// The `f` of the event that records a [`RecordedRedirect`].
 pub(crate) const REDIRECT_EVENT: &str = "redirect";
 
+const REMARKS_MAX: usize = 4;
+
 /// An operation, by its process and invocation time, that was sent to one node and then to another.
 #[derive(Deserialize)]
 struct RecordedRedirect<'a> {
@@ -49,7 +51,16 @@ pub(super) fn describe_requests(history: &History, cited: &[&Operation]) -> Opti
             "the {f} by process {process} was redirected from {from} to {to}"
         )))
     });
-    Some(listings.chain(redirects).collect::<Vec<_>>().join("; ")).filter(|text| !text.is_empty())
+    // A chain of compare-and-sets can cite dozens of operations of one client.
+    let mut seen = BTreeSet::new();
+    let mut remarks = Vec::from_iter(listings.chain(redirects));
+    remarks.retain(|it| seen.insert(it.clone()));
+    let n_more = remarks.len().saturating_sub(REMARKS_MAX);
+    remarks.truncate(REMARKS_MAX);
+    if n_more > 0 {
+        remarks.push(format!("and {n_more} more"));
+    }
+    (!remarks.is_empty()).then(|| remarks.join("; "))
 }
 
 /// Checks an invalid history again without its listings, and returns a note if that clears it.
@@ -63,4 +74,31 @@ pub(in crate::report) fn note_on_listings(history: &History) -> Option<&'static 
     let objects = &result.examination.objects;
     (result.verdict != Verdict::Invalid && !objects.is_empty() && objects.iter().all(is_clear))
         .then_some("only the listings are wrong: without them, the history has no violation")
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_redirects_of_a_long_counterexample_are_named_once() {
+        let mut text = String::new();
+        for (time, process) in (0..).step_by(2).zip([0, 0, 0, 1, 2, 3, 4, 5]) {
+            for (time, kind) in [(time, "invoke"), (time + 1, "ok")] {
+                let line = json!({"time": time, "type": kind, "process": process, "f": "write", "value": 1});
+                text += &format!("{line}\n");
+            }
+            let value = json!({"operation": [process, time], "from": "n1", "to": "n2"});
+            let event = json!({
+                "time": time + 1, "type": "info", "process": "harness", "f": "redirect", "value": value
+            });
+            text += &format!("{event}\n");
+        }
+        let history = History::read(text.as_bytes()).unwrap();
+        let remarks = describe_requests(&history, &Vec::from_iter(&history.operations)).unwrap();
+        assert_eq!(remarks.matches("process 0").count(), 1, "{remarks}");
+        assert!(remarks.ends_with("3 was redirected from n1 to n2; and 2 more"), "{remarks}");
+    }
 }

@@ -27,7 +27,7 @@ pub(super) struct LeaderTakeover {
 impl LeaderTakeover {
     pub(super) fn describe(&self) -> String {
         let (to, from) = (escape_text(&self.to), escape_text(&self.from));
-        format!("{to} took over as leader from {from} at {}", seconds(self.time_ns))
+        format!("{to} took over as leader from {from} by {}", seconds(self.time_ns))
     }
 }
 

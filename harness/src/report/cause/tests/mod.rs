@@ -204,7 +204,7 @@ fn the_damage_comes_first_with_a_window_for_each_failover() {
     let text = files.report.split_whitespace().collect::<Vec<_>>().join(" ");
     let expected = "3 of 6 acknowledged writes were lost, in 2 windows: \
         2 acknowledged by n1 from 0.501 s to 0.601 s; likely cause: partition (n1) from 0.400 s to \
-        0.800 s; n2 took over as leader from n1 at 0.700 s \
+        0.800 s; n2 took over as leader from n1 by 0.700 s \
         1 acknowledged by n2 at 1.301 s; likely cause: kill (n2) from 1.400 s to 1.600 s; n1 took";
     assert!(text.contains(expected), "{text}");
     assert!(
