@@ -2,11 +2,12 @@
 
 use std::fs;
 
+use serde_json::{Value, json};
 use squall_checker::check::timeline::{InjectionRecord, Timeline};
 use squall_checker::history::History;
 
 use crate::common::{Squall, cluster_or_skip, exit_code, require_python};
-use crate::quirky_store::{expect_exit_code, run_store, run_subcommand};
+use crate::quirky_store::{expect_exit_code, run_modified_plan, run_store, run_subcommand};
 
 const ONE_CHANGE: &str = "--faults membership --time 8s --seed 1 --bind node";
 
@@ -65,11 +66,41 @@ fn a_follower_leaves_if_the_leader_refuses() {
 }
 
 #[test]
+#[ignore = "nightly: the faults must be seconds apart"]
+fn a_change_that_ends_during_an_outage_does_not_rule_out_later_kills() {
+    let Some(squall) = write_store("\"concurrent-kills\", ", "") else { return };
+    let step = |id: u64, for_ms: u64, fault: Value, episode: Value| json!({"id": id, "at_ms": 1000, "for_ms": for_ms, "fault": fault, "episode": episode});
+    let after = |fault: u64, event: &str| json!({"fault": fault, "event": event});
+    let isolate = json!({"partition": {"shape": {"isolate-one": {"target": "leader"}}}});
+    let schedule = [
+        step(0, 6000, json!({"secede": {}}), json!({"number": 0, "until": after(0, "served")})),
+        step(
+            1,
+            5000,
+            isolate,
+            json!({"number": 0, "on": {"other-than": 0}, "after": after(0, "healed")}),
+        ),
+        step(
+            2,
+            1,
+            json!({"kill": {"target": "leader"}}),
+            json!({"number": 1, "on": "leader", "after": after(0, "requested")}),
+        ),
+    ];
+    run_modified_plan(&squall, "--seed 1 --time 25s", 0, |plan| {
+        plan["schedule"] = json!(schedule);
+        plan["requested"] = json!(["secede", "partition", "kill"]);
+    });
+    assert_eq!(read_faults(&squall)[2].bit, Some(true));
+}
+
+#[test]
 #[ignore = "nightly: waits for two time limits"]
 fn a_join_that_does_nothing_ends_without_an_accusation() {
     let Some(squall) = write_store("python3 -S admin.py join", "true") else { return };
     let text = run_store(&squall, ONE_CHANGE, 255);
     assert!(text.contains("membership") && !text.contains("was not ready"), "{text}");
+    assert!(text.contains("`join` had succeeded"), "{text}");
 }
 
 #[test]

@@ -133,6 +133,9 @@ impl EpisodeRunner {
             }
             join_fault_tasks(tasks).await?;
             self.wait_for_ready_members().await;
+            if self.crashes_only_minorities {
+                self.engine.membership.confirm_members_in_doubt(self.recovery_deadline()).await?;
+            }
             // The next episode could take down the target of a held fault.
             for id in starting {
                 let _ =
@@ -146,14 +149,19 @@ impl EpisodeRunner {
     /// its data, and `ready` is how a store says that it must not be disturbed.
     async fn wait_for_ready_members(&self) {
         let cluster = &self.engine.cluster;
-        let deadline = Instant::now() + Duration::from_millis(self.paces[&None].patience_ms);
         let held = self.engine.progress.active_steps();
         let mut nodes = cluster.member_names();
         nodes.retain(|node| {
             cluster.is_running(node) && held.iter().all(|step| !step.disabled.contains(node))
         });
         let needs = RecoveryNeeds::new(&self.engine.activity).ready(cluster, nodes);
-        let _ = needs.wait_until(deadline.min(self.window.end)).await;
+        let _ = needs.wait_until(self.recovery_deadline()).await;
+    }
+
+    /// Returns the end of a wait between two episodes that begins now.
+    fn recovery_deadline(&self) -> Instant {
+        let patience = Duration::from_millis(self.paces[&None].patience_ms);
+        self.window.end.min(Instant::now() + patience)
     }
 
     fn has_time_left(&self) -> bool {

@@ -30,7 +30,7 @@ use squall_nemeses::{
 };
 use tokio::sync::Mutex;
 use tokio::time::Instant;
-use tracing::warn;
+use tracing::info;
 
 use self::requests::{HEAL_TIMEOUT, INJECT_TIMEOUT, NO_LEADER};
 use self::steps::MembershipGoal;
@@ -164,7 +164,7 @@ impl Injector for MembershipInjector {
             let mut proofs = self.apply_membership_change(change, terms).await?;
             let is_retried_later = is_stepwise || !change.leave.is_empty();
             if is_retried_later && proofs.iter().any(|proof| !proof.ok) {
-                warn!(
+                info!(
                     id = fault.id,
                     "the membership fault is not healed yet: {}",
                     first_refusal(&proofs)
@@ -224,6 +224,24 @@ impl MembershipInjector {
         let mut nodes = &self.cluster.members_targeted_for_removal() - &removed;
         nodes.retain(|node| self.cluster.with_state(node, |it| it.may_not_be_a_member()));
         nodes
+    }
+
+    /// Confirms the members whose removal was still possible when a change ended during an outage.
+    /// They would otherwise count as leaving until the next change, and rule out most crashes.
+    ///
+    /// # Errors
+    /// If a process cannot be started or stopped.
+    pub(super) async fn confirm_members_in_doubt(&self, deadline: Instant) -> Result<()> {
+        let add = self.members_in_doubt().await;
+        // A node that has left needs more time, and is added back by the next heal.
+        let has_left =
+            |node: &String| self.cluster.with_state(node, |it| it.is_removed() || it.is_joining());
+        let mut change = StateTransition { add, ..StateTransition::default() };
+        if !self.needs_stepwise_change(&change) || change.add.iter().any(has_left) {
+            return Ok(());
+        }
+        let terms = ChangeTerms { limit: ChangeTimeLimit::Until(deadline), ..self.heal_terms() };
+        self.apply_membership_change(&mut change, terms).await.map(drop)
     }
 
     /// Checks that the crash of `victim` leaves a majority of both the old and the new members.
@@ -391,7 +409,7 @@ impl MembershipInjector {
             change.add.iter().for_each(|node| self.cluster.mark_membership_change_finished(node));
         }
         if !ok {
-            warn!("the cluster's membership differs from the plan: {}", first_refusal(&proofs));
+            info!("the cluster's membership differs from the plan: {}", first_refusal(&proofs));
         }
         let unconfirmed_heals = std::mem::take(
             &mut *self.unconfirmed_heals.lock().expect("no holder of this lock panics"),

@@ -60,6 +60,8 @@ struct StepwiseChange<'a> {
     members: BTreeSet<String>,
     /// When a node was last stopped, paused or cut off.
     disturbed_at: Instant,
+    /// The nodes that the store has agreed to add, and has not listed since.
+    announced: BTreeSet<String>,
     /// When each joining node was started without data.
     started_at: BTreeMap<String, Instant>,
     recent_steps: Vec<(MembershipStep, Instant)>,
@@ -100,7 +102,7 @@ impl MembershipInjector {
         let leader = attempt.drive().await?;
         change.remove = &attempt.goal.leave - &change.leave;
         let Some(leader) = leader else {
-            return Ok(vec![request_evidence(false, attempt.obstacle, began)]);
+            return Ok(vec![request_evidence(false, attempt.describe_failure(), began)]);
         };
         let said = format!("the leader {leader} reports the requested membership");
         let mut proofs = vec![request_evidence(true, said, began)];
@@ -133,6 +135,7 @@ impl<'a> StepwiseChange<'a> {
             sighting: None,
             members: &founders - &injector.cluster.non_member_names(),
             disturbed_at: Instant::now(),
+            announced: BTreeSet::new(),
             started_at: BTreeMap::new(),
             recent_steps: Vec::new(),
             best: (0, Instant::now()),
@@ -150,6 +153,23 @@ impl<'a> StepwiseChange<'a> {
             (true, false) => "rejoined as a new member without data",
         };
         format!("{node} {how}, and is now a voter and serves requests")
+    }
+
+    /// Says why the change is unfinished, and how far it has come.
+    fn describe_failure(&self) -> String {
+        let mut text = self.obstacle.clone();
+        if let Some(node) = self.announced.first()
+            && self.sighting.is_some()
+            && self.injector.rules.uses_commands
+        {
+            text += &format!("; `join` had succeeded for {node}, so check it and `members`");
+        }
+        let mut gone = Vec::from_iter(self.goal.leave.iter().map(String::as_str));
+        gone.retain(|it| !self.node_state(it).may_be_needed && !self.injector.cluster.is_spare(it));
+        if !gone.is_empty() {
+            text += &format!("; {} had left by then", gone.join(", "));
+        }
+        text
     }
 
     fn deadline(&self) -> Instant {
@@ -269,6 +289,7 @@ impl<'a> StepwiseChange<'a> {
     fn record_sighting(&mut self, report: &LeaderReport) -> bool {
         let leader = &report.leader.id;
         self.members = report.members();
+        self.announced.retain(|node| !self.members.contains(node));
         // An election and the store's refusals must not use up a node's time to catch up.
         let n_listed = Some(self.goal.join.intersection(&self.members).count());
         if !report.is_doubtful && n_listed > self.most_listed {
@@ -487,6 +508,9 @@ impl<'a> StepwiseChange<'a> {
             self.report_joining(node);
         }
         let outcome = cluster.system().change_members(leader, member, &[]).await;
+        if outcome == AdminRequestOutcome::Done {
+            self.announced.insert(node.to_owned());
+        }
         if !self.goal.starts_first && self.injector.may_have_applied(&outcome) {
             cluster.with_state(node, |node| node.mark_add_requested());
             // The store may have no quorum, and so no leader to ask, until the node runs.
