@@ -3,11 +3,15 @@
 
 use super::cells::{cell_to_json, go_slice_to_json};
 use super::dates::parse_date_ns;
-use super::record::RawRecord;
+use super::record::{RawRecord, unquote};
 use super::roles::FieldRole;
+use super::synonyms::EventPhase;
+use crate::history::event::EventType;
 
 /// Minimum number of fields in an operation line.
 const FIELDS_MIN: usize = 3;
+
+const INVOCATION: &str = "invoke";
 
 /// Returns whether a file starts with logfmt lines, at least one of which has a function field or
 /// several other fields of an operation.
@@ -25,6 +29,57 @@ pub(super) fn is_logfmt(head: &str) -> bool {
         roles.clone().any(|role| role == FieldRole::F) || roles.count() > FIELDS_MIN
     };
     records.is_some_and(|records| records.iter().any(has_function))
+}
+
+/// Returns whether only the messages before the pairs tell invocations from completions, as in
+/// `INFO request client=1 …` and `INFO response client=1 …`.
+pub(super) fn has_phases_in_messages(head: &str) -> bool {
+    let is_whole_operation = |(name, _): &(String, String)| {
+        let role = FieldRole::from_field_name(name);
+        matches!(role, Some(FieldRole::End | FieldRole::Duration | FieldRole::Result))
+    };
+    let is_invocation = |(_, value): &(String, String)| {
+        EventPhase::from_synonym(&unquote(value)) == Some(EventPhase::Invoked)
+    };
+    let mut has_invocation = false;
+    let mut has_completion = false;
+    for line in head.lines() {
+        let Some(record) = parse_line(line, 0) else { continue };
+        let Some(phase) = phase_in_message(line) else { continue };
+        if record.fields.iter().any(is_invocation) {
+            return false;
+        }
+        if phase != INVOCATION {
+            has_completion = true;
+        } else if record.fields.iter().any(is_whole_operation) {
+            return false;
+        } else {
+            has_invocation = true;
+        }
+    }
+    has_invocation && has_completion
+}
+
+/// Adds the event type that the message of `line` names, as the field `phase`.
+pub(super) fn add_phase_of_message(record: &mut RawRecord, line: &str) {
+    if let Some(phase) = phase_in_message(line) {
+        record.fields.insert(0, ("phase".to_owned(), format!("\"{phase}\"")));
+    }
+}
+
+/// The last word counts, as in `request completed`. A logged failure may be a timeout.
+fn phase_in_message(line: &str) -> Option<&'static str> {
+    let line = line.trim();
+    let words = line[..LoggerPrefix::parse(line)?.n_bytes].split_whitespace();
+    let phases = words.filter(|it| it.contains(char::is_alphabetic));
+    let phases = phases.filter_map(EventPhase::from_synonym);
+    // The levels INFO and ERROR come first.
+    let phase = phases.skip_while(|it| *it == EventPhase::Completed(EventType::Info)).last()?;
+    Some(match phase {
+        EventPhase::Invoked => INVOCATION,
+        EventPhase::Returned | EventPhase::Completed(EventType::Ok) => "return",
+        EventPhase::Completed(_) => "unknown",
+    })
 }
 
 /// The text that a logger puts before the pairs of a line.

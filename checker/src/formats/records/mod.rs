@@ -221,7 +221,9 @@ impl RecordSample {
             return false;
         }
         match self.syntax {
-            RecordSyntax::Table(_) | RecordSyntax::Logfmt | RecordSyntax::Calls { .. } => false,
+            RecordSyntax::Table(_) | RecordSyntax::Logfmt { .. } | RecordSyntax::Calls { .. } => {
+                false
+            }
             RecordSyntax::Json if has("inv") => {
                 self.records.iter().all(is_standard_operation_line)
                     && self.has_squall_function_names(mapping)
@@ -455,7 +457,7 @@ pub(super) fn read(
         diagnostics.add_note("read as transactions in the form `r(key,value,session,transaction)`");
         diagnostics.update_ambiguities(|it| it.has_sequential_clients = true);
     }
-    let is_table = matches!(sample.syntax, RecordSyntax::Table(_) | RecordSyntax::Logfmt);
+    let is_table = matches!(sample.syntax, RecordSyntax::Table(_) | RecordSyntax::Logfmt { .. });
     let mut syntax = sample.syntax.clone();
     // Elsewhere, `NULL` may mean that a row has no key.
     if let RecordSyntax::Table(table) = &mut syntax

@@ -80,7 +80,7 @@ fn is_rust_result(name: &str, json: &str) -> bool {
 fn keyed_parameters(function: &str) -> &'static [&'static str] {
     match function {
         "cas" => &["key", "expected", "new"],
-        "write" | "put" | "append" | "insert" => &["key", "value"],
+        "write" | "put" | "append" | "insert" | "add" | "remove" | "contains" => &["key", "value"],
         "read" | "get" | "delete" | "del" => &["key"],
         _ => &[],
     }

@@ -24,7 +24,9 @@ pub(in crate::formats) enum RecordSyntax {
     Edn,
     Table(TableFormat),
     /// Lines such as `time=1 op=write value=5`.
-    Logfmt,
+    Logfmt {
+        has_phases_in_messages: bool,
+    },
     /// The text format of PolySI and Plume, with lines such as `w(1,10,0,1)`. Unless
     /// `keeps_zeros`, a 0 that nobody wrote is the initial value.
     Calls {
@@ -41,7 +43,8 @@ impl RecordSyntax {
             return Some(RecordSyntax::Calls { keeps_zeros: false });
         }
         if logfmt::is_logfmt(&text) {
-            return Some(RecordSyntax::Logfmt);
+            let has_phases_in_messages = logfmt::has_phases_in_messages(&text);
+            return Some(RecordSyntax::Logfmt { has_phases_in_messages });
         }
         TableFormat::detect(&text, has_fields_option).map(RecordSyntax::Table)
     }
@@ -79,7 +82,9 @@ impl RecordSyntax {
                     },
                 )
             }
-            RecordSyntax::Logfmt => for_each_logfmt_line(source, diagnostics, visit),
+            RecordSyntax::Logfmt { has_phases_in_messages } => {
+                for_each_logfmt_line(source, *has_phases_in_messages, diagnostics, visit)
+            }
             RecordSyntax::Table(table) => for_each_row(table, source, diagnostics, visit),
         }
     }
@@ -87,6 +92,7 @@ impl RecordSyntax {
 
 fn for_each_logfmt_line(
     source: ByteSource<'_>,
+    has_phases_in_messages: bool,
     diagnostics: &ReadDiagnostics,
     visit: &mut dyn FnMut(&RawRecord) -> Result<(), HistoryReadError>,
 ) -> Result<u64, HistoryReadError> {
@@ -94,6 +100,9 @@ fn for_each_logfmt_line(
         let text = decode_mixed_text(bytes);
         match logfmt::parse_line(&text, line) {
             Some(mut record) => {
+                if has_phases_in_messages {
+                    logfmt::add_phase_of_message(&mut record, &text);
+                }
                 if is_unterminated {
                     let name = text.rsplit_once('=').and_then(|it| it.0.rsplit(' ').next());
                     record.open_field = name.map(|it| (it.to_owned(), bytes.len()));
