@@ -17,7 +17,8 @@ use crate::verdict::Verdict;
 pub const NO_REAL_TIME_NOTE: &str =
     "real-time order was not checked, because the history lacks invocation or completion times";
 
-/// Checks a file with `check`, and again with each role that an ignored field could have.
+/// Checks a file with `check`, and again with each role that an ignored field could have. A role can
+/// raise doubts of its own, as when a field of results has words that may be no values.
 pub(super) fn check_accounting_for_input(
     file: &HistoryInterpretations,
     mut check: impl FnMut(&HistoryInterpretations) -> CheckResult,
@@ -27,7 +28,11 @@ pub(super) fn check_accounting_for_input(
         if file.ledger.lacks_clients { doubt_unnamed_clients(result) } else { result }
     };
     let mut result = check(file);
-    if let Some(unknown) = find_doubt(file, &mut result, &mut check) {
+    let mut check_role = |other: &HistoryInterpretations| {
+        let mut result = check(other);
+        find_doubt(other, &mut result, &mut check).unwrap_or(result)
+    };
+    if let Some(unknown) = find_doubt(file, &mut result, &mut check_role) {
         result = unknown;
     } else if matches!(result.verdict, Verdict::Unknown | Verdict::Vacuous) {
         result.notes.extend(find_deciding_role(file, &mut check));

@@ -21,7 +21,7 @@ pub(crate) use super::records::{CandidateEffect, QUEUE_FUNCTIONS, RoleCandidate}
 use super::text::ImportAmbiguities;
 use super::{
     EventOrder, FieldMapping, HistoryFileInterpretations, ReadOptions, format_name_list,
-    read_and_interpret, route, unrecognized,
+    non_history, read_and_interpret, route, unrecognized,
 };
 use crate::history::History;
 use crate::history::error::{HistoryReadError, ReadErrorKind};
@@ -191,11 +191,20 @@ impl InputLedger {
     }
 
     /// Reads the file again with `fields`. Returns `None` if the file was too large to keep.
+    ///
+    /// The new ledger has only the candidates that these fields have uncovered, such as the words in a
+    /// result that was ignored.
     pub(crate) fn read_with(
         &self,
         fields: FieldMapping,
     ) -> Option<Result<HistoryInterpretations, HistoryReadError>> {
-        Some(self.source.as_ref()?.read_with(fields).map(|file| file.interpretations))
+        let file = self.source.as_ref()?.read_with(fields);
+        Some(file.map(|HistoryFileInterpretations { mut interpretations, .. }| {
+            let ledger = &mut interpretations.ledger;
+            ledger.candidates.retain(|new| self.candidates.iter().all(|it| it.items != new.items));
+            ledger.source.clone_from(&self.source);
+            interpretations
+        }))
     }
 }
 
@@ -215,7 +224,10 @@ pub(super) fn read_and_keep(
     let limit = if reopen.is_some() { SMALL_FILE_BYTES } else { SMALL_STREAM_BYTES };
     let mut bytes = Vec::with_capacity(TRIAL_BYTES);
     source.take(limit as u64).read_to_end(&mut bytes).map_err(unreadable)?;
-    refuse_if_printed_by_python(&bytes)?;
+    if let Some(message) = non_history::describe_printed_objects(&bytes) {
+        let kind = ReadErrorKind::Meaning(message.into());
+        return Err(HistoryReadError { line: 1, column: None, operation: None, kind });
+    }
     let start = (bytes.len() >= SMALL_FILE_BYTES).then(|| keep(bytes[..TRIAL_BYTES].to_vec()));
     let trial = || Some(start.as_ref()?.read_with(options.fields.clone()));
     let has_candidates =
@@ -332,16 +344,6 @@ fn find_wrapper_option(sample: &RecordSample, saved: &SavedFile) -> Option<Strin
         Some((count_reads_of_written_values(&file.interpretations.main.history), items))
     });
     Some(mapping.to_fields_option(fits.filter(|it| it.0 > 0).max_by_key(|it| it.0)?.1))
-}
-
-/// Such a file would pass for EDN with odd symbols.
-fn refuse_if_printed_by_python(start: &[u8]) -> Result<(), HistoryReadError> {
-    if !start.starts_with(b"{'") && !start.starts_with(b"[{'") {
-        return Ok(());
-    }
-    let message = "these are Python's printed dictionaries; write each with `json.dumps`";
-    let kind = ReadErrorKind::Meaning(message.into());
-    Err(HistoryReadError { line: 1, column: None, operation: None, kind })
 }
 
 /// Adds to a refusal the options with which the file can be read, unless it already names one.

@@ -1,5 +1,6 @@
 //! Recognises files that are not histories, and suggests a command to run instead.
 
+use super::records::is_rule;
 use crate::escape::printable;
 
 /// Magic bytes of known file types, each with its description and remedy.
@@ -95,12 +96,39 @@ pub(super) fn describe_known_file_type(first_bytes: &[u8]) -> Option<String> {
     None
 }
 
+/// Says how to convert a file of objects as a language prints them, which would pass for EDN with odd
+/// symbols.
+pub(super) fn describe_printed_objects(first_bytes: &[u8]) -> Option<&'static str> {
+    let text = first_bytes.strip_prefix(b"[").unwrap_or(first_bytes).trim_ascii_start();
+    let object = text.strip_prefix(b"{")?.trim_ascii_start();
+    let is_in_name = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'_';
+    let after_name = |quote: &[u8]| {
+        let name = object.strip_prefix(quote)?;
+        let n_bytes = name.iter().position(|it| !is_in_name(it)).filter(|it| *it > 0)?;
+        Some(&name[n_bytes..])
+    };
+    let quoted = after_name(b"\"").and_then(|it| it.strip_prefix(b"\""));
+    if object.starts_with(b"'") {
+        Some("these are Python's printed dictionaries; write each with `json.dumps`")
+    } else if after_name(b":").or(quoted).is_some_and(|it| it.trim_ascii_start().starts_with(b"=>"))
+    {
+        Some("these are Ruby's printed hashes; write each with `to_json`")
+    } else if after_name(b"").is_some_and(|it| it.starts_with(b": ")) {
+        Some(
+            "these objects are not JSON, as their names have no quotes; write each with \
+             JavaScript's `JSON.stringify` or Ruby's `to_json`",
+        )
+    } else {
+        None
+    }
+}
+
 /// Guesses a description for a file whose start no reader recognises.
 pub(super) fn guess_file_type(head: &[u8]) -> Option<String> {
     let lines: Vec<&[u8]> = head
         .split(|&byte| byte == b'\n')
         .map(<[u8]>::trim_ascii)
-        .filter(|line| !line.is_empty())
+        .filter(|line| !is_rule(&String::from_utf8_lossy(line)))
         .take(3)
         .collect();
     let first = lines.first()?;
@@ -115,7 +143,8 @@ pub(super) fn guess_file_type(head: &[u8]) -> Option<String> {
              's/^[^{{]*//' FILE | squall check -`"
         ));
     }
-    for (separator, name) in [(b',', "commas"), (b';', "semicolons"), (b'\t', "tabs")] {
+    let separators = [(b',', "commas"), (b';', "semicolons"), (b'\t', "tabs"), (b'|', "bars")];
+    for (separator, name) in separators {
         let columns = |line: &&[u8]| memchr::memchr_iter(separator, line).count();
         let count = columns(first);
         if count >= 2 && !first.contains(&b'{') && lines.iter().all(|line| columns(line) == count) {

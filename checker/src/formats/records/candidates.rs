@@ -514,12 +514,21 @@ impl<'h> FieldValues<'h> {
         let (read, other): (Vec<_>, Vec<_>) = self.present().partition(|(it, _)| is_read(it));
         let written = history.operations.iter().filter_map(|it| written_value(history, it));
         let written: FxHashSet<_> = written.map(|value| history.value(value)).collect();
-        let is_result = |(_, value): &(&Operation, &str)| {
-            other.is_empty() || written.contains(*value) && other.iter().all(|it| it.1 != *value)
+        let is_flag = |it: &(&Operation, &str)| matches!(it.1, "true" | "false");
+        if self.is_metadata() || read.is_empty() || read.iter().any(is_flag) {
+            return None;
+        }
+        let of_others = FxHashSet::from_iter(other.iter().map(|it| it.1));
+        let has_written_value =
+            read.iter().any(|it| written.contains(it.1) && !of_others.contains(it.1));
+        let effect = if has_written_value || self.is_named_like_result() {
+            CandidateEffect::Likely
+        } else if other.is_empty() {
+            CandidateEffect::Either
+        } else {
+            return None;
         };
-        let is_text = |it: &(&Operation, &str)| !matches!(it.1, "true" | "false");
-        (!self.is_metadata() && read.iter().all(is_text) && read.iter().any(is_result))
-            .then(|| candidate(&[(FieldRole::Result, &self.name)], CandidateEffect::Either))
+        Some(candidate(&[(FieldRole::Result, &self.name)], effect))
     }
 
     fn is_named_like_duration(&self) -> bool {

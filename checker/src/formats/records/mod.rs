@@ -77,7 +77,7 @@ pub(super) use self::result_words::{COUNTER_RESULT, find_word_candidates, looks_
 use self::roles::FieldRole;
 pub(super) use self::source::RecordSyntax;
 use self::synonyms::EventPhase;
-pub(super) use self::table::has_table_header;
+pub(super) use self::table::{has_table_header, is_rule};
 use super::normalize::is_batch_read;
 use super::rename::FieldRenames;
 use super::text::{ByteSource, ImportAmbiguities, ReadDiagnostics};

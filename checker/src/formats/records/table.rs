@@ -115,7 +115,7 @@ impl TableFormat {
             if is_header { (names.clone(), *line) } else { (numbers.collect(), line - 1) };
         let is_table = match separator {
             ' ' => !is_header && has_function_column(&rows),
-            _ => has_fields_option || has_function_column(&rows),
+            _ => has_fields_option || has_function_column(&rows) || has_statement_column(&rows),
         };
         is_table.then(|| TableFormat::new(separator, names, header, &rows))
     }
@@ -285,8 +285,18 @@ fn has_function_column(rows: &[NumberedCells]) -> bool {
         && (0..length).any(|column| rows().all(|cells| is_function_name(&cells[column])))
 }
 
+/// Returns whether some column has several function names, perhaps among words such as `COMMIT`.
+fn has_statement_column(rows: &[NumberedCells]) -> bool {
+    let n_columns = rows.iter().map(|(_, cells)| cells.len()).max().unwrap_or(0);
+    (0..n_columns).any(|column| {
+        let cells = rows.iter().filter_map(|(_, cells)| cells.get(column));
+        let mut functions = cells.filter(|it| is_function_name(it));
+        functions.next().is_some_and(|first| functions.any(|it| it != first))
+    })
+}
+
 /// Returns whether a line is blank, a code fence or a horizontal rule.
-fn is_rule(line: &str) -> bool {
+pub(in crate::formats) fn is_rule(line: &str) -> bool {
     let line = line.trim();
     line.is_empty()
         || line.starts_with("```")
