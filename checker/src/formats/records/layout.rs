@@ -99,7 +99,10 @@ impl FieldLayout {
         layout.drop_unused_time_fields(mapping);
         layout.require_essential_roles(sample, mapping)?;
         let plain_unit_ns = layout.infer_plain_unit_ns(sample, mapping);
-        layout.detect_duration_field(mapping, plain_unit_ns.is_some())?;
+        let mut starts = sample.iter().filter_map(|it| layout.get(it, FieldRole::Begin));
+        let has_dates =
+            starts.any(|it| matches!(RawTimestamp::parse(it), Some(RawTimestamp::Date(_))));
+        layout.detect_duration_field(mapping, has_dates || plain_unit_ns.is_some())?;
         layout.duration_unit_ns = named_unit_ns(mapping, FieldMeaning::DurationUnit)
             .or(suffix_unit_ns(layout.field_name_for(FieldRole::Duration)));
         layout.plain_unit_ns = layout.duration_unit_ns.and(plain_unit_ns);
@@ -567,6 +570,9 @@ impl FieldLayout {
         };
         if lacks_function && sample.iter().flat_map(|it| &it.fields).any(lists_steps) {
             what += r#"; record a transaction as its steps in order, as in `"value":[["r","x",1],["w","y",2]]`"#;
+            if sample.iter().any(has_read_and_write_sets) {
+                return Err(FieldMappingAmbiguity { problem: what, answers: Vec::new() });
+            }
         }
         if lacks_value {
             items.push("value=…".to_owned());
@@ -607,6 +613,15 @@ impl FieldLayout {
         }
         Err(FieldMappingAmbiguity { problem: what, answers })
     }
+}
+
+/// No option helps with such a record, because it does not give the order of its steps.
+fn has_read_and_write_sets(record: &RawRecord) -> bool {
+    ["read", "write"].into_iter().all(|function| {
+        record.fields.iter().any(|(name, value)| {
+            normalize_name(name).starts_with(function) && value.starts_with(['{', '['])
+        })
+    })
 }
 
 /// Returns whether the user supplies the model and `role` is an operation's value, such as its

@@ -12,6 +12,7 @@ use super::mapping::FieldMapping;
 use super::record::{RawRecord, unquote};
 use super::roles::FieldRole;
 use super::synonyms::{EventPhase, FunctionMeaning, RESULT_FUNCTIONS};
+use crate::formats::normalize::is_transaction_control;
 use crate::history::event::EventType;
 use crate::sorting::LightSort as _;
 
@@ -340,9 +341,11 @@ impl RoleGuesser<'_> {
         }
     }
 
-    /// Returns whether all values of a field are function names that Squall knows.
+    /// Returns whether all values of a field are function names that Squall knows, apart from the
+    /// statements that begin and end transactions.
     fn has_only_known_function_names(&self, field: &str) -> bool {
-        let values = field_values(field, self.sample);
+        let mut values = field_values(field, self.sample);
+        values.retain(|it| !is_transaction_control(it));
         let is_known =
             |word: &String| !matches!(FunctionMeaning::from_name(word), FunctionMeaning::Unknown);
         !values.is_empty() && values.iter().all(is_known)

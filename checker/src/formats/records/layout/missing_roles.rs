@@ -42,6 +42,8 @@ impl FieldLayout {
         implied.retain(|(role, name)| match role {
             Begin | End => 2 * count_times(name, sample) > sample.len(),
             Process => BTreeSet::from_iter(field_values(name, sample)).len() > 1,
+            // Some loggers give the version of their format this name.
+            Value if name == "v" => BTreeSet::from_iter(field_values(name, sample)).len() > 1,
             // `committed` may also hold a time or a log index.
             FieldRole::Outcome if normalize_name(name) == "committed" => {
                 let is_flag = |it: &String| ["t", "f", "true", "false", "null"].contains(&&**it);
