@@ -34,6 +34,9 @@ const SUPERVISOR_SUBCOMMAND: &str = "__program";
 /// Encloses the program's name at the start of an output line (the ASCII record separator).
 const TAG: u8 = 0x1e;
 
+/// Ends each piece of a split line, except the last one.
+pub(crate) const CONTINUATION: &[u8] = &[TAG, b'\n'];
+
 /// Longer lines are split. With its tag, a line fits into `PIPE_BUF`, so the kernel never mixes the
 /// lines of two programs.
 const LINE_BYTES_MAX: u64 = 4_000;
@@ -207,7 +210,8 @@ fn copy_tagged(output: PipeReader, tag: &[u8]) {
     let (mut output, mut line) = (BufReader::new(output), tag.to_vec());
     while let Ok(1..) = (&mut output).take(LINE_BYTES_MAX).read_until(b'\n', &mut line) {
         if !line.ends_with(b"\n") {
-            line.push(b'\n');
+            let is_split = (line.len() - tag.len()) as u64 == LINE_BYTES_MAX;
+            line.extend(if is_split { CONTINUATION } else { b"\n" });
         }
         // This fails only if the harness has exited.
         let _ = std::io::stderr().write_all(&line);

@@ -9,13 +9,16 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWriteExt, BufRead
 use tokio::sync::mpsc;
 
 use crate::run::record::RunClock;
-use crate::sandbox::programs::{ProgramFiles, split_tagged_line};
+use crate::sandbox::programs::{CONTINUATION, ProgramFiles, split_tagged_line};
 use crate::secrets::{hide, hide_in_file};
 
 /// Number of log lines included in a finding.
 const TAIL_LINES: usize = 10;
-/// Maximum length of a line of node output. Longer lines are split, to bound memory use.
-const LINE_BYTES_MAX: u64 = 64 * 1024;
+/// Longer lines are split in the log.
+const LINE_BYTES_MAX: u64 = 64 << 10;
+
+/// Longer lines are split for the log rules too, to bound memory use.
+const MATCHED_LINE_BYTES_MAX: usize = 16 << 20;
 
 /// Later lines are still searched for crashes and forbidden messages, but not saved.
 const LOG_BYTES_MAX: u64 = 256 << 20;
@@ -41,9 +44,18 @@ pub(super) async fn pump_log(
     let read = async move {
         let mut output = BufReader::new(output);
         let mut line = Vec::new();
+        let mut unfinished: LiteMap<String, Vec<u8>> = LiteMap::new();
         while let Ok(1..) = (&mut output).take(LINE_BYTES_MAX).read_until(b'\n', &mut line).await {
             let (program, text) = split_tagged_line(&line).unwrap_or(("", &line));
-            on_line(program, text.trim_ascii_end());
+            let text =
+                text.strip_suffix(CONTINUATION).filter(|_| !program.is_empty()).unwrap_or(text);
+            let mut whole = unfinished.remove(program).unwrap_or_default();
+            whole.extend_from_slice(text);
+            if text.ends_with(b"\n") || whole.len() >= MATCHED_LINE_BYTES_MAX {
+                on_line(program, whole.trim_ascii_end());
+            } else {
+                unfinished.insert(program.to_owned(), whole);
+            }
             let printed = PrintedLine {
                 time_ns: clock.now_ns(),
                 program: program.to_owned(),
@@ -51,10 +63,11 @@ pub(super) async fn pump_log(
             };
             printed.add_to_tail(&tail);
             if sender.send(printed).await.is_err() {
-                return;
+                break;
             }
             line.clear();
         }
+        unfinished.iter().for_each(|(program, text)| on_line(program, text.trim_ascii_end()));
     };
     tokio::join!(read, write_lines(receiver, log, programs));
 }
@@ -139,6 +152,20 @@ pub(super) fn read_tail(log: &Path) -> LogTail {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn the_rules_see_long_lines_whole() {
+        let dir = tempfile::tempdir().unwrap();
+        let long = "x".repeat(3 * LINE_BYTES_MAX as usize);
+        let output = format!("{long}\n\x1ea\x1eFOR\x1e\n\x1eb\x1eother\n\x1ea\x1eBIDDEN\nlast");
+        let files = (dir.path().join("log"), ProgramFiles::in_node_dir(dir.path()));
+        let seen = Mutex::new(Vec::new());
+        pump_log(output.as_bytes(), files, Arc::default(), RunClock::start(), |program, line| {
+            seen.lock().unwrap().push(format!("{program}:{}", String::from_utf8_lossy(line)));
+        })
+        .await;
+        assert!(*seen.lock().unwrap() == [&format!(":{long}"), "b:other", "a:FORBIDDEN", ":last"]);
+    }
 
     #[tokio::test]
     async fn a_full_log_stops_growing_even_after_a_restart() {
