@@ -3,6 +3,7 @@
 use serde::Serialize;
 use serde_json::Value;
 use squall_checker::history::event::{EventProcess, EventType, HistoryEvent};
+use squall_checker::history::read::LINE_BYTES_MAX;
 use squall_checker::history::write::{
     LineError, OperationLine, OperationLineValue, write_event, write_feed, write_operation,
 };
@@ -118,6 +119,29 @@ pub(crate) fn operation_line<'a>(
         node: Some(node),
         error,
     }
+}
+
+/// Returns whether the checker can read the line of a completion with these results.
+pub(super) fn fits_in_line(outcome: &ClientOutcome, observed: &[ObservedValue]) -> bool {
+    /// The rest is left for the request and the other fields.
+    const LISTS_BYTES_MAX: usize = LINE_BYTES_MAX - (1 << 20);
+    const ELEMENT_BYTES_MAX: usize = "-9223372036854775808,".len();
+    let result = match outcome {
+        ClientOutcome::Ok(value) => Some(value),
+        ClientOutcome::Failed(error) | ClientOutcome::Unknown(error) => error.seen.as_ref(),
+    };
+    let lists = result.into_iter().chain(observed).filter_map(|value| match value {
+        ObservedValue::List(elements) => Some(elements),
+        _ => None,
+    });
+    if lists.clone().map(Vec::len).sum::<usize>() * ELEMENT_BYTES_MAX <= LISTS_BYTES_MAX {
+        return true;
+    }
+    let n_bytes = |element: &i64| {
+        let n_digits = element.unsigned_abs().checked_ilog10().unwrap_or(0) as usize + 1;
+        usize::from(*element < 0) + n_digits + ",".len()
+    };
+    lists.flatten().map(n_bytes).sum::<usize>() <= LISTS_BYTES_MAX
 }
 
 fn to_line_value(observed: &ObservedValue) -> OperationLineValue<'_> {
