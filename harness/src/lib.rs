@@ -19,6 +19,7 @@
 //! crashed daemon would leak them. Data flows one way from the plan, and each stage can be rerun
 //! alone from its input file.
 
+mod bounded_tar;
 pub(crate) mod build;
 mod cache_dir;
 pub(crate) mod campaign;

@@ -10,10 +10,10 @@ use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 use serde::{Deserialize, Serialize};
-use tar::Archive;
 
 use super::guest::{GuestJob, OUTPUT_FILE};
 use super::snapshot::VmSnapshotInfo;
+use crate::bounded_tar::BoundedTar;
 use crate::exit::usage;
 use crate::hash::sha256_hex;
 use crate::results::{RunDirectory, versioned_json};
@@ -166,7 +166,7 @@ fn for_each_result_file(
     results: &[u8],
     visit: &mut dyn FnMut(&Path, &[u8]) -> Result<()>,
 ) -> Result<()> {
-    let mut archive = Archive::new(results);
+    let mut archive = BoundedTar::new(results);
     for entry in archive.entries().context("cannot read the run's result files")? {
         let mut entry = entry.context("cannot read the run's result files")?;
         let name: PathBuf =

@@ -11,9 +11,10 @@ use anyhow::{Context, Result, ensure};
 use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
-use tar::{Archive, Builder, Header};
+use tar::{Builder, Header};
 
 use super::machine::MEMORY_MIB;
+use crate::bounded_tar::BoundedTar;
 
 const CHUNK_BYTES: usize = 1 << 20;
 
@@ -81,7 +82,7 @@ fn append_file(archive: &mut Builder<impl Write>, name: &str, bytes: &[u8]) -> i
 pub(super) fn unpack_snapshot(from: &Path, to: &Path) -> Result<()> {
     fs::create_dir_all(to).with_context(|| format!("cannot create {}", to.display()))?;
     let file = File::open(from).with_context(|| format!("cannot open {}", from.display()))?;
-    let mut archive = Archive::new(GzDecoder::new(BufReader::new(file)));
+    let mut archive = BoundedTar::new(GzDecoder::new(BufReader::new(file)));
     let ram = File::create(to.join("ram")).context("cannot create the VM's memory file")?;
     ram.set_len(u64::from(MEMORY_MIB) * CHUNK_BYTES as u64)
         .context("cannot create the VM's memory file")?;

@@ -8,6 +8,8 @@ use std::path::{Component, Path, PathBuf};
 use anyhow::{Context, Result, bail};
 use tar::EntryType;
 
+use crate::bounded_tar::BoundedTar;
+
 /// Size limit for a manifest or an image configuration.
 const METADATA_BYTES_MAX: u64 = 4 << 20;
 /// Maximum number of archive entries; a saved image has only one or two per layer.
@@ -43,7 +45,7 @@ impl ImageArchive {
             return Ok(ImageArchive::Dir(path.to_owned()));
         }
         let file = File::open(path).with_context(|| format!("cannot open {}", path.display()))?;
-        let mut archive = tar::Archive::new(BufReader::new(file));
+        let mut archive = BoundedTar::new(BufReader::new(file));
         let mut blobs = HashMap::new();
         for entry in archive.entries_with_seek().context(UNREADABLE)? {
             let entry = entry.context(UNREADABLE)?;
@@ -123,7 +125,8 @@ impl ImageArchive {
     pub(super) fn read_small_blob(&self, name: &str) -> Result<Vec<u8>> {
         let (mut blob, length) = self.open_blob(name)?;
         if length > METADATA_BYTES_MAX {
-            bail!("`{name}` is too large for a manifest ({length} bytes)");
+            let limit_mib = METADATA_BYTES_MAX >> 20;
+            bail!("`{name}` has {length} bytes, but an image's metadata may have {limit_mib} MiB");
         }
         let mut text = Vec::new();
         blob.read_to_end(&mut text).with_context(|| format!("cannot read `{name}`"))?;

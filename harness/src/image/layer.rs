@@ -11,10 +11,12 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 use sha2::{Digest, Sha256};
+use squall_checker::escape::printable;
 use tar::{Entry, EntryType};
 
 use super::compression::decompress;
 use super::rootfs::{ImageRootfs, LayerFileAttributes, sanitize_layer_path};
+use crate::bounded_tar::BoundedTar;
 use crate::hash::to_hex;
 
 /// Prefix of a whiteout, which deletes a file of a lower layer.
@@ -28,7 +30,7 @@ const WHITEOUT_META_PREFIX: &[u8] = b".wh..wh.";
 const CAPABILITY_PAX_KEY: &str = "SCHILY.xattr.security.capability";
 
 /// Maximum number of files in an image.
-const FILES_MAX: u64 = 5_000_000;
+pub(super) const FILES_MAX: u64 = 5_000_000;
 
 /// Bytes and files that an image may still use while it is unpacked.
 pub(crate) struct UnpackQuota {
@@ -113,12 +115,12 @@ fn apply_entries(
     quota: &mut UnpackQuota,
 ) -> Result<()> {
     let mut layer_paths = HashSet::new();
-    let mut archive = tar::Archive::new(layer);
+    let mut archive = BoundedTar::new(layer);
     let mut buffer = vec![0; 1 << 17];
     for entry in archive.entries().context("cannot read a layer")? {
         let mut entry = entry.context("cannot read a layer")?;
         let name = entry.path_bytes().into_owned();
-        let quoted_name = || format!("`{}`", String::from_utf8_lossy(&name));
+        let quoted_name = || format!("`{}`", printable(&String::from_utf8_lossy(&name), 400));
         let path = sanitize_layer_path(&name).with_context(quoted_name)?;
         apply_entry(&mut entry, path, rootfs, quota, &mut layer_paths, &mut buffer)
             .with_context(quoted_name)?;

@@ -8,9 +8,9 @@ use std::path::{Component, Path, PathBuf};
 
 use anyhow::{Context, Result};
 use flate2::read::GzDecoder;
-use tar::Archive;
 
 use super::{CLUSTER_FILES_DIR, FORMAT_VERSION, MANIFEST_FILE, PackManifest};
+use crate::bounded_tar::BoundedTar;
 use crate::codec;
 use crate::exit::usage;
 use crate::hash::sha256;
@@ -19,6 +19,9 @@ use crate::results::RunDirectory;
 /// Maximum total size of the unpacked files, as protection against decompression bombs.
 const BYTES_MAX: u64 = 8 << 30;
 const FILES_MAX: usize = 10_000;
+
+/// Linux has no longer paths.
+const PATH_BYTES_MAX: usize = 4_096;
 
 /// Size limit for the manifest.
 const MANIFEST_BYTES_MAX: u64 = 16 << 20;
@@ -48,7 +51,7 @@ pub(crate) fn unpack(file: &Path, out: &Path) -> Result<UnpackedRun> {
     let archive_error = |what: String| usage(format!("{}: {what}", file.display()), "");
     let opened = File::open(file)
         .map_err(|error| archive_error(format!("cannot read the archive: {error}")))?;
-    let mut archive = Archive::new(GzDecoder::new(BufReader::new(opened)));
+    let mut archive = BoundedTar::new(GzDecoder::new(BufReader::new(opened)));
     let mut extractor = RunExtractor::default();
     let extracted = extractor.extract_all(&mut archive, out);
     if let Some(manifest) =
@@ -78,7 +81,9 @@ pub(crate) fn unpack(file: &Path, out: &Path) -> Result<UnpackedRun> {
             .with_context(|| format!("cannot write {}", manifest.display()))?;
     }
     if let Err(error) = extracted {
-        extractor.problems.push(format!("the archive is truncated or corrupt: {error:#}"));
+        let is_too_large = extractor.n_files > FILES_MAX || extractor.bytes == BYTES_MAX;
+        let state = if is_too_large { "too large to extract" } else { "truncated or corrupt" };
+        extractor.problems.push(format!("the archive is {state}: {error:#}"));
     }
     extractor.verify_files(&run_dir);
     if ![run_dir.plan(), run_dir.replay_plan_file(), run_dir.history()]
@@ -103,10 +108,11 @@ struct RunExtractor {
 }
 
 impl RunExtractor {
-    fn extract_all(&mut self, archive: &mut Archive<impl Read>, out: &Path) -> Result<()> {
+    fn extract_all(&mut self, archive: &mut BoundedTar<impl Read>, out: &Path) -> Result<()> {
         for entry in archive.entries().context("cannot read the archive")? {
             let mut entry = entry.context("cannot read the archive")?;
             let path = entry.path().context("cannot read the archive")?.into_owned();
+            anyhow::ensure!(path.as_os_str().len() <= PATH_BYTES_MAX, "a file name is too long");
             let Some((run, name)) = split_entry_path(&path) else {
                 self.problems.push(format!(
                     "skipped `{}`: the path is outside the run directory",
@@ -177,7 +183,11 @@ impl RunExtractor {
         let copied = io::copy(&mut from.take(remaining), &mut file)
             .with_context(|| format!("cannot extract `{}`", name.display()))?;
         self.bytes += copied;
-        anyhow::ensure!(copied < remaining, "the archive's contents exceed {} GB", BYTES_MAX >> 30);
+        anyhow::ensure!(
+            copied < remaining,
+            "the archive's contents exceed {} GiB",
+            BYTES_MAX >> 30
+        );
         Ok(())
     }
 

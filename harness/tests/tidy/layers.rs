@@ -18,6 +18,7 @@ const LAYERED_CRATES: &[(&str, &[&str])] =
 const HARNESS_LAYERS: &[&str] = &[
     "build",
     "cache_dir",
+    "bounded_tar",
     "hash",
     "spelling",
     "text_form",
