@@ -13,23 +13,41 @@ const DEPTH_MAX: usize = 128;
 
 /// Returns `value` without white space and with sorted keys. Fails if it is nested too deeply.
 pub(super) fn canonical_json(value: &RawValue) -> Result<String, String> {
+    if nesting_depth(value.get()) > DEPTH_MAX {
+        return Err(format!("a value may be nested at most {DEPTH_MAX} levels deep"));
+    }
     let mut text = String::with_capacity(value.get().len());
-    write_canonical(&mut text, value.get(), 0)?;
+    write_canonical(&mut text, value.get())?;
     Ok(text)
 }
 
-fn write_canonical(text: &mut String, json: &str, depth: usize) -> Result<(), String> {
+/// Measures valid JSON in one pass, whereas [`write_canonical`] makes one for each level.
+fn nesting_depth(json: &str) -> usize {
+    let (mut depth, mut deepest) = (0, 0);
+    let mut is_in_string = false;
+    let mut bytes = json.bytes();
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'\\' => _ = bytes.next(),
+            b'"' => is_in_string = !is_in_string,
+            b'[' | b'{' if !is_in_string => depth += 1,
+            b']' | b'}' if !is_in_string => depth -= 1,
+            _ => {}
+        }
+        deepest = deepest.max(depth);
+    }
+    deepest
+}
+
+fn write_canonical(text: &mut String, json: &str) -> Result<(), String> {
     let unreadable = |error| format!("it contains a value that cannot be parsed ({error})");
     match json.as_bytes().first() {
-        Some(b'[' | b'{') if depth == DEPTH_MAX => {
-            return Err(format!("a value may be nested at most {DEPTH_MAX} levels deep"));
-        }
         Some(b'[') => {
             let items: Vec<&RawValue> = serde_json::from_str(json).map_err(unreadable)?;
             text.push('[');
             for (index, item) in items.into_iter().enumerate() {
                 text.push_str(if index > 0 { "," } else { "" });
-                write_canonical(text, item.get(), depth + 1)?;
+                write_canonical(text, item.get())?;
             }
             text.push(']');
         }
@@ -41,7 +59,7 @@ fn write_canonical(text: &mut String, json: &str, depth: usize) -> Result<(), St
                 text.push_str(if index > 0 { "," } else { "" });
                 text.push_str(&serde_json::Value::from(name).to_string());
                 text.push(':');
-                write_canonical(text, value.get(), depth + 1)?;
+                write_canonical(text, value.get())?;
             }
             text.push('}');
         }
@@ -61,6 +79,7 @@ mod tests {
             r#" { "b": [2, {"y": 1.0, "x": "a, b"}], "a": 123456789012345678901234567890 }"#;
         let expected = r#"{"a":123456789012345678901234567890,"b":[2,{"x":"a, b","y":1.0}]}"#;
         assert_eq!(of(state).unwrap(), expected);
+        assert!(of(&format!(r#"["\"{}"]"#, "[".repeat(DEPTH_MAX))).is_ok());
         let nested = |depth| "[".repeat(depth) + &"]".repeat(depth);
         assert!(of(&nested(DEPTH_MAX)).is_ok() && of(&nested(DEPTH_MAX + 1)).is_err());
     }

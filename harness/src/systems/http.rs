@@ -39,7 +39,11 @@ pub(crate) enum HttpError {
     #[error("malformed HTTP response: {0}")]
     Malformed(String),
     /// The named part of the response, `head` or `body`, exceeds its size limit.
-    #[error("the {0} of the HTTP response is too long")]
+    #[error(
+        "the {0} of the HTTP response is too long; a head may have {head} KiB, and a body {body} MiB",
+        head = HEAD_BYTES_MAX >> 10,
+        body = BODY_BYTES_MAX >> 20
+    )]
     TooLong(&'static str),
 }
 

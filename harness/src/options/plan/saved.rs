@@ -19,6 +19,9 @@ const PLAN_BYTES_MAX: u64 = 32 << 20;
 /// hundreds of bytes once parsed.
 const PLAN_ITEMS_MAX: usize = 5_000_000;
 
+/// In TOML, each dot of a key makes a table, which takes several times as much.
+const TOML_DOTS_MAX: usize = 2_000_000;
+
 /// Reads a plan from a file, or from standard input if the path is `-`.
 ///
 /// # Errors
@@ -26,20 +29,19 @@ const PLAN_ITEMS_MAX: usize = 5_000_000;
 pub(crate) fn read_plan(path: &Path) -> Result<RunPlan> {
     let file_error = |what: &str, hint: &str| usage(format!("{}: {what}", path.display()), hint);
     let text = read_text(path, PLAN_BYTES_MAX).map_err(|error| file_error(&error, ""))?;
-    if text.bytes().filter(|byte| b",:=[{".contains(byte)).count() > PLAN_ITEMS_MAX {
-        return Err(file_error(
-            &format!(
-                "the plan is too large: it has more than {PLAN_ITEMS_MAX} fields and list items"
-            ),
-            "",
-        ));
-    }
     // A JSON plan starts with a brace; a TOML plan cannot.
-    let plan = if text.trim_start().starts_with('{') {
-        RunPlan::from_json(&text)
-    } else {
-        RunPlan::from_toml(&text)
+    let is_json = text.trim_start().starts_with('{');
+    let count = |marks: &[u8]| text.bytes().filter(|byte| marks.contains(byte)).count();
+    let too_many = |limit: usize, what: &str| {
+        file_error(&format!("the plan is too large: it has more than {limit} {what}"), "")
     };
+    if count(b",:=[{") > PLAN_ITEMS_MAX {
+        return Err(too_many(PLAN_ITEMS_MAX, "fields and list items"));
+    }
+    if !is_json && count(b".") > TOML_DOTS_MAX {
+        return Err(too_many(TOML_DOTS_MAX, "dots in its keys"));
+    }
+    let plan = if is_json { RunPlan::from_json(&text) } else { RunPlan::from_toml(&text) };
     plan.map_err(|error| {
         match InputFileKind::detect(&text).filter(|kind| *kind != InputFileKind::Plan) {
             Some(kind) => {
