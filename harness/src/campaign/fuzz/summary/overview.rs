@@ -12,6 +12,7 @@ use crate::campaign::fuzz::{CampaignResult, FailureGroup, SystemRunStats};
 use crate::report::formatting::{escape_text, format_count, format_percent_two_digits, plural};
 use crate::report::page::to_sentence;
 use crate::results::failure_key::with_settings;
+use crate::results::symptom::FaultNeed;
 use crate::sim::report::format_coverage;
 
 use super::report::{
@@ -149,7 +150,15 @@ fn failure_entry(campaign: &CampaignResult, group: &FailureGroup) -> SummaryEntr
     if let Some(example) = ExampleRunReport::find(group)
         && example.violation().is_reported
     {
-        lines.extend(example.outcome.causes.iter().map(|it| SummaryLine::new(escape_text(it))));
+        // The example may have had faults that the reruns did without.
+        let needs_no_fault = group.key.symptom.needs == [FaultNeed::Nothing];
+        for cause in example.outcome.causes.iter().map(|it| escape_text(it)) {
+            lines.push(if needs_no_fault {
+                SummaryLine::detail(format!("in the example run alone: {cause}"))
+            } else {
+                SummaryLine::new(cause)
+            });
+        }
     }
     lines.push(SummaryLine::new(describe_reproduction_rate(group)));
     lines.extend(describe_active_faults(group).map(|it| SummaryLine::detail(escape_text(&it))));
