@@ -63,7 +63,7 @@ struct Cli {
 enum CliCommand {
     /// Start a cluster, run a workload while injecting faults, and check the history
     Run(DeferredArgs<Box<run::RunArgs>>),
-    /// Create a starter cluster file, which defines how to run and query a database, or a gate file
+    /// Create a starter cluster file for a database, or a gate file
     #[command(name = "init")]
     Template(DeferredArgs<init::InitArgs>),
     /// Check a saved run or a history file for consistency violations

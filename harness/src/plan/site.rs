@@ -8,6 +8,7 @@ use squall_nemeses::{Capability, DeploymentFeatures, FaultMechanism, NetworkKind
 
 use super::{RunPlan, SPARES_MAX, node_names};
 use crate::sandbox::overlay::{OVERLAY, Overlay};
+use crate::systems::SystemPlan;
 use crate::systems::cluster_file::ClusterService;
 
 /// Returns a message if this network setup supports only cutting links, not degrading them with
@@ -84,6 +85,12 @@ impl RunPlan {
                  `address` or no `role`",
                 service.name
             ));
+        }
+        if self.balancer
+            && let SystemPlan::ClusterFile(file) = &self.system
+            && !file.cluster.ports_by_node().is_empty()
+        {
+            return Err("`balancer` cannot be used with `localhost_ports`; remove `--lb`".into());
         }
         if let Some(topology) = &self.topology {
             topology.check()?;

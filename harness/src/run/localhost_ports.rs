@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use squall_nemeses::balancer::localhost::forward_localhost_ports;
 use tokio::time::{Instant, sleep};
 
@@ -31,7 +31,6 @@ pub(super) fn forward(network: &SandboxNetwork, plan: &RunPlan) -> Result<()> {
     if by_node.is_empty() || runtime_dir::is_in_unconfined_run() {
         return Ok(());
     }
-    ensure!(!plan.balancer, "`--lb` cannot be used with `localhost_ports`");
     let mut ports = Vec::new();
     for node in &network.nodes {
         ports.extend(by_node.get(&node.id).into_iter().flatten().map(|port| (node.address, *port)));

@@ -129,6 +129,17 @@ fn schema_is_the_only_extra_field_accepted_and_errors_keep_their_positions() {
 }
 
 #[test]
+fn a_load_balancer_is_refused_for_a_store_with_localhost_ports() {
+    let squall = Squall::new();
+    let file = "port = 81\nrun = 'sleep 9'\nclient = 'cat'\nlocalhost_ports = [81, 82, 83]\n";
+    fs::write(squall.dir().join("db.toml"), file).unwrap();
+    assert_eq!(exit_code(&squall.run(&["plan", "db.toml"])), 0);
+    let output = squall.run(&["plan", "db.toml", "--lb"]);
+    assert_eq!(exit_code(&output), 254, "{}", output.text());
+    assert!(output.stderr.contains("`localhost_ports`"), "{}", output.text());
+}
+
+#[test]
 fn a_file_that_is_not_a_plan_is_identified_with_a_suggested_command() {
     let squall = Squall::new();
     let topology = "{\"racks\": [{\"name\": \"a\", \"nodes\": [\"n1\"]}]}";
@@ -157,6 +168,7 @@ fn a_file_that_is_not_a_plan_is_identified_with_a_suggested_command() {
             "this is a topology, not a plan",
             "squall plan --topology racks.toml",
         ),
+        ("db.toml", "port = 80\nrun = 'db'\n", "this is a cluster file", "squall run db.toml"),
         ("empty.toml", "\n", "the file is empty", "squall plan --toml"),
         (
             "plan.schema.json",

@@ -26,8 +26,9 @@ use crate::systems::SYSTEMS;
 /// Arguments of `squall sim`.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "SYSTEM can also be a plan file: `squall sim plan.json`.\nEach run has its own seed, and \
-     `--runs 1 --seed NUM` reproduces that run deterministically."
+    after_help = "Each run has its own seed, and `--runs 1 --seed NUM` reproduces that run \
+     deterministically.",
+    mut_args(describe_system)
 )]
 pub(in crate::cli) struct SimArgs {
     #[command(flatten)]
@@ -49,6 +50,14 @@ pub(in crate::cli) struct SimArgs {
     /// Directory to save runs in; only the first run of each distinct failure is saved
     #[arg(long, visible_alias = "to", value_name = "DIR", default_value = "results")]
     out: PathBuf,
+}
+
+/// Unlike the other commands, this one takes no cluster file.
+fn describe_system(argument: clap::Arg) -> clap::Arg {
+    if argument.get_id() != "system" {
+        return argument;
+    }
+    argument.help("Store to simulate: `quorum`, `raft` or the path of a plan")
 }
 
 /// The source of the plans that `squall sim` runs.

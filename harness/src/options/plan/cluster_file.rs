@@ -66,15 +66,17 @@ pub(super) fn read_cluster_file(path: &Path) -> Result<ClusterFileSettings> {
     }
     let text = read_text(path, BYTES_MAX).map_err(|error| file_error(&error, ""))?;
     let mut settings = ClusterFileSettings::read(path, &text, ClusterFileSettings::DEFAULT_NODES)
-        .map_err(|error| match InputFileKind::detect(&text) {
-        Some(kind) => {
-            let (what, hint) = kind.description_and_hint(path);
-            file_error(what, &hint)
+        .map_err(|error| {
+        match InputFileKind::detect(&text).filter(|it| *it != InputFileKind::ClusterFile) {
+            Some(kind) => {
+                let (what, hint) = kind.description_and_hint(path);
+                file_error(what, &hint)
+            }
+            None if error.contains("`driver.") || error.contains("`driver` ") => {
+                file_error(&error, "see docs/drivers.md")
+            }
+            None => file_error(&explain_misplaced_option(error), "see docs/your-database.md"),
         }
-        None if error.contains("`driver.") || error.contains("`driver` ") => {
-            file_error(&error, "see docs/drivers.md")
-        }
-        None => file_error(&explain_misplaced_option(error), "see docs/your-database.md"),
     })?;
     if let Some(name) =
         settings.cluster.fault.keys().find(|name| FaultProfile::named(name).is_some())

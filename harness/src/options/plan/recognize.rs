@@ -12,6 +12,7 @@ use crate::command_line::SquallCommand;
 pub(super) enum InputFileKind {
     Empty,
     Plan,
+    ClusterFile,
     Topology,
     History,
     Verdict,
@@ -46,6 +47,7 @@ impl InputFileKind {
         let has = |name: &str| fields.contains_key(name);
         let marker_fields = [
             ("squall_plan", InputFileKind::Plan),
+            ("squall_cluster", InputFileKind::ClusterFile),
             ("squall_history", InputFileKind::History),
             ("squall_verdict", InputFileKind::Verdict),
             ("squall_resolved", InputFileKind::Resolved),
@@ -59,6 +61,9 @@ impl InputFileKind {
             return Some(InputFileKind::History);
         }
         let is_plan = has("system") || has("schedule");
+        if !is_plan && has("port") {
+            return Some(InputFileKind::ClusterFile);
+        }
         let is_topology = !is_plan && ["topology", "racks", "shape"].into_iter().any(has);
         is_topology.then_some(InputFileKind::Topology)
     }
@@ -73,6 +78,10 @@ impl InputFileKind {
             InputFileKind::Plan => (
                 "this is a plan",
                 format!("run it with `{}`", command("run").path_option("--plan", path)),
+            ),
+            InputFileKind::ClusterFile => (
+                "this is a cluster file",
+                format!("test its store with `{}`", command("run").path(path)),
             ),
             InputFileKind::Topology => (
                 "this is a topology, not a plan",

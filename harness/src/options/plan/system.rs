@@ -42,7 +42,7 @@ impl PlanArgs {
     ) -> Result<SystemPlan> {
         self.check_node_counts(file.is_some())?;
         let bug = self.bug.as_deref().map(str::parse).transpose();
-        let bug = bug.map_err(|why| usage(format!("--bug: {why}"), "see `squall list bugs`"))?;
+        let bug = bug.map_err(|why| usage(format!("--bug: {why}"), ""))?;
         let nodes = |default| self.topology.node_count(topology, self.total_nodes(), default);
         let mut system = match (self.system_name(), file) {
             (_, Some(mut file)) => {
