@@ -21,6 +21,7 @@ use crate::client::{AttemptDecision, ClientOperationTracker};
 pub use crate::client::{BackOff, ClientIndex, ClientStats, fail_indeterminate_read};
 use crate::report::cause::REDIRECT_EVENT;
 use crate::run::load_gate::LoadGate;
+use crate::run::record::line::fits_in_line;
 use crate::run::record::{RecorderGone, RecorderHandle};
 use crate::systems::cluster_file::{
     CLIENT_CRASH_EVENT, CLIENT_ENDED, CLIENT_SHORTAGE_EVENT, NO_PROCESS_READY,
@@ -231,10 +232,15 @@ impl ClientDriver {
             Err(note) => Ok((ClientOutcome::Failed(note), Vec::new())),
         };
         let returned_ns = self.history.clock().now_ns();
-        let (outcome, observed) = outcome.unwrap_or_else(|_| {
+        let (mut outcome, mut observed) = outcome.unwrap_or_else(|_| {
             let message = format!("no reply within {} ms", limit.as_millis());
             (ClientOutcome::Unknown(OperationError::new("timeout", message)), Vec::new())
         });
+        if !fits_in_line(&outcome, &observed) {
+            let why = "the result does not fit into a line of the history, which has 16 MiB";
+            outcome = ClientOutcome::Unknown(OperationError::new("too-large", why));
+            observed.clear();
+        }
         if matches!(outcome, ClientOutcome::Unknown(_)) {
             self.client.abandon();
         }

@@ -29,6 +29,7 @@ enum ScriptedAction {
     BeUnreachable,
     NeverConnect,
     LackProcess,
+    ReturnElements(usize),
 }
 
 /// A mock client that follows its script and then always succeeds.
@@ -78,6 +79,9 @@ impl StoreClient for ScriptedClient {
                     ClientOutcome::Unknown(OperationError::new("connection", "reset"))
                 }
                 ScriptedAction::Hang => std::future::pending().await,
+                ScriptedAction::ReturnElements(count) => {
+                    ClientOutcome::Ok(ObservedValue::List(vec![i64::MAX; count]))
+                }
                 _ => ClientOutcome::Ok(ObservedValue::Nothing),
             };
             (outcome, Vec::new())
@@ -162,6 +166,13 @@ fn recorded_lines(dir: &TempDir) -> Vec<String> {
         format!("{} {kind} {error}", event.process).trim_end().to_owned()
     };
     read_events(dir).into_iter().map(line).collect()
+}
+
+#[test]
+fn a_result_that_fits_no_line_of_a_history_has_an_unknown_outcome() {
+    let script = [780_000, 900_000].map(ScriptedAction::ReturnElements);
+    let (_, lines) = run_script(&script, vec![ClientOperation::write("k", 1); 3]);
+    assert_eq!(lines, ["2 invoke", "2 ok", "2 invoke", "2 info too-large", "12 invoke", "12 ok"]);
 }
 
 #[test]

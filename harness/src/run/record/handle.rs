@@ -11,11 +11,10 @@ use std::thread::Thread;
 
 use serde_json::Value;
 use squall_checker::history::mark::{FaultStageEvent, HarnessObservation, InjectionStage};
-use squall_workloads::{ClientOutcome, ObservedValue, OperationError, StoreRequest};
+use squall_workloads::{ClientOutcome, ObservedValue, StoreRequest};
 use tokio::sync::{Semaphore, oneshot};
 
 use super::RunClock;
-use super::line::fits_in_line;
 use super::line::split_name_and_value;
 use super::response_forms::ResponseTally;
 use crate::client::raw_exchange::SavedResponse;
@@ -295,14 +294,9 @@ impl InvokedOperation<'_> {
     pub fn complete_with_reads(
         self,
         returned_ns: u64,
-        mut outcome: ClientOutcome,
-        mut observed: Vec<ObservedValue>,
+        outcome: ClientOutcome,
+        observed: Vec<ObservedValue>,
     ) {
-        if !fits_in_line(&outcome, &observed) {
-            let why = "the result does not fit into a line of the history, which has 16 MiB";
-            outcome = ClientOutcome::Unknown(OperationError::new("too-large", why));
-            observed.clear();
-        }
         let InvokedOperation { process, request, node, invoked_ns, mut reservation } = self;
         assert!(invoked_ns <= returned_ns, "an operation cannot return before it is invoked");
         reservation.push(RecorderEntry::Complete {

@@ -122,7 +122,7 @@ pub(crate) fn operation_line<'a>(
 }
 
 /// Returns whether the checker can read the line of a completion with these results.
-pub(super) fn fits_in_line(outcome: &ClientOutcome, observed: &[ObservedValue]) -> bool {
+pub(crate) fn fits_in_line(outcome: &ClientOutcome, observed: &[ObservedValue]) -> bool {
     /// The rest is left for the request and the other fields.
     const LISTS_BYTES_MAX: usize = LINE_BYTES_MAX - (1 << 20);
     const ELEMENT_BYTES_MAX: usize = "-9223372036854775808,".len();

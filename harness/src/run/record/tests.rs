@@ -149,28 +149,6 @@ fn the_header_records_the_origin_of_the_clock() {
 }
 
 #[test]
-fn a_result_that_the_checker_could_not_read_has_an_unknown_outcome() {
-    let (dir, recorder) = temp_recorder();
-    let handle = recorder.handle();
-    for (process, n_elements) in [(0, 780_000), (1, 900_000)] {
-        let read = ClientOperation {
-            f: squall_workloads::ClientFunction::Read,
-            key: "k".into(),
-            argument: OperationArgument::None,
-        };
-        let slot = runtime().block_on(handle.reserve()).unwrap();
-        let elements = ObservedValue::List(vec![i64::MAX; n_elements]);
-        slot.invoke(process, read, &"n1".into())
-            .complete(handle.clock().now_ns(), ClientOutcome::Ok(elements));
-    }
-    recorder.close().unwrap();
-    let file = std::fs::File::open(dir.path().join("history.jsonl")).unwrap();
-    let history = squall_checker::history::History::read(file).unwrap();
-    assert!(history.operations[0].returned_ns().is_some());
-    assert!(history.operations[1].returned_ns().is_none());
-}
-
-#[test]
 fn never_writes_over_an_older_history() {
     let (dir, recorder) = temp_recorder();
     let again =
