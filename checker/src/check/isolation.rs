@@ -15,17 +15,24 @@ use crate::history::mark::PROMISES;
 use crate::history::operation::Operation;
 use crate::model::ModelChoice;
 use crate::transactions::{
-    AssumedInitialValue, IsolationLevel, IsolationReport, IsolationViolation, Options,
+    AssumedInitialValue, Isolation, IsolationLevel, IsolationReport, IsolationViolation, Options,
     OrderConstraint, SqlCheckOptions, parse_transactions,
 };
 use crate::verdict::Verdict;
 
 pub(super) const RULE: &str = "isolation";
 
-/// The reason to report when the checker cannot decide whether an isolation level holds, and has no
-/// more specific one.
-pub(super) const UNKNOWN_VERSION_ORDER: &str =
-    "the reads leave the order of too many writes unknown";
+/// Says why the checker could not decide whether `level` holds.
+pub(super) fn why_undecided(levels: &IsolationReport, level: IsolationLevel) -> &str {
+    if let Some(why) = levels.open_because.first() {
+        why
+    } else if level.isolation == Isolation::StatementSnapshot && !levels.undecided.contains(&level)
+    {
+        "only SQL histories show the snapshots of statements; for others, use `--level pl-2`"
+    } else {
+        "the reads leave the order of too many writes unknown"
+    }
+}
 
 /// Builds the check result for an isolation report. A violation is annotated with the faults that
 /// were active at the time.
@@ -293,7 +300,7 @@ fn finding_for_level(levels: &IsolationReport, level: IsolationLevel) -> RuleFin
         }
         Some(false) => violation_finding(levels, level),
         None => {
-            let why = levels.open_because.first().map_or(UNKNOWN_VERSION_ORDER, |why| why);
+            let why = why_undecided(levels, level);
             let message = format!("{} could not be decided: {why}", level_name(level));
             RuleFinding::new(RULE, Verdict::Unknown, message)
                 .with_evidence(describe_satisfied_levels(levels))

@@ -7,7 +7,7 @@
 
 use rustc_hash::FxHashSet;
 
-use super::isolation::{RULE, UNKNOWN_VERSION_ORDER, level_name, result_from_levels};
+use super::isolation::{RULE, level_name, result_from_levels, why_undecided};
 use super::linearizable::{CheckOptions, ModelCheckReport, select_model};
 use super::timeline::Timeline;
 use super::{CheckAssumptions, ClientCheckResult};
@@ -91,13 +91,7 @@ fn check_as_transactions(
     levels.set_time_source(history, !assumptions.lacks_real_time);
     match (levels.holds(level), converted.open) {
         (Some(true), Some(open)) => return Err(open),
-        (None, _) => {
-            return Err(levels
-                .open_because
-                .first()
-                .map_or(UNKNOWN_VERSION_ORDER, |why| why)
-                .to_owned());
-        }
+        (None, _) => return Err(why_undecided(&levels, level).to_owned()),
         _ => {}
     }
     let mut checked = result_from_levels(config, levels, timeline);

@@ -129,7 +129,15 @@ pub(super) fn unknown_functions_finding(
         }
     }
     suggestions.dedup();
-    if suggestions.is_empty() {
+    let is_command = |name: &&str| {
+        name.split_once(' ').is_some_and(|(first, _)| guess_function(first).is_some())
+    };
+    let has_only_commands = history.operations.iter().all(|it| history.function(it).contains(' '));
+    if has_only_commands && unknown_names.iter().any(is_command) {
+        let advice = "these are whole commands; record the function, the key and the value in \
+                      fields of their own";
+        suggestions = vec![advice.to_owned()];
+    } else if suggestions.is_empty() {
         let mappings = unknown_names.iter().map(|name| {
             // A phrase is the message of a log line.
             let otherwise = if name.contains(' ') { "ignore" } else { "…" };

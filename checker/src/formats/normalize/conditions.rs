@@ -9,7 +9,7 @@ use rustc_hash::{FxHashMap, FxHashSet};
 use super::{Normalizer, OperationField, SHOWN_CHARS_MAX, is_status_or_error_field};
 use crate::escape::printable;
 use crate::formats::interpret::is_acknowledgement;
-use crate::formats::records::{is_read_only_function, json_to_name};
+use crate::formats::records::{is_read_only_function, is_request_wrapper, json_to_name};
 use crate::history::annotations::UnsupportedField;
 use crate::history::error::HistoryReadError;
 use crate::history::operation::{
@@ -110,8 +110,11 @@ impl<'a> Normalizer<'a> {
         let terms = &self.fields.meanings;
         let has_other =
             self.fields.has_any_meaning(&[FieldMeaning::IfMatch, FieldMeaning::IfVersion]);
-        let is_unmapped =
-            |name: &&String| same_name(name, "version") && !self.is_defined_by_fields_option(name);
+        let is_unmapped = |name: &&String| {
+            let inner = name.rsplit_once('.').filter(|it| is_request_wrapper(it.0));
+            same_name(inner.map_or(name, |it| it.1), "version")
+                && !self.is_defined_by_fields_option(name)
+        };
         let Some(name) = terms.keys().filter(is_unmapped).min().filter(|_| !has_other) else {
             return;
         };
@@ -128,8 +131,8 @@ impl<'a> Normalizer<'a> {
             && versions.iter().any(|(_, version)| *version != versions[0].1)
             && !operations.iter().any(|operation| self.is_delete(operation));
         if has_repeats || versions.iter().any(|(_, version)| *version == Some("0")) {
-            // A returned version does not repeat.
-            let other = if has_repeats { "ignore" } else { "tag" };
+            // A returned version does not repeat, and is not in the request.
+            let other = if has_repeats || name.contains('.') { "ignore" } else { "tag" };
             self.record_ambiguity(format!("if_version={name}"), format!("{other}={name}"));
         }
     }
@@ -242,6 +245,10 @@ impl<'a> Normalizer<'a> {
             self.fields.find_by_name(operation, field_name).filter(|field| !is_blank(field))?;
         let tag =
             Some(parse_etag(field)).filter(|_| has_value && operation.outcome == Outcome::Ok)?;
+        // Where versions count the writes, no value has the version 0. Go writes it for a missing one.
+        if &*tag == "0" && self.fields.has_any_meaning(&[FieldMeaning::IfVersion]) {
+            return None;
+        }
         let required = [FieldMeaning::IfMatch, FieldMeaning::IfVersion]
             .map(|it| self.fields.find_by_meaning(operation, it));
         let is_echo = required.into_iter().flatten().any(|it| parse_etag(it) == tag);

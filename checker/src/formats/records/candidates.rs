@@ -12,6 +12,7 @@ use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::clock::{RawTimestamp, suffix_unit_ns};
 use super::content::DURATION_NAMES;
+use super::dates::DAY_NS;
 use super::mapping::FieldMapping;
 use super::record::unquote;
 use super::roles::{FieldRole, normalize_name, value_role_in_wrapper};
@@ -212,9 +213,8 @@ fn time_candidates(
             }
             (None, _, None) => {
                 for (other, ends) in fields.iter().filter(|(other, _)| other.name != name) {
-                    let mut pairs = times.iter().zip(ends).filter_map(|(a, b)| a.zip(*b));
                     let second = other.name.as_str();
-                    let both = if pairs.all(|(begin, end)| begin <= end || end[0] < 0) {
+                    let both = if could_be_intervals(times, ends) {
                         vec![candidate(&[(Begin, name), (End, second)], Orders)]
                     } else if could_be_durations(ends) {
                         [Begin, End]
@@ -240,6 +240,16 @@ fn time_candidates(
         found.extend(with_unit.collect::<Vec<_>>());
     }
     found
+}
+
+/// Returns whether no operation ends before it begins, except that a few may pass midnight.
+fn could_be_intervals(begins: &OperationTimestamps, ends: &OperationTimestamps) -> bool {
+    let pairs = begins.iter().zip(ends).filter_map(|(begin, end)| begin.zip(*end));
+    let mut backwards = pairs.clone().filter(|(begin, end)| begin > end && end[0] >= 0);
+    let passes_midnight = |(begin, end): ([i128; 2], [i128; 2])| {
+        (3 * DAY_NS / 4..DAY_NS).contains(&begin[0]) && end[0] < DAY_NS / 4
+    };
+    2 * backwards.clone().count() <= pairs.count() && backwards.all(passes_midnight)
 }
 
 /// Returns whether the values neither grow from line to line, as times and sequence numbers do, nor

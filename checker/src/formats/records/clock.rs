@@ -6,7 +6,7 @@
 
 use serde::Deserialize;
 
-use super::dates::parse_date_ns;
+use super::dates::{parse_date_ns, parse_date_parts_ns};
 
 /// The spellings of times that only a file's other times can tell apart.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -43,7 +43,9 @@ impl TimeNotation {
             return Some(RawTimestamp::Number(i128::from(number) * BILLION));
         }
         if json.starts_with(['{', '[']) {
-            let time: SecondsAndNanos = serde_json::from_str(json).ok()?;
+            let Ok(time) = serde_json::from_str::<SecondsAndNanos>(json) else {
+                return parse_date_parts_ns(json).map(RawTimestamp::Date);
+            };
             return Some(RawTimestamp::Date(
                 i128::from(time.secs) * BILLION + i128::from(time.nanos),
             ));

@@ -195,9 +195,10 @@ fn cannot_be_completion_time(name: &str, sample: &[RawRecord], mapping: &FieldMa
         Some(time(value).is_some_and(|end| begin / 1_000 <= end))
     };
     sample.iter().filter_map(resembles_invocation).max() == Some(false)
-        && field_values(name, sample)
-            .iter()
-            .any(|it| it == "true" || it.parse::<i64>().is_ok_and(|number| number > 0))
+        && field_values(name, sample).iter().any(|it| {
+            it.parse::<i64>()
+                .map_or(it != "false" && RawTimestamp::parse(it).is_none(), |it| it > 0)
+        })
 }
 
 /// Many loggers add the ID of the one OS process, or of one whose threads are the clients.

@@ -34,6 +34,17 @@ pub(super) fn parse_date_ns(text: &str, is_day_first: bool) -> Option<i128> {
     Some(i128::from(midnight_s) * BILLION + parse_time_of_day_ns(time)?)
 }
 
+/// Parses a date as Jackson writes it, such as `[2026,1,31,12,0,5,250]`. Trailing zeros are left out.
+pub(super) fn parse_date_parts_ns(json: &str) -> Option<i128> {
+    let mut parts: Vec<u32> = serde_json::from_str(json).ok()?;
+    (5..=7).contains(&parts.len()).then_some(())?;
+    parts.resize(7, 0);
+    let [year, month, day, hours, minutes, seconds, nanos] = parts[..] else { return None };
+    let date = NaiveDate::from_ymd_opt(year.try_into().ok()?, month, day)?;
+    let time = date.and_hms_nano_opt(hours, minutes, seconds, nanos)?;
+    time.and_utc().timestamp_nanos_opt().map(i128::from)
+}
+
 /// Parses a time such as `12:30:05.25+02:00` into nanoseconds since midnight UTC.
 fn parse_time_of_day_ns(text: &str) -> Option<i128> {
     // Go also prints the zone name and the monotonic clock reading (`m=…`).

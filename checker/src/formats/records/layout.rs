@@ -615,7 +615,7 @@ impl FieldLayout {
     }
 }
 
-/// No option helps with such a record, because it does not give the order of its steps.
+/// No option helps with sets that are not maps from keys to values.
 fn has_read_and_write_sets(record: &RawRecord) -> bool {
     ["read", "write"].into_iter().all(|function| {
         record.fields.iter().any(|(name, value)| {

@@ -21,6 +21,7 @@
 //! A file in one of Squall's native formats goes to a dedicated, faster reader. A sample of the
 //! file decides which reader is used.
 
+mod access_sets;
 mod calls;
 mod candidates;
 mod cells;
@@ -75,6 +76,7 @@ use self::record::{RawRecord, unquote};
 pub(crate) use self::result_words::QUEUE_FUNCTIONS;
 pub(super) use self::result_words::{COUNTER_RESULT, find_word_candidates, looks_like_failure};
 use self::roles::FieldRole;
+pub(super) use self::roles::is_request_wrapper;
 pub(super) use self::source::RecordSyntax;
 use self::synonyms::EventPhase;
 pub(super) use self::table::{has_table_header, is_rule};

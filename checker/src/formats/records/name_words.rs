@@ -52,6 +52,7 @@ const ROLE_WORDS: &[RoleWords] = &[
     words(End, ANY_TYPE, "received recv responded ret", TIME_QUALIFIERS),
     words(Process, "read get", "task backend coroutine fiber tester teller", "id pid name"),
     words(Process, "acquire", "task coroutine fiber", "id name"),
+    words(Process, COUNTERS, "job", "id name"),
     words(Process, "acquire", "owner holder", NAME_QUALIFIERS),
     words(
         Key,
@@ -61,6 +62,7 @@ const ROLE_WORDS: &[RoleWords] = &[
     ),
     words(Key, REGISTERS, "k", ""),
     words(Key, "acquire", "lock resource mutex", "name key"),
+    words(Key, COUNTERS, "counter", "name key"),
     words(Key, "enqueue", "queue", NAME_QUALIFIERS),
     words(Key, "add", "set", "name key"),
     words(Value, "enqueue add", "item element elem member job", "id"),

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use serde_json::value::RawValue;
 
+use super::access_sets::with_steps;
 use super::cells::printed_result_to_json;
 use super::mapping::FieldMapping;
 use super::roles::{FieldRole, normalize_name, value_role_in_wrapper};
@@ -204,7 +205,8 @@ impl RawRecord {
     /// Flattens the nested objects that `mapping` refers to. For example, if it mentions
     /// `data.step`, the object `data` is replaced by its fields, with dotted names.
     pub(super) fn flatten_for_mapping(&self, mapping: &FieldMapping) -> Cow<'_, RawRecord> {
-        let mut record = self.with_named_arguments(mapping).map_or(Cow::Borrowed(self), Cow::Owned);
+        let rewritten = self.with_named_arguments(mapping).or_else(|| with_steps(self, mapping));
+        let mut record = rewritten.map_or(Cow::Borrowed(self), Cow::Owned);
         if !mapping.keeps_operations_verbatim() {
             for (index, json) in record.printed_results(mapping) {
                 let record = record.to_mut();

@@ -331,6 +331,11 @@ pub(super) fn value_role_in_wrapper(name: &str) -> Option<Option<FieldRole>> {
     WRAPPER_OBJECTS.iter().find(|(envelope, _)| *envelope == plain).map(|(_, side)| *side)
 }
 
+/// Returns whether the object `name` holds the arguments of an operation, as `Input` does.
+pub(in crate::formats) fn is_request_wrapper(name: &str) -> bool {
+    value_role_in_wrapper(name) == Some(Some(FieldRole::Argument))
+}
+
 /// Lowercases a name and drops its separators, so that `startTime` and `START-TIME` compare equal.
 pub(super) fn normalize_name(name: &str) -> String {
     name.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase).collect()

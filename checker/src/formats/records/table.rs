@@ -86,11 +86,10 @@ impl TableFormat {
     pub(super) fn detect(head: &str, has_fields_option: bool) -> Option<TableFormat> {
         let by_header = |separator| TableFormat::from_known_header(head, separator);
         let by_cells = |separator| TableFormat::from_cells(head, separator, has_fields_option);
-        let delimited = DELIMITERS
-            .into_iter()
-            .find_map(by_header)
-            .or_else(|| DELIMITERS.into_iter().find_map(by_cells));
-        delimited.or_else(|| by_header(' ')).or_else(|| by_cells(' '))
+        // Decimal commas can make the rows below a header look like a table of their own.
+        let earliest = || DELIMITERS.into_iter().filter_map(by_cells).min_by_key(|it| it.0);
+        let delimited = DELIMITERS.into_iter().find_map(by_header).or_else(|| Some(earliest()?.1));
+        delimited.or_else(|| by_header(' ')).or_else(|| Some(by_cells(' ')?.1))
     }
 
     fn from_known_header(head: &str, separator: char) -> Option<TableFormat> {
@@ -105,7 +104,12 @@ impl TableFormat {
         Some(TableFormat::new(separator, names, line, &rows))
     }
 
-    fn from_cells(head: &str, separator: char, has_fields_option: bool) -> Option<TableFormat> {
+    /// Also returns the line on which the table begins.
+    fn from_cells(
+        head: &str,
+        separator: char,
+        has_fields_option: bool,
+    ) -> Option<(u64, TableFormat)> {
         let rows = leading_rows(head, separator);
         let (line, names) = &rows.windows(2).find(|two| have_same_columns(two))?[0];
         let is_name = |name: &String| name.parse::<f64>().is_err() && !is_function_name(name);
@@ -117,7 +121,7 @@ impl TableFormat {
             ' ' => !is_header && has_function_column(&rows),
             _ => has_fields_option || has_function_column(&rows) || has_statement_column(&rows),
         };
-        is_table.then(|| TableFormat::new(separator, names, header, &rows))
+        is_table.then(|| (*line, TableFormat::new(separator, names, header, &rows)))
     }
 
     fn new(

@@ -42,6 +42,9 @@ impl FieldLayout {
         implied.retain(|(role, name)| match role {
             Begin | End => 2 * count_times(name, sample) > sample.len(),
             Process => BTreeSet::from_iter(field_values(name, sample)).len() > 1,
+            FieldRole::Key if normalize_name(name) == "counter" => {
+                field_values(name, sample).iter().all(|it| it.parse::<f64>().is_err())
+            }
             // Some loggers give the version of their format this name.
             Value if name == "v" => BTreeSet::from_iter(field_values(name, sample)).len() > 1,
             // `committed` may also hold a time or a log index.
