@@ -14,26 +14,34 @@ pub(super) enum BenchFormat {
 }
 
 impl BenchFormat {
+    /// Times are written in units of `tick_ns`, except in `Operations`.
     pub(super) fn write(
         self,
         operations: &[HistgenOperation],
+        tick_ns: u64,
         out: &mut impl Write,
     ) -> io::Result<()> {
         match self {
             BenchFormat::Operations => write_history(operations, out),
-            BenchFormat::Csv => write_rows(operations, out),
-            BenchFormat::Native | BenchFormat::Edn => self.write_events(operations, out),
+            BenchFormat::Csv => write_rows(operations, tick_ns, out),
+            BenchFormat::Native | BenchFormat::Edn => self.write_events(operations, tick_ns, out),
         }
     }
 
-    fn write_events(self, operations: &[HistgenOperation], out: &mut impl Write) -> io::Result<()> {
+    fn write_events(
+        self,
+        operations: &[HistgenOperation],
+        tick_ns: u64,
+        out: &mut impl Write,
+    ) -> io::Result<()> {
         let events = operations
             .iter()
             .flat_map(|it| [(it.invoked_ns, "invoke", it), (it.returned_ns, "ok", it)]);
         let mut events = Vec::from_iter(events);
-        // The sort is stable, so a client's lines keep their order at equal times.
+        // Within a tick, the lines keep the order in which the events happened.
         events.sort_by_key(|(time_ns, ..)| *time_ns);
-        for (time, kind, operation @ HistgenOperation { process, key, .. }) in events {
+        for (time_ns, kind, operation @ HistgenOperation { process, key, .. }) in events {
+            let time = time_ns / tick_ns;
             let (f, value) = function_and_value(operation, kind == "ok");
             if let BenchFormat::Edn = self {
                 let value = value.as_deref().unwrap_or("nil");
@@ -53,15 +61,16 @@ impl BenchFormat {
     }
 }
 
-fn write_rows(operations: &[HistgenOperation], out: &mut impl Write) -> io::Result<()> {
+fn write_rows(
+    operations: &[HistgenOperation],
+    tick_ns: u64,
+    out: &mut impl Write,
+) -> io::Result<()> {
     writeln!(out, "client,op,key,value,start,end")?;
     for operation @ HistgenOperation { process, key, invoked_ns, returned_ns, .. } in operations {
         let (f, value) = function_and_value(operation, true);
-        writeln!(
-            out,
-            "{process},{f},{key},{},{invoked_ns},{returned_ns}",
-            value.unwrap_or_default()
-        )?;
+        let [start, end] = [invoked_ns, returned_ns].map(|it| it / tick_ns);
+        writeln!(out, "{process},{f},{key},{},{start},{end}", value.unwrap_or_default())?;
     }
     Ok(())
 }

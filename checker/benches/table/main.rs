@@ -53,13 +53,9 @@ fn generate_history(name: &str, path: &Path) -> Result<()> {
     let case = cases().into_iter().find(|case| case.name == name).ok_or("no such case")?;
     let mut flags = case.flags;
     flags.operations = flags.operations.min(operations_max()?);
-    let mut simulated = simulate::simulate(&flags);
-    for operation in simulated.operations.iter_mut().filter(|it| !it.is_unknown()) {
-        operation.invoked_ns /= case.tick_ns;
-        operation.returned_ns /= case.tick_ns;
-    }
+    let simulated = simulate::simulate(&flags);
     let mut out = BufWriter::with_capacity(1 << 20, File::create(path)?);
-    case.format.write(&simulated.operations, &mut out)?;
+    case.format.write(&simulated.operations, case.tick_ns, &mut out)?;
     out.flush()?;
     writeln!(io::stdout(), "{} {}", simulated.operations.len(), simulated.is_certain)?;
     Ok(())
