@@ -13,14 +13,14 @@ const READS: [&str; 3] = ["reads", "read_set", "readSet"];
 const WRITES: [&str; 3] = ["writes", "write_set", "writeSet"];
 
 /// A key and a value, both as JSON.
-type Access = (String, String);
+type AccessJson = (String, String);
 
 fn is_set(name: &str) -> bool {
     READS.contains(&name) || WRITES.contains(&name)
 }
 
 /// Returns `None` if the set is neither missing nor an object.
-fn parse_set(record: &RawRecord, names: [&str; 3]) -> Option<Vec<Access>> {
+fn parse_set(record: &RawRecord, names: [&str; 3]) -> Option<Vec<AccessJson>> {
     let json = names.into_iter().find_map(|name| record.get(name)).filter(|it| *it != "null");
     let entries = object_fields(json.unwrap_or("{}").as_bytes()).ok()?;
     let accesses = entries.iter().map(|(key, value)| {
@@ -46,7 +46,7 @@ pub(super) fn with_steps(record: &RawRecord, mapping: &FieldMapping) -> Option<R
         return None;
     }
     let writes = parse_set(record, WRITES)?;
-    let (own, foreign): (Vec<Access>, Vec<Access>) =
+    let (own, foreign): (Vec<AccessJson>, Vec<AccessJson>) =
         parse_set(record, READS)?.into_iter().partition(|read| writes.contains(read));
     let mut steps = Vec::new();
     for (function, accesses) in [("r", foreign), ("w", writes), ("r", own)] {
