@@ -23,7 +23,8 @@ pub(super) fn canonical_json(value: &RawValue) -> Result<String, String> {
 
 /// Measures valid JSON in one pass, whereas [`write_canonical`] makes one for each level.
 fn nesting_depth(json: &str) -> usize {
-    let (mut depth, mut deepest) = (0, 0);
+    let mut depth = 0;
+    let mut deepest = 0;
     let mut is_in_string = false;
     let mut bytes = json.bytes();
     while let Some(byte) = bytes.next() {

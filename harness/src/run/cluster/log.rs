@@ -46,9 +46,10 @@ pub(super) async fn pump_log(
         let mut line = Vec::new();
         let mut unfinished: LiteMap<String, Vec<u8>> = LiteMap::new();
         while let Ok(1..) = (&mut output).take(LINE_BYTES_MAX).read_until(b'\n', &mut line).await {
-            let (program, text) = split_tagged_line(&line).unwrap_or(("", &line));
-            let text =
-                text.strip_suffix(CONTINUATION).filter(|_| !program.is_empty()).unwrap_or(text);
+            let (program, text) = match split_tagged_line(&line) {
+                Some((program, text)) => (program, text.strip_suffix(CONTINUATION).unwrap_or(text)),
+                None => ("", &line[..]),
+            };
             let mut whole = unfinished.remove(program).unwrap_or_default();
             whole.extend_from_slice(text);
             if text.ends_with(b"\n") || whole.len() >= MATCHED_LINE_BYTES_MAX {
