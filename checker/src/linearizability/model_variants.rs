@@ -1,5 +1,6 @@
 //! Detects histories whose operations carry more information than the base model uses, and checks
-//! them with a richer model: counters whose adds return a number, and stores of lists.
+//! them with a richer model: counters whose adds return a number, sets whose updates say whether
+//! they changed anything, and stores of lists.
 
 use super::Options;
 use super::general::{ModelResult, check_custom_model};
@@ -7,13 +8,11 @@ use crate::history::History;
 use crate::history::operation::{OpFunction, Operation};
 use crate::model::{
     AdditionResultClassifier, FetchAddCounterModel, ListAppendModel, ModelCall, ModelChoice,
-    is_list_append_txn, result_differs_from_argument,
+    ReportingSetModel, has_set_change_results, is_list_append_txn, result_differs_from_argument,
 };
 use crate::verdict::Verdict;
 
 /// Checks `history` with a variant of the chosen model, or returns `None` if it needs no variant.
-/// There are two: a counter whose adds return its value (fetch-and-add), and a key-value store with
-/// list appends.
 pub(super) fn check_with_model_variant(
     history: &History,
     choice: ModelChoice,
@@ -22,6 +21,9 @@ pub(super) fn check_with_model_variant(
     match choice {
         ModelChoice::Counter if do_additions_return_values(history) => {
             Some(check_fetch_and_add_counter(history, options))
+        }
+        ModelChoice::Set if has_set_change_results(history) => {
+            Some(check_custom_model(history, &ReportingSetModel, options))
         }
         ModelChoice::Kv if has_lists(history) => {
             Some(check_custom_model(history, &ListAppendModel, options))

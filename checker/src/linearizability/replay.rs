@@ -20,7 +20,7 @@ use crate::history::ties::ClientTies;
 use crate::model::{
     CasRegisterModel, CounterModel, FetchAddCounterModel, InPlaceKvModel, ListAppendModel, Model,
     ModelCall, ModelChoice, ModelValue, MutexModel, OperationScope, QueueModel, RegisterModel,
-    SetModel,
+    ReportingSetModel, SetModel, has_set_change_results,
 };
 use crate::verdict::Verdict;
 
@@ -79,6 +79,9 @@ pub fn replay(
         }
         ModelChoice::Counter | ModelChoice::PlainCounter => {
             ProofFileVerifier::new(history, &CounterModel, choice).verify_all(proofs)
+        }
+        ModelChoice::Set if has_set_change_results(history) => {
+            ProofFileVerifier::new(history, &ReportingSetModel, choice).verify_all(proofs)
         }
         ModelChoice::Set => ProofFileVerifier::new(history, &SetModel, choice).verify_all(proofs),
         ModelChoice::Queue => {

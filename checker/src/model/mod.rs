@@ -25,6 +25,7 @@ mod object_store;
 mod queue;
 mod register;
 mod register_guarantees;
+mod reporting_set;
 mod returning_counter;
 mod semaphores;
 mod set;
@@ -44,6 +45,10 @@ pub(crate) use self::object_store::ObjectStoreModel;
 pub use self::queue::{QueueModel, QueueOp};
 pub use self::register::{CasRegisterModel, RegisterModel, RegisterOp};
 pub use self::register_guarantees::RegisterGuarantees;
+pub(crate) use self::reporting_set::{
+    ReportingSetModel, SET_CHANGED, SET_UNCHANGED, has_set_change_results, is_set_update,
+    parse_set_change,
+};
 pub(crate) use self::returning_counter::{
     AdditionResultClassifier, FetchAddCounterModel, result_differs_from_argument,
 };

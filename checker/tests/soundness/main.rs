@@ -13,6 +13,7 @@ mod lines;
 mod million;
 mod oracle;
 mod random;
+mod set_results;
 #[path = "../common/simulate.rs"]
 mod simulate;
 mod ties;

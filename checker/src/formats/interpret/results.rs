@@ -11,7 +11,7 @@ use crate::escape::printable;
 use crate::history::operation::{KeyId, NEVER_NS, OpFunction, Operation, Outcome, SmallNameId};
 use crate::history::values::ValueId;
 use crate::history::{AmbiguousOperation, History};
-use crate::model::ModelValue;
+use crate::model::{ModelValue, parse_set_change};
 
 /// Error kind of an operation that the store rejected.
 const REFUSED: &str = "refused";
@@ -210,7 +210,8 @@ pub(crate) fn infer_element_origin(history: &History) -> Option<(SetElementOrigi
         let seen = operation.observed().filter(|_| operation.outcome == Outcome::Ok)?;
         let is_distinct = seen != ValueId::NULL
             && seen != operation.argument
-            && !is_acknowledgement(&history.value(seen));
+            && !is_acknowledgement(&history.value(seen))
+            && parse_set_change(&history.value(seen)).is_none();
         is_distinct.then_some(seen)
     };
     let is_addition = |operation: &&Operation| ADDITIONS.contains(&history.function(operation));

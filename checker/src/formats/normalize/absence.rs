@@ -3,7 +3,7 @@
 
 use rustc_hash::FxHashSet;
 
-use super::{Normalizer, SHOWN_CHARS_MAX, classify_response_text};
+use super::{Normalizer, RESULT, SHOWN_CHARS_MAX, classify_response_text};
 use crate::escape::printable;
 use crate::formats::interpret::is_acknowledgement;
 use crate::formats::records::json_to_name;
@@ -11,10 +11,6 @@ use crate::history::operation::{KeyId, OpFunction, Operation, Outcome};
 use crate::history::values::ValueId;
 use crate::history::vocabulary::FieldMeaning;
 use crate::model::ModelValue;
-
-/// The pseudo field name that stands for a delete's result in the `--fields` option, whatever the
-/// file calls that field.
-const RESULT: &str = "result";
 
 /// The meaning of the values that deletes return.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -29,13 +25,14 @@ enum DeleteResultKind {
 
 impl Normalizer<'_> {
     /// Rewrites each read or delete that got a "key not found" response as a successful read that
-    /// observed the key to be missing.
+    /// observed the key to be missing. Such a dequeue found its queue empty.
     pub(super) fn normalize_not_found_results(&mut self) {
         let written = self.written_values();
         let only_reads_set_found = self.do_only_reads_set_found();
         for index in 0..self.history.operations.len() {
             let mut operation = self.history.operations[index];
-            let is_read = matches!(self.history.function(&operation), "read" | "get");
+            let is_dequeue = self.history.function(&operation) == "dequeue";
+            let is_read = is_dequeue || matches!(self.history.function(&operation), "read" | "get");
             if !(is_read || self.is_delete(&operation)) {
                 continue;
             }
@@ -49,7 +46,9 @@ impl Normalizer<'_> {
                 is_read || !only_reads_set_found,
             ) && self.try_set_ok_or_fail(&mut operation, Outcome::Ok)
             {
-                let origin = if is_read {
+                let origin = if is_dequeue {
+                    "a `dequeue` that found nothing"
+                } else if is_read {
                     "a read that found no key"
                 } else {
                     "a `delete` that found no key"
@@ -69,7 +68,8 @@ impl Normalizer<'_> {
             return false;
         }
         let operations = self.history.operations.iter();
-        let updates = operations.filter(|it| !matches!(self.history.function(it), "read" | "get"));
+        let updates = operations
+            .filter(|it| !matches!(self.history.function(it), "read" | "get" | "dequeue"));
         let mut flags = updates
             .filter_map(|it| Some((it, self.fields.find_by_meaning(it, FieldMeaning::Found)?)));
         flags.clone().any(|(it, flag)| !self.is_delete(it) && flag.json == "false")

@@ -7,6 +7,7 @@
 //! | [`nested`] | `"options":{"nx":true}` | the field `options.nx` |
 //! | [`absence`] | 404, `found: false`, the result of a delete | reads of null, conditional deletes |
 //! | [`refusals`] | `"swapped":false` | failed updates |
+//! | [`set_results`] | `true` or `false` from a set's `add` | `{"changed":true}` |
 //! | [`grouping`] | a column with the transaction | transactions |
 //! | [`conditions`] | `expected`, `nx`, `if_match` | compare-and-sets, [`KeyMetadata`]s |
 //! | [`expiry`] | `ttl`, `lease` | [`KeyMetadata`]s |
@@ -29,6 +30,7 @@ mod key_range;
 pub(super) mod nested;
 mod ranges;
 mod refusals;
+mod set_results;
 pub(super) mod unrecognized;
 
 use std::cell::RefCell;
@@ -38,6 +40,7 @@ use rustc_hash::FxHashMap;
 
 pub(crate) use self::grouping::is_transaction_control;
 pub(super) use self::ranges::is_batch_read;
+pub(super) use self::set_results::is_set_history;
 use super::records::json_to_name;
 use super::text::ImportAmbiguities;
 use super::{FieldMapping, HistoryFormat};
@@ -53,6 +56,10 @@ use crate::history::vocabulary::{FieldMeaning, response_codes};
 
 /// Maximum length of a name from the file when it is quoted in a message.
 const SHOWN_CHARS_MAX: usize = 40;
+
+/// The pseudo field name that stands for an update's result in the `--fields` option, whatever the
+/// file calls that field.
+const RESULT: &str = "result";
 
 /// The two ways to interpret an ambiguous field, each as an argument for `--fields`, such as
 /// `["unit=ns", "unit=ms"]`. The more likely interpretation comes first.
@@ -70,7 +77,7 @@ pub(super) struct NormalizeOptions<'a> {
 }
 
 /// Returns whether [`normalize_history`] has anything to do. The test is cheap, because it looks
-/// only at the distinct field, function and error names, not at each operation.
+/// only at the distinct field, function and error names, and at the results of a set's updates.
 pub(super) fn needs_normalization(history: &History, mapping: &FieldMapping) -> bool {
     let table = history.shared_extra_fields();
     let is_applied = |name: &str| {
@@ -88,7 +95,8 @@ pub(super) fn needs_normalization(history: &History, mapping: &FieldMapping) -> 
             || history
                 .error_kinds
                 .iter()
-                .any(|kind| classify_response_text(kind, mapping).is_some()))
+                .any(|kind| classify_response_text(kind, mapping).is_some())
+            || !set_results::returned_flags(history, mapping).is_empty())
 }
 
 /// Rewrites another tool's history into operations that Squall can check, using its recognised
@@ -123,6 +131,7 @@ pub(super) fn normalize_history(
     pass.normalize_not_found_results();
     pass.apply_mismatches();
     pass.apply_refusals();
+    pass.interpret_set_results();
     if !pass.group_transactions()? {
         pass.interpret_delete_results();
         pass.apply_conditions()?;

@@ -54,6 +54,7 @@ pub(in crate::formats) fn ignored_fields(history: &History, mapping: &FieldMappi
         mapping.is_key_field(name) && json.starts_with('[')
             || is_status_or_error_field(name, &table, mapping)
                 && (json == "null"
+                    || classify_response_text(&json_to_name(json), mapping).is_some()
                     || classify_response_text(&json_to_name(json), &FieldMapping::default())
                         .is_some())
     };
@@ -75,7 +76,10 @@ pub(in crate::formats) fn check_fields_option_names_exist(
 ) -> Result<(), HistoryReadError> {
     let table = history.shared_extra_fields();
     for (role, name) in mapping.fields_to_check_at_eof() {
-        if !table.names().any(|it| it == name)
+        let is_pseudo_field =
+            (role, name) == ("applied", super::RESULT) && super::is_set_history(history, mapping);
+        if !is_pseudo_field
+            && !table.names().any(|it| it == name)
             && !dropped_functions.iter().any(|(it, _)| it == name)
         {
             let name = printable(name, SHOWN_CHARS_MAX);

@@ -98,8 +98,10 @@ pub(in crate::formats) fn find_role_candidates(
     let (mut candidates, mut timestamps) = (Vec::new(), Vec::new());
     // A user's model interprets conditions and results itself.
     let is_interpreted = !mapping.keeps_operations_verbatim();
-    let has_conditions =
-        LazyCell::new(|| history.operations.iter().any(|it| updates::is_conditional(history, it)));
+    let has_conditions = LazyCell::new(|| {
+        crate::formats::normalize::is_set_history(history, mapping)
+            || history.operations.iter().any(|it| updates::is_conditional(history, it))
+    });
     let as_update_field = |field: &FieldValues<'_>| {
         let results = has_conditions.then(|| field.as_condition_result(mapping));
         [results.unwrap_or_default(), field.as_write_option(mapping)].concat()

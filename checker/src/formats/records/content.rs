@@ -72,8 +72,13 @@ pub(super) fn infer_role(
     sample: &[RawRecord],
     mapping: &FieldMapping,
 ) -> Option<FieldRole> {
-    let role = role_by_name_and_values(name, sample, mapping)?;
-    let is_only_flag = mapping.is_condition_flag(name) && !holds_read_values(name, sample);
+    let role = match role_by_name_and_values(name, sample, mapping)? {
+        FieldRole::Result if is_flag_of_reads(name, sample, mapping) => FieldRole::Outcome,
+        role => role,
+    };
+    let is_only_flag = mapping.is_condition_flag(name)
+        && !holds_read_values(name, sample)
+        && !has_membership_tests(sample, mapping);
     (!is_only_flag && !mapping.has_role(role)).then_some(role)
 }
 
@@ -90,6 +95,52 @@ fn holds_read_values(name: &str, sample: &[RawRecord]) -> bool {
     let values = reads.flat_map(|record| &record.fields).filter(is_value);
     let holders: BTreeSet<&str> = values.map(|(field, _)| field.as_str()).collect();
     holders == BTreeSet::from([name])
+}
+
+/// Returns whether the sample has a set's `contains`, whose result is a flag too.
+fn has_membership_tests(sample: &[RawRecord], mapping: &FieldMapping) -> bool {
+    sample.iter().any(|record| calls_any(record, &["contains"], mapping))
+}
+
+/// Returns whether the field has the flags that a set's functions return, which are no outcomes.
+fn holds_results_of_set(name: &str, sample: &[RawRecord], mapping: &FieldMapping) -> bool {
+    let mut flagged = sample.iter().filter(|it| matches!(it.get(name), Some("true" | "false")));
+    let mut results = sample.iter().filter_map(|record| record.get(name));
+    let has_words = results.any(|json| json.starts_with('"'));
+    flagged.clone().any(|it| calls_any(it, &["contains"], mapping))
+        || !has_words
+            && flagged.clone().any(|it| calls_any(it, &["add"], mapping))
+            && flagged.all(|it| calls_any(it, &["add", "remove"], mapping))
+}
+
+/// Returns whether some field of `record` names one of Squall's `functions`.
+fn calls_any(record: &RawRecord, functions: &[&str], mapping: &FieldMapping) -> bool {
+    record.fields.iter().any(|(_, value)| {
+        let function = match FunctionMeaning::from_name(value) {
+            FunctionMeaning::Known(function) => Some(function),
+            _ => None,
+        };
+        let function = mapping.canonical_function(&unquote(value)).or(function);
+        function.is_some_and(|it| functions.contains(&it))
+    })
+}
+
+/// Returns whether the field is the flag of calls such as `TryDequeue`, whose value is in another field.
+fn is_flag_of_reads(name: &str, sample: &[RawRecord], mapping: &FieldMapping) -> bool {
+    let is_value = |(other, json): &(String, String)| {
+        let role = mapping.role(other).or(FieldRole::from_field_name(other));
+        let role = role.or_else(|| role_by_words(other, &["enqueue"]));
+        role == Some(FieldRole::Value) && !matches!(json.as_str(), "null" | "true" | "false")
+    };
+    let is_successful_read = |record: &RawRecord| {
+        record.get(name) == Some("true")
+            && calls_any(record, &["read", "get", "dequeue"], mapping)
+            && record.fields.iter().any(is_value)
+    };
+    let mut values = sample.iter().filter_map(|record| record.get(name));
+    values.all(|it| matches!(it, "null" | "true" | "false"))
+        && sample.iter().any(is_successful_read)
+        && !has_membership_tests(sample, mapping)
 }
 
 fn is_read(record: &RawRecord) -> bool {
@@ -132,7 +183,10 @@ fn role_by_name_and_values(
     if last.eq_ignore_ascii_case("pid") && is_only_name_of_clients(name, sample) {
         return Some(FieldRole::Process);
     }
-    if by_name == Some(FieldRole::Result) && is_outcome_field(name, sample) {
+    if by_name == Some(FieldRole::Result)
+        && is_outcome_field(name, sample)
+        && !holds_results_of_set(name, sample, mapping)
+    {
         return Some(FieldRole::Outcome);
     }
     if let Some(role) = role_of_code_or_variant(name, sample, mapping) {

@@ -44,7 +44,7 @@ impl EventCollector<'_> {
             .iter()
             .flat_map(|it| it.fields.iter().skip_while(|it| it.0 != *name))
             .map(|it| &it.0);
-        let is_logfmt = matches!(sample.syntax, RecordSyntax::Logfmt { .. });
+        let is_logfmt = matches!(sample.syntax, RecordSyntax::Logfmt(_));
         let mut names = Vec::from_iter(lacked.filter(|it| is_logfmt && record.get(it).is_none()));
         names.push(name);
         names.sort_unstable();

@@ -5,7 +5,7 @@ use super::cells::{cell_to_json, go_slice_to_json};
 use super::dates::parse_date_ns;
 use super::record::{RawRecord, unquote};
 use super::roles::FieldRole;
-use super::synonyms::EventPhase;
+use super::synonyms::{EventPhase, FunctionMeaning};
 use crate::history::event::EventType;
 
 /// Minimum number of fields in an operation line.
@@ -31,9 +31,66 @@ pub(super) fn is_logfmt(head: &str) -> bool {
     records.is_some_and(|records| records.iter().any(has_function))
 }
 
+/// What only the messages before the pairs of a file say.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::formats) struct LogMessageContent {
+    has_phases: bool,
+    has_functions: bool,
+}
+
+impl LogMessageContent {
+    pub(super) fn detect(head: &str) -> LogMessageContent {
+        LogMessageContent {
+            has_phases: has_phases_in_messages(head),
+            has_functions: has_functions_in_messages(head),
+        }
+    }
+
+    /// Adds what the message of `line` says, as the fields `phase` and `op`.
+    pub(super) fn add_fields(self, record: &mut RawRecord, line: &str) {
+        if self.has_phases
+            && let Some(phase) = phase_in_message(line)
+        {
+            record.fields.insert(0, ("phase".to_owned(), format!("\"{phase}\"")));
+        }
+        if self.has_functions
+            && let Some(function) = function_in_message(line)
+        {
+            record.fields.insert(0, ("op".to_owned(), format!("\"{function}\"")));
+        }
+    }
+}
+
+/// Returns whether only the messages name the functions, as in `START put key=x value=1`.
+fn has_functions_in_messages(head: &str) -> bool {
+    let is_function = |(name, value): &(String, String)| {
+        FieldRole::from_field_name(name) == Some(FieldRole::F)
+            || !matches!(FunctionMeaning::from_name(value), FunctionMeaning::Unknown)
+    };
+    let mut has_known_function = false;
+    for line in head.lines() {
+        let Some(record) = parse_line(line, 0) else { continue };
+        if record.fields.iter().any(is_function) {
+            return false;
+        }
+        let meaning = function_in_message(line).map(FunctionMeaning::from_name);
+        has_known_function |= meaning.is_some_and(|it| !matches!(it, FunctionMeaning::Unknown));
+    }
+    has_known_function
+}
+
+/// Returns the last word of the message that names no phase.
+fn function_in_message(line: &str) -> Option<&str> {
+    let line = line.trim();
+    let words = line[..LoggerPrefix::parse(line)?.n_bytes].split_whitespace().rev();
+    let mut words = words.map(|it| it.trim_end_matches(':'));
+    let word = words.find(|it| EventPhase::from_synonym(it).is_none())?;
+    word.chars().all(|it| it.is_ascii_alphabetic() || it == '_').then_some(word)
+}
+
 /// Returns whether only the messages before the pairs tell invocations from completions, as in
 /// `INFO request client=1 …` and `INFO response client=1 …`.
-pub(super) fn has_phases_in_messages(head: &str) -> bool {
+fn has_phases_in_messages(head: &str) -> bool {
     let is_whole_operation = |(name, _): &(String, String)| {
         let role = FieldRole::from_field_name(name);
         matches!(role, Some(FieldRole::End | FieldRole::Duration | FieldRole::Result))
@@ -58,13 +115,6 @@ pub(super) fn has_phases_in_messages(head: &str) -> bool {
         }
     }
     has_invocation && has_completion
-}
-
-/// Adds the event type that the message of `line` names, as the field `phase`.
-pub(super) fn add_phase_of_message(record: &mut RawRecord, line: &str) {
-    if let Some(phase) = phase_in_message(line) {
-        record.fields.insert(0, ("phase".to_owned(), format!("\"{phase}\"")));
-    }
 }
 
 /// The last word counts, as in `request completed`. A logged failure may be a timeout.

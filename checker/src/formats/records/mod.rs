@@ -48,6 +48,7 @@ mod record;
 mod result_words;
 mod roles;
 mod source;
+mod step_objects;
 mod synonyms;
 mod table;
 #[cfg(test)]
@@ -223,9 +224,7 @@ impl RecordSample {
             return false;
         }
         match self.syntax {
-            RecordSyntax::Table(_) | RecordSyntax::Logfmt { .. } | RecordSyntax::Calls { .. } => {
-                false
-            }
+            RecordSyntax::Table(_) | RecordSyntax::Logfmt(_) | RecordSyntax::Calls { .. } => false,
             RecordSyntax::Json if has("inv") => {
                 self.records.iter().all(is_standard_operation_line)
                     && self.has_squall_function_names(mapping)
@@ -459,7 +458,7 @@ pub(super) fn read(
         diagnostics.add_note("read as transactions in the form `r(key,value,session,transaction)`");
         diagnostics.update_ambiguities(|it| it.has_sequential_clients = true);
     }
-    let is_table = matches!(sample.syntax, RecordSyntax::Table(_) | RecordSyntax::Logfmt { .. });
+    let is_table = matches!(sample.syntax, RecordSyntax::Table(_) | RecordSyntax::Logfmt(_));
     let mut syntax = sample.syntax.clone();
     // Elsewhere, `NULL` may mean that a row has no key.
     if let RecordSyntax::Table(table) = &mut syntax

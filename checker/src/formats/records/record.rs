@@ -8,6 +8,7 @@ use super::access_sets::with_steps;
 use super::cells::printed_result_to_json;
 use super::mapping::FieldMapping;
 use super::roles::{FieldRole, normalize_name, value_role_in_wrapper};
+use super::step_objects::with_listed_steps;
 use super::synonyms::{EventPhase, FunctionMeaning};
 use crate::formats::edn::EdnForm;
 use crate::formats::edn::json::form_to_json;
@@ -205,7 +206,10 @@ impl RawRecord {
     /// Flattens the nested objects that `mapping` refers to. For example, if it mentions
     /// `data.step`, the object `data` is replaced by its fields, with dotted names.
     pub(super) fn flatten_for_mapping(&self, mapping: &FieldMapping) -> Cow<'_, RawRecord> {
-        let rewritten = self.with_named_arguments(mapping).or_else(|| with_steps(self, mapping));
+        let rewritten = self
+            .with_named_arguments(mapping)
+            .or_else(|| with_steps(self, mapping))
+            .or_else(|| with_listed_steps(self, mapping));
         let mut record = rewritten.map_or(Cow::Borrowed(self), Cow::Owned);
         if !mapping.keeps_operations_verbatim() {
             for (index, json) in record.printed_results(mapping) {

@@ -15,7 +15,7 @@ use crate::formats::ReadOptions;
 use crate::formats::edn::json::form_to_json;
 use crate::formats::interpret::is_acknowledgement;
 use crate::formats::normalize::functions::is_key_value_history;
-use crate::formats::normalize::needs_normalization;
+use crate::formats::normalize::{is_set_history, needs_normalization};
 use crate::formats::text::ImportAmbiguities;
 use crate::history::History;
 use crate::history::event::EventType;
@@ -245,12 +245,15 @@ pub(in crate::formats) fn find_word_candidates(
             ));
         }
     }
-    // Whether it was refused or had nothing to change, such an update of a set had no effect.
+    // Whether it was refused or had nothing to change, such an update of a counter had no effect.
     let changed_nothing = |it: &Operation| {
-        matches!(history.function(it), "add" | "remove")
+        history.function(it) == "add"
             && it.observed().is_some_and(|result| history.value(result) == "false")
     };
-    if history.functions.find("add").is_some() && history.operations.iter().any(changed_nothing) {
+    if history.functions.find("add").is_some()
+        && !is_set_history(history, mapping)
+        && history.operations.iter().any(changed_nothing)
+    {
         let meaning = [("fail", &Cow::from("false"))];
         candidates.extend(candidate(
             meaning.into_iter(),
@@ -279,7 +282,7 @@ fn doubt_failed_reads(
 ) -> Option<RoleCandidate> {
     let word = file.ambiguous_status.as_deref().filter(|it| it.eq_ignore_ascii_case("false"))?;
     let fits = |it: &Operation| {
-        if matches!(history.function(it), "read" | "get") {
+        if matches!(history.function(it), "read" | "get" | "dequeue") {
             it.observed().is_none_or(|result| history.value(result) != "null")
         } else {
             it.outcome == Outcome::Ok
@@ -287,7 +290,9 @@ fn doubt_failed_reads(
     };
     let is_explained =
         file.fields_with_role("error").next().is_some() || mapping.meaning_of(word).is_some();
-    if is_explained || !is_key_value_history(history) || !history.operations.iter().all(fits) {
+    let may_find_nothing =
+        is_key_value_history(history) || history.functions.find("dequeue").is_some();
+    if is_explained || !may_find_nothing || !history.operations.iter().all(fits) {
         return None;
     }
     let meaning = [("absent", &Cow::from(word))];

@@ -24,9 +24,7 @@ pub(in crate::formats) enum RecordSyntax {
     Edn,
     Table(TableFormat),
     /// Lines such as `time=1 op=write value=5`.
-    Logfmt {
-        has_phases_in_messages: bool,
-    },
+    Logfmt(logfmt::LogMessageContent),
     /// The text format of PolySI and Plume, with lines such as `w(1,10,0,1)`. Unless
     /// `keeps_zeros`, a 0 that nobody wrote is the initial value.
     Calls {
@@ -43,8 +41,7 @@ impl RecordSyntax {
             return Some(RecordSyntax::Calls { keeps_zeros: false });
         }
         if logfmt::is_logfmt(&text) {
-            let has_phases_in_messages = logfmt::has_phases_in_messages(&text);
-            return Some(RecordSyntax::Logfmt { has_phases_in_messages });
+            return Some(RecordSyntax::Logfmt(logfmt::LogMessageContent::detect(&text)));
         }
         TableFormat::detect(&text, has_fields_option).map(RecordSyntax::Table)
     }
@@ -82,8 +79,8 @@ impl RecordSyntax {
                     },
                 )
             }
-            RecordSyntax::Logfmt { has_phases_in_messages } => {
-                for_each_logfmt_line(source, *has_phases_in_messages, diagnostics, visit)
+            RecordSyntax::Logfmt(messages) => {
+                for_each_logfmt_line(source, *messages, diagnostics, visit)
             }
             RecordSyntax::Table(table) => for_each_row(table, source, diagnostics, visit),
         }
@@ -92,7 +89,7 @@ impl RecordSyntax {
 
 fn for_each_logfmt_line(
     source: ByteSource<'_>,
-    has_phases_in_messages: bool,
+    messages: logfmt::LogMessageContent,
     diagnostics: &ReadDiagnostics,
     visit: &mut dyn FnMut(&RawRecord) -> Result<(), HistoryReadError>,
 ) -> Result<u64, HistoryReadError> {
@@ -100,9 +97,7 @@ fn for_each_logfmt_line(
         let text = decode_mixed_text(bytes);
         match logfmt::parse_line(&text, line) {
             Some(mut record) => {
-                if has_phases_in_messages {
-                    logfmt::add_phase_of_message(&mut record, &text);
-                }
+                messages.add_fields(&mut record, &text);
                 if is_unterminated {
                     let name = text.rsplit_once('=').and_then(|it| it.0.rsplit(' ').next());
                     record.open_field = name.map(|it| (it.to_owned(), bytes.len()));

@@ -187,15 +187,16 @@ pub(super) const RESULT_FUNCTIONS: [&str; 8] =
     ["read", "get", "dequeue", "drain", "generate", "poll", "contains", "txn"];
 
 /// Unambiguous synonyms of each function.
-const FUNCTION_SYNONYMS: [(&str, &[&str]); 13] = [
+const FUNCTION_SYNONYMS: [(&str, &[&str]); 14] = [
     ("read", &["r", "rd", "load", "readvalue", "readregister"]),
     ("write", &["w", "wr", "set", "store", "writevalue", "writeregister"]),
     (
         "cas",
         &["compareandset", "compareandswap", "compareexchange", "compareandexchange", "cmpxchg"],
     ),
-    ("enqueue", &["enq"]),
-    ("dequeue", &["deq"]),
+    ("get", &["tryget", "trygetvalue"]),
+    ("enqueue", &["enq", "tryenqueue"]),
+    ("dequeue", &["deq", "trydequeue"]),
     ("acquire", &["lock", "trylock", "acquirelock", "tryacquire"]),
     ("release", &["unlock", "releaselock"]),
     ("inc", &["incr"]),

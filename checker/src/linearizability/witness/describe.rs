@@ -24,7 +24,7 @@ pub(super) fn describe_operation(operation: &WitnessRow) -> String {
         "inc" | "dec" | "increment" | "decrement" if is_ok && has_result && argument == "null" => {
             format!("{f} -> {seen}")
         }
-        "add" | "inc" | "dec" | "increment" | "decrement" if is_ok && has_result => {
+        "add" | "remove" | "inc" | "dec" | "increment" | "decrement" if is_ok && has_result => {
             format!("{f} {argument} -> {seen}")
         }
         "acquire" | "release" => f,

@@ -76,7 +76,7 @@ pub(super) fn generic_label(
         {
             format!("{f} → {}", abbreviate(result))
         }
-        ("inc" | "dec" | "increment" | "decrement" | "add", Some(result))
+        ("inc" | "dec" | "increment" | "decrement" | "add" | "remove", Some(result))
             if result != argument && is_json_number_or_object(result) =>
         {
             format!("{f} {} → {}", abbreviate(&argument), abbreviate(result))

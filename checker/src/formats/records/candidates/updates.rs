@@ -11,11 +11,13 @@ use super::{
     CandidateEffect, FEW_OPERATIONS, FieldRole, FieldValues, RoleCandidate, candidate,
     written_value,
 };
+use crate::formats::normalize::is_set_history;
 use crate::formats::text::ImportAmbiguities;
 use crate::history::History;
 use crate::history::operation::{OpFunction, Operation, Outcome, UNSPECIFIED_ERROR};
 use crate::history::values::ValueId;
 use crate::history::vocabulary::FieldMeaning;
+use crate::model::is_set_update;
 use crate::sorting::{LightSort as _, collect_set};
 
 /// The most values that a field with the result of a condition has.
@@ -93,7 +95,10 @@ impl<'h> FieldValues<'h> {
         // The results of deletes are also expressed as conditions.
         let has_deletes = self.present().any(|(it, _)| is_delete(history, it));
         let counts = |it: &Operation| has_deletes || !is_delete(history, it);
-        let (results, n) = self.distinct_values(|it| is_conditional(history, it) && counts(it));
+        let is_set = is_set_history(history, mapping);
+        let may_not_apply =
+            |it: &Operation| is_conditional(history, it) || is_set && is_set_update(history, it);
+        let (results, n) = self.distinct_values(|it| may_not_apply(it) && counts(it));
         let mut words: Vec<&str> = results.iter().flatten().copied().collect();
         let is_few = words.len() <= RESULTS_MAX;
         // A log level such as `info` is on every line.
@@ -124,7 +129,7 @@ impl<'h> FieldValues<'h> {
         let first_line = self.present().map(|(it, _)| it.invoke_line()).min();
         let [writes, reads] = [true, false].map(|is_write| {
             // A delete may find nothing, as its count of affected rows then shows.
-            let is_plain = |it: &Operation| !is_conditional(history, it) && !is_delete(history, it);
+            let is_plain = |it: &Operation| !may_not_apply(it) && !is_delete(history, it);
             // That a recorder began to write the field late says nothing about the operations.
             let is_recorded = |it: &Operation| Some(it.invoke_line()) >= first_line;
             self.distinct_values(|it| {
