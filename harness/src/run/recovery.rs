@@ -1,6 +1,7 @@
 //! Says what a store still lacks to have recovered. The phases, upgrades and faults each state their
 //! needs and their deadline.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::cluster::NodeCluster;
 use super::faults::activity::ClientActivity;
 use crate::plan::RunPlan;
+use crate::tasks;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -118,15 +120,25 @@ impl<'a> RecoveryNeeds<'a> {
         self.write_since(Instant::now()).enough_operations(plan, n_before)
     }
 
+    /// Asks all unready nodes at once, as the next fault waits for their answers. Returns the first
+    /// node that is still not ready.
+    async fn ask_unready_nodes(&mut self) -> Option<UnmetNeed> {
+        self.unready.retain(|(cluster, node)| !cluster.is_out_of_service(node));
+        let questions = self.unready.clone().into_iter().map(ask_if_ready);
+        let mut reasons = BTreeMap::new();
+        tasks::for_each_result(Vec::from_iter(questions), |(node, answer)| match answer {
+            Ok(()) => self.unready.retain(|(_, other)| *other != node),
+            Err(why) => drop(reasons.insert(node, why)),
+        })
+        .await;
+        let (_, node) = self.unready.first()?;
+        Some(UnmetNeed::Ready { node: node.clone(), why: reasons.remove(node)? })
+    }
+
     /// Returns what the store still lacks.
     async fn pending(&mut self) -> Option<UnmetNeed> {
-        while let Some((cluster, node)) = self.unready.first() {
-            if !cluster.is_out_of_service(node)
-                && let Err(why) = cluster.poll_until_ready(node, READY_PATIENCE).await
-            {
-                return Some(UnmetNeed::Ready { node: node.clone(), why });
-            }
-            self.unready.remove(0);
+        if let Some(unready) = self.ask_unready_nodes().await {
+            return Some(unready);
         }
         let activity = self.activity;
         if self.write_since.is_some_and(|since| activity.has_no_successful_write_since(since)) {
@@ -164,6 +176,11 @@ impl<'a> RecoveryNeeds<'a> {
             _ => UnmetNeed::Ready { node: asked, why: "it did not say so in time".into() },
         })
     }
+}
+
+async fn ask_if_ready((cluster, node): (&NodeCluster, String)) -> (String, Result<(), String>) {
+    let answer = cluster.poll_until_ready(&node, READY_PATIENCE).await;
+    (node, answer.map(drop))
 }
 
 pub(super) async fn wait_while(deadline: Instant, condition: impl Fn() -> bool) {
