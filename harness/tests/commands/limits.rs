@@ -45,6 +45,9 @@ fn huge_options_are_refused() {
     ] {
         assert_refused(&squall, &command.replace('@', "4000000000"), message);
     }
+    if std::thread::available_parallelism().is_ok_and(|cpus| cpus.get() <= 8) {
+        assert_refused(&squall, "compare --n 100 --r 1 --w 1..2", "100 nodes are too many");
+    }
 }
 
 #[test]

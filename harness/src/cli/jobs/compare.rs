@@ -302,6 +302,8 @@ pub(in crate::cli) fn options_from_args(args: &CompareArgs, seed: u64) -> Result
         plan.system.read_secrets()?;
         if args.live {
             crate::cli::live::check_servers(&mut plan, &args.allow)?;
+        } else {
+            crate::cli::runs::run::validate_cluster_size(&plan)?;
         }
     }
     if args.time.is_none() {

@@ -238,7 +238,7 @@ pub(in crate::cli) fn run_test(args: &RunArgs) -> Result<u8> {
             out: &args.out,
         });
     }
-    validate_cluster_size(first.system.nodes() + first.spares)?;
+    validate_cluster_size(&first)?;
     let unsupported = network::select_network(&mut first)?;
     let system = first.open_system_with_program(program.as_ref()).map_err(as_usage_error)?;
     // Print the seed first, so that whatever happens next can be reproduced.
@@ -306,7 +306,8 @@ pub(in crate::cli) fn run_client_self_test(
 const NODES_PER_CPU: usize = 12;
 
 /// Returns a usage error if the cluster has too many nodes for this machine's CPUs.
-fn validate_cluster_size(nodes: u32) -> Result<()> {
+pub(in crate::cli) fn validate_cluster_size(plan: &RunPlan) -> Result<()> {
+    let nodes = plan.system.nodes() + plan.spares;
     let n_cpus = std::thread::available_parallelism().map_or(1, usize::from);
     let limit = NODES_PER_CPU * n_cpus;
     if nodes as usize <= limit {

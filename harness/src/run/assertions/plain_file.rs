@@ -50,7 +50,11 @@ impl PlainAssertionFile {
     pub(super) fn read_more(&mut self, lines: &mut AssertionLines) -> io::Result<bool> {
         let size = self.file.metadata()?.len();
         if size > self.offset + BACKLOG_BYTES_MAX {
-            lines.record_loss("it wrote lines faster than Squall could read them".into());
+            lines.record_loss(format!(
+                "it wrote lines faster than Squall could read them, until more than {} MiB were \
+                 unread",
+                BACKLOG_BYTES_MAX >> 20
+            ));
             self.offset = size;
         }
         let mut chunk = vec![0; CHUNK_BYTES];
