@@ -148,6 +148,7 @@ pub(in crate::formats) fn find_role_candidates(
         candidates.extend(
             field
                 .as_written_value()
+                .or_else(|| field.as_amount())
                 .or_else(|| field.as_result())
                 .or_else(|| field.as_expected_value())
                 .or_else(|| field.as_named_result(file)),
@@ -471,7 +472,8 @@ impl<'h> FieldValues<'h> {
         let is_sometimes_set = (1..self.values.len()).contains(&n_truthy);
         let is_hint = file.has_implicit_outcomes && is_sometimes_set && !self.is_metadata();
         let lacks_errors = self.history.error_kinds.iter().all(|kind| kind == UNSPECIFIED_ERROR);
-        let is_error = is_hint && (is_text || is_boolean)
+        let is_good_news = is_boolean && updates::SUCCESS_FLAGS.contains(&&*self.plain_name());
+        let is_error = is_hint && (is_text || is_boolean) && !is_good_news
             || lacks_errors && is_sometimes_set && values.iter().any(is_response);
         let is_status = file.has_implicit_outcomes
             && values.iter().all(|value| phase(value).is_some())

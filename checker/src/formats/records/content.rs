@@ -184,7 +184,7 @@ fn role_by_name_and_values(
         return Some(FieldRole::Process);
     }
     if by_name == Some(FieldRole::Result)
-        && is_outcome_field(name, sample)
+        && (is_outcome_field(name, sample) || holds_labels_beside_values(name, sample))
         && !holds_results_of_set(name, sample, mapping)
     {
         return Some(FieldRole::Outcome);
@@ -325,6 +325,30 @@ fn is_outcome_field(field_name: &str, sample: &[RawRecord]) -> bool {
         FieldContent::EventTypes { has_invocations: false }
     ) && (with_field.clone().all(has_value)
         || with_field.any(is_successful_read) && sample.iter().any(has_value))
+}
+
+/// Returns whether the field has only words that are no values, such as `Pass`, while reads have their
+/// values in another field.
+fn holds_labels_beside_values(field_name: &str, sample: &[RawRecord]) -> bool {
+    let is_value = |(name, json): &&(String, String)| {
+        json != "null" && FieldRole::from_field_name(name) == Some(FieldRole::Value)
+    };
+    let fields = sample.iter().flat_map(|record| &record.fields);
+    let values = BTreeSet::from_iter(fields.filter(is_value).map(|(_, json)| json.as_str()));
+    let is_label = |json: &str| {
+        json.starts_with('"')
+            && !json.contains(|it: char| it.is_ascii_digit())
+            && !values.contains(json)
+    };
+    let has_value_and_label = |record: &RawRecord| {
+        is_read(record)
+            && record.get(field_name).is_some_and(is_label)
+            && record.fields.iter().any(|it| is_value(&it))
+    };
+    let mut results = sample.iter().filter_map(|record| record.get(field_name));
+    results.all(|it| it == "null" || is_label(it))
+        && sample.iter().any(has_value_and_label)
+        && has_few_distinct_values(field_name, sample)
 }
 
 /// Returns whether all values are integers and at least one is a success code (0 or HTTP 2xx).

@@ -49,7 +49,7 @@ impl FunctionMap {
             match FunctionMeaning::from_name(&name) {
                 FunctionMeaning::Known(canonical) => {
                     let canonical = match canonical {
-                        "put" if chosen_type == Some("a queue") => "enqueue",
+                        "put" | "send" if chosen_type == Some("a queue") => "enqueue",
                         "get" if chosen_type == Some("a queue") => "dequeue",
                         other => other,
                     };
@@ -72,6 +72,18 @@ impl FunctionMap {
             let reads_scalars =
                 functions.keys().filter(is_mapped_read).any(|it| !returns_lists(it));
             rename_by_context(&mut functions, has_offer, reads_scalars);
+            // A log's consumers get lists of messages, and a queue's get single ones.
+            let takes_one_message = |(name, it): &(String, &OverloadedFunctionName)| {
+                it.meanings.contains(&("a log with offsets", "poll")) && !returns_lists(name)
+            };
+            if chosen_type.is_none() && ambiguous.iter().any(takes_one_message) {
+                let is_send = |(name, function): &(&String, &mut String)| {
+                    *function == "send" && mapping.canonical_function(name).is_none()
+                };
+                for (_, function) in functions.iter_mut().filter(is_send) {
+                    "enqueue".clone_into(function);
+                }
+            }
             // Of a key-value store, `list` reads a range.
             let has = |name: &str| functions.values().any(|it| it == name);
             if has("add") && has("contains") && !has("put") && !has("write") {

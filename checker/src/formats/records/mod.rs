@@ -106,8 +106,11 @@ pub(super) fn translate_function_names(
     names: &[&str],
     mapping: &FieldMapping,
 ) -> Option<Vec<String>> {
+    // The results are unknown here, so `send` keeps its usual meaning in a log.
+    let returns_lists = |_: &str| names.contains(&"send");
     let functions =
-        FunctionMap::resolve(names.iter().map(|&name| name.to_owned()), mapping, |_| false).ok()?;
+        FunctionMap::resolve(names.iter().map(|&name| name.to_owned()), mapping, returns_lists)
+            .ok()?;
     Some(names.iter().map(|name| functions.get(name).unwrap_or(name).to_owned()).collect())
 }
 

@@ -71,6 +71,7 @@ const ROLE_WORDS: &[RoleWords] = &[
     words(Argument, REGISTERS, "written write", VALUE_QUALIFIERS),
     words(Result, REGISTERS, "read", VALUE_QUALIFIERS),
     words(Argument, "add inc increment", "delta by", ""),
+    words(Argument, COUNTERS, "amount", ""),
     words(Result, "contains", "reply", ""),
     words(Result, "add", "items elements members reply", ""),
     words(Result, COUNTERS, "count total", "new"),

@@ -130,6 +130,7 @@ fn looks_like_absence(json: &str) -> bool {
 struct UnwrittenResults<'h> {
     of_reads: Vec<Cow<'h, str>>,
     of_writes: Vec<Cow<'h, str>>,
+    of_dequeues: Vec<Cow<'h, str>>,
     of_others: Vec<Cow<'h, str>>,
     are_values_numbers: bool,
 }
@@ -137,7 +138,7 @@ struct UnwrittenResults<'h> {
 impl<'h> UnwrittenResults<'h> {
     fn from_history(history: &'h History) -> Option<UnwrittenResults<'h>> {
         // Without deletes, a number for a missing key is the initial value.
-        let has_deletes = history.functions.find("delete").is_some();
+        let has_deletes = ["delete", "dequeue"].iter().any(|f| history.functions.find(f).is_some());
         let may_be_word =
             |it: ValueId| !it.is_inline() || has_deletes && matches!(it.integer(), Some(-1 | 0));
         if history.values.is_empty() && !has_deletes {
@@ -149,7 +150,7 @@ impl<'h> UnwrittenResults<'h> {
         let arguments =
             updates.map(|it| history.values.pair(it.argument).map_or(it.argument, |pair| pair.1));
         let written = FxHashSet::from_iter(arguments.filter(|it| may_be_word(*it)));
-        let mut counts: [FxHashMap<ValueId, usize>; 3] = Default::default();
+        let mut counts: [FxHashMap<ValueId, usize>; 4] = Default::default();
         for it in history.operations.iter().filter(|it| it.outcome == Outcome::Ok) {
             let is_new = |result: &ValueId| {
                 (is_read(it) || *result != it.argument)
@@ -160,14 +161,15 @@ impl<'h> UnwrittenResults<'h> {
             let kind = match history.function(it) {
                 "read" | "get" => 0,
                 "write" | "put" => 1,
+                "dequeue" => 2,
                 "generate" => continue,
-                _ => 2,
+                _ => 3,
             };
             if !history.value(result).starts_with('[') {
                 *counts[kind].entry(result).or_default() += 1;
             }
         }
-        let [of_reads, of_writes, of_others] = counts.map(|counts| {
+        let [of_reads, of_writes, of_dequeues, of_others] = counts.map(|counts| {
             let mut results = Vec::from_iter(counts);
             results.light_sort_by_key(|(value, count)| (Reverse(*count), *value));
             Vec::from_iter(
@@ -180,7 +182,7 @@ impl<'h> UnwrittenResults<'h> {
         });
         let are_values_numbers =
             written.iter().all(|it| unquote(&history.value(*it)).parse::<f64>().is_ok());
-        Some(UnwrittenResults { of_reads, of_writes, of_others, are_values_numbers })
+        Some(UnwrittenResults { of_reads, of_writes, of_dequeues, of_others, are_values_numbers })
     }
 }
 
@@ -390,5 +392,19 @@ fn doubt_results(
         looks_like_failure(it) && mapping.response_meaning(&unquote(it)).is_none()
     };
     let others = results.of_others.iter().filter(is_failure).map(|it| ("info", it));
-    candidate(reads.chain(others), mapping, (OUTCOME_OR_ABSENCE, CandidateEffect::Reinterprets))
+    let dequeues = results.of_dequeues.iter().filter_map(|it| {
+        let is_zero_value = file.has_implicit_outcomes && matches!(&**it, "0" | "-1");
+        if mapping.response_meaning(&unquote(it)).is_some() {
+            None
+        } else if is_zero_value || looks_like_absence(it) {
+            Some(("absent", it))
+        } else {
+            looks_like_failure(it).then_some(("info", it))
+        }
+    });
+    candidate(
+        reads.chain(dequeues).chain(others),
+        mapping,
+        (OUTCOME_OR_ABSENCE, CandidateEffect::Reinterprets),
+    )
 }

@@ -5,6 +5,7 @@ use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::super::mapping::FieldMapping;
 use super::super::record::unquote;
+use super::super::result_words::looks_like_failure;
 use super::super::synonyms::EventPhase;
 use super::CandidateEffect::{Either, Excuses, Reveals};
 use super::{
@@ -62,7 +63,8 @@ fn has_digit(text: &str) -> bool {
     text.contains(|c: char| c.is_ascii_digit())
 }
 
-const APPLIED_NAMES: [&str; 4] = ["applied", "swapped", "acquired", "granted"];
+/// The names of flags that are true if an operation got what it asked for.
+pub(super) const SUCCESS_FLAGS: [&str; 5] = ["applied", "swapped", "acquired", "granted", "hit"];
 
 type ValueSet<'h> = FxHashSet<Option<&'h str>>;
 
@@ -159,7 +161,7 @@ impl<'h> FieldValues<'h> {
         // A counterexample must not show an update that plainly says that it was refused.
         if effect == Either
             && words == ["false", "true"]
-            && APPLIED_NAMES.contains(&&*self.plain_name())
+            && SUCCESS_FLAGS.contains(&&*self.plain_name())
         {
             return vec![self.candidate_for(FieldMeaning::Applied, CandidateEffect::Likely)];
         }
@@ -201,6 +203,23 @@ impl<'h> FieldValues<'h> {
         Some(status)
     }
 
+    /// Considers a number as the amount of increments and decrements, if none of them has one.
+    pub(super) fn as_amount(&self) -> Option<RoleCandidate> {
+        let is_step = |it: &Operation| {
+            matches!(self.history.function(it), "inc" | "dec" | "increment" | "decrement")
+        };
+        let is_amount = |(it, json): (&Operation, &str)| match json.parse::<f64>() {
+            Ok(number) => is_step(it) || number == 0.0,
+            Err(_) => false,
+        };
+        let mut steps = self.history.operations.iter().zip(&self.values).filter(|it| is_step(it.0));
+        steps.clone().next()?;
+        let fits = steps.all(|(it, field)| it.argument == ValueId::NULL && field.is_some())
+            && self.present().all(is_amount)
+            && !self.is_metadata();
+        fits.then(|| candidate(&[(FieldRole::Argument, &self.name)], Excuses))
+    }
+
     /// Considers a field that only writes have as their expiry or condition.
     pub(super) fn as_write_option(&self, mapping: &FieldMapping) -> Vec<RoleCandidate> {
         let set = self.present().filter(|(_, value)| mapping.is_set(value));
@@ -215,6 +234,7 @@ impl<'h> FieldValues<'h> {
             !has_digit(it)
                 && !it.contains([' ', '{', '['])
                 && mapping.flag_outcome(it) == Outcome::Ok
+                && !looks_like_failure(it)
         };
         let flag = values.iter().find(|it| values.len() == 1 && (**it == "1" || is_word(it)));
         let [if_absent, if_present] = flag.map_or([false; 2], |flag| self.fits_existence(flag));
