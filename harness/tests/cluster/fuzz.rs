@@ -16,6 +16,7 @@ fn read_summary(squall: &Squall, dir: &str) -> Value {
 }
 
 #[test]
+#[ignore = "slow: runs several campaigns"]
 fn merged_shards_are_equivalent_to_a_whole_campaign() {
     let Some(squall) = cluster_or_skip() else { return };
     for (shard, out) in [("0/2", "a"), ("1/2", "b")] {

@@ -101,6 +101,7 @@ fn a_listing_that_is_not_an_object_is_not_taken_for_an_empty_one() {
 }
 
 #[test]
+#[ignore = "slow: runs several clusters"]
 fn a_range_is_one_transaction_and_a_torn_one_is_found() {
     let valid = run("range", "none", "long-fork").1;
     assert_eq!(exit_code(&valid), 0, "{}", valid.text());

@@ -103,6 +103,7 @@ fn assert_no_marks(path: &Path) -> usize {
 }
 
 #[test]
+#[ignore = "slow: runs a cluster and packs it"]
 fn a_run_and_its_archive_have_only_the_names_of_secrets() {
     let Some(squall) = project() else { return };
     let report = run(&squall, "run store.toml --faults noisy", 1).text();

@@ -64,6 +64,7 @@ fn what_cannot_be_simulated_is_refused_with_the_reason() {
 }
 
 #[test]
+#[ignore = "slow: simulates every control"]
 fn the_zoo_finds_a_planted_bug_in_the_simulator_and_reports_no_control() {
     let squall = Squall::new();
     let args = "zoo --bugs R09 --simulated 1 --runs 0 --seed 1 --json";

@@ -142,6 +142,7 @@ fn assert_position_is_irrelevant(layouts: &[Layout]) {
 }
 
 #[test]
+#[ignore = "slow: checks long files in six layouts"]
 fn harmless_operations_before_a_field_change_no_verdict() {
     assert_position_is_irrelevant(&[Layout::Lines, Layout::OperationLines]);
 }

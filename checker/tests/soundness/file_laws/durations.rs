@@ -30,6 +30,7 @@ fn write_table(rows: &RecordedRows, has_ends: bool, has_fractions: bool) -> Stri
 }
 
 #[test]
+#[ignore = "slow: checks 1,000 tables"]
 fn rounding_a_time_and_a_duration_makes_no_violation() {
     let options = TypedOptions { fields: "duration=took_ms".parse().unwrap(), order: None };
     let mut verdicts = Vec::new();

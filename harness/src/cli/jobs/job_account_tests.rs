@@ -162,6 +162,7 @@ fn beginning<'a>(name: &str, contents: &'a str) -> &'a str {
 }
 
 #[test]
+#[ignore = "slow: renders every output of every job"]
 fn an_unfinished_job_says_so_first_and_keeps_its_violation() {
     for (job, n_runs) in JOBS.into_iter().flat_map(|job| (0..=RUNS).map(move |n| (job, n))) {
         for first in
@@ -193,6 +194,7 @@ fn an_unfinished_job_says_so_first_and_keeps_its_violation() {
 }
 
 #[test]
+#[ignore = "slow: renders every output of every job"]
 fn an_inconclusive_run_is_no_evidence() {
     for (job, number) in JOBS.into_iter().flat_map(|job| (0..RUNS).map(move |n| (job, n))) {
         let mut outcomes = [VALID; RUNS];

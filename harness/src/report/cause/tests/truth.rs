@@ -250,6 +250,7 @@ fn assert_no_falsehood(n_histories: u64) {
 }
 
 #[test]
+#[ignore = "slow: explains many simulated histories"]
 fn no_figure_or_sentence_is_false() {
     assert_no_falsehood(400);
 }

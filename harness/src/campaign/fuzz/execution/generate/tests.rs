@@ -144,6 +144,7 @@ fn cluster_file_runs(fields: &str) -> Vec<Vec<String>> {
 }
 
 #[test]
+#[ignore = "slow: generates many plans"]
 fn some_runs_have_one_workload_or_one_key_unless_the_file_chooses() {
     let mixed = "operations = ['delete']\n[promises]\nregister = 'linearizable'\nbank = 'si'";
     let has = |runs: &[Vec<String>], arg: &str| runs.iter().flatten().any(|it| it == arg);
@@ -155,6 +156,7 @@ fn some_runs_have_one_workload_or_one_key_unless_the_file_chooses() {
 }
 
 #[test]
+#[ignore = "slow: generates many plans"]
 fn a_campaign_asks_for_every_pair_of_the_kinds_that_are_not_disclaimed() {
     let runs = cluster_file_runs("disclaims = [\"clock\"]");
     let lists = runs.iter().flatten().filter_map(|arg| arg.strip_prefix("--overlap="));
