@@ -140,6 +140,8 @@ const CASES: &[(&str, i32, &str)] = &[
     ),
     ("send-receive-good.jsonl --fields value=message,process=actor,absent=empty", 0, "as queue"),
     ("swapped-twice-bad.json", 1, "two compare-and-sets"),
+    ("grpc-codes-good.csv", 2, "valid with `--fields outcome=code,info=Unavailable`"),
+    ("grpc-codes-good.csv --fields outcome=code,info=Unavailable", 0, "1 unknown"),
     ("rust-set-good.csv", 0, "8 ok"),
     ("log4j-bad.log", 1, "read -> "),
     ("listed-steps-good.jsonl --fields fail=rolled_back", 0, "1 failed"),

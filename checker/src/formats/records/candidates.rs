@@ -124,7 +124,7 @@ pub(in crate::formats) fn find_role_candidates(
         let mut outcomes = field.as_outcome(file);
         let is_status = |it: &RoleCandidate| it.role == FieldRole::Outcome.description();
         if outcomes.is_empty() && is_interpreted {
-            outcomes.extend(field.as_response_status(file));
+            outcomes.extend(field.as_response_status(file).or_else(|| field.as_status_name(file)));
         }
         // A user's model gets all fields, and most texts are its own arguments.
         outcomes.retain(|it| is_status(it) || !mapping.keeps_operations_verbatim());

@@ -1,6 +1,8 @@
 //! Finds the ignored fields that could change what an update did: whether it applied, its
 //! condition, or its expiry.
 
+use std::collections::BTreeSet;
+
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::super::mapping::FieldMapping;
@@ -15,6 +17,7 @@ use super::{
 use crate::formats::normalize::is_set_history;
 use crate::formats::text::ImportAmbiguities;
 use crate::history::History;
+use crate::history::event::EventType;
 use crate::history::operation::{OpFunction, Operation, Outcome, UNSPECIFIED_ERROR};
 use crate::history::values::ValueId;
 use crate::history::vocabulary::FieldMeaning;
@@ -23,6 +26,9 @@ use crate::sorting::{LightSort as _, collect_set};
 
 /// The most values that a field with the result of a condition has.
 const RESULTS_MAX: usize = 4;
+
+/// gRPC has this many status codes.
+const STATUS_NAMES_MAX: usize = 17;
 
 const CONDITION_RESULT: &str = "the result of an update's condition";
 
@@ -200,6 +206,28 @@ impl<'h> FieldValues<'h> {
         let mut status = candidate(&[(FieldRole::Outcome, &self.name)], Either);
         status.items.push(format!("ok={}", unquote(success)));
         status.items.extend(collect_set(failures.collect::<Option<Vec<_>>>()?));
+        Some(status)
+    }
+
+    /// Considers the field as a status, if it has `OK` and a few unknown words, such as gRPC's
+    /// `Unavailable`.
+    pub(super) fn as_status_name(&self, file: &ImportAmbiguities) -> Option<RoleCandidate> {
+        let words: BTreeSet<&str> = collect_set(self.present().map(|(_, json)| json));
+        let is_name = |json: &&str| json.starts_with('"') && !json.contains(',');
+        let is_success = |json: &&str| {
+            EventPhase::from_synonym(&unquote(json)) == Some(EventPhase::Completed(EventType::Ok))
+        };
+        let fits = file.has_implicit_outcomes
+            && (2..=STATUS_NAMES_MAX).contains(&words.len())
+            && words.iter().all(is_name)
+            && words.iter().any(is_success);
+        if !fits {
+            return None;
+        }
+        let mut status = candidate(&[(FieldRole::Outcome, &self.name)], Excuses);
+        let words = words.into_iter().map(unquote);
+        let unknown = words.filter(|word| EventPhase::from_synonym(word).is_none());
+        status.items.extend(unknown.map(|word| format!("info={word}")));
         Some(status)
     }
 
