@@ -26,7 +26,6 @@ use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use super::CachedImage;
-use super::layer::FILES_MAX;
 pub(crate) use super::layer::ImageTooLarge;
 use super::layer::UnpackQuota;
 use super::{ImageInfo, is_root_with_multiple_uids};
@@ -199,10 +198,7 @@ impl ArtifactCache {
         };
         if error.is::<ImageTooLarge>() {
             let (size, next) = (self.bytes_max / GB, 2 * self.bytes_max / GB);
-            let message = format!(
-                "the unpacked files exceed the cache size limit of {size} GB, or there are more \
-                 than {FILES_MAX} of them"
-            );
+            let message = format!("the unpacked files exceed the cache size limit of {size} GB");
             return usage(message, format!("raise the limit with {SIZE_VARIABLE}={next}"));
         }
         if error.chain().any(is_full) {

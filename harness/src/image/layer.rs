@@ -17,6 +17,7 @@ use tar::{Entry, EntryType};
 use super::compression::decompress;
 use super::rootfs::{ImageRootfs, LayerFileAttributes, sanitize_layer_path};
 use crate::bounded_tar::BoundedTar;
+use crate::exit::{UsageError, usage};
 use crate::hash::to_hex;
 
 /// Prefix of a whiteout, which deletes a file of a lower layer.
@@ -30,7 +31,7 @@ const WHITEOUT_META_PREFIX: &[u8] = b".wh..wh.";
 const CAPABILITY_PAX_KEY: &str = "SCHILY.xattr.security.capability";
 
 /// Maximum number of files in an image.
-pub(super) const FILES_MAX: u64 = 5_000_000;
+const FILES_MAX: u64 = 5_000_000;
 
 /// Bytes and files that an image may still use while it is unpacked.
 pub(crate) struct UnpackQuota {
@@ -44,7 +45,13 @@ impl UnpackQuota {
     }
 
     fn charge_file(&mut self) -> Result<()> {
-        self.files = self.files.checked_sub(1).ok_or(ImageTooLarge)?;
+        if self.files == 0 {
+            return Err(usage(
+                format!("the image has more than {FILES_MAX} files"),
+                "build an image without the files that the store does not need",
+            ));
+        }
+        self.files -= 1;
         Ok(())
     }
 
@@ -54,7 +61,7 @@ impl UnpackQuota {
     }
 }
 
-/// Error for an image that exceeds the cache's limit on bytes or files.
+/// Error for an image that exceeds the cache's size limit.
 #[derive(Debug)]
 pub(crate) struct ImageTooLarge;
 
@@ -93,7 +100,8 @@ pub(super) fn apply_layer(
     let inner = decompress(blob).context("cannot read a layer")?;
     let mut layer = HashingReader { inner, hash: Sha256::new() };
     let applied = apply_entries(&mut layer, rootfs, quota);
-    if applied.as_ref().is_err_and(|error| error.is::<ImageTooLarge>()) {
+    if applied.as_ref().is_err_and(|error| error.is::<ImageTooLarge>() || error.is::<UsageError>())
+    {
         return applied;
     }
     // The hash covers trailing bytes too. A mismatch takes priority, as it explains any other

@@ -389,3 +389,15 @@ fn an_argument_is_an_image_if_it_has_a_tag_or_names_an_archive() {
         assert!(!is_image_reference(Path::new(arg)), "{arg}");
     }
 }
+
+#[test]
+fn too_many_files_are_not_blamed_on_the_cache_size() {
+    let dir = tempfile::tempdir().unwrap();
+    let blob = build_layer(&[("a", 0o644, 0, Bytes(b"")), ("b", 0o644, 0, Bytes(b""))]);
+    let mut rootfs = ImageRootfs::open(dir.path(), false).unwrap();
+    let mut quota = layer::UnpackQuota { bytes: 1_000_000, files: 1 };
+    let hash = crate::hash::sha256_hex(&blob);
+    let error = layer::apply_layer(&blob[..], &hash, &mut rootfs, &mut quota).unwrap_err();
+    assert!(!error.is::<layer::ImageTooLarge>());
+    assert!(format!("{error:#}").contains("more than 5000000 files"), "{error:#}");
+}
