@@ -177,22 +177,25 @@ pub(crate) fn read_shards(dirs: &[PathBuf]) -> Result<CampaignRecords> {
     Ok(all)
 }
 
-/// Reads only the failed runs of a campaign, which is much faster than [`read_shards`]. Whatever is
-/// unreadable is skipped.
+/// Reads only the failed runs of a campaign and their reruns, which is much faster than
+/// [`read_shards`]. Whatever is unreadable is skipped.
 pub(crate) fn read_failed_runs(dirs: &[PathBuf]) -> CampaignRecords {
-    fn lines_with<T: DeserializeOwned>(path: &Path, field: &str) -> Vec<T> {
+    const FAILED: &str = r#""group""#;
+    // The reruns and experiments that passed show which fault a failure needs.
+    const FAILED_OR_RERUN: [&str; 3] = [FAILED, r#""why":"again""#, r#""why":"experiment""#];
+    fn lines_with<T: DeserializeOwned>(path: &Path, texts: &[&str]) -> Vec<T> {
         let bytes = fs::read(path).unwrap_or_default();
         let lines = String::from_utf8_lossy(&bytes);
-        let lines = lines.lines().filter(|line| line.contains(field));
+        let lines = lines.lines().filter(|line| texts.iter().any(|text| line.contains(text)));
         lines.filter_map(|line| codec::from_bytes(line.as_bytes()).ok()).collect()
     }
     let mut all = CampaignRecords::default();
     for dir in dirs {
         let Ok(Some(manifest)) = read_manifest(dir) else { continue };
-        let runs: Vec<RunRecord> = lines_with(&dir.join(RECORDS), "\"group\"");
-        let batches: Vec<BatchRecord> = lines_with(&dir.join(BATCHES), "\"group\"");
-        let shrinks: Vec<ShrinkRecord> = lines_with(&dir.join(SHRINKS), "\"group\"");
-        let known = lines_with(&dir.join(KNOWN), "\"name\"").into_iter();
+        let runs: Vec<RunRecord> = lines_with(&dir.join(RECORDS), &FAILED_OR_RERUN);
+        let batches: Vec<BatchRecord> = lines_with(&dir.join(BATCHES), &[FAILED]);
+        let shrinks: Vec<ShrinkRecord> = lines_with(&dir.join(SHRINKS), &[FAILED]);
+        let known = lines_with(&dir.join(KNOWN), &[r#""name""#]).into_iter();
         let shard = CampaignRecords {
             records: runs.into_iter().map(|record| (record.id(), record.upgrade())).collect(),
             batches: batches.into_iter().map(|batch| (batch.id(), batch)).collect(),

@@ -4,7 +4,9 @@ use rand::{RngExt as _, SeedableRng as _};
 
 use super::super::identify::{identify_failures, name_failures};
 use super::*;
-use crate::campaign::fuzz::sample::sample_run;
+use crate::campaign::fuzz::sample::{sample_run, write_sample_shard};
+use crate::campaign::fuzz::{CampaignResult, CampaignShard, read_shards};
+use crate::campaign::trends::PriorFailures;
 use crate::options::plan::plan_from_args;
 
 const ALL: &str = "needs a network fault or a disk fault or a crash or no fault";
@@ -55,6 +57,21 @@ fn a_name_claims_only_the_need_that_experiments_prove() {
         let n_wrong = names.filter(|name| name.contains("needs") && *name != expected).count();
         assert!(n_wrong <= 10, "{n_wrong} of 200 are wrong for {need}");
     }
+}
+
+#[test]
+fn a_failure_that_needs_another_fault_than_an_earlier_one_is_new() {
+    let root = tempfile::tempdir().unwrap();
+    let is_known = |day: u64, need| {
+        let dirs = [root.path().join(day.to_string())];
+        write_sample_shard(&dirs[0], day, CampaignShard::ALL, &follow_up(need, 1.0, 0), None);
+        let result = CampaignResult::from_campaign(&read_shards(&dirs).unwrap());
+        PriorFailures::load(&dirs, None).is_some_and(|it| it.contains(&result.groups[0].key))
+    };
+    assert!(!is_known(1, FaultNeed::Disk));
+    assert!(is_known(2, FaultNeed::Disk));
+    assert!(!is_known(3, FaultNeed::Crash));
+    assert!(is_known(4, FaultNeed::Crash));
 }
 
 #[test]
