@@ -7,6 +7,7 @@ use super::mapping::FieldMapping;
 use super::name_words::role_by_words;
 use super::proposal::field_values;
 use super::record::{RawRecord, unquote};
+use super::result_words::looks_like_absence;
 use super::roles::{FieldRole, normalize_name};
 use super::synonyms::{EventPhase, FunctionMeaning};
 use crate::history::event::EventType;
@@ -342,7 +343,7 @@ fn holds_labels_beside_values(field_name: &str, sample: &[RawRecord]) -> bool {
     };
     let has_value_and_label = |record: &RawRecord| {
         is_read(record)
-            && record.get(field_name).is_some_and(is_label)
+            && record.get(field_name).is_some_and(|it| is_label(it) && !looks_like_absence(it))
             && record.fields.iter().any(|it| is_value(&it))
     };
     let mut results = sample.iter().filter_map(|record| record.get(field_name));

@@ -118,7 +118,7 @@ pub(super) fn may_report_absence(error: &str, mapping: &FieldMapping) -> bool {
         && mapping.response_meaning(error).is_none()
 }
 
-fn looks_like_absence(json: &str) -> bool {
+pub(super) fn looks_like_absence(json: &str) -> bool {
     let plain = normalize_name(json);
     let is_word = ABSENCE_WORDS.contains(&plain.as_str())
         || ["notfound", "nosuch", "notexist"].iter().any(|it| plain.contains(it))

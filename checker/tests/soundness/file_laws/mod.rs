@@ -167,9 +167,12 @@ fn account_for_rows(
     require(!has_skipped || strict.read(&file.text).is_err(), "`--strict` skips a row")
 }
 
+/// The seeds of files that only the long sweep would reach: a cut `null` beside the result `(nil)`.
+const RARE_SEEDS: [u64; 2] = [46_937, 64_133];
+
 fn check_files(n_files: u64) {
     let (mut verdicts, mut broken) = (Vec::new(), Vec::new());
-    for seed in 0..n_files {
+    for seed in (0..n_files).chain(RARE_SEEDS) {
         let rng = &mut ChaCha8Rng::seed_from_u64(seed);
         let rows = RecordedRows::generate(rng);
         let file = WrittenFile::generate(&rows, rng);
