@@ -106,7 +106,8 @@ fn redis_with_sentinel_loses_writes_in_a_failover() {
     project.add_image("redis:dev", &programs.map(|it| it.0), &config);
     let squall = &project.squall;
     assert_exits(squall, 0, &["init", "compose.yaml"]);
-    edit_cluster_file(squall, "omit = ", "takes_over = '4s'\nomit = ");
+    // A promoted replica restarts with `--replicaof`, after which no node may be the master.
+    edit_cluster_file(squall, "omit = ", "takes_over = '4s'\ndisclaims = ['kill']\nomit = ");
     let lossy = assert_exits(squall, 1, &["run", "--seed=1"]);
     assert!(lossy.contains("lost"), "{lossy}");
     assert_exits(squall, 0, &["run", "--seed=1", "--set=wait=2"]);

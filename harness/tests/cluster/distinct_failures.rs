@@ -64,9 +64,10 @@ fn each_bug_is_new_in_its_first_campaign_while_the_earlier_ones_are_open() {
 #[test]
 #[ignore = "nightly: runs five campaigns of 20 runs"]
 fn one_bug_makes_at_most_three_failures_in_twenty_runs() {
-    let Some(squall) = disks_or_skip() else { return };
     let (bugs, runs) = if is_long() { (&BUGS[..], 20) } else { (&BUGS[4..], 4) };
     for (bug, ..) in bugs {
+        // Between two campaigns, a test that needs the whole machine can take its turn.
+        let Some(squall) = disks_or_skip() else { return };
         let failures = fuzz(&squall, &[bug], &format!("--seed 7 --runs {runs} --out {bug}"), "");
         assert!(failures.len() <= 3, "{bug}: {:#?}", names(&failures));
     }
@@ -92,7 +93,10 @@ fn another_bug_of_the_same_rule_is_not_a_reproduction() {
     expect("replay stale --until-fail --runs 1", "recurred in 0 of 1 run (");
     expect("replay stale --fixed=1/1", "found a different violation");
     expect("shrink stale --runs 1", "the violation did not reproduce");
-    expect("shrink stale --runs 1 --symptom unwritten_value;_needs_no_fault", "minimized to");
+    expect(
+        "shrink stale --runs 1 --symptom unwritten_value;_needs_no_fault",
+        "INVALID  reproduced",
+    );
 }
 
 #[test]

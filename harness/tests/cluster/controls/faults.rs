@@ -9,8 +9,9 @@ use crate::common::{Squall, cluster_or_skip, disks_or_skip};
 const FLAWS: [(&str, &str, &str); 9] = [
     ("kill", "", "buffer"),
     ("restart-storm", "", "buffer"),
-    ("pause", "", "fallback"),
-    ("partition", "", "fallback"),
+    // An fsync on a busy disk would stall a key's owner, as a pause does.
+    ("pause", "no-sync", "fallback"),
+    ("partition", "no-sync", "fallback"),
     ("clock", "", "timestamps"),
     ("wipe", "mirror", "no-refill"),
     ("power", "", "no-sync"),
