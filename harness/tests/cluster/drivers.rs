@@ -276,7 +276,7 @@ fn the_examples_with_a_model_and_with_an_audit_find_what_a_crash_of_redis_loses(
         expect(&squall, &[&args[..], &["--set=appendonly=no"]].concat(), 1, expected);
     }
     if is_long() {
-        expect(&squall, &["shrink", "latest", "--budget=2m"], 0, "kill");
+        expect(&squall, &["shrink", "latest", "--budget=2m"], 1, "kill n1");
     }
 }
 
