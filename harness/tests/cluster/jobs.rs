@@ -162,7 +162,7 @@ fn a_script_in_the_repository_is_shrunk_and_bisected() {
     );
     let run = squall.latest().display().to_string();
     let shrunk = assert_exits(&squall, 1, &["shrink", &run, "--runs=3", "--symptom=any"]);
-    assert!(shrunk.contains("minimized plan"), "{shrunk}");
+    assert!(shrunk.contains("plan: `squall run --plan"), "{shrunk}");
     let found = assert_exits(
         &squall,
         0,
