@@ -11,11 +11,13 @@ use crate::common::{
 };
 
 /// Each bug, the faults that expose it, and what its failure is said to need.
+/// `race` comes after `fallback`: while its stale reads need no fault, no experiment can show that
+/// others do.
 const BUGS: [(&str, &str, &str); 5] = [
     ("no-fsync", "all-down", "needs a disk fault"),
-    ("race", "none", "needs no fault"),
     ("buffer", "kill", "needs a crash"),
     ("fallback", "partition", "needs a network fault"),
+    ("race", "none", "stale read; needs no fault"),
     ("garbage", "none", "unwritten value; needs no fault"),
 ];
 
