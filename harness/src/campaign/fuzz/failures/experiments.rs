@@ -10,7 +10,7 @@ use crate::campaign::fuzz::record::{RunId, RunPurpose, RunRecord};
 use crate::codec;
 use crate::plan::RunPlan;
 use crate::results::failure_key::FailureKey;
-use crate::results::symptom::FaultNeed;
+use crate::results::symptom::{FaultNeed, Symptom};
 
 /// What an experiment can remove, in the order of [`experiment_id`]. `Nothing` removes all faults.
 const FAMILIES: [FaultNeed; 8] = {
@@ -60,17 +60,21 @@ struct RerunTally {
 }
 
 impl NeedExperiments<'_> {
+    fn reruns_without(&self, family: Option<FaultNeed>) -> impl Iterator<Item = &RunRecord> {
+        let all = self.reruns.iter().copied();
+        all.filter(move |run| removed_family(run) == family && run.id() != self.first.id())
+    }
+
+    /// Returns the symptoms of the violations in `run` that are of this violation's kind.
+    fn symptoms_in<'r>(&'r self, run: &'r RunRecord) -> impl Iterator<Item = &'r Symptom> {
+        let keys = run.violations.iter().map(|it| &it.key);
+        keys.filter(|it| it.is_of_kind(self.key)).map(|it| &it.symptom)
+    }
+
     fn tally(&self, without: Option<FaultNeed>) -> RerunTally {
-        let runs = || {
-            self.reruns
-                .iter()
-                .filter(|run| removed_family(run) == without && run.id() != self.first.id())
-        };
-        let is_hit = |run: &&&RunRecord| {
-            let mut keys = run.violations.iter().map(|it| &it.key);
-            keys.any(|it| {
-                it.is_of_kind(self.key) && it.symptom.has_shapes_within(&self.key.symptom)
-            })
+        let runs = || self.reruns_without(without);
+        let is_hit = |run: &&RunRecord| {
+            self.symptoms_in(run).any(|it| it.has_shapes_within(&self.key.symptom))
         };
         RerunTally {
             tried: runs().count() as u32,
@@ -79,9 +83,23 @@ impl NeedExperiments<'_> {
         }
     }
 
+    /// Returns how many reruns with all faults had the violation. A violation that also fits
+    /// another shape keeps an experiment from passing, so it counts, unless a rerun had that shape.
+    fn n_recurrences(&self) -> u32 {
+        let own = &self.key.symptom;
+        let all = self.reruns_without(None).flat_map(|run| self.symptoms_in(run));
+        let rivals: Vec<&Symptom> = all.filter(|it| it.common_shapes(own).is_none()).collect();
+        let is_recurrence = |symptom: &Symptom| {
+            let fits = |other: &Symptom| symptom.common_shapes(other).is_some();
+            symptom.has_shapes_within(own) || fits(own) && !rivals.iter().copied().any(fits)
+        };
+        let runs = self.reruns_without(None);
+        runs.filter(|run| self.symptoms_in(run).any(is_recurrence)).count() as u32
+    }
+
     /// Returns how many passing runs prove a need, unless the violation is too rare for that.
     fn passes_needed(&self) -> Option<u32> {
-        let RerunTally { hits, passes, .. } = self.tally(None);
+        let (hits, passes) = (self.n_recurrences(), self.tally(None).passes);
         let (earlier_hits, earlier_runs) = KnownFailure::rate_of(self.known, self.key);
         Some(clean_runs_to_refute(hits + earlier_hits, hits + passes + earlier_runs))
             .filter(|needed| *needed <= PASSES_MAX)

@@ -60,6 +60,22 @@ fn a_name_claims_only_the_need_that_experiments_prove() {
 }
 
 #[test]
+fn reruns_that_fit_two_shapes_count_unless_another_bug_explains_them() {
+    let with_last_rerun = |last| {
+        let both = "lost write or stale read";
+        let mut records = vec![run((RunPurpose::Search, 0, 0), Some("stale read"), ALL)];
+        for (attempt, shape) in (1..).zip([both, both, both, both, last]) {
+            records.push(run((RunPurpose::Again, 0, attempt), Some(shape), ALL));
+        }
+        let passing = |attempt| run(experiment_id(0, FaultNeed::Network, attempt), None, ALL);
+        records.extend((0..clean_runs_to_refute(5, 5)).map(passing));
+        symptoms(records)
+    };
+    assert_eq!(with_last_rerun("stale read"), ["stale read; needs a network fault"]);
+    assert_eq!(with_last_rerun("lost write"), ["lost write", "stale read"]);
+}
+
+#[test]
 fn a_failure_that_needs_another_fault_than_an_earlier_one_is_new() {
     let root = tempfile::tempdir().unwrap();
     let is_known = |day: u64, need| {
