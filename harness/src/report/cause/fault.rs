@@ -20,7 +20,7 @@ use squall_checker::seconds::seconds;
 
 use super::takeovers::{LeaderTakeover, find_takeovers};
 use crate::report::stats_text::describe_fault_target;
-use crate::results::fault_family::{NODE_CRASHES, families_of};
+use crate::results::fault_family::{NODE_CRASHES, POWER_FAILURES, families_of};
 use crate::results::symptom::FaultNeed;
 
 /// A fault is singled out if it weighs this many times as much as any other.
@@ -231,11 +231,14 @@ impl<'a> RunFaults<'a> {
             && weighed.iter().any(|(_, it)| {
                 is_clock(it) && is_lasting(it) && start_ns(it).0 >= start_ns(first).0
             });
-        let is_clear = n_close == 1 && best >= WEIGHT_MIN && is_recent && !is_outlasted;
+        let is_rival = |it: &InjectionRecord| self.is_rival_power_failure(it, first, site);
+        let has_rival = weighed.iter().any(|(_, it)| is_rival(it));
+        let is_clear =
+            n_close == 1 && best >= WEIGHT_MIN && is_recent && !is_outlasted && !has_rival;
         // A list must not omit the cause, so it also has the faults that fit less well.
         let listed = weighed.iter().enumerate().filter(|(rank, (weight, it))| {
-            !is_clear
-                && (*rank < CANDIDATES_MAX && weight * MARGIN * MARGIN > best || is_lasting(it))
+            let fits = *rank < CANDIDATES_MAX && weight * MARGIN * MARGIN > best;
+            !is_clear && (fits || is_lasting(it) || is_rival(it))
         });
         FaultAttribution {
             likely_fault: is_clear.then(|| SuspectFault::new(first)),
@@ -243,6 +246,25 @@ impl<'a> RunFaults<'a> {
             candidate_faults: listed.map(|(_, it)| SuspectFault::new(it.1)).collect(),
             leader_change: self.find_leader_change(site, is_clear.then_some(first)).cloned(),
         }
+    }
+
+    /// Returns whether `power` may have destroyed the writes that the timing blames on the earlier
+    /// fault `best`. That timing says little if the writes outlived `best`, or if there is only one.
+    fn is_rival_power_failure(
+        &self,
+        power: &InjectionRecord,
+        best: &InjectionRecord,
+        site: &ViolationSite<'_>,
+    ) -> bool {
+        let may_have_destroyed = site.is_loss
+            && families_of(&power.kind).contains(&POWER_FAILURES)
+            && site.intact_ns <= start_ns(power).1
+            && site.nodes.iter().all(|node| is_on_node(power, node));
+        let has_outlived = site.intact_ns > self.recovery_ns(best).1.saturating_add(LAG_NS);
+        may_have_destroyed
+            && start_ns(best).1 < site.intact_ns
+            && (has_outlived || site.n_affected == 1)
+            && !self.takeovers.iter().any(|it| has_deposed(best, it))
     }
 
     /// Returns the change that had removed all the nodes that gave wrong results, while they did so.

@@ -57,6 +57,25 @@ fn a_cause_never_begins_after_its_loss_was_observed() {
 }
 
 #[test]
+fn a_power_failure_stays_a_candidate_for_writes_that_were_intact_until_then() {
+    let adds = String::from_iter((2..12).map(|it| format!("n1 add {it}; ")));
+    let since_restart = format!("+kill n1; -kill n1; {adds}");
+    let single = "+partition n1; n1 add 2; n1 read [1,2]; -partition n1;";
+    for (rows, earlier) in [(&*since_restart, "kill"), (single, "partition")] {
+        let cause = |last: &str| {
+            let idle = idle(40);
+            let rows = format!("n1 add 1; {rows} {idle} {last} final; n1 read [1]; end");
+            reports("set", &rows).2["lost_writes"]["windows"][0].clone()
+        };
+        assert_eq!(cause("")["likely_fault"]["kind"], earlier);
+        assert_eq!(cause("+power n2; -power n2;")["likely_fault"]["kind"], earlier);
+        let window = cause("+power n1; -power n1;");
+        let candidates = window["candidate_faults"].as_array().expect("no fault is singled out");
+        assert_eq!(Vec::from_iter(candidates.iter().map(|it| &it["kind"])), [earlier, "power"]);
+    }
+}
+
+#[test]
 fn usual_staleness_does_not_swallow_what_is_far_worse() {
     let rows = format!(
         "n1 write 1; n2 read null; n2 read 1; +partition n2; n1 write 2; n2 read 1; {} n2 read 1; \
