@@ -266,7 +266,6 @@ impl FailureTrend {
         self.life.clean_campaigns = 0;
         self.with.insert(campaign.options());
         self.over_time.push(CampaignHitRate { night: campaign_index, hits: observed.hits, runs });
-        self.sentence.clone_from(&observed.sentence);
         self.last = AffectedCampaign {
             night: campaign_index,
             at_s: campaign.at_s,
@@ -276,6 +275,8 @@ impl FailureTrend {
             self.first = self.last.clone();
         }
         if observed.example.usefulness_sort_key() >= self.example.usefulness_sort_key() {
+            // The sentence describes that example, and may name its options.
+            self.sentence.clone_from(&observed.sentence);
             self.example = observed.example.clone();
         }
     }
