@@ -13,6 +13,7 @@ use super::evaluation::CampaignResult;
 use super::executor::CampaignExecutor;
 use super::manifest::{CampaignManifest, CampaignStartInfo};
 use super::read::read_shards;
+use super::record::RunPurpose;
 use super::scheduler::JobScheduler;
 use super::store::CampaignStore;
 use super::triage::TriageFile;
@@ -169,7 +170,8 @@ pub(crate) fn run_campaign_since(
     };
     let mut store = CampaignStore::open(&options.out, manifest, tuning.keep_bytes)?;
     if !store.records.is_empty() {
-        let runs = plural(store.records.len() as u64, "run");
+        let own = store.records.values().filter(|run| run.why != RunPurpose::Canary);
+        let runs = plural(own.count() as u64, "run");
         stdout::print_note(&format!("resuming after {runs} in {}", options.out.display()));
     }
     store.compress_until = budget.compress_until();

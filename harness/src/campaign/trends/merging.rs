@@ -226,6 +226,30 @@ fn a_failure_of_an_earlier_release_continues_with_a_symptom_and_hides_no_other()
 }
 
 #[test]
+fn a_failure_is_described_by_the_campaign_whose_command_reproduces_it() {
+    let root = scratch_dir();
+    let first = sample_run(1, "", &[RACE]);
+    let rerun = RunRecord { why: RunPurpose::Again, attempt: 1, ..first.clone() };
+    write_night(&root.path().join("1"), 1, 1, &[first, rerun], None);
+    write_night(&root.path().join("2"), 2, 1, &[sample_run(2, "", &[RACE])], None);
+    let failure = &trends(root.path()).failures[0];
+    assert!(failure.example.command.ends_with("--seed=1"), "{}", failure.example.command);
+    assert_eq!(failure.sentence, "Run 1 failed.");
+}
+
+#[test]
+fn a_summary_says_that_a_failure_has_no_example_run() {
+    let root = scratch_dir();
+    let mut result = write_night(root.path(), 1, 1, &runs_with(Some(RACE)), None);
+    let names_limit = |result: &CampaignResult| {
+        crate::campaign::fuzz::report::render_text(result).contains("--keep")
+    };
+    assert!(!names_limit(&result));
+    result.groups[0].folder = None;
+    assert!(names_limit(&result));
+}
+
+#[test]
 fn damage_is_named_beside_a_violation_and_survives_the_merge() {
     let root = scratch_dir();
     let parts = [0, 1].map(|index| {

@@ -527,10 +527,11 @@ impl<'a> CampaignExecutor<'a> {
                     all += 1;
                     failed += u32::from(record.has_failed());
                 }
-                RunPurpose::Again | RunPurpose::FromSimulator | RunPurpose::Experiment => {
-                    repeated += 1
-                }
-                RunPurpose::Canary | RunPurpose::Corpus => {}
+                RunPurpose::Again
+                | RunPurpose::FromSimulator
+                | RunPurpose::Experiment
+                | RunPurpose::Corpus => repeated += 1,
+                RunPurpose::Canary => {}
             }
         }
         let counts = self.store.batches.values().flat_map(|batch| batch.systems.values());

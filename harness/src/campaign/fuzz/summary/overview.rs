@@ -197,6 +197,9 @@ fn command_lines(group: &FailureGroup) -> Vec<SummaryLine> {
         ],
         None => vec![SummaryLine::new(format!("reproduce: `{command}`{effort}"))],
     };
+    if group.hits > 0 && group.folder.is_none() {
+        lines.push(SummaryLine::new("no example run is kept; `--keep` limits their size"));
+    }
     let simulated = group.for_ever.iter().filter(|it| **it != group.command);
     lines.extend(
         simulated.map(|it| SummaryLine::detail(format!("reproduce deterministically: `{it}`"))),
