@@ -100,6 +100,14 @@ impl ViolationSite<'_> {
         is_in_time && first_ns <= takeover.time_ns.saturating_add(NEAR_NS)
     }
 
+    /// Returns whether `fault` cut the power of the writes' nodes after the writes were last seen.
+    fn may_be_lost_to_power_failure(&self, fault: &InjectionRecord) -> bool {
+        self.is_loss
+            && families_of(&fault.kind).contains(&POWER_FAILURES)
+            && self.intact_ns <= start_ns(fault).1
+            && self.nodes.iter().all(|node| is_on_node(fault, node))
+    }
+
     /// Returns how close `time_ns` is to the period `edge_ns`, in 1/s. The fewer operations were
     /// affected, the less precisely they show when the damage began and ended.
     fn closeness(&self, (from_ns, to_ns): (u64, u64), time_ns: u64) -> f64 {
@@ -231,14 +239,14 @@ impl<'a> RunFaults<'a> {
             && weighed.iter().any(|(_, it)| {
                 is_clock(it) && is_lasting(it) && start_ns(it).0 >= start_ns(first).0
             });
-        let is_rival = |it: &InjectionRecord| self.is_rival_power_failure(it, first, site);
-        let has_rival = weighed.iter().any(|(_, it)| is_rival(it));
+        let has_rival = self.fits_loosely(first, site)
+            && weighed.iter().any(|(_, it)| site.may_be_lost_to_power_failure(it));
         let is_clear =
             n_close == 1 && best >= WEIGHT_MIN && is_recent && !is_outlasted && !has_rival;
         // A list must not omit the cause, so it also has the faults that fit less well.
         let listed = weighed.iter().enumerate().filter(|(rank, (weight, it))| {
             let fits = *rank < CANDIDATES_MAX && weight * MARGIN * MARGIN > best;
-            !is_clear && (fits || is_lasting(it) || is_rival(it))
+            !is_clear && (fits || is_lasting(it) || site.may_be_lost_to_power_failure(it))
         });
         FaultAttribution {
             likely_fault: is_clear.then(|| SuspectFault::new(first)),
@@ -248,23 +256,13 @@ impl<'a> RunFaults<'a> {
         }
     }
 
-    /// Returns whether `power` may have destroyed the writes that the timing blames on the earlier
-    /// fault `best`. That timing says little if the writes outlived `best`, or if there is only one.
-    fn is_rival_power_failure(
-        &self,
-        power: &InjectionRecord,
-        best: &InjectionRecord,
-        site: &ViolationSite<'_>,
-    ) -> bool {
-        let may_have_destroyed = site.is_loss
-            && families_of(&power.kind).contains(&POWER_FAILURES)
-            && site.intact_ns <= start_ns(power).1
-            && site.nodes.iter().all(|node| is_on_node(power, node));
-        let has_outlived = site.intact_ns > self.recovery_ns(best).1.saturating_add(LAG_NS);
-        may_have_destroyed
-            && start_ns(best).1 < site.intact_ns
+    /// Returns whether the timing says little about `fault`: the writes were intact after it began,
+    /// and they outlived it, or there is only one.
+    fn fits_loosely(&self, fault: &InjectionRecord, site: &ViolationSite<'_>) -> bool {
+        let has_outlived = site.intact_ns > self.recovery_ns(fault).1.saturating_add(LAG_NS);
+        start_ns(fault).1 < site.intact_ns
             && (has_outlived || site.n_affected == 1)
-            && !self.takeovers.iter().any(|it| has_deposed(best, it))
+            && !self.takeovers.iter().any(|it| has_deposed(fault, it))
     }
 
     /// Returns the change that had removed all the nodes that gave wrong results, while they did so.
