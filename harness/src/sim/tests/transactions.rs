@@ -19,6 +19,12 @@ fn run_bank(bug: Option<Bug>, seed: u64) -> SimReport {
         seed,
     );
     plan.workload = RunWorkload::Bank(plan.workload.options().clone());
+    // On the slow network, the usual warm-up may have too few transactions for a verdict.
+    let longer_ms = plan.timing.warm_up_ms;
+    plan.timing.warm_up_ms += longer_ms;
+    for injection in &mut plan.schedule {
+        injection.at_ms += longer_ms;
+    }
     plan.validate().expect("the Raft store has transactions");
     run_plan_in(&plan, slow_network())
 }
