@@ -194,7 +194,7 @@ pub(super) fn lost_element_violation(
     let drain = queue_ops.last_drain.as_ref().map(|drain| drain.index);
     let indices: Vec<usize> = listed.iter().map(|enqueue| enqueue.index).chain(drain).collect();
     let last_dequeue =
-        if drain.is_none() { last_dequeue_evidence(queue_ops, &indices) } else { Vec::new() };
+        if drain.is_none() { last_dequeue_evidence(queue_ops, listed) } else { Vec::new() };
     let phrases = OperationFormatter::new(object.history, &indices);
     let before = drain.map(|drain| {
         format!(
@@ -249,14 +249,19 @@ pub(super) fn lost_element_violation(
 }
 
 /// Returns the operations which show that consumers were still emptying the queue: the last
-/// dequeue, and all operations on the element that it returned. Indices in `excluded` are left out.
-fn last_dequeue_evidence(queue: &QueueOperations, excluded: &[usize]) -> Vec<usize> {
+/// dequeue, and all operations on the element that it returned. The `lost` enqueues are left out.
+fn last_dequeue_evidence(queue: &QueueOperations, lost: &[EnqueueOrDequeue]) -> Vec<usize> {
     let Some(dequeue) = queue.last_dequeue else { return Vec::new() };
+    // An empty result is evidence only for earlier elements. Later ones are due because some dequeue
+    // returned an element.
+    let is_too_early = lost.iter().any(|enqueue| enqueue.end_ns >= dequeue.start_ns);
+    let other_element = queue.dequeues.first().filter(|_| is_too_early).map(|it| it.element);
+    let element = dequeue.element.or(other_element);
     let moves = queue.enqueues.iter().chain(&queue.dequeues);
-    let element_moves = moves.filter(|step| Some(step.element) == dequeue.element);
+    let element_moves = moves.filter(|step| Some(step.element) == element);
     let mut indices: Vec<usize> =
         element_moves.map(|step| step.index).chain([dequeue.index]).collect();
-    indices.retain(|index| !excluded.contains(index));
+    indices.retain(|index| lost.iter().all(|enqueue| enqueue.index != *index));
     indices.sort_unstable();
     indices.dedup();
     indices

@@ -189,6 +189,12 @@ fn a_total_queue_agrees_with_every_run_of_a_bag() {
     compare_with_brute_force(TotalQueue, 6);
 }
 
+#[test]
+fn a_witness_shows_why_an_element_after_the_last_dequeue_was_due() {
+    let rows = "enqueue 1 0 1 1\ndequeue null 2 3 1\ndequeue null 7 11 null\nenqueue 0 10 14 0";
+    assert_eq!(object_verdict(&history_from_rows(rows), TotalQueue), Verdict::Invalid);
+}
+
 /// A large correct history is valid, and a single lost element in it is detected.
 #[test]
 fn one_lost_element_of_many_is_found() {
