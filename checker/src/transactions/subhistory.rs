@@ -37,6 +37,8 @@ pub(super) fn subhistory(
                 *values.entry(value).or_insert_with(|| builder.copy_value_from(history, value))
             };
             match step {
+                // The lists lose this element, so its append would seem to have been missed.
+                MicroOp::Append(value) if !is_kept(key, value) => {}
                 MicroOp::Append(value) => {
                     let value = map_value(&mut builder, value);
                     builder.append(new_key, value);

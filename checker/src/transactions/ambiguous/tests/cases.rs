@@ -28,6 +28,22 @@ fn the_initial_state_counts_as_a_write_of_its_value() {
 }
 
 #[test]
+fn a_failed_append_of_the_same_value_does_not_change_the_anomaly() {
+    let lines = [
+        r#"0 1-2 ok [["append","y",2]]"#,
+        r#"1 3-4 ok [["append","y",1],["r","y",[1]]]"#,
+        r#"0 5-6 fail [["append","y",1]]"#,
+    ];
+    let anomalies = |lines: &[&str]| {
+        let report = check_levels(lines);
+        Vec::from_iter(report.violations.iter().map(|it| (it.level, it.anomaly)))
+    };
+    assert_eq!(anomalies(&lines[..2]).len(), 1);
+    assert_eq!(anomalies(&lines)[0].1, anomalies(&lines[..2])[0].1);
+    assert_eq!(level_holds(&lines, "strong-pl-2"), Some(false));
+}
+
+#[test]
 fn a_delete_writes_null() {
     for delete in [r#"["delete","x",null]"#, r#"["del","x"]"#, r#"["remove","x"]"#, r#"["d","x"]"#]
     {
