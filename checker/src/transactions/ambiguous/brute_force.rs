@@ -342,7 +342,8 @@ impl PartialCommitOrder<'_> {
     }
 
     /// Returns whether committed transactions read only possible values. A value is possible if its
-    /// key holds it at some point in this order, or if an aborted transaction wrote it.
+    /// key holds it at some point in this order or, at read uncommitted, if an aborted transaction
+    /// wrote it.
     fn are_all_read_values_possible(&self) -> bool {
         let ended = self
             .order
@@ -357,8 +358,9 @@ impl PartialCommitOrder<'_> {
     }
 
     fn is_possible_state(&self, key: TxnKey, observed: &TxnKeyState) -> bool {
-        let failed =
-            (0..self.history.len() as u32).filter(|&txn| !may_have_committed(self.history, txn));
+        let sees_aborted = self.level.isolation == Isolation::ReadUncommitted;
+        let failed = (0..self.history.len() as u32)
+            .filter(|&txn| sees_aborted && !may_have_committed(self.history, txn));
         let aborted: Vec<&KeyMicroOp> = failed
             .flat_map(|txn| self.ops.ops_of(txn))
             .filter(|(other, op)| *other == key && op.is_update())
