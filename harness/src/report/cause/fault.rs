@@ -79,6 +79,8 @@ pub(super) struct ViolationSite<'a> {
     pub(super) n_affected: usize,
     /// The last invocation that still found one of the writes, or else that of the last write.
     pub(super) intact_ns: u64,
+    /// The earliest such time among the writes.
+    pub(super) first_intact_ns: u64,
     /// When a result first revealed the damage.
     pub(super) found_ns: u64,
     pub(super) is_loss: bool,
@@ -100,11 +102,11 @@ impl ViolationSite<'_> {
         is_in_time && first_ns <= takeover.time_ns.saturating_add(NEAR_NS)
     }
 
-    /// Returns whether `fault` cut the power of the writes' nodes after the writes were last seen.
+    /// Returns whether `fault` cut the power of the writes' nodes after one write was last seen.
     fn may_be_lost_to_power_failure(&self, fault: &InjectionRecord) -> bool {
         self.is_loss
             && families_of(&fault.kind).contains(&POWER_FAILURES)
-            && self.intact_ns <= start_ns(fault).1
+            && self.first_intact_ns <= start_ns(fault).1
             && self.nodes.iter().all(|node| is_on_node(fault, node))
     }
 

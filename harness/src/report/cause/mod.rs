@@ -296,6 +296,7 @@ fn site_of_finding<'a>(
         affected_ns: (last_ns, last_ns),
         n_affected: 1,
         intact_ns: last_ns,
+        first_intact_ns: last_ns,
         found_ns,
         is_loss: false,
         is_sudden: false,

@@ -87,6 +87,7 @@ pub(super) fn site_of_misses<'a>(
         affected_ns,
         n_affected: misses.len(),
         intact_ns,
+        first_intact_ns: misses.iter().map(|it| it.intact_ns).min().unwrap_or_default(),
         found_ns,
         is_loss,
     }

@@ -76,6 +76,18 @@ fn a_power_failure_stays_a_candidate_for_writes_that_were_intact_until_then() {
 }
 
 #[test]
+fn a_power_failure_in_the_middle_of_a_window_is_a_candidate() {
+    let adds =
+        |all: std::ops::Range<u32>| String::from_iter(all.map(|it| format!("n1 add {it}; ")));
+    let (early, late) = (adds(2..14), adds(14..30));
+    let rows =
+        format!("n1 add 1; +kill n1; -kill n1; {early} +power n1; -power n1; {late} n1 read [1]");
+    let (text, _, damage) = reports("set", &format!("{rows}; final; n1 read [1]; end"));
+    let candidates = damage["lost_writes"]["windows"][0]["candidate_faults"].as_array();
+    assert!(candidates.is_some_and(|all| all.iter().any(|it| it["kind"] == "power")), "{text}");
+}
+
+#[test]
 fn usual_staleness_does_not_swallow_what_is_far_worse() {
     let rows = format!(
         "n1 write 1; n2 read null; n2 read 1; +partition n2; n1 write 2; n2 read 1; {} n2 read 1; \
