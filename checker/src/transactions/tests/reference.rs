@@ -143,8 +143,11 @@ impl CandidateOrder<'_> {
         self.order[index].ops.iter().any(is_write)
     }
 
-    /// Returns the values that aborted transactions wrote to `key`.
+    /// Returns the values that aborted transactions wrote to `key`, if the level lets reads see them.
     fn aborted_values(&self, key: TxnKey) -> Vec<TxnValue> {
+        if self.level.isolation != Isolation::ReadUncommitted {
+            return Vec::new();
+        }
         let ops = self.failed.iter().flat_map(|txn| &txn.ops);
         let aborted = ops.filter_map(|(other, op)| match op {
             ExpandedOp::Append(value) | ExpandedOp::Write(value) if *other == key => Some(*value),
