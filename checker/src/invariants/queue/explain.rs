@@ -255,8 +255,10 @@ fn last_dequeue_evidence(queue: &QueueOperations, lost: &[EnqueueOrDequeue]) -> 
     // An empty result is evidence only for earlier elements. Later ones are due because some dequeue
     // returned an element.
     let is_too_early = lost.iter().any(|enqueue| enqueue.end_ns >= dequeue.start_ns);
-    let other_element = queue.dequeues.first().filter(|_| is_too_early).map(|it| it.element);
-    let element = dequeue.element.or(other_element);
+    let mut element = dequeue.element;
+    if element.is_none() && is_too_early {
+        element = queue.dequeues.first().map(|it| it.element);
+    }
     let moves = queue.enqueues.iter().chain(&queue.dequeues);
     let element_moves = moves.filter(|step| Some(step.element) == element);
     let mut indices: Vec<usize> =
