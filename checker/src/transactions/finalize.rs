@@ -38,6 +38,25 @@ impl TxnHistory {
         Ok(())
     }
 
+    /// An element that a client appended again is excluded, because the retry may have committed.
+    fn elements_appended_only_by_aborted_transactions(&self) -> FxHashSet<(TxnKey, TxnValue)> {
+        let appends = |transaction: &Transaction| {
+            let [begin, end] = transaction.op_range;
+            let steps = &self.micro_ops[begin as usize..end as usize];
+            steps.iter().filter_map(|packed| match packed.op() {
+                MicroOp::Append(value) => Some((packed.key(), value)),
+                _ => None,
+            })
+        };
+        let failed = self.transactions.iter().filter(|it| it.outcome == Outcome::Fail);
+        let mut aborted: FxHashSet<(TxnKey, TxnValue)> = failed.flat_map(appends).collect();
+        let others = self.transactions.iter().filter(|it| it.outcome != Outcome::Fail);
+        for element in others.flat_map(appends) {
+            aborted.remove(&element);
+        }
+        aborted
+    }
+
     /// Recomputes a key's longest observed list, ignoring elements that aborted transactions
     /// appended. Such an element can appear in one read and vanish from the next, so that the reads
     /// only seem to disagree. Keys whose reads already agree are skipped.
@@ -45,21 +64,7 @@ impl TxnHistory {
         if self.divergent_lists.is_empty() {
             return;
         }
-        let failed = |transaction: &&Transaction| transaction.outcome == Outcome::Fail;
-        let steps = |transaction: &Transaction| {
-            let [begin, end] = transaction.op_range;
-            &self.micro_ops[begin as usize..end as usize]
-        };
-        let aborted: FxHashSet<(TxnKey, TxnValue)> = self
-            .transactions
-            .iter()
-            .filter(failed)
-            .flat_map(steps)
-            .filter_map(|packed| match packed.op() {
-                MicroOp::Append(value) => Some((packed.key(), value)),
-                _ => None,
-            })
-            .collect();
+        let aborted = self.elements_appended_only_by_aborted_transactions();
         if aborted.is_empty() {
             return;
         }

@@ -60,3 +60,41 @@ fn an_element_appended_again_after_a_failure_is_not_a_duplicate() {
     assert_eq!(levels.holds("pl-1".parse().expect("a level")), Some(true));
     assert_eq!(levels.violations[0].anomaly, "aborted read (G1a)");
 }
+
+/// Checks a history in which the append of 1 fails and is retried, 2 commits, and 9 aborts.
+fn check_with_retry(reads: &[&str]) -> IsolationReport {
+    let mut lines =
+        vec!["0 1-2 fail: a x 1", "0 3-6 ok: a x 1", "2 3-6 ok: a x 2", "3 3-6 fail: a x 9"];
+    lines.extend(reads);
+    IsolationReport::check(&parse_transactions(&lines), &Options::default())
+        .expect("values are unique")
+}
+
+#[test]
+fn reading_an_element_that_a_retry_committed_is_not_an_aborted_read() {
+    let report = check_with_retry(&["1 9-10 ok: r x 1,2", "1 11-12 ok: r x 2,1"]);
+    assert_eq!(report.violations[0].anomaly, "incompatible orders of one list");
+
+    let report =
+        check_with_retry(&["1 9-10 ok: r x 1,", "1 11-12 ok: r x 1,9", "1 13-14 ok: r x 1,2"]);
+    let violation = &report.violations[0];
+    assert_eq!(violation.anomaly, "aborted read (G1a)");
+    assert!(violation.because.concat().contains('9'), "{:?}", violation.because);
+}
+
+/// Two attempts cannot put an element in three places.
+#[test]
+fn a_retry_does_not_excuse_every_position_of_its_element() {
+    let lines = [
+        "0 1-2 fail: a x 1",
+        "0 3-4 ok: a x 1",
+        "0 5-6 ok: a x 2",
+        "0 7-8 ok: a x 3",
+        "1 9-10 ok: r x 1,2,3",
+        "1 11-12 ok: r x 2,1,3",
+        "1 13-14 ok: r x 2,3,1",
+    ];
+    let report = IsolationReport::check(&parse_transactions(&lines), &Options::default())
+        .expect("values are unique");
+    assert_ne!(report.holds("pl-1".parse().expect("a level")), Some(true));
+}
