@@ -13,14 +13,13 @@ use super::evaluation::CampaignResult;
 use super::executor::CampaignExecutor;
 use super::manifest::{CampaignManifest, CampaignStartInfo};
 use super::read::read_shards;
-use super::record::RunPurpose;
+use super::report::describe_finished_runs;
 use super::scheduler::JobScheduler;
 use super::store::CampaignStore;
 use super::triage::TriageFile;
 use crate::campaign::JobIdentity;
 use crate::exit::usage;
 use crate::options::run_options::RunOptions;
-use crate::report::formatting::plural;
 use crate::report::stdout;
 
 /// Default limit on the size of a campaign's directory.
@@ -170,8 +169,7 @@ pub(crate) fn run_campaign_since(
     };
     let mut store = CampaignStore::open(&options.out, manifest, tuning.keep_bytes)?;
     if !store.records.is_empty() {
-        let own = store.records.values().filter(|run| run.why != RunPurpose::Canary);
-        let runs = plural(own.count() as u64, "run");
+        let runs = describe_finished_runs(store.records.values());
         stdout::print_note(&format!("resuming after {runs} in {}", options.out.display()));
     }
     store.compress_until = budget.compress_until();

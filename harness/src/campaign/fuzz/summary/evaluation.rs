@@ -547,6 +547,18 @@ mod tests {
     }
 
     #[test]
+    fn a_resumed_campaign_counts_its_runs_as_the_verdict_does() {
+        let retry = RunRecord { attempt: 1, ..sample_record(0, Verdict::Valid) };
+        let replay = RunRecord { why: RunPurpose::Corpus, ..sample_record(3, Verdict::Valid) };
+        let runs =
+            [sample_record(0, Verdict::Unknown), retry, canary_record(Verdict::Invalid), replay];
+        let result = evaluate(&runs);
+        assert_eq!((result.systems[0].total(), result.reruns.0), (1, 1));
+        let text = crate::campaign::fuzz::report::describe_finished_runs(runs.iter());
+        assert_eq!(text, "1 run and 1 rerun or replay");
+    }
+
+    #[test]
     fn each_release_has_a_bound_of_its_own() {
         let of = |number, release: &str| RunRecord {
             release: release.into(),

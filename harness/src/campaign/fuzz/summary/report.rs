@@ -1,6 +1,7 @@
 //! Puts a campaign's result into words, for its summary (`overview`), its page, its shards and
 //! GitHub's annotations.
 
+use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::path::Path;
 
@@ -11,7 +12,7 @@ use crate::campaign::fuzz::evaluation::UnresolvedFailure;
 use crate::campaign::fuzz::known::KnownFailure;
 use crate::campaign::fuzz::read::find_all_shards;
 use crate::campaign::fuzz::triage::accept_command;
-use crate::campaign::fuzz::{CampaignResult, FailureGroup, SystemRunStats};
+use crate::campaign::fuzz::{CampaignResult, FailureGroup, RunPurpose, RunRecord, SystemRunStats};
 use crate::command_line::SquallCommand;
 use crate::report::formatting::{
     confidence_interval, escape_text, format_percent_two_digits, plural, wrap_line,
@@ -259,6 +260,24 @@ fn total_runs(campaign: &CampaignResult) -> u64 {
 
 pub(in crate::campaign::fuzz) fn count_reruns(count: u64) -> String {
     format!("{} or {}", plural(count, "rerun"), if count == 1 { "replay" } else { "replays" })
+}
+
+/// Counts the runs of an interrupted campaign as its verdict will: the new runs apart from the
+/// others, and a retried run once.
+pub(in crate::campaign::fuzz) fn describe_finished_runs<'a>(
+    records: impl Iterator<Item = &'a RunRecord>,
+) -> String {
+    let mut new_runs: BTreeSet<u64> = BTreeSet::new();
+    let mut n_reruns: u64 = 0;
+    for run in records {
+        if run.counts_towards_rates() {
+            new_runs.insert(run.number);
+        } else if run.why != RunPurpose::Canary {
+            n_reruns += 1;
+        }
+    }
+    let runs = plural(new_runs.len() as u64, "run");
+    if n_reruns == 0 { runs } else { format!("{runs} and {}", count_reruns(n_reruns)) }
 }
 
 /// Describes how often a failure was found and how often it reproduced.
