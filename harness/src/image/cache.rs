@@ -21,7 +21,8 @@ use std::sync::Mutex;
 use std::time::SystemTime;
 
 use anyhow::{Context, Result, anyhow};
-use rustix::fs::{FlockOperation, Timespec, Timestamps, UTIME_NOW, flock, futimens};
+use nix::fcntl::{Flock, FlockArg};
+use rustix::fs::{Timespec, Timestamps, UTIME_NOW, futimens};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
@@ -45,7 +46,7 @@ const GB: u64 = 1_000_000_000;
 const ENTRY_VERSION: u32 = 3;
 
 /// Locks on the cache entries that this process uses, held until it exits.
-static IN_USE: Mutex<Vec<File>> = Mutex::new(Vec::new());
+static IN_USE: Mutex<Vec<Flock<File>>> = Mutex::new(Vec::new());
 
 /// The current user's cache of images or releases.
 pub(crate) struct ArtifactCache {
@@ -125,22 +126,20 @@ impl ArtifactCache {
         populate: impl FnOnce(&Path, &mut UnpackQuota) -> Result<ImageInfo>,
     ) -> Result<CachedImage> {
         let dir = self.dir.join(key);
-        let lock =
-            self.lock_entry(key, FlockOperation::LockShared)?.context("cannot lock the cache")?;
+        let lock = self.lock_entry(key, FlockArg::LockShared)?.context("cannot lock the cache")?;
         if let Some(unpacked) = self.current_entry(&dir) {
             return Ok(protect_entry_from_eviction(lock, unpacked));
         }
         drop(lock);
-        let lock = self
-            .lock_entry(key, FlockOperation::LockExclusive)?
-            .context("cannot lock the cache")?;
+        let lock =
+            self.lock_entry(key, FlockArg::LockExclusive)?.context("cannot lock the cache")?;
         // Another process may have created the entry in the meantime.
         if self.current_entry(&dir).is_none() {
             // Evict nothing for an entry that may be too large for the cache anyway.
             self.evict_to_fit(if expected_bytes > self.bytes_max { 0 } else { expected_bytes })?;
             self.create_entry(key, populate).map_err(|error| self.add_space_hint(error))?;
         }
-        flock(&lock, FlockOperation::LockShared)
+        lock.relock(FlockArg::LockShared)
             .context("cannot take a shared lock on the cached image")?;
         let unpacked = CachedImage::from_dir(&dir).context("cannot find the unpacked image")?;
         let unpacked = protect_entry_from_eviction(lock, unpacked);
@@ -214,16 +213,17 @@ impl ArtifactCache {
     }
 
     /// Locks the entry `key`. Returns `None` if `operation` is non-blocking and the lock is taken.
-    fn lock_entry(&self, key: &str, operation: FlockOperation) -> Result<Option<File>> {
+    fn lock_entry(&self, key: &str, operation: FlockArg) -> Result<Option<Flock<File>>> {
         let path = self.dir.join(format!("{key}.lock"));
         loop {
             let open = OpenOptions::new().write(true).create(true).truncate(false).open(&path);
             let file = open.with_context(|| format!("cannot open {}", path.display()))?;
-            match flock(&file, operation) {
-                Err(Errno::WOULDBLOCK) => return Ok(None),
-                Err(Errno::INTR) => continue,
-                locked => locked.context("cannot lock a cached image")?,
-            }
+            let file = match Flock::lock(file, operation) {
+                Ok(locked) => locked,
+                Err((_, nix::Error::EWOULDBLOCK)) => return Ok(None),
+                Err((_, nix::Error::EINTR)) => continue,
+                Err((_, errno)) => return Err(errno).context("cannot lock a cached image"),
+            };
             // Evicting an entry unlinks its lock file, so check that this file is still the current
             // one.
             let (held, named) = (file.metadata(), fs::metadata(&path));
@@ -246,17 +246,13 @@ impl ArtifactCache {
             }
             match path.extension().and_then(OsStr::to_str) {
                 Some("new") => {
-                    if let Some(_lock) =
-                        self.lock_entry(&key, FlockOperation::NonBlockingLockExclusive)?
-                    {
+                    if let Some(_lock) = self.lock_entry(&key, FlockArg::LockExclusiveNonblock)? {
                         remove_dir_if_exists(&path)?;
                     }
                 }
                 // An incomplete entry whose lock is free was left by a killed process.
                 None if self.in_place && read_metadata(&path).is_none() => {
-                    if let Some(_lock) =
-                        self.lock_entry(&key, FlockOperation::NonBlockingLockExclusive)?
-                    {
+                    if let Some(_lock) = self.lock_entry(&key, FlockArg::LockExclusiveNonblock)? {
                         remove_dir_if_exists(&path)?;
                     }
                 }
@@ -279,7 +275,7 @@ impl ArtifactCache {
             if total_bytes.saturating_add(bytes) <= self.bytes_max && free >= bytes {
                 break;
             }
-            let lock = self.lock_entry(&key, FlockOperation::NonBlockingLockExclusive)?;
+            let lock = self.lock_entry(&key, FlockArg::LockExclusiveNonblock)?;
             if let Some(_lock) = lock {
                 // Rename first, so that an interrupted removal leaves a directory that others clean
                 // up.
@@ -297,10 +293,10 @@ impl ArtifactCache {
 }
 
 /// Updates the entry's last-use time and holds its lock until this process exits.
-fn protect_entry_from_eviction(lock: File, image: CachedImage) -> CachedImage {
+fn protect_entry_from_eviction(lock: Flock<File>, image: CachedImage) -> CachedImage {
     // Ignore errors: the entry would only be evicted sooner.
     let now = Timespec { tv_sec: 0, tv_nsec: UTIME_NOW };
-    let _ = futimens(&lock, &Timestamps { last_access: now, last_modification: now });
+    let _ = futimens(&*lock, &Timestamps { last_access: now, last_modification: now });
     IN_USE.lock().expect("no holder of this lock panics").push(lock);
     image
 }
@@ -384,7 +380,7 @@ fn remove_dir_if_exists(dir: &Path) -> Result<()> {
 /// Releases this process's locks on all entries of the cache in `dir`.
 #[cfg(test)]
 pub(super) fn release_locks_in(dir: &Path) {
-    let is_there = |lock: &File| {
+    let is_there = |lock: &Flock<File>| {
         let path = fs::read_link(format!("/proc/self/fd/{}", lock.as_fd().as_raw_fd()));
         path.is_ok_and(|path| path.starts_with(dir))
     };

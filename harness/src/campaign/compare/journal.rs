@@ -9,7 +9,8 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use rustix::fs::{FlockOperation, flock};
+use nix::errno::Errno;
+use nix::fcntl::{Flock, FlockArg};
 use serde::{Deserialize, Serialize};
 
 use super::measurements::{RunDetails, RunMeasurements};
@@ -30,6 +31,8 @@ const NEVER_MS: f64 = -1.0;
 pub(crate) struct JobJournal {
     path: PathBuf,
     file: File,
+    /// `None` on a file system without locks.
+    _lock: Option<Flock<File>>,
     /// The runs of earlier attempts at this job, by the name of their directory, oldest first.
     pub(super) recorded: Vec<(String, RunMeasurements)>,
 }
@@ -57,9 +60,9 @@ impl JobJournal {
         let file = fs::create_dir_all(out)
             .and_then(|()| OpenOptions::new().append(true).create(true).open(&path))
             .with_context(|| format!("cannot write {}", path.display()))?;
-        if flock(&file, FlockOperation::NonBlockingLockExclusive)
-            == Err(rustix::io::Errno::WOULDBLOCK)
-        {
+        let copy = file.try_clone().with_context(|| format!("cannot lock {}", path.display()))?;
+        let lock = Flock::lock(copy, FlockArg::LockExclusiveNonblock);
+        if matches!(lock, Err((_, Errno::EWOULDBLOCK))) {
             let message = format!("another job is writing to {}", out.display());
             return Err(usage(message, "choose another directory with `--out DIR`"));
         }
@@ -67,7 +70,7 @@ impl JobJournal {
         // A full disk or a kill may have cut off the last line.
         let length = bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
         let text = String::from_utf8_lossy(&bytes[..length]);
-        let mut journal = JobJournal { path, file, recorded: Vec::new() };
+        let mut journal = JobJournal { path, file, _lock: lock.ok(), recorded: Vec::new() };
         if let Some(earlier) = parse_header(&text) {
             hide_secrets_of_killed_runs(out);
             let mut changes = identity.changes_since(&earlier.identity);
@@ -180,6 +183,8 @@ mod tests {
         journal.record("run-1", &run).unwrap();
         journal.append("[\"run-2\",{").unwrap();
         assert!(open(&out, 7, &script).is_err(), "the job is still running");
+        // A child that another thread has forked has such a copy until it executes its program.
+        let _inherited = journal.file.try_clone().unwrap();
         drop(journal);
         assert_eq!(JobJournal::unfinished_seed(&out), Some(7));
         open(&out, 7, &script).unwrap().record("run-2", &run).unwrap();

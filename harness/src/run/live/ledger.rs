@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context, Result, anyhow};
-use rustix::fs::{FlockOperation, flock};
+use nix::fcntl::{Flock, FlockArg};
 use serde::{Deserialize, Serialize};
 use squall_checker::sorting;
 
@@ -57,7 +57,7 @@ impl RunLedger {
 /// File locks that keep other runs from using a set of nodes until this value is dropped.
 #[derive(Debug)]
 pub(crate) struct NodeLocks {
-    _locks: Vec<File>,
+    _locks: Vec<Flock<File>>,
 }
 
 /// The process that holds a set of node locks. A run consists of the process that the user started
@@ -84,9 +84,8 @@ impl NodeLocks {
             let path = dir.join(format!("{}.{holder:?}.lock", &sha256_hex(node)[..16]));
             let file = OpenOptions::new().create(true).truncate(false).write(true).open(&path);
             let file = file.with_context(|| format!("cannot open {}", path.display()))?;
-            flock(&file, FlockOperation::NonBlockingLockExclusive)
-                .map_err(|_| anyhow!("another Squall run is already using {node}"))?;
-            Ok(file)
+            Flock::lock(file, FlockArg::LockExclusiveNonblock)
+                .map_err(|_| anyhow!("another Squall run is already using {node}"))
         };
         Ok(NodeLocks {
             _locks: sorting::collect_set(nodes).into_iter().map(lock).collect::<Result<_>>()?,
@@ -303,6 +302,9 @@ mod tests {
         let claim = acquire(["a:1", "b:1"]).unwrap();
         assert!(acquire(["c:1", "b:1"]).unwrap_err().to_string().contains("another Squall run"));
         acquire(["c:1", "d:1"]).unwrap();
+        // A child that another thread has forked has such copies until it executes its program.
+        let NodeLocks { _locks: locks } = &claim;
+        let _inherited = Vec::from_iter(locks.iter().map(|lock| lock.try_clone().unwrap()));
         drop(claim);
         acquire(["c:1", "b:1"]).unwrap();
     }
