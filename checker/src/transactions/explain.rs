@@ -527,8 +527,8 @@ impl WitnessExplainer<'_> {
                 let key = key_text(history, key);
                 if !is_placed && !has_read {
                     return format!(
-                        "both wrote {key}, and these reads have {from}'s write but not {to}'s, so that \
-                         came later, or only part of {to} took effect (ww dependency)"
+                        "both wrote {key}, and these reads have {from}'s write but not {to}'s, so \
+                         {to}'s came later, or only part of {to} took effect (ww dependency)"
                     );
                 }
                 format!(

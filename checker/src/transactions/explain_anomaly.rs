@@ -50,12 +50,13 @@ impl WitnessExplainer<'_> {
             DirectAnomaly::InterleavedAppends { reader, one, other, key: number, value: seen } => {
                 let read = self.describe_read(reader, number, Some(seen));
                 if one == other {
-                    format!("{read}, but {} appended its elements in a different order", name(one))
+                    let one = name(one);
+                    format!("{read}, in which the appends of {one} are incomplete or out of order")
                 } else {
                     let (one, other) = (name(one.min(other)), name(one.max(other)));
                     format!(
-                        "{read}, in which the appends of {one} and {other} are interleaved, so \
-                         neither transaction comes first"
+                        "{read}, in which the appends of {one} and {other} are interleaved or \
+                         incomplete, so neither transaction comes first"
                     )
                 }
             }
