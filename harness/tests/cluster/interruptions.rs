@@ -70,6 +70,20 @@ fn a_campaign_that_ci_stops_is_not_valid() {
 }
 
 #[test]
+#[ignore = "slow: runs real clusters"]
+fn a_running_campaign_cannot_be_resumed() {
+    let Some(squall) = cluster_or_skip() else { return };
+    let args = ["fuzz", "raft", "--budget=1m", "--seed=1", "--out=f", "--faults=none"];
+    let first = squall.spawn(&args);
+    squall.wait_for("the campaign to start", || !read(&squall, "f/summary.txt").is_empty());
+    let second = squall.run(&args);
+    kill(Pid::from_raw(first.id().cast_signed()), Signal::SIGTERM).unwrap();
+    assert_eq!(exit_code(&wait_for_output(first)), 130);
+    assert_eq!(exit_code(&second), 254, "{}", second.text());
+    assert!(second.stderr.contains("another job is writing to f"), "{}", second.text());
+}
+
+#[test]
 #[ignore = "nightly: runs real clusters"]
 fn a_campaign_does_not_reuse_the_runs_of_another_program() {
     let Some(squall) = cluster_or_skip() else { return };

@@ -9,14 +9,11 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use nix::errno::Errno;
-use nix::fcntl::{Flock, FlockArg};
 use serde::{Deserialize, Serialize};
 
 use super::measurements::{RunDetails, RunMeasurements};
-use crate::campaign::JobIdentity;
+use crate::campaign::{JobIdentity, OutputLock};
 use crate::codec;
-use crate::exit::usage;
 use crate::plan::RunPlan;
 use crate::report::formatting::plural;
 use crate::report::stdout;
@@ -31,8 +28,7 @@ const NEVER_MS: f64 = -1.0;
 pub(crate) struct JobJournal {
     path: PathBuf,
     file: File,
-    /// `None` on a file system without locks.
-    _lock: Option<Flock<File>>,
+    _lock: OutputLock,
     /// The runs of earlier attempts at this job, by the name of their directory, oldest first.
     pub(super) recorded: Vec<(String, RunMeasurements)>,
 }
@@ -61,16 +57,12 @@ impl JobJournal {
             .and_then(|()| OpenOptions::new().append(true).create(true).open(&path))
             .with_context(|| format!("cannot write {}", path.display()))?;
         let copy = file.try_clone().with_context(|| format!("cannot lock {}", path.display()))?;
-        let lock = Flock::lock(copy, FlockArg::LockExclusiveNonblock);
-        if matches!(lock, Err((_, Errno::EWOULDBLOCK))) {
-            let message = format!("another job is writing to {}", out.display());
-            return Err(usage(message, "choose another directory with `--out DIR`"));
-        }
+        let lock = OutputLock::on_file(copy, out, "--out")?;
         let bytes = fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
         // A full disk or a kill may have cut off the last line.
         let length = bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
         let text = String::from_utf8_lossy(&bytes[..length]);
-        let mut journal = JobJournal { path, file, _lock: lock.ok(), recorded: Vec::new() };
+        let mut journal = JobJournal { path, file, _lock: lock, recorded: Vec::new() };
         if let Some(earlier) = parse_header(&text) {
             hide_secrets_of_killed_runs(out);
             let mut changes = identity.changes_since(&earlier.identity);

@@ -1,7 +1,7 @@
 //! The options and entry points of a fuzzing campaign: sets it up, hands it to `executor` and
 //! evaluates the result.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
@@ -17,7 +17,7 @@ use super::report::describe_finished_runs;
 use super::scheduler::JobScheduler;
 use super::store::CampaignStore;
 use super::triage::TriageFile;
-use crate::campaign::JobIdentity;
+use crate::campaign::{JobIdentity, OutputLock};
 use crate::exit::usage;
 use crate::options::run_options::RunOptions;
 use crate::report::stdout;
@@ -167,6 +167,7 @@ pub(crate) fn run_campaign_since(
         written: None,
         merged: None,
     };
+    let _lock = lock_output(&options.out, tuning.corpus.as_deref())?;
     let mut store = CampaignStore::open(&options.out, manifest, tuning.keep_bytes)?;
     if !store.records.is_empty() {
         let runs = describe_finished_runs(store.records.values());
@@ -213,6 +214,15 @@ pub(crate) fn run_campaign_since(
         store.mark_complete()?;
     }
     Ok(CampaignOutcome { result: evaluate(interrupted)?, interrupted })
+}
+
+/// Locks the campaign's directory, unless it is also the corpus, whose updates wait for that lock.
+fn lock_output(out: &Path, corpus: Option<&Path>) -> Result<Option<OutputLock>> {
+    let corpus = corpus.and_then(|dir| dir.canonicalize().ok());
+    if corpus.is_some() && corpus == out.canonicalize().ok() {
+        return Ok(None);
+    }
+    OutputLock::on_directory(out, "--out").map(Some)
 }
 
 /// Hashes the programs and files that a campaign tests, with the default of each setting.

@@ -10,7 +10,7 @@ use squall_checker::check::final_state::is_proved_by_waiting;
 
 use super::store::{ReproductionRate, ShrinkState, ShrinkStore};
 use super::{CandidateResult, PlanReduction, ShrinkHint, ShrinkOracle, shrink_plan};
-use crate::campaign::{AttemptOutcome, FinishedAttempt, Reproducer, TargetFailure};
+use crate::campaign::{AttemptOutcome, FinishedAttempt, OutputLock, Reproducer, TargetFailure};
 use crate::exit::usage;
 use crate::plan::RunPlan;
 use crate::report::formatting::plural;
@@ -98,6 +98,7 @@ pub(crate) struct ShrinkResult {
 /// # Errors
 /// Fails if runs cannot be started or the directory cannot be written.
 pub(crate) fn shrink_run(options: &Options) -> Result<ShrinkResult> {
+    let _lock = OutputLock::on_directory(&options.out_dir, "--to")?;
     let (store, before) = ShrinkStore::open(&options.out_dir, &options.run, &options.target)?;
     let reproducer =
         Reproducer::new(&options.out_dir, options.run_args.clone(), options.target.clone())?;
