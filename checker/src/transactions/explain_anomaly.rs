@@ -11,7 +11,7 @@ pub(super) fn anomaly_name(anomaly: &DirectAnomaly) -> &'static str {
         DirectAnomaly::IncompatibleOrder { .. } => "incompatible orders of one list",
         // G0 is a cycle, which needs two transactions.
         DirectAnomaly::InterleavedAppends { one, other, .. } if one == other => {
-            "mixed writes (reordered appends)"
+            "mixed writes (missing or reordered appends)"
         }
         DirectAnomaly::InterleavedAppends { .. } => "mixed writes (G0)",
         DirectAnomaly::AbortedRead { .. } => "aborted read (G1a)",

@@ -104,6 +104,7 @@ fn a_missing_append_is_not_explained_as_a_reordering() {
     let lines = ["0 1-2 ok: a x 3; a x 4", "1 3-4 ok: r x 4,"];
     let report = IsolationReport::check(&parse_transactions(&lines), &Options::default())
         .expect("values are unique");
+    assert_eq!(report.violations[0].anomaly, "mixed writes (missing or reordered appends)");
     assert_eq!(
         report.violations[0].because,
         ["T2 read x = [4], in which the appends of T1 are incomplete or out of order"]
