@@ -220,12 +220,14 @@ fn send_signal(pid: i32, signal: Signal) {
     nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), signal).expect("it runs");
 }
 
-/// Returns the PID of the run's worker process, `squall __live`.
-fn worker_pid(squall: &Squall) -> i32 {
+/// Returns the PID of the run's worker process, `squall __live`. The command line is not enough,
+/// because a child of the worker has the same one until it executes its program.
+fn worker_pid(run: &Child) -> i32 {
+    let parent_line = format!("\nPPid:\t{}\n", run.id());
     let is_worker = |process: &fs::DirEntry| {
         let line = fs::read(process.path().join("cmdline")).unwrap_or_default();
-        let line = String::from_utf8_lossy(&line).into_owned();
-        line.contains("__live") && line.contains(&squall.dir().display().to_string())
+        let status = fs::read_to_string(process.path().join("status")).unwrap_or_default();
+        String::from_utf8_lossy(&line).contains("__live") && status.contains(&parent_line)
     };
     let mut processes = fs::read_dir("/proc").expect("/proc can be read").flatten();
     let worker = processes.find(is_worker).expect("the run has a process that works");
@@ -259,7 +261,7 @@ fn a_fault_is_healed_however_the_run_ends() {
     let mut killed = spawn_live_run(&squall, &LONG_FAULT_ARGS);
     until_down();
     send_signal(i32::try_from(killed.id()).expect("a pid fits"), Signal::SIGSTOP);
-    send_signal(worker_pid(&squall), Signal::SIGKILL);
+    send_signal(worker_pid(&killed), Signal::SIGKILL);
     killed.kill().expect("it runs");
     killed.wait().expect("it was killed");
     std::thread::sleep(Duration::from_millis(200));
@@ -303,7 +305,7 @@ fn a_fault_command_does_not_outlive_the_worker() {
     cluster.write_cluster_file(&squall, slow);
     let run = spawn_live_run(&squall, &LONG_FAULT_ARGS);
     squall.wait_for("its start", || squall.dir().join("begun").exists());
-    send_signal(worker_pid(&squall), Signal::SIGKILL);
+    send_signal(worker_pid(&run), Signal::SIGKILL);
     let run = wait_for_output(run);
     assert_eq!(cluster.n_down(), 0, "{}", run.text());
     squall.wait_for("what `end` has started", || squall.dir().join("server").exists());
