@@ -2,9 +2,10 @@
 
 use std::fs;
 use std::io::Read;
-use std::net::{Ipv4Addr, TcpListener};
+use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::atomic::{AtomicU16, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -17,11 +18,17 @@ use crate::client::RawNodeClient;
 /// failing test reaches it.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Returns a loopback address unique to this test process. Outgoing connections use 127.0.0.1, so
-/// they cannot take a port that a node is about to listen on.
+/// Returns a loopback address unique to this test process.
 pub(crate) fn listen_host() -> Ipv4Addr {
     let [.., high, low] = std::process::id().to_be_bytes();
     Ipv4Addr::new(127, 78, high, low)
+}
+
+/// Returns a port that no other node of this test process gets. The kernel cannot choose it: while
+/// a node is down, it would offer that port to another test.
+fn next_port() -> u16 {
+    static NEXT_PORT: AtomicU16 = AtomicU16::new(17_100);
+    NEXT_PORT.fetch_add(1, Ordering::Relaxed)
 }
 
 /// Calls `poll` until it returns a value. Panics after the timeout.
@@ -57,11 +64,7 @@ impl NodeProcessCluster {
         count: usize,
         options: &[&str],
     ) -> NodeProcessCluster {
-        // Hold all listeners at once, so that no port is chosen twice.
-        let listeners: Vec<_> =
-            (0..count).map(|_| TcpListener::bind((listen_host(), 0)).unwrap()).collect();
-        let ports =
-            listeners.iter().map(|listener| listener.local_addr().unwrap().port()).collect();
+        let ports = (0..count).map(|_| next_port()).collect();
         let options = options.iter().map(|option| (*option).to_owned()).collect();
         NodeProcessCluster {
             dir: tempfile::tempdir().unwrap(),

@@ -253,8 +253,6 @@ fn a_disk_that_fails_ends_the_node_with_one_line() {
     symlink("/dev/full", cluster.data_dir(0).join("wal")).unwrap();
     let put = std::thread::scope(|scope| {
         let node = scope.spawn(|| cluster.run_until_exit(0));
-        // Wait for a real response: another test's child process may hold the port's old listener
-        // between fork and exec, and accept the connection.
         cluster.wait_until_connected(0);
         let mut client = cluster.client(0);
         client.send_text(r#"{"v":1,"header":{"id":1},"body":{"put":{"key":"k","value":"lost"}}}"#);
