@@ -1,6 +1,5 @@
 //! Tests of `squall node` and `squall kv` as used by hand, on a cluster without a sandbox.
 
-use std::net::TcpListener;
 use std::process::Child;
 
 use crate::common::{Squall, exit_code};
@@ -18,12 +17,10 @@ impl Drop for KvNodeProcess {
 #[test]
 fn a_person_starts_nodes_and_talks_to_them() {
     let squall = Squall::new();
-    // Finds free ports. All listeners stay open until the last is bound, so that the ports differ.
-    let listeners: Vec<TcpListener> =
-        (0..3).map(|_| TcpListener::bind("127.0.0.1:0").expect("a free port")).collect();
-    let addresses: Vec<String> =
-        listeners.iter().map(|port| port.local_addr().expect("its address").to_string()).collect();
-    drop(listeners);
+    // The address is unique to this test process, and the ports are below the ephemeral range. A
+    // port that the kernel chose could go to another test before the node listens on it.
+    let [.., high, low] = std::process::id().to_be_bytes();
+    let addresses = [17_101, 17_102, 17_103].map(|port| format!("127.77.{high}.{low}:{port}"));
     let _nodes: Vec<KvNodeProcess> = (1..=3)
         .map(|number| {
             let mut args: Vec<String> = [
