@@ -10,7 +10,7 @@ use std::process::Command;
 use serde_json::Value;
 use squall::plan::RunPlan;
 
-use crate::common::{Squall, cluster_or_skip, exit_code, wait_for_output};
+use crate::common::{Squall, cluster_or_skip, exit_code, interrupt, wait_for_output};
 use crate::quirky_store::{STORE_COMMAND, run_store, write_cluster_file};
 
 /// Executes a run that `extra_args` make reliably invalid, and returns its directory's name.
@@ -79,6 +79,24 @@ fn shrinking_ends_at_its_deadline_although_the_store_hangs() {
     let output = wait_for_output(shrink.into_inner());
     assert_eq!(exit_code(&output), 2, "{}", output.text());
     squall.wait_for("the end of all processes", || squall.processes().is_empty());
+}
+
+#[test]
+#[ignore = "slow: runs a real cluster"]
+fn a_running_shrink_cannot_be_resumed() {
+    let Some(squall) = cluster_or_skip() else { return };
+    write_cluster_file(&squall, STORE_COMMAND, "returns = '10m'");
+    run_store(&squall, "--nodes 2 --faults none --time 1s", 1);
+    fs::write(squall.dir().join("store.py"), "import time\ntime.sleep(9999)").unwrap();
+    let first = squall.spawn(&["shrink", "latest", "--to=small"]);
+    let has_files = |mut entries: fs::ReadDir| entries.next().is_some();
+    let out = squall.dir().join("small");
+    squall.wait_for("the first output", || fs::read_dir(&out).is_ok_and(has_files));
+    let second = squall.run(&["shrink", "latest", "--to=small", "--budget=2s"]);
+    interrupt(&first);
+    wait_for_output(first);
+    assert_eq!(exit_code(&second), 254, "{}", second.text());
+    assert!(second.stderr.contains("another job is writing to small"), "{}", second.text());
 }
 
 /// Creates a Git repository whose second commit switches the store to coordinator-local versions.
