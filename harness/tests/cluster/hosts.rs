@@ -155,7 +155,9 @@ fn etcd_on_three_hosts_is_valid_unless_its_reads_are_serializable() {
     );
     hosts.edit("ssh.toml", "\nleader ", "\nrate = 400\nleader ");
     hosts.edit("ssh.toml", "\n[fault.partition]", "\n[usual]\nbind = 'node'\n[fault.partition]");
-    hosts.write_plan(4_000, &[isolate(json!({"node": "n1"}))]);
+    // Reads are only stale while the others write. Without their leader, they may not elect a new
+    // one before the heal.
+    hosts.write_plan(4_000, &[isolate(json!("follower"))]);
     hosts.expect(RUN_PLAN, 1, "not linearizable");
     hosts.expect("replay latest --live --until-fail", 1, "reproduced");
 }
