@@ -4,6 +4,7 @@
 use std::os::fd::{AsFd, OwnedFd};
 use std::time::{Duration, Instant};
 
+use nix::errno::Errno;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{
     Pid, PidfdFlags, Signal, kill_process, pidfd_open, pidfd_send_signal, test_kill_process,
@@ -48,6 +49,20 @@ impl Pidfd {
             Err(rustix::io::Errno::SRCH) => Ok(false),
             Err(error) => {
                 Err(Error::wrap_os_error(format!("send {signal:?} to process {}", self.pid))(error))
+            }
+        }
+    }
+
+    /// Sends a signal to the thread `tid`, unless it has exited or belongs to another process.
+    #[allow(unsafe_code, reason = "neither nix nor rustix wraps tgkill(2)")]
+    pub(crate) fn signal_thread(&self, tid: u32, signal: Signal) -> Result<()> {
+        let (pid, raw_signal) = (self.pid.as_raw_pid(), signal.as_raw());
+        // SAFETY: tgkill takes three integers, and accesses no memory of the caller.
+        let sent = unsafe { libc::syscall(libc::SYS_tgkill, pid, tid.cast_signed(), raw_signal) };
+        match Errno::result(sent) {
+            Ok(_) | Err(Errno::ESRCH) => Ok(()),
+            Err(error) => {
+                Err(Error::wrap_os_error(format!("send {signal:?} to thread {tid}"))(error))
             }
         }
     }

@@ -156,11 +156,24 @@ fn read_pid_namespace(pid: u32) -> Option<PathBuf> {
     fs::read_link(format!("/proc/{pid}/ns/pid")).ok()
 }
 
+/// A live thread of a process.
+pub(crate) struct ThreadEntry {
+    pub(crate) tid: u32,
+    pub(crate) state: char,
+}
+
+pub(crate) fn live_threads(pid: u32) -> Vec<ThreadEntry> {
+    let tasks = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+    let threads = tasks.filter_map(|task| {
+        let tid = task.file_name().to_str()?.parse().ok()?;
+        let line = fs::read_to_string(task.path().join("stat")).ok()?;
+        Some(ThreadEntry { tid, state: parse_stat(&line)?.state })
+    });
+    threads.filter(|thread| !matches!(thread.state, 'Z' | 'X' | 'x')).collect()
+}
+
 pub(crate) fn live_thread_states(pid: u32) -> Vec<char> {
-    let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
-    let lines = threads.filter_map(|thread| fs::read_to_string(thread.path().join("stat")).ok());
-    let states = lines.filter_map(|line| parse_stat(&line)).map(|stat| stat.state);
-    states.filter(|state| !matches!(state, 'Z' | 'X' | 'x')).collect()
+    live_threads(pid).iter().map(|thread| thread.state).collect()
 }
 
 #[cfg(test)]

@@ -14,6 +14,8 @@ use std::time::{Duration, Instant};
 
 use nix::sched::{CloneFlags, unshare};
 use squall_nemeses::process::{self, Signal, is_paused, kill, namespace_pids, pause, resume};
+use support::program::find_program;
+use support::requirements::report_missing;
 use support::run_isolated;
 
 /// Timeout that is generous enough for a loaded host.
@@ -163,6 +165,50 @@ fn an_endlessly_forking_node_is_paused_and_resumed_as_a_whole() {
                 wait_until(|| stat_field(*pid, STAT_CMINFLT) > before);
             }
         }
+    });
+}
+
+/// The main thread waits in `vfork` for a child that cannot open a FIFO, and another thread sleeps.
+/// SIGCHLD is ignored, because it would wake that thread when the child stops.
+const BLOCKED_MAIN_THREAD_SCRIPT: &str = r#"python3 -c '
+import os, signal, threading, time
+signal.signal(signal.SIGCHLD, signal.SIG_IGN)
+os.mkfifo("/run/fifo")
+threading.Thread(target=time.sleep, args=[1000], daemon=True).start()
+open_fifo = (os.POSIX_SPAWN_OPEN, 0, "/run/fifo", os.O_RDONLY, 0)
+os.posix_spawn("/bin/true", ["true"], {}, file_actions=[open_fifo])
+' & wait"#;
+
+/// Returns whether the main thread of one of the node's processes is in uninterruptible sleep, while
+/// the process has another thread and a child.
+fn has_main_thread_in_vfork(node: &ShellNode) -> bool {
+    let processes = namespace_pids(node.pid()).unwrap();
+    let mut parents = processes.iter().filter_map(|pid| stat_field(*pid, STAT_PPID));
+    parents.any(|parent| {
+        let status = std::fs::read_to_string(format!("/proc/{parent}/status")).unwrap_or_default();
+        status.contains("State:\tD") && status.contains("Threads:\t2\n")
+    })
+}
+
+#[test]
+#[ignore = "needs Python"]
+fn a_pause_stops_the_other_threads_while_the_main_thread_cannot_take_a_signal() {
+    let test = "a_pause_stops_the_other_threads_while_the_main_thread_cannot_take_a_signal";
+    if let Err(why) = find_program("python3", "python3") {
+        return report_missing(test, &why);
+    }
+    run_isolated(test, || {
+        let node = ShellNode::start(BLOCKED_MAIN_THREAD_SCRIPT);
+        wait_until(|| has_main_thread_in_vfork(&node));
+        for round in 0..20 {
+            let paused = pause(node.pid(), TIMEOUT).unwrap();
+            assert!(paused.ok, "{round}: {paused:?}");
+            let resumed = resume(node.pid(), TIMEOUT).unwrap();
+            assert!(resumed.ok, "{round}: {resumed:?}");
+        }
+        // The node exits by itself only if no thread has kept a pending SIGSTOP.
+        std::fs::write("/run/fifo", "").unwrap();
+        wait_until(|| namespace_pids(node.pid()).unwrap().is_empty());
     });
 }
 

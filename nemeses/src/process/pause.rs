@@ -20,11 +20,14 @@ use serde::{Deserialize, Serialize};
 use crate::Result;
 use crate::deadline::AdaptiveDeadline;
 use crate::pidfd::Pidfd;
-use crate::process_table::{ProcessEntry, has_stop_pending, namespace_processes};
+use crate::process_table::{ProcessEntry, has_stop_pending, live_threads, namespace_processes};
 
 /// Initial interval between scans of the process table; it doubles after each scan.
 const POLL_INTERVAL_MIN: Duration = Duration::from_micros(100);
 const POLL_INTERVAL_MAX: Duration = Duration::from_millis(5);
+
+/// The `/proc` state letter of a thread in uninterruptible sleep.
+const UNINTERRUPTIBLE: char = 'D';
 
 /// The result of pausing or resuming a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -160,10 +163,25 @@ fn signal_processes(targets: &[u32], init_pid: u32, signal: Signal) -> Result<()
     for pid in targets {
         pidfds.extend(Pidfd::open(*pid)?.map(|process| (pid, process)));
     }
-    let current = pids(&namespace_processes(init_pid)?);
+    let current = namespace_processes(init_pid)?;
     for (pid, process) in pidfds {
-        if current.contains(pid) {
-            process.signal(signal)?;
+        let Some(entry) = current.iter().find(|entry| entry.pid == *pid) else { continue };
+        let is_alive = process.signal(signal)?;
+        if is_alive && signal == Signal::STOP && entry.states.contains(&UNINTERRUPTIBLE) {
+            stop_running_threads(*pid, &process)?;
+        }
+    }
+    Ok(())
+}
+
+/// Sends SIGSTOP to each thread of the process that can handle it now.
+///
+/// The kernel hands a signal for a process to one thread, even if that thread is in uninterruptible
+/// sleep, and discards repeats. The other threads would keep running until it wakes up.
+fn stop_running_threads(pid: u32, process: &Pidfd) -> Result<()> {
+    for thread in live_threads(pid) {
+        if !is_quiescent_state(thread.state) {
+            process.signal_thread(thread.tid, Signal::STOP)?;
         }
     }
     Ok(())
@@ -176,7 +194,11 @@ fn pids(processes: &[ProcessEntry]) -> Vec<u32> {
 /// Returns whether every thread is stopped or in uninterruptible sleep, as when waiting for the
 /// disk.
 fn is_quiescent(process: &ProcessEntry) -> bool {
-    process.states.iter().all(|state| is_stopped_state(*state) || *state == 'D')
+    process.states.iter().all(|state| is_quiescent_state(*state))
+}
+
+fn is_quiescent_state(state: char) -> bool {
+    is_stopped_state(state) || state == UNINTERRUPTIBLE
 }
 
 /// Returns the PIDs of the processes that may still execute code.
@@ -206,11 +228,10 @@ fn is_blocked_in_vfork(
     let has_stopped_child = processes
         .iter()
         .any(|child| child.parent == process.pid && stopped_pids.contains(&child.pid));
-    let nothing_runs = process.states.iter().all(|state| is_stopped_state(*state) || *state == 'D');
     let was_reached = || {
         process.states.iter().any(|state| is_stopped_state(*state)) || has_stop_pending(process.pid)
     };
-    has_stopped_child && nothing_runs && was_reached()
+    has_stopped_child && is_quiescent(process) && was_reached()
 }
 
 fn stopped_pids(processes: &[ProcessEntry]) -> Vec<u32> {
