@@ -358,6 +358,8 @@ impl RaftCore {
             progress.match_index = last_index;
         }
         self.process_confirmed_rounds(step);
+        // Steady reads postpone the heartbeat timer, and with it the timer's retransmissions.
+        self.retransmit_if_stalled(step, from);
     }
 
     /// Starts a new heartbeat round and sends a heartbeat to every follower.
