@@ -4,7 +4,7 @@
 //! An outage lasts from an attempt that is refused as unavailable or goes unanswered until the next
 //! conclusive response to any client. Final reads are not part of the load and are excluded.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 use serde_json::Value;
@@ -56,13 +56,39 @@ pub(crate) struct OutageStats {
 
 /// The times and result of one client operation, as needed to detect outages.
 #[derive(Debug, Clone, Copy)]
-struct OperationTiming {
+struct OperationTiming<'a> {
+    node: Option<&'a str>,
     invoked_ns: u64,
     /// Completion time, or the invocation time if the operation never completed.
     ended_ns: u64,
     is_answered: bool,
+    /// Whether the node refused the request, or could not be reached.
+    is_rejected: bool,
     /// Whether a failure of this attempt shows that the store is unavailable.
     can_begin_outage: bool,
+}
+
+/// The node and invocation time of each read or write that got no answer.
+#[derive(Debug, Default)]
+struct UnansweredRequests<'a>(BTreeSet<(&'a str, u64)>);
+
+impl<'a> UnansweredRequests<'a> {
+    /// Returns whether one node gave both of these answers, as far as they exist, and answered
+    /// every request in between.
+    fn has_node_kept_serving(
+        &self,
+        previous: Option<&OperationTiming<'a>>,
+        next: Option<&OperationTiming<'a>>,
+    ) -> bool {
+        let Some(node) = previous.or(next).and_then(|answer| answer.node) else { return false };
+        if next.is_some_and(|answer| answer.node != Some(node)) {
+            return false;
+        }
+        let from_ns = previous.map_or(0, |answer| answer.invoked_ns);
+        let until_ns = next.map_or(u64::MAX, |answer| answer.ended_ns);
+        let first_later = self.0.range((node, from_ns)..).next();
+        first_later.is_none_or(|unanswered| *unanswered > (node, until_ns))
+    }
 }
 
 /// Decides whether the store answered an operation. A conflict is an answer, but a refusal is not.
@@ -96,23 +122,32 @@ impl Outages {
         let (workloads, answers) = (WorkloadTable::from_history(history), AnswerRule::new(history));
         let refusals = ExpectedRefusals::new(history, timeline);
         let (mut reads, mut writes) = (Vec::new(), Vec::new());
+        let mut unanswered = UnansweredRequests::default();
         for operation in history.operations.iter().filter(|it| it.invoked_ns < final_ns) {
+            let (node, is_answered) = (history.node(operation), answers.is_answered(operation));
+            if !is_answered && let Some(node) = node {
+                unanswered.0.insert((node, operation.invoked_ns));
+            }
             let kind = if workloads.object_access(operation).is_write() {
                 &mut writes
             } else {
                 &mut reads
             };
             kind.push(OperationTiming {
+                node,
                 invoked_ns: operation.invoked_ns,
                 ended_ns: operation.returned_ns().unwrap_or(operation.invoked_ns),
-                is_answered: answers.is_answered(operation),
+                is_answered,
+                is_rejected: !is_answered
+                    && operation.outcome == Outcome::Fail
+                    && history.error_kind(operation) != Some("timeout"),
                 can_begin_outage: !pinned.contains(&(operation.process % n_slots).into())
                     && !refusals.contains(operation),
             });
         }
         Outages {
-            reads: OutageStats::from_attempts(reads),
-            writes: OutageStats::from_attempts(writes),
+            reads: OutageStats::from_attempts(reads, &unanswered),
+            writes: OutageStats::from_attempts(writes, &unanswered),
         }
     }
 
@@ -142,12 +177,15 @@ impl Outages {
 }
 
 impl OutageStats {
-    fn from_attempts(mut attempts: Vec<OperationTiming>) -> Option<OutageStats> {
+    fn from_attempts<'a>(
+        mut attempts: Vec<OperationTiming<'a>>,
+        unanswered: &UnansweredRequests<'a>,
+    ) -> Option<OutageStats> {
         attempts.light_sort_by_key(|attempt| attempt.invoked_ns);
         let first_ns = attempts.first()?.invoked_ns;
         let end_ns = attempts.iter().map(|attempt| attempt.ended_ns).max()?;
         let answered = || attempts.iter().filter(|attempt| attempt.is_answered);
-        let mut answers: Vec<&OperationTiming> = answered().collect();
+        let mut answers: Vec<&OperationTiming<'_>> = answered().collect();
         answers.light_sort_by_key(|answer| answer.ended_ns);
         let mut latencies_ns: Vec<u64> =
             answered().map(|attempt| attempt.ended_ns.saturating_sub(attempt.invoked_ns)).collect();
@@ -156,13 +194,19 @@ impl OutageStats {
         let slow_ns = median_ns.unwrap_or(0).saturating_add(SLOW_ANSWER_MS * NS_PER_MS);
         let mut result = OutageStats::default();
         let (mut longest_ns, mut total_ns, mut counted_until_ns) = (0, 0, 0);
-        for OperationTiming { invoked_ns, ended_ns, can_begin_outage, .. } in
+        for OperationTiming { invoked_ns, ended_ns, is_rejected, can_begin_outage, .. } in
             attempts.iter().copied()
         {
             if !can_begin_outage || invoked_ns < counted_until_ns {
                 continue;
             }
-            let next_answer = answers.get(answers.partition_point(|it| it.ended_ns < invoked_ns));
+            let n_earlier = answers.partition_point(|it| it.ended_ns < invoked_ns);
+            let previous_answer = answers[..n_earlier].last().copied();
+            let next_answer = answers.get(n_earlier).copied();
+            // A follower has refused, and it took a while until a client asked the leader again.
+            if is_rejected && unanswered.has_node_kept_serving(previous_answer, next_answer) {
+                continue;
+            }
             let until_ns = next_answer.map_or(end_ns, |answer| answer.ended_ns).max(invoked_ns);
             let length_ns = until_ns - invoked_ns;
             // The store was serving the next answered operation while this attempt was pending, as

@@ -5,7 +5,7 @@ use serde_json::json;
 use super::*;
 
 /// An operation as `(f, outcome, invocation_ms, completion_ms)`. The outcome is `ok`, `info` or the
-/// error kind of a failure.
+/// error kind of a failure, and may name the node, as in `ok@n1`.
 type OutageTestOperation = (&'static str, &'static str, u64, u64);
 
 fn find_outages(rows: &[OutageTestOperation]) -> Outages {
@@ -18,8 +18,10 @@ fn find_outages_after(header: Option<serde_json::Value>, rows: &[OutageTestOpera
         // Process 0 acquires the lock, so it must also be the process that releases it.
         let process = if f == "release" { 0 } else { index };
         let value = if f == "cas" { json!([1, 2]) } else { json!(index) };
+        let (outcome, node) =
+            outcome.split_once('@').map_or((outcome, None), |it| (it.0, Some(it.1)));
         let kind = if ["ok", "info"].contains(&outcome) { outcome } else { "fail" };
-        let line = |kind: &str, ms: u64| json!({"time": ms * NS_PER_MS, "type": kind, "process": process, "f": f, "key": "k", "value": value});
+        let line = |kind: &str, ms: u64| json!({"time": ms * NS_PER_MS, "type": kind, "process": process, "f": f, "key": "k", "value": value, "node": node});
         let mut completion = line(kind, to_ms);
         if kind == "fail" {
             completion["error"] = json!({"kind": outcome});
@@ -90,6 +92,24 @@ fn a_refusal_while_the_store_serves_another_client_is_no_outage() {
         longest_outages_ms(&[("write", "ok", 0, 30), ("write", "refused", 10, 11)]),
         [None, Some(0)]
     );
+}
+
+#[test]
+fn a_refusal_between_the_answers_of_a_healthy_node_is_no_outage() {
+    let refused = ("write", "not-leader@n2", 100, 101);
+    let (before, after) = (("write", "ok@n1", 0, 1), ("write", "ok@n1", 900, 901));
+    let writes = |rows: &[OutageTestOperation]| longest_outages_ms(rows)[1].unwrap();
+    assert_eq!(writes(&[before, refused, after]), 0);
+    assert_eq!(writes(&[refused, after]), 0);
+    assert_eq!(writes(&[before, refused]), 0);
+    assert_eq!(writes(&[before, refused, ("write", "ok@n3", 900, 901)]), 801, "a failover");
+    assert_eq!(writes(&[before, ("read", "unreachable@n1", 50, 51), refused, after]), 801);
+    assert_eq!(writes(&[before, refused, ("write", "info@n1", 200, 700), after]), 801);
+    assert_eq!(writes(&[before, refused, ("write", "ok@n1", 200, 901)]), 701, "a late answer");
+    assert_eq!(writes(&[before, ("write", "refused@n1", 100, 101), after]), 801);
+    assert_eq!(writes(&[before, ("write", "info@n2", 100, 600), after]), 801);
+    assert_eq!(writes(&[before, ("write", "timeout@n2", 100, 600), after]), 801);
+    assert_eq!(writes(&[refused]), 1, "no node has served");
 }
 
 #[test]
