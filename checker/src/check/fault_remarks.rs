@@ -7,6 +7,10 @@ use crate::history::mark::RELAY_BYPASS;
 /// The reason of a skipped fault for [`FaultRemark::ClusterNotServing`].
 pub const NOT_SERVING: &str = "the cluster served no request before the first fault";
 
+/// Part of the reason of a skipped fault whose trigger cannot fire in the run.
+#[doc(hidden)]
+pub const NEEDS_FUSE: &str = "needs the FUSE disk, which is not available";
+
 /// The evidence for a `start` command without `check`.
 pub const UNVERIFIED_START: &str = "the `start` command exited with status 0";
 

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use super::{EvidenceCheckInputs, NAME_CHARS_MAX, NAMES_MAX, RunEvidence};
-use crate::check::fault_remarks::FaultRemark;
+use crate::check::fault_remarks::{FaultRemark, NEEDS_FUSE};
 use crate::check::roles::{RecordedFaultScope, RecordedRole, timeline_with_scopes};
 use crate::check::timeline::{InjectionRecord, Timeline};
 use crate::check::{fault_notes, idle, rare_states};
@@ -209,6 +209,9 @@ fn check_translated_faults(context: &EvidenceCheckInputs<'_>, evidence: &mut Run
     }
 }
 
+const FUSE_REMEDY: &str =
+    "FUSE needs the sandbox and /dev/fuse: omit `--no-sandbox`, or run `squall doctor`";
+
 /// Checks that a requested fault kind was injected at least once.
 fn check_fault_kind_was_injected(
     fault_kind: &str,
@@ -232,7 +235,7 @@ fn check_fault_kind_was_injected(
             format!(
                 "the fault {fault_kind} was requested, but all of its injections were skipped: {reason}"
             ),
-            more_time,
+            if reason.contains(NEEDS_FUSE) { FUSE_REMEDY.to_owned() } else { more_time },
         ),
         _ => evidence.record_missing_essential_evidence(
             format!("the fault {fault_kind} was requested but never injected"),

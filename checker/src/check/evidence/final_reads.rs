@@ -202,6 +202,14 @@ pub(super) fn check_final_reads_cover_nodes(
     let nodes = nodes_with_clients(header);
     let nodes = nodes.iter().map(String::as_str);
     let silent: Vec<&str> = nodes.filter(|node| !excused.contains(node)).collect();
+    let is_unwritten = evidence.workloads.iter().all(|workload| workload.changed_objects == 0);
+    let was_asked = history.operations.iter().any(|operation| operation.invoked_ns >= final_ns);
+    if !silent.is_empty() && is_unwritten && !was_asked {
+        return evidence.record_missing_essential_evidence(
+            "nothing was written, so there were no final reads".to_owned(),
+            "if the workload only reads, lower `--reads`; otherwise look at the errors of its writes",
+        );
+    }
     let one = "is running but served no final read";
     if let Some(message) =
         format_name_list(&silent, "node", one, "are running but served no final read")

@@ -55,6 +55,29 @@ fn without_late_writes(run: &mut RunHistoryFixture) {
 }
 
 #[test]
+fn a_run_that_only_reads_blames_no_node_for_the_missing_final_reads() {
+    let mut run = RunHistoryFixture::valid();
+    (run.warm_up, run.recovery) = (0, 0);
+    run.final_reads.clear();
+    for ms in (100..200).chain(1_100..1_110).chain(2_100..2_200) {
+        add_operation(&mut run, ms, ("read", "k"), "ok", json!(null));
+    }
+    assert_eq!(vacuous_message(&run), "nothing was written, so there were no final reads");
+}
+
+#[test]
+fn more_time_is_no_remedy_for_a_trigger_without_fuse() {
+    let mut run = RunHistoryFixture::valid();
+    run.header.as_mut().unwrap()["requested"] = json!(["pause"]);
+    let reason = "the fault's trigger (before-fsync number 5) needs the FUSE disk, which is not \
+                  available; run `squall doctor` to see why";
+    let skipped = json!({"id": 2, "stage": "skipped", "reason": reason});
+    run.events.push((1_200, "nemesis", "pause", skipped));
+    let remedy = &run_evidence(&run).gaps[0].remedy;
+    assert!(remedy.contains("omit `--no-sandbox`") && !remedy.contains("--time"), "{remedy}");
+}
+
+#[test]
 fn a_good_run_accounts_for_its_writes() {
     let account = run_evidence(&RunHistoryFixture::valid());
     let workload = &account.workloads[0];

@@ -16,6 +16,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use squall_checker::check::fault_remarks::NEEDS_FUSE;
 use squall_nemeses::receipt::TriggerRecord;
 use squall_nemeses::switch::ReleaseReport;
 use squall_nemeses::{Capability, Fault, NodeRoleQuery};
@@ -137,10 +138,7 @@ impl FaultTriggers {
                 if !self.has_fuse_disks() =>
             {
                 let instead = when.fallback_without_fuse().filter(|_| traces);
-                let instead = instead.ok_or(
-                    "needs the FUSE disk, which is not available; run `squall doctor` to see \
-                         why",
-                )?;
+                let instead = instead.ok_or(NEEDS_FUSE)?;
                 let event = self.wait_for_watcher_event(&instead, None, deadline).await;
                 let description = format!(
                     "{instead} (used instead of the fsync trigger, which needs the FUSE disk)"
