@@ -224,7 +224,8 @@ fn check_fault_kind_was_injected(
     }
     let leave_out = format!("remove {fault_kind} from `--faults`");
     let more_time = format!(
-        "use a longer `--time` to give the fault more chances to be injected, or {leave_out}"
+        "use a longer `--time` to give the fault more chances to be injected, or {leave_out}; \
+         in a plan, change `timing.storm_ms` or the fault"
     );
     match of_kind.next().map(|first| (fault_rejection_message(first), first.skipped.as_deref())) {
         Some((Some(answer), _)) => evidence.record_missing_essential_evidence(
