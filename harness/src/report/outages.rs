@@ -4,7 +4,9 @@
 //! An outage lasts from an attempt that is refused as unavailable or goes unanswered until the next
 //! conclusive response to any client. Final reads are not part of the load and are excluded.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod node_health;
+
+use std::collections::BTreeMap;
 
 use serde::Serialize;
 use serde_json::Value;
@@ -18,6 +20,7 @@ use squall_checker::history::parts::SEATS;
 use squall_checker::history::parts::workload_parts;
 use squall_checker::sorting::LightSort as _;
 
+use self::node_health::{NodeHealth, PendingTimes};
 use super::formatting::{format_count, format_ms_as_seconds, percent};
 use super::refusals::ExpectedRefusals;
 use crate::client::EXPECTED_ERRORS;
@@ -59,36 +62,15 @@ pub(crate) struct OutageStats {
 struct OperationTiming<'a> {
     node: Option<&'a str>,
     invoked_ns: u64,
-    /// Completion time, or the invocation time if the operation never completed.
+    /// Completion time, or the invocation time if the outcome is unknown.
     ended_ns: u64,
+    /// When the client stopped waiting, which is estimated if the outcome is unknown.
+    waited_until_ns: u64,
     is_answered: bool,
     /// Whether the node refused the request, or could not be reached.
     is_rejected: bool,
     /// Whether a failure of this attempt shows that the store is unavailable.
     can_begin_outage: bool,
-}
-
-/// The node and invocation time of each read or write that got no answer.
-#[derive(Debug, Default)]
-struct UnansweredRequests<'a>(BTreeSet<(&'a str, u64)>);
-
-impl<'a> UnansweredRequests<'a> {
-    /// Returns whether one node gave both of these answers, as far as they exist, and answered
-    /// every request in between.
-    fn has_node_kept_serving(
-        &self,
-        previous: Option<&OperationTiming<'a>>,
-        next: Option<&OperationTiming<'a>>,
-    ) -> bool {
-        let Some(node) = previous.or(next).and_then(|answer| answer.node) else { return false };
-        if next.is_some_and(|answer| answer.node != Some(node)) {
-            return false;
-        }
-        let from_ns = previous.map_or(0, |answer| answer.invoked_ns);
-        let until_ns = next.map_or(u64::MAX, |answer| answer.ended_ns);
-        let first_later = self.0.range((node, from_ns)..).next();
-        first_later.is_none_or(|unanswered| *unanswered > (node, until_ns))
-    }
 }
 
 /// Decides whether the store answered an operation. A conflict is an answer, but a refusal is not.
@@ -122,21 +104,18 @@ impl Outages {
         let (workloads, answers) = (WorkloadTable::from_history(history), AnswerRule::new(history));
         let refusals = ExpectedRefusals::new(history, timeline);
         let (mut reads, mut writes) = (Vec::new(), Vec::new());
-        let mut unanswered = UnansweredRequests::default();
         for operation in history.operations.iter().filter(|it| it.invoked_ns < final_ns) {
-            let (node, is_answered) = (history.node(operation), answers.is_answered(operation));
-            if !is_answered && let Some(node) = node {
-                unanswered.0.insert((node, operation.invoked_ns));
-            }
+            let is_answered = answers.is_answered(operation);
             let kind = if workloads.object_access(operation).is_write() {
                 &mut writes
             } else {
                 &mut reads
             };
             kind.push(OperationTiming {
-                node,
+                node: history.node(operation),
                 invoked_ns: operation.invoked_ns,
                 ended_ns: operation.returned_ns().unwrap_or(operation.invoked_ns),
+                waited_until_ns: waited_until_ns(history, operation),
                 is_answered,
                 is_rejected: !is_answered
                     && operation.outcome == Outcome::Fail
@@ -145,9 +124,10 @@ impl Outages {
                     && !refusals.contains(operation),
             });
         }
+        let health = NodeHealth::new(&reads, &writes);
         Outages {
-            reads: OutageStats::from_attempts(reads, &unanswered),
-            writes: OutageStats::from_attempts(writes, &unanswered),
+            reads: OutageStats::from_attempts(reads, &health),
+            writes: OutageStats::from_attempts(writes, &health),
         }
     }
 
@@ -179,7 +159,7 @@ impl Outages {
 impl OutageStats {
     fn from_attempts<'a>(
         mut attempts: Vec<OperationTiming<'a>>,
-        unanswered: &UnansweredRequests<'a>,
+        health: &NodeHealth<'a>,
     ) -> Option<OutageStats> {
         attempts.light_sort_by_key(|attempt| attempt.invoked_ns);
         let first_ns = attempts.first()?.invoked_ns;
@@ -192,19 +172,21 @@ impl OutageStats {
         latencies_ns.light_sort();
         let median_ns = latencies_ns.get(latencies_ns.len().saturating_sub(1) / 2).copied();
         let slow_ns = median_ns.unwrap_or(0).saturating_add(SLOW_ANSWER_MS * NS_PER_MS);
+        let mut beginnings = Vec::from_iter(attempts.iter().filter(|it| it.can_begin_outage));
+        let hanging = requests_hanging_after_answers(&beginnings, &answers, slow_ns, health);
+        beginnings.extend(&hanging);
+        beginnings.light_sort_by_key(|attempt| attempt.invoked_ns);
         let mut result = OutageStats::default();
         let (mut longest_ns, mut total_ns, mut counted_until_ns) = (0, 0, 0);
-        for OperationTiming { invoked_ns, ended_ns, is_rejected, can_begin_outage, .. } in
-            attempts.iter().copied()
-        {
-            if !can_begin_outage || invoked_ns < counted_until_ns {
+        for &OperationTiming { invoked_ns, ended_ns, is_rejected, .. } in beginnings {
+            if invoked_ns < counted_until_ns {
                 continue;
             }
             let n_earlier = answers.partition_point(|it| it.ended_ns < invoked_ns);
             let previous_answer = answers[..n_earlier].last().copied();
             let next_answer = answers.get(n_earlier).copied();
             // A follower has refused, and it took a while until a client asked the leader again.
-            if is_rejected && unanswered.has_node_kept_serving(previous_answer, next_answer) {
+            if is_rejected && health.has_node_kept_serving(previous_answer, next_answer) {
                 continue;
             }
             let until_ns = next_answer.map_or(end_ns, |answer| answer.ended_ns).max(invoked_ns);
@@ -250,6 +232,42 @@ impl OutageStats {
     pub(super) fn available_percent(self) -> String {
         percent(self.available_ms, self.observed_ms)
     }
+}
+
+/// Returns when the client stopped waiting. A history keeps only the line of an unknown outcome, so
+/// the next invocation after that line stands for its time.
+fn waited_until_ns(history: &History, operation: &Operation) -> u64 {
+    let estimate_ns = || {
+        let line = operation.complete_line().filter(|line| *line > operation.invoke_line())?;
+        let n_earlier = history.operations.partition_point(|it| it.invoke_line() < line);
+        history.operations.get(n_earlier).map(|next| next.invoked_ns)
+    };
+    operation.returned_ns().or_else(estimate_ns).unwrap_or(0).max(operation.invoked_ns)
+}
+
+/// Returns a stand-in attempt just after each of the `answers` that is followed by a long gap, if an
+/// earlier one of the `requests` hangs in that gap.
+fn requests_hanging_after_answers<'a>(
+    requests: &[&OperationTiming<'a>],
+    answers: &[&OperationTiming<'a>],
+    slow_ns: u64,
+    health: &NodeHealth<'a>,
+) -> Vec<OperationTiming<'a>> {
+    let pending = PendingTimes::new(requests);
+    let mut hanging = Vec::new();
+    for (index, answer) in answers.iter().enumerate() {
+        let next = answers.get(index + 1).copied();
+        let overdue_ns = answer.ended_ns.saturating_add(slow_ns);
+        if next.is_some_and(|next| next.ended_ns <= overdue_ns) {
+            continue;
+        }
+        let hangs = pending.latest_end_ns(answer.ended_ns).is_some_and(|end| end > overdue_ns);
+        if hangs && !health.has_node_kept_serving(Some(answer), next) {
+            let time_ns = answer.ended_ns + 1;
+            hanging.push(OperationTiming { invoked_ns: time_ns, ended_ns: time_ns, ..**answer });
+        }
+    }
+    hanging
 }
 
 /// The time intervals during which each lock was held.

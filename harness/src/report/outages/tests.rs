@@ -105,11 +105,36 @@ fn a_refusal_between_the_answers_of_a_healthy_node_is_no_outage() {
     assert_eq!(writes(&[before, refused, ("write", "ok@n3", 900, 901)]), 801, "a failover");
     assert_eq!(writes(&[before, ("read", "unreachable@n1", 50, 51), refused, after]), 801);
     assert_eq!(writes(&[before, refused, ("write", "info@n1", 200, 700), after]), 801);
-    assert_eq!(writes(&[before, refused, ("write", "ok@n1", 200, 901)]), 701, "a late answer");
+    assert_eq!(writes(&[before, refused, ("write", "ok@n1", 200, 901)]), 801, "a late answer");
     assert_eq!(writes(&[before, ("write", "refused@n1", 100, 101), after]), 801);
     assert_eq!(writes(&[before, ("write", "info@n2", 100, 600), after]), 801);
     assert_eq!(writes(&[before, ("write", "timeout@n2", 100, 600), after]), 801);
     assert_eq!(writes(&[refused]), 1, "no node has served");
+}
+
+#[test]
+fn refused_reads_are_an_outage_while_the_leader_hangs_in_a_write() {
+    for outcome in ["info@n1", "ok@n1"] {
+        let rows = [
+            ("write", outcome, 0, 880),
+            ("read", "ok@n1", 1, 2),
+            ("read", "not-leader@n2", 100, 101),
+            ("read", "ok@n1", 900, 901),
+        ];
+        assert_eq!(longest_outages_ms(&rows)[0], Some(801), "{outcome}");
+    }
+}
+
+#[test]
+fn a_request_that_hangs_beyond_the_last_answer_begins_an_outage() {
+    let with = |hanging: OutageTestOperation| {
+        let rows = [("write", "ok@n1", 0, 2), hanging, ("write", "ok@n1", 900, 901)];
+        longest_outages_ms(&rows)[1].unwrap()
+    };
+    assert_eq!(with(("write", "info@n1", 1, 899)), 899);
+    assert_eq!(with(("write", "ok@n1", 1, 802)), 800);
+    assert_eq!(with(("write", "info@n2", 1, 899)), 0, "only a follower hangs");
+    assert_eq!(with(("write", "ok@n1", 1, 50)), 0);
 }
 
 #[test]
