@@ -46,8 +46,7 @@ pub(crate) struct Outages {
 pub(crate) struct OutageStats {
     /// The longest outage, rounded up; 0 if there was none.
     pub(crate) longest_ms: u64,
-    /// Start of the longest outage, on the history's time axis.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    /// Start of the longest outage, on the history's time axis; `None` if there was none.
     longest_began_ns: Option<u64>,
     /// Whether the longest outage lasted until the end of the load.
     longest_never_ended: bool,

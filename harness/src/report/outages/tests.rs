@@ -138,6 +138,12 @@ fn a_request_that_hangs_beyond_the_last_answer_begins_an_outage() {
 }
 
 #[test]
+fn the_json_has_the_same_fields_without_an_outage() {
+    let outages = json!(find_outages(&[("write", "ok", 0, 1)]));
+    assert_eq!(outages["writes"].get("longest_began_ns"), Some(&Value::Null));
+}
+
+#[test]
 fn an_outage_without_an_end_lasts_until_the_last_attempt() {
     let rows = [("write", "ok", 0, 1), ("write", "refused", 10, 11), ("write", "refused", 99, 110)];
     assert_eq!(
