@@ -97,7 +97,8 @@ fn a_refusal_while_the_store_serves_another_client_is_no_outage() {
 #[test]
 fn a_refusal_between_the_answers_of_a_healthy_node_is_no_outage() {
     let refused = ("write", "not-leader@n2", 100, 101);
-    let (before, after) = (("write", "ok@n1", 0, 1), ("write", "ok@n1", 900, 901));
+    let before = ("write", "ok@n1", 0, 1);
+    let after = ("write", "ok@n1", 900, 901);
     let writes = |rows: &[OutageTestOperation]| longest_outages_ms(rows)[1].unwrap();
     assert_eq!(writes(&[before, refused, after]), 0);
     assert_eq!(writes(&[refused, after]), 0);
