@@ -91,8 +91,12 @@ impl NodeProcessCluster {
         self.dir.path().join(format!("n{}.trace", node + 1))
     }
 
+    /// Returns the complete lines of a node's trace. A read can see part of a write in progress.
     pub(crate) fn trace_text(&self, node: usize) -> String {
-        fs::read_to_string(self.trace_path(node)).unwrap()
+        let mut bytes = fs::read(self.trace_path(node)).unwrap();
+        let last_newline = bytes.iter().rposition(|byte| *byte == b'\n');
+        bytes.truncate(last_newline.map_or(0, |index| index + 1));
+        String::from_utf8(bytes).unwrap()
     }
 
     pub(crate) fn command(&self, node: usize) -> Command {
