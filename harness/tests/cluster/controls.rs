@@ -7,6 +7,7 @@
 
 mod applications;
 mod default_runs;
+mod descriptors;
 mod faults;
 mod members;
 mod pairs;

@@ -7,8 +7,8 @@ use squall_checker::escape::printable;
 use squall_checker::history::History;
 use squall_checker::history::driver_events::DriverEvent;
 
-/// The `f` of the harness event that records a restart by a service's `restart`. It has a `name`
-/// only after the set-up.
+/// The `f` of the harness event that records a restart after a node or service has exited by
+/// itself. It has a `name` only after the set-up.
 pub(crate) const SERVICE_RESTART_EVENT: &str = "service-restart";
 
 const STACK_TRACES_MAX: usize = 2;

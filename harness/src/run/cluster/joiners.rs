@@ -10,9 +10,6 @@ use tokio::time::{sleep, timeout};
 
 use super::NodeCluster;
 use super::services::ServiceState;
-use crate::systems::cluster_file::ClusterService;
-use crate::systems::cluster_file::service_table::{RestartPolicy, ServiceTable};
-use crate::tasks;
 
 /// How long the next node waits for the first one to serve. Some stores serve only with more nodes.
 const SERVICE_WAIT_MAX: Duration = Duration::from_secs(8);
@@ -38,11 +35,7 @@ impl NodeCluster {
     /// Waits until `node`, which has just been launched, lets the next node join.
     pub(super) async fn wait_for_turn_of_next_joiner(self: &Arc<Self>, node: &str) {
         if self.predecessor_of(node).is_some() {
-            let table =
-                ServiceTable { restart: Some(RestartPolicy::OnFailure), ..ServiceTable::default() };
-            let service =
-                ClusterService { name: node.into(), id: node.into(), is_workload: false, table };
-            tasks::spawn(Arc::clone(self).honour_restart_policy(service));
+            self.restart_whenever_due(node, node);
         }
         let began = Instant::now();
         while self.poll_until_ready(node, POLL_INTERVAL).await.is_err() {

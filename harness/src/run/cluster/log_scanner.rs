@@ -119,7 +119,10 @@ impl NodeCluster {
                 process.is_some_and(|process| process.exit_expected || process.is_being_removed);
             (exit_expected, node.may_not_be_a_member())
         });
-        let may_exit = exit_expected || may_be_out || self.is_disk_damaged(node);
+        let may_exit = exit_expected
+            || may_be_out
+            || self.is_disk_damaged(node)
+            || self.is_short_of_descriptors(node, self.clock.now_ns());
         let mut state = state.lock().expect("no holder of this lock panics");
         if state.is_stopped {
             return;

@@ -4,6 +4,7 @@
 
 mod assertions;
 mod crash_watch;
+mod descriptor_shortage;
 mod existing;
 mod joiners;
 mod log;

@@ -140,6 +140,7 @@ impl NodeCluster {
                 exit_expected,
                 is_hit_by_fault: false,
                 is_being_removed: false,
+                descriptor_shortage_end_ns: None,
                 watcher,
             });
         });
@@ -198,7 +199,7 @@ impl NodeCluster {
         });
     }
 
-    fn update_process(&self, node: &str, change: impl FnOnce(&mut NodeProcess)) {
+    pub(super) fn update_process(&self, node: &str, change: impl FnOnce(&mut NodeProcess)) {
         self.with_state(node, |node| node.process.as_mut().map(change));
     }
 
@@ -276,10 +277,14 @@ impl NodeCluster {
         };
         let program = self.take_crashed_program(&node);
         let cause = crashes.explain_exit(program.as_deref().unwrap_or_default(), code);
-        let status = match program {
+        let mut status = match program {
             Some(program) => format!("{} in the program `{program}`", describe_exit(code)),
             None => describe_exit(code),
         };
+        let lacked_descriptors = self.does_descriptor_shortage_explain(&node, code, &cause);
+        if lacked_descriptors {
+            status += " under an `fd` fault";
+        }
         let (policy, has_met_fault) = (self.service(&node), self.history.has_recorded_fault());
         let is_orderly_error = (1..126).contains(&code) && !cause.identity.is_defect;
         let may_join_again = is_orderly_error
@@ -289,7 +294,7 @@ impl NodeCluster {
             if let Some((policy, process)) = policy.zip(node.process.as_ref()) {
                 node.service.record_exit(policy, (process, code), has_met_fault);
             }
-            node.service.is_restart_due |= may_join_again
+            node.service.is_restart_due |= (may_join_again || lacked_descriptors)
                 && node
                     .process
                     .as_ref()

@@ -20,6 +20,7 @@ use crate::report::stdout::print_note;
 use crate::systems::Member;
 use crate::systems::cluster_file::ClusterService;
 use crate::systems::cluster_file::service_table::RestartPolicy;
+use crate::tasks;
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -52,7 +53,9 @@ pub(crate) struct ServiceState {
     /// Whether the service was killed or has failed after the set-up, and has not exited with 0 since.
     is_recovering: bool,
     pub(super) is_restart_due: bool,
-    /// Whether `restart` started the current process.
+    /// Whether a task carries out the restarts that are due.
+    has_restart_task: bool,
+    /// Whether the current process was started because a restart was due.
     pub(super) is_restarted: bool,
     /// When the latest process that failed by itself after the set-up had started, and how long it ran.
     last_failure: Option<(Instant, Duration)>,
@@ -108,7 +111,7 @@ impl ServiceState {
 }
 
 /// Returns whether an exit code stands for a signal other than a request to shut down.
-fn is_fatal_signal(code: i32) -> bool {
+pub(super) fn is_fatal_signal(code: i32) -> bool {
     let requests = [libc::SIGHUP, libc::SIGINT, libc::SIGTERM];
     (1..=libc::SIGSYS).contains(&(code - 128)) && !requests.contains(&(code - 128))
 }
@@ -209,11 +212,20 @@ impl NodeCluster {
         parts.join("; ")
     }
 
-    /// Starts `service` again whenever a restart is due.
-    pub(super) async fn honour_restart_policy(self: Arc<Self>, service: ClusterService) {
-        let (id, mut backoff) = (&service.id, BACKOFF_MIN);
+    /// From now on, starts `id` again whenever a restart is due. Reports call it `name`.
+    pub(super) fn restart_whenever_due(self: &Arc<Self>, id: &str, name: &str) {
+        let has_task =
+            self.with_state(id, |it| std::mem::replace(&mut it.service.has_restart_task, true));
+        if !has_task {
+            let (cluster, id, name) = (Arc::clone(self), id.to_owned(), name.to_owned());
+            tasks::spawn(async move { cluster.carry_out_restarts(&id, &name).await });
+        }
+    }
+
+    async fn carry_out_restarts(self: &Arc<Self>, id: &str, name: &str) {
+        let mut backoff = BACKOFF_MIN;
         let state = || self.with_state(id, |node| node.service);
-        while service.may_restart() {
+        loop {
             let ServiceState { is_restart_due, is_in_setup, started_at, .. } = state();
             if !is_restart_due {
                 let is_stable = started_at.is_some_and(|at| at.elapsed() > STABLE_AFTER);
@@ -225,13 +237,13 @@ impl NodeCluster {
             let said =
                 self.log_tail(id).into_iter().rfind(|it| it.starts_with(char::is_alphanumeric));
             if is_in_setup && backoff == BACKOFF_MIN {
-                print_note(&format!("restarting `{}` during the set-up: {why}", service.name));
+                print_note(&format!("restarting `{name}` during the set-up: {why}"));
             }
             sleep(backoff).await;
             backoff = (2 * backoff).min(BACKOFF_MAX);
             let _turn = self.node_resources(id).starting.lock().await;
             if state().is_restart_due {
-                let name = (!is_in_setup).then_some(&service.name);
+                let name = (!is_in_setup).then_some(name);
                 let event = json!({ "service": id, "why": why, "name": name, "said": said });
                 self.history.record_info(SERVICE_RESTART_EVENT.into(), event);
                 if let Err(error) = self.launch(id, true).await {

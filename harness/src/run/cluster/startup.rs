@@ -18,7 +18,6 @@ use crate::report::stdout::print_note;
 use crate::systems::NodeStatus;
 use crate::systems::cluster_file::ClusterService;
 use crate::systems::cluster_file::service_table::StartCondition;
-use crate::tasks;
 
 /// How far the first start of a node or service has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -86,7 +85,9 @@ impl NodeCluster {
         timeout: Duration,
     ) -> Result<()> {
         let (ClusterService { name, id, table, .. }, member) = (service, self.member(&service.id));
-        tasks::spawn(Arc::clone(self).honour_restart_policy(service.clone()));
+        if service.may_restart() {
+            self.restart_whenever_due(id, name);
+        }
         if let Err(why) = self.system.run_post_start(member, timeout).await {
             // The command also fails if the service's own process has just failed.
             let _ = self.wait_for_exit(id, Duration::from_millis(300)).await;

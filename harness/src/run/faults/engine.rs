@@ -87,6 +87,7 @@ impl FaultEngine {
                 network,
                 &membership,
                 (&commands, activity),
+                plan,
             ),
             recent_faults: RecentFaults::new(recovery),
             exclusive: RwLock::default(),

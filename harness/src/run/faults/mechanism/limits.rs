@@ -14,6 +14,8 @@ use tokio::task::JoinSet;
 
 use super::processes::verify_restarts;
 use super::{FaultStateUpdate, FaultToVerify, Injector, InjectorFuture};
+use crate::parse::fault::fault_info;
+use crate::plan::RunPlan;
 use crate::run::cluster::NodeCluster;
 use crate::run::faults::probe::FaultVerification;
 use crate::run::faults::run_blocking;
@@ -32,8 +34,11 @@ const OOM_TIMEOUT: Duration = Duration::from_secs(10);
 /// Limits the CPU time, memory and file descriptors of nodes.
 pub(super) struct ResourceLimitInjector {
     cluster: Arc<NodeCluster>,
-    /// For each node whose file descriptors are limited, the original limits to restore on heal.
-    descriptors: Mutex<LiteMap<String, DescriptorLimiter>>,
+    /// The original limits to restore on heal, by the init process of the limited node. A node that
+    /// has restarted has its own limits again.
+    descriptors: Mutex<LiteMap<u32, DescriptorLimiter>>,
+    /// Whether the store tolerates a restart, so that a node without descriptors may exit.
+    tolerates_restarts: bool,
 }
 
 impl Injector for ResourceLimitInjector {
@@ -122,8 +127,13 @@ impl Injector for ResourceLimitInjector {
 }
 
 impl ResourceLimitInjector {
-    pub(super) fn new(cluster: &Arc<NodeCluster>) -> ResourceLimitInjector {
-        ResourceLimitInjector { cluster: Arc::clone(cluster), descriptors: Mutex::default() }
+    pub(super) fn new(cluster: &Arc<NodeCluster>, plan: &RunPlan) -> ResourceLimitInjector {
+        let kill = fault_info("kill").expect("`kill` is a fault kind");
+        ResourceLimitInjector {
+            cluster: Arc::clone(cluster),
+            descriptors: Mutex::default(),
+            tolerates_restarts: plan.system.settings().unsupported_fault_reason(kill).is_none(),
+        }
     }
 
     /// Applies and probes the CPU limits of all nodes concurrently, as each probe takes a third of
@@ -194,7 +204,11 @@ impl ResourceLimitInjector {
         let Some(init_pid) = self.cluster.target(node).init_pid else {
             return Ok(None);
         };
-        let limits = self.descriptors.lock().expect("no holder of this lock panics").remove(node);
+        if n_free_descriptors.is_some() && self.tolerates_restarts {
+            self.cluster.begin_descriptor_shortage(node);
+        }
+        let limits =
+            self.descriptors.lock().expect("no holder of this lock panics").remove(&init_pid);
         let limit = move || {
             let mut limits = limits.unwrap_or_default();
             let done = limits.limit(init_pid, n_free_descriptors)?;
@@ -203,13 +217,16 @@ impl ResourceLimitInjector {
         let (limits, done) = run_blocking(limit)
             .await
             .with_context(|| format!("cannot limit the file descriptors of {node}"))?;
-        self.descriptors
-            .lock()
-            .expect("no holder of this lock panics")
-            .insert(node.to_owned(), limits);
-        // A failure does not count if the node exited just before the limit was set.
-        Ok((done.ok || self.cluster.is_running(node))
-            .then(|| ProbeEvidence::from(done).with_node(node)))
+        self.descriptors.lock().expect("no holder of this lock panics").insert(init_pid, limits);
+        if n_free_descriptors.is_none() {
+            self.cluster.end_descriptor_shortage(node);
+        }
+        // A node without processes has just exited, although that may not be recorded yet.
+        let has_exited = done.soft.is_empty() || !self.cluster.is_running(node);
+        if !done.ok && has_exited {
+            return Ok(None);
+        }
+        Ok(Some(ProbeEvidence::from(done).with_node(node)))
     }
 }
 

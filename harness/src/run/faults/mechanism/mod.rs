@@ -44,6 +44,7 @@ use self::processes::ProcessInjector;
 use super::membership::MembershipInjector;
 use super::network::RunNetwork;
 use super::probe::FaultVerification;
+use crate::plan::RunPlan;
 use crate::run::cluster::NodeCluster;
 use crate::run::faults::activity::ClientActivity;
 
@@ -65,6 +66,7 @@ pub(super) fn all_injectors(
     network: Option<&Arc<RunNetwork>>,
     membership: &Arc<MembershipInjector>,
     (commands, activity): (&CommandInjector, &ClientActivity),
+    plan: &RunPlan,
 ) -> Vec<Arc<dyn Injector>> {
     let custom_faults: Arc<dyn Injector> = Arc::new(commands.clone());
     let Some(network) = network else {
@@ -78,7 +80,7 @@ pub(super) fn all_injectors(
         Arc::new(LinkInjector::new(network)),
         Arc::new(PartitionInjector::new(network)),
         Arc::new(ClockInjector::new(cluster)),
-        Arc::new(ResourceLimitInjector::new(cluster)),
+        Arc::new(ResourceLimitInjector::new(cluster, plan)),
         Arc::new(BalancerInjector::new(network, cluster)),
         Arc::new(DiskInjector::new(cluster)),
         Arc::new(CertificateInjector::new(cluster)),
