@@ -22,7 +22,9 @@ pub(super) fn probe_network_namespace() -> Result<String, ProbeFailure> {
 pub(super) fn probe_veth() -> Result<String, ProbeFailure> {
     namespaces::enter_sandbox(CloneFlags::CLONE_NEWNET)?;
     let other = netns::new_namespace()?;
-    NetlinkSocket::open()?.add_veth("v-doctor", "eth0", &other)?;
+    // The socket keeps the first namespace alive. The kernel would delete the pair along with it.
+    let mut netlink = NetlinkSocket::open()?;
+    netlink.add_veth("v-doctor", "eth0", &other)?;
     netns::enter(&other)?;
     NetlinkSocket::open()?.interface_index("eth0")?;
     Ok(String::new())
