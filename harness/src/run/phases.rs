@@ -18,7 +18,7 @@ use super::cluster::NodeCluster;
 use super::drivers::RunDrivers;
 use super::lifeline::RunStopReason;
 use super::live::RunningCluster;
-use super::recovery::{RecoveryNeeds, UnmetNeed};
+use super::recovery::{RecoveryNeeds, UnmetNeed, wait_while};
 use super::start_up::StartedCluster;
 use crate::plan::FINAL_PHASE;
 use crate::results::RunDirectory;
@@ -87,6 +87,10 @@ impl ClusterRun {
                 .enough_operations(plan, 0)
                 .wait_until(deadline)
                 .await;
+            // The requests of a script keep their times, so its faults must keep theirs.
+            if plan.script.is_empty() && plan.system.has_client() {
+                wait_while(deadline, || load.service.lacks_probe_results()).await;
+            }
         }
         load.drivers.wait_for_warm_up().await;
         load.service.end_warm_up();

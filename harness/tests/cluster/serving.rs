@@ -38,12 +38,7 @@ fn run_with_one_kill(squall: &Squall, options: &str, bound_ms: u64) -> Value {
     let run = squall.run(&["run", "--plan", "plan.json"]);
     let check = squall.run(&["check", "latest"]);
     assert_eq!(exit_code(&run), exit_code(&check), "{}", run.text());
-    // A stall of the machine would excuse the node, so check the history as if it had none.
-    let path = squall.latest().join("history.jsonl");
-    let history = fs::read_to_string(&path).expect("a history");
-    let stall = regex::Regex::new(r#""worst_ms":[0-9]+"#).expect("a valid pattern");
-    fs::write(path, &*stall.replace_all(&history, r#""worst_ms":0"#)).expect("a file of the test");
-    squall.run(&["check", "latest"]);
+    squall.recheck_if_stalled(check);
     read_verdict(squall)
 }
 
@@ -65,18 +60,30 @@ fn a_node_that_stops_serving_violates_liveness_even_if_the_workload_never_asks_i
     assert_violation(&run_with_one_kill(&squall, "--clients 3", 4_000));
 }
 
+/// Writes the store whose restarted nodes hang, with a `command` that runs [`BLOCKING_CLIENT`].
+fn write_store_with_client(squall: &Squall, command: &str) {
+    write_cluster_file(squall, "", "");
+    fs::write(squall.dir().join("client.py"), BLOCKING_CLIENT).expect("a file of the test");
+    let run = format!("{STORE_COMMAND} shards hangs");
+    let file = format!("port = 8080\nrun = '{run}'\nclient = '{command}'\n{DECLARED}");
+    fs::write(squall.dir().join("store.toml"), file).expect("a file of the test");
+}
+
 #[test]
 #[ignore = "nightly: runs a real cluster"]
 fn a_client_program_that_blocks_at_the_node_does_not_hide_the_violation() {
     let Some(squall) = cluster_or_skip() else { return };
-    write_cluster_file(&squall, "", "");
-    fs::write(squall.dir().join("client.py"), BLOCKING_CLIENT).unwrap();
-    let file = format!(
-        "port = 8080\nrun = '{STORE_COMMAND} shards hangs'\nclient = 'python3 client.py'\n\
-         {DECLARED}"
-    );
-    fs::write(squall.dir().join("store.toml"), file).unwrap();
+    write_store_with_client(&squall, "python3 client.py");
     assert_violation(&run_with_one_kill(&squall, "--clients 4", 10_000));
+}
+
+/// The probe of n4 has no process until after the planned end of the warm-up.
+#[test]
+#[ignore = "nightly: runs a real cluster"]
+fn a_client_program_that_starts_slowly_does_not_hide_the_violation() {
+    let Some(squall) = cluster_or_skip() else { return };
+    write_store_with_client(&squall, "sleep 2; exec python3 client.py");
+    assert_violation(&run_with_one_kill(&squall, "--clients 3", 20_000));
 }
 
 #[test]

@@ -169,6 +169,20 @@ impl Squall {
         wait_for_output(self.spawn(args))
     }
 
+    /// Returns the `output` of the latest run. If a stall of the machine excused the store, this
+    /// checks the history again as if it had none, and returns the output of that check.
+    pub fn recheck_if_stalled(&self, output: CapturedOutput) -> CapturedOutput {
+        if !output.stdout.contains("the harness itself stalled") {
+            return output;
+        }
+        let path = self.latest().join("history.jsonl");
+        let history = std::fs::read_to_string(&path).expect("a history");
+        let stall = regex::Regex::new(r#""worst_ms":[0-9]+"#).expect("a valid pattern");
+        let calm_history = stall.replace_all(&history, r#""worst_ms":0"#);
+        std::fs::write(path, &*calm_history).expect("a file of the test");
+        self.run(&["check", "latest"])
+    }
+
     fn process_marker(&self) -> String {
         self.dir().display().to_string()
     }

@@ -8,6 +8,7 @@ Without flaws the store is strictly serializable, and survives kills and power f
 
 Ways to write: append (the default), overwrite, rename, files, mmap, sqlite.
 mirror       Every node has a copy of all writes, which refills a node that starts empty.
+hiccup       The first probe has an unknown outcome.
 
 Flaws that need a fault:
 buffer       Writes are saved in batches, after they were acknowledged.
@@ -251,6 +252,9 @@ class Node:
             return {"ok": self.store(request["value"])}
         request.setdefault("time", time.time())
         key = request.get("key")
+        if "hiccup" in switches and (key or "").startswith("squall-probe-"):
+            switches.remove("hiccup")
+            return {"unknown": "hiccup"}
         is_cached = request["f"] == "read" and key in self.cache
         if is_cached and "stuck" in switches and self.address == self.peers[-1]:
             return self.cache[key]

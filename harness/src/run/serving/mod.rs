@@ -31,6 +31,9 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 /// How many keys are tried at a serving node, which may refuse the keys of other shards.
 const PEER_PROBES_MAX: usize = 16;
 
+/// The warm-up stops waiting for a probe to succeed after so many refusals, each of another key.
+const WARM_UP_REFUSALS_MAX: u64 = 32;
+
 /// Pause between two checks for the end of the recovery, and after the first probe of a node.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -59,6 +62,8 @@ struct ServiceWatchState {
     must_write: bool,
     /// Whether a write probe succeeded in the warm-up.
     has_written: AtomicBool,
+    /// Whether the warm-up still waits for a write probe: none has succeeded, and few were refused.
+    owes_write: AtomicBool,
     /// Whether write probes are being sent, and none has succeeded yet.
     awaits_write: AtomicBool,
     replies: Arc<NodeReplyLog>,
@@ -100,13 +105,15 @@ impl ServiceWatch {
             must_all_serve,
             must_write,
             has_written: AtomicBool::new(false),
+            owes_write: AtomicBool::new(false),
             awaits_write: AtomicBool::new(false),
             n_probes: AtomicU64::new(0),
             is_warm_up_over: AtomicBool::new(false),
             are_refusals_normal: AtomicBool::new(false),
         });
         let delay = head_start(timing.warm_up_ms);
-        if must_write || (is_restarted && shared.prober.can_write()) {
+        if (must_write || is_restarted) && shared.prober.can_write() {
+            shared.owes_write.store(true, Ordering::Relaxed);
             watch.warm_up_tasks.spawn(Arc::clone(&shared).write_in_warm_up());
         }
         for node in nodes.iter().filter(|_| must_all_serve) {
@@ -114,6 +121,19 @@ impl ServiceWatch {
         }
         watch.shared = Some(shared);
         watch
+    }
+
+    /// Returns whether the warm-up lacks the result of a probe, as when client programs start slowly.
+    /// A promise is tested after the faults only where a request worked before them.
+    pub(super) fn lacks_probe_results(&self) -> bool {
+        let Some(shared) = &self.shared else { return false };
+        let is_undecided = |node: &Member| {
+            let latest = shared.replies.latest(&node.id);
+            latest.served.is_none() && latest.n_refusals < WARM_UP_REFUSALS_MAX
+        };
+        let must_read = shared.must_all_serve && shared.prober.can_read();
+        shared.owes_write.load(Ordering::Relaxed)
+            || (must_read && shared.nodes.iter().any(is_undecided))
     }
 
     /// Stops the probes of the warm-up, without waiting for those in flight.

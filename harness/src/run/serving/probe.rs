@@ -47,6 +47,10 @@ impl ServiceProber {
         }
     }
 
+    pub(super) fn can_read(&self) -> bool {
+        probe_request(&self.workload, 0).is_some()
+    }
+
     pub(super) fn can_write(&self) -> bool {
         write_request(&self.workload, 0).is_some()
     }

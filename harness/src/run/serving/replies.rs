@@ -12,6 +12,7 @@ use tokio::time::Instant;
 pub(super) struct LatestReplies {
     pub(super) served: Option<Instant>,
     pub(super) refused: Option<Instant>,
+    pub(super) n_refusals: u64,
 }
 
 /// The latest replies of each node.
@@ -31,7 +32,10 @@ impl NodeReplyLog {
         }
         match (nodes.get_mut(node), reply) {
             (Some(latest), ReplyClass::Served) => latest.served = Some(Instant::now()),
-            (Some(latest), ReplyClass::Refused) => latest.refused = Some(Instant::now()),
+            (Some(latest), ReplyClass::Refused) => {
+                latest.refused = Some(Instant::now());
+                latest.n_refusals += 1;
+            }
             _ => {}
         }
     }

@@ -12,7 +12,7 @@ use squall_checker::check::serving::ReplyClass;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use super::{POLL_INTERVAL, PROBE_INTERVAL, ServiceWatch, ServiceWatchState};
+use super::{POLL_INTERVAL, PROBE_INTERVAL, ServiceWatch, ServiceWatchState, WARM_UP_REFUSALS_MAX};
 use crate::plan::RunTiming;
 use crate::systems::Member;
 
@@ -35,7 +35,7 @@ impl ServiceWatch {
         // The client of the warm-up need not start first.
         let quick_tries = async {
             for node in shared.nodes.iter().chain(&shared.nodes) {
-                if shared.write(node, "write-probe").await {
+                if shared.write(node, "write-probe").await == ReplyClass::Served {
                     return;
                 }
             }
@@ -52,12 +52,19 @@ impl ServiceWatch {
 impl ServiceWatchState {
     /// Asks one node after another until a write succeeds.
     pub(super) async fn write_in_warm_up(self: Arc<Self>) {
+        let mut n_refused = 0;
         for node in
             self.nodes.iter().cycle().take_while(|_| !self.is_warm_up_over.load(Ordering::Relaxed))
         {
-            if self.write(node, "write-probe").await {
-                return self.has_written.store(true, Ordering::Relaxed);
+            match self.write(node, "write-probe").await {
+                ReplyClass::Served => {
+                    self.has_written.store(true, Ordering::Relaxed);
+                    return self.owes_write.store(false, Ordering::Relaxed);
+                }
+                ReplyClass::Refused => n_refused += 1,
+                _ => {}
             }
+            self.owes_write.store(n_refused < WARM_UP_REFUSALS_MAX, Ordering::Relaxed);
             sleep(POLL_INTERVAL).await;
         }
     }
@@ -92,7 +99,8 @@ impl ServiceWatchState {
         while elapsed_ms <= bound_ms && self.lacks_write(began) {
             elapsed_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
             let generation = elapsed_ms.saturating_mul(CLIENTS_PER_BOUND) / bound_ms.max(1);
-            if self.write(&node, &format!("write-probe-{}-{generation}", node.id)).await {
+            let client = format!("write-probe-{}-{generation}", node.id);
+            if self.write(&node, &client).await == ReplyClass::Served {
                 self.awaits_write.store(false, Ordering::Relaxed);
             }
             sleep(PROBE_INTERVAL).await;
@@ -104,8 +112,8 @@ impl ServiceWatchState {
             && self.activity.has_no_successful_write_since(since)
     }
 
-    async fn write(&self, node: &Member, client: &str) -> bool {
+    async fn write(&self, node: &Member, client: &str) -> ReplyClass {
         let number = self.n_probes.fetch_add(1, Ordering::Relaxed) + 1;
-        self.prober.probe((node, client), (number, true), pending()).await == ReplyClass::Served
+        self.prober.probe((node, client), (number, true), pending()).await
     }
 }

@@ -48,25 +48,31 @@ fn a_store_that_never_recovers_breaks_only_what_it_promised() {
     }
     let named = CONTROLS.map(|it| (format!("{} with {:?}", it.0, it.1), it));
     try_all(named.into(), |(switches, fields, options, code, text)| {
-        let output = run_control(&Squall::new(), switches, fields, &format!("{options} --time 6s"));
-        expect(&output, code, text)
+        let squall = Squall::new();
+        let output = run_control(&squall, switches, fields, &format!("{options} --time 6s"));
+        expect(&squall.recheck_if_stalled(output), code, text)
     });
 }
 
+/// The first probe loses its client process, and the next one starts after the planned warm-up.
 #[test]
 #[ignore = "slow: waits for the recovery bound"]
 fn a_write_is_tried_after_the_last_restart() {
     let Some(squall) = cluster_or_skip() else { return };
     write_store(
         &squall,
-        "read-only",
+        "read-only hiccup",
         "survives = ['concurrent-kills']\naccepts_writes_again = true",
     );
-    let plan = squall.run(&["plan", "store.toml", "--nodes=1", "--time=6s", "--workload=register"]);
+    let path = squall.dir().join("store.toml");
+    let file = std::fs::read_to_string(&path).unwrap();
+    std::fs::write(path, file.replace("client = '", "client = 'sleep 2; exec ")).unwrap();
+    let options = "plan store.toml --nodes=1 --clients=3 --time=6s --workload=register";
+    let plan = squall.run(&Vec::from_iter(options.split(' ')));
     let mut plan: serde_json::Value = serde_json::from_str(&plan.stdout).unwrap();
     plan["schedule"].as_array_mut().unwrap().retain(|it| it["after_final_reads"] == true);
     plan["requested"] = serde_json::json!([]);
     std::fs::write(squall.dir().join("plan.json"), plan.to_string()).unwrap();
-    expect(&squall.run(&["run", "--plan", "plan.json"]), 1, "of recovery after the last restart")
-        .unwrap();
+    let output = squall.run(&["run", "--plan", "plan.json"]);
+    expect(&squall.recheck_if_stalled(output), 1, "of recovery after the last restart").unwrap();
 }
