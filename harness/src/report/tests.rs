@@ -351,7 +351,8 @@ fn a_violation_of_any_rule_has_a_witness_text() {
     let exit = json!({"node": "n4", "expected": false, "status": "exit 1", "log_tail": ["boom"]});
     fixture.add_event(2_700, "harness", "exit", exit);
     let crash = saved_witness(&build_report(&fixture)).unwrap();
-    assert!(crash.contains("boom") && crash.contains("likely cause: kill (n4)"), "{crash}");
+    let cause = "possible cause (only the timing suggests it): kill (n4)";
+    assert!(crash.contains("boom") && crash.contains(cause), "{crash}");
     assert!(!run_dir.witness_history().exists(), "no operations prove a crash");
     fixture.add_stale_read("k3");
     let both = saved_witness(&build_report(&fixture)).unwrap();

@@ -168,6 +168,10 @@ impl ViolationDiagnosis {
         {
             attribution.doubt_fault_after(onset_ns);
         }
+        let describe_fault = |attribution: &FaultAttribution| match damage.lead() {
+            Some(_) => attribution.describe(),
+            None => onset::relabel_cause(&attribution.describe(), onset::POSSIBLE_CAUSE),
+        };
         ViolationDiagnosis {
             nodes: match missed.as_ref().filter(|it| !it.is_ambiguous) {
                 Some(missed) => wording::describe_missed_write(history, missed),
@@ -175,7 +179,7 @@ impl ViolationDiagnosis {
             },
             requests: requests::describe_requests(history, &cited),
             fault: match faults.are_recorded {
-                true => attribution.as_ref().map(FaultAttribution::describe),
+                true => attribution.as_ref().map(describe_fault),
                 false => revealing.and_then(|it| {
                     fault::describe_foreign_nemesis_event(history, it.complete_line()?)
                 }),

@@ -7,6 +7,18 @@ use squall_checker::history::operation::{Operation, Outcome};
 use super::{DamageTotal, ViolationDiagnosis, returned_ns};
 use crate::results::fault_family::{POWER_FAILURES, families_of};
 
+/// The label of the fault behind a single event, such as a crash, which can fall into it by chance.
+pub(super) const POSSIBLE_CAUSE: &str = "possible cause (only the timing suggests it)";
+
+/// Returns the `sentence` about the fault with another `label`, if it names a cause.
+pub(super) fn relabel_cause(sentence: &str, label: &str) -> String {
+    let names_cause = sentence.starts_with("likely cause") || sentence.starts_with(POSSIBLE_CAUSE);
+    match sentence.split_once(": ") {
+        Some((_, faults)) if names_cause => format!("{label}: {faults}"),
+        _ => sentence.to_owned(),
+    }
+}
+
 /// Returns the earliest time at which the damage behind the `cited` operations may have been
 /// complete. The operation that reveals it can come much later.
 pub(super) fn earliest_onset_ns(
@@ -77,17 +89,11 @@ impl ViolationDiagnosis {
         let label = match (has_setting, windows.all(|it| it.cause == self.attribution)) {
             (true, true) => "likely trigger",
             (true, false) => return None,
-            // A single event, such as a crash, can fall into a fault by chance.
-            (false, _) if self.damage.lead().is_none() => {
-                "possible cause (only the timing suggests it)"
-            }
+            (false, _) if self.damage.lead().is_none() => POSSIBLE_CAUSE,
             (false, true) if self.describe_onset_before_faults().is_none() => "likely cause",
             (false, _) => "likely cause of this example",
         };
-        Some(match fault.strip_prefix("likely cause").and_then(|it| it.split_once(": ")) {
-            Some((_, faults)) => format!("{label}: {faults}"),
-            None => fault.clone(),
-        })
+        Some(relabel_cause(fault, label))
     }
 
     /// Returns false if the records point to other faults than those that lose unsynced data.
