@@ -48,7 +48,7 @@ use self::cause::ViolationDiagnosis;
 use self::evidence::ReportEvidence;
 use self::html::{compressed_axis, shown_plan};
 pub(crate) use self::html::{links, markup, page, runs_page, svg};
-pub(crate) use self::notes::quoted_errors::SERVICE_RESTART_EVENT;
+pub(crate) use self::notes::quoted_errors::{SERVICE_RESTART_EVENT, exit_notes};
 use self::notes::{
     account, client_limits, crash_points, known_bugs, sandbox_notes, scope, service_notes,
 };

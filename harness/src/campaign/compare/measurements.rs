@@ -9,7 +9,6 @@ use squall_checker::check::STALL_MS;
 use squall_checker::check::assertions::AssertionOutcome;
 use squall_checker::check::damage::{Damage, MissOutcome};
 use squall_checker::check::evidence::RunEvidence;
-use squall_checker::check::kinds::crash_notes;
 use squall_checker::check::timeline::Timeline;
 use squall_checker::check::upgrade::UpgradeRecord;
 use squall_checker::check::{GUESS_RULE, summarize_guess};
@@ -31,6 +30,7 @@ use super::trace_metrics::TraceMetrics;
 use crate::campaign::JobAccount;
 use crate::campaign::compare::load::LatencySummary;
 use crate::report::debug_build;
+use crate::report::exit_notes;
 use crate::report::outages::{OutageStats, Outages};
 use crate::report::stats::{RunStats, TimeToFirstSuccess};
 use crate::results::failure_key::FailureKey;
@@ -432,7 +432,7 @@ fn measure_history(history: &History, trace_metrics: TraceMetrics) -> RunMeasure
         upgrade: UpgradeRecord::from_history(history),
         stalled: timeline.worst_stall_ms >= STALL_MS,
         effective_faults: count_effective_faults(&timeline),
-        crash_notes: crash_notes(history, &timeline),
+        crash_notes: exit_notes(history, &timeline),
         skipped_workloads: skipped_workloads(history).into_iter().map(|it| it.workload).collect(),
         assertions: AssertionOutcome::from_history(history),
         operations,

@@ -21,7 +21,6 @@ use std::io::BufReader;
 
 use serde::{Deserialize, Serialize};
 use squall_checker::check::assertions::AssertionOutcome;
-use squall_checker::check::kinds::crash_notes;
 use squall_checker::check::timeline::Timeline;
 use squall_checker::history::History;
 use squall_checker::history::parts::skipped_workloads;
@@ -29,6 +28,7 @@ use squall_node::sim::SimTraceLog;
 
 use self::events::{CoverageEvent, TimedCoverageEvent};
 use self::faults::RunFaultLog;
+use crate::report::exit_notes;
 use crate::results::RunDirectory;
 use crate::results::unverified::count_effective_faults;
 
@@ -109,7 +109,7 @@ impl RunCoverage {
         coverage.sights.extend(reached.map(|it| format!("{} {}", it.kind, it.message)));
         let skipped_workloads =
             skipped_workloads(history).into_iter().map(|it| it.workload).collect();
-        let crash_notes = crash_notes(history, &Timeline::from_history(history));
+        let crash_notes = exit_notes(history, &Timeline::from_history(history));
         RunCoverage { pairs, crash_notes, skipped_workloads, assertions, ..coverage }
     }
 }
