@@ -150,6 +150,11 @@ impl ClusterRun {
     /// Waits for the store while the load goes on. Returns the limits of the final reads.
     async fn recover(&self, load: &ActiveLoad<'_>) -> ReadLimits {
         let ClusterRun { pool, cluster, .. } = self;
+        // The recovery would not wait for a node that is down at its start.
+        if pool.plan.fault_kinds().contains("fd") {
+            let deadline = Instant::now() + pool.recovery_bound();
+            wait_while(deadline, || cluster.is_reacting_to_descriptor_shortage()).await;
+        }
         pool.enter_phase("recovery");
         let began = Instant::now();
         let evidence = RecoveryNeeds::new(&load.activity).evidence_after_faults(&pool.plan);

@@ -31,7 +31,7 @@ def watch(reaction):
     while can_open_files():
         time.sleep(0.02)
     if reaction == "segfault":
-        os.kill(os.getpid(), signal.SIGSEGV)
+        signal.raise_signal(signal.SIGSEGV)
     if reaction in ("log", "log-and-exit"):
         print("FATAL: cannot open a file", file=sys.stderr, flush=True)
     if reaction == "log":

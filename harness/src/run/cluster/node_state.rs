@@ -5,6 +5,7 @@
 
 use tokio::task::JoinHandle;
 
+use super::descriptor_shortage::DescriptorShortage;
 use super::services::ServiceState;
 use crate::systems::{Member, NodeJoinInfo};
 
@@ -49,8 +50,7 @@ pub(super) struct NodeProcess {
     /// Whether the node is being removed from the cluster. Its process may then exit without that
     /// counting as a crash.
     pub(super) is_being_removed: bool,
-    /// Until when an `fd` fault can explain that the process gives up.
-    pub(super) descriptor_shortage_end_ns: Option<u64>,
+    pub(super) descriptor_shortage: DescriptorShortage,
     pub(super) watcher: JoinHandle<()>,
 }
 

@@ -16,6 +16,7 @@ use tokio::task::JoinHandle;
 
 use super::NodeCluster;
 use super::crash_watch::NodeCrashWatch;
+use super::descriptor_shortage::DescriptorShortage;
 use super::log::pump_log;
 use super::node_state::{NodeLifecycleState, NodeProcess};
 use crate::deadline::await_with_deadline;
@@ -140,7 +141,7 @@ impl NodeCluster {
                 exit_expected,
                 is_hit_by_fault: false,
                 is_being_removed: false,
-                descriptor_shortage_end_ns: None,
+                descriptor_shortage: DescriptorShortage::default(),
                 watcher,
             });
         });
@@ -283,7 +284,7 @@ impl NodeCluster {
         };
         let lacked_descriptors = self.does_descriptor_shortage_explain(&node, code, &cause);
         if lacked_descriptors {
-            status += " under an `fd` fault";
+            status += " during or just after an `fd` fault";
         }
         let (policy, has_met_fault) = (self.service(&node), self.history.has_recorded_fault());
         let is_orderly_error = (1..126).contains(&code) && !cause.identity.is_defect;

@@ -3,15 +3,22 @@
 use std::fs;
 
 use super::{expect, write_store};
-use crate::common::cluster_or_skip;
+use crate::common::{Squall, cluster_or_skip};
 
-const RESTARTED: &str = "Squall started `n1` again 1 time";
+const RESTARTED: &str = "Squall restarted `n1` at";
 const CRASHED: &str = "crash: node n1 exited unexpectedly";
 const FORBIDS_FATAL: &str = "log.never = ['FATAL']";
 
 /// One fault, which is healed long before the run ends.
 const SCHEDULE: &str = r#"[
     {"id": 0, "at_ms": 1200, "for_ms": 500, "fault": {"fd": {"target": {"node": "n1"}, "spare": 0}}}
+]"#;
+
+/// The same fault, and a pause that begins under it and ends 1.9 s after its heal. The recovery
+/// is due while the node is down.
+const PAUSED_SCHEDULE: &str = r#"[
+    {"id": 0, "at_ms": 800, "for_ms": 1400, "fault": {"fd": {"target": {"node": "n1"}, "spare": 0}}},
+    {"id": 1, "at_ms": 2000, "for_ms": 2100, "fault": {"pause": {"target": {"node": "n1"}}}}
 ]"#;
 
 struct DescriptorControl {
@@ -21,28 +28,32 @@ struct DescriptorControl {
     switches: &'static str,
     /// Further lines of the cluster file.
     fields: &'static str,
+    schedule: &'static str,
 }
 
 impl DescriptorControl {
     fn new(reaction: &'static str) -> DescriptorControl {
-        DescriptorControl { reaction, switches: "", fields: "" }
+        DescriptorControl { reaction, switches: "", fields: "", schedule: SCHEDULE }
     }
 
-    #[track_caller]
-    fn assert_ends_with(&self, code: i32, text: &str) {
-        let Some(squall) = cluster_or_skip() else { return };
-        write_store(&squall, self.switches, self.fields);
+    fn write_files(&self, squall: &Squall) {
+        write_store(squall, self.switches, self.fields);
         let write = |name, text: &str| fs::write(squall.dir().join(name), text).unwrap();
         write("watch.py", include_str!("../../data/descriptor_watch.py"));
         let file = fs::read_to_string(squall.dir().join("store.toml")).unwrap();
         let watched = format!("$FILES/watch.py {} $FILES/store.py node", self.reaction);
         write("store.toml", &file.replace("$FILES/store.py node", &watched));
+    }
 
+    #[track_caller]
+    fn assert_ends_with(&self, code: i32, text: &str) {
+        let Some(squall) = cluster_or_skip() else { return };
+        self.write_files(&squall);
         let line = "plan store.toml --nodes 1 --rate 100 --time 5s --faults fd --seed 1";
         let planned = squall.run(&Vec::from_iter(line.split(' ')));
         let mut plan: serde_json::Value = serde_json::from_str(&planned.stdout).unwrap();
-        plan["schedule"] = serde_json::from_str(SCHEDULE).unwrap();
-        write("plan.json", &plan.to_string());
+        plan["schedule"] = serde_json::from_str(self.schedule).unwrap();
+        fs::write(squall.dir().join("plan.json"), plan.to_string()).unwrap();
 
         let run = squall.run(&["run", "--plan", "plan.json"]);
         assert_eq!(expect(&run, code, text), Ok(()));
@@ -69,6 +80,28 @@ fn a_segfault_without_descriptors_is_a_crash() {
 fn an_fd_fault_explains_an_exit_only_until_just_after_its_heal() {
     DescriptorControl::new("exit-at-heal").assert_ends_with(0, RESTARTED);
     DescriptorControl::new("exit-later").assert_ends_with(1, CRASHED);
+}
+
+#[test]
+#[ignore = "nightly: runs a real cluster"]
+fn a_node_that_is_paused_at_the_heal_may_exit_when_it_resumes() {
+    let control = DescriptorControl::new("exit-at-heal");
+    DescriptorControl { schedule: PAUSED_SCHEDULE, ..control }.assert_ends_with(0, RESTARTED);
+}
+
+#[test]
+#[ignore = "nightly: runs a campaign and a comparison"]
+fn jobs_say_that_a_node_was_restarted() {
+    let Some(squall) = cluster_or_skip() else { return };
+    DescriptorControl::new("exit").write_files(&squall);
+    for mut job in [
+        vec!["fuzz", "store.toml", "--runs=1", "--", "--nodes=1"],
+        vec!["compare", "store.toml --nodes=1", "store.toml --nodes=2", "--runs=1"],
+    ] {
+        job.extend(["--time=5s", "--faults=fd"]);
+        let output = squall.run(&job);
+        assert_eq!(expect(&output, 0, "note: in a run, Squall restarted `n"), Ok(()));
+    }
 }
 
 #[test]

@@ -53,6 +53,7 @@ impl ProcessInjector {
     }
 
     async fn pause(&self, node: &str) -> Result<Option<ProbeEvidence>> {
+        self.cluster.record_pause(node);
         let disk = self.cluster.disk(node).cloned();
         // A process blocked on disk I/O stops only once the request completes, but before it sees
         // the result.
@@ -84,6 +85,7 @@ impl Injector for ProcessInjector {
                 update.evidence.extend(kill_node(&self.cluster, node, power_stays).await?);
             }
             for node in &update.change.resume {
+                self.cluster.record_resumption(node);
                 update.evidence.extend(self.signal_node(node, process::resume).await?);
             }
             // All other faults wait for these starts.
