@@ -30,7 +30,7 @@ const CONTROLS: [(&str, &str, &str, &str, i32, &str); 33] = [
     ("", "run = 'APP driver always'", "gateway retries", "run", 1, "listed once"),
     ("", "run = 'APP driver always'", "gateway", "run", 0, "longest outage: 5."),
     ("", "run = 'APP driver always'", "worker", KILLS, 1, "exited unexpectedly"),
-    ("", "run = 'APP driver always'", "worker; restart = 'always'", KILLS, 0, "`worker` again"),
+    ("", "run = 'APP driver always'", "worker; restart = 'always'", KILLS, 0, "restarted `worker`"),
     ("", "run = 'APP driver always'", "worker; restart = 'always'", "run", 0, "all took effect"),
     (
         "",
