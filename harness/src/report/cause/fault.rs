@@ -18,6 +18,7 @@ use squall_checker::history::event::EventProcess;
 use squall_checker::history::operation::Outcome;
 use squall_checker::seconds::seconds;
 
+use super::HistoryDamage;
 use super::takeovers::{LeaderTakeover, find_takeovers};
 use crate::report::stats_text::describe_fault_target;
 use crate::results::fault_family::{NODE_CRASHES, POWER_FAILURES, families_of};
@@ -152,6 +153,9 @@ pub(in crate::report) struct FaultAttribution {
     pub(in crate::report) candidate_faults: Vec<SuspectFault>,
     #[serde(skip_serializing_if = "Option::is_none")]
     leader_change: Option<LeaderTakeover>,
+    /// Whether the likely fault is a change of version that no other fault has followed.
+    #[serde(skip)]
+    is_version_change: bool,
 }
 
 /// The faults and leader changes of a run.
@@ -218,9 +222,11 @@ impl<'a> RunFaults<'a> {
     pub(super) fn attribute(&self, sites: &[ViolationSite<'_>]) -> FaultAttribution {
         let Some(site) = sites.first() else { return FaultAttribution::default() };
         let removal = || sites.iter().find_map(|site| self.removal_behind(site));
-        if let Some(change) = self.version_change_behind(site).or_else(removal) {
+        let version_change = self.version_change_behind(site);
+        if let Some(change) = version_change.or_else(removal) {
             let likely_fault = Some(SuspectFault::new(change));
-            return FaultAttribution { likely_fault, ..Default::default() };
+            let is_version_change = version_change.is_some();
+            return FaultAttribution { likely_fault, is_version_change, ..Default::default() };
         }
         let weigh = |fault| sites.iter().map(|site| self.weigh_with_pauses(fault, site)).sum();
         let weighed = self.begun_by(site.found_ns).map(|it| (weigh(it), it));
@@ -255,6 +261,7 @@ impl<'a> RunFaults<'a> {
             held_back_by: None,
             candidate_faults: listed.map(|(_, it)| SuspectFault::new(it.1)).collect(),
             leader_change: self.find_leader_change(site, is_clear.then_some(first)).cloned(),
+            is_version_change: false,
         }
     }
 
@@ -322,7 +329,7 @@ impl<'a> RunFaults<'a> {
         }
         let (likely_fault, held_back_by) =
             (deposer.map(SuspectFault::new), holder.map(SuspectFault::new));
-        FaultAttribution { likely_fault, held_back_by, candidate_faults: Vec::new(), leader_change }
+        FaultAttribution { likely_fault, held_back_by, leader_change, ..Default::default() }
     }
 
     /// Returns the first leader change during the violation that involves its nodes or its fault.
@@ -581,6 +588,12 @@ impl FaultAttribution {
         if let Some(fault) = self.likely_fault.take_if(|it| it.asked_ns > onset_ns) {
             *self = FaultAttribution { candidate_faults: vec![fault], ..Default::default() };
         }
+    }
+
+    /// Returns whether only the timing points to the fault. A single event, such as a crash, can
+    /// fall into a fault by chance.
+    pub(super) fn rests_on_timing(&self, damage: &HistoryDamage) -> bool {
+        damage.lead().is_none() && !self.is_version_change
     }
 
     /// Returns whether faults may be to blame, but none is singled out.

@@ -168,9 +168,12 @@ impl ViolationDiagnosis {
         {
             attribution.doubt_fault_after(onset_ns);
         }
-        let describe_fault = |attribution: &FaultAttribution| match damage.lead() {
-            Some(_) => attribution.describe(),
-            None => onset::relabel_cause(&attribution.describe(), onset::POSSIBLE_CAUSE),
+        let describe_fault = |attribution: &FaultAttribution| {
+            if attribution.rests_on_timing(&damage) {
+                onset::relabel_cause(&attribution.describe(), onset::POSSIBLE_CAUSE)
+            } else {
+                attribution.describe()
+            }
         };
         ViolationDiagnosis {
             nodes: match missed.as_ref().filter(|it| !it.is_ambiguous) {

@@ -7,7 +7,6 @@ use squall_checker::history::operation::{Operation, Outcome};
 use super::{DamageTotal, ViolationDiagnosis, returned_ns};
 use crate::results::fault_family::{POWER_FAILURES, families_of};
 
-/// The label of the fault behind a single event, such as a crash, which can fall into it by chance.
 pub(super) const POSSIBLE_CAUSE: &str = "possible cause (only the timing suggests it)";
 
 /// Returns the `sentence` about the fault with another `label`, if it names a cause.
@@ -89,7 +88,7 @@ impl ViolationDiagnosis {
         let label = match (has_setting, windows.all(|it| it.cause == self.attribution)) {
             (true, true) => "likely trigger",
             (true, false) => return None,
-            (false, _) if self.damage.lead().is_none() => POSSIBLE_CAUSE,
+            (false, _) if self.attribution.rests_on_timing(&self.damage) => POSSIBLE_CAUSE,
             (false, true) if self.describe_onset_before_faults().is_none() => "likely cause",
             (false, _) => "likely cause of this example",
         };
