@@ -38,9 +38,10 @@ impl DescriptorControl {
 
     fn write_files(&self, squall: &Squall) {
         write_store(squall, self.switches, self.fields);
-        let write = |name, text: &str| fs::write(squall.dir().join(name), text).unwrap();
+        let write =
+            |name, text: &str| fs::write(squall.dir().join(name), text).expect("a test file");
         write("watch.py", include_str!("../../data/descriptor_watch.py"));
-        let file = fs::read_to_string(squall.dir().join("store.toml")).unwrap();
+        let file = fs::read_to_string(squall.dir().join("store.toml")).expect("a test file");
         let watched = format!("$FILES/watch.py {} $FILES/store.py node", self.reaction);
         write("store.toml", &file.replace("$FILES/store.py node", &watched));
     }
@@ -51,9 +52,9 @@ impl DescriptorControl {
         self.write_files(&squall);
         let line = "plan store.toml --nodes 1 --rate 100 --time 5s --faults fd --seed 1";
         let planned = squall.run(&Vec::from_iter(line.split(' ')));
-        let mut plan: serde_json::Value = serde_json::from_str(&planned.stdout).unwrap();
-        plan["schedule"] = serde_json::from_str(self.schedule).unwrap();
-        fs::write(squall.dir().join("plan.json"), plan.to_string()).unwrap();
+        let mut plan: serde_json::Value = serde_json::from_str(&planned.stdout).expect("a plan");
+        plan["schedule"] = serde_json::from_str(self.schedule).expect("a schedule");
+        fs::write(squall.dir().join("plan.json"), plan.to_string()).expect("a test file");
 
         let run = squall.run(&["run", "--plan", "plan.json"]);
         assert_eq!(expect(&run, code, text), Ok(()));
