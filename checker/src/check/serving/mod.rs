@@ -207,7 +207,8 @@ impl<'a> ServiceHistory<'a> {
         );
         let probes =
             requests::probes(self.history, SERVICE_PROBE).filter(|(probe, _)| probe.node == *name);
-        let error = probes.filter_map(|(probe, _)| probe.error).last();
+        let sent = probes.filter(|(probe, _)| probe.reply != ReplyClass::Unsent);
+        let error = sent.filter_map(|(probe, _)| probe.error).last();
         let error = error.map(|it| format!("last error: {}", printable(&it, ERROR_CHARS_MAX)));
         Some(finding.with_evidence([proof].into_iter().chain(error)))
     }

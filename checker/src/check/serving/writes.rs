@@ -75,17 +75,23 @@ impl ServiceHistory<'_> {
             let error = probes
                 .iter()
                 .rev()
-                .filter(|it| it.0.node == *node)
+                .filter(|it| it.0.node == *node && it.0.reply != ReplyClass::Unsent)
                 .find_map(|it| it.0.error.as_ref())?;
             Some(format!(
                 "last write to a fresh key on {node}: {}",
                 printable(error, ERROR_CHARS_MAX)
             ))
         });
+        let mut unsent = probes.iter().filter(|it| it.0.reply == ReplyClass::Unsent);
+        let unsent = unsent.find(|it| !is_proved && it.0.began_ns >= window.start_ns);
+        let gap = unsent.and_then(|(probe, _)| {
+            let error = printable(probe.error.as_ref()?, ERROR_CHARS_MAX);
+            Some(format!("a write at {} was not sent: {error}", seconds(probe.began_ns)))
+        });
         Some(
             PROMISE
                 .check((self.history, self.timeline), &what, (is_proved, Verdict::Vacuous))
-                .with_evidence(errors),
+                .with_evidence(gap.into_iter().chain(errors)),
         )
     }
 }

@@ -206,8 +206,12 @@ fn a_follower_that_refuses_or_a_broken_client_is_not_a_node_that_stopped_serving
     }
 }
 
-/// Returns the verdict on writes for a store that serves reads, and refuses writes after the kill.
 fn verdict_on_writes(changes: &[fn(&mut RestartStory)]) -> Option<Verdict> {
+    finding_on_writes(changes).map(|it| it.verdict)
+}
+
+/// Returns the finding for a store that serves reads, and refuses writes after the kill.
+fn finding_on_writes(changes: &[fn(&mut RestartStory)]) -> Option<RuleFinding> {
     let mut run = RestartStory { after: [""; 3], ..RestartStory::new() };
     run.header["accepts_writes_again"] = true.into();
     for (second, node) in
@@ -221,7 +225,7 @@ fn verdict_on_writes(changes: &[fn(&mut RestartStory)]) -> Option<Verdict> {
     let write =
         |kind| json!({"time": 0, "type": kind, "process": 9, "f": "write", "key": "w", "value": 1});
     let findings = run.findings([write("invoke"), write("ok")].into_iter().chain(run.lines()));
-    findings.into_iter().find(|it| it.rule == "recovery").map(|it| it.verdict)
+    findings.into_iter().find(|it| it.rule == "recovery")
 }
 
 #[test]
@@ -241,4 +245,22 @@ fn a_store_that_accepts_no_writes_again_is_invalid_only_with_the_promise_and_the
     }
     assert_eq!(verdict_on_writes(&[|run| run.is_healed = false]), None);
     assert_eq!(verdict_on_writes(&[|run| run.events[60].2["reply"] = "served".into()]), None);
+}
+
+#[test]
+fn a_probe_that_was_not_sent_explains_a_gap_and_is_no_error_of_the_node() {
+    fn unsent(second: u64) -> Value {
+        let began_ns = second * 1_000_000_000;
+        json!({"node": "n2", "began_ns": began_ns, "reply": "unsent", "error": "no process"})
+    }
+    let mut run = RestartStory::new();
+    run.events.push((25, SERVICE_PROBE, unsent(25)));
+    let evidence = run.finding().unwrap().evidence;
+    assert!(evidence.iter().all(|it| !it.contains("no process")), "{evidence:?}");
+
+    let finding = finding_on_writes(&[|run| {
+        run.events.retain(|it| !(4..11).contains(&it.0));
+        run.events.push((5, crate::check::serving::WRITE_PROBE, unsent(5)));
+    }]);
+    assert_eq!(finding.unwrap().evidence[1..], ["a write at 5.000 s was not sent: no process"]);
 }
