@@ -237,7 +237,7 @@ fn run_in_mount_namespace(
     setup: &str,
     arguments: &str,
 ) -> (Option<i32>, String, String) {
-    let script = format!("{setup} && exec {} {arguments}", env!("CARGO_BIN_EXE_squall"));
+    let script = format!("{setup} && exec '{}' {arguments}", env!("CARGO_BIN_EXE_squall"));
     let output = Command::new("unshare")
         .args(["--mount", "sh", "-c", &script])
         .current_dir(squall.dir())

@@ -259,7 +259,7 @@ fn all_includes_supported_link_faults_but_not_undetectable_corruption() {
 fn without_tun_all_faults_fall_back_to_the_kernel_network() {
     let Some(squall) = sandbox_or_skip() else { return };
     let script = format!(
-        "mount -t tmpfs none /dev/net && exec {} run raft --seed 3 --time 9s --faults all",
+        "mount -t tmpfs none /dev/net && exec '{}' run raft --seed 3 --time 9s --faults all",
         env!("CARGO_BIN_EXE_squall")
     );
     // Runs as root of a user namespace, so that an ordinary user can mount.

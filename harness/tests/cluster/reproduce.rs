@@ -111,7 +111,8 @@ fn create_repository(dir: &Path) {
     for (subject, change) in
         [("right", ""), ("wrong", "s/--versions quorum/--versions coordinator-local/")]
     {
-        let script = format!("#!/bin/sh\nexec {squall} $(printf %s \"$*\" | sed -E '{change}')\n");
+        let script =
+            format!("#!/bin/sh\nexec '{squall}' $(printf %s \"$*\" | sed -E '{change}')\n");
         fs::write(dir.join("store"), script).expect("a script");
         let mode = fs::Permissions::from_mode(0o755);
         fs::set_permissions(dir.join("store"), mode).expect("a mode");
