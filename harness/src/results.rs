@@ -45,6 +45,7 @@ pub use self::store::CheckResultFiles;
 mod arguments;
 pub(crate) mod coverage;
 mod error;
+pub(crate) mod exit_notes;
 mod external;
 pub(crate) mod failure_key;
 pub(crate) mod fault_family;

@@ -48,7 +48,6 @@ use self::cause::ViolationDiagnosis;
 use self::evidence::ReportEvidence;
 use self::html::{compressed_axis, shown_plan};
 pub(crate) use self::html::{links, markup, page, runs_page, svg};
-pub(crate) use self::notes::quoted_errors::{SERVICE_RESTART_EVENT, exit_notes};
 use self::notes::{
     account, client_limits, crash_points, known_bugs, sandbox_notes, scope, service_notes,
 };
@@ -63,6 +62,7 @@ pub(crate) use self::terminal::{json_output, rerun, table};
 use crate::exit;
 use crate::results::DiagramFiles;
 use crate::results::RenderedReport;
+use crate::results::exit_notes::describe_restarts;
 use crate::results::{CheckResultFiles, ResultsError, RunDirectory};
 
 /// The result of checking a history, with its statistics and diagrams.
@@ -222,8 +222,8 @@ impl Report {
         objects.evidence.warnings.extend(client_limits::describe_client_crashes(history));
         objects.evidence.warnings.extend(client_limits::describe_unknown_rows(history));
         objects.evidence.warnings.extend(client_limits::describe_skipped_workloads(history));
-        objects.evidence.warnings.extend(notes::quoted_errors::describe_stack_traces(history));
-        objects.evidence.warnings.extend(notes::quoted_errors::describe_restarts(history));
+        objects.evidence.warnings.extend(notes::stack_traces::describe_stack_traces(history));
+        objects.evidence.warnings.extend(describe_restarts(history));
         result.notes.extend(objects.evidence.warnings.iter().cloned());
         result.notes.extend(sandbox_notes::notes_for_verdict(
             history,

@@ -28,8 +28,8 @@ use squall_node::sim::SimTraceLog;
 
 use self::events::{CoverageEvent, TimedCoverageEvent};
 use self::faults::RunFaultLog;
-use crate::report::exit_notes;
 use crate::results::RunDirectory;
+use crate::results::exit_notes::exit_notes;
 use crate::results::unverified::count_effective_faults;
 
 /// What one or more runs exercised: the faults that took effect, and the cluster states that were

@@ -15,8 +15,8 @@ use tokio::time::sleep;
 
 use super::NodeCluster;
 use super::node_state::NodeProcess;
-use crate::report::SERVICE_RESTART_EVENT;
 use crate::report::stdout::print_note;
+use crate::results::exit_notes::SERVICE_RESTART_EVENT;
 use crate::systems::Member;
 use crate::systems::cluster_file::ClusterService;
 use crate::systems::cluster_file::service_table::RestartPolicy;

@@ -1,5 +1,4 @@
-//! Quotes the errors that are no violation: stack traces of drivers, and the exits of nodes and
-//! services that were restarted.
+//! Describes the exits of nodes and services that are no violation.
 
 use std::collections::BTreeMap;
 
@@ -7,30 +6,13 @@ use squall_checker::check::kinds::crash_notes;
 use squall_checker::check::timeline::Timeline;
 use squall_checker::escape::printable;
 use squall_checker::history::History;
-use squall_checker::history::driver_events::DriverEvent;
 use squall_checker::seconds::seconds;
 
 /// The `f` of the harness event that records a restart after a node or service has exited by
 /// itself. It has a `name` only after the set-up.
 pub(crate) const SERVICE_RESTART_EVENT: &str = "service-restart";
 
-const STACK_TRACES_MAX: usize = 2;
 const QUOTE_CHARS_MAX: usize = 200;
-
-pub(in crate::report) fn describe_stack_traces(history: &History) -> Vec<String> {
-    let mut all =
-        Vec::from_iter(history.marks.iter().filter_map(|mark| match mark.driver_event()? {
-            DriverEvent::StackTrace { source, error } => Some((source, error)),
-            _ => None,
-        }));
-    // Faults cause many errors, but no failed assertion.
-    all.sort_by_key(|(_, error)| !error.to_lowercase().contains("assert"));
-    let describe = |(source, error): (String, String)| {
-        let [source, error] = [source, error].map(|it| printable(&it, QUOTE_CHARS_MAX));
-        format!("{source} printed a stack trace, which does not affect the verdict: {error}")
-    };
-    all.into_iter().take(STACK_TRACES_MAX).map(describe).collect()
-}
 
 /// The restarts of one node or service.
 struct Restarts {
@@ -63,7 +45,7 @@ fn restarts_by_name(history: &History) -> BTreeMap<String, Restarts> {
     by_name
 }
 
-pub(in crate::report) fn describe_restarts(history: &History) -> Vec<String> {
+pub(crate) fn describe_restarts(history: &History) -> Vec<String> {
     restarts_by_name(history).iter().map(|(name, restarts)| restarts.describe(name)).collect()
 }
 

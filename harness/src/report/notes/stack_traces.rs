@@ -1,0 +1,23 @@
+//! Quotes the stack traces of drivers, which are no violation.
+
+use squall_checker::escape::printable;
+use squall_checker::history::History;
+use squall_checker::history::driver_events::DriverEvent;
+
+const STACK_TRACES_MAX: usize = 2;
+const QUOTE_CHARS_MAX: usize = 200;
+
+pub(in crate::report) fn describe_stack_traces(history: &History) -> Vec<String> {
+    let mut all =
+        Vec::from_iter(history.marks.iter().filter_map(|mark| match mark.driver_event()? {
+            DriverEvent::StackTrace { source, error } => Some((source, error)),
+            _ => None,
+        }));
+    // Faults cause many errors, but no failed assertion.
+    all.sort_by_key(|(_, error)| !error.to_lowercase().contains("assert"));
+    let describe = |(source, error): (String, String)| {
+        let [source, error] = [source, error].map(|it| printable(&it, QUOTE_CHARS_MAX));
+        format!("{source} printed a stack trace, which does not affect the verdict: {error}")
+    };
+    all.into_iter().take(STACK_TRACES_MAX).map(describe).collect()
+}
