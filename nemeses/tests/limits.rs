@@ -13,7 +13,7 @@
 mod support;
 
 use std::fs::{self, File};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -105,8 +105,7 @@ struct CgroupFixture {
 
 impl CgroupFixture {
     /// Creates a node's cgroups, or reports a skip and returns `None` if the host refuses. That is
-    /// no
-    /// failure even in CI, because the User Mode Linux test covers cgroups.
+    /// no failure even in CI, because the User Mode Linux test covers cgroups.
     fn new(test: &str) -> Option<CgroupFixture> {
         let groups = RunCgroups::create(test).unwrap();
         if !groups.refused.is_empty() {
@@ -169,25 +168,35 @@ fn acts_as_a_cgroup_worker_when_run_as_a_child() {
     let (kind, procs_files) = (args.next().unwrap(), args.map(Into::into).collect::<Vec<_>>());
     match kind.strip_prefix("hog:") {
         Some(bytes) => load::hog_memory(&procs_files, bytes.parse().unwrap()).unwrap(),
+        None if kind == "stall" => eprintln!("{}", burn_then_stall(&procs_files).as_micros()),
         None => {
             eprintln!("{}", load::burn_cpu(&procs_files, load::BURN_DURATION).unwrap().as_micros())
         }
     }
 }
 
-/// A burner that gets no CPU time is not throttled, whether or not its group has a quota.
+/// Acts as a burner that a busy machine keeps below its quota, and returns the CPU time it got.
+///
+/// The kernel stops counting the periods of an idle group. It counts again only once the group has
+/// used up the few milliseconds that each CPU holds for it, so the burner cannot just sleep.
+fn burn_then_stall(procs_files: &[PathBuf]) -> Duration {
+    let before = load::burn_cpu(procs_files, Duration::ZERO).unwrap();
+    let mut used = Duration::ZERO;
+    while used < Duration::from_millis(10) {
+        used = load::burn_cpu(&[], Duration::from_millis(1)).unwrap() - before;
+    }
+    std::thread::sleep(load::BURN_DURATION);
+    used
+}
+
+/// A burner that gets little CPU time is not throttled, whether or not its group has a quota.
 #[test]
 fn a_stalled_burner_does_not_prove_that_a_quota_is_gone() {
     let Some(group) = CgroupFixture::new("a_stalled_burner_does_not_prove_that_a_quota_is_gone")
     else {
         return;
     };
-    let stalled = || {
-        let mut shell = Command::new("/bin/sh");
-        let script = "for file; do echo 0 > \"$file\"; done; sleep 0.3; echo 0";
-        shell.args(["-c", script, "sh"]).args(group.node.procs_files());
-        shell
-    };
+    let stalled = || group.worker_command("stall");
     let seems_healed = || verify_cpu_limit(&group.node, None, stalled, Duration::ZERO).unwrap().ok;
     let seems_limited =
         || verify_cpu_limit(&group.node, Some(20), stalled, Duration::ZERO).unwrap().ok;
