@@ -18,6 +18,8 @@ pub(crate) struct NodeLifecycleState {
     pub(super) has_run: bool,
     /// Whether the node has ever been ready, which shows that its address and port are right.
     pub(super) was_ready: bool,
+    /// Whether Squall has stopped the whole cluster since the node's last start.
+    pub(super) is_shut_down: bool,
     /// Exit status of the node's last process.
     pub(super) exit_status: Option<String>,
     pub(super) service: ServiceState,

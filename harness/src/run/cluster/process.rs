@@ -131,6 +131,7 @@ impl NodeCluster {
             let watcher =
                 tasks::spawn(Arc::clone(self).supervise(node.to_owned(), child, pump, crashes));
             state.has_run = true;
+            state.is_shut_down = false;
             state.service.record_start();
             state.service.is_restarted = is_by_policy;
             if !is_by_policy {
@@ -238,6 +239,7 @@ impl NodeCluster {
         // Removing a process from the node's state keeps its exit from being recorded.
         let take_process = |node: &mut NodeLifecycleState| {
             (node.service.is_in_setup, node.service.is_restart_due) = (false, false);
+            node.is_shut_down = true;
             node.process.take()
         };
         let mut stopping: Vec<NodeProcess> = Vec::new();

@@ -80,6 +80,10 @@ impl NodeCluster {
     ) -> Option<NodeStatus> {
         let began = Instant::now();
         let result = self.poll_until_ready(node, timeout).await;
+        // An aborted task runs on until its next await, so it can see the end of the run.
+        if result.is_err() && self.with_state(node, |node| node.is_shut_down) {
+            return None;
+        }
         if result.is_err() && self.is_disk_damaged(node) && !self.is_running(node) {
             return None; // The node may refuse to start on a disk that a fault has damaged.
         }
@@ -121,5 +125,33 @@ impl NodeCluster {
             || "its process is not running".into(),
             |status| format!("its process ended with {status}"),
         )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use super::*;
+    use crate::run::record::test_support::{read_events, temp_recorder};
+    use crate::systems::raft::RaftSettings;
+    use crate::systems::{Member, SystemSettings};
+
+    #[tokio::test]
+    async fn only_a_node_that_squall_did_not_stop_is_recorded_as_not_ready() {
+        for (is_stopped_by_squall, n_records) in [(false, 1), (true, 0)] {
+            let (dir, recorder) = temp_recorder();
+            let system = RaftSettings::default().open(0, None).unwrap();
+            let members = vec![Member { id: "n1".into(), address: Ipv4Addr::LOCALHOST }];
+            let cluster =
+                NodeCluster::from_existing(system.into(), members, recorder.handle()).unwrap();
+            cluster.set_stopped_hosts(["n1".into()].into());
+            if is_stopped_by_squall {
+                cluster.stop_all().await;
+            }
+            assert!(cluster.wait_ready("n1", "recovery", Duration::ZERO).await.is_none());
+            recorder.close().unwrap();
+            assert_eq!(read_events(&dir).len(), n_records);
+        }
     }
 }
