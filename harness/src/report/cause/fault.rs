@@ -106,7 +106,7 @@ impl ViolationSite<'_> {
     /// Returns whether `fault` cut the power of the writes' nodes after one write was last seen.
     fn may_be_lost_to_power_failure(&self, fault: &InjectionRecord) -> bool {
         self.is_loss
-            && families_of(&fault.kind).contains(&POWER_FAILURES)
+            && is_power_failure(fault)
             && self.first_intact_ns <= start_ns(fault).1
             && self.nodes.iter().all(|node| is_on_node(fault, node))
     }
@@ -263,6 +263,19 @@ impl<'a> RunFaults<'a> {
             leader_change: self.find_leader_change(site, is_clear.then_some(first)).cloned(),
             is_version_change: false,
         }
+    }
+
+    /// If `cause` singles out a power failure, returns when the previous one of the same nodes began.
+    pub(super) fn previous_power_failure_ns(&self, cause: &FaultAttribution) -> Option<u64> {
+        let id = cause.likely_fault.as_ref()?.id;
+        let blamed = self.faults.iter().find(|it| it.id == id && is_power_failure(it))?;
+        let nodes = targets(blamed);
+        self.faults
+            .iter()
+            .filter(|it| is_power_failure(it) && nodes.iter().all(|node| is_on_node(it, node)))
+            .map(|it| start_ns(it).1)
+            .filter(|ns| *ns < start_ns(blamed).0)
+            .max()
     }
 
     /// Returns whether the timing says little about `fault`: the writes were intact after it began,
@@ -469,6 +482,10 @@ impl<'a> RunFaults<'a> {
 
 fn is_background(fault: &InjectionRecord) -> bool {
     BACKGROUND_KINDS.contains(&&*fault.kind)
+}
+
+fn is_power_failure(fault: &InjectionRecord) -> bool {
+    families_of(&fault.kind).contains(&POWER_FAILURES)
 }
 
 fn is_clock(fault: &InjectionRecord) -> bool {

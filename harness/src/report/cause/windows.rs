@@ -318,9 +318,36 @@ impl<'a> WindowFinder<'a> {
         let mut start = 0;
         let windows = windows.into_iter().flat_map(|(end, cause, found_ns)| {
             let misses = &misses[std::mem::replace(&mut start, end)..end];
-            self.split_before_cause(misses, (cause, found_ns), is_loss)
+            if is_loss {
+                self.split_at_power_failures(misses, (cause, found_ns))
+            } else {
+                self.split_before_cause(misses, (cause, found_ns), false)
+            }
         });
         windows.collect()
+    }
+
+    /// Builds the windows of the vanished writes `misses`. A power failure destroys only unsynced
+    /// data, so it is not the `cause` for writes that nobody saw after an earlier one.
+    fn split_at_power_failures(
+        &self,
+        misses: &[MissedWrite<'_>],
+        (cause, found_ns): (FaultAttribution, u64),
+    ) -> Vec<DamageWindow> {
+        let previous_ns = self.faults.previous_power_failure_ns(&cause);
+        let last_seen_ns = |it: &MissedWrite<'_>| it.intact_ns.max(returned_ns(it.write));
+        let (early, late): (Vec<_>, Vec<_>) =
+            misses.iter().partition(|it| previous_ns.is_some_and(|ns| last_seen_ns(it) <= ns));
+        let mut windows = self.split_before_cause(&late, (cause, found_ns), true);
+        if let Some(previous_ns) = previous_ns.filter(|_| !early.is_empty()) {
+            let mut site = self.loss_site(&early);
+            let found_ns = site.found_ns;
+            // Only the faults up to the earlier power failure are suspects.
+            site.found_ns = found_ns.min(previous_ns);
+            let cause = self.faults.attribute(&[site]);
+            windows.extend(self.split_at_power_failures(&early, (cause, found_ns)));
+        }
+        windows
     }
 
     /// Builds the window of `misses`. Losses that were observed before its `cause` began have

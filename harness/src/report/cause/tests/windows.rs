@@ -1,6 +1,6 @@
 //! Tests how the damage is divided into windows, and which faults each is blamed on.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use squall_checker::check::{CheckOptions, NodeTraceAvailability};
 
 use super::history;
@@ -85,6 +85,25 @@ fn a_power_failure_in_the_middle_of_a_window_is_a_candidate() {
     let (text, _, damage) = reports("set", &format!("{rows}; final; n1 read [1]; end"));
     let candidates = damage["lost_writes"]["windows"][0]["candidate_faults"].as_array();
     assert!(candidates.is_some_and(|all| all.iter().any(|it| it["kind"] == "power")), "{text}");
+}
+
+#[test]
+fn a_power_failure_is_not_blamed_for_writes_that_nobody_saw_after_an_earlier_one() {
+    let causes = |between: &str, last: &str| {
+        let rows = format!(
+            "n1 add 1; n1 add 2; n1 add 3; n1 add 4; {between}; {} n1 add 5; n1 add 6; +{last} n1; \
+             -{last} n1; final; n1 read [1]; end",
+            idle(20)
+        );
+        let damage = reports("set", &rows).2;
+        let windows = damage["lost_writes"]["windows"].as_array().unwrap().iter();
+        json!(Vec::from_iter(windows.map(|it| [&it["count"], &it["likely_fault"]["kind"]])))
+    };
+    assert_eq!(causes("+torn n1; -torn n1", "power"), json!([[3, "torn"], [2, "power"]]));
+    assert_eq!(causes("+torn n1; -torn n1; n1 read [1,2,3,4]", "power"), json!([[5, "power"]]));
+    assert_eq!(causes("+torn n2; -torn n2", "power"), json!([[5, "power"]]));
+    // A wipe also destroys what the disk held.
+    assert_eq!(causes("+torn n1; -torn n1", "wipe"), json!([[5, "wipe"]]));
 }
 
 #[test]
