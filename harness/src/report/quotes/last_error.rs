@@ -43,7 +43,7 @@ pub(super) fn quote(
     let (since, first_seen) = (seconds(since_ns), seconds(first["time"].as_u64()?));
     let count = plural(operations.len() as u64, "request");
     let title = logs.quote(&format!(
-        "{count} after {since} ended with `{kind}`, an error that began at {first_seen}; the last one"
+        "{count} after {since} ended with `{kind}`, a kind of error first seen at {first_seen}; the last one"
     ));
     let lines = vec![logs.quote(&format!("{}: {message}", history.node(last)?))];
     Some(NodeQuotation { title, excerpt: lines.clone(), lines })
