@@ -370,11 +370,8 @@ impl<'a> WindowFinder<'a> {
             let mut site = self.loss_site(&part);
             let observed_ns = part.iter().filter_map(|it| self.observed_ns(it)).min();
             site.found_ns = observed_ns.filter(|_| !has_late).unwrap_or(site.found_ns);
-            self.split_before_cause(
-                &part,
-                (self.faults.attribute(std::slice::from_ref(&site)), site.found_ns),
-                true,
-            )
+            let cause = self.faults.attribute(std::slice::from_ref(&site));
+            self.split_at_power_failures(&part, (cause, site.found_ns))
         });
         parts.collect()
     }

@@ -23,7 +23,7 @@ fn history(workload: &str, rows: &str) -> History {
             let is_start = words[0].starts_with('+');
             faults.extend(is_start.then_some(kind));
             let value = json!({
-                "id": faults.iter().position(|it| *it == kind),
+                "id": faults.iter().rposition(|it| *it == kind),
                 "stage": if is_start { "applied" } else { "healed" },
                 "resolved": {"resolved": {"nodes": [words[1]]}}, "probe": {"ok": true},
             });

@@ -1,5 +1,9 @@
 //! Tests how the damage is divided into windows, and which faults each is blamed on.
 
+use std::collections::BTreeMap;
+
+use rand::{RngExt as _, SeedableRng as _};
+use rand_chacha::ChaCha8Rng;
 use serde_json::{Value, json};
 use squall_checker::check::{CheckOptions, NodeTraceAvailability};
 
@@ -104,6 +108,41 @@ fn a_power_failure_is_not_blamed_for_writes_that_nobody_saw_after_an_earlier_one
     assert_eq!(causes("+torn n2; -torn n2", "power"), json!([[5, "power"]]));
     // A wipe also destroys what the disk held.
     assert_eq!(causes("+torn n1; -torn n1", "wipe"), json!([[5, "wipe"]]));
+}
+
+#[test]
+fn no_power_failure_is_blamed_for_what_an_earlier_one_destroyed() {
+    let mut n_blamed = 0;
+    for seed in 0..100 {
+        let mut rng = ChaCha8Rng::seed_from_u64(seed);
+        let (mut rows, mut failures_ns) = (Vec::new(), Vec::new());
+        // The store never syncs, so each power failure empties it.
+        for _ in 0..4 {
+            let mut values = BTreeMap::new();
+            for _ in 0..rng.random_range(3..15) {
+                let key = rng.random_range(0..8);
+                if rng.random_bool(0.7) {
+                    values.insert(key, rows.len());
+                    rows.push(format!("n1 write {} ok k{key}", rows.len()));
+                } else {
+                    rows.push(format!("n1 read {} ok k{key}", json!(values.get(&key))));
+                }
+            }
+            failures_ns.push((rows.len() as u64 + 1) * 100_000_000);
+            rows.extend(["+power n1".into(), "-power n1".into()]);
+        }
+        rows.push("final".into());
+        rows.extend((0..8).map(|key| format!("n1 read null ok k{key}")));
+        let (text, _, damage) = reports("register", &(rows.join("; ") + "; end"));
+        for window in damage["lost_writes"]["windows"].as_array().unwrap() {
+            let Some(blamed_ns) = window["likely_fault"]["from_ns"].as_u64() else { continue };
+            let written_ns = window["from_ns"].as_u64().unwrap();
+            let is_earlier = |ns: &u64| (written_ns..blamed_ns).contains(ns);
+            assert!(!failures_ns.iter().any(is_earlier), "seed {seed}: {text}");
+            n_blamed += 1;
+        }
+    }
+    assert!(n_blamed > 100, "{n_blamed}");
 }
 
 #[test]
