@@ -334,12 +334,14 @@ impl<'a> WindowFinder<'a> {
         misses: &[MissedWrite<'_>],
         (cause, found_ns): (FaultAttribution, u64),
     ) -> Vec<DamageWindow> {
-        let previous_ns = self.faults.previous_power_failure_ns(&cause);
+        let Some(previous_ns) = self.faults.previous_power_failure_ns(&cause) else {
+            return self.split_before_cause(misses, (cause, found_ns), true);
+        };
         let last_seen_ns = |it: &MissedWrite<'_>| it.intact_ns.max(returned_ns(it.write));
         let (early, late): (Vec<_>, Vec<_>) =
-            misses.iter().partition(|it| previous_ns.is_some_and(|ns| last_seen_ns(it) <= ns));
+            misses.iter().partition(|it| last_seen_ns(it) <= previous_ns);
         let mut windows = self.split_before_cause(&late, (cause, found_ns), true);
-        if let Some(previous_ns) = previous_ns.filter(|_| !early.is_empty()) {
+        if !early.is_empty() {
             let mut site = self.loss_site(&early);
             let found_ns = site.found_ns;
             // Only the faults up to the earlier power failure are suspects.
