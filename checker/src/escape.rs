@@ -23,13 +23,14 @@ pub fn printable(text: &str, chars_max: usize) -> String {
 }
 
 /// Returns whether `character` is a control character or invisible: a line or paragraph separator,
-/// a zero-width or bidirectional mark, or a Unicode tag.
+/// a zero-width or bidirectional mark, a Unicode tag, or a noncharacter that XML forbids.
 fn needs_escaping(character: char) -> bool {
     character.is_control()
         || matches!(character,
             '\u{ad}' | '\u{61c}' | '\u{180e}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}'
             | '\u{2060}'..='\u{206f}'
-            | '\u{feff}' | '\u{fff9}'..='\u{fffb}' | '\u{e0000}'..='\u{e007f}')
+            | '\u{feff}' | '\u{fff9}'..='\u{fffb}' | '\u{fffe}' | '\u{ffff}'
+            | '\u{e0000}'..='\u{e007f}')
 }
 
 // Names from earlier releases.

@@ -21,6 +21,7 @@ use squall_checker::transactions::IsolationLevel;
 use squall_checker::verdict::Verdict;
 
 use crate::codec;
+use crate::files;
 use crate::options::checking::CheckerArgs;
 use crate::options::history_file::{self, HistoryArgs};
 use crate::plan::RunPlan;
@@ -255,7 +256,7 @@ pub(crate) fn write_replay_plan(run_dir: &RunDirectory, history: &History) {
     let planned_system = plan.system.clone();
     plan.require_operations_tested_in(history);
     if plan.system != planned_system
-        && let Err(error) = std::fs::write(run_dir.plan(), plan.to_json())
+        && let Err(error) = files::replace(&run_dir.plan(), plan.to_json())
     {
         tracing::warn!(%error, "cannot update plan.json");
     }
@@ -264,7 +265,7 @@ pub(crate) fn write_replay_plan(run_dir: &RunDirectory, history: &History) {
         RunPlan::recorded_in(history).and_then(Result::ok).filter(|it| !it.schedule.is_empty());
     let replay = executed.unwrap_or(plan).replay(history);
     if !replay.schedule.is_empty()
-        && let Err(error) = std::fs::write(run_dir.replay_plan_file(), replay.to_json())
+        && let Err(error) = files::replace(&run_dir.replay_plan_file(), replay.to_json())
     {
         tracing::warn!(%error, "cannot write replay.json");
     }

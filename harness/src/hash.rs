@@ -41,12 +41,13 @@ pub(crate) fn sha256(path: &Path) -> Result<String> {
         if is_large_program || own == Some(file_stamp(&metadata)) {
             return hash_once(file, &crate::cache_dir::cache_root().join("builds"));
         }
-        hash_contents(file)
+        hash_contents(&file)
     });
     hash.with_context(|| format!("cannot read {}", path.display()))
 }
 
-fn hash_contents(mut file: File) -> io::Result<String> {
+/// Returns the hash of the rest of `file`.
+pub(crate) fn hash_contents(mut file: &File) -> io::Result<String> {
     let (mut hash, mut part) = (Sha256::new(), vec![0; 1 << 20]);
     while let read @ 1.. = file.read(&mut part)? {
         hash.update(&part[..read]);
@@ -59,7 +60,7 @@ fn hash_once(file: File, cache: &Path) -> io::Result<String> {
     // Another user's cache, as under `sudo -E`, is neither trusted nor changed.
     let owner = cache.ancestors().find_map(|it| it.metadata().ok()).map(|it| it.uid());
     if owner != Some(nix::unistd::geteuid().as_raw()) {
-        return hash_contents(file);
+        return hash_contents(&file);
     }
     let metadata = file.metadata()?;
     let (slot, stamp) =
@@ -68,7 +69,7 @@ fn hash_once(file: File, cache: &Path) -> io::Result<String> {
     if let Some(hash) = saved.strip_suffix(&stamp).filter(|hash| hash.len() == 64) {
         return Ok(hash.into());
     }
-    let hash = hash_contents(file)?;
+    let hash = hash_contents(&file)?;
     let _ = fs::create_dir_all(cache).and_then(|()| fs::write(slot, hash.clone() + &stamp));
     Ok(hash)
 }

@@ -38,6 +38,7 @@ pub mod doctor;
 pub(crate) mod download;
 pub(crate) mod exact;
 pub mod exit;
+mod files;
 mod hash;
 pub(crate) mod image;
 #[doc(hidden)]

@@ -39,8 +39,10 @@ pub use self::error::ResultsError;
 pub(crate) use self::error::results_error_to_anyhow;
 pub use self::external::history_files;
 pub use self::input::{CheckInput, STANDARD_INPUT, open};
+pub(crate) use self::output_folder::OutputFolder;
 pub use self::page::{DiagramFiles, RenderedReport};
 pub use self::store::CheckResultFiles;
+use crate::files::{DRAFT_PREFIX, names_in};
 
 mod arguments;
 pub(crate) mod coverage;
@@ -51,6 +53,8 @@ pub(crate) mod failure_key;
 pub(crate) mod fault_family;
 mod input;
 pub(crate) mod older_names;
+mod output_folder;
+pub(crate) mod ownership;
 mod page;
 mod relocate;
 pub(crate) mod run_outcome;
@@ -76,6 +80,9 @@ pub(crate) const EXACT: &str = "exact";
 /// Maximum number of directory names to try. Names collide only if runs of the same system and seed
 /// start in the same second, so more collisions indicate a bug.
 const NAME_ATTEMPTS: u32 = 100;
+
+/// The start of a run's name.
+const NAME_TIME_FORMAT: &str = "%Y%m%dT%H%M%SZ";
 
 /// Maximum characters of a name used in a directory name; file names are limited to 255 bytes.
 const NAME_CHARS_MAX: usize = 80;
@@ -118,10 +125,12 @@ impl RunDirectory {
         all.filter(|run| run.live_data_marker().exists() && !run.is_unpacked()).collect()
     }
 
-    /// Deletes `dir` with its runs, unless `squall clean` still needs one of them.
-    pub(crate) fn remove_all_unless_needed(dir: &Path) {
-        if RunDirectory::find_with_live_data(dir).is_empty() {
-            let _ = fs::remove_dir_all(dir);
+    /// Deletes the numbered subdirectories of `dir`, unless `squall clean` still needs a run in them.
+    pub(crate) fn remove_numbered_unless_needed(dir: &Path) {
+        for name in names_in(dir).iter().filter(|name| name.parse::<u32>().is_ok()) {
+            if RunDirectory::find_with_live_data(&dir.join(name)).is_empty() {
+                let _ = fs::remove_dir_all(dir.join(name));
+            }
         }
     }
 
@@ -131,7 +140,8 @@ impl RunDirectory {
     /// Call this before entering the sandbox, in which only the new directory is writable.
     ///
     /// # Errors
-    /// [`ResultsError::NotWritable`] if the directory cannot be created in `out_dir`, or
+    /// [`ResultsError::NotWritable`] if the directory cannot be created in `out_dir`,
+    /// [`ResultsError::Foreign`] if `latest` is not Squall's link, or
     /// [`ResultsError::Io`] for a full or failing disk. A failure to replace `latest` (for example,
     /// on a file system without symbolic links) is only logged, because the link is just a
     /// convenience.
@@ -145,10 +155,11 @@ impl RunDirectory {
         seed: u64,
         started: DateTime<Utc>,
     ) -> Result<RunDirectory, ResultsError> {
+        ownership::ensure_latest_is_own(out_dir)?;
         fs::create_dir_all(out_dir).map_err(|cause| ResultsError::new(out_dir, cause))?;
         let name = format!(
             "{}-{}-seed{seed}",
-            started.format("%Y%m%dT%H%M%SZ"),
+            started.format(NAME_TIME_FORMAT),
             sanitize_file_name(system)
         );
         let root = create_unique_dir(out_dir, &name)?;
@@ -167,7 +178,7 @@ impl RunDirectory {
     fn update_latest_link(&self, out_dir: &Path) -> io::Result<()> {
         let Some(name) = self.root.file_name() else { return Ok(()) };
         // The run's name is unique, so no two runs use the same temporary link.
-        let temp_link = out_dir.join(format!(".latest-{}", name.to_string_lossy()));
+        let temp_link = out_dir.join(format!("{DRAFT_PREFIX}{}", name.to_string_lossy()));
         std::os::unix::fs::symlink(name, &temp_link)?;
         fs::rename(&temp_link, out_dir.join(LATEST)).inspect_err(|_| {
             // Best effort: the error that matters is the rename's.
@@ -184,7 +195,7 @@ impl RunDirectory {
         if fs::canonicalize(out_dir.join(LATEST)).is_ok() {
             return;
         }
-        let _ = match RunDirectory::find_newest(out_dir, |run| run.plan().is_file()) {
+        let _ = match RunDirectory::find_newest(out_dir, RunDirectory::is_own) {
             Some(previous) => previous.update_latest_link(out_dir),
             None => fs::remove_file(out_dir.join(LATEST)),
         };

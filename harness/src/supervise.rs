@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout};
-use nix::sys::signal::{SigSet, Signal};
+use nix::sys::signal::{SigHandler, SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 
 /// Time a child gets to stop before it is killed. It exceeds the timeouts of a run's shutdown (5 s
@@ -116,6 +116,14 @@ pub fn spawn_unblocked(command: &mut Command) -> io::Result<Child> {
     // SAFETY: `sigemptyset` and `pthread_sigmask` are async-signal-safe, and nothing is allocated.
     unsafe { command.pre_exec(|| Ok(SigSet::empty().thread_set_mask()?)) };
     command.spawn()
+}
+
+/// Undoes an ignored SIGCHLD that this process has inherited. The kernel would discard the exit
+/// status of every child.
+#[allow(unsafe_code, reason = "signal(2) has no safe wrapper")]
+pub(crate) fn keep_exit_statuses() {
+    // SAFETY: this installs no handler.
+    let _ = unsafe { nix::sys::signal::signal(Signal::SIGCHLD, SigHandler::SigDfl) };
 }
 
 /// Returns whether this process ignores `signal` (`SigIgn` in proc(5)).

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::hash::{sha256, sha256_hex};
 use crate::options::run_options::RunOptions;
-use crate::pack::{HostMachineInfo, select_files};
+use crate::pack::{FileRequest, HostMachineInfo, select_files};
 use crate::systems::program::TestedProgram;
 use crate::systems::{SystemPlan, find_program};
 
@@ -52,7 +52,7 @@ impl JobIdentity {
             for program in &programs {
                 // The directory of an unpacked image is named after its ID.
                 let hash = format!("{} {:?}", program.sha256, program.other_images);
-                hashes.insert(program.path.display().to_string(), hash);
+                hashes.insert(input_name(&program.path), hash);
             }
             if let Some(topology) = planner.plan(1).ok().and_then(|plan| plan.topology) {
                 *hashes.entry("the topology".into()).or_default() +=
@@ -63,8 +63,7 @@ impl JobIdentity {
                 .extend(files_of_cluster(system, programs.into_iter().map(|it| it.path).collect()));
         }
         for file in files.iter().filter(|file| file.is_file()) {
-            let name = file.display().to_string();
-            hashes.entry(name).or_insert_with(|| sha256(file).unwrap_or_default());
+            hashes.entry(input_name(file)).or_insert_with(|| sha256(file).unwrap_or_default());
         }
         JobIdentity(hashes)
     }
@@ -84,11 +83,19 @@ impl JobIdentity {
     }
 }
 
+/// Names a file from the current directory, so that a job which was copied or moved along with its
+/// checkout is compared with the files of that checkout.
+fn input_name(path: &Path) -> String {
+    let current_dir = std::env::current_dir().unwrap_or_default();
+    path.strip_prefix(current_dir).unwrap_or(path).display().to_string()
+}
+
 /// Returns a cluster file, the programs of its commands, and the files that these and `programs` use.
 fn files_of_cluster(system: &SystemPlan, programs: Vec<PathBuf>) -> Vec<PathBuf> {
     let SystemPlan::ClusterFile(settings) = system else { return Vec::new() };
     let used =
-        select_files(settings, Path::new(""), (&programs, &[]), u64::MAX).unwrap_or_default();
+        select_files(settings, &FileRequest { programs: &programs, ..FileRequest::default() })
+            .unwrap_or_default();
     let used = used.files.into_keys().chain(used.omitted.into_iter().map(|file| file.name));
     let mut files = settings.cluster.command_files_and_programs(&settings.files, find_program);
     files.extend(used.map(|name| settings.files.join(name)).chain(settings.cluster_file_path()));

@@ -18,10 +18,10 @@ pub mod fuzz;
 pub(crate) mod gate;
 mod job_identity;
 pub(crate) mod live;
-mod output_lock;
+
+mod full_disk;
 mod pool;
 pub(crate) mod replay;
-mod report_files;
 mod reproduce;
 pub(crate) mod shrink;
 mod target_failure;
@@ -34,8 +34,8 @@ pub(crate) use self::batch::read_batch_outcomes;
 pub(crate) use self::child::{ChildRun, ChildRunSpec};
 pub(crate) use self::duration::expected_duration;
 pub(crate) use self::job_identity::JobIdentity;
-pub(crate) use self::output_lock::OutputLock;
+
+pub(crate) use self::full_disk::ensure_disk_had_room;
 pub(crate) use self::pool::{ExitedRun, RunPool};
-pub(crate) use self::report_files::{ensure_disk_had_room, write_reports};
 pub(crate) use self::reproduce::{AttemptOutcome, FinishedAttempt, Reproducer};
 pub(crate) use self::target_failure::{TargetArgs, TargetFailure};

@@ -24,7 +24,7 @@ use crate::supervise::SignalReceiver;
 pub(crate) struct Reproducer {
     pool: RunPool<()>,
     /// Parent of the attempts' run directories.
-    out: PathBuf,
+    scratch: PathBuf,
     /// Extra arguments passed to every run.
     run_args: Vec<OsString>,
     /// Whether runs are simulated instead of spawned as processes.
@@ -70,17 +70,23 @@ pub(crate) struct FinishedAttempt {
 }
 
 impl Reproducer {
-    /// Prepares attempts under `out` to reproduce `target`.
+    /// Prepares attempts to reproduce `target`. They run in numbered subdirectories of `scratch`.
     ///
     /// # Errors
     /// Fails if signal handling cannot be set up.
     pub(crate) fn new(
-        out: &Path,
+        scratch: PathBuf,
         run_args: Vec<OsString>,
         target: TargetFailure,
     ) -> Result<Reproducer> {
-        let out = out.join("running");
-        Ok(Reproducer { pool: RunPool::new()?, out, run_args, simulated: false, target, runs: 0 })
+        Ok(Reproducer {
+            pool: RunPool::new()?,
+            scratch,
+            run_args,
+            simulated: false,
+            target,
+            runs: 0,
+        })
     }
 
     /// Switches to the simulator, where each attempt gets its own seed.
@@ -131,7 +137,7 @@ impl Reproducer {
         jobs: u32,
     ) -> Result<Option<Vec<FinishedAttempt>>> {
         self.remove_run_dirs();
-        let outs: Vec<PathBuf> = (0..jobs).map(|job| self.out.join(job.to_string())).collect();
+        let outs: Vec<PathBuf> = (0..jobs).map(|job| self.scratch.join(job.to_string())).collect();
         if self.simulated {
             return self.simulate_concurrently(plan, &outs);
         }
@@ -188,7 +194,7 @@ impl Reproducer {
 
     /// Deletes the directories of the previous attempts.
     pub(crate) fn remove_run_dirs(&self) {
-        RunDirectory::remove_all_unless_needed(&self.out);
+        RunDirectory::remove_numbered_unless_needed(&self.scratch);
     }
 }
 

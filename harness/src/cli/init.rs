@@ -5,7 +5,7 @@ mod from_image;
 
 use std::ffi::OsStr;
 use std::fs;
-use std::io::Write;
+
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
@@ -17,6 +17,7 @@ use squall_checker::escape::printable;
 use crate::codec;
 use crate::command_line::{SquallCommand, shell_quote_path};
 use crate::exit::{self, usage};
+use crate::files;
 use crate::options::init_template::InitTemplate;
 use crate::options::usual::cluster_file_schema;
 use crate::report::stdout;
@@ -257,7 +258,8 @@ fn write_files(args: &InitArgs, files: &[(&str, &str)]) -> Result<()> {
     let path = |name: &str| args.out.join(name);
     // An identical file, perhaps from another template, is not a conflict.
     let differs = |(name, text): &&(&str, &str)| {
-        fs::read(path(name)).is_ok_and(|existing| existing != text.as_bytes())
+        let exists = path(name).symlink_metadata().is_ok();
+        exists && !fs::read(path(name)).is_ok_and(|existing| existing == text.as_bytes())
     };
     if let Some((name, _)) = files.iter().find(differs) {
         return Err(usage(
@@ -276,12 +278,10 @@ fn write_files(args: &InitArgs, files: &[(&str, &str)]) -> Result<()> {
 }
 
 fn write_if_missing(path: &Path, text: &str) -> Result<()> {
-    let made = fs::File::options().write(true).create_new(true).open(path);
-    let written = match made {
-        Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => return Ok(()),
-        made => made.and_then(|mut file| file.write_all(text.as_bytes())),
-    };
-    written.map_err(|error| cannot_write_error(path, &error))
+    if path.exists() {
+        return Ok(());
+    }
+    files::replace(path, text).map_err(|error| cannot_write_error(path, &error))
 }
 
 fn cannot_write_error(path: &Path, error: &std::io::Error) -> anyhow::Error {

@@ -337,17 +337,18 @@ pub fn main() -> ExitCode {
                 let message = error.to_string().lines().next().map(str::to_owned);
                 stdout::print(&json_output::exit_document(code, message));
             }
-            // If even the error cannot be printed, there is nothing left to do.
-            let _ = match error.kind() {
+            let printed = match error.kind() {
                 clap::error::ErrorKind::DisplayHelp => screens::print_help(&argv),
                 _ => stdout::print_clap_error(&usage_tips::with_tip(error, &argv)),
             };
-            return ExitCode::from(code);
+            stdout::keep_error(printed);
+            return ExitCode::from(stdout::final_exit_code(code));
         }
     };
     if let Some(note) = usage_tips::missing_unit_warning(&argv) {
         stdout::print_note(&note);
     }
+    crate::supervise::keep_exit_statuses();
     image::set_progress_callback(stdout::print_note);
     image::users::allow_self_reexec();
     reaper::HAS_SUBCOMMANDS.store(true, std::sync::atomic::Ordering::Relaxed);
@@ -368,7 +369,7 @@ fn run_and_report(
         Err(_) => (exit::HARNESS_ERROR, Some("Squall panicked".to_owned())),
     };
     json_output::finish(code, error);
-    ExitCode::from(code)
+    ExitCode::from(stdout::final_exit_code(code))
 }
 
 fn dispatch(subcommand: CliCommand) -> anyhow::Result<u8> {

@@ -1,5 +1,6 @@
 //! Defines the command-line options that determine a plan.
 
+pub(crate) mod checkout;
 mod cluster_file;
 mod conflicts;
 mod episodes;

@@ -8,6 +8,8 @@
 mod cluster_files;
 mod commands;
 mod machine;
+mod mask;
+mod opened;
 mod read;
 mod scan;
 mod select;
@@ -23,9 +25,11 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::cluster_files::{ClusterFilesToPack, ImportedClusterFiles, find_cluster_file};
 pub(crate) use self::commands::{cluster_commands, move_cluster_dir, rebase_path};
 pub(crate) use self::machine::{HostMachineInfo, MACHINE_FORMAT_FIELD};
-pub(crate) use self::read::{UnpackedRun, is_packed, unpack};
-pub(crate) use self::select::{OmittedFile, format_size, select_files};
-pub(crate) use self::write::{WrittenPack, pack};
+pub(crate) use self::mask::ArchiveMask;
+pub(crate) use self::opened::{OpenedFilesWatch, read_opened_files};
+pub(crate) use self::read::{UnpackedRun, has_manifest, is_packed, unpack};
+pub(crate) use self::select::{FileRequest, OmittedFile, format_size, select_files};
+pub(crate) use self::write::{BuiltArchive, build_archive};
 
 use crate::results::PACK_MANIFEST_FILE as MANIFEST_FILE;
 

@@ -34,13 +34,22 @@ pub(crate) struct UnpackedRun {
     pub(crate) problems: Vec<String>,
 }
 
-/// Returns true if the file is a gzipped tar archive, as [`super::pack`] and `squall serve` write.
+/// Returns true if the file is a gzipped tar archive, as [`super::build_archive`] writes.
 pub(crate) fn is_packed(path: &Path) -> bool {
     let mut block = [0; 512];
     let Ok(file) = File::open(path) else { return false };
     // Check the magic number first: creating a decoder takes longer than reading a small history.
     let is_gzip = file.read_exact_at(&mut block[..2], 0).is_ok() && block[..2] == [0x1f, 0x8b];
     is_gzip && GzDecoder::new(file).read_exact(&mut block).is_ok() && &block[257..262] == b"ustar"
+}
+
+/// Returns whether the file is an archive that begins with Squall's manifest.
+pub(crate) fn has_manifest(path: &Path) -> bool {
+    let first_name = || {
+        let mut archive = BoundedTar::new(GzDecoder::new(File::open(path).ok()?));
+        Some(archive.entries().ok()?.next()?.ok()?.path().ok()?.into_owned())
+    };
+    path.is_file() && first_name().is_some_and(|name| name.ends_with(MANIFEST_FILE))
 }
 
 /// Unpacks a run into a new directory under `out`, or reuses an earlier copy of the same archive.
@@ -74,7 +83,7 @@ pub(crate) fn unpack(file: &Path, out: &Path) -> Result<UnpackedRun> {
             "this file is not an archive written by `squall pack`{why}"
         )));
     };
-    // The manifest also marks the run as someone else's, and `squall serve` writes none.
+    // The manifest also marks the run as someone else's, and `squall serve` once wrote none.
     let manifest = run_dir.root().join(MANIFEST_FILE);
     if !manifest.exists() {
         fs::write(&manifest, "{}\n")

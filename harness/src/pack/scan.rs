@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::io::Read;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
@@ -12,6 +13,12 @@ use crate::parse::path::normalize;
 /// Extensions of the files that are searched for imports and file names.
 const SCRIPT_EXTENSIONS: [&str; 13] =
     ["sh", "bash", "zsh", "py", "js", "mjs", "cjs", "ts", "rb", "pl", "pm", "lua", "php"];
+
+/// Extensions of the other files that are code.
+const CODE_EXTENSIONS: [&str; 26] = [
+    "awk", "beam", "c", "cc", "class", "clj", "cpp", "erl", "escript", "ex", "exs", "go", "h",
+    "hpp", "jar", "java", "jl", "jsx", "node", "proto", "pyc", "rs", "so", "tcl", "tsx", "wasm",
+];
 
 /// What an import may leave out at the end of a file name.
 const MODULE_SUFFIXES: [&str; 10] = [
@@ -216,6 +223,24 @@ fn expand(root: &Path, path: &Path) -> (Vec<PathBuf>, bool) {
 /// Returns whether the extension of `path` is that of a script.
 pub(super) fn has_script_extension(path: &Path) -> bool {
     path.extension().is_some_and(|extension| SCRIPT_EXTENSIONS.iter().any(|it| extension == *it))
+}
+
+/// Returns whether `path` is a script, a program or a library. Data files are not opened, as a run
+/// that is in progress would take that for its own use of them.
+pub(super) fn is_code(path: &Path) -> bool {
+    match path.extension() {
+        Some(extension) => {
+            has_script_extension(path)
+                || CODE_EXTENSIONS.iter().any(|it| extension == *it)
+                || path.ends_with("package.json")
+        }
+        None if is_program(path) && path.is_file() => {
+            let mut head = [0; 4];
+            let _ = fs::File::open(path).and_then(|mut file| file.read_exact(&mut head));
+            head.starts_with(b"#!") || head == *b"\x7fELF"
+        }
+        None => false,
+    }
 }
 
 fn is_program(path: &Path) -> bool {

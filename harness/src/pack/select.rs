@@ -5,14 +5,15 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs::{self, File};
-use std::io::Read;
+use std::io::{self, BufReader, Read};
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
 
 use super::commands::{cluster_commands, replace_dir};
-use super::scan::{FileReferences, ReferenceScanner, has_script_extension};
+use super::mask::ArchiveMask;
+use super::scan::{FileReferences, ReferenceScanner, has_script_extension, is_code};
 use super::words::FILES;
 use crate::exit::usage;
 use crate::parse::path::{normalize, relative_path};
@@ -34,6 +35,9 @@ const CREDENTIAL_WORDS: [&str; 6] = ["secret", "credential", "password", "token"
 
 const HAS_SECRETS: &str = "it is an env file with secrets";
 
+const NOT_OPENED: &str =
+    "only a script names it, and the run was not seen to read it; add it with `--include`";
+
 /// A path that the run uses, but that is not in the archive.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct OmittedFile {
@@ -50,6 +54,23 @@ pub(crate) struct FileSelection {
     /// The size of each chosen file, by its relative path.
     pub(crate) files: BTreeMap<PathBuf, u64>,
     pub(crate) omitted: Vec<OmittedFile>,
+    /// The omitted files that would have been chosen if the run had opened them.
+    pub(super) unopened: BTreeSet<PathBuf>,
+}
+
+/// What to choose besides the files that the commands use, and what not to. All paths but those of
+/// `programs` are relative to the cluster file's directory.
+#[derive(Default)]
+pub(crate) struct FileRequest<'a> {
+    /// The cluster file, which is packed separately.
+    pub(crate) cluster_file: Option<&'a Path>,
+    pub(crate) programs: &'a [PathBuf],
+    pub(crate) includes: &'a [PathBuf],
+    /// The data files that the run has opened.
+    pub(crate) opened: BTreeSet<PathBuf>,
+    /// A file that has one of these secrets is chosen only if the user asks for it.
+    pub(crate) mask: Option<&'a ArchiveMask>,
+    pub(crate) bytes_max: Option<u64>,
 }
 
 /// Who asks for a file. The more explicit the request, the fewer reasons there are to refuse it.
@@ -59,39 +80,43 @@ enum FileRequester {
     User,
     /// A field of the cluster file names the file.
     ClusterFile,
-    /// A script or a wildcard names the file, or it is in a directory that is used.
+    /// A wildcard of the cluster file matches the file, or it is in a directory that is used.
     Indirect,
+    /// Only the text of a script names the file or its directory.
+    Script,
+}
+
+impl FileRequester {
+    /// Returns who asks for the files of a directory or a wildcard that this one names.
+    fn indirect(self) -> FileRequester {
+        if self == FileRequester::Script { self } else { FileRequester::Indirect }
+    }
 }
 
 struct FileSelector<'a> {
     root: PathBuf,
-    bytes_max: u64,
-    /// The cluster file, which is packed separately.
-    cluster_file: &'a Path,
+    request: &'a FileRequest<'a>,
     /// The real paths of the files from which the run reads its secrets.
     env_files: Vec<PathBuf>,
     selection: FileSelection,
     /// Chosen files that are yet to be searched, with the directories that their callers search.
     unscanned: VecDeque<(PathBuf, BTreeSet<PathBuf>)>,
     /// Directories that are used as a whole. They come last, so that they cannot displace a script.
-    dirs: VecDeque<PathBuf>,
+    dirs: VecDeque<(PathBuf, FileRequester)>,
 }
 
-/// Chooses the files that the commands in `settings` use, as well as `programs` and `includes`, up
-/// to a total of `bytes_max`. All paths but those of `programs` are relative to `settings.files`.
+/// Chooses the files that the commands in `settings` use, and those of the `request`.
 ///
 /// # Errors
-/// A usage error if one of `includes` cannot be packed.
+/// A usage error if a file that the user has included cannot be packed.
 pub(crate) fn select_files(
     settings: &ClusterFileSettings,
-    cluster_file: &Path,
-    (programs, includes): (&[PathBuf], &[PathBuf]),
-    bytes_max: u64,
+    request: &FileRequest<'_>,
 ) -> Result<FileSelection> {
+    let FileRequest { programs, includes, .. } = *request;
     let mut selector = FileSelector {
         root: settings.files.canonicalize().unwrap_or_else(|_| settings.files.clone()),
-        bytes_max,
-        cluster_file,
+        request,
         env_files: settings.env_files().iter().flat_map(fs::canonicalize).collect(),
         selection: FileSelection::default(),
         unscanned: VecDeque::new(),
@@ -143,22 +168,23 @@ pub(crate) fn select_files(
         }
     }
     selector.add_indirect_files();
-    let FileSelection { files, mut omitted } = selector.selection;
+    let FileSelection { files, mut omitted, mut unopened } = selector.selection;
     omitted.retain(|file| !files.contains_key(&file.name));
-    Ok(FileSelection { files, omitted })
+    unopened.retain(|name| !files.contains_key(name));
+    Ok(FileSelection { files, omitted, unopened })
 }
 
 impl FileSelector<'_> {
     fn add_references(&mut self, found: FileReferences, requester: FileRequester) {
         let named = found.files.iter().map(|name| (name, requester));
-        let matches = found.matches.iter().map(|name| (name, FileRequester::Indirect));
+        let matches = found.matches.iter().map(|name| (name, requester.indirect()));
         for (name, requester) in named.chain(matches) {
             match self.check_file(name, requester) {
                 Ok(bytes) => self.add_file(name, bytes, &found.search_dirs),
                 Err(why) => self.omit(name, &why, requester == FileRequester::ClusterFile),
             }
         }
-        self.dirs.extend(found.dirs);
+        self.dirs.extend(found.dirs.into_iter().map(|dir| (dir, requester.indirect())));
     }
 
     /// Adds the files that the chosen scripts use, and the directories that are used as a whole.
@@ -166,9 +192,9 @@ impl FileSelector<'_> {
         loop {
             if let Some((name, search_dirs)) = self.unscanned.pop_front() {
                 let found = ReferenceScanner::scan_script(&self.root, &name, &search_dirs);
-                self.add_references(found, FileRequester::Indirect);
-            } else if let Some(dir) = self.dirs.pop_front() {
-                if let Err(why) = self.add_path(&dir, FileRequester::Indirect) {
+                self.add_references(found, FileRequester::Script);
+            } else if let Some((dir, requester)) = self.dirs.pop_front() {
+                if let Err(why) = self.add_path(&dir, requester) {
                     self.omit(&dir, &why, false);
                 }
             } else {
@@ -194,9 +220,11 @@ impl FileSelector<'_> {
         names.retain(|name| !self.selection.files.contains_key(name));
         let size =
             |name: &PathBuf| self.root.join(name).symlink_metadata().map_or(0, |it| it.len());
-        self.check_room(names.iter().map(size).sum(), names.len())?;
+        if requester != FileRequester::Script {
+            self.check_room(names.iter().map(size).sum(), names.len())?;
+        }
         let files = FileReferences { files: names.into_iter().collect(), ..Default::default() };
-        self.add_references(files, FileRequester::Indirect);
+        self.add_references(files, requester.indirect());
         Ok(())
     }
 
@@ -233,7 +261,7 @@ impl FileSelector<'_> {
     }
 
     /// Returns the size of a file that may be packed, or the reason why it may not.
-    fn check_file(&self, name: &Path, requester: FileRequester) -> Result<u64, String> {
+    fn check_file(&mut self, name: &Path, requester: FileRequester) -> Result<u64, String> {
         if let Some(bytes) = self.selection.files.get(name) {
             return Ok(*bytes);
         }
@@ -246,6 +274,13 @@ impl FileSelector<'_> {
         if !data.is_file() || name.to_str().is_none() {
             return Err("it is not a regular file with a UTF-8 name".into());
         }
+        if requester == FileRequester::Script
+            && !self.request.opened.contains(name)
+            && !is_code(&self.root.join(name))
+        {
+            self.selection.unopened.insert(name.to_owned());
+            return Err(NOT_OPENED.into());
+        }
         let mut head = Vec::new();
         File::open(&real)
             .and_then(|it| it.take(16 << 10).read_to_end(&mut head))
@@ -254,22 +289,38 @@ impl FileSelector<'_> {
         if names.iter().any(|name| is_credential(name, &head, requester)) {
             return Err("it may hold a credential; add it with `--include`".into());
         }
-        self.check_room(data.len(), 1).map(|()| data.len())
+        self.check_room(data.len(), 1)?;
+        if let Some(mask) = self.request.mask.map(|it| &it.in_records)
+            && requester != FileRequester::User
+            && !mask.is_empty()
+        {
+            let mut file = BufReader::new(File::open(&real).map_err(cannot_read)?);
+            // Masking the file would change what a replay runs.
+            if mask.copy(&mut file, &mut io::sink()).map_err(cannot_read)? {
+                return Err("it contains a secret; add it with `--include`".into());
+            }
+        }
+        Ok(data.len())
     }
 
     fn check_room(&self, bytes: u64, n_files: usize) -> Result<(), String> {
         if self.selection.files.len() + n_files > SELECTED_FILES_MAX {
             return Err(format!("at most {SELECTED_FILES_MAX} files are packed"));
         }
-        if bytes > 0 && self.selection.files.values().sum::<u64>() + bytes > self.bytes_max {
-            let (size, limit) = (format_size(bytes), format_size(self.bytes_max));
+        if let Some(bytes_max) = self.request.bytes_max
+            && bytes > 0
+            && self.selection.files.values().sum::<u64>() + bytes > bytes_max
+        {
+            let (size, limit) = (format_size(bytes), format_size(bytes_max));
             return Err(format!("its {size} do not fit into the limit of {limit} (`--max-size`)"));
         }
         Ok(())
     }
 
     fn add_file(&mut self, name: &Path, bytes: u64, search_dirs: &BTreeSet<PathBuf>) {
-        if name != self.cluster_file && self.selection.files.insert(name.into(), bytes).is_none() {
+        if Some(name) != self.request.cluster_file
+            && self.selection.files.insert(name.into(), bytes).is_none()
+        {
             self.unscanned.push_back((name.to_owned(), search_dirs.clone()));
         }
     }
@@ -299,7 +350,7 @@ fn is_credential(name: &Path, head: &[u8], requester: FileRequester) -> bool {
     match requester {
         FileRequester::User => false,
         FileRequester::ClusterFile => is_known_name || is_key,
-        FileRequester::Indirect => is_known_name || is_key || is_suspect,
+        FileRequester::Indirect | FileRequester::Script => is_known_name || is_key || is_suspect,
     }
 }
 

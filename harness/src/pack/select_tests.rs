@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 use tempfile::TempDir;
 
-use super::select::{FileSelection, select_files};
+use super::select::{FileRequest, FileSelection, select_files};
 use crate::systems::cluster_file::ClusterFileSettings;
 
 /// A directory `db` with these files, and with some that no test uses.
@@ -37,12 +37,19 @@ impl ClusterDir {
         let text = format!("port = 1\n{}{}{fields}", default("run"), default("client"));
         let settings = ClusterFileSettings::read(&self.path().join("db.toml"), &text, 3).unwrap();
         let includes: Vec<PathBuf> = includes.iter().map(PathBuf::from).collect();
-        select_files(&settings, Path::new("db.toml"), (&[], &includes), 1_000)
+        let request = FileRequest {
+            cluster_file: Some(Path::new("db.toml")),
+            includes: &includes,
+            opened: ["conf/c.json".into(), "seeds/read.csv".into()].into(),
+            bytes_max: Some(1_000),
+            ..FileRequest::default()
+        };
+        select_files(&settings, &request)
     }
 
     /// Returns the names of the chosen files and of the omitted ones, each joined by `|`.
     fn names(&self, fields: &str) -> (String, String) {
-        let FileSelection { files, omitted } = self.select(fields, &[]).unwrap();
+        let FileSelection { files, omitted, .. } = self.select(fields, &[]).unwrap();
         let files: Vec<&str> = files.keys().map(|name| name.to_str().unwrap()).collect();
         let omitted: Vec<&str> = omitted.iter().map(|file| file.name.to_str().unwrap()).collect();
         (files.join("|"), omitted.join("|"))
@@ -170,4 +177,17 @@ fn credentials_and_large_files_are_listed_but_not_packed() {
     let omitted = dir.select(fields, &[]).unwrap().omitted;
     let required: Vec<_> = omitted.iter().filter(|file| file.is_required).collect();
     assert!(required.len() == 2 && required[1].reason.contains("`--max-size`"), "{required:?}");
+}
+
+#[test]
+fn data_that_only_a_script_names_is_packed_only_if_the_run_opened_it() {
+    let script = "import lib\nconnect('store.db')\nload('$FILES/seeds')\nrun('./native.so')\n";
+    let names = ["lib.py", "native.so", "store.db", "seeds/read.csv", "seeds/unread.csv"];
+    let mut files = names.map(|name| (name, "x")).to_vec();
+    files.push(("store.py", script));
+    let dir = ClusterDir::new(&files);
+    let (files, omitted) = dir.names("run = 'python3 $FILES/store.py'");
+    assert_eq!(files, "lib.py|native.so|seeds/read.csv|store.py");
+    assert_eq!(omitted, "store.db|seeds/unread.csv");
+    assert!(dir.files_of_run("python3 $FILES/store.py $FILES/store.db").contains("store.db"));
 }

@@ -14,6 +14,16 @@ use super::*;
 use crate::exit::{USAGE, code_for_error};
 use crate::results::RunDirectory;
 
+fn pack(
+    run: &RunDirectory,
+    cluster: Option<&ClusterFilesToPack>,
+    to: &Path,
+) -> anyhow::Result<BuiltArchive> {
+    let mut archive = build_archive(run, cluster, &ArchiveMask::default(), &std::env::temp_dir())?;
+    archive.save(to)?;
+    Ok(archive)
+}
+
 /// Creates and packs a run with a long history that compresses poorly.
 fn packed_run() -> (TempDir, RunDirectory, PathBuf) {
     let home = tempfile::tempdir().unwrap();
@@ -32,6 +42,7 @@ fn packed_run() -> (TempDir, RunDirectory, PathBuf) {
     let node = run.node("n1");
     node.create().unwrap();
     fs::write(node.trace(), "a trace").unwrap();
+    fs::write(node.root().join("data.tar.gz"), "as a campaign keeps it").unwrap();
     fs::write(node.data().join("wal"), "much data").unwrap();
     let file = home.path().join("run.tar.gz");
     let bytes = pack(&run, None, &file).unwrap().bytes;
@@ -56,6 +67,7 @@ fn a_run_is_packed_without_the_data_directories_of_its_nodes() {
     assert!(
         !unpacked.run_dir.node("n1").data().exists() && !unpacked.run_dir.binary_history().exists()
     );
+    assert!(!unpacked.run_dir.node("n1").root().join("data.tar.gz").exists());
     assert_eq!(unpack(&file, &out).unwrap().run_dir, unpacked.run_dir, "it is there already");
 }
 
@@ -165,7 +177,7 @@ fn unreadable_entries_are_skipped_unless_the_run_needs_them() {
     sets.effective = rustix::thread::CapabilitySet::empty();
     rustix::thread::set_capabilities(None, sets).unwrap();
     let written = pack(&run, None, &file).unwrap();
-    let skipped: Vec<_> = written.unreadable.iter().map(|(name, _)| name).collect();
+    let skipped: Vec<_> = written.omitted.iter().map(|(name, _)| name).collect();
     assert_eq!(skipped, [Path::new("nodes/n1/locked")]);
     set_mode(&run.history(), 0);
     let error = pack(&run, None, &file).unwrap_err();

@@ -60,6 +60,7 @@ use self::terminal::{follow_up, stats_text, text};
 pub use self::terminal::{hints, progress, stdout};
 pub(crate) use self::terminal::{json_output, rerun, table};
 use crate::exit;
+use crate::files;
 use crate::results::DiagramFiles;
 use crate::results::RenderedReport;
 use crate::results::exit_notes::describe_restarts;
@@ -336,7 +337,7 @@ impl Report {
         dir.write_witness_sql(script.as_deref())?;
         for (number, svg) in &self.objects.evidence.further_diagrams {
             let path = dir.violation_diagram(*number);
-            std::fs::write(&path, svg).map_err(|cause| ResultsError::Io { path, cause })?;
+            files::replace(&path, svg).map_err(|cause| ResultsError::Io { path, cause })?;
         }
         dir.write_check_result(&self.files())
     }

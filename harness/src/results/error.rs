@@ -21,6 +21,14 @@ pub enum ResultsError {
         /// The underlying I/O error.
         cause: io::Error,
     },
+    /// A name that Squall needs belongs to someone else.
+    #[error("`{path}` is in the way: Squall did not make it, or it has changed since", path = path.display())]
+    Foreign {
+        /// The file or directory that has the name.
+        path: PathBuf,
+        /// The option with which the user chooses another directory, if there is one.
+        flag: Option<&'static str>,
+    },
     /// The path names neither a run directory nor a history file.
     #[error("{}", not_found_message(path, out_dir))]
     NotFound {
@@ -82,6 +90,10 @@ impl ResultsError {
             ResultsError::NotWritable { .. } => {
                 "choose a writable directory with `--out DIR`".into()
             }
+            ResultsError::Foreign { flag: Some(flag), .. } => {
+                format!("move it, or choose another directory with `{flag} DIR`")
+            }
+            ResultsError::Foreign { flag: None, .. } => "move it elsewhere".into(),
             ResultsError::NotFound { out_dir, .. } => {
                 format!(
                     "specify a run directory or a history file; runs are stored in `{}`",

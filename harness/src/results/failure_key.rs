@@ -128,7 +128,8 @@ impl FailureKey {
     }
 
     pub(crate) fn system_with_settings(&self) -> String {
-        with_settings(&self.system, &self.settings)
+        // In a name, `: ` ends the system.
+        with_settings(&self.system, &self.settings).replace(": ", ":")
     }
 
     /// Returns whether the rule checks the traces of Squall's own stores.

@@ -31,6 +31,11 @@ impl CheckInput {
             CheckInput::File(_) => None,
         }
     }
+
+    /// Returns the run directory if Squall has made it, and so may write to it.
+    pub(crate) fn own_run_dir(&self) -> Option<&RunDirectory> {
+        self.run_dir().filter(|run_dir| run_dir.is_own())
+    }
 }
 
 /// The argument that stands for standard input.

@@ -83,7 +83,11 @@ pub(crate) fn parse_name(name: &str) -> FailureKey {
 /// If it does not have the form of a name, so that a typing error does not go unnoticed.
 pub(crate) fn parse_typed_name(name: &str) -> Result<FailureKey, String> {
     let labels = ["new: ", "accepted: ", "back again: ", "failure: "];
-    let name = labels.iter().fold(name.trim(), |name, label| name.trim_start_matches(label));
+    let mut name = name.trim();
+    for label in labels {
+        // A cluster file may be called `new.toml`.
+        name = name.strip_prefix(label).filter(|rest| !begins_with_rule(rest)).unwrap_or(name);
+    }
     let (key, (base, _)) = (parse_name(name), split_symptom(name));
     let has_brackets = base.ends_with(']') || base.rfind('[') > base.rfind(']');
     match &*key.rule {
@@ -94,6 +98,13 @@ pub(crate) fn parse_typed_name(name: &str) -> Result<FailureKey, String> {
         _ if has_brackets => Err(format!("`{name}` ends with a symptom that does not exist")),
         _ => Ok(key),
     }
+}
+
+/// Returns whether `name` lacks its system.
+fn begins_with_rule(name: &str) -> bool {
+    let Some((first, _)) = split_symptom(name).0.split_once(": ") else { return true };
+    ["crash", "log", "check", "isolation", "feeds", "siblings"].contains(&first)
+        || is_driver_rule(first) && first != "test"
 }
 
 fn split_symptom(name: &str) -> (&str, Symptom) {
@@ -329,6 +340,19 @@ mod tests {
         }
         for wrong in ["db", "db: linearizability [lost writes]", "db: linearizability [lost"] {
             assert!(parse_typed_name(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn a_printed_name_is_read_back_whatever_the_cluster_file_is_called() {
+        for system in ["my: store", "new", "failure", "a with b"] {
+            for name in ["db: linearizability [stale read]", "db: crash: panic: oh"] {
+                let key = FailureKey { system: system.into(), ..parse_name(name) };
+                for label in ["", "new: "] {
+                    let typed = parse_typed_name(&format!("{label}{key}")).unwrap();
+                    assert!(typed.is_same(&key), "{label}{key}: {typed:?}");
+                }
+            }
         }
     }
 }

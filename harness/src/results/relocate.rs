@@ -7,15 +7,20 @@ use std::path::Path;
 
 use super::RunDirectory;
 use crate::codec;
+use crate::files;
 
 impl RunDirectory {
-    /// Moves the directory to `to` and updates the paths in its reports.
+    /// Moves the directory to `to`, where other files may be, and updates the paths in its reports.
     ///
     /// # Errors
     /// If the rename fails.
     pub(crate) fn move_to(&self, to: &Path) -> io::Result<RunDirectory> {
         let old_path = self.display_path();
-        fs::rename(&self.root, to)?;
+        fs::create_dir_all(to)?;
+        for name in files::names_in(&self.root) {
+            fs::rename(self.root.join(&name), to.join(&name))?;
+        }
+        fs::remove_dir(&self.root)?;
         let moved = RunDirectory::from_path(to);
         moved.rewrite_report_paths(&old_path);
         Ok(moved)
@@ -44,7 +49,7 @@ impl RunDirectory {
             let escapes = [own_escape, str::to_owned, escape_html, escape_json];
             let renamed = replace_all(&text, &escapes.map(|it| (it(&old_path), it(&new_path))));
             if renamed != text
-                && let Err(error) = super::store::write_atomically(&path, &renamed)
+                && let Err(error) = files::replace(&path, &renamed)
             {
                 tracing::warn!(
                     %error, "cannot update the paths in a report after moving its run directory"

@@ -1,6 +1,6 @@
 //! Writes the files that are derived from a run's history, replacing each one atomically.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, BufWriter, Write};
 use std::path::Path;
 
@@ -8,6 +8,7 @@ use squall_checker::history::History;
 use squall_checker::history::binary::write_binary;
 
 use super::{ResultsError, RunDirectory};
+use crate::files;
 use crate::results::{DiagramFiles, RenderedReport};
 use crate::secrets::RunSecrets;
 
@@ -41,7 +42,7 @@ impl RunDirectory {
     /// Writes `witness.sql`, or removes that of an earlier check.
     pub(crate) fn write_witness_sql(&self, script: Option<&str>) -> Result<(), ResultsError> {
         match script {
-            Some(script) => write_atomically(&self.witness_sql(), script),
+            Some(script) => write(&self.witness_sql(), script),
             None => remove_if_exists(&self.witness_sql()),
         }
     }
@@ -54,11 +55,11 @@ impl RunDirectory {
     pub fn write_check_result(&self, files: &CheckResultFiles) -> Result<(), ResultsError> {
         match &files.witness {
             Some((text, history)) => {
-                write_atomically(&self.witness_text(), text)?;
+                write(&self.witness_text(), text)?;
                 if history.is_empty() {
                     remove_if_exists(&self.witness_history())?;
                 } else {
-                    write_atomically(&self.witness_history(), history)?;
+                    write(&self.witness_history(), history)?;
                 }
             }
             None => {
@@ -76,9 +77,9 @@ impl RunDirectory {
             &self.spacetime_page(),
             files.spacetime.as_ref(),
         )?;
-        write_atomically(&self.report(), &files.report)?;
+        write(&self.report(), &files.report)?;
         // Write the verdict last, so that a reader who sees it also finds the witness.
-        write_atomically(&self.verdict(), &files.verdict)
+        write(&self.verdict(), &files.verdict)
     }
 
     /// Writes `report.html` and `report.json`.
@@ -86,8 +87,8 @@ impl RunDirectory {
     /// # Errors
     /// As for [`RunDirectory::write_check_result`].
     pub fn write_html_and_json_report(&self, report: &RenderedReport) -> Result<(), ResultsError> {
-        write_atomically(&self.report_data(), &report.json)?;
-        write_atomically(&self.report_page(), &report.html)
+        write(&self.report_data(), &report.json)?;
+        write(&self.report_page(), &report.html)
     }
 
     /// Writes the binary form of the history atomically.
@@ -95,11 +96,13 @@ impl RunDirectory {
     /// # Errors
     /// As for [`RunDirectory::write_check_result`].
     pub fn write_binary_history(&self, history: &History) -> Result<(), ResultsError> {
-        write_atomically_with(&self.binary_history(), |file| {
+        let path = self.binary_history();
+        let written = files::replace_with(&path, &mut |file| {
             let mut out = BufWriter::with_capacity(WRITE_BYTES, file);
             write_binary(history, &mut out)?;
             out.flush()
-        })
+        });
+        written.map_err(|cause| ResultsError::new(&path, cause))
     }
 }
 
@@ -111,8 +114,8 @@ fn write_or_remove_diagram(
 ) -> Result<(), ResultsError> {
     match diagram {
         Some(diagram) => {
-            write_atomically(svg, &diagram.svg)?;
-            write_atomically(html, &diagram.html)
+            write(svg, &diagram.svg)?;
+            write(html, &diagram.html)
         }
         None => {
             remove_if_exists(svg)?;
@@ -121,23 +124,8 @@ fn write_or_remove_diagram(
     }
 }
 
-pub(super) fn write_atomically(path: &Path, text: &str) -> Result<(), ResultsError> {
-    write_atomically_with(path, |mut file| file.write_all(text.as_bytes()))
-}
-
-/// Writes a temporary file and renames it to `path`, so that readers never see a partial file.
-fn write_atomically_with(
-    path: &Path,
-    write: impl FnOnce(File) -> io::Result<()>,
-) -> Result<(), ResultsError> {
-    let temp_path = path.with_extension("new");
-    let written =
-        File::create(&temp_path).and_then(write).and_then(|()| fs::rename(&temp_path, path));
-    written.map_err(|cause| {
-        // Best effort: only the original error matters.
-        let _ = fs::remove_file(&temp_path);
-        ResultsError::new(path, cause)
-    })
+fn write(path: &Path, text: &str) -> Result<(), ResultsError> {
+    files::replace(path, text).map_err(|cause| ResultsError::new(path, cause))
 }
 
 fn remove_if_exists(path: &Path) -> Result<(), ResultsError> {

@@ -58,19 +58,25 @@ fn a_run_that_never_began_leaves_latest_at_the_run_before() {
     first.discard();
     assert!(fs::symlink_metadata(dir.path().join("latest")).is_err(), "there is no run");
     let before = RunDirectory::create(dir.path(), "quorum", 2).unwrap();
-    fs::write(before.plan(), "{}").unwrap();
+    fs::write(before.plan(), r#"{"squall_plan": 1}"#).unwrap();
     RunDirectory::create(dir.path(), "raft", 3).unwrap().discard();
     assert_eq!(RunDirectory::from_path(dir.path().join(LATEST)).display_path(), before.root());
 }
 
 #[test]
-fn keeps_an_existing_directory_named_latest() {
-    let dir = tempfile::tempdir().unwrap();
-    fs::create_dir_all(dir.path().join("latest/precious")).unwrap();
-    let run = RunDirectory::create_with_start_time(dir.path(), "quorum", 7, noon()).unwrap();
-    assert!(dir.path().join("latest/precious").is_dir());
-    assert_eq!(run.display_path(), run.root());
-    assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 2, "no intermediate link is left");
+fn refuses_a_latest_that_is_not_its_own_link() {
+    let plants: [fn(&Path) -> io::Result<()>; 3] = [
+        |path| fs::create_dir(path),
+        |path| fs::write(path, "mine"),
+        |path| std::os::unix::fs::symlink("v1.2", path),
+    ];
+    for plant in plants {
+        let dir = tempfile::tempdir().unwrap();
+        plant(&dir.path().join(LATEST)).unwrap();
+        let error = RunDirectory::create(dir.path(), "quorum", 7).unwrap_err();
+        assert!(error.is_usage_error() && error.to_string().contains("latest"), "{error}");
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1, "nothing was written");
+    }
 }
 
 #[test]

@@ -11,6 +11,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
 use crate::codec;
+use crate::files;
 
 /// The current format version of these files.
 const FORMAT_VERSION: u64 = 1;
@@ -36,19 +37,7 @@ pub(crate) fn versioned_fields<T: Serialize>(version_field: &str, value: &T) -> 
 /// If the file cannot be written.
 pub(crate) fn write<T: Serialize>(path: &Path, version_field: &str, value: &T) -> io::Result<()> {
     let text = codec::to_pretty_json(&versioned_fields(version_field, value));
-    std::fs::write(path, text + "\n")
-}
-
-/// Writes `value` as versioned JSON on one line, for files that only programs read.
-///
-/// # Errors
-/// If the file cannot be written.
-pub(crate) fn write_compact<T: Serialize>(
-    path: &Path,
-    version_field: &str,
-    value: &T,
-) -> io::Result<()> {
-    std::fs::write(path, codec::to_json(&versioned_fields(version_field, value)) + "\n")
+    files::replace(path, text + "\n")
 }
 
 /// Reads a versioned JSON file, or returns `None` if it does not exist.

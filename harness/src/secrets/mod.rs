@@ -4,6 +4,7 @@
 //! clients and commands, so call [`hide`] wherever such output is quoted: after it has been
 //! interpreted, and before it is shortened. Masking a whole history could change its verdict.
 
+mod base64;
 pub(crate) mod env_file;
 mod mask;
 
@@ -20,6 +21,8 @@ pub(crate) struct RunSecrets {
     pub(crate) values: SecretValues,
     /// For log files: the values that the plan does not have.
     pub(crate) in_files: SecretMask,
+    /// Only the secrets themselves, without the other variables of their env files.
+    pub(crate) declared: SecretMask,
     /// For quotations: also the literal values of `env` and the password.
     pub(crate) in_quotes: SecretMask,
 }

@@ -5,8 +5,10 @@
 mod common;
 
 mod adapters;
+mod archives;
 mod balancer;
 mod browser;
+mod checkouts;
 mod clock;
 mod compare;
 mod compose;
@@ -42,6 +44,7 @@ mod no_sandbox;
 mod old_kernel;
 mod online;
 mod operations;
+mod ownership;
 mod packs;
 mod planted_bugs;
 mod printed_commands;

@@ -146,7 +146,7 @@ fn a_run_directory_gets_a_witness_that_is_invalid_by_itself() {
     let checker = InvariantFixture { squall: Squall::new() };
     for (model, _, bad, sentence) in cases() {
         let dir = checker.squall.dir().join(format!("run-{model}"));
-        fs::create_dir(&dir).expect("a folder can be made");
+        crate::common::create_run_dir(&dir);
         fs::write(dir.join("history.jsonl"), to_json_lines(&bad))
             .expect("the history can be saved");
         checker.assert_exit(

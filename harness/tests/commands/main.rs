@@ -31,4 +31,5 @@ mod sim;
 mod summaries;
 mod transaction_files;
 mod trends;
+mod unlucky_use;
 mod usage;

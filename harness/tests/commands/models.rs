@@ -203,7 +203,7 @@ fn a_witness_reproduces_the_verdict_and_verdict_json_names_the_algorithm() {
     let checker = ModelFixture::new();
     for (model, _, bad, _) in cases() {
         let dir = checker.squall.dir().join(format!("run-{model}"));
-        fs::create_dir(&dir).expect("a folder can be made");
+        crate::common::create_run_dir(&dir);
         fs::write(dir.join("history.jsonl"), &bad).expect("the history can be saved");
         checker.assert_exit(&dir, &["--model", model], 1, &["INVALID"]);
         checker.assert_exit(&dir.join("witness.jsonl"), &["--model", model], 1, &["INVALID"]);
@@ -287,7 +287,7 @@ fn intractable_history() -> String {
 fn a_budget_ends_in_unknown_that_names_key_window_and_what_is_proved() {
     let checker = ModelFixture::new();
     let dir = checker.squall.dir().join("hard");
-    fs::create_dir(&dir).expect("a folder can be made");
+    crate::common::create_run_dir(&dir);
     fs::write(dir.join("history.jsonl"), intractable_history()).expect("the history can be saved");
     let expected = [
         "UNKNOWN  group of keys `x, y` could not be checked",

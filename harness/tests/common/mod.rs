@@ -34,6 +34,12 @@ pub fn is_long() -> bool {
     std::env::var_os("SQUALL_LONG").is_some()
 }
 
+/// Creates a directory that Squall takes for one of its own runs, and so saves results in.
+pub fn create_run_dir(dir: &Path) {
+    std::fs::create_dir(dir).expect("a folder can be made");
+    std::fs::write(dir.join("resolved.json"), r#"{"squall_resolved": 1}"#).expect("a file");
+}
+
 /// A fixture that runs the `squall` binary in its own temporary directory.
 pub struct Squall {
     dir: TestDir,

@@ -19,6 +19,7 @@ const HARNESS_LAYERS: &[&str] = &[
     "build",
     "cache_dir",
     "bounded_tar",
+    "files",
     "hash",
     "spelling",
     "text_form",

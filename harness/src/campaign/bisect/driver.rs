@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 
+use super::worktree::TREE;
 use super::{
     BayesianBisection, BisectAction, BuildOutcome, BuildWorktree, GitRevision, list_revisions,
 };
@@ -12,6 +13,8 @@ use crate::options::program;
 use crate::plan::RunPlan;
 use crate::report::formatting::plural;
 use crate::report::stdout;
+use crate::results::OutputFolder;
+use crate::results::ownership::RUNNING;
 use crate::results::run_outcome::RunEnding;
 use crate::systems::SystemPlan;
 
@@ -65,10 +68,11 @@ pub(crate) enum BisectOutcome {
 pub(crate) fn run_bisection(options: &BisectOptions) -> Result<BisectOutcome> {
     let revisions = list_revisions(&options.repository, &options.good, &options.bad)?;
     stdout::print_note(&format!("bisecting {}", plural(revisions.len() as u64 - 1, "revision")));
-    let trials = Reproducer::new(&options.out_dir, Vec::new(), options.target.clone())?;
+    let folder = OutputFolder::for_job(&options.out_dir, "--to", &[RUNNING, TREE])?;
+    let trials = Reproducer::new(folder.create_dir(RUNNING)?, Vec::new(), options.target.clone())?;
     let tree = BuildWorktree::create(
         &options.repository,
-        &options.out_dir,
+        &folder,
         &options.build,
         options.program.as_deref(),
     )?;
@@ -84,7 +88,7 @@ pub(crate) fn run_bisection(options: &BisectOptions) -> Result<BisectOutcome> {
         skipped: Vec::new(),
     };
     let bisected = driver.run();
-    driver.trials.remove_run_dirs();
+    folder.remove(RUNNING);
     bisected
 }
 
@@ -94,7 +98,7 @@ struct BisectDriver<'a> {
     plan: RunPlan,
     revisions: Vec<GitRevision>,
     trials: Reproducer,
-    tree: BuildWorktree,
+    tree: BuildWorktree<'a>,
     search: BayesianBisection,
     /// Index of the revision that is currently built.
     built_index: Option<usize>,

@@ -12,11 +12,15 @@ use rustix::process::Signal;
 
 use crate::exit::usage;
 use crate::pack;
+use crate::results::OutputFolder;
 use crate::runner::{ProcessPolicy, RunningCommand, TRANSFER_TIMEOUT, run_tool};
 use crate::supervise::SignalReceiver;
 use crate::systems::SystemPlan;
 use crate::systems::cluster_file::ClusterFileSettings;
 use crate::systems::program::TestedProgram;
+
+/// The name of the worktree in the output folder.
+pub(super) const TREE: &str = "tree";
 
 const BUILD_LOG_BYTES_MAX: u64 = 64 << 20;
 
@@ -49,7 +53,8 @@ pub(crate) enum BuildOutcome {
 }
 
 /// A temporary git worktree for builds, removed on drop.
-pub(crate) struct BuildWorktree {
+pub(crate) struct BuildWorktree<'a> {
+    folder: &'a OutputFolder,
     repository: PathBuf,
     root: PathBuf,
     /// File that receives the output of the builds.
@@ -58,23 +63,28 @@ pub(crate) struct BuildWorktree {
     program: Option<PathBuf>,
 }
 
-impl BuildWorktree {
-    /// Creates an empty, detached worktree in `dir`.
+impl<'folder> BuildWorktree<'folder> {
+    /// Creates an empty, detached worktree in `folder`.
     ///
     /// # Errors
     /// If git fails.
     pub(crate) fn create(
         repository: &Path,
-        dir: &Path,
+        folder: &'folder OutputFolder,
         build: &str,
         program: Option<&Path>,
-    ) -> Result<BuildWorktree> {
-        fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
-        let dir = fs::canonicalize(dir).context("cannot resolve the path of the git worktree")?;
+    ) -> Result<Self> {
+        let root = folder.create_dir(TREE)?.canonicalize();
+        // Only the log of an earlier bisection is replaced.
+        let log = match folder.ensure_available(&["build.txt"]) {
+            Ok(()) => "build.txt".to_owned(),
+            Err(_) => folder.free_name("build", ".txt"),
+        };
         let tree = BuildWorktree {
+            folder,
             repository: repository.to_owned(),
-            root: dir.join("tree"),
-            log: dir.join("build.txt"),
+            root: root.context("cannot resolve the path of the git worktree")?,
+            log: folder.claim_file(&log)?,
             build: build.to_owned(),
             program: program.map(Path::to_owned),
         };
@@ -193,9 +203,10 @@ impl BuildWorktree {
     }
 }
 
-impl Drop for BuildWorktree {
+impl Drop for BuildWorktree<'_> {
     fn drop(&mut self) {
         self.remove();
+        self.folder.remove(TREE);
     }
 }
 
@@ -309,7 +320,8 @@ mod tests {
 
         let out = tempfile::tempdir().unwrap();
         let store = Some(Path::new("store"));
-        let tree = BuildWorktree::create(home.path(), out.path(), "sh build", store).unwrap();
+        let folder = OutputFolder::for_job(out.path(), "--to", &[TREE]).unwrap();
+        let tree = BuildWorktree::create(home.path(), &folder, "sh build", store).unwrap();
         let (system, signals) =
             (SystemPlan::Raft(raft::RaftSettings::default()), SignalReceiver::install().unwrap());
         let BuildOutcome::Failed(why) = tree.build(&all[1], &system, &signals).unwrap() else {

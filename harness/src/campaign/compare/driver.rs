@@ -19,13 +19,13 @@ use crate::results::LATEST;
 pub(crate) fn run_comparison(
     options: &CompareOptions,
     mut queue: Vec<ScheduledRun>,
-    runner: &mut MeasuringRunner,
+    runner: &mut MeasuringRunner<'_>,
     results: &mut ComparisonResults,
     publish: impl Fn(&ComparisonResults) -> Result<()>,
 ) -> Result<()> {
     for (name, measured) in runner.recorded() {
         if let Some(index) = queue.iter().position(|run| run.name == *name) {
-            results.record_run(queue.remove(index).target, measured.clone(), &runner.dir(name));
+            record_run(results, runner, &queue.remove(index), measured.clone());
         }
     }
     let mut active: Vec<ScheduledRun> = Vec::new();
@@ -71,9 +71,22 @@ pub(crate) fn run_comparison(
         };
         let Some((name, measured)) = runner.wait(complete)? else { return Ok(()) };
         let index = active.iter().position(|run| run.name == name).expect("the run was started");
-        summary =
-            Some(results.record_run(active.remove(index).target, measured, &runner.dir(&name)));
+        summary = Some(record_run(results, runner, &active.remove(index), measured));
     }
+}
+
+/// Adds a run to `results`, removes its directory unless they need it, and returns its summary.
+fn record_run(
+    results: &mut ComparisonResults,
+    runner: &MeasuringRunner<'_>,
+    run: &ScheduledRun,
+    measured: RunMeasurements,
+) -> String {
+    let recorded = results.record_run(run.target, measured, &runner.dir(&run.name));
+    if !recorded.is_needed {
+        runner.remove(&run.name);
+    }
+    recorded.summary
 }
 
 /// Returns the index of the first run in `queue` that may start beside the `active` ones.

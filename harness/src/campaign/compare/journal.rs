@@ -12,23 +12,23 @@ use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 
 use super::measurements::{RunDetails, RunMeasurements};
-use crate::campaign::{JobIdentity, OutputLock};
+use crate::campaign::JobIdentity;
 use crate::codec;
 use crate::plan::RunPlan;
 use crate::report::formatting::plural;
 use crate::report::stdout;
-use crate::results::RunDirectory;
+use crate::results::{OutputFolder, RunDirectory};
 
 pub(crate) const JOURNAL_FILE: &str = "unfinished.jsonl";
 
 /// Stands for an infinite time, which JSON lacks.
 const NEVER_MS: f64 = -1.0;
 
-/// The journal of a job, locked against other processes.
+/// The journal of a job.
 pub(crate) struct JobJournal {
     path: PathBuf,
     file: File,
-    _lock: OutputLock,
+
     /// The runs of earlier attempts at this job, by the name of their directory, oldest first.
     pub(super) recorded: Vec<(String, RunMeasurements)>,
 }
@@ -47,24 +47,26 @@ impl JobJournal {
         Some(parse_header(&String::from_utf8_lossy(&text))?.seed)
     }
 
-    /// Resumes the unfinished job in `out` if it has this seed and identity, or else starts afresh.
+    /// Resumes the unfinished job in `folder` if it has this seed and identity, or else starts afresh.
     ///
     /// # Errors
-    /// If the file cannot be written, or another job is using it.
-    pub(crate) fn open(out: &Path, seed: u64, identity: JobIdentity) -> Result<JobJournal> {
-        let path = out.join(JOURNAL_FILE);
-        let file = fs::create_dir_all(out)
-            .and_then(|()| OpenOptions::new().append(true).create(true).open(&path))
-            .with_context(|| format!("cannot write {}", path.display()))?;
-        let copy = file.try_clone().with_context(|| format!("cannot lock {}", path.display()))?;
-        let lock = OutputLock::on_file(copy, out, "--out")?;
+    /// If the file cannot be written.
+    pub(crate) fn open(
+        folder: &OutputFolder,
+        seed: u64,
+        identity: JobIdentity,
+    ) -> Result<JobJournal> {
+        let out = folder.root();
+        let path = folder.claim_file(JOURNAL_FILE)?;
+        let file = OpenOptions::new().append(true).create(true).open(&path);
+        let file = file.with_context(|| format!("cannot write {}", path.display()))?;
         let bytes = fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
         // A full disk or a kill may have cut off the last line.
         let length = bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
         let text = String::from_utf8_lossy(&bytes[..length]);
-        let mut journal = JobJournal { path, file, _lock: lock, recorded: Vec::new() };
+        let mut journal = JobJournal { path, file, recorded: Vec::new() };
         if let Some(earlier) = parse_header(&text) {
-            hide_secrets_of_killed_runs(out);
+            hide_secrets_of_killed_runs(folder);
             let mut changes = identity.changes_since(&earlier.identity);
             changes.extend((earlier.seed != seed).then_some("the seed"));
             let recorded: Vec<_> = text.lines().skip(1).filter_map(parse_run).collect();
@@ -102,17 +104,14 @@ impl JobJournal {
         let written = self.file.write_all(line.as_bytes());
         written.with_context(|| format!("cannot write {}", self.path.display()))
     }
-
-    /// Deletes the journal, so that the same command starts afresh.
-    pub(super) fn remove(self) -> Result<()> {
-        fs::remove_file(&self.path)
-            .with_context(|| format!("cannot remove {}", self.path.display()))
-    }
 }
 
 /// Masks what the nodes of an unfinished job's last runs have left, as those runs could not.
-fn hide_secrets_of_killed_runs(out: &Path) {
-    for run in RunDirectory::find_all(out).iter().filter(|run| !run.verdict().exists()) {
+fn hide_secrets_of_killed_runs(folder: &OutputFolder) {
+    let dirs = folder.owned_names_in("").into_iter().map(|name| folder.root().join(name));
+    for run in
+        dirs.flat_map(|dir| RunDirectory::find_all(&dir)).filter(|run| !run.verdict().exists())
+    {
         let plan = RunPlan::from_json(&codec::read_file(run.plan()).unwrap_or_default());
         run.hide_secrets(plan.ok().and_then(|plan| plan.system.read_secrets().ok()?));
     }
@@ -158,7 +157,8 @@ mod tests {
     use super::*;
 
     fn open(out: &Path, seed: u64, script: &Path) -> Result<JobJournal> {
-        JobJournal::open(out, seed, JobIdentity::new("options", &[], vec![script.to_owned()]))
+        let folder = OutputFolder::for_job(out, "--out", &[JOURNAL_FILE])?;
+        JobJournal::open(&folder, seed, JobIdentity::new("options", &[], vec![script.to_owned()]))
     }
 
     #[test]
@@ -174,9 +174,6 @@ mod tests {
         let mut journal = open(&out, 7, &script).unwrap();
         journal.record("run-1", &run).unwrap();
         journal.append("[\"run-2\",{").unwrap();
-        assert!(open(&out, 7, &script).is_err(), "the job is still running");
-        // A child that another thread has forked has such a copy until it executes its program.
-        let _inherited = journal.file.try_clone().unwrap();
         drop(journal);
         assert_eq!(JobJournal::unfinished_seed(&out), Some(7));
         open(&out, 7, &script).unwrap().record("run-2", &run).unwrap();
@@ -186,7 +183,7 @@ mod tests {
         let mut journal = open(&out, 7, &script).unwrap();
         assert_eq!(journal.recorded, []);
         journal.record("run-1", &run).unwrap();
-        journal.remove().unwrap();
+        OutputFolder::open(&out, None).unwrap().remove(JOURNAL_FILE);
         assert_eq!(open(&out, 7, &script).unwrap().recorded, []);
     }
 }

@@ -36,9 +36,9 @@ pub(crate) use self::combinations::cross_settings;
 pub(crate) use self::conclusion::ComparisonGoal;
 pub(crate) use self::declared::WantedGuarantees;
 pub(crate) use self::driver::run_comparison;
-pub(crate) use self::journal::JobJournal;
 #[cfg(test)]
-pub(crate) use self::journal::{JOURNAL_FILE, format_run};
+pub(crate) use self::journal::format_run;
+pub(crate) use self::journal::{JOURNAL_FILE, JobJournal};
 pub(crate) use self::measurements::RunMeasurements;
 pub(crate) use self::options::{CompareOptions, ComparedConfiguration};
 pub(crate) use self::predictions::{

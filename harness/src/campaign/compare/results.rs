@@ -15,7 +15,7 @@ use super::schedule::RunTarget;
 use super::theory::{ScalingLawParameters, ScalingPoint};
 use crate::campaign::JobAccount;
 use crate::options::run_options::RunOptions;
-use crate::results::{LATEST, RunDirectory};
+use crate::results::LATEST;
 use crate::systems::SystemPlan;
 
 /// The faults of the rows with power failures. All nodes fail at once, so that no replica can hide a
@@ -48,6 +48,14 @@ pub(crate) struct ComparisonResults {
     pub(super) other_runs: JobAccount,
     /// The number of runs that the comparison still needs.
     pub(super) n_pending: u64,
+}
+
+/// What a comparison makes of one run.
+pub(super) struct RecordedComparisonRun {
+    /// One line for the progress display.
+    pub(super) summary: String,
+    /// Whether the reports refer to the run's directory.
+    pub(super) is_needed: bool,
 }
 
 impl ComparisonResults {
@@ -103,7 +111,7 @@ impl ComparisonResults {
         target: RunTarget,
         measured: RunMeasurements,
         out: &Path,
-    ) -> String {
+    ) -> RecordedComparisonRun {
         if !matches!(target, RunTarget::Cell(_)) {
             measured.add_to(&mut self.other_runs);
         }
@@ -115,10 +123,7 @@ impl ComparisonResults {
                 (self.scaling[index].record_run(clients, measured), false)
             }
         };
-        if !is_kept && !is_example {
-            RunDirectory::remove_all_unless_needed(out);
-        }
-        summary
+        RecordedComparisonRun { summary, is_needed: is_kept || is_example }
     }
 }
 

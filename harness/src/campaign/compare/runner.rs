@@ -1,28 +1,28 @@
 //! Executes and measures the runs of a comparison or a gate, and records them in its journal.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::Result;
 
-use super::journal::JobJournal;
+use super::journal::{JOURNAL_FILE, JobJournal};
 use super::measurements::{RunMeasurements, measure_latest_run};
 use crate::campaign::{ChildRunSpec, RunPool, ensure_disk_had_room};
-use crate::results::{LATEST, RunDirectory};
+use crate::results::{LATEST, OutputFolder};
 
-/// The runs of one job. Each is identified by the name of its directory in `out`.
-pub(crate) struct MeasuringRunner {
+/// The runs of one job. Each is identified by the name of its directory in `folder`.
+pub(crate) struct MeasuringRunner<'a> {
     pool: RunPool<String>,
-    out: PathBuf,
+    folder: &'a OutputFolder,
     /// `None` if the job cannot resume.
     journal: Option<JobJournal>,
 }
 
-impl MeasuringRunner {
+impl<'a> MeasuringRunner<'a> {
     /// # Errors
     /// If signal handling cannot be set up.
-    pub(crate) fn new(out: &Path, journal: Option<JobJournal>) -> Result<MeasuringRunner> {
-        Ok(MeasuringRunner { pool: RunPool::new()?, out: out.to_owned(), journal })
+    pub(crate) fn new(folder: &'a OutputFolder, journal: Option<JobJournal>) -> Result<Self> {
+        Ok(MeasuringRunner { pool: RunPool::new()?, folder, journal })
     }
 
     /// Returns the runs that finished before this job resumed, oldest first.
@@ -31,7 +31,12 @@ impl MeasuringRunner {
     }
 
     pub(crate) fn dir(&self, name: &str) -> PathBuf {
-        self.out.join(name)
+        self.folder.root().join(name)
+    }
+
+    /// Removes the directory `name`, with the runs in it.
+    pub(crate) fn remove(&self, name: &str) {
+        self.folder.remove(name);
     }
 
     /// Starts a run and returns `true`, unless the user has interrupted the job.
@@ -42,12 +47,16 @@ impl MeasuringRunner {
         if self.pool.is_interrupted()? {
             return Ok(false);
         }
-        let dir = self.dir(name);
-        if !self.recorded().is_empty() {
-            RunDirectory::remove_all_unless_needed(&dir);
+        let is_copied_link =
+            self.dir(name).join(LATEST).symlink_metadata().is_ok_and(|it| it.is_dir());
+        if is_copied_link || !self.recorded().is_empty() {
+            self.remove(name);
         }
+        let dir = self.folder.create_dir(name)?;
         // A run that fails early must not be mistaken for one of an earlier job.
-        let _ = fs::remove_file(dir.join(LATEST));
+        if dir.join(LATEST).is_symlink() {
+            let _ = fs::remove_file(dir.join(LATEST));
+        }
         self.pool.spawn(name.to_owned(), dir, spec).map(|()| true)
     }
 
@@ -64,7 +73,7 @@ impl MeasuringRunner {
             let mut run = measure_latest_run(&exited.out);
             let room = run.violated.map_or_else(|| ensure_disk_had_room(&exited.out), |_| Ok(()));
             if room.is_err() || (exited.interrupted && run.violated != Some(true)) {
-                RunDirectory::remove_all_unless_needed(&exited.out);
+                self.remove(&exited.tag);
                 room?;
                 continue;
             }
@@ -78,11 +87,11 @@ impl MeasuringRunner {
         Ok(None)
     }
 
-    /// Marks the job as finished. Call this once its reports are written.
-    ///
-    /// # Errors
-    /// If the journal cannot be removed.
-    pub(crate) fn finish(self) -> Result<()> {
-        self.journal.map_or(Ok(()), JobJournal::remove)
+    /// Marks the job as finished, so that the same command starts afresh. Call this once its reports
+    /// are written.
+    pub(crate) fn finish(self) {
+        if self.journal.is_some() {
+            self.folder.remove(JOURNAL_FILE);
+        }
     }
 }

@@ -27,7 +27,7 @@ pub(super) enum RunTarget {
 /// One run of a comparison.
 pub(crate) struct ScheduledRun {
     /// The name of the run's directory.
-    pub(super) name: String,
+    pub(crate) name: String,
     pub(super) target: RunTarget,
     pub(super) options: RunOptions,
     /// Whether the run measures neither latency nor outages, and so may share the machine.

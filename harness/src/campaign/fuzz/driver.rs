@@ -1,7 +1,8 @@
 //! The options and entry points of a fuzzing campaign: sets it up, hands it to `executor` and
 //! evaluates the result.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
@@ -17,10 +18,11 @@ use super::report::describe_finished_runs;
 use super::scheduler::JobScheduler;
 use super::store::CampaignStore;
 use super::triage::TriageFile;
-use crate::campaign::{JobIdentity, OutputLock};
+use crate::campaign::JobIdentity;
 use crate::exit::usage;
 use crate::options::run_options::RunOptions;
 use crate::report::stdout;
+use crate::results::OutputFolder;
 
 /// Default limit on the size of a campaign's directory.
 const KEEP_BYTES_DEFAULT: u64 = 2 << 30;
@@ -105,32 +107,13 @@ pub struct CampaignOutcome {
     pub interrupted: bool,
 }
 
-/// Runs or resumes a fuzzing campaign with the default tuning.
-///
-/// # Errors
-/// If the output directory is not writable, or no run is compatible with the additional arguments.
-pub fn run_campaign(options: &FuzzOptions) -> Result<CampaignOutcome> {
-    run_campaign_tuned(options, &AdvancedFuzzOptions::default())
-}
-
-/// Runs or resumes a fuzzing campaign with advanced options.
-///
-/// # Errors
-/// If the output directory or corpus is not writable, no run is compatible with the additional
-/// arguments, or a system cannot be simulated as requested.
-pub fn run_campaign_tuned(
-    options: &FuzzOptions,
-    tuning: &AdvancedFuzzOptions,
-) -> Result<CampaignOutcome> {
-    run_campaign_since(Instant::now(), options, tuning, &|_| Ok(()))
-}
-
 /// Runs or resumes a fuzzing campaign whose budget counts from `began`. `publish` gets the result so
 /// far at the start, after each failure and once a minute, and when an error ends the campaign.
 pub(crate) fn run_campaign_since(
     began: Instant,
     options: &FuzzOptions,
     tuning: &AdvancedFuzzOptions,
+    folder: Rc<OutputFolder>,
     publish: &dyn Fn(&CampaignResult) -> Result<()>,
 ) -> Result<CampaignOutcome> {
     let budget = CampaignBudget::new(began, options.budget);
@@ -167,8 +150,8 @@ pub(crate) fn run_campaign_since(
         written: None,
         merged: None,
     };
-    let _lock = lock_output(&options.out, tuning.corpus.as_deref())?;
-    let mut store = CampaignStore::open(&options.out, manifest, tuning.keep_bytes)?;
+
+    let mut store = CampaignStore::open(folder, manifest, tuning.keep_bytes)?;
     if !store.records.is_empty() {
         let runs = describe_finished_runs(store.records.values());
         stdout::print_note(&format!("resuming after {runs} in {}", options.out.display()));
@@ -181,7 +164,7 @@ pub(crate) fn run_campaign_since(
         .as_ref()
         .map_or_else(|| current_checkout(&options.systems), |it| it.checkouts.clone());
     store.manifest.began.checkouts.extend(checkouts);
-    store.manifest.write(&options.out)?;
+    store.write_manifest()?;
     if let Some(corpus) = &corpus {
         let known = corpus.read_known_failures()?;
         let open = known.iter().filter(|it| !it.untested && it.clean_runs_remaining() > 0);
@@ -205,6 +188,7 @@ pub(crate) fn run_campaign_since(
         Ok(CampaignResult::from_campaign(&campaign))
     };
     let publish = || publish(&evaluate(true)?);
+    store.create_scratch_dir()?;
     let mut executor = CampaignExecutor::new(scheduler, store, budget, &publish);
     let ended = publish().and_then(|()| executor.run());
     let (is_halted, mut store) = (executor.is_halted, executor.into_store());
@@ -214,15 +198,6 @@ pub(crate) fn run_campaign_since(
         store.mark_complete()?;
     }
     Ok(CampaignOutcome { result: evaluate(interrupted)?, interrupted })
-}
-
-/// Locks the campaign's directory, unless it is also the corpus, whose updates wait for that lock.
-fn lock_output(out: &Path, corpus: Option<&Path>) -> Result<Option<OutputLock>> {
-    let corpus = corpus.and_then(|dir| dir.canonicalize().ok());
-    if corpus.is_some() && corpus == out.canonicalize().ok() {
-        return Ok(None);
-    }
-    OutputLock::on_directory(out, "--out").map(Some)
 }
 
 /// Hashes the programs and files that a campaign tests, with the default of each setting.

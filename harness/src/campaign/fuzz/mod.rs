@@ -23,10 +23,7 @@ mod summary;
 pub(crate) use self::acceptance::key_for_triage;
 pub(crate) use self::batch::{BatchPurpose, BatchRecord};
 pub(crate) use self::driver::run_campaign_since;
-pub use self::driver::{
-    AdvancedFuzzOptions, CampaignOutcome, CampaignShard, FuzzOptions, run_campaign,
-    run_campaign_tuned,
-};
+pub use self::driver::{AdvancedFuzzOptions, CampaignOutcome, CampaignShard, FuzzOptions};
 pub(crate) use self::earlier_names::EarlierNames;
 pub(crate) use self::evaluation::CampaignResult;
 #[cfg(test)]
@@ -35,8 +32,8 @@ use self::execution::{budget, executor, pairs, scheduler, settings, shrink_queue
 use self::failures::{acceptance, corpus, earlier_names, experiments, groups, identify, regroup};
 pub(crate) use self::failures::{known, triage};
 pub(crate) use self::groups::FailureGroup;
-pub(crate) use self::manifest::{CampaignManifest, CampaignStartInfo};
-pub(crate) use self::merged::merge_shards;
+pub(crate) use self::manifest::{CampaignManifest, CampaignStartInfo, SHARDS_MAX};
+pub(crate) use self::merged::{merge_shards, take_merge_folder};
 pub(crate) use self::read::{CampaignRecords, read_failed_runs, read_manifest, read_shards};
 pub(crate) use self::record::{RunId, RunPurpose, RunRecord};
 #[cfg(test)]
@@ -47,6 +44,7 @@ use self::records::{
 pub(crate) use self::settings::setting_choices;
 #[cfg(test)]
 pub(crate) use self::shrink_record::MinimisedPlan;
+pub(crate) use self::store::{SUMMARY_FILES, take_campaign_folder};
 use self::summary::{evaluation, repeats, systems};
 pub(crate) use self::summary::{page, report};
 pub(crate) use self::systems::SystemRunStats;
@@ -55,5 +53,5 @@ pub(crate) use self::systems::SystemRunStats;
 #[doc(hidden)]
 pub use self::{
     AdvancedFuzzOptions as Tuning, CampaignOutcome as Played, CampaignShard as Share,
-    FuzzOptions as Options, run_campaign as play, run_campaign_tuned as play_tuned,
+    FuzzOptions as Options,
 };

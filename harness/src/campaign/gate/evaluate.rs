@@ -74,7 +74,8 @@ pub(super) struct GateCheckMeasurements {
 
 impl GateCheckMeasurements {
     /// Records the measurements of a run. For each version, the first run with a violation, the
-    /// first that did not start and the first inconclusive upgrade are kept as examples.
+    /// first that did not start, the first that rests on a guess and the first inconclusive upgrade are
+    /// kept as examples.
     pub(super) fn record_run(
         &mut self,
         version: TestedVersion,
@@ -88,6 +89,7 @@ impl GateCheckMeasurements {
         if is_first(|run| run.violated == Some(true))
             || (measured.upgrade.is_some() && measured.failures.iter().any(is_new))
             || is_first(|run| run.unstarted.is_some())
+            || is_first(|run| run.guess.is_some())
             || is_first(|run| run.upgrade.is_some() && run.violated.is_none())
         {
             self.examples.push(dir.to_owned());
@@ -321,12 +323,9 @@ fn safety_outcome(check: &GateCheck, runs: &GateCheckMeasurements) -> (GateOutco
         return (GateOutcome::Failed, found);
     }
     if broken == 0
-        && let Some(run) = runs.new.iter().find(|run| run.guess.is_some())
+        && let Some(guess) = runs.new.iter().find_map(|run| run.guess.as_ref())
     {
-        return (
-            GateOutcome::Unknown,
-            format!("that {}", run.reason.as_deref().unwrap_or_default()),
-        );
+        return (GateOutcome::Unknown, format!("that {guess}"));
     }
     let inconclusive =
         || (GateOutcome::Unknown, format!("no verdict in {}{why}", share(undecided)));

@@ -1,6 +1,5 @@
 //! Runs the checks of a release gate one after another, or the runs that an interrupted gate has left.
 
-use std::fs;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
@@ -13,6 +12,7 @@ use super::upgrade::rules_out_full_stop;
 use crate::campaign::ChildRunSpec;
 use crate::campaign::compare::{MeasuringRunner, RunMeasurements};
 use crate::campaign::live::{live_run_args, reason_to_stop};
+use crate::files;
 use crate::plan::upgrade::UpgradeVariant;
 use crate::report::stdout;
 use crate::results::LATEST;
@@ -28,8 +28,8 @@ pub(crate) enum GatePurpose {
 }
 
 /// The state that the runs of all checks share.
-struct GateExecutor<'a> {
-    runner: &'a mut MeasuringRunner,
+struct GateExecutor<'a, 'folder> {
+    runner: &'a mut MeasuringRunner<'folder>,
     publish: &'a dyn Fn(&[GateCheckResult]) -> Result<()>,
     results: Vec<GateCheckResult>,
     seed: u64,
@@ -40,6 +40,17 @@ struct GateExecutor<'a> {
     runs_max: u32,
 }
 
+fn check_dir_name(index: usize) -> String {
+    (index + 1).to_string()
+}
+
+impl GateFile {
+    /// Returns the names of the directories for the runs of the checks.
+    pub(crate) fn dir_names(&self) -> Vec<String> {
+        (0..self.checks.len()).map(check_dir_name).collect()
+    }
+}
+
 /// Runs the checks of a release gate. `publish` gets the results so far before each run.
 ///
 /// Returns one result per check, and the error that has stopped the gate, such as a full disk.
@@ -47,7 +58,7 @@ pub(crate) fn run_checks(
     gate: &GateFile,
     seed: u64,
     purpose: GatePurpose,
-    runner: &mut MeasuringRunner,
+    runner: &mut MeasuringRunner<'_>,
     publish: &dyn Fn(&[GateCheckResult]) -> Result<()>,
 ) -> (Vec<GateCheckResult>, Result<()>) {
     // A budget too long for a `Duration` counts as unlimited.
@@ -95,7 +106,7 @@ pub(crate) fn run_checks(
     (executor.results, Ok(()))
 }
 
-impl GateExecutor<'_> {
+impl GateExecutor<'_, '_> {
     /// Adds the runs of the check with this `index` to `runs`, which stay marked as interrupted unless
     /// the check gets all that it needs.
     fn execute_runs(
@@ -111,7 +122,9 @@ impl GateExecutor<'_> {
             if number == check.n_runs() && runs.new.iter().any(|run| run.unstarted.is_none()) {
                 break;
             }
-            let name = |version| format!("{}/{}-{version:?}", index + 1, number + 1).to_lowercase();
+            let name = |version| {
+                format!("{}/{}-{version:?}", check_dir_name(index), number + 1).to_lowercase()
+            };
             let is_late = self.deadline.is_some_and(|deadline| Instant::now() >= deadline);
             if is_late && self.recorded(&name(versions[0])).is_none() {
                 runs.timed_out_after = Some(number);
@@ -139,7 +152,7 @@ impl GateExecutor<'_> {
                     is_full_stop && version == TestedVersion::Old && check.variants().len() > 1;
                 if is_optional && rules_out_full_stop(&measured) {
                     runs.has_no_full_stop = true;
-                    let _ = fs::remove_dir_all(&dir);
+                    self.runner.remove(&name);
                     break;
                 }
                 runs.record_run(version, measured, &latest);
@@ -152,7 +165,7 @@ impl GateExecutor<'_> {
                     runs.examples.push(latest.clone());
                 }
                 if !runs.examples.contains(&latest) {
-                    let _ = fs::remove_dir_all(&dir);
+                    self.runner.remove(&name);
                 }
             }
             // Interleave the versions and alternate their order, to cancel drift in machine speed.
@@ -163,8 +176,10 @@ impl GateExecutor<'_> {
                 break;
             }
         }
-        // This only succeeds if no example run was kept in the directory.
-        let _ = fs::remove_dir(self.runner.dir(&(index + 1).to_string()));
+        let dir = check_dir_name(index);
+        if files::names_in(&self.runner.dir(&dir)).is_empty() {
+            self.runner.remove(&dir);
+        }
         runs.is_interrupted = false;
         Ok(())
     }

@@ -8,6 +8,7 @@ use crate::codec::SourceDocument;
 use crate::download;
 use crate::image::is_image_reference;
 use crate::options::plan::{read_plan, read_text};
+use crate::options::run_options::RunOptions;
 use crate::parse::typo;
 use crate::plan::RunPlan;
 use crate::server_url::connection_strings::hide_passwords;
@@ -61,7 +62,7 @@ pub(crate) struct GateCheck {
     /// Arguments of `squall run`.
     #[serde(default)]
     pub(crate) run: String,
-    /// Plan file or run directory whose plan is repeated, as an alternative to `run`.
+    /// Plan file or run directory whose plan is repeated. `run` may then name the cluster file.
     #[serde(default)]
     pub(crate) plan: Option<PathBuf>,
     /// Values for the settings of the cluster file.
@@ -113,6 +114,9 @@ pub(crate) struct GateCheck {
     /// The messages of the assertions that some conclusive run must have satisfied.
     #[serde(default)]
     pub(crate) sometimes: Vec<String>,
+    /// The current cluster file for `plan`, unless `run` names it.
+    #[serde(skip)]
+    pub(super) cluster_file: Option<PathBuf>,
     /// For a running cluster: `--live` and the options that go with it.
     #[serde(skip)]
     pub(crate) live_args: Vec<String>,
@@ -180,11 +184,16 @@ impl GateFile {
     /// # Errors
     /// Returns a one-line message with the location of the error and the name of the check.
     pub(crate) fn from_toml(text: &str) -> Result<GateFile, String> {
-        let words = text.split(['\n', '"']).map(str::to_owned);
-        GateFile::parse(text).map_err(|error| hide_passwords(error, words))
+        GateFile::from_toml_in(text, Path::new("."))
     }
 
-    fn parse(text: &str) -> Result<GateFile, String> {
+    /// Like [`GateFile::from_toml`], for a file in the directory `dir`.
+    pub(crate) fn from_toml_in(text: &str, dir: &Path) -> Result<GateFile, String> {
+        let words = text.split(['\n', '"']).map(str::to_owned);
+        GateFile::parse(text, dir).map_err(|error| hide_passwords(error, words))
+    }
+
+    fn parse(text: &str, dir: &Path) -> Result<GateFile, String> {
         let mut gate: GateFile = SourceDocument::from_toml(text)
             .and_then(|written| written.deserialise())
             .map_err(|error| {
@@ -208,8 +217,8 @@ impl GateFile {
         if gate.checks.is_empty() {
             return Err("the file has no `[[check]]` table".into());
         }
-        for check in &gate.checks {
-            check.validate().map_err(|why| {
+        for check in &mut gate.checks {
+            check.find_cluster_file(dir).and_then(|()| check.validate()).map_err(|why| {
                 typo::add_position(text, &check.name, &format!("check `{}`: {why}", check.name))
             })?;
         }
@@ -284,18 +293,7 @@ impl GateCheck {
             require_file(path)?;
         }
         match self.plan_file() {
-            Some(_) if !self.run.is_empty() => {
-                Err("`run` and `plan` cannot be used together".into())
-            }
-            Some(_) if !self.settings.is_empty() => {
-                let plan = self.run_options(1, TestedVersion::New).to_plan();
-                plan.and_then(|it| self.validate_plan(&it))
-                    .map_err(|why| format!("`plan`: {why:#}"))
-            }
-            Some(plan) => {
-                let plan = read_plan(&plan).and_then(|plan| self.validate_plan(&plan));
-                plan.map_err(|error| format!("`plan`: {error:#}"))
-            }
+            Some(plan) => self.validate_saved_plan(&plan).map_err(|why| format!("`plan`: {why:#}")),
             None if self.run.is_empty() => Err("either `run` or `plan` is required".into()),
             None if matches!(self.run.split_whitespace().next(), Some("squall" | "run")) => {
                 Err("`run` must begin with the name of the store; remove the leading `squall run`"
@@ -306,6 +304,13 @@ impl GateCheck {
                 format!("`run`: {}", error.split("; choose from").next().unwrap_or(&error))
             }),
         }
+    }
+
+    fn validate_saved_plan(&self, path: &Path) -> anyhow::Result<()> {
+        read_plan(path)?;
+        // This refuses the options in `run` that would change the plan.
+        RunOptions::parse(&self.written_options()?.to_args())?;
+        self.validate_plan(&self.run_options_without_downloads(1).planner()?.plan(1)?)
     }
 
     fn validate_run(&self) -> anyhow::Result<()> {

@@ -115,7 +115,9 @@ impl GateCheckResult {
         GateCheckResult {
             name: check.name.clone(),
             run: match &check.plan {
-                Some(plan) => format!("--plan {}", plan.display()),
+                Some(plan) => {
+                    format!("{} --plan {}", check.run, plan.display()).trim_start().to_owned()
+                }
                 None => check.run.clone(),
             },
             command: check.command_line(seed, TestedVersion::New),

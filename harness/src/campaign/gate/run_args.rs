@@ -9,10 +9,13 @@ use crate::campaign::JobIdentity;
 use crate::command_line::{SquallCommand, shell_quote_path};
 use crate::download::is_release_spec;
 use crate::image::is_image_reference;
-use crate::options::plan::{cluster_file_path, read_plan};
+use crate::options::plan::checkout::CheckoutSearch;
+use crate::options::plan::read_plan;
 use crate::options::run_options::RunOptions;
 use crate::plan::schedule::profiles::DEFAULT;
 use crate::seed::seed_for_run;
+use crate::systems::SystemPlan;
+use crate::systems::identity::DEFAULT_FILE;
 
 impl GateFile {
     /// Identifies this gate for its journal.
@@ -30,16 +33,49 @@ impl GateFile {
 }
 
 impl GateCheck {
-    /// Returns the options in `run`, or those that repeat `plan`, with the check's settings.
+    /// Returns the options in `run` and those that repeat `plan`, with the check's settings.
     pub(super) fn written_options(&self) -> Result<RunOptions> {
         let mut options = RunOptions::from_line(&self.run)?;
         if let Some(plan) = self.plan_file() {
-            // Start the new version from the current cluster file, not the copy in the plan.
-            options.test.system = read_plan(&plan).ok().as_ref().and_then(cluster_file_path);
+            if let Some(file) = &self.cluster_file {
+                options.test.system = Some(file.display().to_string());
+            }
             options.plan = Some(plan);
         }
         options.test.set.extend(self.settings.clone());
         Ok(options)
+    }
+
+    /// Finds the current cluster file for `plan`, unless `run` names it. The gate file is in `gate_dir`.
+    ///
+    /// # Errors
+    /// Why the file is unknown.
+    pub(super) fn find_cluster_file(&mut self, gate_dir: &Path) -> Result<(), String> {
+        let is_named = self.written_options().is_ok_and(|it| it.test.system.is_some());
+        // The validation reports an unreadable plan.
+        let Some(Ok(plan)) = self.plan_file().map(|path| read_plan(&path)) else { return Ok(()) };
+        let SystemPlan::ClusterFile(saved) = &plan.system else { return Ok(()) };
+        let is_of_url = plan.system.server_url().is_some() && saved.files.parent().is_none();
+        if is_named || is_of_url {
+            return Ok(());
+        }
+        let search = CheckoutSearch::new(saved, gate_dir);
+        match search.current_file() {
+            Ok(file) => {
+                search.mention_file(&file);
+                self.cluster_file = Some(file);
+                Ok(())
+            }
+            // A plan with a relative path belongs to no other checkout.
+            Err(_)
+                if saved.files.is_relative()
+                    && !search.has_other_candidate()
+                    && !Path::new(DEFAULT_FILE).exists() =>
+            {
+                Ok(())
+            }
+            Err(why) => Err(format!("`plan`: {why}; name the file with `run = \"FILE.toml\"`")),
+        }
     }
 
     /// Returns the program that the nodes run before a rolling upgrade.

@@ -8,6 +8,8 @@ use anyhow::Result;
 use crate::command_line::SquallCommand;
 use crate::exact::VmRecording;
 use crate::exit::usage;
+use crate::files::parent_of;
+use crate::options::plan::checkout::CheckoutSearch;
 use crate::pack::{ImportedClusterFiles, OmittedFile};
 use crate::report::stdout;
 use crate::results::CheckInput;
@@ -31,8 +33,8 @@ pub(crate) struct ClusterDirArgs {
 pub(crate) struct ClusterDirNeeds {
     /// The user supplies the program or image, so the directory may lack it.
     pub(crate) has_own_program: bool,
-    /// The user tests a fix, which is in the original directory and not in an archive.
-    pub(crate) prefers_original: bool,
+    /// The user tests a fix, which is in the current checkout and not in an archive.
+    pub(crate) tests_fix: bool,
     /// Nothing is run, so the directory and its files may be missing.
     pub(crate) runs_nothing: bool,
 }
@@ -55,16 +57,30 @@ impl ClusterDirArgs {
                 usage(format!("--files {}: {error}", dir.display()), hint)
             });
         }
+        let history = input.history_path();
+        let search = CheckoutSearch::new(settings, parent_of(&history));
+        let hint = "pass the directory that has the cluster file with `--files DIR`";
+        if needs.tests_fix {
+            if let Some(dir) = search.current_dir(hint)? {
+                return Ok(dir);
+            }
+            if search.has_other_candidate() && !settings.files.is_dir() {
+                return Err(usage(search.describe_doubt(), hint));
+            }
+        }
         let original = &settings.files;
         let is_readable = fs::read_dir(original).is_ok();
         let Some(imported) = input.run_dir().and_then(ImportedClusterFiles::from_run_dir) else {
+            if search.has_other_candidate() && !needs.runs_nothing {
+                search.mention_saved_dir();
+            }
             if is_readable || needs.runs_nothing {
                 return Ok(original.clone());
             }
             return Err(missing_dir_error(settings, input));
         };
         // The original directory also has the files that were not packed.
-        let has_fix = needs.prefers_original && settings.cluster_file_path().is_some();
+        let has_fix = needs.tests_fix && settings.cluster_file_path().is_some();
         if is_readable && (has_fix || imported.has_copies_in(original)) {
             return Ok(original.clone());
         }

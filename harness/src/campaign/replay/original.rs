@@ -15,6 +15,7 @@ use crate::checking::find_violations;
 use crate::codec;
 use crate::exit::usage;
 use crate::options::history_file::{self, HistoryArgs};
+use crate::options::plan::checkout::path_in_checkout;
 use crate::options::plan::{read_plan, with_cluster_file};
 use crate::options::program::{self, ProgramArgs};
 use crate::options::run_options::RunOptions;
@@ -159,9 +160,24 @@ impl RunToReplay {
         if !needs.runs_nothing {
             settings.read_secrets()?;
         }
-        let older = self.upgrade.iter_mut().map(|upgrade| &mut upgrade.from);
-        for program in self.original_program.iter_mut().chain(older) {
-            program.path = pack::rebase_path(&program.path, &old_dir, &dir);
+        if let Some(upgrade) = &mut self.upgrade {
+            upgrade.from.path = pack::rebase_path(&upgrade.from.path, &old_dir, &dir);
+        }
+        let Some(program) = &mut self.original_program else { return Ok(()) };
+        let tests_named_fix =
+            needs.tests_fix && program.named && !needs.has_own_program && dir != old_dir;
+        // The program may be built elsewhere in the checkout.
+        match path_in_checkout(&program.path, &old_dir, &dir).filter(|_| tests_named_fix) {
+            Some(own) if own.exists() => program.path = own,
+            Some(own) => {
+                let message = format!(
+                    "the run tested {}, but this checkout has no {}",
+                    program.path.display(),
+                    own.display()
+                );
+                return Err(usage(message, "name the program with `--program PATH`"));
+            }
+            None => program.path = pack::rebase_path(&program.path, &old_dir, &dir),
         }
         Ok(())
     }

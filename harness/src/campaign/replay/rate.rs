@@ -9,7 +9,7 @@ use super::original::RunToReplay;
 use crate::codec;
 use crate::hash::sha256_hex;
 use crate::report::{json_output, stdout};
-use crate::results::{CheckInput, versioned_json};
+use crate::results::{CheckInput, ownership, versioned_json};
 
 /// Name of the field that holds the format version of `rate.json`.
 pub(crate) const RATE_FORMAT_FIELD: &str = "squall_rate";
@@ -58,7 +58,7 @@ impl RateFile {
     /// A run's directory has the rate of its own plan. Those of other plans are kept in `out`.
     pub(crate) fn locate(original: &RunToReplay, input: &CheckInput, out: &Path) -> RateFile {
         let is_of_original = original.is_original && original.omissions.essential.is_empty();
-        if let Some(dir) = input.run_dir().filter(|_| is_of_original) {
+        if let Some(dir) = input.own_run_dir().filter(|_| is_of_original) {
             return RateFile { path: dir.reproduction_rate_file(), is_of_original };
         }
         // A fix changes the system, and nothing else.
@@ -67,6 +67,11 @@ impl RateFile {
         let faults = (&plan.schedule, plan.system.nodes(), original.omissions.essential.len());
         let name = sha256_hex(codec::to_json(&(load, faults)).as_bytes());
         RateFile { path: out.join(".rates").join(name).with_extension("json"), is_of_original }
+    }
+
+    /// Returns a usage error if another file has the name of this one.
+    pub(crate) fn ensure_replaceable(&self) -> anyhow::Result<()> {
+        ownership::ensure_replaceable(&self.path, "\"hits\"", None)
     }
 
     pub(crate) fn read(&self) -> Option<MeasuredRate> {

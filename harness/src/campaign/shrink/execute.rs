@@ -10,12 +10,13 @@ use squall_checker::check::final_state::is_proved_by_waiting;
 
 use super::store::{ReproductionRate, ShrinkState, ShrinkStore};
 use super::{CandidateResult, PlanReduction, ShrinkHint, ShrinkOracle, shrink_plan};
-use crate::campaign::{AttemptOutcome, FinishedAttempt, OutputLock, Reproducer, TargetFailure};
+use crate::campaign::{AttemptOutcome, FinishedAttempt, Reproducer, TargetFailure};
 use crate::exit::usage;
 use crate::plan::RunPlan;
 use crate::report::formatting::plural;
 use crate::report::stdout;
 use crate::results::RunDirectory;
+use crate::results::ownership::RUNNING;
 use crate::results::saved_verdict::read_witness_summary;
 use crate::systems::SystemPlan;
 
@@ -98,10 +99,9 @@ pub(crate) struct ShrinkResult {
 /// # Errors
 /// Fails if runs cannot be started or the directory cannot be written.
 pub(crate) fn shrink_run(options: &Options) -> Result<ShrinkResult> {
-    let _lock = OutputLock::on_directory(&options.out_dir, "--to")?;
     let (store, before) = ShrinkStore::open(&options.out_dir, &options.run, &options.target)?;
-    let reproducer =
-        Reproducer::new(&options.out_dir, options.run_args.clone(), options.target.clone())?;
+    let scratch = store.folder.create_dir(RUNNING)?;
+    let reproducer = Reproducer::new(scratch, options.run_args.clone(), options.target.clone())?;
     let mut reproducer = if options.simulated { reproducer.with_simulator() } else { reproducer };
     let (began, wrap_up) = (options.began, (options.budget / 4).min(WRAP_UP_MAX));
     let budget = options.budget - wrap_up;
@@ -139,7 +139,7 @@ pub(crate) fn shrink_run(options: &Options) -> Result<ShrinkResult> {
         _ => session.choose_initial_plan(options)?,
     };
     let plan = session.shrink_and_measure_rate(plan)?;
-    session.reproducer.remove_run_dirs();
+    session.store.folder.remove(RUNNING);
     session.store.save_state()?;
     session.store.annotate_plan_file(&plan)?;
     Ok(ShrinkResult {

@@ -2,7 +2,7 @@
 //! it can be resumed after any interruption.
 
 use std::collections::BTreeMap;
-use std::fs;
+
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow};
@@ -16,10 +16,11 @@ use crate::codec;
 use crate::exit::usage;
 use crate::plan::RunPlan;
 use crate::report::formatting::{confidence_interval, plural};
-use crate::results::RunDirectory;
 use crate::results::failure_key::{self, FailureKey};
+use crate::results::ownership::RUNNING;
 use crate::results::saved_verdict::read_witness_summary;
 use crate::results::symptom::Symptom;
+use crate::results::{OutputFolder, RunDirectory};
 use crate::statistics::wilson_interval;
 
 /// State file, used for resuming and by other tools.
@@ -30,6 +31,9 @@ pub(crate) const PLAN: &str = "plan.toml";
 pub(crate) const EXAMPLE: &str = "example";
 /// Directory for violations other than the one being shrunk. It keeps the first run of each.
 pub(crate) const OTHERS: &str = "others";
+
+/// Directory with the plan of each step.
+const STEPS: &str = "steps";
 
 /// The number of runs of a plan, and how many of them reproduced the violation.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -97,7 +101,7 @@ pub(crate) struct ShrinkState {
 
 /// The directory and saved state of a shrink.
 pub(crate) struct ShrinkStore {
-    pub(crate) root: PathBuf,
+    pub(super) folder: OutputFolder,
     pub(crate) state: ShrinkState,
 }
 
@@ -134,7 +138,8 @@ impl ShrinkStore {
         run: &str,
         target: &TargetFailure,
     ) -> Result<(ShrinkStore, Option<RunPlan>)> {
-        fs::create_dir_all(root).with_context(|| format!("cannot create {}", root.display()))?;
+        let names = [STATE, PLAN, EXAMPLE, OTHERS, STEPS, RUNNING];
+        let folder = OutputFolder::for_job(root, "--to", &names)?;
         let new = ShrinkState {
             squall_shrink: 1,
             run: run.to_owned(),
@@ -144,7 +149,7 @@ impl ShrinkStore {
                 .filter(|it| target.is_named && !it.is_empty()),
             ..ShrinkState::default()
         };
-        let mut store = ShrinkStore { root: root.to_owned(), state: new };
+        let mut store = ShrinkStore { folder, state: new };
         let Ok(text) = codec::read_file(root.join(STATE)) else { return Ok((store, None)) };
         let saved: ShrinkState = codec::from_json(&text)
             .map_err(|error| usage(format!("{}: {error}", root.join(STATE).display()), ""))?;
@@ -176,12 +181,12 @@ impl ShrinkStore {
 
     /// Returns the path of the smallest plan.
     pub(crate) fn plan_path(&self) -> PathBuf {
-        self.root.join(PLAN)
+        self.folder.root().join(PLAN)
     }
 
     /// Returns the directory of the last run that reproduced the violation, if any.
     pub(crate) fn last_failing_run(&self) -> Option<RunDirectory> {
-        let dir = RunDirectory::from_path(self.root.join(EXAMPLE));
+        let dir = RunDirectory::from_path(self.folder.root().join(EXAMPLE));
         dir.history().is_file().then_some(dir)
     }
 
@@ -207,11 +212,8 @@ impl ShrinkStore {
             self.last_failing_run().and_then(|run| read_witness_summary(&run)).as_deref(),
         );
         self.state.steps.push(reductions.iter().map(ToString::to_string).collect());
-        let step = self.root.join(format!("steps/{:03}.toml", self.state.steps.len()));
-        fs::create_dir_all(self.root.join("steps"))
-            .context("cannot create the `steps` directory")?;
-        write_atomically(&step, &plan.to_toml())?;
-        write_atomically(&self.plan_path(), &plan.to_toml())?;
+        self.folder.write(&step_name(self.state.steps.len()), &plan.to_toml())?;
+        self.folder.write(PLAN, &plan.to_toml())?;
         self.save_state()
     }
 
@@ -221,9 +223,9 @@ impl ShrinkStore {
         if self.state.steps.pop().is_none() {
             return Ok(None);
         }
-        let before = self.root.join(format!("steps/{:03}.toml", self.state.steps.len()));
+        let before = self.folder.root().join(step_name(self.state.steps.len()));
         let text = codec::read_file(&before).with_context(|| before.display().to_string())?;
-        write_atomically(&self.plan_path(), &text)?;
+        self.folder.write(PLAN, &text)?;
         self.save_state()?;
         RunPlan::from_toml(&text)
             .map(Some)
@@ -232,20 +234,22 @@ impl ShrinkStore {
 
     /// Saves the unshrunk plan as step 0.
     pub(crate) fn save_initial_plan(&mut self, plan: &RunPlan) -> Result<()> {
-        fs::create_dir_all(self.root.join("steps"))
-            .context("cannot create the `steps` directory")?;
-        write_atomically(&self.root.join("steps/000.toml"), &plan.to_toml())?;
-        write_atomically(&self.plan_path(), &plan.to_toml())?;
+        self.folder.write(&step_name(0), &plan.to_toml())?;
+        self.folder.write(PLAN, &plan.to_toml())?;
         self.save_state()
     }
 
     /// Moves a failed run's directory into the store, replacing the previous example.
     pub(crate) fn save_example(&self, dir: &RunDirectory) {
-        let example = self.root.join(EXAMPLE);
-        let _ = fs::remove_dir_all(&example);
-        if let Err(error) = dir.move_to(&example) {
+        self.folder.remove(EXAMPLE);
+        if let Err(error) = self.keep_run(dir, EXAMPLE) {
             tracing::warn!(%error, "cannot keep the directory of a run");
         }
+    }
+
+    fn keep_run(&self, dir: &RunDirectory, name: &str) -> Result<()> {
+        dir.move_to(&self.folder.create_dir(name)?)?;
+        Ok(())
     }
 
     /// Rewrites the plan file with a header comment that gives the violation and its reproduction
@@ -259,7 +263,7 @@ impl ShrinkStore {
         // Escape the text, since it comes from a run and a newline would end the TOML comment.
         let wanted = printable(&wanted.to_string(), 300);
         let text = format!("# {wanted}\n{rate}# Minimized from {run}.\n\n{}", plan.to_toml());
-        write_atomically(&self.plan_path(), &text)
+        self.folder.write(PLAN, &text)
     }
 
     /// Counts a violation other than the one being shrunk, and keeps the directory of its first
@@ -270,15 +274,15 @@ impl ShrinkStore {
         dir: Option<&RunDirectory>,
     ) -> Result<bool> {
         let number = self.state.others.len() + 1;
-        let other = self.state.others.entry(key.to_string()).or_default();
-        (other.key, other.seen) = (Some(key.clone()), other.seen + 1);
+        let mut other = self.state.others.remove(&key.to_string()).unwrap_or_default();
+        other.key = Some(key.clone());
+        other.seen += 1;
         let is_new = other.seen == 1;
-        if let (true, Some(dir)) = (is_new, dir) {
-            let name = format!("{OTHERS}/{number}");
-            let kept = fs::create_dir_all(self.root.join(OTHERS))
-                .and_then(|()| dir.move_to(&self.root.join(&name)));
-            other.folder = kept.is_ok().then_some(name);
+        if is_new && let Some(dir) = dir {
+            let name = self.folder.free_name(&format!("{OTHERS}/{number}"), "");
+            other.folder = self.keep_run(dir, &name).is_ok().then_some(name);
         }
+        self.state.others.insert(key.to_string(), other);
         self.save_state()?;
         Ok(is_new)
     }
@@ -286,13 +290,10 @@ impl ShrinkStore {
     /// Writes the state to `shrink.json`.
     pub(crate) fn save_state(&self) -> Result<()> {
         let text = codec::to_pretty_json(&self.state);
-        write_atomically(&self.root.join(STATE), &(text + "\n"))
+        self.folder.write_claimed(STATE, &(text + "\n"))
     }
 }
 
-/// Writes through a temporary file and a rename, so that readers never see a partial file.
-fn write_atomically(path: &Path, text: &str) -> Result<()> {
-    let temp_path = path.with_extension("new");
-    let written = fs::write(&temp_path, text).and_then(|()| fs::rename(&temp_path, path));
-    written.with_context(|| format!("cannot write {}", path.display()))
+fn step_name(number: usize) -> String {
+    format!("{STEPS}/{number:03}.toml")
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use serde::{Deserialize, Serialize};
 use squall_checker::sorting::LightSort as _;
 
@@ -16,13 +16,14 @@ use super::summary::CampaignSummaryFile;
 use crate::campaign::JobAccount;
 use crate::campaign::fuzz::read_shards;
 use crate::campaign::fuzz::triage::TriageFile;
+use crate::codec;
 use crate::exit::usage;
 use crate::report::formatting::plural;
 use crate::report::stdout;
-use crate::results::versioned_json;
+use crate::results::{OutputFolder, versioned_json};
 
 /// Name of the file that caches the summaries of all fuzzing campaigns and their trends.
-const CACHE_FILE: &str = "nights.json";
+pub(crate) const CACHE_FILE: &str = "nights.json";
 
 /// Name of the JSON field that holds the cache's format version.
 const FORMAT_FIELD: &str = "squall_nights";
@@ -166,17 +167,14 @@ impl CampaignArchive {
     ///
     /// # Errors
     /// Fails if the directory cannot be written.
-    pub(crate) fn save_cache(&self, trends: &FailureTrends) -> Result<()> {
-        let path = self.root.join(CACHE_FILE);
-        if !self.has_changed && path.exists() {
+    pub(crate) fn save_cache(&self, folder: &OutputFolder, trends: &FailureTrends) -> Result<()> {
+        if !self.has_changed && folder.owns(CACHE_FILE) {
             return Ok(());
         }
         let nights = self.campaigns.iter().zip(&self.stamps);
         let nights =
             nights.map(|(night, stamps)| CachedDigest { stamps: stamps.clone(), night }).collect();
-        let temp_path = path.with_extension("new");
-        let written = versioned_json::write_compact(
-            &temp_path,
+        let fields = versioned_json::versioned_fields(
             FORMAT_FIELD,
             &TrendCacheOutput {
                 version: crate::build::ID,
@@ -187,9 +185,7 @@ impl CampaignArchive {
                 nights,
             },
         );
-        written
-            .and_then(|()| fs::rename(&temp_path, &path))
-            .with_context(|| format!("cannot write {}", path.display()))
+        folder.write(CACHE_FILE, &(codec::to_json(&fields) + "\n"))
     }
 }
 

@@ -15,6 +15,7 @@ use crate::campaign::fuzz::known::KnownFailure;
 use crate::campaign::fuzz::sample::{SAMPLE_FAILURE, sample_run, write_sample_shard};
 use crate::campaign::fuzz::{
     CampaignResult, CampaignShard, RunPurpose, RunRecord, merge_shards, read_shards,
+    take_merge_folder,
 };
 use crate::results::coverage::short_hash;
 
@@ -100,7 +101,8 @@ fn write_night(
         part
     };
     let parts: Vec<PathBuf> = (0..n_shards).rev().map(write).collect();
-    let merged = merge_shards(&parts, Some(n_shards), Some(dir)).unwrap();
+    let merged =
+        merge_shards(&parts, Some(n_shards), Some(&take_merge_folder(dir).unwrap())).unwrap();
     mark_new(CampaignResult::from_campaign(&merged), &parts, Some(dir))
 }
 
@@ -258,7 +260,9 @@ fn damage_is_named_beside_a_violation_and_survives_the_merge() {
         dir
     });
     fs::write(parts[0].join("runs.jsonl"), "x\nx\nx\n").unwrap();
-    let merged = merge_shards(&parts, None, Some(&root.path().join("night"))).unwrap();
+    let merged =
+        merge_shards(&parts, None, Some(&take_merge_folder(&root.path().join("night")).unwrap()))
+            .unwrap();
     let result = CampaignResult::from_campaign(&merged);
     let text = crate::campaign::fuzz::report::render_text(&result);
     let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
@@ -281,7 +285,12 @@ fn a_merged_campaign_holds_the_corpus_plan_that_its_command_names() {
     (replay.why, replay.words[1]) = (RunPurpose::Corpus, format!("--plan={}", corpus.display()));
     sample::write_sample_shard(&shard, 1, CampaignShard::ALL, &[replay], None);
     std::fs::remove_file(corpus).unwrap();
-    let campaign = merge_shards(std::slice::from_ref(&shard), None, Some(&merged)).unwrap();
+    let campaign = merge_shards(
+        std::slice::from_ref(&shard),
+        None,
+        Some(&take_merge_folder(&merged).unwrap()),
+    )
+    .unwrap();
     std::fs::remove_dir_all(shard).unwrap();
     let failure = &CampaignResult::from_campaign(&campaign).groups[0];
     let plan = failure.command.split_once("--plan=").unwrap().1;

@@ -8,6 +8,8 @@ use std::path::Path;
 
 use anyhow::Result;
 
+use crate::results::OutputFolder;
+
 use crate::results::failure_key::FailureKey;
 
 mod absence;
@@ -27,7 +29,7 @@ mod simulation;
 mod summary;
 mod text;
 
-pub(crate) use self::archive::CampaignArchive;
+pub(crate) use self::archive::{CACHE_FILE, CampaignArchive};
 pub(crate) use self::history::FailureTrends;
 pub(crate) use self::page::render_html;
 pub(crate) use self::prior_failures::PriorFailures;
@@ -48,7 +50,8 @@ pub(crate) fn render_trend_page(root: &Path) -> Result<Option<String>> {
     let Some(archive) = CampaignArchive::load(root)? else { return Ok(None) };
     let history = FailureTrends::from_campaigns(&archive.campaigns);
     // Without a writable cache, all campaigns are read again next time.
-    if let Err(error) = archive.save_cache(&history) {
+    let folder = OutputFolder::open(root, None);
+    if let Err(error) = folder.and_then(|folder| archive.save_cache(&folder, &history)) {
         tracing::debug!(%error, "cannot cache the campaign summaries");
     }
     Ok(Some(render_html(root, &archive.campaigns, &history)))

@@ -3,6 +3,7 @@
 
 use std::borrow::Cow;
 use std::ffi::OsString;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
@@ -28,7 +29,7 @@ use crate::report::hints::{self, ReportingSubcommand};
 use crate::report::json_output::{self, JsonArgs};
 use crate::report::result_summary::SummaryLength;
 use crate::report::{Report, ReportSections, WitnessLocation, stdout};
-use crate::results::{CheckInput, RunDirectory};
+use crate::results::{CheckInput, RunDirectory, STANDARD_INPUT, history_files, ownership};
 
 /// Arguments of `squall check`.
 #[derive(Debug, clap::Args)]
@@ -150,7 +151,7 @@ pub(in crate::cli) fn run_check(args: &CheckArgs) -> Result<u8> {
     }
     let outputs = [&args.wishes.picture, &args.wishes.report, &args.wishes.proof];
     for path in outputs.into_iter().flatten() {
-        refuse_to_overwrite(path, &input.history_path())?;
+        ownership::ensure_not_input(path, &files_to_read(args, &input), input.run_dir())?;
     }
     let done = ReportingSubcommand::Check { numbers: args.numbers };
     let mut outputs = args.wishes.clone();
@@ -242,7 +243,8 @@ pub(in crate::cli) fn check_and_print_verdict(
     // The run keeps its own verdict if this one is less complete, or answers another question.
     let has_verdict = input.run_dir().is_some_and(|dir| dir.verdict().exists());
     let is_worse = is_other_question || deadline.timeout_note().is_some();
-    let is_read_only = ended_early || command.is_some() || has_verdict && is_worse;
+    let is_foreign = input.own_run_dir().is_none();
+    let is_read_only = is_foreign || ended_early || command.is_some() || has_verdict && is_worse;
     let witness_at =
         if is_read_only { WitnessLocation::Inline } else { save_verdict(input, &report)? };
     if let Some(path) = &outputs.picture {
@@ -378,18 +380,16 @@ fn add_budget_note(report: &mut Report, deadline: &CheckDeadline) {
     }
 }
 
-/// Returns a usage error if the output `path` is the history file being checked.
-fn refuse_to_overwrite(path: &Path, history: &Path) -> Result<()> {
-    match (path.canonicalize(), history.canonicalize()) {
-        (Ok(path), Ok(history)) if path == history => Err(usage(
-            format!(
-                "cannot write to `{}`: it is the history file that is being checked",
-                path.display()
-            ),
-            "choose a different output file",
-        )),
-        _ => Ok(()),
+/// Returns the files that the check reads, apart from those of a run.
+fn files_to_read(args: &CheckArgs, input: &CheckInput) -> Vec<PathBuf> {
+    let mut paths = history_files(&input.history_path());
+    paths.push(args.input.clone());
+    if args.input == Path::new(STANDARD_INPUT) {
+        paths.push("/dev/stdin".into());
     }
+    let model_words = args.judging.model_program.as_deref().and_then(shlex::split);
+    paths.extend(model_words.into_iter().flatten().map(PathBuf::from));
+    paths
 }
 
 /// Prints which model was used, if it was inferred from the operation names.
@@ -433,9 +433,8 @@ fn save_picture(path: &Path, report: &Report) -> Result<()> {
         return Ok(());
     };
     let is_svg = path.extension().is_some_and(|extension| extension == "svg");
-    std::fs::write(path, if is_svg { &picture.svg } else { &picture.html }).map_err(|error| {
-        usage(format!("cannot write `{}`: {error}", path.display()), "choose a writable path")
-    })
+    let text = if is_svg { &picture.svg } else { &picture.html };
+    page::write_chosen_file(path, &mut |file| file.write_all(text.as_bytes()))
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Implements `squall pack`, which archives a run in one file for replay on another machine.
 
 use std::fmt::Write;
+use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
@@ -11,16 +12,18 @@ use crate::codec;
 use crate::command_line::SquallCommand;
 use crate::exact::{self, VmRecording};
 use crate::exit::{self, UsageError, usage};
+use crate::files::parent_of;
 use crate::hash::sha256;
 use crate::image::CachedImage;
 use crate::options::checking::parse_byte_size;
 use crate::options::history_file::{self, HistoryArgs};
 use crate::pack::{
-    self, ClusterFilesToPack, ImportedClusterFiles, OmittedFile, WrittenPack, format_size,
+    self, ArchiveMask, BuiltArchive, ClusterFilesToPack, FileRequest, ImportedClusterFiles,
+    OmittedFile, format_size,
 };
 use crate::report::formatting::{escape_text, plural};
 use crate::report::stdout;
-use crate::results::{CheckInput, RunDirectory};
+use crate::results::{CheckInput, RunDirectory, ownership};
 use crate::systems::SystemPlan;
 use crate::systems::cluster_file::{ClusterFile, ClusterFileSettings};
 use crate::systems::program::TestedProgram;
@@ -36,20 +39,78 @@ pub(in crate::cli) struct PackArgs {
     #[arg(long, value_name = "FILE")]
     to: Option<PathBuf>,
 
+    #[command(flatten)]
+    files: PackedFilesArgs,
+
+    /// Directory that contains the saved runs and `latest`
+    #[arg(long, value_name = "DIR", default_value = "results")]
+    out: PathBuf,
+}
+
+/// The options that choose the files from the cluster file's directory.
+#[derive(Debug, clap::Args)]
+struct PackedFilesArgs {
     /// Also pack this file or subdirectory of the cluster file's directory; can be repeated
     #[arg(long, value_name = "PATH")]
     include: Vec<PathBuf>,
 
     /// Limit for the total size of the files from the cluster file's directory
-    #[arg(long, value_name = "SIZE", default_value = "10MB", value_parser = parse_size)]
+    #[arg(long, value_name = "SIZE", default_value = DEFAULT_MAX_SIZE, value_parser = parse_size)]
     max_size: u64,
 
     #[command(flatten)]
     cluster_dir: ClusterDirArgs,
+}
 
-    /// Directory that contains the saved runs and `latest`
-    #[arg(long, value_name = "DIR", default_value = "results")]
-    out: PathBuf,
+const DEFAULT_MAX_SIZE: &str = "10MB";
+
+/// What goes into the archive of a run, besides the run's own files.
+struct ArchiveContents {
+    /// `None` if the run cannot be replayed, which is still worth sending.
+    original: Option<RunToReplay>,
+    cluster: Option<ClusterFilesToPack>,
+    mask: ArchiveMask,
+}
+
+impl ArchiveContents {
+    fn choose(dir: &RunDirectory, args: &PackedFilesArgs) -> Result<ArchiveContents> {
+        let input = CheckInput::Folder(dir.clone());
+        let mut contents =
+            ArchiveContents { original: None, cluster: None, mask: ArchiveMask::default() };
+        let Ok(mut original) = RunToReplay::load(&input, &HistoryArgs::default(), &[]) else {
+            return Ok(contents);
+        };
+        if let SystemPlan::ClusterFile(recorded) = original.plan.system.clone() {
+            let needs = ClusterDirNeeds { runs_nothing: true, ..ClusterDirNeeds::default() };
+            original.locate_cluster_dir(&args.cluster_dir, &input, needs)?;
+            contents.mask = ArchiveMask::for_plan(&original.plan);
+            contents.cluster =
+                choose_cluster_files(args, &recorded, &original, dir, &contents.mask)?;
+        }
+        contents.original = Some(original);
+        Ok(contents)
+    }
+
+    /// Returns the files outside the run's directory that packing reads, or that the run needs.
+    fn input_files(&self) -> Vec<PathBuf> {
+        let Some(ClusterFilesToPack { dir, cluster_file: (own_name, _), selection, .. }) =
+            &self.cluster
+        else {
+            return Vec::new();
+        };
+        let omitted = selection.omitted.iter().map(|file| &file.name);
+        selection.files.keys().chain(omitted).chain([own_name]).map(|name| dir.join(name)).collect()
+    }
+}
+
+/// Returns the archive that `squall pack` writes without options, but without a recorded VM.
+pub(super) fn default_archive(dir: &RunDirectory) -> Result<File> {
+    anyhow::ensure!(dir.is_own(), "Squall did not make this directory, and does not archive it");
+    let max_size = parse_size(DEFAULT_MAX_SIZE).map_err(anyhow::Error::msg)?;
+    let args =
+        PackedFilesArgs { include: Vec::new(), max_size, cluster_dir: ClusterDirArgs::default() };
+    let ArchiveContents { cluster, mask, .. } = ArchiveContents::choose(dir, &args)?;
+    Ok(pack::build_archive(dir, cluster.as_ref(), &mask, &std::env::temp_dir())?.file)
 }
 
 fn parse_size(text: &str) -> Result<u64, String> {
@@ -60,9 +121,9 @@ fn parse_size(text: &str) -> Result<u64, String> {
 /// cluster file and the files that its commands use.
 pub(in crate::cli) fn run_pack(args: &PackArgs) -> Result<u8> {
     let input = history_file::resolve_input(&args.run, &args.out)?;
-    let CheckInput::Folder(dir) = &input else {
+    let Some(dir) = input.own_run_dir() else {
         let message = format!("{} is not a run directory", args.run.display());
-        let replay = SquallCommand::new("replay").path(&args.run);
+        let replay = SquallCommand::new("replay").path(input.history_path());
         return Err(usage(message, format!("a history file needs no packing: `{replay}`")));
     };
     for (path, what) in [(dir.plan(), "plan.json"), (dir.verdict(), "verdict.json")] {
@@ -70,19 +131,29 @@ pub(in crate::cli) fn run_pack(args: &PackArgs) -> Result<u8> {
             stdout::print_note(&format!("this run has no {what}; packing the remaining files"));
         }
     }
-    // A run that cannot be replayed is still worth sending.
-    let mut original = RunToReplay::load(&input, &HistoryArgs::default(), &[]).ok();
-    let cluster = original.as_mut().map(|original| choose_cluster_files(args, original, &input));
-    let cluster = cluster.transpose()?.flatten();
-    if cluster.is_none() && !args.include.is_empty() {
+    let contents = ArchiveContents::choose(dir, &args.files)?;
+    if contents.cluster.is_none() && !args.files.include.is_empty() {
         return Err(usage("`--include` requires a run of a cluster file", "remove `--include`"));
     }
     let run = dir.display_path();
     let name = run.file_name().unwrap_or("run".as_ref()).display().to_string();
     let to = args.to.clone().unwrap_or_else(|| format!("{name}.tar.gz").into());
-    let (written, has_vm) = exact::with_snapshot_in_run_dir(dir, &args.out, |has_vm| {
-        Ok((pack::pack(dir, cluster.as_ref(), &to)?, has_vm))
+    let mut inputs = contents.input_files();
+    inputs.push(args.run.clone());
+    ownership::ensure_not_input(&to, &inputs, Some(dir))?;
+    if args.to.is_none()
+        && to.symlink_metadata().is_ok()
+        && (to.is_symlink() || !pack::has_manifest(&to))
+    {
+        return Err(ownership::foreign_file_error(&to, None));
+    }
+    let ArchiveContents { original, cluster, mask } = contents;
+    let is_stream = to.starts_with("/dev") || to.metadata().is_ok_and(|it| !it.is_file());
+    let scratch_dir = if is_stream { std::env::temp_dir() } else { parent_of(&to).to_owned() };
+    let (mut written, has_vm) = exact::with_snapshot_in_run_dir(dir, &args.out, |has_vm| {
+        Ok((pack::build_archive(dir, cluster.as_ref(), &mask, &scratch_dir)?, has_vm))
     })?;
+    written.save(&to)?;
     let elsewhere = original.as_ref().map(|it| external_needs(it, dir, cluster.as_ref()));
     stdout::print(&describe(&to, &written, cluster.as_ref(), &elsewhere.unwrap_or_default()));
     if let Some(cluster) = cluster.as_ref().filter(|_| has_vm) {
@@ -118,13 +189,13 @@ fn report_files_in_vm(in_vm: Option<Vec<String>>, cluster: &ClusterFilesToPack) 
 
 /// Returns the cluster file and the files that it uses, or `None` for a built-in system.
 fn choose_cluster_files(
-    args: &PackArgs,
-    original: &mut RunToReplay,
-    input: &CheckInput,
+    args: &PackedFilesArgs,
+    recorded: &ClusterFileSettings,
+    original: &RunToReplay,
+    run: &RunDirectory,
+    mask: &ArchiveMask,
 ) -> Result<Option<ClusterFilesToPack>> {
-    let SystemPlan::ClusterFile(recorded) = original.plan.system.clone() else { return Ok(None) };
-    let needs = ClusterDirNeeds { runs_nothing: true, ..ClusterDirNeeds::default() };
-    original.locate_cluster_dir(&args.cluster_dir, input, needs)?;
+    let input = &CheckInput::Folder(run.clone());
     let SystemPlan::ClusterFile(settings) = &original.plan.system else { return Ok(None) };
     if let Err(error) = args.cluster_dir.find_dir(settings, input, ClusterDirNeeds::default())
         && !settings.files.is_dir()
@@ -132,16 +203,26 @@ fn choose_cluster_files(
         let hint = error.downcast_ref::<UsageError>().map(UsageError::hint).unwrap_or_default();
         stdout::print_note(&format!("packing no scripts, because {error}; {hint}"));
     }
-    let cluster_file = cluster_file_to_pack(&recorded, &settings.files);
+    let cluster_file = cluster_file_to_pack(recorded, &settings.files);
     let mut includes: Vec<PathBuf> =
         args.include.iter().map(|path| relative_to_dir(path, &settings.files)).collect();
     // Packing an unpacked run again keeps the files that the first user added.
-    let imported = input.run_dir().and_then(ImportedClusterFiles::from_run_dir);
+    let imported = ImportedClusterFiles::from_run_dir(run);
     let imported = imported.filter(|imported| imported.dir == settings.files);
     includes.extend(imported.iter().flat_map(ImportedClusterFiles::names));
     let programs = original.named_programs();
-    let mut selection =
-        pack::select_files(settings, &cluster_file.0, (&programs, &includes), args.max_size)?;
+    let mut opened = pack::read_opened_files(run);
+    let in_vm = VmRecording::load(run).ok().flatten().and_then(|it| it.cluster_files);
+    opened.extend(in_vm.into_iter().flatten().map(PathBuf::from));
+    let request = FileRequest {
+        cluster_file: Some(&cluster_file.0),
+        programs: &programs,
+        includes: &includes,
+        opened,
+        mask: Some(mask),
+        bytes_max: Some(args.max_size),
+    };
+    let mut selection = pack::select_files(settings, &request)?;
     // The run needed the scripts that it hashed, even if they are gone now.
     let hashed = recorded.programs.keys().filter_map(|it| it.strip_prefix(&recorded.files).ok());
     let gone = hashed.filter(|name| !settings.files.join(name).exists()).map(|name| OmittedFile {
@@ -262,15 +343,14 @@ fn external_needs(
 /// Lists what is in the archive, and what is not.
 fn describe(
     to: &Path,
-    written: &WrittenPack,
+    written: &BuiltArchive,
     cluster: Option<&ClusterFilesToPack>,
     external_needs: &[String],
 ) -> String {
     let mut packed = vec![format!("the run: {}", plural(written.n_run_files as u64, "file"))];
-    let unreadable = written.unreadable.iter();
-    let mut omitted: Vec<String> = unreadable
-        .map(|(name, error)| format!("{} of the run: it cannot be read: {error}", name.display()))
-        .collect();
+    let omitted = written.omitted.iter();
+    let mut omitted =
+        Vec::from_iter(omitted.map(|(name, why)| format!("{} of the run: {why}", name.display())));
     if let Some(ClusterFilesToPack { cluster_file: (name, _), selection, .. }) = cluster {
         packed.push(format!("{} (the cluster file)", name.display()));
         let files = selection.files.iter();

@@ -1,5 +1,7 @@
 //! Writes `report.html` after every check, and implements `squall report`, which regenerates it.
 
+use std::fs::File;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
@@ -11,12 +13,16 @@ use crate::campaign::trends::{self, CampaignArchive};
 use crate::checking::check_run_then;
 use crate::command_line::SquallCommand;
 use crate::exit::{self, usage};
+use crate::files;
 use crate::options::history_file::{self};
 use crate::report::formatting::escape_text;
 use crate::report::{HtmlReportInputs, Report, stdout};
+use crate::results::OutputFolder;
 use crate::results::RenderedReport;
 use crate::results::RunDirectory;
 use crate::results::results_error_to_anyhow;
+
+const TRENDS_PAGE: &str = "nights.html";
 
 /// Arguments of `squall report`.
 #[derive(Debug, clap::Args)]
@@ -44,7 +50,7 @@ pub(in crate::cli) fn run_report(args: &ReportArgs) -> Result<u8> {
         return Ok(exit::VALID);
     }
     let input = history_file::resolve_input(&args.run, &args.out)?;
-    let Some(dir) = input.run_dir() else {
+    let Some(dir) = input.own_run_dir() else {
         let check = SquallCommand::new("check").path(&args.run);
         return Err(usage(
             format!("`{}` is not a run directory", args.run.display()),
@@ -62,12 +68,13 @@ pub(in crate::cli) fn run_report(args: &ReportArgs) -> Result<u8> {
 /// none.
 fn write_failure_trends_report(root: &Path, triage: &TriageFile) -> Result<bool> {
     let Some(archive) = CampaignArchive::load_triaged(root, triage)? else { return Ok(false) };
+    let folder = OutputFolder::open(root, None)?;
+    folder.ensure_available(&[TRENDS_PAGE, trends::CACHE_FILE])?;
     let trends = trends::FailureTrends::from_triaged(&archive.campaigns, triage);
     stdout::print(&trends::render_text(&archive.campaigns, &trends));
-    let path = root.join("nights.html");
+    let path = root.join(TRENDS_PAGE);
     let html = trends::render_html(root, &archive.campaigns, &trends);
-    let written = std::fs::write(&path, html).map_err(anyhow::Error::from);
-    match written.and_then(|()| archive.save_cache(&trends)) {
+    match archive.save_cache(&folder, &trends).and_then(|()| folder.write(TRENDS_PAGE, &html)) {
         Ok(()) => stdout::print(&report_link_line(&path).replace("#why", "")),
         Err(error) => stdout::print_note(&format!(
             "cannot save the HTML report of the fuzzing campaigns: {error:#}"
@@ -108,7 +115,16 @@ pub(in crate::cli) fn save_report(
 
 fn write_report_file(path: &Path, page: &RenderedReport) -> Result<()> {
     let is_json = path.extension().is_some_and(|extension| extension == "json");
-    std::fs::write(path, if is_json { &page.json } else { &page.html }).map_err(|error| {
+    let text = if is_json { &page.json } else { &page.html };
+    write_chosen_file(path, &mut |file| file.write_all(text.as_bytes()))
+}
+
+/// Writes a file that the user has named with an option.
+pub(super) fn write_chosen_file(
+    path: &Path,
+    write: &mut dyn FnMut(&mut File) -> io::Result<()>,
+) -> Result<()> {
+    files::replace_chosen(path, write).map_err(|error| {
         usage(format!("cannot write `{}`: {error}", path.display()), "choose a writable path")
     })
 }

@@ -228,13 +228,11 @@ fn rewrite_store_assigned_elements(history: &History, model: ModelChoice) -> Opt
 }
 
 fn write_proof_file(path: &Path, header: &ProofHeader, proofs: &[impl Serialize]) -> Result<()> {
-    let written = File::create(path).map(BufWriter::new).and_then(|mut out| {
+    super::page::write_chosen_file(path, &mut |file| {
+        let mut out = BufWriter::new(file);
         write_json_line(&mut out, header)?;
         proofs.iter().try_for_each(|proof| write_json_line(&mut out, proof))?;
         out.flush()
-    });
-    written.map_err(|error| {
-        usage(format!("cannot write `{}`: {error}", path.display()), "choose a writable path")
     })
 }
 

@@ -7,7 +7,7 @@ use anyhow::Result;
 
 use crate::campaign::trends;
 use crate::exit;
-use crate::report::serve;
+use crate::report::serve::{self, SiteSources};
 use crate::report::stdout;
 
 /// Arguments of `squall serve`.
@@ -32,7 +32,11 @@ pub(in crate::cli) fn run_serve(args: &ServeArgs) -> Result<u8> {
              saved there"
         ));
     }
-    serve::serve(&args.out, trends::render_trend_page, args.listen, |address| {
+    let sources = SiteSources {
+        trends_page: trends::render_trend_page,
+        archive: super::pack::default_archive,
+    };
+    serve::serve(&args.out, sources, args.listen, |address| {
         stdout::print(&format!("serving the runs in {dir} at http://{address}/\n"));
     })?;
     Ok(exit::VALID)

@@ -7,12 +7,14 @@ use clap::ValueEnum;
 use squall_checker::verdict::Verdict;
 
 use super::job;
+use crate::campaign::compare::JOURNAL_FILE;
 use crate::campaign::compare::report::{self, ComparisonReport};
 use crate::campaign::compare::{
     self, CompareOptions, ComparedConfiguration, ComparisonGoal, ComparisonResults, JobJournal,
     MeasuringRunner, RequiredGuarantee, WantedGuarantees,
 };
-use crate::campaign::write_reports;
+use crate::results::OutputFolder;
+
 use crate::cli::no_sandbox;
 use crate::exit::{self, usage};
 use crate::options::plan::parse_setting;
@@ -203,17 +205,24 @@ pub(in crate::cli) fn run_compare(args: &CompareArgs) -> Result<u8> {
     let options = options_from_args(args, seed)?;
     let mut results = ComparisonResults::new(&options)?;
     let goal = choose_goal(&options, &results, args.guarantee.as_deref())?;
-    job::ensure_writable(&options.out)?;
-    let open = || JobJournal::open(&options.out, seed, options.identity(args.guarantee.as_deref()));
-    let mut runner = MeasuringRunner::new(&options.out, (!args.live).then(open).transpose()?)?;
+    let queue = compare::schedule_runs(&options, &results, &goal);
+    let mut names = Vec::from_iter(queue.iter().map(|run| &*run.name));
+    names.extend(report::REPORT_FILES);
+    names.push(JOURNAL_FILE);
+    let folder = OutputFolder::for_job(&options.out, "--out", &names)?;
+    let open = || JobJournal::open(&folder, seed, options.identity(args.guarantee.as_deref()));
+    let mut runner = MeasuringRunner::new(&folder, (!args.live).then(open).transpose()?)?;
     let key_movement = measure_quorum_key_movement(&options.variants);
     let write = |results: &ComparisonResults, with_theory: bool| {
         let report = ComparisonReport::new(results, &goal, &options, with_theory, key_movement);
         json_output::set_document(|| report::render_json(&report));
         let render = if args.verbose { report::render_text } else { report::render_brief };
-        (render(&report), write_reports(&options.out, &report::render_files(&report)))
+        (
+            render(&report),
+            folder.write_reports(&report::REPORT_FILES, &report::render_files(&report)),
+        )
     };
-    let queue = compare::schedule_runs(&options, &results, &goal);
+
     let ended = compare::run_comparison(&options, queue, &mut runner, &mut results, |it| {
         write(it, false).1
     });

@@ -22,6 +22,7 @@ use crate::command_line::{SquallCommand, shell_quote_path};
 use crate::exit::{self, UsageError, usage};
 use crate::report::formatting::{escape_text, wrap_text};
 use crate::report::stdout;
+use crate::results::OutputFolder;
 use crate::seed::random_seed;
 
 /// Name of the file in each demo directory that lists the checks to run.
@@ -80,9 +81,10 @@ pub(in crate::cli) fn run_demo(args: &DemoArgs) -> Result<u8> {
     let out = args.out.clone().unwrap_or_else(|| format!("results/demo-{stem}").into());
     let start_dir = std::env::current_dir().context("cannot determine the current directory")?;
     let out = std::path::absolute(out).context("cannot resolve the output directory")?;
+    let mut folder = OutputFolder::open(&out, Some("--out"))?;
     let dir = match built_in::demo_files(named) {
         Some(files) => {
-            write_demo_files(&stem, files, &out)?;
+            write_demo_files(&stem, files, &mut folder)?;
             out.clone()
         }
         None if named.is_dir() => {
@@ -139,7 +141,8 @@ pub(in crate::cli) fn run_demo(args: &DemoArgs) -> Result<u8> {
     match fetch_error {
         Some(error) => check_bundled_history(&demo, &location, Some(error)),
         None => {
-            let code = run_demo_checks(&gate, &demo, &location, args.seed, &out)?;
+            folder.take(&gate.dir_names())?;
+            let code = run_demo_checks(&gate, &demo, &location, args.seed, &folder)?;
             // Finding the bug proves little if the check of the fixed release was skipped.
             let ran_all_checks = gate.checks.len() == n_checks;
             Ok(if code == exit::VALID && !ran_all_checks { exit::UNKNOWN } else { code })
@@ -188,19 +191,27 @@ fn near_demo_names(typed: &str) -> Vec<&'static str> {
     names.filter(|name| best.is_some() && rank(name) == best).collect()
 }
 
-fn write_demo_files(name: &str, files: &[built_in::DemoFile], out: &Path) -> Result<()> {
+fn write_demo_files(
+    name: &str,
+    files: &[built_in::DemoFile],
+    folder: &mut OutputFolder,
+) -> Result<()> {
+    let gate = built_in::parse_gate_file(files);
+    let mut names = Vec::from_iter(files.iter().map(|(name, _)| (*name).to_owned()));
+    // Its source tells an earlier release's copy of this demo from the user's own gate.
+    let earlier = codec::read_file(folder.root().join(GATE_FILE)).unwrap_or_default();
+    if gate.demo.as_ref().is_some_and(|demo| earlier.contains(&demo.source)) {
+        folder.adopt_unlisted(&names);
+    }
+    names.extend(gate.dir_names());
+    folder.take(&names)?;
     // A recorded history names the directory of its cluster file, which a replay needs.
-    let (recorded_dir, dir) = (codec::to_json(&format!("/demos/{name}")), out.to_string_lossy());
-    let relocate = |text: &str| text.replace(&recorded_dir, &codec::to_json(&dir));
-    let written = std::fs::create_dir_all(out).and_then(|()| {
-        files.iter().try_for_each(|(name, text)| std::fs::write(out.join(name), relocate(text)))
-    });
-    written.map_err(|error| {
-        usage(
-            format!("cannot write to {}: {error}", out.display()),
-            "choose another directory with `--out DIR`",
-        )
-    })
+    let recorded_dir = codec::to_json(&format!("/demos/{name}"));
+    let dir = codec::to_json(&folder.root().to_string_lossy());
+    for (name, text) in files {
+        folder.write(name, &text.replace(&recorded_dir, &dir))?;
+    }
+    Ok(())
 }
 
 /// Checks the history that was recorded when the demo's bug was found. `live_run_error` is the
@@ -246,7 +257,7 @@ fn run_demo_checks(
     demo: &BugDemoInfo,
     location: &DemoLocation,
     seed: Option<u64>,
-    out: &Path,
+    folder: &OutputFolder,
 ) -> Result<u8> {
     let has_only_plans = check_list.checks.iter().all(|check| check.plan.is_some());
     if has_only_plans && seed.is_some() {
@@ -255,7 +266,7 @@ fn run_demo_checks(
     let seed = seed.map_or_else(random_seed, Ok)?;
     let first_seed = check_list.checks.first().map_or(seed, |check| check.seed_of_run(seed, 0));
     stdout::print_note(&format!("seed {first_seed}; this demo takes about {}", demo.takes));
-    let mut runner = MeasuringRunner::new(out, None)?;
+    let mut runner = MeasuringRunner::new(folder, None)?;
     let (checks, ended) = run_checks(check_list, seed, GatePurpose::Demo, &mut runner, &|_| Ok(()));
     ended?;
     for (check, result) in check_list.checks.iter().zip(&checks) {

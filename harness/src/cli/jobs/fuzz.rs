@@ -3,20 +3,22 @@
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use squall_checker::verdict::Verdict;
 
-use super::job;
 use super::triage::TriageFileArgs;
 use crate::campaign::fuzz::triage::TriageFile;
 use crate::campaign::fuzz::{
     self, AdvancedFuzzOptions, CampaignRecords, CampaignResult, CampaignShard, FuzzOptions,
+    SHARDS_MAX,
 };
 use crate::campaign::fuzz::{page as fuzz_page, report};
 use crate::campaign::trends::{PriorFailures, find_returned_failures};
-use crate::campaign::write_reports;
+use crate::results::OutputFolder;
+
 use crate::cli::live::{LiveJobArgs, allow_environment_credentials};
 use crate::cli::no_sandbox;
 use crate::codec;
@@ -103,8 +105,8 @@ pub(in crate::cli) struct FuzzArgs {
     #[command(flatten)]
     triage: TriageFileArgs,
 
-    /// Maximum size of the results directory, such as 500MB or 2GiB. To stay within the limit,
-    /// Squall deletes saved runs, starting with extra runs of the same failure
+    /// Maximum size of the campaign's files, such as 500MB or 2GiB. To stay within the limit,
+    /// Squall deletes saved runs, but leaves one history and plan for each failure
     #[arg(long, value_name = "SIZE", default_value = "2GiB", value_parser = parse_size)]
     keep: u64,
 
@@ -137,7 +139,7 @@ pub(in crate::cli) struct MergeArgs {
 
     /// Expected number of shards; if one is missing, the verdict is unknown [default: the count
     /// recorded in the shards]
-    #[arg(long, value_name = "NUM")]
+    #[arg(long, value_name = "NUM", value_parser = clap::value_parser!(u32).range(..=i64::from(SHARDS_MAX)))]
     expect: Option<u32>,
 
     #[command(flatten)]
@@ -182,6 +184,12 @@ fn run_fuzz_campaign(args: &FuzzArgs) -> Result<u8> {
     let seed = args.seed.map_or_else(random_seed, Ok)?;
     stdout::print_note(&format!("seed {seed}"));
     let shard = args.shard.as_deref().map(|text| parse_shard(text, non_empty_env)).transpose()?;
+    if let Some(count) = shard.map(|it| it.of).filter(|count| *count > SHARDS_MAX) {
+        return Err(usage(
+            format!("--shard: {count} shards are too many; the limit is {SHARDS_MAX}"),
+            "",
+        ));
+    }
     let default_budget = || args.runs.is_none().then_some(Duration::from_secs(3_600));
     let budget = args.budget.map(Duration::from_millis).or_else(default_budget);
     if let Some(end) = budget.and_then(|budget| began.checked_add(budget)) {
@@ -217,12 +225,14 @@ fn run_fuzz_campaign(args: &FuzzArgs) -> Result<u8> {
             no_sandbox::check_job_run(&run)?;
         }
     }
-    job::ensure_writable(&options.out)?;
+    let folder = fuzz::take_campaign_folder(&options.out, args.corpus.as_deref(), shard.is_none())?;
+    let folder = Rc::new(folder);
     let publish = |result: &CampaignResult| match shard {
         Some(_) => Ok(()),
-        None => write_summaries(result, &options.out),
+        None => write_summaries(result, &folder),
     };
-    let mut campaign = fuzz::run_campaign_since(began, &options, &tuning, &publish)?;
+    let mut campaign =
+        fuzz::run_campaign_since(began, &options, &tuning, folder.clone(), &publish)?;
     if let Some(shard) = shard {
         json_output::set_document(|| codec::to_pretty_json(&campaign.result));
         stdout::print(&report::render_shard_summary(&campaign.result, &options.out));
@@ -249,7 +259,7 @@ fn run_fuzz_campaign(args: &FuzzArgs) -> Result<u8> {
     }
     let has_trend = has_earlier_campaigns && campaign.result.verdict == Verdict::Invalid;
     let archive_dir = if has_trend { options.out.parent() } else { None };
-    report_campaign_result(&campaign.result, Some(&options.out), archive_dir, args.verbose)?;
+    report_campaign_result(&campaign.result, Some(&folder), archive_dir, args.verbose)?;
     Ok(exit::code_for_verdict(campaign.result.effective_verdict(), campaign.interrupted))
 }
 
@@ -277,14 +287,14 @@ fn live_args(args: &FuzzArgs, options: &FuzzOptions) -> Result<Vec<String>> {
 pub(in crate::cli) fn run_merge(args: &MergeArgs) -> Result<u8> {
     args.json.apply()?;
     let triage = args.triage.read()?;
-    args.out.as_deref().map(job::ensure_writable).transpose()?;
-    let campaign = fuzz::merge_shards(&args.folders, args.expect, args.out.as_deref())?;
+    let folder = args.out.as_deref().map(fuzz::take_merge_folder).transpose()?;
+    let campaign = fuzz::merge_shards(&args.folders, args.expect, folder.as_ref())?;
     let result = evaluate(campaign, triage, args.out.as_deref());
     let result = match PriorFailures::load(&args.folders, args.out.as_deref()) {
         Some(prior) => result.with_new_failures_marked(|name| prior.contains(name)),
         None => result,
     };
-    report_campaign_result(&result, args.out.as_deref(), None, args.verbose)?;
+    report_campaign_result(&result, folder.as_ref(), None, args.verbose)?;
     Ok(exit::code_for_verdict(result.effective_verdict(), false))
 }
 
@@ -304,17 +314,19 @@ fn evaluate(
     CampaignResult::from_campaign(&records)
 }
 
-/// Prints a campaign's result, writes the summary files to `out_dir`, and reports to GitHub Actions
+/// Prints a campaign's result, writes the summary files to `folder`, and reports to GitHub Actions
 /// if running there.
 fn report_campaign_result(
     result: &CampaignResult,
-    out_dir: Option<&Path>,
+    folder: Option<&OutputFolder>,
     archive_dir: Option<&Path>,
     is_verbose: bool,
 ) -> Result<()> {
     json_output::set_document(|| codec::to_pretty_json(result));
     let markdown = report::render_markdown(result);
-    out_dir.map(|out_dir| write_summaries(result, out_dir)).transpose()?;
+    if let Some(folder) = folder {
+        write_summaries(result, folder)?;
+    }
     if let Some(summary) = std::env::var_os("GITHUB_STEP_SUMMARY") {
         let file = std::fs::OpenOptions::new().create(true).append(true).open(&summary);
         let written = file.and_then(|mut file| file.write_all(markdown.as_bytes()));
@@ -333,24 +345,24 @@ fn report_campaign_result(
         )));
     }
     stdout::print(&summary.to_text(SummaryLength::from_verbose_flag(is_verbose)));
-    if let Some(out_dir) = out_dir {
+    if let Some(folder) = folder {
         stdout::print(&format!(
             "report: {}\n",
-            escape_text(&out_dir.join("fuzz.html").display().to_string())
+            escape_text(&folder.root().join("fuzz.html").display().to_string())
         ));
     }
     Ok(())
 }
 
-fn write_summaries(result: &CampaignResult, out_dir: &Path) -> Result<()> {
-    let files = [
-        ("summary.txt", report::render_text(result)),
-        ("summary.md", report::render_markdown(result)),
-        ("summary.json", codec::to_pretty_json(result) + "\n"),
-        ("junit.xml", report::render_junit(result)?),
-        ("fuzz.html", fuzz_page::render_html(result, out_dir)),
+fn write_summaries(result: &CampaignResult, folder: &OutputFolder) -> Result<()> {
+    let contents = [
+        report::render_text(result),
+        report::render_markdown(result),
+        codec::to_pretty_json(result) + "\n",
+        report::render_junit(result)?,
+        fuzz_page::render_html(result, folder.root()),
     ];
-    write_reports(out_dir, &files)
+    folder.write_reports(&fuzz::SUMMARY_FILES, &contents)
 }
 
 fn parse_size(text: &str) -> Result<u64, String> {

@@ -6,17 +6,18 @@ use anyhow::Result;
 use squall_checker::verdict::Verdict;
 
 use super::job;
-use crate::campaign::compare::{JobJournal, MeasuringRunner};
+use crate::campaign::compare::{JOURNAL_FILE, JobJournal, MeasuringRunner};
+use crate::campaign::expected_duration;
 use crate::campaign::gate::report;
 use crate::campaign::gate::{
-    GateCheck, GateCheckResult, GateFile, GatePurpose, TestedVersion, gate_account, needs_download,
-    run_checks,
+    ExpectedVerdict, GateCheck, GateCheckResult, GateFile, GatePurpose, TestedVersion,
+    gate_account, needs_download, run_checks,
 };
-use crate::campaign::{expected_duration, write_reports};
 use crate::cli::live::LiveJobArgs;
 use crate::cli::no_sandbox;
 use crate::codec;
 use crate::exit::{self, usage};
+use crate::files::parent_of;
 use crate::options::init_template::init_command;
 use crate::options::program::ProgramArgs;
 use crate::plan::RunTiming;
@@ -24,7 +25,7 @@ use crate::report::formatting::{escape_text, plural};
 use crate::report::json_output::{self, JsonArgs};
 use crate::report::result_summary::SummaryLength;
 use crate::report::stdout;
-use crate::results::versioned_json;
+use crate::results::{OutputFolder, versioned_json};
 use crate::seed::seed_for_run;
 
 /// Arguments of `squall gate`.
@@ -74,7 +75,7 @@ pub(in crate::cli) fn run_release_gate(args: &GateArgs) -> Result<u8> {
     }
     let text = GateFile::read_source(&args.file)
         .map_err(|error| usage(format!("{named}: {error}"), ""))?;
-    let mut gate = GateFile::from_toml(&text)
+    let mut gate = GateFile::from_toml_in(&text, parent_of(&args.file))
         .map_err(|error| usage(format!("{named}: {error}"), "see docs/plans.md"))?;
     assign_programs(&mut gate, args)?;
     assign_live_args(&mut gate, args)?;
@@ -93,12 +94,15 @@ pub(in crate::cli) fn run_release_gate(args: &GateArgs) -> Result<u8> {
     }
     stdout::print_note(&describe_expected_duration(&gate, seed));
     let out = args.out.clone().unwrap_or_else(|| format!("results/gate-{seed}").into());
-    job::ensure_writable(&out)?;
-    let journal = JobJournal::open(&out, seed, gate.identity())?;
-    let mut runner = MeasuringRunner::new(&out, Some(journal))?;
+    let mut names = gate.dir_names();
+    names.extend(REPORT_FILES.map(str::to_owned));
+    names.push(JOURNAL_FILE.to_owned());
+    let folder = OutputFolder::for_job(&out, "--out", &names)?;
+    let journal = JobJournal::open(&folder, seed, gate.identity())?;
+    let mut runner = MeasuringRunner::new(&folder, Some(journal))?;
     let write = |checks: &[GateCheckResult]| {
         let today = chrono::Utc::now().format("%Y-%m-%d %H:%M");
-        write_gate_reports(checks, &out, &format!("{named}, seed {seed}, {today} UTC"))
+        write_gate_reports(checks, &folder, &format!("{named}, seed {seed}, {today} UTC"))
     };
     let (checks, ended) = run_checks(&gate, seed, GatePurpose::Release, &mut runner, &write);
     let (written, account) = (write(&checks), gate_account(&checks));
@@ -122,15 +126,16 @@ pub(in crate::cli) fn run_release_gate(args: &GateArgs) -> Result<u8> {
 /// Validates the programs of the checks, and gives `--program` to the checks that can test it. A
 /// dry run takes releases and images on trust, because validating them would download them.
 fn assign_programs(gate: &mut GateFile, args: &GateArgs) -> Result<()> {
-    // `--program` does not apply to saved plans, which name their system, or to other Squall
-    // builds.
-    let is_generated = |check: &&mut GateCheck| check.plan.is_none() && check.squall.is_none();
-    let mut generated: Vec<&mut GateCheck> = gate.checks.iter_mut().filter(is_generated).collect();
+    // `--program` applies neither to other Squall builds, nor to a saved plan that must find its bug.
+    let tests_release = |check: &&mut GateCheck| {
+        check.squall.is_none() && (check.plan.is_none() || check.expect == ExpectedVerdict::Valid)
+    };
+    let mut checks: Vec<&mut GateCheck> = gate.checks.iter_mut().filter(tests_release).collect();
     let run_args = |check: &&mut GateCheck| match args.dry_run {
         true => check.run_options_without_downloads(1),
         false => check.run_options(1, TestedVersion::New),
     };
-    let runs: Vec<_> = generated.iter().map(run_args).collect();
+    let runs: Vec<_> = checks.iter().map(run_args).collect();
     let programs = match &args.program.program {
         Some(program) if args.dry_run && needs_download(program) => {
             ProgramArgs::default().programs_for_runs(&runs)?;
@@ -138,7 +143,7 @@ fn assign_programs(gate: &mut GateFile, args: &GateArgs) -> Result<()> {
         }
         _ => args.program.programs_for_runs(&runs)?,
     };
-    for (check, program) in generated.iter_mut().zip(programs) {
+    for (check, program) in checks.iter_mut().zip(programs) {
         if !check.names_program() {
             check.program = program;
         }
@@ -207,12 +212,18 @@ fn describe_expected_duration(gate: &GateFile, seed: u64) -> String {
     )
 }
 
+const REPORT_FILES: [&str; 5] = ["gate.txt", "gate.md", "gate.html", "gate.json", "junit.xml"];
+
 /// Name of the JSON field that gives the format version of each entry in `gate.json`.
 const CHECK_FORMAT_FIELD: &str = "squall_check";
 
-/// Writes the results to `out_dir` in every output format. `description` identifies this gate run
+/// Writes the results to `folder` in every output format. `description` identifies this gate run
 /// in the HTML report, including its seed and date.
-fn write_gate_reports(checks: &[GateCheckResult], out_dir: &Path, description: &str) -> Result<()> {
+fn write_gate_reports(
+    checks: &[GateCheckResult],
+    folder: &OutputFolder,
+    description: &str,
+) -> Result<()> {
     // The top level stays a list for compatibility, so each check carries its own format version, and
     // the account of the whole gate.
     let account = codec::to_value(&gate_account(checks));
@@ -223,12 +234,12 @@ fn write_gate_reports(checks: &[GateCheckResult], out_dir: &Path, description: &
     };
     let entries: Vec<_> = checks.iter().map(entry).collect();
     json_output::set_document(|| codec::to_pretty_json(&entries));
-    let files = [
-        ("gate.txt", report::render_text(checks)),
-        ("gate.md", report::render_markdown(checks)),
-        ("gate.html", report::render_html(checks, description, out_dir)),
-        ("gate.json", codec::to_pretty_json(&entries) + "\n"),
-        ("junit.xml", report::render_junit(checks)?),
+    let contents = [
+        report::render_text(checks),
+        report::render_markdown(checks),
+        report::render_html(checks, description, folder.root()),
+        codec::to_pretty_json(&entries) + "\n",
+        report::render_junit(checks)?,
     ];
-    write_reports(out_dir, &files)
+    folder.write_reports(&REPORT_FILES, &contents)
 }

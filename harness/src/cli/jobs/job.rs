@@ -8,7 +8,7 @@ use crate::campaign::JobAccount;
 use crate::campaign::compare::{JobJournal, MeasuringRunner};
 use crate::report::formatting::escape_text;
 use crate::report::stdout;
-use crate::results::{ResultsError, results_error_to_anyhow};
+
 use crate::seed::random_seed;
 
 /// Returns the seed that is `given`, or else that of the unfinished job in `out`, or else a random
@@ -17,24 +17,10 @@ pub(in crate::cli) fn choose_seed(given: Option<u64>, out: Option<&Path>) -> Res
     given.or_else(|| JobJournal::unfinished_seed(out?)).map_or_else(random_seed, Ok)
 }
 
-/// Checks that the job can create its files in `out`, without creating anything.
-///
-/// # Errors
-/// The usage error of `squall run` for such a directory.
-pub(in crate::cli) fn ensure_writable(out: &Path) -> Result<()> {
-    let existing = out.ancestors().find(|it| it.exists()).unwrap_or(Path::new("."));
-    match tempfile::tempfile_in(existing) {
-        Err(cause) if cause.kind() != std::io::ErrorKind::StorageFull => {
-            Err(results_error_to_anyhow(ResultsError::NotWritable { path: out.to_owned(), cause }))
-        }
-        _ => Ok(()),
-    }
-}
-
 /// Ends a job whose reports have been `written`, among them `page`. A job that can resume has a
 /// `resume_seed`, and keeps its journal unless both its runs and its reports are complete.
 pub(in crate::cli) fn finish(
-    runner: MeasuringRunner,
+    runner: MeasuringRunner<'_>,
     account: &JobAccount,
     written: Result<()>,
     resume_seed: Option<u64>,
@@ -45,5 +31,8 @@ pub(in crate::cli) fn finish(
     }
     written?;
     stdout::print(&format!("report: {}\n", escape_text(&page.to_string_lossy())));
-    if account.interrupted { Ok(()) } else { runner.finish() }
+    if !account.interrupted {
+        runner.finish();
+    }
+    Ok(())
 }

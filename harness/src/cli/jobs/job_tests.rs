@@ -164,7 +164,8 @@ fn bisect(file: &Path) -> Vec<RunPlan> {
     let commit = "git -c user.name=a -c user.email=a@b.c commit -q --allow-empty -m";
     let script = format!("git init -q && {commit} empty && git add store.sh && {commit} store");
     assert!(Command::new("sh").args(["-c", &script]).current_dir(dir).status().unwrap().success());
-    let tree = BuildWorktree::create(dir, &dir.with_file_name("bisect"), "", None).unwrap();
+    let folder = crate::results::OutputFolder::open(&dir.with_file_name("bisect"), None).unwrap();
+    let tree = BuildWorktree::create(dir, &folder, "", None).unwrap();
     let revision = &list_revisions(dir, "HEAD~", "HEAD").unwrap()[1];
     match tree.build(revision, &plan.system, &SignalReceiver::install().unwrap()).unwrap() {
         BuildOutcome::Files(system) => plan.system = *system,

@@ -5,7 +5,7 @@ mod session;
 
 use std::path::{Path, PathBuf};
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 
 use self::session::ReplaySession;
 use crate::campaign::fuzz::known::{KnownFailure, KnownFailureList};
@@ -26,7 +26,7 @@ use crate::plan::RunPlan;
 use crate::report::formatting::plural;
 use crate::report::json_output::{self, JsonArgs};
 use crate::report::stdout;
-use crate::results::{CheckInput, RunDirectory, versioned_json};
+use crate::results::{CheckInput, RunDirectory, ownership, versioned_json};
 use crate::statistics::{runs_needed_to_rule_out_rate, wilson_interval};
 
 /// Default maximum number of attempts with `--until-fail`.
@@ -249,7 +249,8 @@ pub(in crate::cli) fn run_replay(args: &ReplayArgs) -> Result<u8> {
     if args.verbose {
         run_args.push("--verbose".into());
     }
-    super::job::ensure_writable(&args.out)?;
+    ownership::ensure_runs_can_be_saved(&args.out)?;
+    rate_file.ensure_replaceable()?;
     let series = RunSeries::new(&args.out);
     let mut replay = ReplaySession {
         args,
@@ -264,10 +265,17 @@ pub(in crate::cli) fn run_replay(args: &ReplayArgs) -> Result<u8> {
     };
     if level == ReplayLevel::Best {
         let target = TargetFailure::from_run_or_usage_error(&input, (&args.history, &args.target))?;
-        let mut reproducer = Reproducer::new(&args.out, replay.run_args.clone(), target)?;
+        let cannot_write = || format!("cannot write to {}", args.out.display());
+        std::fs::create_dir_all(&args.out).with_context(cannot_write)?;
+        let scratch = tempfile::TempDir::with_prefix_in("running-", &args.out)
+            .with_context(cannot_write)?
+            .keep();
+        let mut reproducer = Reproducer::new(scratch.clone(), replay.run_args.clone(), target)?;
         let best =
-            levels::find_best_replay_level(&original.plan, &input, &args.history, &mut reproducer)?;
-        let Some((level, plan)) = best else { return Ok(exit::INTERRUPTED) };
+            levels::find_best_replay_level(&original.plan, &input, &args.history, &mut reproducer);
+        reproducer.remove_run_dirs();
+        let _ = std::fs::remove_dir(scratch);
+        let Some((level, plan)) = best? else { return Ok(exit::INTERRUPTED) };
         stdout::print_note(&format!(
             "selected `--level {level}`; starting new runs to measure how often it reproduces the \
              violation"
@@ -380,7 +388,7 @@ fn load_original_run(args: &ReplayArgs, input: &CheckInput) -> Result<(RunToRepl
     let runs_nothing = args.print_plan || args.level == Some(ReplayLevel::Simulator);
     let needs = ClusterDirNeeds {
         has_own_program: args.program.program.is_some(),
-        prefers_original: args.fixed.is_some(),
+        tests_fix: args.fixed.is_some(),
         runs_nothing,
     };
     original.locate_cluster_dir(&args.cluster_dir, input, needs)?;

@@ -13,7 +13,7 @@ use crate::report::formatting::plural;
 use crate::report::stdout;
 use crate::results::{self, RunDirectory};
 use crate::run::live::existing_cluster_settings;
-use crate::run::live::ledger::{LockHolder, NodeLocks};
+use crate::run::live::servers::{LockHolder, NodeLocks};
 use crate::server_url::credentials::{look_up, password_variable};
 use crate::systems::cluster_file::ClusterFile;
 
@@ -68,7 +68,7 @@ fn clean_run(run: &RunDirectory, args: &CleanArgs) -> Result<()> {
         // Reading the file makes its password known.
         let _ = with_cluster_file(plan.clone(), Path::new(&file));
     }
-    let _claim = NodeLocks::acquire(&settings.cluster.nodes, LockHolder::Run)
+    let _claim = NodeLocks::acquire(&settings.cluster, LockHolder::Run)
         .map_err(|error| usage(format!("{error:#}"), "wait for that run to finish"))?;
     settings.clean_up_running_servers()?;
     let _ = std::fs::remove_file(run.live_data_marker());

@@ -155,7 +155,10 @@ fn record_with_used_files(
 fn files_named_by_commands(plan: &RunPlan) -> Result<BTreeSet<PathBuf>> {
     let SystemPlan::ClusterFile(settings) = &plan.system else { return Ok(BTreeSet::new()) };
     let programs: Vec<PathBuf> = settings.programs.keys().cloned().collect();
-    let selection = pack::select_files(settings, Path::new(""), (&programs, &[]), u64::MAX)?;
+    let selection = pack::select_files(
+        settings,
+        &pack::FileRequest { programs: &programs, ..Default::default() },
+    )?;
     let required = selection.omitted.into_iter().filter(|it| it.is_required).map(|it| it.name);
     let names = selection.files.into_keys().chain(required).chain(settings.cluster_file_path());
     Ok(names.filter_map(|name| settings.files.join(name).canonicalize().ok()).collect())

@@ -10,13 +10,14 @@ use squall_checker::history::mark::EndReason;
 
 use super::clean::removal_advice;
 use crate::exit::{self, usage};
+use crate::files;
+use crate::pack::OpenedFilesWatch;
 use crate::plan::RunPlan;
 use crate::report::stdout;
 use crate::results::{RunDirectory, results_error_to_anyhow};
 use crate::run::client_pool::workload_requirements;
-use crate::run::live::ledger::{
-    FaultLedger, LockHolder, NodeLocks, UnhealedFaults, find_unhealed_clusters,
-};
+use crate::run::live::ledger::{FaultLedger, UnhealedFaults, find_unhealed_clusters};
+use crate::run::live::servers::{LockHolder, NodeLocks};
 use crate::run::live::{describe_fault, existing_cluster_settings};
 use crate::run::record::seal;
 use crate::server_url::{ServerUrl, credentials};
@@ -192,10 +193,10 @@ pub(in crate::cli) fn run_live(
     allow: &AllowArgs,
     check: &dyn Fn(RunDirectory) -> Result<u8>,
 ) -> Result<u8> {
-    let nodes = &existing_cluster_settings(&plan.system)?.cluster.nodes.clone();
+    let cluster = &existing_cluster_settings(&plan.system)?.cluster;
     let refuse = |error: anyhow::Error| usage(format!("{error:#}"), "wait for that run to finish");
-    let _claim = NodeLocks::acquire(nodes, LockHolder::Run).map_err(refuse)?;
-    drop(NodeLocks::acquire(nodes, LockHolder::Worker).map_err(refuse)?);
+    let _claim = NodeLocks::acquire(cluster, LockHolder::Run).map_err(refuse)?;
+    drop(NodeLocks::acquire(cluster, LockHolder::Worker).map_err(refuse)?);
     let signals = SignalReceiver::install()?;
     heal_earlier_runs(&plan, &signals)?;
     allow.prepare_servers(&mut plan)?;
@@ -237,7 +238,7 @@ pub(in crate::cli) fn run_live(
 fn create_run_directory(plan: &RunPlan, out: &Path, has_data: bool) -> Result<RunDirectory> {
     let dir = RunDirectory::create(out, plan.system.name(), plan.seed)
         .map_err(results_error_to_anyhow)?;
-    std::fs::write(dir.plan(), plan.to_json()).context("cannot write the plan")?;
+    files::replace(&dir.plan(), plan.to_json()).context("cannot write the plan")?;
     if has_data {
         std::fs::write(dir.live_data_marker(), "").context("cannot write to the run directory")?;
     }
@@ -246,8 +247,8 @@ fn create_run_directory(plan: &RunPlan, out: &Path, has_data: bool) -> Result<Ru
 
 /// Heals the faults that earlier runs left active on the plan's nodes.
 fn heal_earlier_runs(plan: &RunPlan, signals: &SignalReceiver) -> Result<()> {
-    let nodes = &existing_cluster_settings(&plan.system)?.cluster.nodes;
-    for earlier_nodes in find_unhealed_clusters(nodes)? {
+    let cluster = &existing_cluster_settings(&plan.system)?.cluster;
+    for earlier_nodes in find_unhealed_clusters(cluster)? {
         let ledger = FaultLedger::open(&earlier_nodes)?;
         let Some(leftover) = ledger.unhealed_faults() else { continue };
         stdout::print_note(&format!("{}; healing it now", describe_unhealed_faults(&leftover)));
@@ -269,12 +270,14 @@ fn record_live_run(
     let allowed = allow.live_run_args(true);
     let mut args = vec!["__live".as_ref(), root.as_os_str()];
     args.extend(allowed[1..].iter().map(std::ffi::OsStr::new));
+    let opened_files = OpenedFilesWatch::start(&plan.system, dir, &[]);
     let (mut child, mut lifeline) = spawn_worker(&args)?;
     let ended = signals.wait_for(&mut child, |_| {
         // A broken pipe means that the worker is already exiting.
         let _ = lifeline.write_all(b"stop\n");
     })?;
     drop(lifeline);
+    drop(opened_files);
     dir.hide_secrets(secrets);
     // A worker that was killed, or failed to heal a fault, has left the fault active.
     if let Some(leftover) = FaultLedger::open(nodes)?.unhealed_faults() {

@@ -24,17 +24,19 @@ use crate::cli::{check, exact, hold, live, network};
 use crate::codec;
 use crate::command_line::TypedArguments;
 use crate::exit::{self, UsageError, usage};
+use crate::files;
 use crate::options::checking::CheckerArgs;
 use crate::options::history_file::HistoryArgs;
 use crate::options::plan::{PlanArgs, Planner, UsualScope, print_plan_warnings};
 use crate::options::run_options::RunOptions;
-use crate::pack::{HostMachineInfo, MACHINE_FORMAT_FIELD};
+use crate::pack::{HostMachineInfo, MACHINE_FORMAT_FIELD, OpenedFilesWatch};
 use crate::plan::upgrade::versions::{RollingUpgrade, UPGRADE_FORMAT};
 use crate::plan::{RunPlan, fault_info};
 use crate::report::formatting::inflect;
 use crate::report::hints::ReportingSubcommand;
 use crate::report::json_output::JsonArgs;
 use crate::report::stdout;
+use crate::results::ownership;
 use crate::results::results_error_to_anyhow;
 use crate::results::versioned_json;
 use crate::results::{CheckInput, RunDirectory};
@@ -116,6 +118,10 @@ impl RunArgs {
             _ => UsualScope::All,
         };
         let mut planner = Planner::new(&self.options, scope)?;
+        // Otherwise, the parent process has decided.
+        if !self.supervised && !self.only_record {
+            planner.move_saved_plan_to_this_checkout()?;
+        }
         if self.live {
             let RunOptions { program, mode, .. } = &mut planner.options;
             (program.program, mode.stop_on_violation, mode.hold) = Default::default();
@@ -195,6 +201,7 @@ pub(in crate::cli) fn run_test(args: &RunArgs) -> Result<u8> {
     let mut first = planner.plan(planner.first_seed()?)?;
     args.choose_required_operations(planner, &mut first);
     live::validate_live_flag(&first, args.live)?;
+    ownership::ensure_runs_can_be_saved(&args.out)?;
     // The servers of a plan file may be someone else's choice.
     if options.plan.is_none() || options.test.system.is_some() {
         live::allow_environment_credentials(&first);
@@ -338,7 +345,7 @@ fn execute_run(
             "choose another directory with `--out DIR`",
         ));
     }
-    std::fs::write(dir.plan(), plan.to_json())
+    files::replace(&dir.plan(), plan.to_json())
         .with_context(|| format!("cannot write {}", dir.plan().display()))?;
     // The process inside the sandbox starts the program named in this file.
     program.as_ref().map_or(Ok(()), |program| save_program(&dir, program))?;
@@ -389,15 +396,23 @@ fn execute_run(
     };
     let secrets = plan.system.read_secrets()?;
     let node_files = NodeFilesGuard::new(root.join("nodes"), plan.system.has_image())?;
+    let programs = Vec::from_iter(program.iter().map(|it| it.path.clone()));
+    // A recording notices by itself which files its run opens.
+    let opened_files = if args.only_record {
+        None
+    } else {
+        OpenedFilesWatch::start(&plan.system, &dir, &programs)
+    };
     let guardian = if availability::is_unconfined() {
         SandboxHandle::launch_unconfined(&root, &orders, hold::print_node_processes)?
     } else {
         SandboxHandle::launch(&root, &orders, hold::print_node_shell_commands)?
     };
-    let doctor = (!args.only_record).then(|| spawn_host_diagnostics(&dir)).flatten();
+    let doctor = (!args.only_record).then(spawn_host_diagnostics).flatten();
     let default_program =
         (program.is_none() && !args.only_record).then(|| identify_program_in_background(plan));
     let sandbox_exit = guardian.wait()?;
+    drop(opened_files);
     dir.free_preallocated_space();
     if let Err(error) = node_files.release() {
         stdout::print_note(&format!("{error:#}"));
@@ -406,7 +421,9 @@ fn execute_run(
     if let Some(Err(error)) = keeper.map(CgroupManagerProcess::end) {
         stdout::print_note(&format!("{error:#}"));
     }
-    stop_host_diagnostics(doctor);
+    if let Some(doctor) = doctor {
+        save_host_diagnostics(doctor, &dir);
+    }
     let default_program =
         default_program.and_then(|default_program| default_program.join().ok()?.ok());
     if let Some(program) = program.or(default_program) {
@@ -488,24 +505,28 @@ fn unsupported_disk_faults(plan: &RunPlan, mount_error: Option<&str>) -> BTreeMa
         .collect()
 }
 
-/// Starts `squall doctor` in the background, to save a report on this machine in the run directory.
+/// Starts `squall doctor` in the background, for a report on this machine.
 /// It takes 0.1 s, and overlaps with the start of the cluster.
-fn spawn_host_diagnostics(dir: &RunDirectory) -> Option<Child> {
-    let file = std::fs::File::create(dir.doctor_report()).ok()?;
+fn spawn_host_diagnostics() -> Option<Child> {
     Command::new("/proc/self/exe")
         .args(["doctor", "--json", "--of-run"])
         .stdin(Stdio::null())
-        .stdout(file)
+        .stdout(Stdio::piped())
         .stderr(Stdio::null())
         .spawn()
         .ok()
 }
 
-fn stop_host_diagnostics(process: Option<Child>) {
-    if let Some(mut process) = process {
-        // Its own timeouts are far shorter than any run, so it has normally exited by now.
-        let _ = process.kill();
-        let _ = process.wait();
+/// Saves the report of `doctor` if it is complete.
+fn save_host_diagnostics(mut doctor: Child, dir: &RunDirectory) {
+    // Its own timeouts are far shorter than any run, so it has normally exited by now.
+    if !matches!(doctor.try_wait(), Ok(Some(_))) {
+        let _ = doctor.kill();
+        let _ = doctor.wait();
+    } else if let Ok(report) = doctor.wait_with_output()
+        && report.stdout.ends_with(b"}\n")
+    {
+        let _ = files::replace(&dir.doctor_report(), report.stdout);
     }
 }
 

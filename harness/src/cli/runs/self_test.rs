@@ -23,6 +23,7 @@ use crate::report::formatting::wrap_line;
 use crate::report::rerun::ClusterFileRun;
 use crate::report::stdout;
 use crate::results::RunDirectory;
+use crate::results::ownership;
 use crate::run::client_check::{SelfTestOutcome, SelfTestStep};
 use crate::systems::SystemPlan;
 use crate::systems::cluster_file::ClusterFileSettings;
@@ -60,6 +61,7 @@ pub(in crate::cli) fn run_self_test(
         if crate::options::plan::is_cluster_file(file) { file.into() } else { format!("./{file}") };
     let argv = argv.into_iter().chain([file.as_str()]).chain(options.iter().map(String::as_str));
     let SelfTestCli { run } = SelfTestCli::try_parse_from(argv)?;
+    ensure_list_is_own(&run.results_dir().join(PASSED_FILE))?;
     let planner = run.planner()?;
     let mut plan = planner.plan(1)?;
     if plan.system.has_host_faults() {
@@ -171,6 +173,15 @@ pub(in crate::cli) fn warn_if_self_test_not_passed(
             settings.name
         ));
     }
+}
+
+/// Returns a usage error if the file at `path` has anything but hashes.
+fn ensure_list_is_own(path: &Path) -> Result<()> {
+    let is_hashes = |text: String| text.chars().all(|it| it.is_ascii_hexdigit() || it == '\n');
+    if path.symlink_metadata().is_err() || fs::read_to_string(path).is_ok_and(is_hashes) {
+        return Ok(());
+    }
+    Err(ownership::foreign_file_error(path, None))
 }
 
 fn record_self_test_passed(results_dir: &Path, plan: &RunPlan) -> std::io::Result<()> {

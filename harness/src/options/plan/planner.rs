@@ -7,13 +7,16 @@ use anyhow::Result;
 use squall_nemeses::disk::DurabilityRules;
 use squall_nemeses::{DeploymentFeatures, Topology};
 
+use super::checkout::CheckoutSearch;
 use super::cluster_file::locate_in_usual_table;
 use super::faults::FaultChoice;
 use super::nodes::{PeerKnowledge, size_by_observation};
 use super::{PlanArgs, read_plan};
 use crate::exit::usage;
+use crate::files::parent_of;
 use crate::options::run_options::RunOptions;
 use crate::options::usual::usual_options;
+use crate::pack::move_cluster_dir;
 use crate::plan::schedule::outage::excessive_quorum_loss_ms;
 use crate::plan::schedule::profiles;
 use crate::plan::upgrade::generate::UpgradedStore;
@@ -130,6 +133,30 @@ impl Planner {
             scope,
             peers,
         })
+    }
+
+    /// Lets the plan of `--plan` use the files of this checkout, unless a cluster file is named.
+    ///
+    /// # Errors
+    /// A usage error if the checkout in which it was saved may be meant too.
+    pub(crate) fn move_saved_plan_to_this_checkout(&mut self) -> Result<()> {
+        let (Some(plan), Some(path), None) =
+            (&mut self.saved, &self.given.plan, &self.given.test.system)
+        else {
+            return Ok(());
+        };
+        let SystemPlan::ClusterFile(settings) = &mut plan.system else { return Ok(()) };
+        let hint = "name the cluster file, as in `squall run squall.toml --plan PLAN`";
+        if let Some(dir) = CheckoutSearch::new(settings, parent_of(path)).current_dir(hint)? {
+            move_cluster_dir(settings, &dir);
+            self.store = plan.system.clone();
+            if let Some(upgrade) = &plan.upgrade
+                && self.given.upgrade.upgrade_from.is_none()
+            {
+                self.options.upgrade.upgrade_from = Some(upgrade.old_program(&self.store));
+            }
+        }
+        Ok(())
     }
 
     /// Returns the seed that is given, or else a random one.

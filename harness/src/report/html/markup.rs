@@ -168,14 +168,14 @@ pub(in crate::report) fn serialize_markup(markup: &Markup) -> String {
     out
 }
 
-fn escape_invisible(text: &str) -> Cow<'_, str> {
+/// Escapes the characters that are invisible, or that XML forbids.
+pub(in crate::report) fn escape_invisible(text: &str) -> Cow<'_, str> {
     let is_plain = |byte: u8| matches!(byte, b'\n' | b' '..=b'~');
     if text.bytes().all(is_plain) {
         return Cow::Borrowed(text);
     }
     let lines: Vec<String> = text.split('\n').map(|line| printable(line, usize::MAX)).collect();
-    // XML forbids these two characters, but `visible` does not escape them.
-    Cow::Owned(lines.join("\n").replace('\u{fffe}', r"\u{fffe}").replace('\u{ffff}', r"\u{ffff}"))
+    Cow::Owned(lines.join("\n"))
 }
 
 #[cfg(test)]

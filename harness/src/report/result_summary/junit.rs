@@ -4,6 +4,7 @@ use anyhow::{Context, Result};
 use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus, TestSuite};
 
 use super::{EntryOutcome, ResultSummary, SummaryEntry};
+use crate::report::html::markup::escape_invisible;
 
 impl ResultSummary {
     /// Adds the entries to `suite`, and renders it.
@@ -18,7 +19,8 @@ impl ResultSummary {
         );
         let mut report = Report::new("squall");
         report.add_test_suite(suite);
-        report.to_string().context("cannot write the JUnit XML report")
+        let xml = report.to_string().context("cannot write the JUnit XML report")?;
+        Ok(escape_invisible(&xml).into_owned())
     }
 }
 
@@ -47,5 +49,22 @@ impl SummaryEntry {
             case.set_system_out(description);
         }
         case
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn characters_that_xml_forbids_are_escaped() {
+        let headline = "a\u{fffe}b\u{ffff}\u{1}".to_owned();
+        let summary =
+            ResultSummary::new(squall_checker::verdict::Verdict::Invalid, "invalid", headline);
+        let xml = summary.to_junit(TestSuite::new("\u{fffe}")).unwrap();
+        assert!(
+            xml.contains(r"a\u{fffe}b") && !xml.contains(['\u{fffe}', '\u{ffff}', '\u{1}']),
+            "{xml}"
+        );
     }
 }

@@ -1,10 +1,9 @@
 //! Implements `squall serve`, an HTTP server for browsing a results directory.
 //!
 //! The server is read-only and never uses a URL as a file path: runs are looked up in the directory
-//! listing, and files in a fixed allowlist. [`runs`] indexes the runs, [`routes`] handles requests,
-//! and [`download`] archives a run.
+//! listing, and files in a fixed allowlist. [`runs`] indexes the runs, and [`routes`] handles
+//! requests.
 
-mod download;
 mod jobs;
 mod query;
 mod routes;
@@ -13,6 +12,7 @@ mod runs;
 mod tests;
 
 use std::convert::Infallible;
+use std::fs::File;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -26,13 +26,19 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::TcpListener;
 
 use crate::exit::usage;
+use crate::results::RunDirectory;
 
 pub(super) use self::routes::RUN_FILES;
 use self::routes::ResultsSite;
 
-/// Renders the page of failures across all campaigns in a directory, or returns `None` if it has no
-/// campaigns. The caller supplies it, so that this module does not depend on campaigns.
-pub(crate) type TrendsPageFn = fn(&Path) -> Result<Option<String>>;
+/// The parts of the site that the caller supplies, so that this module depends on neither campaigns
+/// nor archives.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct SiteSources {
+    /// Renders the page of failures across all campaigns in a directory, if it has any.
+    pub(crate) trends_page: fn(&Path) -> Result<Option<String>>,
+    pub(crate) archive: fn(&RunDirectory) -> Result<File>,
+}
 
 /// How long a client may take to send its request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -40,7 +46,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Serves the runs in `dir` until the process exits. `on_ready` receives the bound address.
 pub(crate) fn serve(
     dir: &Path,
-    trends_page: TrendsPageFn,
+    sources: SiteSources,
     listen: SocketAddr,
     on_ready: impl FnOnce(SocketAddr),
 ) -> Result<()> {
@@ -60,7 +66,7 @@ pub(crate) fn serve(
             _ => anyhow::Error::new(error).context(format!("cannot listen on {listen}")),
         })?;
         let address = listener.local_addr().context("cannot determine the listening address")?;
-        let site = Arc::new(ResultsSite::new(dir, trends_page, address));
+        let site = Arc::new(ResultsSite::new(dir, sources, address));
         site.warm_cache();
         on_ready(address);
         loop {

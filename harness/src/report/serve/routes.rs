@@ -1,6 +1,7 @@
 //! Routes the HTTP requests of `squall serve` to pages and files.
 
 use std::collections::BTreeSet;
+use std::fs::File;
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -14,11 +15,12 @@ use hyper::header::{self, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode};
 use serde_json::json;
 use squall_checker::history::History;
+use tokio::io::AsyncReadExt;
 
+use super::SiteSources;
 use super::jobs::{self, JOB_KINDS};
 use super::query::{ListQuery, ROWS_PER_PAGE, SortColumn, VERDICTS, url_decode};
 use super::runs::{RunIndex, RunIndexEntry, is_in_progress};
-use super::{TrendsPageFn, download};
 use crate::report::links::served_dir_url;
 use crate::report::runs_page::{RunListRow, RunListing, render_live_page};
 use crate::results::RunDirectory;
@@ -56,13 +58,13 @@ const TEXT: &str = "text/plain; charset=utf-8";
 #[derive(Debug)]
 pub(super) struct ResultsSite {
     runs: Arc<RunIndex>,
-    trends_page: TrendsPageFn,
+    sources: SiteSources,
     address: SocketAddr,
 }
 
 impl ResultsSite {
-    pub(super) fn new(dir: &Path, trends_page: TrendsPageFn, address: SocketAddr) -> ResultsSite {
-        ResultsSite { runs: Arc::new(RunIndex::new(dir)), trends_page, address }
+    pub(super) fn new(dir: &Path, sources: SiteSources, address: SocketAddr) -> ResultsSite {
+        ResultsSite { runs: Arc::new(RunIndex::new(dir)), sources, address }
     }
 
     /// Fills the run cache in the background, ahead of the first request.
@@ -84,9 +86,9 @@ impl ResultsSite {
         let query = ListQuery::parse(request.uri().query().unwrap_or_default());
         // In a path, unlike in a query, `+` is not a space.
         let path = url_decode(&request.uri().path().trim_start_matches('/').replace('+', "%2B"));
-        let (runs, trends_page) = (self.runs.clone(), self.trends_page);
+        let (runs, sources) = (self.runs.clone(), self.sources);
         // Routing reads files, so it runs on a blocking thread.
-        let answer = tasks::run_blocking(move || route(&runs, trends_page, &path, &query)).await;
+        let answer = tasks::run_blocking(move || route(&runs, sources, &path, &query)).await;
         answer.unwrap_or_else(|_| {
             error_response(StatusCode::INTERNAL_SERVER_ERROR, "failed to render this page")
         })
@@ -110,7 +112,7 @@ impl ResultsSite {
 
 fn route(
     runs: &RunIndex,
-    trends_page: TrendsPageFn,
+    sources: SiteSources,
     path: &str,
     query: &ListQuery,
 ) -> Response<ResponseBody> {
@@ -136,14 +138,17 @@ fn route(
         _ => (path == TRENDS_PATH).then(|| runs.dir().to_owned()),
     };
     if let Some(dir) = trends_dir {
-        return match trends_page(&dir) {
+        return match (sources.trends_page)(&dir) {
             Ok(Some(page)) => ok_response(HTML, add_back_links(page.into_bytes(), None)),
             Ok(None) => not_found(),
             Err(error) => error_response(StatusCode::INTERNAL_SERVER_ERROR, &format!("{error:#}")),
         };
     }
     if let Some(run) = path.strip_suffix(".tar.gz").and_then(|name| runs.find(name)) {
-        return archive_response(run);
+        return match (sources.archive)(&run) {
+            Ok(archive) => archive_response(archive),
+            Err(error) => error_response(StatusCode::INTERNAL_SERVER_ERROR, &format!("{error:#}")),
+        };
     }
     let (name, file) = path.rsplit_once('/').unwrap_or((path, ""));
     let Some(dir) = runs.resolve_subdir(name) else { return not_found() };
@@ -281,13 +286,21 @@ fn serve_progress_page(run: &RunDirectory, name: &str) -> Option<Response<Respon
     Some(ok_response(HTML, render_live_page(name, &history).into_bytes()))
 }
 
-fn archive_response(run: RunDirectory) -> Response<ResponseBody> {
-    let (sender, body) = Channel::new(4);
-    let name = run.name();
+fn archive_response(archive: File) -> Response<ResponseBody> {
+    let (mut sender, body) = Channel::new(4);
     let mut response = Response::new(body.boxed_unsync());
     let kind = HeaderValue::from_static("application/gzip");
     response.headers_mut().insert(header::CONTENT_TYPE, kind);
-    tokio::task::spawn_blocking(move || download::stream_archive(run.root(), &name, sender));
+    tokio::spawn(async move {
+        let mut archive = tokio::fs::File::from_std(archive);
+        let mut chunk = vec![0; 64 << 10];
+        // After an error, the client notices that gzip's trailer is missing.
+        while let Ok(length @ 1..) = archive.read(&mut chunk).await {
+            if sender.send_data(Bytes::copy_from_slice(&chunk[..length])).await.is_err() {
+                break;
+            }
+        }
+    });
     response
 }
 

@@ -47,7 +47,10 @@ fn send_request(dir: &Path, method: &str, host: &str, uri: &str) -> (StatusCode,
     let runtime = tokio::runtime::Builder::new_multi_thread().build().unwrap();
     let site = ResultsSite::new(
         dir,
-        |_| Ok(Some("<main>nights</main>".into())),
+        super::SiteSources {
+            trends_page: |_| Ok(Some("<main>nights</main>".into())),
+            archive: |run| Ok(std::fs::File::open(run.report_page())?),
+        },
         "127.0.0.1:7070".parse().unwrap(),
     );
     let request = Request::builder().method(method).uri(uri).header("host", host);
@@ -105,11 +108,8 @@ fn the_list_is_served_as_html_and_json_and_each_run_has_a_page() {
     assert_eq!((&json["found"], &json["runs"][0]["name"]), (&2.into(), &"3-valid".into()));
     assert_eq!(get(dir.path(), "/2-bad/"), (StatusCode::OK, "<p>2-bad</p>".into()));
     let (status, archive) = send_request(dir.path(), "GET", "localhost", "/2-bad.tar.gz");
-    let mut archive = tar::Archive::new(flate2::read::GzDecoder::new(archive.as_slice()));
-    let names = archive.entries().unwrap().map(|entry| entry.unwrap().path().unwrap().into_owned());
-    let names: Vec<String> = names.map(|name| name.display().to_string()).collect();
     assert_eq!(status, StatusCode::OK);
-    assert_eq!(names, ["2-bad/report.html", "2-bad/report.json", "2-bad/secret"]);
+    assert_eq!(archive, b"<p>2-bad</p>");
 }
 
 #[test]

@@ -4,7 +4,7 @@
 //! Squall nor a child process can then print anything beside the document.
 
 use std::fs::File;
-use std::io::Write;
+use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock};
@@ -58,7 +58,7 @@ impl JsonArgs {
 
 extern "C" fn print_and_die(signal: libc::c_int) {
     // A signal handler cannot format anything. The codes are those that a shell reports.
-    print_once(match signal {
+    let _ = print_once(match signal {
         libc::SIGHUP => "{\"exit_code\":129,\"interrupted\":true,\"squall_exit\":1}\n",
         libc::SIGTERM => "{\"exit_code\":143,\"interrupted\":true,\"squall_exit\":1}\n",
         _ => "{\"exit_code\":130,\"interrupted\":true,\"squall_exit\":1}\n",
@@ -66,11 +66,12 @@ extern "C" fn print_and_die(signal: libc::c_int) {
     let _ = Signal::try_from(signal).and_then(raise);
 }
 
-fn print_once(document: &str) {
-    if let Some(mut stdout) = REAL_STDOUT.get()
-        && !IS_PRINTED.swap(true, Ordering::SeqCst)
-    {
-        let _ = stdout.write_all(document.as_bytes());
+fn print_once(document: &str) -> io::Result<()> {
+    match REAL_STDOUT.get() {
+        Some(mut stdout) if !IS_PRINTED.swap(true, Ordering::SeqCst) => {
+            stdout.write_all(document.as_bytes())
+        }
+        _ => Ok(()),
     }
 }
 
@@ -102,6 +103,6 @@ pub(crate) fn finish(code: u8, error: Option<String>) {
         // A signal must not cut the document short.
         let _ = SigSet::all().thread_block();
         let document = lock_document().take().unwrap_or_else(|| exit_document(code, error));
-        print_once(&format!("{}\n", document.trim_end()));
+        super::stdout::keep_error(print_once(&format!("{}\n", document.trim_end())));
     }
 }

@@ -1,22 +1,43 @@
 //! Writes all output meant for the user: results go to stdout, and everything else to stderr.
 //!
-//! Write errors are ignored, because a reader may close the pipe early
-//! (`squall list faults | head -1`).
+//! A reader may close the pipe early (`squall list faults | head -1`). Any other failure to write the
+//! results is kept, and ends the command with an error.
 
 use std::collections::BTreeSet;
-use std::io::{IsTerminal, Write};
-use std::sync::Mutex;
+use std::io::{self, IsTerminal, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, OnceLock};
 
 use anstyle::{AnsiColor, Style};
 
-use crate::exit::UsageError;
+use crate::exit::{self, UsageError};
 use crate::report::formatting::{escape_text, wrap_text};
 use crate::server_url::connection_strings::hide_typed_passwords;
 
 /// The style of `error:`. It matches clap's, so that all errors look alike.
 const ERROR: Style = AnsiColor::Red.on_default().bold();
 const HINT: Style = AnsiColor::Cyan.on_default();
+
+static WRITE_ERROR: OnceLock<io::Error> = OnceLock::new();
+
+/// Keeps the first error of a write to stdout, unless the reader has only closed the pipe.
+pub(crate) fn keep_error(written: io::Result<()>) {
+    if let Err(error) = written
+        && error.kind() != io::ErrorKind::BrokenPipe
+    {
+        WRITE_ERROR.get_or_init(|| error);
+    }
+}
+
+/// Returns the exit code for a command that has ended with `code`, and says if its output was lost.
+pub(crate) fn final_exit_code(code: u8) -> u8 {
+    let Some(error) = WRITE_ERROR.get() else { return code };
+    print_error(&anyhow::anyhow!("cannot write to standard output: {error}"));
+    match code {
+        exit::USAGE | exit::INTERRUPTED => code,
+        _ => exit::HARNESS_ERROR,
+    }
+}
 
 /// Writes `text` to stdout, dropping ANSI styles for `NO_COLOR`, a pipe or a dumb terminal.
 pub fn print(text: &str) {
@@ -25,7 +46,7 @@ pub fn print(text: &str) {
         return print!("{text}");
     }
     let mut out = anstream::stdout().lock();
-    let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
+    keep_error(out.write_all(text.as_bytes()).and_then(|()| out.flush()));
 }
 
 /// Prints a value that came from a node, followed by a newline. Control characters are escaped on a
@@ -34,7 +55,7 @@ pub fn print_untrusted(text: &str) {
     let mut out = std::io::stdout().lock();
     let line =
         if out.is_terminal() { format!("{}\n", escape_text(text)) } else { format!("{text}\n") };
-    let _ = out.write_all(line.as_bytes()).and_then(|()| out.flush());
+    keep_error(out.write_all(line.as_bytes()).and_then(|()| out.flush()));
 }
 
 /// Writes an informational message to stderr: wrapped on a terminal, and otherwise on one line so

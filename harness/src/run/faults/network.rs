@@ -31,6 +31,7 @@ use self::back_end::NetworkBackEnd;
 use self::counters::read_retransmits;
 use super::triggers::gate::HOLD_TIMEOUT;
 use crate::codec;
+use crate::files;
 use crate::plan::RunPlan;
 use crate::results::RunDirectory;
 use crate::run::record::RunClock;
@@ -130,7 +131,8 @@ impl RunNetwork {
             left_out: &host_resources.left_out,
         };
         let text = codec::to_pretty_json(&resolved) + "\n";
-        std::fs::write(run_dir.resolved_plan_file(), text).context("cannot write resolved.json")?;
+        files::replace(&run_dir.resolved_plan_file(), text)
+            .context("cannot write resolved.json")?;
         let (prober, link_prober) =
             open_probers(&links, sandbox).context("cannot open the sockets for network probes")?;
         let network = RunNetwork {

@@ -2,19 +2,20 @@
 //! this run ends.
 
 use std::collections::BTreeSet;
-use std::fs::{File, OpenOptions};
-use std::io::Write;
+
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
-use anyhow::{Context, Result, anyhow};
-use nix::fcntl::{Flock, FlockArg};
-use serde::{Deserialize, Serialize};
-use squall_checker::sorting;
+use anyhow::{Context, Result};
 
+use serde::{Deserialize, Serialize};
+
+use super::servers::ServerNames;
+use crate::files;
 use crate::hash::sha256_hex;
 use crate::results::versioned_json;
 use crate::systems::SystemPlan;
+use crate::systems::cluster_file::ClusterFile;
 
 /// Name of the JSON field that holds the file's format version.
 const FORMAT_FIELD: &str = "squall_open_faults";
@@ -54,56 +55,17 @@ impl RunLedger {
     }
 }
 
-/// File locks that keep other runs from using a set of nodes until this value is dropped.
-#[derive(Debug)]
-pub(crate) struct NodeLocks {
-    _locks: Vec<Flock<File>>,
-}
-
-/// The process that holds a set of node locks. A run consists of the process that the user started
-/// and a worker process. Each takes its own locks, because either may outlive the other.
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum LockHolder {
-    /// The parent process, which the user started from the command line.
-    Run,
-    /// The worker process that injects faults.
-    Worker,
-}
-
-impl NodeLocks {
-    /// Locks `nodes` against use by other runs.
-    ///
-    /// # Errors
-    /// If another run is using one of the nodes.
-    pub(crate) fn acquire(nodes: &[String], holder: LockHolder) -> Result<NodeLocks> {
-        NodeLocks::acquire_in(&state_dir()?, nodes, holder)
-    }
-
-    fn acquire_in(dir: &Path, nodes: &[String], holder: LockHolder) -> Result<NodeLocks> {
-        let lock = |node: &String| {
-            let path = dir.join(format!("{}.{holder:?}.lock", &sha256_hex(node)[..16]));
-            let file = OpenOptions::new().create(true).truncate(false).write(true).open(&path);
-            let file = file.with_context(|| format!("cannot open {}", path.display()))?;
-            Flock::lock(file, FlockArg::LockExclusiveNonblock)
-                .map_err(|_| anyhow!("another Squall run is already using {node}"))
-        };
-        Ok(NodeLocks {
-            _locks: sorting::collect_set(nodes).into_iter().map(lock).collect::<Result<_>>()?,
-        })
-    }
-}
-
 /// Finds the clusters on which an earlier run left faults unhealed, and returns the node list of
-/// each. A cluster matches if it has any node in common with `nodes`, because the cluster file may
+/// each. A cluster matches if it has any node in common with `cluster`, because the cluster file may
 /// have been edited since that run.
 ///
 /// # Errors
 /// If the state directory cannot be read.
-pub(crate) fn find_unhealed_clusters(nodes: &[String]) -> Result<Vec<Vec<String>>> {
-    find_unhealed_clusters_in(&state_dir()?, nodes)
+pub(crate) fn find_unhealed_clusters(cluster: &ClusterFile) -> Result<Vec<Vec<String>>> {
+    find_unhealed_clusters_in(&state_dir()?, &ServerNames::resolve(cluster))
 }
 
-fn find_unhealed_clusters_in(dir: &Path, nodes: &[String]) -> Result<Vec<Vec<String>>> {
+fn find_unhealed_clusters_in(dir: &Path, servers: &ServerNames) -> Result<Vec<Vec<String>>> {
     let mut clusters = Vec::new();
     for entry in std::fs::read_dir(dir).with_context(|| format!("cannot read {}", dir.display()))? {
         let path = entry.with_context(|| format!("cannot read {}", dir.display()))?.path();
@@ -114,7 +76,7 @@ fn find_unhealed_clusters_in(dir: &Path, nodes: &[String]) -> Result<Vec<Vec<Str
         let Some(SystemPlan::ClusterFile(settings)) = open.map(|open| open.system) else {
             continue;
         };
-        if settings.cluster.nodes.iter().any(|node| nodes.contains(node)) {
+        if ServerNames::resolve(&settings.cluster).overlaps(servers) {
             clusters.push(settings.cluster.nodes);
         }
     }
@@ -214,22 +176,19 @@ impl FaultLedger {
                     _ => Ok(()),
                 };
             };
-            let temp_path = self.path.with_extension("new");
+
             let text = crate::codec::to_pretty_json(&versioned_json::versioned_fields(
                 FORMAT_FIELD,
                 unhealed,
             ));
-            let mut file = File::create(&temp_path)?;
-            file.write_all(text.as_bytes())?;
-            file.sync_all()?;
-            std::fs::rename(&temp_path, &self.path)
+            files::replace(&self.path, text)
         };
         written().with_context(|| format!("cannot write {}", self.path.display()))
     }
 }
 
 /// Creates and returns Squall's state directory (XDG Base Directory Specification).
-fn state_dir() -> Result<PathBuf> {
+pub(super) fn state_dir() -> Result<PathBuf> {
     let absolute =
         |name: &str| std::env::var_os(name).map(PathBuf::from).filter(|dir| dir.is_absolute());
     let state = absolute("XDG_STATE_HOME")
@@ -284,28 +243,14 @@ mod tests {
         }
         again.update_fault_commands(&reordered).unwrap();
         let with = |nodes: [&str; 2]| {
-            find_unhealed_clusters_in(dir.path(), &nodes.map(String::from)).unwrap()
+            let cluster =
+                ClusterFile::from_toml(&format!("nodes = {nodes:?}\nclient = 'true'")).unwrap();
+            find_unhealed_clusters_in(dir.path(), &ServerNames::resolve(&cluster)).unwrap()
         };
-        assert_eq!(with(["c:1", "127.0.0.1:1"]), [["127.0.0.1:1"]]);
-        assert!(with(["c:1", "d:1"]).is_empty());
+        assert_eq!(with(["127.0.0.3:1", "localhost:1"]), [["127.0.0.1:1"]]);
+        assert!(with(["127.0.0.3:1", "127.0.0.1:2"]).is_empty());
         assert_eq!(ledger(&["a:1", "b:1"]).unhealed_faults().unwrap().system, fixed);
         again.record_healed(&faults[1]).unwrap();
         assert_eq!(ledger(&["a:1", "b:1"]).unhealed_faults(), None);
-    }
-
-    #[test]
-    fn two_runs_never_use_a_cluster_at_once() {
-        let dir = tempfile::tempdir().unwrap();
-        let acquire = |nodes: [&str; 2]| {
-            NodeLocks::acquire_in(dir.path(), &nodes.map(String::from), LockHolder::Run)
-        };
-        let claim = acquire(["a:1", "b:1"]).unwrap();
-        assert!(acquire(["c:1", "b:1"]).unwrap_err().to_string().contains("another Squall run"));
-        acquire(["c:1", "d:1"]).unwrap();
-        // A child that another thread has forked has such copies until it executes its program.
-        let NodeLocks { _locks: locks } = &claim;
-        let _inherited = Vec::from_iter(locks.iter().map(|lock| lock.try_clone().unwrap()));
-        drop(claim);
-        acquire(["c:1", "b:1"]).unwrap();
     }
 }

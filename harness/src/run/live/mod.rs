@@ -6,6 +6,7 @@
 //! EOF on the worker's stdin triggers an orderly shutdown.
 
 pub(crate) mod ledger;
+pub(crate) mod servers;
 
 use std::collections::BTreeMap;
 use std::io::BufRead;
@@ -19,7 +20,8 @@ use squall_checker::history::mark::HarnessObservation;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use self::ledger::{FaultLedger, LockHolder, NodeLocks, RunLedger};
+use self::ledger::{FaultLedger, RunLedger};
+use self::servers::{LockHolder, NodeLocks};
 use super::client_pool::ClientPool;
 use super::cluster::NodeCluster;
 use super::drivers::RunDrivers;
@@ -51,10 +53,8 @@ pub(crate) fn run_worker(run_dir: &Path, allowed: &[SideEffect]) -> Result<i32> 
     let run_dir = RunDirectory::from_path(run_dir);
     let plan = super::read_plan(&run_dir)?;
     crate::log::to_file(&run_dir.log())?;
-    let _claim = NodeLocks::acquire(
-        &existing_cluster_settings(&plan.system)?.cluster.nodes,
-        LockHolder::Worker,
-    )?;
+    let _claim =
+        NodeLocks::acquire(&existing_cluster_settings(&plan.system)?.cluster, LockHolder::Worker)?;
     let stop_signal = StopSignal::new();
     watch_stdin_for_stop(stop_signal.clone())
         .context("cannot listen for messages from the parent process")?;
@@ -91,10 +91,10 @@ pub(crate) fn inspect_hosts(
 /// # Errors
 /// If a fault cannot be healed; the error names the fault.
 pub(crate) fn heal_faults_from_earlier_run(nodes: &[String]) -> Result<i32> {
-    let _claim = NodeLocks::acquire(nodes, LockHolder::Worker)?;
     let ledger = FaultLedger::open(nodes)?;
     let Some(unhealed) = ledger.unhealed_faults() else { return Ok(0) };
     let settings = existing_cluster_settings(&unhealed.system)?;
+    let _claim = NodeLocks::acquire(&settings.cluster, LockHolder::Worker)?;
     unhealed.system.install_secrets()?;
     let own = settings.build_custom_fault_runner(
         &settings.resolve_existing_cluster_nodes()?,

@@ -145,14 +145,13 @@ fn describe_runs(cells: &[ComparisonCell]) -> String {
     format!("each configuration had {}, in random order", parts.join(", "))
 }
 
-/// Renders the report in every format, with the name of each file.
-pub(crate) fn render_files(report: &ComparisonReport<'_>) -> [(&'static str, String); 4] {
-    [
-        ("compare.txt", render_text(report)),
-        ("compare.csv", csv::render_csv(report)),
-        ("compare.json", render_json(report)),
-        ("compare.html", page::render_html(report)),
-    ]
+/// The names of a comparison's reports.
+pub(crate) const REPORT_FILES: [&str; 4] =
+    ["compare.txt", "compare.csv", "compare.json", "compare.html"];
+
+/// Renders the contents of [`REPORT_FILES`].
+pub(crate) fn render_files(report: &ComparisonReport<'_>) -> [String; 4] {
+    [render_text(report), csv::render_csv(report), render_json(report), page::render_html(report)]
 }
 
 /// Renders all measurements as the contents of `compare.json`.

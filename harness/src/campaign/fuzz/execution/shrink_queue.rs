@@ -174,7 +174,7 @@ mod tests {
     use super::*;
     use crate::campaign::fuzz::driver::{AdvancedFuzzOptions, CampaignShard, FuzzOptions};
     use crate::campaign::fuzz::shrink_record::ShrinkStopReason;
-    use crate::campaign::fuzz::store::tests::{sample_manifest, sample_record};
+    use crate::campaign::fuzz::store::tests::{open_store, sample_manifest, sample_record};
 
     fn options(budget: Option<Duration>, runs: Option<u64>) -> FuzzOptions {
         let systems = vec!["raft".to_owned()];
@@ -193,7 +193,7 @@ mod tests {
 
     /// Creates a campaign store with one failed run of 8 s for each entry of `groups`.
     fn store_with_failures(root: &std::path::Path, groups: &[&str]) -> CampaignStore {
-        let mut store = CampaignStore::open(root, sample_manifest(0, 1), 1 << 30).unwrap();
+        let mut store = open_store(root, sample_manifest(0, 1), 1 << 30).unwrap();
         for (number, group) in (0..).zip(groups) {
             let hit = sample_record(number, Verdict::Invalid);
             fs::create_dir_all(store.run_scratch_dir(hit.id())).unwrap();
@@ -267,7 +267,8 @@ mod tests {
         );
         assert_eq!(order, [(0, ShrinkBudget::Runs(100)), (9, ShrinkBudget::Runs(50))]);
         assert_eq!(kept(&store), [0, 1]);
-        let again = CampaignStore::open(root.path(), sample_manifest(0, 1), 1 << 30).unwrap();
+        drop(store);
+        let again = open_store(root.path(), sample_manifest(0, 1), 1 << 30).unwrap();
         assert_eq!(again.shrinks.len(), 2, "a night that goes on knows what was done");
     }
 }

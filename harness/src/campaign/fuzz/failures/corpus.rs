@@ -12,6 +12,7 @@ use crate::campaign::fuzz::EarlierNames;
 use crate::campaign::fuzz::record::RunRecord;
 use crate::codec;
 use crate::exit::usage;
+use crate::files;
 use crate::options::plan::{is_cluster_file, plan_from_args};
 use crate::plan::RunPlan;
 use crate::results::coverage::short_hash;
@@ -25,6 +26,8 @@ const FAILED_MAX: usize = 2;
 
 /// Maximum number of plans kept for new coverage. The oldest are evicted first.
 const NOVEL_MAX: usize = 200;
+
+const PLAN_SIGNATURE: &str = "\"squall_plan\"";
 
 /// A directory of test plans that is kept from one fuzzing campaign to the next. A campaign replays
 /// the plans that it finds there, and saves new ones for later campaigns.
@@ -73,10 +76,7 @@ impl Corpus {
     /// # Errors
     /// A usage error if `dir` is not writable, so that this is noticed before the first run.
     pub(in crate::campaign::fuzz) fn open(dir: &Path, systems: &[String]) -> Result<Corpus> {
-        let probe = dir.join(".writable");
-        let written = fs::create_dir_all(dir)
-            .and_then(|()| fs::write(&probe, ""))
-            .and_then(|()| fs::remove_file(&probe));
+        let written = fs::create_dir_all(dir).and_then(|()| tempfile::tempfile_in(dir));
         written.map_err(|error| {
             usage(
                 format!("cannot write to the corpus directory `{}`: {error}", dir.display()),
@@ -182,9 +182,9 @@ impl Corpus {
                 .map(|state| format!("novel{system}{}.json", short_hash(state)))
                 .collect(),
         };
-        let Some(name) = names.iter().find(|name| !self.dir.join(name).exists()) else { return };
+        let Some(name) = names.iter().find(|name| is_free(&self.dir.join(name))) else { return };
         let written = plan_from_args(&record.words).and_then(|plan| {
-            fs::write(self.dir.join(name), plan.to_json())
+            files::replace(&self.dir.join(name), plan.to_json())
                 .context("cannot write a plan to the corpus")
         });
         if let Err(error) = written.and_then(|()| self.evict_oldest_coverage_plans()) {
@@ -192,9 +192,20 @@ impl Corpus {
         }
     }
 
+    /// Returns whether a campaign saved the file `name` for its coverage. Users may add plans too.
+    fn is_coverage_plan(&self, name: &str) -> bool {
+        let Some(hashes) = name.strip_prefix("novel-").and_then(|it| it.strip_suffix(".json"))
+        else {
+            return false;
+        };
+        let is_hash = |it: &str| it.len() == 8 && u32::from_str_radix(it, 16).is_ok();
+        hashes.trim_start_matches("of-").split('-').all(is_hash)
+            && files::starts_with_signature(&self.dir.join(name), PLAN_SIGNATURE)
+    }
+
     fn evict_oldest_coverage_plans(&self) -> Result<()> {
         let novel =
-            list_plan_files(&self.dir)?.into_iter().filter(|name| name.starts_with("novel-"));
+            list_plan_files(&self.dir)?.into_iter().filter(|name| self.is_coverage_plan(name));
         let mut novel: Vec<_> = novel
             .map(|name| self.dir.join(name))
             .map(|path| (path.metadata().and_then(|found| found.modified()).ok(), path))
@@ -206,6 +217,11 @@ impl Corpus {
         }
         Ok(())
     }
+}
+
+/// Returns whether a plan may be saved at `path`. Earlier releases left empty files on a full disk.
+fn is_free(path: &Path) -> bool {
+    path.symlink_metadata().ok().is_none_or(|found| found.is_file() && found.len() == 0)
 }
 
 fn list_plan_files(dir: &Path) -> Result<BTreeSet<String>> {

@@ -5,18 +5,19 @@
 //! user can also resolve it by commenting out its line with `#`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
+
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use nix::fcntl::{Flock, FlockArg};
+
 use serde::{Deserialize, Serialize};
 
 use super::identify::failure_of;
 use crate::campaign::fuzz::{EarlierNames, RunPurpose, RunRecord};
 use crate::codec;
 use crate::exit::usage;
+use crate::files;
 use crate::results::coverage;
 use crate::results::failure_key::FailureKey;
 use crate::results::older_names;
@@ -338,18 +339,11 @@ impl KnownFailureList {
 
     /// Rewrites the file atomically under an exclusive lock, because campaigns may share a corpus.
     fn update(&self, change: impl FnOnce(&mut Vec<KnownFailureLine>)) -> Result<()> {
-        let dir = File::open(&self.dir).context("cannot open the corpus directory")?;
-        let _lock = Flock::lock(dir, FlockArg::LockExclusive)
-            .map_err(|(_, error)| error)
-            .context("cannot lock the corpus directory")?;
+        let _lock = files::lock_for_update(&self.path());
         let mut lines = self.read_lines()?;
         change(&mut lines);
         let text: String = lines.iter().map(|line| line.to_text() + "\n").collect();
-        let temp_path = self.dir.join(format!("{LIST_FILE}.new"));
-        // Sync before the rename, or a crash could leave an empty list and lose all known failures.
-        File::create(&temp_path)
-            .and_then(|mut file| file.write_all(text.as_bytes()).and_then(|()| file.sync_all()))
-            .and_then(|()| fs::rename(&temp_path, self.path()))
+        files::replace_chosen(&self.path(), &mut |file| file.write_all(text.as_bytes()))
             .with_context(|| format!("cannot write {}", self.path().display()))
     }
 
@@ -482,6 +476,8 @@ impl KnownFailureList {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use squall_checker::verdict::Verdict;
 
     use super::*;

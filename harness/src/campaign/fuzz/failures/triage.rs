@@ -1,7 +1,7 @@
 //! The triage file: the failures that a team has accepted as known, or has declared to be the same.
 
 use std::collections::BTreeSet;
-use std::fs::OpenOptions;
+use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
@@ -13,6 +13,7 @@ use crate::campaign::fuzz::{EarlierNames, RunRecord};
 use crate::codec;
 use crate::command_line::SquallCommand;
 use crate::exit::usage;
+use crate::files;
 use crate::results::failure_key::FailureKey;
 use crate::results::older_names::parse_typed_name;
 
@@ -184,10 +185,16 @@ impl TriageFile {
     /// If an entry joins a failure to itself, or the file is malformed or cannot be written.
     pub(crate) fn append_to(&self, path: &Path) -> Result<String> {
         self.validate().map_err(|why| usage(why, NAME_HINT))?;
-        let gap = if path.exists() { TriageFile::read(path).map(|_| "\n")? } else { "" };
-        let (text, file) =
-            (codec::to_toml(self), OpenOptions::new().append(true).create(true).open(path));
-        file.and_then(|mut file| write!(file, "{gap}{text}"))
+        let _lock = files::lock_for_update(path);
+        let mut contents = Vec::new();
+        if path.exists() {
+            TriageFile::read(path)?;
+            contents = fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
+            contents.push(b'\n');
+        }
+        let text = codec::to_toml(self);
+        contents.extend(text.as_bytes());
+        files::replace_chosen(path, &mut |file| file.write_all(&contents))
             .with_context(|| format!("cannot write {}", path.display()))?;
         Ok(text)
     }

@@ -94,15 +94,16 @@ impl Write for TimedEncoder {
     }
 }
 
-/// Returns the bytes allocated on disk below `dir`. Holes in sparse files do not count.
-pub(in crate::campaign::fuzz) fn disk_usage(dir: &Path) -> u64 {
-    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
-    let sizes = entries.map(|entry| match entry.metadata() {
-        Ok(found) if found.is_dir() => disk_usage(&entry.path()),
+/// Returns the bytes allocated on disk for a file, or below a directory. Holes do not count.
+pub(in crate::campaign::fuzz) fn disk_usage(path: &Path) -> u64 {
+    match path.symlink_metadata() {
+        Ok(found) if found.is_dir() => {
+            let entries = fs::read_dir(path).into_iter().flatten().flatten();
+            entries.map(|entry| disk_usage(&entry.path())).sum()
+        }
         Ok(found) => found.blocks() * BLOCK_BYTES,
         Err(_) => 0,
-    });
-    sizes.sum()
+    }
 }
 
 #[cfg(test)]

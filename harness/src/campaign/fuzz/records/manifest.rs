@@ -1,17 +1,20 @@
 //! Defines `night.json`: the parameters of a campaign, and what one of its directories holds.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
 
-use super::store::{MANIFEST, write_atomically};
+use super::store::MANIFEST;
 use crate::campaign::JobIdentity;
 use crate::codec;
+use crate::results::OutputFolder;
 
 /// Format version of a campaign directory.
 pub(in crate::campaign::fuzz) const FORMAT: u32 = 1;
+
+/// The most shards that a campaign can have.
+pub(crate) const SHARDS_MAX: u32 = 100_000;
 
 /// The parameters of a campaign, which must match in all shards that are evaluated together.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,6 +48,11 @@ pub(crate) struct CampaignManifest {
 }
 
 impl CampaignManifest {
+    /// Returns the largest number of shards that the manifest states.
+    pub(super) fn largest_shard_count(&self) -> u32 {
+        self.of.max(self.merged.as_ref().and_then(|it| it.expected_shards).unwrap_or(0))
+    }
+
     /// Returns whether both manifests are of the same campaign, though perhaps of different shards.
     pub(crate) fn is_same_campaign(&self, other: &CampaignManifest) -> bool {
         let common = |manifest: &CampaignManifest| CampaignManifest {
@@ -57,8 +65,8 @@ impl CampaignManifest {
         common(self) == common(other)
     }
 
-    pub(in crate::campaign::fuzz) fn write(&self, root: &Path) -> Result<()> {
-        write_atomically(&root.join(MANIFEST), &(codec::to_pretty_json(self) + "\n"))
+    pub(in crate::campaign::fuzz) fn write(&self, folder: &OutputFolder) -> Result<()> {
+        folder.write_claimed(MANIFEST, &(codec::to_pretty_json(self) + "\n"))
     }
 }
 

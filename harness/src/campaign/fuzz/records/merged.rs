@@ -7,21 +7,37 @@ use std::io;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 
 use super::manifest::{
     CampaignManifest, MergedShards, complete_shards, is_interrupted, missing_shards,
 };
 use super::read::{CampaignRecords, read_manifest, read_shards};
 use super::store::{
-    BATCHES, EXAMPLES_MAX, KNOWN, MANIFEST, PLANS, RECORDS, SHRINKS, json_line, write_atomically,
+    BATCHES, EXAMPLES_MAX, FAILURES, KNOWN, PLANS, RECORDS, SHRINKS, SMALLER, STORED_NAMES,
+    SUMMARY_FILES, json_line, latest_run,
 };
 use crate::campaign::fuzz::CampaignStartInfo;
 use crate::exit::usage;
-use crate::results::{self, LATEST, RunDirectory};
+use crate::results::{LATEST, OutputFolder};
 
-/// The subdirectories that hold copies of the shards' failed runs, shrunk plans and corpus plans.
-const COPIES: [&str; 3] = ["failures", "smaller", PLANS];
+/// Takes the directory `out` for a merged campaign.
+///
+/// # Errors
+/// As for [`OutputFolder::for_job`].
+pub(crate) fn take_merge_folder(out: &Path) -> Result<OutputFolder> {
+    let mut names = SUMMARY_FILES.to_vec();
+    if !has_own_campaign(out) {
+        names.extend(STORED_NAMES);
+        names.push(KNOWN);
+    }
+    OutputFolder::for_job(out, "--out", &names)
+}
+
+/// Returns whether `squall fuzz` wrote `dir`, which then keeps its records and gets only the summary.
+fn has_own_campaign(dir: &Path) -> bool {
+    matches!(read_manifest(dir), Ok(Some(existing)) if existing.merged.is_none())
+}
 
 /// Merges the shards in `dirs`, and stores the campaign in `out` if it is given. `expected_shards`
 /// overrides the shard count that the shards recorded.
@@ -31,7 +47,7 @@ const COPIES: [&str; 3] = ["failures", "smaller", PLANS];
 pub(crate) fn merge_shards(
     dirs: &[PathBuf],
     expected_shards: Option<u32>,
-    out: Option<&Path>,
+    out: Option<&OutputFolder>,
 ) -> Result<CampaignRecords> {
     let mut campaign = read_shards(dirs)?;
     if let Some(index) = campaign.manifests.iter().position(|it| it.merged.is_some()) {
@@ -41,29 +57,25 @@ pub(crate) fn merge_shards(
         ));
     }
     campaign.expected_shards = expected_shards;
-    let Some(out) = out else { return Ok(campaign) };
-    // A directory that `squall fuzz` wrote keeps its records, and gets only the summary.
-    if read_manifest(out)?.is_some_and(|existing| existing.merged.is_none()) {
-        return Ok(campaign);
-    }
-    write_campaign(campaign, out).with_context(|| format!("cannot write {}", out.display()))?;
-    read_shards(&[out.to_owned()])
+    let Some(out) = out.filter(|out| !has_own_campaign(out.root())) else { return Ok(campaign) };
+    // A later release's campaign is not overwritten.
+    read_manifest(out.root())?;
+    write_campaign(campaign, out)?;
+    read_shards(&[out.root().to_owned()])
 }
 
-fn write_campaign(mut campaign: CampaignRecords, out: &Path) -> Result<()> {
-    let was_merged_before = out.join(MANIFEST).exists();
-    fs::create_dir_all(out)?;
+fn write_campaign(mut campaign: CampaignRecords, out: &OutputFolder) -> Result<()> {
     let Some(mut manifest) = merged_manifest(&campaign) else { return Ok(()) };
     // Until the manifest is replaced at the end, the directory reads as an incomplete campaign.
     let unfinished = Some(MergedShards { interrupted: true, ..MergedShards::default() });
     CampaignManifest { complete: false, merged: unfinished, ..manifest.clone() }.write(out)?;
-    for name in COPIES.iter().filter(|_| was_merged_before) {
-        let _ = fs::remove_dir_all(out.join(name));
+    for name in [FAILURES, SMALLER, PLANS] {
+        out.remove(name);
     }
     let mut copier = ExampleCopier { out, copies: BTreeMap::new() };
     for shrink in campaign.shrinks.values_mut() {
-        let run = shrink.run.as_ref().and_then(|run| copier.copy(run, COPIES[0]));
-        let folder = copier.copy(&shrink.folder, COPIES[1]);
+        let run = shrink.run.as_ref().and_then(|run| copier.copy(run, FAILURES));
+        let folder = copier.copy(&shrink.folder, SMALLER);
         shrink.point_to_copies(run, folder);
     }
     let (mut n_examples, mut copied) = (BTreeMap::new(), Vec::new());
@@ -76,7 +88,7 @@ fn write_campaign(mut campaign: CampaignRecords, out: &Path) -> Result<()> {
             || copier.has_copied(&dir)
         {
             copied.push(record.clone());
-            record.folder = copier.copy(&dir, COPIES[0]);
+            record.folder = copier.copy(&dir, FAILURES);
             *n_kept += usize::from(record.folder.is_some());
             // Without a copy, the summary still says where the shard kept the run.
             if record.folder.is_none() {
@@ -85,13 +97,13 @@ fn write_campaign(mut campaign: CampaignRecords, out: &Path) -> Result<()> {
             }
         }
     }
-    let write = |name: &str, lines: String| write_atomically(&out.join(name), &lines);
+    let write = |name: &str, lines: String| out.write(name, &lines);
     write(RECORDS, campaign.records.values().map(json_line).collect())?;
     write(BATCHES, campaign.batches.values().map(json_line).collect())?;
     write(SHRINKS, campaign.shrinks.values().map(json_line).collect())?;
     match &campaign.known {
         Some(known) => write(KNOWN, known.iter().map(json_line).collect())?,
-        None => drop(fs::remove_file(out.join(KNOWN))),
+        None => out.remove(KNOWN),
     }
     manifest.written = Some(campaign.counts());
     manifest.write(out)
@@ -124,7 +136,7 @@ fn merged_manifest(campaign: &CampaignRecords) -> Option<CampaignManifest> {
 
 /// Copies directories of the shards into the merged campaign, each once.
 struct ExampleCopier<'a> {
-    out: &'a Path,
+    out: &'a OutputFolder,
     /// The name of each copy, relative to `out`.
     copies: BTreeMap<PathBuf, String>,
 }
@@ -142,15 +154,14 @@ impl ExampleCopier<'_> {
             return Some(name.clone());
         }
         let stem = format!("{subdirectory}/{}", from.file_name()?.display());
-        let numbered = (2..).map(|number| format!("{stem}-{number}"));
-        let is_free = |name: &String| !self.out.join(name).exists();
-        let name = std::iter::once(stem.clone()).chain(numbered).find(is_free)?;
-        let to = self.out.join(&name);
+        let name = self.out.free_name(&stem, "");
+        let to = self.out.create_dir(&name).ok()?;
         if let Err(error) = copy_directory(from, &to) {
             if from.exists() {
                 tracing::warn!(%error, dir, "cannot copy a directory into the merged campaign");
             }
             let _ = fs::remove_dir_all(&to);
+            self.out.remove(&name);
             return None;
         }
         if let (Some(before), Some(now)) = (latest_run(from), latest_run(&to)) {
@@ -165,10 +176,6 @@ impl ExampleCopier<'_> {
 fn without_latest(dir: &str) -> &Path {
     let dir = Path::new(dir);
     dir.parent().filter(|_| dir.ends_with(LATEST)).unwrap_or(dir)
-}
-
-fn latest_run(dir: &Path) -> Option<RunDirectory> {
-    results::open(Path::new(LATEST), dir).ok()?.run_dir().cloned()
 }
 
 fn copy_directory(from: &Path, to: &Path) -> io::Result<()> {

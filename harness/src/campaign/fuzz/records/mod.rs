@@ -9,5 +9,6 @@ pub(super) mod record;
 #[cfg(test)]
 pub(crate) mod sample;
 pub(super) mod shrink_record;
+mod size_limit;
 pub(super) mod state_counts;
 pub(super) mod store;

@@ -10,6 +10,7 @@ use anyhow::{Context, Result};
 use serde::de::DeserializeOwned;
 
 use super::batch::{BatchId, BatchRecord};
+use super::manifest::SHARDS_MAX;
 use super::manifest::{CampaignManifest, FORMAT, RecordCounts};
 use super::shrink_record::{ShrinkId, ShrinkRecord};
 use super::store::{BATCHES, KNOWN, MANIFEST, RECORDS, SHRINKS, saved_run_path};
@@ -229,7 +230,14 @@ pub(crate) fn read_manifest(root: &Path) -> Result<Option<CampaignManifest>> {
                      {FORMAT}"
                 )));
             }
-            codec::from_json(&text).map(Some).map_err(|error| make_error(error.to_string()))
+            let manifest: CampaignManifest =
+                codec::from_json(&text).map_err(|error| make_error(error.to_string()))?;
+            match manifest.largest_shard_count() {
+                0..=SHARDS_MAX => Ok(Some(manifest)),
+                count => Err(make_error(format!(
+                    "{count} shards are too many; the limit is {SHARDS_MAX}"
+                ))),
+            }
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error).with_context(|| format!("cannot read {}", path.display())),
@@ -336,8 +344,7 @@ impl UnreadableLines {
 mod tests {
     use squall_checker::verdict::Verdict;
 
-    use super::super::store::CampaignStore;
-    use super::super::store::tests::{sample_manifest, sample_record};
+    use super::super::store::tests::{open_store, sample_manifest, sample_record};
     use super::*;
 
     const SIZE_LIMIT: u64 = 1 << 30;
@@ -346,8 +353,7 @@ mod tests {
     fn shards_merge_in_any_order_without_duplicates() {
         let roots: Vec<_> = (0..2).map(|_| tempfile::tempdir().unwrap()).collect();
         for (shard, root) in (0..).zip(&roots) {
-            let mut store =
-                CampaignStore::open(root.path(), sample_manifest(shard, 2), SIZE_LIMIT).unwrap();
+            let mut store = open_store(root.path(), sample_manifest(shard, 2), SIZE_LIMIT).unwrap();
             store.record_run(sample_record(shard.into(), Verdict::Valid)).unwrap();
             store.mark_complete().unwrap();
         }
@@ -357,7 +363,7 @@ mod tests {
         assert_eq!(read_shards(&back).unwrap().records, all.records);
         assert_eq!(all.records.len(), 2);
         let stranger = tempfile::tempdir().unwrap();
-        CampaignStore::open(
+        open_store(
             stranger.path(),
             CampaignManifest { seed: 9, ..sample_manifest(0, 2) },
             SIZE_LIMIT,
@@ -370,7 +376,7 @@ mod tests {
     #[test]
     fn a_lost_line_is_noticed_unless_the_shard_has_no_count() {
         let root = tempfile::tempdir().unwrap();
-        let open = || CampaignStore::open(root.path(), sample_manifest(0, 1), SIZE_LIMIT);
+        let open = || open_store(root.path(), sample_manifest(0, 1), SIZE_LIMIT);
         let mut store = open().unwrap();
         (0..3).for_each(|number| store.record_run(sample_record(number, Verdict::Valid)).unwrap());
         store.mark_complete().unwrap();
@@ -384,7 +390,9 @@ mod tests {
             assert!(read().damage[0].ends_with("runs.jsonl has lost 1 of its 3 lines"), "{kept:?}");
             assert!(open().is_err(), "resuming would repeat the run, and forget the loss");
         }
-        CampaignManifest { written: None, ..store.manifest.clone() }.write(root.path()).unwrap();
+        CampaignManifest { written: None, ..store.manifest.clone() }
+            .write(&crate::results::OutputFolder::open(root.path(), None).unwrap())
+            .unwrap();
         assert!(read().damage.is_empty() && read().manifests[0].complete);
         fs::write(root.path().join(RECORDS), "").unwrap();
         assert!(!read().manifests[0].complete);
@@ -397,7 +405,7 @@ mod tests {
             let (root, manifest) = (roots[shard as usize].path(), sample_manifest(shard, 2));
             let replay = sample_record(CORPUS_NUMBERS_MIN + 5, verdict);
             let replay = RunRecord { why: crate::campaign::fuzz::RunPurpose::Corpus, ..replay };
-            CampaignStore::open(root, manifest, SIZE_LIMIT).unwrap().record_run(replay).unwrap();
+            open_store(root, manifest, SIZE_LIMIT).unwrap().record_run(replay).unwrap();
         }
         let all = read_shards(&roots.each_ref().map(|root| root.path().to_owned())).unwrap();
         assert_eq!(all.records.len(), 2);
@@ -406,8 +414,7 @@ mod tests {
     #[test]
     fn a_line_that_cannot_be_read_is_named_and_the_others_are_read() {
         let root = tempfile::tempdir().unwrap();
-        let mut store =
-            CampaignStore::open(root.path(), sample_manifest(0, 1), SIZE_LIMIT).unwrap();
+        let mut store = open_store(root.path(), sample_manifest(0, 1), SIZE_LIMIT).unwrap();
         for number in 0..4 {
             store.record_run(sample_record(number, Verdict::Valid)).unwrap();
         }

@@ -1,7 +1,7 @@
 //! The record stored for each real run of a campaign, with enough detail to repeat and evaluate it.
 
 use std::collections::BTreeSet;
-use std::fs;
+
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -11,7 +11,9 @@ use squall_checker::verdict::Verdict;
 
 use super::store::PLANS;
 use crate::campaign::fuzz::experiments::removed_family;
+use crate::codec;
 use crate::command_line::SquallCommand;
+use crate::results::OutputFolder;
 use crate::results::coverage::RunCoverage;
 use crate::results::failure_key::FailureKey;
 use crate::results::older_names;
@@ -156,9 +158,9 @@ impl RunRecord {
             .to_string()
     }
 
-    /// Copies the plan that the run replayed into the campaign directory `root`, because the corpus
+    /// Copies the plan that the run replayed into the campaign's `folder`, because the corpus
     /// may be on another machine, and evicts plans.
-    pub(in crate::campaign::fuzz) fn save_plan_in(&mut self, root: &Path) {
+    pub(in crate::campaign::fuzz) fn save_plan_in(&mut self, folder: &OutputFolder) {
         let Some(original) = self.plan_file().filter(|_| self.verdict != Some(Verdict::Valid))
         else {
             return;
@@ -166,11 +168,12 @@ impl RunRecord {
         let kept = self.folder.as_ref().map(|dir| Path::new(dir).join("plan.json"));
         let mut sources = [self.plan_copy.take(), kept, Some(original)].into_iter().flatten();
         let variant = (self.why == RunPurpose::Experiment).then(|| format!("-{}", self.attempt));
-        let name = format!("{}{}.json", self.number, variant.unwrap_or_default());
-        let name = Path::new(PLANS).join(name);
-        let _ = fs::create_dir_all(root.join(PLANS));
-        self.plan_copy =
-            sources.any(|from| fs::copy(from, root.join(&name)).is_ok()).then_some(name);
+        let name = format!("{PLANS}/{}{}.json", self.number, variant.unwrap_or_default());
+        if let Some(plan) = sources.find_map(|path| codec::read_file(path).ok())
+            && folder.write(&name, &plan).is_ok()
+        {
+            self.plan_copy = Some(name.into());
+        }
     }
 
     /// Gives a record of an earlier release its `violations`.

@@ -5,8 +5,7 @@ use std::path::Path;
 
 use squall_checker::verdict::Verdict;
 
-use super::store::CampaignStore;
-use super::store::tests::{sample_manifest, sample_record};
+use super::store::tests::{open_store, sample_manifest, sample_record};
 use crate::campaign::fuzz::known::KnownFailure;
 use crate::campaign::fuzz::{
     CampaignManifest, CampaignShard, CampaignStartInfo, RunPurpose, RunRecord,
@@ -44,7 +43,7 @@ pub(crate) fn write_sample_shard(
         },
         ..sample_manifest(shard.index, shard.of)
     };
-    let mut store = CampaignStore::open(dir, manifest, u64::MAX).expect("the store opens");
+    let mut store = open_store(dir, manifest, u64::MAX).expect("the store opens");
     if let Some(known) = known {
         store.save_known_failures(known.to_vec()).expect("the list is written");
     }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
-use std::fs::{self, File};
+use std::fs::File;
 use std::path::Path;
 use std::time::Duration;
 
@@ -18,15 +18,17 @@ use crate::campaign::fuzz::identify::{failure_of, must_be_named};
 use crate::campaign::fuzz::shrink_queue::ShrinkBudget;
 use crate::campaign::fuzz::{RunPurpose, RunRecord};
 use crate::campaign::shrink::report::{describe_fault, describe_size};
-use crate::campaign::shrink::{self, EXAMPLE, OTHERS, PLAN, ReproductionRate};
+use crate::campaign::shrink::{self, EXAMPLE, PLAN, ReproductionRate};
 use crate::checking;
 use crate::command_line::SquallCommand;
+use crate::files;
 use crate::options::plan::plan_from_args;
 use crate::options::run_options::RunOptions;
 use crate::report::formatting::{escape_text, plural};
-use crate::results::RunDirectory;
 use crate::results::failure_key::{self, FailureKey};
+use crate::results::ownership::RUNNING;
 use crate::results::saved_verdict::{read_last_error_line, read_witness_summary};
+use crate::results::{OutputFolder, RunDirectory};
 
 /// Identifies the run being shrunk by its purpose and number.
 pub(crate) type ShrinkId = (RunPurpose, u64);
@@ -184,12 +186,13 @@ impl ShrinkRecord {
         live_args: &[String],
     ) -> Result<ChildRun> {
         let output_file = File::create(store.shrink_scratch_dir().join("says.txt"));
-        let run = store.root().join(self.run.as_deref().unwrap_or_default());
-        if self.simulated && !run.is_dir() {
-            self.recreate_run_dir(store, &run)?;
+        let name = self.run.as_deref().unwrap_or_default();
+        let run = store.root().join(name);
+        if self.simulated && !store.folder.owns(name) {
+            self.recreate_run_dir(store, &store.folder.create_dir(name)?)?;
         }
         let mut args: Vec<OsString> = vec![saved_run_path(&run).into(), "--to".into()];
-        args.push(store.root().join(&self.folder).into());
+        args.push(store.folder.create_dir(&self.folder)?.into());
         args.extend(budget.to_cli_args().into_iter().map(Into::into));
         args.extend(self.simulated.then(|| "--simulator".into()));
         args.extend(live_args.iter().map(Into::into));
@@ -228,23 +231,15 @@ impl ShrinkRecord {
         self.load_shrink_result(store.root(), &store.shrink_scratch_dir(), interrupted);
         let dir = store.root().join(&self.folder);
         // A killed process leaves the directory of its current run behind.
-        let _ = fs::remove_dir_all(dir.join("running"));
+        if let Ok(folder) = OutputFolder::open(&dir, None) {
+            folder.remove(RUNNING);
+        }
         let examples = self.small.iter().filter_map(|small| small.example.as_ref());
         let others = self.others.iter().filter_map(|other| other.folder.as_ref());
         for name in examples.chain(others) {
             compress_run(&RunDirectory::from_path(store.root().join(name)), store.compress_until);
         }
         self
-    }
-
-    /// Deletes the run directories to free disk space, but keeps the plans.
-    pub(in crate::campaign::fuzz) fn remove_run_dirs(&self, root: &Path) {
-        for name in [EXAMPLE, OTHERS] {
-            let _ = fs::remove_dir_all(root.join(&self.folder).join(name));
-        }
-        if let Some(run) = self.run.as_ref().filter(|_| self.simulated) {
-            let _ = fs::remove_dir_all(root.join(run));
-        }
     }
 
     pub(crate) fn id(&self) -> ShrinkId {
@@ -368,7 +363,7 @@ impl ShrinkRecord {
         let lines =
             [&minimised.size].into_iter().chain(&minimised.faults).chain([&minimised.command]);
         let text: String = lines.map(|line| format!("{}\n", escape_text(line))).collect();
-        if let Err(error) = fs::write(Path::new(run).join("smaller.txt"), text) {
+        if let Err(error) = files::replace(&Path::new(run).join("smaller.txt"), text) {
             tracing::warn!(%error, run, "cannot write smaller.txt to the run directory");
         }
     }
@@ -404,10 +399,12 @@ impl ShrinkRecord {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use serde_json::json;
     use squall_checker::verdict::Verdict;
 
-    use super::super::store::tests::{sample_manifest, sample_record};
+    use super::super::store::tests::{open_store, sample_manifest, sample_record};
     use super::*;
 
     /// Writes the files that an exited `squall shrink` leaves in `root`.
@@ -430,7 +427,7 @@ mod tests {
     #[test]
     fn a_shrink_result_includes_the_command_that_runs_the_plan() {
         let root = tempfile::tempdir().unwrap();
-        let store = CampaignStore::open(root.path(), sample_manifest(0, 1), 1 << 30).unwrap();
+        let store = open_store(root.path(), sample_manifest(0, 1), 1 << 30).unwrap();
         let mut hit = sample_record(3, Verdict::Invalid);
         hit.words.push("--program=./mine".into());
         let new = ShrinkRecord::new(&hit, &"raft: rule".into(), "smaller/search-3".into());
@@ -461,7 +458,7 @@ mod tests {
     #[test]
     fn a_shrink_without_a_result_reports_its_last_output() {
         let root = tempfile::tempdir().unwrap();
-        let store = CampaignStore::open(root.path(), sample_manifest(0, 1), 1 << 30).unwrap();
+        let store = open_store(root.path(), sample_manifest(0, 1), 1 << 30).unwrap();
         let new = ShrinkRecord::new(
             &sample_record(3, Verdict::Invalid),
             &"raft: rule".into(),

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 use std::time::Instant;
 
 use anyhow::{Context, Result};
@@ -24,8 +25,10 @@ use crate::campaign::fuzz::triage::TriageFile;
 use crate::campaign::fuzz::{RunId, RunPurpose, RunRecord, compress};
 use crate::codec;
 use crate::exit::usage;
+use crate::files;
 use crate::results::failure_key::FailureKey;
-use crate::results::{self, LATEST};
+use crate::results::ownership::RUNNING;
+use crate::results::{self, LATEST, OutputFolder, RunDirectory};
 
 /// File with one JSON line per run.
 pub(in crate::campaign::fuzz) const RECORDS: &str = "runs.jsonl";
@@ -37,10 +40,42 @@ pub(in crate::campaign::fuzz) const BATCHES: &str = "simulated.jsonl";
 pub(in crate::campaign::fuzz) const KNOWN: &str = "known.jsonl";
 /// Subdirectory for the copies of corpus plans.
 pub(in crate::campaign::fuzz) const PLANS: &str = "plans";
-/// Subdirectory for runs in progress.
-const RUNNING: &str = "running";
+/// Subdirectory for the examples of failures.
+pub(super) const FAILURES: &str = "failures";
+
+/// Subdirectory for the output folders of `squall shrink`.
+pub(super) const SMALLER: &str = "smaller";
 /// File with the campaign's parameters.
 pub(in crate::campaign::fuzz) const MANIFEST: &str = "night.json";
+
+/// The names that a campaign needs in its folder, apart from [`KNOWN`] and the summaries.
+pub(super) const STORED_NAMES: [&str; 7] =
+    [MANIFEST, RECORDS, SHRINKS, BATCHES, PLANS, FAILURES, SMALLER];
+
+/// The summaries of a campaign. A shard has none.
+pub(crate) const SUMMARY_FILES: [&str; 5] =
+    ["summary.txt", "summary.md", "summary.json", "junit.xml", "fuzz.html"];
+
+/// Takes the directory `out` for a campaign or one of its shards.
+///
+/// # Errors
+/// As for [`OutputFolder::for_job`].
+pub(crate) fn take_campaign_folder(
+    out: &Path,
+    corpus: Option<&Path>,
+    has_summaries: bool,
+) -> Result<OutputFolder> {
+    let mut names = STORED_NAMES.to_vec();
+    names.push(RUNNING);
+    // If the directory is also the corpus, they share its list of known failures.
+    if !corpus.is_some_and(|corpus| files::is_same_file(corpus, out)) {
+        names.push(KNOWN);
+    }
+    if has_summaries {
+        names.extend(SUMMARY_FILES);
+    }
+    OutputFolder::for_job(out, "--out", &names)
+}
 
 /// Maximum number of run directories kept for each distinct failure: one to inspect and one to
 /// compare it with.
@@ -48,7 +83,7 @@ pub(in crate::campaign::fuzz) const EXAMPLES_MAX: usize = 2;
 
 /// The on-disk state of one shard of a campaign.
 pub(crate) struct CampaignStore {
-    root: PathBuf,
+    pub(super) folder: Rc<OutputFolder>,
     pub(crate) manifest: CampaignManifest,
     pub(crate) records: BTreeMap<RunId, RunRecord>,
     pub(crate) batches: BTreeMap<BatchId, BatchRecord>,
@@ -58,8 +93,8 @@ pub(crate) struct CampaignStore {
     pub(in crate::campaign::fuzz) triage: TriageFile,
     rarity: StateCounts,
     records_file: File,
-    /// Limit on the total size of the campaign directory.
-    bytes_max: u64,
+    /// Limit on the total size of the campaign's files.
+    pub(super) bytes_max: u64,
     /// Time after which run directories are kept uncompressed, to meet the campaign's deadline.
     pub(in crate::campaign::fuzz) compress_until: Option<Instant>,
 }
@@ -70,11 +105,11 @@ impl CampaignStore {
     /// # Errors
     /// Fails if the directory holds a different campaign or cannot be written.
     pub(crate) fn open(
-        root: &Path,
+        folder: Rc<OutputFolder>,
         manifest: CampaignManifest,
         bytes_max: u64,
     ) -> Result<CampaignStore> {
-        fs::create_dir_all(root).with_context(|| format!("cannot create {}", root.display()))?;
+        let root = folder.root();
         let mut manifest = manifest;
         let mut written = None;
         if let Some(existing) = read_manifest(root)? {
@@ -97,7 +132,7 @@ impl CampaignStore {
             }
         }
         // Interrupted runs are repeated and must not find their old files.
-        let _ = fs::remove_dir_all(root.join(RUNNING));
+        folder.remove(RUNNING);
         // A run whose line was truncated is repeated.
         let mut stored = read_records(root, written)?;
         if let Some(damage) = stored.corruption.first() {
@@ -120,17 +155,16 @@ impl CampaignStore {
         let CampaignRecords { records, batches, shrinks, known, .. } = stored;
         let mut rarity = StateCounts::default();
         rarity.restore_from_records(records.values(), batches.values());
-        let lines = rewrite_records(root, records.values())?;
+        let lines = rewrite_records(&folder, records.values())?;
         // Rewrite the file, since a power failure may have left a partial line.
         let text: String = batches.values().map(json_line).collect();
-        write_atomically(&root.join(BATCHES), &text)?;
+        folder.write_claimed(BATCHES, &text)?;
         if root.join(SHRINKS).exists() {
             let text: String = shrinks.values().map(json_line).collect();
-            write_atomically(&root.join(SHRINKS), &text)?;
+            folder.write_claimed(SHRINKS, &text)?;
         }
-        let root = root.to_owned();
         let store = CampaignStore {
-            root,
+            folder,
             manifest,
             records,
             batches,
@@ -142,7 +176,7 @@ impl CampaignStore {
             bytes_max,
             compress_until: None,
         };
-        store.manifest.write(&store.root)?;
+        store.write_manifest()?;
         Ok(store)
     }
 
@@ -198,11 +232,10 @@ impl CampaignStore {
         &mut self,
         known: Vec<KnownFailure>,
     ) -> Result<()> {
-        let path = self.root.join(KNOWN);
-        if path.exists() {
+        if self.root().join(KNOWN).exists() {
             return Ok(());
         }
-        write_atomically(&path, &known.iter().map(json_line).collect::<String>())?;
+        self.folder.write(KNOWN, &known.iter().map(json_line).collect::<String>())?;
         self.known_failures = known;
         Ok(())
     }
@@ -210,17 +243,17 @@ impl CampaignStore {
     /// Returns the temporary directory of a run, used until its result decides whether to keep it.
     pub(crate) fn run_scratch_dir(&self, id: RunId) -> PathBuf {
         let (why, number, attempt) = id;
-        self.root.join(RUNNING).join(format!("{why:?}-{number}-{attempt}").to_lowercase())
+        self.root().join(RUNNING).join(format!("{why:?}-{number}-{attempt}").to_lowercase())
     }
 
     /// Returns the temporary directory of a batch of simulated runs.
     pub(crate) fn batch_scratch_dir(&self, (task, number): BatchId) -> PathBuf {
-        self.root.join(RUNNING).join(format!("simulated-{task:?}-{number}").to_lowercase())
+        self.root().join(RUNNING).join(format!("simulated-{task:?}-{number}").to_lowercase())
     }
 
     /// Returns the temporary directory for shrinking. Only one shrink runs at a time.
     pub(crate) fn shrink_scratch_dir(&self) -> PathBuf {
-        self.root.join(RUNNING).join("smaller")
+        self.root().join(RUNNING).join("smaller")
     }
 
     /// Records a finished batch of simulated runs and removes its temporary directory.
@@ -230,7 +263,7 @@ impl CampaignStore {
     pub(crate) fn record_batch(&mut self, mut batch: BatchRecord) -> Result<()> {
         self.rarity.record_batch_states(&mut batch);
         let _ = fs::remove_dir_all(self.batch_scratch_dir(batch.id()));
-        let path = self.root.join(BATCHES);
+        let path = self.folder.claim_file(BATCHES)?;
         append(&path, &json_line(&batch))
             .with_context(|| format!("cannot write {}", path.display()))?;
         self.batches.insert(batch.id(), batch);
@@ -243,7 +276,7 @@ impl CampaignStore {
     /// Fails if the record cannot be written.
     pub(crate) fn record_run(&mut self, mut record: RunRecord) -> Result<()> {
         self.rarity.record_run(&mut record);
-        record.save_plan_in(&self.root);
+        record.save_plan_in(&self.folder);
         let scratch = self.run_scratch_dir(record.id());
         let same =
             |it: &&RunRecord| it.example_kind() == record.example_kind() && it.folder.is_some();
@@ -264,8 +297,10 @@ impl CampaignStore {
         let is_first = record.why != RunPurpose::Canary && record.has_first_example(kept);
         if is_first || is_example && self.records.values().filter(same).count() < examples_max {
             compress::compress_latest_run(&scratch, self.compress_until);
-            let name = format!("failures/{}", scratch.file_name().unwrap_or_default().display());
-            record.folder = self.move_to_failures(&scratch, &name).then_some(name);
+            match self.move_to_failures(&scratch) {
+                Ok(name) => record.folder = Some(name),
+                Err(error) => tracing::warn!(%error, "cannot keep the directory of a run"),
+            }
         }
         // A kept directory has already been moved out of the scratch location.
         let _ = fs::remove_dir_all(&scratch);
@@ -299,7 +334,7 @@ impl CampaignStore {
     /// # Errors
     /// Fails if the record cannot be written.
     pub(crate) fn record_shrink(&mut self, shrink: ShrinkRecord) -> Result<()> {
-        let path = self.root.join(SHRINKS);
+        let path = self.folder.claim_file(SHRINKS)?;
         append(&path, &json_line(&shrink))
             .with_context(|| format!("cannot write {}", path.display()))?;
         let kept = || self.records.values().filter(|it| it.folder.is_some());
@@ -307,10 +342,8 @@ impl CampaignStore {
         let hit = third.filter(|_| !shrink.is_resumable()).find(|it| it.folder == shrink.run);
         let spare =
             hit.filter(|hit| !hit.has_first_example(kept().filter(|it| it.id() != hit.id())));
-        let done = spare.map(RunRecord::id).and_then(|id| self.records.get_mut(&id)?.folder.take());
-        if let Some(name) = done {
-            let _ = fs::remove_dir_all(self.root.join(name));
-            self.records_file = rewrite_records(&self.root, self.records.values())?;
+        if let Some(id) = spare.map(RunRecord::id) {
+            self.remove_example(id)?;
         }
         self.shrinks.insert(shrink.id(), shrink);
         self.enforce_size_limit()
@@ -318,63 +351,45 @@ impl CampaignStore {
 
     /// Returns the campaign directory.
     pub(in crate::campaign::fuzz) fn root(&self) -> &Path {
-        &self.root
+        self.folder.root()
     }
 
-    /// Deletes run directories until the size limit is met: duplicate examples first, then the
-    /// largest.
-    fn enforce_size_limit(&mut self) -> Result<()> {
-        let kept = self.records.values().filter_map(|record| {
-            let name = record.folder.clone()?;
-            Some((
-                record.id(),
-                (BTreeSet::from_iter(record.failures().cloned()), record.stopped_serving),
-                compress::disk_usage(&self.root.join(&name)),
-                name,
-            ))
-        });
-        let mut kept: Vec<_> = kept.collect();
-        let mut size = compress::disk_usage(&self.root);
-        while size > self.bytes_max && !kept.is_empty() {
-            let is_second = |index: usize| kept[..index].iter().any(|it| it.1 == kept[index].1);
-            let index = (0..kept.len()).max_by_key(|index| (is_second(*index), kept[*index].2));
-            let (id, _, bytes, name) = kept.remove(index.unwrap_or_default());
-            fs::remove_dir_all(self.root.join(&name))
-                .with_context(|| format!("cannot remove {name}"))?;
-            size = size.saturating_sub(bytes);
-            if let Some(record) = self.records.get_mut(&id) {
-                record.folder = None;
-            }
-            self.records_file = rewrite_records(&self.root, self.records.values())?;
-        }
-        if size > self.bytes_max {
-            self.shrinks.values().for_each(|shrink| shrink.remove_run_dirs(&self.root));
+    /// Deletes the directory that was kept for the run `id`.
+    pub(super) fn remove_example(&mut self, id: RunId) -> Result<()> {
+        if let Some(name) = self.records.get_mut(&id).and_then(|record| record.folder.take()) {
+            self.folder.remove(&name);
+            self.records_file = rewrite_records(&self.folder, self.records.values())?;
         }
         Ok(())
     }
 
-    fn move_to_failures(&self, scratch: &Path, name: &str) -> bool {
-        let to = self.root.join(name);
-        let run = |out: &Path| results::open(Path::new(LATEST), out).ok()?.run_dir().cloned();
-        let before = run(scratch);
-        let moved =
-            fs::create_dir_all(self.root.join("failures")).and_then(|()| match fs::remove_dir_all(
-                &to,
-            ) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-                _ => fs::rename(scratch, &to),
-            });
-        if let Err(error) = &moved {
-            tracing::warn!(%error, name, "cannot keep the directory of a run");
-        } else if let (Some(before), Some(now)) = (before, run(&to)) {
+    /// Keeps the directory `scratch` as an example, and returns its new name.
+    fn move_to_failures(&self, scratch: &Path) -> Result<String> {
+        let name = format!("{FAILURES}/{}", scratch.file_name().unwrap_or_default().display());
+        // An interrupted campaign may have kept this run without recording it.
+        self.folder.remove(&name);
+        let name = self.folder.free_name(&name, "");
+        let to = self.folder.create_dir(&name)?;
+        let before = latest_run(scratch);
+        fs::rename(scratch, &to)?;
+        if let (Some(before), Some(now)) = (before, latest_run(&to)) {
             now.rewrite_report_paths(&before.display_path());
         }
-        moved.is_ok()
+        Ok(name)
+    }
+
+    /// Creates the directory for the runs in progress.
+    pub(in crate::campaign::fuzz) fn create_scratch_dir(&self) -> Result<()> {
+        self.folder.create_dir(RUNNING).map(drop)
+    }
+
+    pub(in crate::campaign::fuzz) fn write_manifest(&self) -> Result<()> {
+        self.manifest.write(&self.folder)
     }
 
     /// Deletes the files of unfinished runs, which are repeated when the campaign resumes.
     pub(crate) fn remove_scratch_dirs(&self) {
-        let _ = fs::remove_dir_all(self.root.join(RUNNING));
+        self.folder.remove(RUNNING);
     }
 
     /// Marks this shard as finished.
@@ -383,7 +398,7 @@ impl CampaignStore {
     /// Fails if the manifest cannot be written.
     pub(crate) fn mark_complete(&mut self) -> Result<()> {
         // Failures may have been renamed since their runs were recorded.
-        self.records_file = rewrite_records(&self.root, self.records.values())?;
+        self.records_file = rewrite_records(&self.folder, self.records.values())?;
         self.manifest.complete = true;
         self.manifest.written = Some(RecordCounts {
             runs: self.records.len(),
@@ -391,7 +406,7 @@ impl CampaignStore {
             shrunk: self.shrinks.len(),
             known: self.known_failures.len(),
         });
-        self.manifest.write(&self.root)
+        self.write_manifest()
     }
 }
 
@@ -420,20 +435,19 @@ pub(in crate::campaign::fuzz) fn json_line(line: &impl Serialize) -> String {
 }
 
 /// Replaces the file of run records and reopens it for appending.
-fn rewrite_records<'a>(root: &Path, records: impl Iterator<Item = &'a RunRecord>) -> Result<File> {
-    let path = root.join(RECORDS);
-    write_atomically(&path, &records.map(json_line).collect::<String>())?;
+fn rewrite_records<'a>(
+    folder: &OutputFolder,
+    records: impl Iterator<Item = &'a RunRecord>,
+) -> Result<File> {
+    let path = folder.root().join(RECORDS);
+    folder.write_claimed(RECORDS, &records.map(json_line).collect::<String>())?;
     let lines = OpenOptions::new().append(true).open(&path);
     lines.with_context(|| format!("cannot open {}", path.display()))
 }
 
-pub(in crate::campaign::fuzz) fn write_atomically(path: &Path, text: &str) -> Result<()> {
-    let temp_path = path.with_extension("new");
-    // Sync before the rename, or a power failure could leave an empty file.
-    let written = File::create(&temp_path)
-        .and_then(|mut file| file.write_all(text.as_bytes()).and_then(|()| file.sync_data()))
-        .and_then(|()| fs::rename(&temp_path, path));
-    written.with_context(|| format!("cannot write {}", path.display()))
+/// Returns the run in `dir`, one of the directories in which a campaign starts its runs.
+pub(super) fn latest_run(dir: &Path) -> Option<RunDirectory> {
+    results::open(&dir.join(LATEST), dir).ok()?.run_dir().cloned()
 }
 
 #[cfg(test)]
@@ -446,6 +460,20 @@ pub(in crate::campaign::fuzz) mod tests {
     use crate::results::run_outcome::RunViolation;
 
     const SIZE_LIMIT: u64 = 1 << 30;
+
+    pub(crate) fn open_store(
+        dir: &Path,
+        manifest: CampaignManifest,
+        bytes_max: u64,
+    ) -> Result<CampaignStore> {
+        let store = CampaignStore::open(
+            take_campaign_folder(dir, None, false)?.into(),
+            manifest,
+            bytes_max,
+        )?;
+        store.create_scratch_dir()?;
+        Ok(store)
+    }
 
     pub(crate) fn sample_manifest(shard: u32, n_shards: u32) -> CampaignManifest {
         CampaignManifest {
@@ -523,8 +551,7 @@ pub(in crate::campaign::fuzz) mod tests {
     #[test]
     fn a_campaign_resumes_after_a_partial_line_and_keeps_two_examples_per_group() {
         let root = tempfile::tempdir().unwrap();
-        let mut store =
-            CampaignStore::open(root.path(), sample_manifest(0, 1), SIZE_LIMIT).unwrap();
+        let mut store = open_store(root.path(), sample_manifest(0, 1), SIZE_LIMIT).unwrap();
         for number in 0..4 {
             let record = sample_record(number, Verdict::Invalid);
             fs::create_dir_all(store.run_scratch_dir(record.id()).join("run")).unwrap();
@@ -534,20 +561,24 @@ pub(in crate::campaign::fuzz) mod tests {
         let lines = root.path().join(RECORDS);
         let whole = fs::read_to_string(&lines).unwrap();
         fs::write(&lines, whole.replacen("\"number\":1", "\"number\":?", 1)).unwrap();
-        let refused = CampaignStore::open(root.path(), sample_manifest(0, 1), SIZE_LIMIT)
+        let refused = open_store(root.path(), sample_manifest(0, 1), SIZE_LIMIT)
             .err()
             .expect("line 2 is spoilt");
         assert!(refused.to_string().contains("runs.jsonl, line 2, which may hide"), "{refused:#}");
         fs::write(&lines, &whole[..whole.len() - 9]).unwrap();
-        let store = CampaignStore::open(root.path(), sample_manifest(0, 1), SIZE_LIMIT).unwrap();
+        let store = open_store(root.path(), sample_manifest(0, 1), SIZE_LIMIT).unwrap();
         assert_eq!(store.records.len(), 3, "the fourth is run again");
         let kept = store.records.values().filter(|record| record.folder.is_some()).count();
         assert_eq!(kept, 2);
         assert!(root.path().join("failures/search-0-0/run").is_dir());
-        assert!(!root.path().join(RUNNING).exists(), "nothing is left of what was under way");
+        assert!(
+            files::names_in(&root.path().join(RUNNING)).is_empty(),
+            "nothing is left of what was under way"
+        );
+        drop(store);
         let other = CampaignManifest { seed: 8, ..sample_manifest(0, 1) };
         assert!(
-            CampaignStore::open(root.path(), other, SIZE_LIMIT).is_err(),
+            open_store(root.path(), other, SIZE_LIMIT).is_err(),
             "another night's runs are not mixed in"
         );
     }
@@ -555,8 +586,7 @@ pub(in crate::campaign::fuzz) mod tests {
     #[test]
     fn the_original_failure_can_be_a_second_attempt() {
         let root = tempfile::tempdir().unwrap();
-        let mut store =
-            CampaignStore::open(root.path(), sample_manifest(0, 1), SIZE_LIMIT).unwrap();
+        let mut store = open_store(root.path(), sample_manifest(0, 1), SIZE_LIMIT).unwrap();
         store.record_run(sample_record(3, Verdict::Vacuous)).unwrap();
         let rerun = RunRecord { why: RunPurpose::Again, ..sample_record(3, Verdict::Valid) };
         assert!(store.failures_repeated_by(&rerun).is_empty());
@@ -567,8 +597,7 @@ pub(in crate::campaign::fuzz) mod tests {
     #[test]
     fn the_canary_does_not_displace_a_similar_failure() {
         let root = tempfile::tempdir().unwrap();
-        let mut store =
-            CampaignStore::open(root.path(), sample_manifest(0, 1), SIZE_LIMIT).unwrap();
+        let mut store = open_store(root.path(), sample_manifest(0, 1), SIZE_LIMIT).unwrap();
         for number in 0..3 {
             let canary =
                 RunRecord { why: RunPurpose::Canary, ..sample_record(number, Verdict::Invalid) };
@@ -589,8 +618,7 @@ pub(in crate::campaign::fuzz) mod tests {
     #[test]
     fn the_first_run_of_every_failure_is_kept_whatever_found_it() {
         let root = tempfile::tempdir().unwrap();
-        let mut store =
-            CampaignStore::open(root.path(), sample_manifest(0, 1), SIZE_LIMIT).unwrap();
+        let mut store = open_store(root.path(), sample_manifest(0, 1), SIZE_LIMIT).unwrap();
         let runs: [(_, &[&str]); 6] = [
             (RunPurpose::Search, &["raft: one"]),
             (RunPurpose::Again, &["raft: one"]),
@@ -606,26 +634,5 @@ pub(in crate::campaign::fuzz) mod tests {
             store.records[&(why, 0, attempt)].folder.is_some()
         });
         assert_eq!(Vec::from_iter(kept), [true, false, true, false, true, true]);
-    }
-
-    #[test]
-    fn a_full_directory_loses_second_examples_first() {
-        let root = tempfile::tempdir().unwrap();
-        let mut store = CampaignStore::open(root.path(), sample_manifest(0, 1), 500_000).unwrap();
-        for (number, group) in [(0, "one"), (1, "one"), (2, "other")] {
-            let record = sample_record(number, Verdict::Invalid).with_violations(&[group]);
-            fs::create_dir_all(store.run_scratch_dir(record.id())).unwrap();
-            fs::write(store.run_scratch_dir(record.id()).join("large"), vec![7; 200_000]).unwrap();
-            store.record_run(record).unwrap();
-        }
-        let kept = |store: &CampaignStore| -> Vec<u64> {
-            store.records.values().filter(|it| it.folder.is_some()).map(|it| it.number).collect()
-        };
-        assert_eq!(kept(&store), [0, 2]);
-        drop(store);
-        assert_eq!(
-            kept(&CampaignStore::open(root.path(), sample_manifest(0, 1), SIZE_LIMIT).unwrap()),
-            [0, 2]
-        );
     }
 }

@@ -144,8 +144,7 @@ mod tests {
     use squall_checker::verdict::Verdict;
 
     use super::*;
-    use crate::campaign::fuzz::store::CampaignStore;
-    use crate::campaign::fuzz::store::tests::{sample_manifest, sample_record};
+    use crate::campaign::fuzz::store::tests::{open_store, sample_manifest, sample_record};
     use crate::campaign::fuzz::{CampaignResult, page, read_shards, report};
     use crate::codec;
 
@@ -168,8 +167,8 @@ mod tests {
         for run in runs.iter().chain([&canary]) {
             let shard = run.number as u32 % n_shards;
             let manifest = sample_manifest(shard, n_shards);
-            let mut store = CampaignStore::open(&dirs[shard as usize], manifest, 1 << 30)
-                .expect("a campaign directory");
+            let mut store =
+                open_store(&dirs[shard as usize], manifest, 1 << 30).expect("a campaign directory");
             fs::create_dir_all(store.run_scratch_dir(run.id())).expect("a run directory");
             store.record_run(run.clone()).expect("a record");
             store.mark_complete().expect("a manifest");

@@ -142,6 +142,19 @@ impl ClusterFileSettings {
 
     /// Reads the secrets, or returns a usage error that names those which are missing.
     pub(crate) fn read_secrets(&self) -> Result<RunSecrets> {
+        let (secrets, missing) = self.read_available_secrets();
+        if missing.is_empty() {
+            return Ok(secrets);
+        }
+        let hint = format!(
+            "set them in the environment, or in their UTF-8 files; the paths start at `{}`",
+            self.files.display()
+        );
+        Err(usage(format!("no value for the secrets {}", missing.join(", ")), hint))
+    }
+
+    /// Reads the secrets that have a value, and names the others.
+    pub(crate) fn read_available_secrets(&self) -> (RunSecrets, Vec<String>) {
         let (mut values, mut missing, mut files) = (BTreeMap::new(), Vec::new(), BTreeMap::new());
         for (key, source) in &self.cluster.extensions().secrets {
             let SecretSource { name, value, file, raw, fallback } = source;
@@ -159,23 +172,18 @@ impl ClusterFileSettings {
                 (None, None) => missing.push(name.clone()),
             }
         }
-        if !missing.is_empty() {
-            let hint = format!(
-                "set them in the environment, or in their UTF-8 files; the paths start at `{}`",
-                self.files.display()
-            );
-            return Err(usage(format!("no value for the secrets {}", missing.join(", ")), hint));
-        }
         // A script or a bind mount can bring along the other variables of these files.
         let beside = Some(self.files.join(".env")).filter(|path| path.is_file());
         let beside = beside.map(|path| env_file::read(&path, false, &BTreeMap::new()));
         let others = files.into_values().flatten().chain(beside).flatten();
         let mut variables = Vec::from_iter(values.clone().into_iter().chain(others));
         let mounts = self.cluster.services().into_iter().flat_map(|service| service.table.mounts);
-        variables.extend(mounts.filter_map(|(target, mount)| {
+        let mounted = Vec::from_iter(mounts.filter_map(|(target, mount)| {
             let name = format!("secrets/{}", target.strip_prefix("/run/secrets/")?);
             Some((name, crate::codec::read_file(self.files.join(mount.source?)).ok()?))
         }));
+        variables.extend(mounted.clone());
+        let declared = Vec::from_iter(values.clone().into_iter().chain(mounted));
         let mut cluster = self.cluster.clone();
         cluster.usual.extensions.secret_values = values.into();
         let password = cluster.extensions().connection.credentials().password;
@@ -187,11 +195,13 @@ impl ClusterFileSettings {
                 .map(|it| cluster.expand_secrets(it))
                 .filter(|it| !cluster.is_user_name(it)),
         );
-        Ok(RunSecrets {
+        let secrets = RunSecrets {
+            declared: SecretMask::new(&declared, &passwords),
             in_files: SecretMask::new(&variables, &passwords),
             in_quotes: cluster.literal_mask(variables, passwords),
             values: cluster.usual.extensions.secret_values,
-        })
+        };
+        (secrets, missing)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Tests the order in which a campaign starts its jobs.
 
 use super::*;
-use crate::campaign::fuzz::store::tests::{sample_manifest, sample_record};
+use crate::campaign::fuzz::store::tests::{open_store, sample_manifest, sample_record};
 
 fn options() -> FuzzOptions {
     FuzzOptions {
@@ -43,7 +43,7 @@ fn run_campaign(
     fails: impl Fn(RunId) -> bool,
 ) -> Vec<RunId> {
     let root = tempfile::tempdir().unwrap();
-    let mut store = CampaignStore::open(root.path(), sample_manifest(0, 1), 1 << 30).unwrap();
+    let mut store = open_store(root.path(), sample_manifest(0, 1), 1 << 30).unwrap();
     (store.known_failures, store.triage) =
         (known.to_vec(), tuning.triage.clone().unwrap_or_default());
     let scheduler = JobScheduler::new(&options, tuning, None);
@@ -151,7 +151,7 @@ fn a_hit_under_other_faults_than_all_before_is_repeated_as_well() {
 fn failures_take_turns_at_the_reruns_that_can_still_finish() {
     let (root, options) = (tempfile::tempdir().unwrap(), options());
     let tuning = AdvancedFuzzOptions::default();
-    let mut store = CampaignStore::open(root.path(), sample_manifest(0, 1), 1 << 30).unwrap();
+    let mut store = open_store(root.path(), sample_manifest(0, 1), 1 << 30).unwrap();
     for (number, group) in [(0, "one"), (1, "other")] {
         let hit = sample_record(number, Verdict::Invalid);
         store.record_run(hit.with_violations(&[group])).unwrap();
@@ -178,7 +178,7 @@ fn every_shard_replays_its_own_corpus_under_an_id_of_its_own() {
     novel.coverage.sights = ["kill of the leader during an election".to_owned()].into();
     Corpus::open(dir.path(), &options().systems).unwrap().save_if_interesting(&novel, None);
     let corpus = Corpus::open(dir.path(), &options().systems).unwrap();
-    let store = CampaignStore::open(root.path(), sample_manifest(0, 1), 1 << 30).unwrap();
+    let store = open_store(root.path(), sample_manifest(0, 1), 1 << 30).unwrap();
     let tuning = AdvancedFuzzOptions::default();
     for index in 0..3 {
         let options = FuzzOptions { share: CampaignShard { index, of: 3 }, ..options() };
