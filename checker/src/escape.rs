@@ -4,6 +4,37 @@
 //! Control characters would drive the terminal and invisible characters would mislead the reader,
 //! so both are escaped.
 
+use std::borrow::Cow;
+
+/// A byte that is not UTF-8 is kept as this code point plus its value, at the end of the last plane
+/// for private use.
+const RAW_BYTE_BASE: u32 = 0x10_ff00;
+
+/// Converts `bytes` to text. Each byte that is not UTF-8 gets a character of its own, so different
+/// texts stay different in any encoding. [`printable`] shows it as `\xE9`.
+pub fn escape_raw_bytes(bytes: &[u8]) -> Cow<'_, str> {
+    if let Ok(text) = str::from_utf8(bytes) {
+        return Cow::Borrowed(text);
+    }
+    let mut text = String::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
+        text.push_str(chunk.valid());
+        text.extend(
+            chunk
+                .invalid()
+                .iter()
+                .filter_map(|byte| char::from_u32(RAW_BYTE_BASE + u32::from(*byte))),
+        );
+    }
+    Cow::Owned(text)
+}
+
+/// Returns the byte that [`escape_raw_bytes`] keeps as `character`.
+pub fn raw_byte(character: char) -> Option<u8> {
+    let byte = u8::try_from(u32::from(character).checked_sub(RAW_BYTE_BASE)?).ok()?;
+    (!byte.is_ascii()).then_some(byte)
+}
+
 /// Returns `text` with every control, bidirectional and zero-width character escaped as `\u{…}`.
 /// Text longer than `chars_max` characters is truncated with `…`.
 pub fn printable(text: &str, chars_max: usize) -> String {
@@ -13,7 +44,9 @@ pub fn printable(text: &str, chars_max: usize) -> String {
             escaped.push('…');
             break;
         }
-        if needs_escaping(character) {
+        if let Some(byte) = raw_byte(character) {
+            escaped.push_str(&format!(r"\x{byte:02X}"));
+        } else if needs_escaping(character) {
             escaped.extend(character.escape_unicode());
         } else {
             escaped.push(character);
@@ -24,7 +57,7 @@ pub fn printable(text: &str, chars_max: usize) -> String {
 
 /// Returns whether `character` is a control character or invisible: a line or paragraph separator,
 /// a zero-width or bidirectional mark, a Unicode tag, or a noncharacter that XML forbids.
-fn needs_escaping(character: char) -> bool {
+pub fn needs_escaping(character: char) -> bool {
     character.is_control()
         || matches!(character,
             '\u{ad}' | '\u{61c}' | '\u{180e}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}'
@@ -32,10 +65,6 @@ fn needs_escaping(character: char) -> bool {
             | '\u{feff}' | '\u{fff9}'..='\u{fffb}' | '\u{fffe}' | '\u{ffff}'
             | '\u{e0000}'..='\u{e007f}')
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::printable as visible;
 
 #[cfg(test)]
 mod tests {

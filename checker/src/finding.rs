@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::history::crashes::CrashIdentity;
 use crate::trace::neighbourhood::SpaceTimeDiagram;
 use crate::verdict::Verdict;
 
@@ -28,6 +29,42 @@ impl ViolationClass {
     }
 }
 
+/// One kind of violation of a rule.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ViolationKind {
+    /// `None` for the violations that the rule does not tell apart.
+    pub name: Option<String>,
+    /// Describes one such violation, if the finding may be about another.
+    pub example: Option<String>,
+    /// Set if the kind is the key of a recorded crash.
+    pub crash: Option<CrashNaming>,
+}
+
+/// Relates the key of a crash to the names in older corpora and triage files.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CrashNaming {
+    /// The kind that releases up to 0.2.2 would have given it.
+    pub earlier_kind: Option<String>,
+    /// Whether the crash has a known place in the code.
+    pub has_place: bool,
+}
+
+impl ViolationKind {
+    pub(crate) fn new(name: Option<&str>, example: Option<String>) -> ViolationKind {
+        ViolationKind { name: name.map(str::to_owned), example, crash: None }
+    }
+
+    /// A history of an earlier release has no `crash`, and keeps its kind.
+    pub(crate) fn from_crash(
+        crash: Option<&CrashIdentity>,
+        earlier_kind: Option<String>,
+    ) -> ViolationKind {
+        let Some(crash) = crash else { return ViolationKind::new(earlier_kind.as_deref(), None) };
+        let naming = CrashNaming { earlier_kind, has_place: crash.frame.is_some() };
+        ViolationKind { name: Some(crash.key.clone()), example: None, crash: Some(naming) }
+    }
+}
+
 /// The result of one rule for one history. Keys, values and log lines are stored unescaped, so code
 /// that prints a finding must escape them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,6 +84,9 @@ pub struct RuleFinding {
     /// The surrounding events, for a diagram; only set for a violation in Raft traces.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub neighbourhood: Option<SpaceTimeDiagram>,
+    /// Tells this violation from others of the rule; see [`crate::check::kinds`].
+    #[serde(skip)]
+    pub kinds: Vec<ViolationKind>,
 }
 
 impl RuleFinding {
@@ -59,12 +99,19 @@ impl RuleFinding {
             message: message.into(),
             evidence: Vec::new(),
             neighbourhood: None,
+            kinds: Vec::new(),
         }
     }
 
     /// Creates a [`Verdict::Invalid`] finding of the given class.
     pub fn violation(rule: &str, class: ViolationClass, message: impl Into<String>) -> RuleFinding {
         RuleFinding { class: Some(class), ..RuleFinding::new(rule, Verdict::Invalid, message) }
+    }
+
+    /// Adds a kind of violation.
+    pub(crate) fn with_kind(mut self, kind: ViolationKind) -> RuleFinding {
+        self.kinds.push(kind);
+        self
     }
 
     /// Appends `lines` to the evidence.

@@ -95,19 +95,10 @@
 //! # Ok::<(), squall_checker::history::error::HistoryReadError>(())
 //! ```
 //!
-//! # Where to find things
+//! # Stability
 //!
-//! | To | Use |
-//! |---|---|
-//! | build a history in memory | [`history::build`] |
-//! | read or export another tool's history | [`formats`] |
-//! | get one verdict from all checkers | [`check`] |
-//! | check linearizability, or verify a proof of it | [`linearizability`], [`model`] |
-//! | check isolation levels | [`transactions`] |
-//! | check a bank, a log, unique IDs or other invariants | [`invariants`] |
-//! | check registers while the history is being recorded | [`online`] |
-//! | measure how stale reads are | [`staleness`] |
-//! | check the internal traces of Raft or quorum nodes | [`trace`] |
+//! Only the items on this page, and the types in their signatures, keep working from one release to
+//! the next. Everything else is public for the `squall` program, and may change in any release.
 //!
 //! # Determinism
 //!
@@ -117,8 +108,6 @@
 #![forbid(unsafe_code)]
 
 pub mod check;
-mod compat;
-#[doc(hidden)]
 pub mod escape;
 mod feeds;
 mod finding;
@@ -129,20 +118,17 @@ pub mod linearizability;
 pub mod model;
 mod model_detection;
 pub mod online;
-#[doc(hidden)]
 pub mod parallel;
 mod scanner;
-#[doc(hidden)]
 pub mod seconds;
-#[doc(hidden)]
 pub mod siblings;
-#[doc(hidden)]
 pub mod sorting;
 pub mod staleness;
+pub mod stored;
 pub mod trace;
 pub mod transactions;
 pub mod verdict;
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::check as judge;
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct ReadmeExample;

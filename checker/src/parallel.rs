@@ -155,10 +155,6 @@ fn pipeline_sequential<T: Default, E>(
     Ok(())
 }
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{effective_threads as worth, join as both, pipeline as relay};
-
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;

@@ -29,10 +29,6 @@ pub fn digits_to_distinguish(times_ns: &[u64]) -> usize {
     fewest_digits(|unit_ns| times_ns.windows(2).all(|pair| pair[0] / unit_ns < pair[1] / unit_ns))
 }
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{digits_to_distinguish as digits_of, seconds_with_digits as with_digits};
-
 #[cfg(test)]
 mod tests {
     use super::*;

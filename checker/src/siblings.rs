@@ -245,10 +245,6 @@ fn check_read(
     (ended_ns < operation.invoked_ns).then_some(SiblingAnomaly::Lost { read, write })
 }
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{SiblingAnomaly as Flaw, has_sibling_reads as applies};
-
 #[cfg(test)]
 mod tests {
     use rand::{RngExt, SeedableRng};

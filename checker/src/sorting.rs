@@ -75,10 +75,6 @@ pub fn collect_set<T: Ord>(values: impl IntoIterator<Item = T>) -> BTreeSet<T> {
     set
 }
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{collect_map as map, collect_set as set};
-
 #[cfg(test)]
 mod tests {
     use rand::{Rng as _, RngExt as _, SeedableRng as _};

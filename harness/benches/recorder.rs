@@ -13,9 +13,10 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use squall::record::{Recorder, RunClock, TapReceiver, TappedLine, tap};
-use squall::run::client_thread::ClientThread;
-use squall::run::clients::{ClientDriver, ClientIndex, ClientStats, DriverSettings, drive};
+use squall::testing::ClientThread;
+use squall::testing::StoreClient;
+use squall::testing::{ClientDriver, ClientIndex, ClientStats, DriverSettings, drive};
+use squall::testing::{Recorder, RunClock, TapReceiver, TappedLine, tap};
 use squall_checker::history::History;
 use squall_checker::history::operation::Outcome as RecordedOutcome;
 use squall_checker::linearizability;
@@ -23,8 +24,7 @@ use squall_checker::online::OnlineRegisterChecker;
 use squall_checker::verdict::Verdict;
 use squall_workloads::{
     BoxFuture, ClientFunction, ClientOutcome, IdempotencyKey, ObservedValue, OperationArgument,
-    OperationError, Options, RequestResult, RetryPolicy, StoreClient, StoreRequest, Workload,
-    WorkloadKind,
+    OperationError, Options, RequestResult, RetryPolicy, StoreRequest, Workload, WorkloadKind,
 };
 use tokio::sync::watch;
 

@@ -2,7 +2,7 @@
 //! the default faults and ten clients.
 //!
 //! A pure optimisation must not change the printed `digest`. The argument `quorum` or `raft`
-//! selects one store. The argument `zoo` reports instead which planted bugs the simulator finds.
+//! selects one store.
 //!
 //! The targets are 100 runs per second without checking and 40 with every rule, with at least 500
 //! completed operations per run (issue 4). Time is this thread's CPU time, so that other load on
@@ -12,12 +12,10 @@
 use std::collections::BTreeMap;
 
 use rustix::time::{ClockId, clock_gettime};
-use squall::plan::{self, NodeBinding, RunPlan, RunTiming, WorkloadPlan};
-use squall::sim::{Options, SimCheckMode, SimReport, simulate_plan};
-use squall::systems::{SystemPlan, quorum, raft};
-use squall::zoo::simulated::simulate_all_bugs_and_controls;
+use squall::testing::{
+    RunPlan, SimCheckMode, SimOptions, SimReport, plan_from_args, simulate_plan,
+};
 use squall_checker::history::operation::Outcome;
-use squall_workloads::Options as WorkloadOptions;
 
 const UNCHECKED_TARGET_PER_S: f64 = 100.0;
 const CHECKED_TARGET_PER_S: f64 = 40.0;
@@ -28,54 +26,32 @@ const OPERATIONS_PER_S: u32 = 130;
 /// Default number of seeds per measurement. Override it with `cargo bench --bench sim -- 10000`.
 const SEEDS: u32 = 200;
 
-/// Argument that selects the zoo. `cargo bench --features bugs --bench sim -- zoo 20` simulates 20
-/// runs of each planted bug and control.
-const ZOO: &str = "zoo";
-
 fn main() {
     let number = std::env::args().find_map(|arg| arg.parse().ok());
-    if std::env::args().any(|arg| arg == ZOO) {
-        return run_zoo(number.unwrap_or(20));
-    }
     let seeds = number.unwrap_or(SEEDS).into();
-    let quorum = SystemPlan::Quorum(quorum::QuorumSettings {
-        nodes: 3,
-        n: 3,
-        r: 2,
-        w: 2,
-        write_back: true,
-        versions: quorum::VersionSchemeOption::Quorum,
-        clock_offset_ms: BTreeMap::new(),
-        domains: BTreeMap::new(),
-        extras: Default::default(),
-        bug: None,
-    });
-    let raft = SystemPlan::Raft(raft::RaftSettings {
-        nodes: 3,
-        reads: raft::ReadModeOption::ReadIndex,
-        snapshot_every: 200,
-        bug: None,
-    });
-    let default_faults = ["partition", "kill", "pause"].as_slice();
-    let with_requests = ["partition", "kill", "pause", "transfer", "membership"].as_slice();
-    let stores =
-        [(quorum, NodeBinding::Node, default_faults), (raft, NodeBinding::Follow, with_requests)];
+    let stores = [
+        ("quorum", "--n 3 --r 2 --w 2 --write-back --bind node --faults partition,kill,pause"),
+        (
+            "raft",
+            "--snapshot-every 200 --bind follow --faults partition,kill,pause,transfer,membership",
+        ),
+    ];
     let is_selected = |name: &str| std::env::args().any(|arg| arg == name);
-    let has_selection = stores.iter().any(|(system, ..)| is_selected(system.name()));
-    for (system, bind, faults) in stores {
-        if has_selection && !is_selected(system.name()) {
+    let has_selection = stores.iter().any(|(system, _)| is_selected(system));
+    for (system, options) in stores {
+        if has_selection && !is_selected(system) {
             continue;
         }
         let plans: Vec<RunPlan> =
-            (0..seeds).map(|seed| generate_plan(&system, bind, faults, seed)).collect();
+            (0..seeds).map(|seed| generate_plan(system, options, seed)).collect();
         let unchecked = measure_throughput(
-            &format!("{}, bare", system.name()),
+            &format!("{system}, bare"),
             UNCHECKED_TARGET_PER_S,
             SimCheckMode::Nothing,
             &plans,
         );
         let checked = measure_throughput(
-            &format!("{}, every rule", system.name()),
+            &format!("{system}, every rule"),
             CHECKED_TARGET_PER_S,
             SimCheckMode::Full,
             &plans,
@@ -86,41 +62,12 @@ fn main() {
     }
 }
 
-/// Simulates each planted bug and control `runs` times and prints the detection counts.
-fn run_zoo(runs: u32) {
-    let start_ns = thread_cpu_time_ns();
-    let all = simulate_all_bugs_and_controls(1, runs)
-        .expect("the zoo needs `cargo bench --features bugs`");
-    for (id, tally) in &all {
-        println!(
-            "{id:<9}  {:>3} of {}  {:?} {:?}",
-            tally.hits, tally.runs, tally.by_rule, tally.undecided
-        );
-    }
-    let is_bug = |id: &str| id.starts_with(['R', 'Q']);
-    let found = all.iter().filter(|(id, tally)| is_bug(id) && tally.hits > 0).count();
-    println!("{found} found, in {:.0} s", (thread_cpu_time_ns() - start_ns) as f64 / 1e9);
-}
-
-fn generate_plan(system: &SystemPlan, bind: NodeBinding, faults: &[&str], seed: u64) -> RunPlan {
-    let workload = WorkloadPlan::Register(WorkloadOptions {
-        rate: OPERATIONS_PER_S,
-        seed,
-        ..Default::default()
-    });
-    let options = plan::Options {
-        seed,
-        system: system.clone(),
-        workload,
-        bind,
-        timing: RunTiming::from_total(10_000, 1_000),
-        faults: faults.iter().map(ToString::to_string).collect::<Vec<_>>().into(),
-        network: None,
-        pcap: false,
-        topology: None,
-        spares: None,
-    };
-    RunPlan::generate(options.into()).expect("every kind finds a place")
+fn generate_plan(system: &str, options: &str, seed: u64) -> RunPlan {
+    let line = format!(
+        "--system {system} --nodes 3 --time 10s --rate {OPERATIONS_PER_S} --seed {seed} {options}"
+    );
+    let args: Vec<String> = line.split(' ').map(String::from).collect();
+    plan_from_args(&args).expect("the options are valid")
 }
 
 /// Simulates all plans, prints the throughput and returns the trace hashes.
@@ -130,7 +77,7 @@ fn measure_throughput(
     checking: SimCheckMode,
     plans: &[RunPlan],
 ) -> Vec<u64> {
-    let options = Options { judging: checking, ..Options::default() };
+    let options = SimOptions { judging: checking, ..SimOptions::default() };
     let mut hashes = Vec::with_capacity(plans.len());
     let (mut fewest, mut n_events, mut verdicts) = (usize::MAX, 0, BTreeMap::new());
     let start_ns = thread_cpu_time_ns();

@@ -13,14 +13,15 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use squall::record::{Recorder, RunClock};
-use squall::run::client_thread::ClientThread;
-use squall::run::clients::{ClientDriver, ClientIndex, DriverSettings, drive};
+use squall::testing::ClientThread;
+use squall::testing::StoreClient;
+use squall::testing::{ClientDriver, ClientIndex, DriverSettings, drive};
+use squall::testing::{Recorder, RunClock};
 use squall_checker::history::History;
 use squall_checker::history::operation::{OpFunction, Outcome as RecordedOutcome};
 use squall_workloads::{
     BoxFuture, ClientOutcome, IdempotencyKey, ObservedValue, OperationArgument, OperationError,
-    Options, RequestResult, RetryPolicy, StoreClient, StoreRequest, Workload, WorkloadKind,
+    Options, RequestResult, RetryPolicy, StoreRequest, Workload, WorkloadKind,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::watch;

@@ -11,7 +11,6 @@ use squall_checker::check::damage::explain_violation;
 use squall_checker::check::kinds::violation_kinds;
 use squall_checker::check::{
     CheckOptions, CheckResult, NodeTraceAvailability, check_and_choose_interpretation,
-    check_history_with,
 };
 use squall_checker::formats::interpret::HistoryInterpretations;
 use squall_checker::history::History;
@@ -41,25 +40,32 @@ const PARALLEL_OPERATIONS_MIN: usize = 10_000;
 
 impl Report {
     /// Checks a history and its traces with the default options, and computes its statistics.
-    pub fn from_history(history: &History, traces: NodeTraceAvailability<'_>) -> Report {
+    #[cfg(test)]
+    pub(crate) fn from_history(history: &History, traces: NodeTraceAvailability<'_>) -> Report {
         Report::with_options(history, traces, &CheckOptions::default(), ReportSections::ALL)
     }
 
     /// Checks a history and returns its report. `options` sets the model and the search budget;
     /// `sections` selects the optional parts of the report, such as latencies and diagrams.
-    pub fn with_options(
+    #[cfg(test)]
+    pub(crate) fn with_options(
         history: &History,
         traces: NodeTraceAvailability<'_>,
         options: &CheckOptions<'_>,
         sections: ReportSections,
     ) -> Report {
-        let check = || (check_history_with(history, traces, options), Cow::Borrowed(history));
+        let check = || {
+            (
+                squall_checker::check::check_history_with(history, traces, options),
+                Cow::Borrowed(history),
+            )
+        };
         Report::from_chosen_history(history, sections, (options, None, false), check)
             .with_traces(traces)
     }
 
     /// Builds a report from the result of `run_check` and the history's statistics.
-    pub fn from_check(
+    pub(crate) fn from_check(
         history: &History,
         sections: ReportSections,
         run_check: impl FnOnce() -> CheckResult,

@@ -97,7 +97,7 @@ pub(crate) fn shell_quote(word: &str) -> Cow<'_, str> {
     if !word.is_empty() && word.chars().all(is_safe) {
         Cow::Borrowed(word)
     } else {
-        Cow::Owned(format!("'{}'", word.replace('\'', r"'\''")))
+        shlex::Quoter::new().allow_nul(true).quote(word).expect("only a NUL could be refused")
     }
 }
 
@@ -123,7 +123,7 @@ mod tests {
     fn a_path_is_quoted_only_where_a_shell_needs_it() {
         assert_eq!(shell_quote_path(Path::new("results/latest")), "results/latest");
         assert_eq!(shell_quote_path(Path::new("")), ".");
-        assert_eq!(shell_quote_path(Path::new("my runs/it's")), r"'my runs/it'\''s'");
+        assert_eq!(shell_quote_path(Path::new("my runs/it's")), r#""my runs/it's""#);
     }
 
     #[test]

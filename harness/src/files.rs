@@ -110,6 +110,20 @@ fn real_path(path: &Path) -> PathBuf {
     path.canonicalize().unwrap_or_else(|_| path.to_owned())
 }
 
+/// Returns the bytes allocated on disk for a file, or below a directory. Holes do not count, and
+/// the links to one file share its size.
+pub(crate) fn disk_usage(path: &Path) -> u64 {
+    const BLOCK_BYTES: u64 = 512;
+    match path.symlink_metadata() {
+        Ok(found) if found.is_dir() => {
+            let entries = fs::read_dir(path).into_iter().flatten().flatten();
+            entries.map(|entry| disk_usage(&entry.path())).sum()
+        }
+        Ok(found) => found.blocks() * BLOCK_BYTES / found.nlink().max(1),
+        Err(_) => 0,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -16,13 +16,8 @@ const CACHED_BYTES_MIN: u64 = 16 << 20;
 /// Number of programs whose hashes the cache holds at most.
 const CACHE_SLOTS: u64 = 61;
 
-pub(crate) fn to_hex(hash: &[u8]) -> String {
-    let digits = hash.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
-}
-
 pub(crate) fn sha256_hex(bytes: impl AsRef<[u8]>) -> String {
-    to_hex(&Sha256::digest(bytes))
+    hex::encode(Sha256::digest(bytes))
 }
 
 /// Returns a text that changes whenever the file is modified or replaced.
@@ -52,7 +47,7 @@ pub(crate) fn hash_contents(mut file: &File) -> io::Result<String> {
     while let read @ 1.. = file.read(&mut part)? {
         hash.update(&part[..read]);
     }
-    Ok(to_hex(&hash.finalize()))
+    Ok(hex::encode(hash.finalize()))
 }
 
 /// Hashes `file` unless `cache` has its hash. A cache that is unusable only costs time.

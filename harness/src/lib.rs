@@ -1,78 +1,70 @@
 //! The Squall test harness behind the `squall` binary: plans, sandbox, systems under test, runner,
 //! recorder, results and reports.
 //!
-//! ```
-//! use squall::plan::RunPlan;
-//!
-//! let plan = RunPlan::from_toml(
-//!     r#"
-//!     squall_plan = 1
-//!     seed = 7
-//!     [system.raft]
-//!     nodes = 5
-//!     "#,
-//! );
-//! assert_eq!(plan.expect("the rest may be left out").system.nodes(), 5);
-//! ```
+//! This crate is internal to the program. Any of its items may change in any release.
 //!
 //! Each run is one process tree in one sandbox. There is no daemon that owns clusters, because a
 //! crashed daemon would leak them. Data flows one way from the plan, and each stage can be rerun
 //! alone from its input file.
 
 mod bounded_tar;
-pub(crate) mod build;
+mod build;
 mod cache_dir;
-pub(crate) mod campaign;
+mod campaign;
 mod checking;
-#[doc(hidden)]
-pub mod cli;
-#[doc(hidden)]
-pub mod client;
-pub(crate) mod codec;
-pub(crate) mod command_line;
-mod compat;
+mod cli;
+mod client;
+mod codec;
+mod command_line;
 mod crashes;
-pub(crate) mod deadline;
-#[doc(hidden)]
-pub mod doctor;
-pub(crate) mod download;
-pub(crate) mod exact;
-pub mod exit;
+mod deadline;
+mod doctor;
+mod download;
+mod exact;
+mod exit;
 mod files;
 mod hash;
-pub(crate) mod image;
-#[doc(hidden)]
-pub mod log;
-#[doc(hidden)]
-pub mod memory;
+mod image;
+mod log;
+mod memory;
 mod model_program;
-pub(crate) mod options;
-pub(crate) mod pack;
-pub(crate) mod parse;
-pub mod plan;
-pub mod report;
-pub mod results;
-#[doc(hidden)]
-pub mod run;
+mod options;
+mod pack;
+mod parse;
+mod plan;
+mod report;
+mod results;
+mod run;
 mod runner;
-#[doc(hidden)]
-pub mod sandbox;
+mod sandbox;
 mod secrets;
-pub(crate) mod seed;
+mod seed;
 mod server_url;
-pub mod sim;
+mod sim;
 mod spelling;
-pub(crate) mod statistics;
-#[doc(hidden)]
-pub mod supervise;
-pub mod systems;
-pub(crate) mod tasks;
+mod statistics;
+mod stored;
+mod supervise;
+mod systems;
+mod tasks;
 mod text_form;
 
-// Paths from earlier releases.
-#[doc(hidden)]
-pub use self::campaign::{fuzz, zoo};
-#[doc(hidden)]
-pub use self::plan::schedule;
-#[doc(hidden)]
-pub use self::run::{clocks, cluster, record};
+pub use cli::main;
+pub use memory::OomReportingAllocator;
+
+/// What the tests and benchmarks of this package use. Every other module is private, so that the
+/// compiler finds dead code.
+pub mod testing {
+    pub use crate::client::StoreClient;
+    pub use crate::doctor::{DoctorReport, Feature, FeatureFinding, Options as DoctorOptions};
+    pub use crate::doctor::{probe_machine, render, run_probe};
+    pub use crate::options::plan::plan_from_args;
+    pub use crate::plan::RunPlan;
+    pub use crate::plan::schedule::profiles::PROFILES;
+    pub use crate::run::client_thread::ClientThread;
+    pub use crate::run::clients::{ClientDriver, ClientIndex, ClientStats, DriverSettings, drive};
+    pub use crate::run::record::{
+        Recorder, RecorderHandle, RunClock, TapReceiver, TappedLine, tap,
+    };
+    pub use crate::sim::{Options as SimOptions, SimCheckMode, SimReport, simulate_plan};
+}

@@ -10,7 +10,7 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
 /// Initialises logging for a node, at level INFO and above, to stderr.
-pub fn to_stderr() {
+pub(crate) fn to_stderr() {
     tracing_subscriber::registry()
         .with(
             tracing_subscriber::fmt::layer()
@@ -25,7 +25,7 @@ pub fn to_stderr() {
 ///
 /// # Errors
 /// If the file cannot be opened.
-pub fn to_file(path: &Path) -> Result<()> {
+pub(crate) fn to_file(path: &Path) -> Result<()> {
     let file = OpenOptions::new()
         .create(true)
         .append(true)

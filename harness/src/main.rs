@@ -1,8 +1,8 @@
 //! Entry point of the `squall` binary.
 
 #[global_allocator]
-static ALLOCATOR: squall::memory::OomReportingAllocator = squall::memory::OomReportingAllocator;
+static ALLOCATOR: squall::OomReportingAllocator = squall::OomReportingAllocator;
 
 fn main() -> std::process::ExitCode {
-    squall::cli::main()
+    squall::main()
 }

@@ -103,7 +103,3 @@ fn exit_out_of_memory(reason: std::fmt::Arguments<'_>) -> ! {
         libc::_exit(exit::UNKNOWN.into())
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::OomReportingAllocator as Explained;

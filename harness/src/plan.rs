@@ -15,8 +15,8 @@ mod last_restart;
 pub(crate) mod listings;
 mod mixed;
 mod node_order;
-mod replay;
-pub mod schedule;
+pub(crate) mod replay;
+pub(crate) mod schedule;
 pub(crate) mod scope;
 mod script;
 mod settings;
@@ -48,58 +48,57 @@ use squall_nemeses::{
 use squall_workloads::RetryPolicy;
 
 pub(crate) use self::aimed::AimedClientLayout;
-pub use self::aimed::AimedRequest;
-pub use self::drivers::DriverWorkloadPlan;
+pub(crate) use self::aimed::AimedRequest;
+pub(crate) use self::drivers::DriverWorkloadPlan;
 pub(crate) use self::kinds::{is_unclaimed_wipe, is_wipe};
-pub use self::kinds::{omission_reason, unsupported_reason};
+pub(crate) use self::kinds::{omission_reason, unsupported_reason};
+pub(crate) use self::mixed::MixedWorkload;
 pub(crate) use self::mixed::{
     FinalReadGenerator, MIXED, PINNED_CLIENTS_FIELD, QuietPeriodWriteFilter,
 };
-pub use self::mixed::{MixedWorkload, WorkloadInMix};
 use self::schedule::ScheduleRecipe;
 use self::schedule::episode::EpisodeStep;
 pub(crate) use self::script::{BANK_ACCOUNTS, BANK_OPENING_BALANCE};
-pub use self::script::{ScriptedFunction, ScriptedOperation};
+pub(crate) use self::script::{ScriptedFunction, ScriptedOperation};
 pub(crate) use self::settings::PLAN_FIELD;
-pub use self::site::why_links_cannot_degrade;
+pub(crate) use self::site::why_links_cannot_degrade;
 pub(crate) use self::timing::FINAL_PHASE;
-pub use self::timing::RunTiming;
-pub use self::workload::{RunWorkload, SqlWorkloadPlan, WorkloadInstance};
-pub use crate::client::NodeBinding;
-pub use crate::parse::fault::fault_info;
+pub(crate) use self::timing::RunTiming;
+pub(crate) use self::workload::{RunWorkload, WorkloadInstance};
+pub(crate) use crate::client::NodeBinding;
+pub(crate) use crate::parse::fault::fault_info;
 use crate::plan::schedule::trigger::FaultTrigger;
-pub use crate::sandbox::overlay::{OVERLAY, Overlay};
-pub use crate::seed::monotonic_clock_offsets_s;
+pub(crate) use crate::sandbox::overlay::Overlay;
+pub(crate) use crate::seed::monotonic_clock_offsets_s;
 use crate::systems::program::TestedProgram;
 use crate::systems::{System, SystemPlan};
 
 /// Default limit on the number of spare nodes, which membership faults add to the cluster. It is
 /// high enough that a joining node has usually not run before, and low enough to be cheap.
-pub const SPARES_DEFAULT: u32 = 4;
+pub(crate) const SPARES_DEFAULT: u32 = 4;
 
 /// Default number of long-lived keys per group of clients. Such a key stays in use for as long as
 /// faults are being injected.
-pub const LASTING_KEYS_DEFAULT: u32 = 1;
+pub(crate) const LASTING_KEYS_DEFAULT: u32 = 1;
 
 /// Maximum number of spare nodes. The Raft trace checks support 64 nodes, and each spare needs a
 /// namespace and takes part in every probe.
-pub const SPARES_MAX: u32 = 16;
+pub(crate) const SPARES_MAX: u32 = 16;
 
 /// Maximum number of injections, about one per second for a day. Each gets its own task at the
 /// start of the run.
-pub const INJECTIONS_MAX: usize = 100_000;
+pub(crate) const INJECTIONS_MAX: usize = 100_000;
 
 /// History header field that holds the isolation level guaranteed by a transactional system.
 pub(crate) const GUARANTEED_LEVEL_FIELD: &str = "promises";
 
 /// Version of the plan format, stored in `squall_plan`.
-pub const FORMAT: u32 = 1;
+pub(crate) const FORMAT: u32 = 1;
 
 /// A complete description of a run: the system, the workload and the fault schedule.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Plan")]
-#[non_exhaustive]
 pub struct RunPlan {
     /// Version of the plan format.
     pub squall_plan: u32,
@@ -197,7 +196,6 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Injection")]
-#[non_exhaustive]
 pub struct FaultInjection {
     /// Unique number of this injection in the fault schedule.
     pub id: u64,
@@ -275,8 +273,7 @@ impl FaultInjection {
 
 /// The inputs from which a plan is generated. Other crates create it from [`Options`].
 #[derive(Debug, Clone)]
-#[non_exhaustive]
-pub struct PlanOptions {
+pub(crate) struct PlanOptions {
     /// Seed for all random choices.
     pub seed: u64,
     /// The system under test.
@@ -304,7 +301,7 @@ impl RunPlan {
     ///
     /// # Errors
     /// A message if the fault kinds do not fit into the schedule.
-    pub fn generate(options: PlanOptions) -> Result<RunPlan, String> {
+    pub(crate) fn generate(options: PlanOptions) -> Result<RunPlan, String> {
         let PlanOptions {
             seed,
             system,
@@ -365,26 +362,26 @@ impl RunPlan {
     }
 
     /// Returns true if the run needs Squall's FUSE disks, for a disk fault or an fsync trigger.
-    pub fn needs_disks(&self) -> bool {
+    pub(crate) fn needs_disks(&self) -> bool {
         let is_disk_fault =
             |kind: &str| fault_info(kind).is_ok_and(|info| info.mechanism == FaultMechanism::Disks);
         self.has_fsync_triggers() || self.fault_kinds().into_iter().any(is_disk_fault)
     }
 
     /// Returns true if any fault is triggered by an fsync.
-    pub fn has_fsync_triggers(&self) -> bool {
+    pub(crate) fn has_fsync_triggers(&self) -> bool {
         self.triggers().any(FaultTrigger::is_disk_event) || self.crashes_first_start()
     }
 
     /// Returns true if any fault has the crash point trigger, which stops a node just before it
     /// writes, syncs, renames or removes a file.
-    pub fn has_crash_points(&self) -> bool {
+    pub(crate) fn has_crash_points(&self) -> bool {
         self.triggers().any(|when| *when == (FaultTrigger::CrashPoint {}))
             || self.crashes_first_start()
     }
 
     /// Returns true if any fault is triggered by a packet, which requires the `switch` network.
-    pub fn has_packet_triggers(&self) -> bool {
+    pub(crate) fn has_packet_triggers(&self) -> bool {
         self.triggers().any(FaultTrigger::is_packet_event)
     }
 
@@ -395,7 +392,7 @@ impl RunPlan {
 
     /// Returns the network back end that the user requested. Without one, returns `Switch` if the
     /// plan may need its features and `Kernel` otherwise. The run can still choose differently.
-    pub fn network_kind(&self) -> NetworkKind {
+    pub(crate) fn network_kind(&self) -> NetworkKind {
         let needs_switch = self.pcap
             || self.has_packet_triggers()
             || self.has_inter_domain_latency()
@@ -408,19 +405,19 @@ impl RunPlan {
     }
 
     /// Returns true if the schedule has a link fault other than a partition, such as delay or loss.
-    pub fn has_link_faults(&self) -> bool {
+    pub(crate) fn has_link_faults(&self) -> bool {
         !self.link_fault_kinds().is_empty()
     }
 
     /// Returns the scheduled kinds of link faults other than partitions.
-    pub fn link_fault_kinds(&self) -> BTreeSet<&'static str> {
+    pub(crate) fn link_fault_kinds(&self) -> BTreeSet<&'static str> {
         let faults = self.schedule.iter().map(|injection| &injection.fault);
         faults.filter(|fault| fault.mechanism() == FaultMechanism::Links).map(Fault::kind).collect()
     }
 
     /// Returns the scheduled fault kinds that a `kernel` network with these `capabilities` cannot
     /// inject, each with the reason.
-    pub fn unsupported_link_faults(
+    pub(crate) fn unsupported_link_faults(
         &self,
         capabilities: &ShapingCapabilities,
     ) -> BTreeMap<String, String> {
@@ -434,12 +431,12 @@ impl RunPlan {
     }
 
     /// Returns the seed for the network's random choices, such as which packets to drop.
-    pub fn network_seed(&self) -> u64 {
+    pub(crate) fn network_seed(&self) -> u64 {
         schedule::generator(self.seed, "network").random()
     }
 
     /// Returns the fault kinds that are requested or scheduled.
-    pub fn fault_kinds(&self) -> BTreeSet<&str> {
+    pub(crate) fn fault_kinds(&self) -> BTreeSet<&str> {
         let scheduled = self.schedule.iter().map(|injection| injection.fault.kind());
         self.requested.iter().map(String::as_str).chain(scheduled).collect()
     }
@@ -447,12 +444,12 @@ impl RunPlan {
     /// Returns true if any fault is triggered by an event in a node's trace. Each node then reports
     /// its events over a socket (its gate) and waits for a reply, so that Squall can pause it at
     /// that event.
-    pub fn needs_gates(&self) -> bool {
+    pub(crate) fn needs_gates(&self) -> bool {
         self.triggers().any(FaultTrigger::needs_traces)
     }
 
     /// Removes the given fault kinds from the plan. The other injections keep their times.
-    pub fn remove_fault_kinds<K: Ord + std::borrow::Borrow<str>, V>(
+    pub(crate) fn remove_fault_kinds<K: Ord + std::borrow::Borrow<str>, V>(
         &mut self,
         kinds: &BTreeMap<K, V>,
     ) {
@@ -472,7 +469,7 @@ impl RunPlan {
     }
 
     /// Returns true if the schedule has a clock fault, so that nodes need adjustable clocks.
-    pub fn has_clock_faults(&self) -> bool {
+    pub(crate) fn has_clock_faults(&self) -> bool {
         self.schedule.iter().any(|injection| injection.fault.mechanism() == FaultMechanism::Clocks)
     }
 
@@ -480,7 +477,7 @@ impl RunPlan {
     ///
     /// # Errors
     /// A message that names the invalid option.
-    pub fn open_workload(&self) -> Result<WorkloadInstance, String> {
+    pub(crate) fn open_workload(&self) -> Result<WorkloadInstance, String> {
         self.workload.instantiate(self.lasting_keys)
     }
 
@@ -555,12 +552,12 @@ impl RunPlan {
     }
 
     /// Returns the requested fault kinds that are outside the system's declared fault model.
-    pub fn faults_outside_fault_model(&self) -> Vec<&str> {
+    pub(crate) fn faults_outside_fault_model(&self) -> Vec<&str> {
         // A system that relies on a journalling file system gives no guarantees under strict POSIX
         // rules. A cluster file that claims to survive power failures must declare that reliance.
         let claims_any_rules = matches!(&self.system, SystemPlan::ClusterFile(it)
             if it.cluster.claims_to_survive("power")
-                && it.cluster.extensions().disk_rules.is_none());
+                && it.cluster.disk_rules.is_none());
         let is_too_strict = self.disk_rules == DurabilityRules::PosixStrict
             && !claims_any_rules
             && self.system.disk_rules() != DurabilityRules::PosixStrict;
@@ -584,7 +581,7 @@ impl RunPlan {
     ///
     /// # Errors
     /// A message that names the invalid value.
-    pub fn validate(&self) -> Result<(), String> {
+    pub(crate) fn validate(&self) -> Result<(), String> {
         if self.squall_plan != FORMAT {
             return Err(format!(
                 "`squall_plan` is {}, but this version of Squall reads only plan format {FORMAT}",
@@ -676,20 +673,6 @@ impl RunPlan {
 const DAY_MS: u64 = 24 * 3600 * 1000;
 
 /// Returns the names of `count` nodes: `n1`, `n2`, …
-pub fn node_names(count: u32) -> Vec<String> {
+pub(crate) fn node_names(count: u32) -> Vec<String> {
     (1..=count).map(|number| format!("n{number}")).collect()
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    LASTING_KEYS_DEFAULT as LASTING_KEYS_USUAL, MixedWorkload as Mixed, NodeBinding as Bind,
-    RunTiming as Timing, SPARES_DEFAULT as SPARES_USUAL, ScriptedFunction as Word,
-    ScriptedOperation as Scripted, WorkloadInMix as OpenPart, WorkloadInstance as OpenWorkload,
-    monotonic_clock_offsets_s as monotonic_offsets_s, omission_reason as left_out,
-    unsupported_reason as impossible, why_links_cannot_degrade as only_cuts,
-};
-#[doc(hidden)]
-pub use crate::compat::plan::{Injection, Plan};
-#[doc(hidden)]
-pub use crate::compat::workload::{ReleasedPlanOptions as Options, WorkloadPlan};

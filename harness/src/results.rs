@@ -35,13 +35,13 @@ use std::path::{Path, PathBuf};
 use chrono::{DateTime, Utc};
 use flate2::read::MultiGzDecoder;
 
-pub use self::error::ResultsError;
+pub(crate) use self::error::ResultsError;
 pub(crate) use self::error::results_error_to_anyhow;
-pub use self::external::history_files;
-pub use self::input::{CheckInput, STANDARD_INPUT, open};
+pub(crate) use self::external::history_files;
+pub(crate) use self::input::{CheckInput, STANDARD_INPUT, open};
 pub(crate) use self::output_folder::OutputFolder;
-pub use self::page::{DiagramFiles, RenderedReport};
-pub use self::store::CheckResultFiles;
+pub(crate) use self::page::{DiagramFiles, RenderedReport};
+pub(crate) use self::store::CheckResultFiles;
 use crate::files::{DRAFT_PREFIX, names_in};
 
 mod arguments;
@@ -52,8 +52,7 @@ mod external;
 pub(crate) mod failure_key;
 pub(crate) mod fault_family;
 mod input;
-pub(crate) mod older_names;
-mod output_folder;
+pub(crate) mod output_folder;
 pub(crate) mod ownership;
 mod page;
 mod relocate;
@@ -65,6 +64,7 @@ pub(crate) mod symptom;
 pub(crate) mod system_identity;
 #[cfg(test)]
 mod tests;
+pub(crate) mod typed_failure_name;
 pub(crate) mod unverified;
 pub(crate) mod versioned_json;
 
@@ -72,7 +72,7 @@ pub(crate) mod versioned_json;
 pub(crate) const RESPONSES_FILE: &str = "responses.jsonl";
 
 /// Name of the symbolic link to the newest run in a results directory.
-pub const LATEST: &str = "latest";
+pub(crate) const LATEST: &str = "latest";
 
 /// Name of the subdirectory of a run that holds its deterministic recording.
 pub(crate) const EXACT: &str = "exact";
@@ -90,7 +90,7 @@ const NAME_CHARS_MAX: usize = 80;
 /// The directory of one run. Its methods return the paths of the run's files, and access the disk
 /// only where documented.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RunDirectory {
+pub(crate) struct RunDirectory {
     root: PathBuf,
 }
 
@@ -145,7 +145,11 @@ impl RunDirectory {
     /// [`ResultsError::Io`] for a full or failing disk. A failure to replace `latest` (for example,
     /// on a file system without symbolic links) is only logged, because the link is just a
     /// convenience.
-    pub fn create(out_dir: &Path, system: &str, seed: u64) -> Result<RunDirectory, ResultsError> {
+    pub(crate) fn create(
+        out_dir: &Path,
+        system: &str,
+        seed: u64,
+    ) -> Result<RunDirectory, ResultsError> {
         RunDirectory::create_with_start_time(out_dir, system, seed, Utc::now())
     }
 
@@ -187,7 +191,7 @@ impl RunDirectory {
     }
 
     /// Removes the directory of a run that never started, and points `latest` at the previous run.
-    pub fn discard(&self) {
+    pub(crate) fn discard(&self) {
         // Best effort: at worst this leaves an empty directory and a link that the next run
         // replaces.
         let _ = fs::remove_dir_all(&self.root);
@@ -217,7 +221,7 @@ impl RunDirectory {
 
     /// Frees the disk space that nodes preallocated but did not use. Call it after they have
     /// exited.
-    pub fn free_preallocated_space(&self) {
+    pub(crate) fn free_preallocated_space(&self) {
         if let Err(error) = sparse::punch_holes(&self.nodes()) {
             tracing::debug!(
                 %error,
@@ -232,7 +236,8 @@ impl RunDirectory {
     /// # Errors
     /// [`ResultsError::NotWritable`] if the directory exists or cannot be created, or
     /// [`ResultsError::Io`] for a full or failing disk.
-    pub fn create_at_path(path: &Path) -> Result<RunDirectory, ResultsError> {
+    #[cfg(test)]
+    pub(crate) fn create_at_path(path: &Path) -> Result<RunDirectory, ResultsError> {
         fs::create_dir(path).map_err(|cause| ResultsError::new(path, cause))?;
         let run_dir = RunDirectory { root: path.to_path_buf() };
         fs::create_dir(run_dir.nodes())
@@ -252,23 +257,23 @@ impl RunDirectory {
 
     /// Wraps an existing run directory without checking that it exists. For example, the process
     /// inside the sandbox receives the path from its parent.
-    pub fn from_path(root: impl Into<PathBuf>) -> RunDirectory {
+    pub(crate) fn from_path(root: impl Into<PathBuf>) -> RunDirectory {
         RunDirectory { root: root.into() }
     }
 
     /// Returns the path of the run directory.
-    pub fn root(&self) -> &Path {
+    pub(crate) fn root(&self) -> &Path {
         &self.root
     }
 
     /// Returns the last component of the path, which is the run's name.
-    pub fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         self.root.file_name().unwrap_or(self.root.as_os_str()).to_string_lossy().into_owned()
     }
 
     /// Returns the path to show in suggested commands. It resolves `latest`, which the next run
     /// changes.
-    pub fn display_path(&self) -> PathBuf {
+    pub(crate) fn display_path(&self) -> PathBuf {
         // If the run was opened as `DIR/latest`, use the link's target.
         let own_name = fs::read_link(&self.root).ok().filter(|name| name.components().count() == 1);
         let path =
@@ -278,14 +283,14 @@ impl RunDirectory {
 
     /// Returns the path of one of this run's files for use in suggested commands, such as
     /// `DIR/RUN/witness.txt`. The `latest` link is resolved, because the next run changes it.
-    pub fn display_path_of(&self, file: &Path) -> PathBuf {
+    pub(crate) fn display_path_of(&self, file: &Path) -> PathBuf {
         file.strip_prefix(&self.root)
             .map_or_else(|_| file.to_path_buf(), |inside| self.display_path().join(inside))
     }
 
     /// Path of `plan.json`, the test plan. It is determined by the Squall version, the options and
     /// the seed.
-    pub fn plan(&self) -> PathBuf {
+    pub(crate) fn plan(&self) -> PathBuf {
         self.root.join("plan.json")
     }
 
@@ -297,38 +302,38 @@ impl RunDirectory {
 
     /// Path of `replay.json`, a copy of the plan that names the nodes each fault actually hit.
     /// Rerunning it injects the faults into the same nodes.
-    pub fn replay_plan_file(&self) -> PathBuf {
+    pub(crate) fn replay_plan_file(&self) -> PathBuf {
         self.root.join("replay.json")
     }
 
     /// Path of `resolved.json`, the plan adapted to this machine and the system under test. It
     /// omits what they do not support, and names the fault injection back ends that were chosen.
-    pub fn resolved_plan_file(&self) -> PathBuf {
+    pub(crate) fn resolved_plan_file(&self) -> PathBuf {
         self.root.join("resolved.json")
     }
 
     /// Path of `program.json`, the version and hash of the program under test.
-    pub fn program_info_file(&self) -> PathBuf {
+    pub(crate) fn program_info_file(&self) -> PathBuf {
         self.root.join("program.json")
     }
 
     /// Path of `machine.json`, the properties of the machine that can affect the result.
-    pub fn machine_info(&self) -> PathBuf {
+    pub(crate) fn machine_info(&self) -> PathBuf {
         self.root.join("machine.json")
     }
 
     /// Path of `rate.json`, the violation's reproduction rate as measured by `squall replay`.
-    pub fn reproduction_rate_file(&self) -> PathBuf {
+    pub(crate) fn reproduction_rate_file(&self) -> PathBuf {
         self.root.join("rate.json")
     }
 
     /// Path of `upgrade.json`, which names the old program in a rolling upgrade.
-    pub fn upgrade_info_file(&self) -> PathBuf {
+    pub(crate) fn upgrade_info_file(&self) -> PathBuf {
         self.root.join("upgrade.json")
     }
 
     /// Path of the `pcap` directory, with one packet capture per node and one for the clients.
-    pub fn pcap_dir(&self) -> PathBuf {
+    pub(crate) fn pcap_dir(&self) -> PathBuf {
         self.root.join("pcap")
     }
 
@@ -363,37 +368,37 @@ impl RunDirectory {
     }
 
     /// Path of `doctor.json`, the findings of `squall doctor` at the start of the run.
-    pub fn doctor_report(&self) -> PathBuf {
+    pub(crate) fn doctor_report(&self) -> PathBuf {
         self.root.join("doctor.json")
     }
 
     /// Path of `history.jsonl`, the run's history.
-    pub fn history(&self) -> PathBuf {
+    pub(crate) fn history(&self) -> PathBuf {
         self.root.join("history.jsonl")
     }
 
     /// Path of `history.sqh`, the history in binary form. It is missing if it could not be written.
-    pub fn binary_history(&self) -> PathBuf {
+    pub(crate) fn binary_history(&self) -> PathBuf {
         self.root.join("history.sqh")
     }
 
     /// Path of `verdict.json`, the machine-readable check result.
-    pub fn verdict(&self) -> PathBuf {
+    pub(crate) fn verdict(&self) -> PathBuf {
         self.root.join("verdict.json")
     }
 
     /// Path of `witness.txt`, the counterexample as text. It exists only after a violation.
-    pub fn witness_text(&self) -> PathBuf {
+    pub(crate) fn witness_text(&self) -> PathBuf {
         self.root.join("witness.txt")
     }
 
     /// Path of `witness.svg`, the counterexample as a diagram. It exists only after a violation.
-    pub fn witness_picture(&self) -> PathBuf {
+    pub(crate) fn witness_picture(&self) -> PathBuf {
         self.root.join("witness.svg")
     }
 
     /// Path of `witness.html`, the page with the counterexample. It exists only after a violation.
-    pub fn witness_page(&self) -> PathBuf {
+    pub(crate) fn witness_page(&self) -> PathBuf {
         self.root.join("witness.html")
     }
 
@@ -403,17 +408,17 @@ impl RunDirectory {
     }
 
     /// Path of `spacetime.svg`, the message diagram. It exists only after a trace rule violation.
-    pub fn spacetime_picture(&self) -> PathBuf {
+    pub(crate) fn spacetime_picture(&self) -> PathBuf {
         self.root.join("spacetime.svg")
     }
 
     /// Path of `spacetime.html`, the page with the message diagram, after a trace rule violation.
-    pub fn spacetime_page(&self) -> PathBuf {
+    pub(crate) fn spacetime_page(&self) -> PathBuf {
         self.root.join("spacetime.html")
     }
 
     /// Path of `witness.jsonl`, the counterexample as a checkable history, after a violation.
-    pub fn witness_history(&self) -> PathBuf {
+    pub(crate) fn witness_history(&self) -> PathBuf {
         self.root.join("witness.jsonl")
     }
 
@@ -423,50 +428,50 @@ impl RunDirectory {
     }
 
     /// Path of `report.txt`, the check result and all statistics as text.
-    pub fn report(&self) -> PathBuf {
+    pub(crate) fn report(&self) -> PathBuf {
         self.root.join("report.txt")
     }
 
     /// Path of `report.html`, the report as a web page.
-    pub fn report_page(&self) -> PathBuf {
+    pub(crate) fn report_page(&self) -> PathBuf {
         self.root.join("report.html")
     }
 
     /// Path of `report.json`, the machine-readable content of `report.html`.
-    pub fn report_data(&self) -> PathBuf {
+    pub(crate) fn report_data(&self) -> PathBuf {
         self.root.join("report.json")
     }
 
     /// Path of `squall.log`, the harness's own log.
-    pub fn log(&self) -> PathBuf {
+    pub(crate) fn log(&self) -> PathBuf {
         self.root.join("squall.log")
     }
 
     /// Path of the directory that contains all node directories.
-    pub fn nodes(&self) -> PathBuf {
+    pub(crate) fn nodes(&self) -> PathBuf {
         self.root.join("nodes")
     }
 
     /// Path of the backing store of a node's disk. It exists only during a run with disk faults.
-    pub fn disk_dir(&self, node: &str) -> PathBuf {
+    pub(crate) fn disk_dir(&self, node: &str) -> PathBuf {
         self.disks_dir().join(sanitize_file_name(node))
     }
 
     /// Path of the directory with all disk backing stores. It is removed after the run, because the
     /// nodes' data directories have the same contents.
-    pub fn disks_dir(&self) -> PathBuf {
+    pub(crate) fn disks_dir(&self) -> PathBuf {
         self.root.join("disks")
     }
 
     /// Returns the directory of the node `id`.
-    pub fn node(&self, id: &str) -> NodeDirectory {
+    pub(crate) fn node(&self, id: &str) -> NodeDirectory {
         NodeDirectory { root: self.nodes().join(sanitize_file_name(id)) }
     }
 }
 
 /// One node's subdirectory of a run directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NodeDirectory {
+pub(crate) struct NodeDirectory {
     root: PathBuf,
 }
 
@@ -475,27 +480,27 @@ impl NodeDirectory {
     ///
     /// # Errors
     /// As for [`RunDirectory::create`].
-    pub fn create(&self) -> Result<(), ResultsError> {
+    pub(crate) fn create(&self) -> Result<(), ResultsError> {
         fs::create_dir_all(self.data()).map_err(|cause| ResultsError::new(&self.data(), cause))
     }
 
     /// Returns the path of the node's directory.
-    pub fn root(&self) -> &Path {
+    pub(crate) fn root(&self) -> &Path {
         &self.root
     }
 
     /// Path of the node's data directory, the only part that disk faults may affect.
-    pub fn data(&self) -> PathBuf {
+    pub(crate) fn data(&self) -> PathBuf {
         self.root.join("data")
     }
 
     /// Path of `log.txt`, the node's stdout and stderr with timestamps added by the harness.
-    pub fn log(&self) -> PathBuf {
+    pub(crate) fn log(&self) -> PathBuf {
         self.root.join("log.txt")
     }
 
     /// Path of `trace.jsonl`, the event trace that the node writes.
-    pub fn trace(&self) -> PathBuf {
+    pub(crate) fn trace(&self) -> PathBuf {
         self.root.join("trace.jsonl")
     }
 
@@ -503,7 +508,7 @@ impl NodeDirectory {
     ///
     /// # Errors
     /// The error for the uncompressed file, if neither can be opened.
-    pub fn open_trace(&self) -> io::Result<Box<dyn io::Read + Send>> {
+    pub(crate) fn open_trace(&self) -> io::Result<Box<dyn io::Read + Send>> {
         match fs::File::open(self.trace()) {
             Ok(file) => Ok(Box::new(file)),
             Err(error) => match fs::File::open(self.trace().with_extension("jsonl.gz")) {
@@ -514,12 +519,12 @@ impl NodeDirectory {
     }
 
     /// Path of `status.json`, the node's status. It exists only if a violation stopped the run.
-    pub fn status(&self) -> PathBuf {
+    pub(crate) fn status(&self) -> PathBuf {
         self.root.join("status.json")
     }
 
     /// Path of `command.txt`, the command line that starts the node.
-    pub fn command(&self) -> PathBuf {
+    pub(crate) fn command(&self) -> PathBuf {
         self.root.join("command.txt")
     }
 
@@ -558,11 +563,3 @@ fn sanitize_file_name(text: &str) -> String {
         .collect();
     if kept.starts_with('.') || kept.is_empty() { format!("_{kept}") } else { kept }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    CheckInput as Input, CheckResultFiles as JudgementFiles, DiagramFiles as Picture,
-    NodeDirectory as NodeFolder, RenderedReport as Page, RunDirectory as RunFolder,
-    history_files as parts,
-};

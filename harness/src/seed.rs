@@ -27,7 +27,7 @@ pub(crate) fn seed_for_run(first_seed: u64, run_number: u64) -> u64 {
 
 /// Returns an independent RNG for each `purpose`, so that sampling more in one place does not
 /// change results elsewhere. Only the first 24 bytes of `purpose` are used.
-pub fn generator(seed: u64, purpose: &str) -> ChaCha8Rng {
+pub(crate) fn generator(seed: u64, purpose: &str) -> ChaCha8Rng {
     let mut key = [0u8; 32];
     key[..8].copy_from_slice(&seed.to_le_bytes());
     for (slot, byte) in key[8..].iter_mut().zip(purpose.bytes()) {
@@ -46,7 +46,7 @@ pub(crate) fn shuffle<T>(items: &mut [T], rng: &mut ChaCha8Rng) {
 /// Returns a random `CLOCK_MONOTONIC` offset for each node, between an hour and a year, as if the
 /// machines had booted at different times. This exposes code that compares timestamps across nodes.
 /// Only runs with clock faults use it.
-pub fn monotonic_clock_offsets_s(nodes: &[String], seed: u64) -> BTreeMap<String, u64> {
+pub(crate) fn monotonic_clock_offsets_s(nodes: &[String], seed: u64) -> BTreeMap<String, u64> {
     let mut offsets = generator(seed, "clock.monotonic");
     nodes.iter().map(|node| (node.clone(), offsets.random_range(3_600..365 * 24 * 3_600))).collect()
 }

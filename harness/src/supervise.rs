@@ -17,10 +17,10 @@ use nix::sys::signalfd::{SfdFlags, SignalFd};
 const STOP_GRACE: Duration = Duration::from_secs(15);
 
 /// Receives this process's signals through a `signalfd`. Must be created before any thread starts.
-pub struct SignalReceiver(SignalFd);
+pub(crate) struct SignalReceiver(SignalFd);
 
 /// How a child process exited.
-pub struct ChildExit {
+pub(crate) struct ChildExit {
     /// The child's exit status.
     pub status: ExitStatus,
     /// Whether the child was asked to stop because of a signal.
@@ -34,7 +34,7 @@ impl SignalReceiver {
     ///
     /// # Errors
     /// If the signal mask cannot be set or the `signalfd` cannot be opened.
-    pub fn install() -> Result<SignalReceiver> {
+    pub(crate) fn install() -> Result<SignalReceiver> {
         let mut watched = SigSet::from_iter([Signal::SIGINT, Signal::SIGTERM, Signal::SIGCHLD]);
         if !is_ignored(Signal::SIGHUP) {
             watched.add(Signal::SIGHUP);
@@ -53,7 +53,7 @@ impl SignalReceiver {
     ///
     /// # Errors
     /// If waiting for or killing the child fails.
-    pub fn wait_for(
+    pub(crate) fn wait_for(
         &self,
         child: &mut Child,
         mut request_stop: impl FnMut(&mut Child),
@@ -82,7 +82,7 @@ impl SignalReceiver {
     ///
     /// # Errors
     /// If polling or reading the signals fails.
-    pub fn wait(&self) -> Result<usize> {
+    pub(crate) fn wait(&self) -> Result<usize> {
         let mut polled = [PollFd::new(self.0.as_fd(), PollFlags::POLLIN)];
         match nix::poll::poll(&mut polled, PollTimeout::from(500u16)) {
             Ok(_) | Err(Errno::EINTR) => {}
@@ -95,7 +95,7 @@ impl SignalReceiver {
     ///
     /// # Errors
     /// If the signals cannot be read.
-    pub fn drain_termination_signals(&self) -> Result<usize> {
+    pub(crate) fn drain_termination_signals(&self) -> Result<usize> {
         let mut n_requests = 0;
         while let Some(signal) = self.0.read_signal().context("cannot read a signal")? {
             n_requests += usize::from(signal.ssi_signo != Signal::SIGCHLD as u32);
@@ -112,7 +112,7 @@ impl SignalReceiver {
 /// # Errors
 /// The same as for [`Command::spawn`].
 #[allow(unsafe_code, reason = "the standard library has no other way to set a child's signal mask")]
-pub fn spawn_unblocked(command: &mut Command) -> io::Result<Child> {
+pub(crate) fn spawn_unblocked(command: &mut Command) -> io::Result<Child> {
     // SAFETY: `sigemptyset` and `pthread_sigmask` are async-signal-safe, and nothing is allocated.
     unsafe { command.pre_exec(|| Ok(SigSet::empty().thread_set_mask()?)) };
     command.spawn()
@@ -128,17 +128,9 @@ pub(crate) fn keep_exit_statuses() {
 
 /// Returns whether this process ignores `signal` (`SigIgn` in proc(5)).
 fn is_ignored(signal: Signal) -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status
-        .lines()
-        .find_map(|line| line.strip_prefix("SigIgn:"))
-        .and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    mask.is_some_and(|mask| mask >> (signal as u32 - 1) & 1 == 1)
+    let status = procfs::process::Process::myself().and_then(|it| it.status());
+    status.is_ok_and(|status| status.sigign >> (signal as u32 - 1) & 1 == 1)
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{ChildExit as Ended, SignalReceiver as Signals};
 
 #[cfg(test)]
 mod tests {

@@ -20,8 +20,8 @@ use std::time::{Duration, Instant};
 
 use libtest_mimic::{Arguments, Trial};
 use requirements::skip;
-use squall::doctor::{
-    DoctorReport, Feature, FeatureFinding, Options, probe_machine, render, run_probe,
+use squall::testing::{
+    DoctorOptions, DoctorReport, Feature, FeatureFinding, probe_machine, render, run_probe,
 };
 
 fn main() -> ExitCode {
@@ -34,7 +34,10 @@ fn main() -> ExitCode {
             println!("{}", serde_json::to_string(&run_probe(name)).unwrap());
         }
         ["__report"] => {
-            println!("{}", serde_json::to_string(&probe_machine(&Options::default())).unwrap())
+            println!(
+                "{}",
+                serde_json::to_string(&probe_machine(&DoctorOptions::default())).unwrap()
+            )
         }
         ["__report", "without-unshare-and-mount"] => {
             seccomp::forbid(&[
@@ -43,13 +46,19 @@ fn main() -> ExitCode {
                 libc::SYS_mount,
                 libc::SYS_mount_setattr,
             ]);
-            println!("{}", serde_json::to_string(&probe_machine(&Options::default())).unwrap());
+            println!(
+                "{}",
+                serde_json::to_string(&probe_machine(&DoctorOptions::default())).unwrap()
+            );
         }
         ["__report", "without-mount"] => {
             seccomp::forbid(&[libc::SYS_mount]);
-            println!("{}", serde_json::to_string(&probe_machine(&Options::default())).unwrap());
+            println!(
+                "{}",
+                serde_json::to_string(&probe_machine(&DoctorOptions::default())).unwrap()
+            );
         }
-        ["__render"] => print!("{}", render(&probe_machine(&Options::default()))),
+        ["__render"] => print!("{}", render(&probe_machine(&DoctorOptions::default()))),
         _ => return run_tests(),
     }
     ExitCode::SUCCESS
@@ -290,7 +299,7 @@ fn without_iptables_the_main_job_still_runs() {
 
 /// A test that takes one feature away needs a machine that has the others.
 fn has_sandbox_or_skip() -> bool {
-    let report = probe_machine(&Options::default());
+    let report = probe_machine(&DoctorOptions::default());
     if !report.can_run {
         skip(&format!("this machine lacks {}", report.missing.join(", ")));
     }

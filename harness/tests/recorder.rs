@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use squall::record::{Recorder, RecorderHandle, RunClock};
+use squall::testing::{Recorder, RecorderHandle, RunClock};
 use squall_checker::history::History;
 use squall_checker::history::operation::OpFunction;
 use squall_workloads::{ClientOperation, ClientOutcome, ObservedValue, OperationArgument};

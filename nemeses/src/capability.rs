@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 /// A feature of the system under test that a fault may require.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum Capability {
     /// Nodes may be killed at any moment.
     Kill,

@@ -6,9 +6,9 @@
 //! timeout, and by at most [`EXTENSION_MAX`].
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 use std::time::{Duration, Instant};
 
+use crate::process_table::threads_of;
 use crate::process_table::with_descendants;
 
 /// On a loaded machine, a timeout may grow to at most this multiple of its original length.
@@ -63,7 +63,6 @@ impl AdaptiveDeadline {
 
     /// Like [`AdaptiveDeadline::for_processes`], for a process that has just been spawned. It has not
     /// waited yet, which saves a scan of the process table.
-    #[doc(hidden)]
     #[must_use]
     pub fn for_new_process(timeout: Duration, pid: Option<u32>) -> AdaptiveDeadline {
         AdaptiveDeadline { watched: Vec::from_iter(pid), ..AdaptiveDeadline::new(timeout) }
@@ -113,26 +112,12 @@ fn read_all_waits(watched: &[u32]) -> RunQueueWaits {
 
 /// Reads how long each live thread of a process has waited for a CPU. Without scheduler statistics
 /// the result is empty, and the deadline is not extended.
-fn read_thread_waits(pid: u32) -> impl Iterator<Item = (u32, Duration)> {
-    let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
-    threads.filter_map(|thread| {
-        let counts = fs::read_to_string(thread.path().join("schedstat")).ok()?;
-        let id = thread.file_name().to_str()?.parse().ok()?;
-        Some((id, Duration::from_nanos(parse_wait_ns(&counts)?)))
+pub fn read_thread_waits(pid: u32) -> impl Iterator<Item = (u32, Duration)> {
+    threads_of(pid).filter_map(|thread| {
+        let waited = Duration::from_nanos(thread.schedstat().ok()?.run_delay);
+        Some((thread.tid.cast_unsigned(), waited))
     })
 }
-
-/// Parses the wait time from `schedstat`, whose fields are run time, wait time and timeslices
-/// (Documentation/scheduler/sched-stats.rst).
-fn parse_wait_ns(schedstat: &str) -> Option<u64> {
-    schedstat.split_whitespace().nth(1)?.parse().ok()
-}
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    AdaptiveDeadline as Patience, EXTENSION_FACTOR_MAX as MOST, EXTENSION_MAX as LONGEST,
-};
 
 #[cfg(test)]
 mod tests {
@@ -149,12 +134,6 @@ mod tests {
         assert_eq!(remaining_time(s(6), s(25), s(600)), s(1));
         assert_eq!(remaining_time(s(6), s(26), s(600)), s(0), "nothing lasts for ever");
         assert_eq!(remaining_time(s(1), s(4), s(600)), s(1));
-    }
-
-    #[test]
-    fn reads_what_the_kernel_counts() {
-        assert_eq!(parse_wait_ns("66500 5235607 12\n"), Some(5_235_607));
-        assert_eq!(parse_wait_ns(""), None);
     }
 
     #[test]

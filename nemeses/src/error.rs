@@ -10,7 +10,6 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 /// A failure to inject or heal a fault, run a probe or set up the network. The message says what
 /// failed; the command-line tool adds the remedy.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// A system call failed.
     #[error("cannot {what}: {source}")]

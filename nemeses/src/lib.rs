@@ -48,9 +48,7 @@ mod awake;
 pub mod balancer;
 mod capability;
 pub mod clock;
-mod compat;
 mod compose;
-#[doc(hidden)]
 pub mod deadline;
 pub mod disk;
 pub mod effect;
@@ -60,9 +58,7 @@ pub mod fault;
 pub mod limits;
 pub mod link_control;
 pub mod link_quality;
-#[doc(hidden)]
 pub mod netlink;
-#[doc(hidden)]
 pub mod netns;
 mod network;
 mod ordered;
@@ -73,18 +69,16 @@ pub mod process;
 mod process_table;
 mod program;
 pub mod receipt;
-#[doc(hidden)]
 pub mod relay;
 mod seccomp;
 mod shorthand;
+pub mod stored;
 pub mod switch;
-#[doc(hidden)]
 pub mod syscalls;
 mod target;
 pub mod topology;
 pub mod world;
 
-#[doc(hidden)]
 pub use process_table::with_descendants;
 
 pub use capability::Capability;
@@ -95,8 +89,7 @@ pub use fault::{
     FaultRng, NodeRoleQuery, ResolvedFault,
 };
 pub use network::{KernelNetwork, Network, NetworkKind};
-#[doc(hidden)]
-pub use program::program_directories;
+pub use program::{find_program, program_directories};
 pub use receipt::{AdminRequestResult, FaultReceipt, ProbeEvidence};
 pub use target::{
     FaultSkipReason, KeyPlacement, ObservedRoles, RecordedTargets, RouterNamespace, TargetChoice,
@@ -104,16 +97,3 @@ pub use target::{
 };
 pub use topology::Topology;
 pub use world::{ActiveFaults, DesiredState, StateTransition};
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    ActiveFaults as World, AdminRequestResult as Answered, ClusterLayout as Ground,
-    DeploymentFeatures as Site, DesiredState as State, DutyCycle as Pulse,
-    FaultMechanism as Mechanism, FaultReceipt as Receipt, FaultRng as Dice,
-    FaultSkipReason as Skipped, KeyPlacement as KeyRoles, NodeRoleQuery as Asks,
-    ObservedRoles as Roles, ProbeEvidence as Proof, RecordedTargets as Struck,
-    ResolvedFault as Resolved, RouterNamespace as Router, StateTransition as Change,
-    TargetNode as Target, TargetNodeSelection as Several, deadline as patience,
-    link_control as links, link_quality as link, program_directories as program_folders,
-};

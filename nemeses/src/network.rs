@@ -1,10 +1,11 @@
-//! Defines the interface through which faults change the network. Both implementations must pass
+//! Defines the interface through which faults change the network. `kernel` and `switch` must pass
 //! the tests in `nemeses/tests/network_conformance.rs`.
 //!
 //! | network | implementation | supported faults |
 //! |---|---|---|
 //! | `kernel` | veth pairs and a router, with netfilter or policy rules ([`crate::link_control`]) | cuts; others through netem or its emulation ([`ShapingMechanism`]) |
 //! | `switch` | TUN devices and a forwarding thread ([`crate::switch`]) | all of [`LinkQuality`] |
+//! | `relay` | TCP proxies on loopback, without a sandbox ([`crate::relay`]) | those that act on streams |
 //!
 //! A fault that is silently applied only in part would make a run meaningless, so each network
 //! reports in advance what it does not support, and why.
@@ -13,6 +14,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::Ipv4Addr;
 use std::str::FromStr;
+use std::time::Duration;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -23,6 +25,7 @@ use crate::link_control::{
 };
 use crate::link_quality::{DirectedLink, LinkQuality};
 use crate::ordered::CollectByInsertion;
+
 use crate::switch::{DropCause, Switch};
 use crate::{Error, Result, TargetNode};
 
@@ -68,8 +71,8 @@ impl FromStr for NetworkKind {
 
 /// A network whose links can be cut and degraded.
 pub trait Network: fmt::Debug + Send + Sync {
-    /// Returns which implementation this is.
-    fn kind(&self) -> NetworkKind;
+    /// Returns the name of this implementation, as the results show it.
+    fn name(&self) -> &'static str;
 
     /// Returns the back end that applies changes.
     fn back_end(&self) -> BackEnd;
@@ -100,8 +103,8 @@ pub trait Network: fmt::Debug + Send + Sync {
 }
 
 impl Network for Switch {
-    fn kind(&self) -> NetworkKind {
-        NetworkKind::Switch
+    fn name(&self) -> &'static str {
+        NetworkKind::Switch.name()
     }
 
     fn back_end(&self) -> BackEnd {
@@ -118,17 +121,8 @@ impl Network for Switch {
 
     fn apply(&self, links: &BTreeMap<DirectedLink, LinkQuality>) -> Result<LinkChangeSummary> {
         let change = Switch::apply(self, links)?;
-        let n_cuts = links.values().filter(|quality| quality.cut).count();
-        let n_bad = links.values().filter(|quality| !quality.cut && !quality.is_healthy()).count();
-        Ok(LinkChangeSummary {
-            back_end: BackEnd::Switch,
-            shaping: None,
-            n_cuts,
-            n_bad,
-            n_reset: change.n_reset,
-            seed: Some(self.seed()),
-            duration_us: u64::try_from(change.took.as_micros()).unwrap_or(u64::MAX),
-        })
+        let summary = summarize_change(BackEnd::Switch, links, change.took);
+        Ok(LinkChangeSummary { n_reset: change.n_reset, seed: Some(self.seed()), ..summary })
     }
 
     fn dropped(&self) -> Result<Option<BTreeMap<DirectedLink, u64>>> {
@@ -140,6 +134,23 @@ impl Network for Switch {
 
     fn forgets(&self) -> bool {
         false
+    }
+}
+
+/// Describes a change by a back end in user space, after which the links are as in `links`.
+pub(crate) fn summarize_change(
+    back_end: BackEnd,
+    links: &BTreeMap<DirectedLink, LinkQuality>,
+    took: Duration,
+) -> LinkChangeSummary {
+    LinkChangeSummary {
+        back_end,
+        shaping: None,
+        n_cuts: links.values().filter(|quality| quality.cut).count(),
+        n_bad: links.values().filter(|quality| !quality.cut && !quality.is_healthy()).count(),
+        n_reset: 0,
+        seed: None,
+        duration_us: u64::try_from(took.as_micros()).unwrap_or(u64::MAX),
     }
 }
 
@@ -208,8 +219,8 @@ impl KernelNetwork {
 }
 
 impl Network for KernelNetwork {
-    fn kind(&self) -> NetworkKind {
-        NetworkKind::Kernel
+    fn name(&self) -> &'static str {
+        NetworkKind::Kernel.name()
     }
 
     fn back_end(&self) -> BackEnd {

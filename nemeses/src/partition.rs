@@ -99,10 +99,6 @@ fn distinct_index_pairs(nodes: &[String]) -> impl Iterator<Item = (usize, usize)
     (0..n).flat_map(move |a| (0..n).map(move |b| (a, b))).filter(|(a, b)| a != b)
 }
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::NodeCuts as Cuts;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -318,10 +318,6 @@ impl fmt::Display for ConnectivityMatrix {
     }
 }
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{ConnectivityMatrix as Matrix, PartitionProber as Prober};
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -4,6 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::PathBuf;
 
+use procfs::FromRead as _;
+use procfs::process::{Process, Stat, Status, Task};
+
 use crate::{Error, Result};
 
 /// Returns the PIDs, in the caller's namespace, of all live processes in the PID namespace of
@@ -19,7 +22,6 @@ pub fn namespace_pids(init_pid: u32) -> Result<Vec<u32>> {
 }
 
 /// Returns the `roots` and all their descendants.
-#[doc(hidden)]
 #[must_use]
 pub fn with_descendants(roots: &[u32]) -> BTreeSet<u32> {
     add_descendants(roots.iter().copied().collect(), &read_parents(|_| true).unwrap_or_default())
@@ -74,23 +76,20 @@ pub(crate) fn namespace_processes(init_pid: u32) -> Result<Vec<ProcessEntry>> {
 
 /// Returns whether SIGSTOP is pending for the process.
 pub(crate) fn has_stop_pending(pid: u32) -> bool {
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-    status.lines().any(shows_pending_sigstop)
+    read_status(pid).is_some_and(|it| has_signal(it.shdpnd | it.sigpnd, libc::SIGSTOP))
 }
 
 /// Returns whether a process catches `signal`, or blocks it in order to read it later.
 pub(crate) fn handles_signal(pid: u32, signal: i32) -> bool {
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-    let has =
-        |field: &str, signal: i32| status.lines().any(|line| has_signal(line, &[field], signal));
+    let Some(status) = read_status(pid) else { return false };
     // A shell blocks all signals for the moment in which it starts a child.
-    let is_spawning = has("SigBlk:", libc::SIGSEGV) && !status.contains("State:\tS");
+    let is_spawning = has_signal(status.sigblk, libc::SIGSEGV) && !status.state.starts_with('S');
     // A shell also catches SIGINT while it waits for a child, which a terminal would interrupt too.
     let is_shell = matches!(program_name(pid).as_deref(), Some("sh" | "dash" | "bash" | "busybox"));
     if is_shell && signal == libc::SIGINT {
         return false;
     }
-    has("SigCgt:", signal) || (has("SigBlk:", signal) && !is_spawning)
+    has_signal(status.sigcgt, signal) || (has_signal(status.sigblk, signal) && !is_spawning)
 }
 
 fn program_name(pid: u32) -> Option<String> {
@@ -98,21 +97,23 @@ fn program_name(pid: u32) -> Option<String> {
     Some(path.file_name()?.to_str()?.to_owned())
 }
 
+/// Returns whether a process ignores `signal`.
 pub(crate) fn ignores_signal(pid: u32, signal: i32) -> bool {
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-    status.lines().any(|line| has_signal(line, &["SigIgn:"], signal))
+    read_status(pid).is_some_and(|status| has_signal(status.sigign, signal))
 }
 
-/// Returns whether a status line such as `ShdPnd: 0000000000040000` includes SIGSTOP. `ShdPnd`
-/// covers the process and `SigPnd` its main thread; bit n-1 stands for signal n.
-fn shows_pending_sigstop(status_line: &str) -> bool {
-    has_signal(status_line, &["ShdPnd:", "SigPnd:"], libc::SIGSTOP)
+/// Returns the status of a process or thread, unless it has exited.
+pub(crate) fn read_status(pid: u32) -> Option<Status> {
+    Status::from_file(format!("/proc/{pid}/status")).ok()
 }
 
-fn has_signal(status_line: &str, fields: &[&str], signal: i32) -> bool {
-    let mask = fields.iter().find_map(|field| status_line.strip_prefix(field));
-    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok())
-        .is_some_and(|mask| mask & (1 << (signal - 1)) != 0)
+/// Returns the state, parent and times of a process, unless it has exited.
+pub(crate) fn read_stat(pid: u32) -> Option<Stat> {
+    Stat::from_file(format!("/proc/{pid}/stat")).ok()
+}
+
+fn has_signal(mask: u64, signal: i32) -> bool {
+    mask & (1 << (signal - 1)) != 0
 }
 
 /// Returns the parent PID of every process that `is_wanted` accepts.
@@ -128,26 +129,11 @@ fn read_parents(mut is_wanted: impl FnMut(u32) -> bool) -> Result<BTreeMap<u32, 
             continue;
         }
         // Skip a process that has exited since the directory was listed.
-        if let Some(stat) =
-            fs::read_to_string(format!("/proc/{pid}/stat")).ok().as_deref().and_then(parse_stat)
-        {
-            parents.insert(pid, stat.parent);
+        if let Some(stat) = read_stat(pid) {
+            parents.insert(pid, stat.ppid.cast_unsigned());
         }
     }
     Ok(parents)
-}
-
-/// The state and parent fields of `/proc/PID/stat`.
-struct ProcStat {
-    state: char,
-    parent: u32,
-}
-
-/// Parses a line such as `123 (any) name)) S 1 …`. The name may contain any character, so it ends
-/// at the last parenthesis.
-fn parse_stat(line: &str) -> Option<ProcStat> {
-    let mut fields = line.rsplit_once(')')?.1.split_whitespace();
-    Some(ProcStat { state: fields.next()?.chars().next()?, parent: fields.next()?.parse().ok()? })
 }
 
 /// Returns the PID namespace of a process, or `None` if the process has exited or is inaccessible.
@@ -162,12 +148,14 @@ pub(crate) struct ThreadEntry {
     pub(crate) state: char,
 }
 
+/// Returns the threads of a process, or none if it has exited.
+pub(crate) fn threads_of(pid: u32) -> impl Iterator<Item = Task> {
+    Process::new(pid.cast_signed()).and_then(|it| it.tasks()).into_iter().flatten().flatten()
+}
+
 pub(crate) fn live_threads(pid: u32) -> Vec<ThreadEntry> {
-    let tasks = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
-    let threads = tasks.filter_map(|task| {
-        let tid = task.file_name().to_str()?.parse().ok()?;
-        let line = fs::read_to_string(task.path().join("stat")).ok()?;
-        Some(ThreadEntry { tid, state: parse_stat(&line)?.state })
+    let threads = threads_of(pid).filter_map(|task| {
+        Some(ThreadEntry { tid: task.tid.cast_unsigned(), state: task.stat().ok()?.state })
     });
     threads.filter(|thread| !matches!(thread.state, 'Z' | 'X' | 'x')).collect()
 }
@@ -182,11 +170,10 @@ mod tests {
 
     #[test]
     fn reads_a_process_whose_name_is_hostile() {
-        let stat = parse_stat("42 (evil) T 1 (x)) R 7 42 42 0").unwrap();
-        assert_eq!((stat.state, stat.parent), ('R', 7));
-        for garbage in ["", "42", "42 (x)", "42 (x) S", "42 (x) S one"] {
-            assert!(parse_stat(garbage).is_none(), "{garbage:?}");
-        }
+        let reader = std::thread::Builder::new().name("evil) T 1 (x)".into());
+        let states =
+            reader.spawn(|| live_thread_states(std::process::id())).unwrap().join().unwrap();
+        assert!(states.contains(&'R') && !states.contains(&'T'), "{states:?}");
     }
 
     #[test]
@@ -212,21 +199,5 @@ mod tests {
         child.wait().unwrap();
         assert_eq!(found, BTreeSet::from([child.id(), sleeper]));
         assert!(with_descendants(&[]).is_empty());
-    }
-
-    #[test]
-    fn sees_a_pending_stop_among_other_signals() {
-        assert!(
-            shows_pending_sigstop("ShdPnd:\t0000000000040000")
-                && shows_pending_sigstop("SigPnd:\t0000000000044100")
-        );
-        for line in [
-            "ShdPnd:\t0000000000020000",
-            "SigBlk:\t0000000000040000",
-            "ShdPnd:\tx",
-            "Name:\tShdPnd",
-        ] {
-            assert!(!shows_pending_sigstop(line), "{line}");
-        }
     }
 }

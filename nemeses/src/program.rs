@@ -1,7 +1,9 @@
 //! Finds and runs external programs with a timeout.
 
 use std::fs::File;
+use std::fs::Metadata;
 use std::io::{Read, Seek, SeekFrom, Write};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -22,7 +24,9 @@ pub fn program_directories() -> Vec<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let mut dirs: Vec<PathBuf> =
         std::env::split_paths(&path).filter(|dir| dir.is_absolute()).collect();
-    for dir in ["/usr/local/sbin", "/usr/sbin", "/sbin"].map(PathBuf::from) {
+    for dir in ["/usr/local/bin", "/usr/bin", "/bin", "/usr/local/sbin", "/usr/sbin", "/sbin"]
+        .map(PathBuf::from)
+    {
         if !dirs.contains(&dir) {
             dirs.push(dir);
         }
@@ -30,9 +34,16 @@ pub fn program_directories() -> Vec<PathBuf> {
     dirs
 }
 
-/// Returns the path of the first file called `name` in `dirs`.
-pub(crate) fn find_program(name: &str, dirs: &[PathBuf]) -> Option<PathBuf> {
-    dirs.iter().map(|dir| dir.join(name)).find(|path| path.is_file())
+/// Searches [`program_directories`] for the program `name`.
+#[must_use]
+pub fn find_program(name: &str) -> Option<PathBuf> {
+    find_program_in(name, &program_directories())
+}
+
+/// Returns the path of the first executable called `name` in `dirs`.
+pub(crate) fn find_program_in(name: &str, dirs: &[PathBuf]) -> Option<PathBuf> {
+    let is_executable = |file: Metadata| file.is_file() && file.mode() & 0o111 != 0;
+    dirs.iter().map(|dir| dir.join(name)).find(|path| path.metadata().is_ok_and(is_executable))
 }
 
 /// Runs a program in the calling thread's network namespace and returns its standard output. Input
@@ -125,7 +136,7 @@ mod tests {
 
     #[test]
     fn says_that_a_program_is_missing() {
-        assert_eq!(find_program("no-such-program", &program_directories()), None);
+        assert_eq!(find_program_in("no-such-program", &program_directories()), None);
         assert!(run_program(Path::new("/no/such"), &[], "", Duration::from_secs(1)).is_err());
     }
 }

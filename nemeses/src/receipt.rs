@@ -230,13 +230,6 @@ impl From<AdminRequestResult> for ProbeEvidence {
     }
 }
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    AdminRequestResult as Answered, FaultReceipt as Receipt, ProbeEvidence as Proof,
-    TriggerRecord as Triggered,
-};
-
 #[cfg(test)]
 mod tests {
     use super::*;

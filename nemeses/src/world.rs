@@ -154,13 +154,6 @@ impl ActiveFaults {
     }
 }
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    ActiveFaults as World, DesiredState as State, StateTransition as Change,
-    changed_entries as differing,
-};
-
 #[cfg(test)]
 mod tests {
     use super::*;

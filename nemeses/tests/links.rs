@@ -241,7 +241,7 @@ fn works_without_any_external_program() {
                 BackEnd::IptablesLegacy | BackEnd::IptablesNft => {
                     assert!(found.outcome.unwrap_err().to_string().ends_with("is not installed"));
                 }
-                BackEnd::Nftables | BackEnd::PolicyRules | BackEnd::Switch => {
+                BackEnd::Nftables | BackEnd::PolicyRules | BackEnd::Switch | BackEnd::Relay => {
                     found.outcome.unwrap()
                 }
             }

@@ -125,7 +125,7 @@ fn all_nodes_are_connected_and_every_partition_shape_is_exact() {
             let applied = cluster.network.apply(&cut_links(&cuts)).unwrap();
             assert_eq!((applied.n_cuts, applied.n_bad), (cuts.len(), 0));
             let report = prober.verify_partition(&cuts, TIMEOUT).unwrap();
-            assert!(report.ok, "{}: {cuts:?}: {report:?}", cluster.network.kind());
+            assert!(report.ok, "{}: {cuts:?}: {report:?}", cluster.network.name());
         }
     });
 }

@@ -345,10 +345,6 @@ impl PlantedBug {
     }
 }
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{BugStore as Store, HARMLESS_CONTROL as HARMLESS, PlantedBug as Planted};
-
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;

@@ -345,10 +345,6 @@ fn random_u64() -> u64 {
     RandomState::new().build_hasher().finish()
 }
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{RunNodeCommand as NodeCommand, StoreSubcommand as Store};
-
 #[cfg(test)]
 mod tests {
     use clap::Parser;

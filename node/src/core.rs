@@ -199,11 +199,3 @@ pub trait StoreCore {
         None
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    ClientRequestId as ClientRef, CoreEffect as Effect, CoreEvent as Event,
-    FrameTimestamp as Stamp, NodeClockTimes as Now, StoreCore as Core,
-    StoreStatusCounters as CoreHealth,
-};

@@ -11,7 +11,6 @@ use crate::wal::WalError;
 
 /// A fatal error of a node. Printed with its sources, it forms one line.
 #[derive(Debug, Error)]
-#[non_exhaustive]
 pub enum NodeError {
     /// The options are invalid. The message names the option, its value and the valid values.
     #[error("{0}")]

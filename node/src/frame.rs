@@ -19,7 +19,6 @@ pub const LENGTH_BYTES: usize = 4;
 
 /// An invalid length prefix in a connection's byte stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[non_exhaustive]
 pub enum FrameError {
     /// The length exceeds the decoder's limit.
     #[error("the frame header announces {length} bytes; the maximum is {bound}")]
@@ -114,10 +113,6 @@ pub fn encode<E>(
     buffer[start..start + LENGTH_BYTES].copy_from_slice(&length.to_be_bytes());
     Ok(())
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::FrameDecoder as Decoder;
 
 #[cfg(test)]
 mod tests {

@@ -16,7 +16,6 @@ const FILE_NAME: &str = "incarnation";
 
 /// The reason why the incarnation number could not be advanced.
 #[derive(Debug, Error)]
-#[non_exhaustive]
 pub enum IncarnationError {
     /// The incarnation file cannot be read or replaced.
     #[error("the incarnation file {path} cannot be read or replaced", path = .path.display())]
@@ -84,10 +83,6 @@ fn parse_incarnation(content: &[u8]) -> Option<u64> {
 fn escape_and_truncate(content: &[u8]) -> String {
     content.escape_ascii().map(char::from).take(40).collect()
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::increment as begin;
 
 #[cfg(test)]
 mod tests {

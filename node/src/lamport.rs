@@ -50,10 +50,6 @@ impl LamportClock {
     }
 }
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::LamportClock as Lamport;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -38,11 +38,8 @@
 
 #![forbid(unsafe_code)]
 
-#[doc(hidden)]
 pub mod bugs;
-#[doc(hidden)]
 pub mod cli;
-mod compat;
 pub mod core;
 pub mod disk;
 pub mod driver;

@@ -83,10 +83,6 @@ fn is_valid_name(name: &str) -> bool {
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
 }
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{MemberTable as Members, SharedStr as Text};
-
 #[cfg(test)]
 mod tests {
     use super::*;

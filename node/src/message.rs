@@ -34,11 +34,3 @@ pub struct EmptyBody {}
 pub fn is_supported_version(version: u32) -> bool {
     (1..=FORMAT_VERSION_READ_MAX).contains(&version)
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    EmptyBody as Empty, PeerGreeting as Greeting, ReplyBody as Outcome, ReplyFrame as Reply,
-    ReplyFrameHeader as ReplyHeader, RequestFrame as Request, RequestFrameHeader as RequestHeader,
-    SiblingValue as SiblingSeen, TransactionMicroOp as Part, is_supported_version as is_readable,
-};

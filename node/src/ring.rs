@@ -126,10 +126,6 @@ pub fn stable_hash(bytes: &[u8]) -> u64 {
     mixed ^ (mixed >> 33)
 }
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::HashRing as Ring;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -73,7 +73,3 @@ pub struct RaftStatus {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub changing: bool,
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{NodeStatusReport as Status, RaftStatus as Standing};

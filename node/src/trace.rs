@@ -245,13 +245,6 @@ impl<W: Write> TraceLineWriter<W> {
     }
 }
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    CommandOrigin as Origin, LogPosition as Place, NodeTraceEvent as TraceEvent,
-    RaftNodeEvent as RaftEvent, TraceLineWriter as Tracer, TracedReply as ReplySeen,
-};
-
 #[cfg(test)]
 mod tests {
     use super::*;

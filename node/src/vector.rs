@@ -79,10 +79,6 @@ impl From<VersionVector> for Vec<(SharedStr, u64, u64)> {
     }
 }
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::VersionVector as Vector;
-
 #[cfg(test)]
 mod tests {
     use super::*;

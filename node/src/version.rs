@@ -52,10 +52,6 @@ impl fmt::Display for ValueVersion {
     }
 }
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::ValueVersion as Version;
-
 #[cfg(test)]
 mod tests {
     use super::*;

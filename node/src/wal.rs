@@ -101,9 +101,5 @@ impl<S: WalStorage> Wal<S> {
     }
 }
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{WalBatch as Batch, WalRecoveryStats as Recovered, WalStorage as Storage};
-
 #[cfg(test)]
 mod tests;

@@ -8,7 +8,6 @@ use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 /// Length limit for the kind and the message of an [`OperationError`]. A node may send a megabyte
 /// with every error, but a reader needs only a line.
@@ -231,47 +230,6 @@ pub struct IdempotencyKey(
 
 /// A boxed future, so that clients can be trait objects.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
-
-/// A connection that issues operations one at a time.
-///
-/// An operation has two phases, and only `perform` is timed in the history: connecting and encoding
-/// would widen the interval, which hides violations. A client never resends a request on its own,
-/// because a resent write takes effect twice. To retry, the caller repeats both phases, with the
-/// same [`IdempotencyKey`] if the store should deduplicate.
-///
-/// Dropping a returned future abandons the operation; the runner then calls
-/// [`OperationClient::abandon`].
-pub trait OperationClient: Send {
-    /// Connects if necessary and encodes the request, within `deadline`.
-    ///
-    /// # Errors
-    /// An error is a definite failure: nothing was sent.
-    fn prepare<'a>(
-        &'a mut self,
-        operation: &'a ClientOperation,
-        stamp: IdempotencyKey,
-        deadline: Duration,
-    ) -> BoxFuture<'a, Result<(), OperationError>>;
-
-    /// Sends the prepared request and awaits its reply. The runner reads the clock immediately
-    /// before and after.
-    ///
-    /// Return `Failed` only if the operation certainly had no effect. Once any byte of a write may
-    /// have been sent, the write is `Unknown` until a reply says otherwise. A read may be `Unknown`
-    /// too: the runner knows that it changed nothing.
-    fn perform<'a>(
-        &'a mut self,
-        operation: &'a ClientOperation,
-        deadline: Duration,
-    ) -> BoxFuture<'a, ClientOutcome>;
-
-    /// Returns the name of the connected node. Called between `prepare` and `perform`.
-    fn node(&self) -> &str;
-
-    /// Drops the connection, so that a late reply cannot be mistaken for the next operation's.
-    /// Called after an unknown outcome, a timeout or a dropped future.
-    fn abandon(&mut self);
-}
 
 #[cfg(test)]
 mod tests {

@@ -22,7 +22,6 @@
 #![forbid(unsafe_code)]
 
 mod client;
-mod compat;
 mod generator;
 mod options;
 mod pace;
@@ -38,35 +37,21 @@ mod workload;
 
 pub use client::{
     BoxFuture, ClientFunction, ClientOperation, ClientOutcome, IdempotencyKey, MISMATCH,
-    ObservedValue, OperationArgument, OperationClient, OperationError,
+    ObservedValue, OperationArgument, OperationError,
 };
 pub use generator::{FinalRead, GeneratorStep, OperationGenerator, final_reads};
 pub use options::Options;
-pub use request::{RequestGenerator, RequestResult, RequestStep, StoreClient, StoreRequest};
+pub use request::{RequestGenerator, RequestResult, RequestStep, StoreRequest};
 pub use retry::{RetryDecision, RetryPolicy, RetryTracker};
 pub use sql::{
     SqlAnswer, SqlColumn, SqlIndex, SqlPlanner, SqlPrimaryKey, SqlRange, SqlRow, SqlShape,
     SqlStatement, SqlStatementKind,
 };
 pub use transaction::{
-    CONFLICT, ClientMicroOp, ClientTransaction, OVERDRAWN, TransactionClient, TransactionOutcome,
-    TransactionPurpose,
+    CONFLICT, ClientMicroOp, ClientTransaction, OVERDRAWN, TransactionOutcome, TransactionPurpose,
 };
 pub use transactions::{
     TRANSACTION_WORKLOADS, TransactionStep, TransactionStream, TransactionWorkload,
     TransactionWorkloadKind,
 };
 pub use workload::{WORKLOADS, Workload, WorkloadInfo, WorkloadKind};
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    ClientFunction as Function, ClientMicroOp as Micro, ClientOperation as Operation,
-    ClientOutcome as Outcome, ClientTransaction as Transaction, GeneratorStep as Step,
-    IdempotencyKey as Stamp, ObservedValue as Seen, OperationArgument as Argument,
-    OperationClient as Client, OperationError as ErrorNote, OperationGenerator as Generator,
-    RequestGenerator as Requests, RequestResult as Ended, RequestStep as Turn,
-    RetryDecision as Next, RetryPolicy as Retry, RetryTracker as Attempts, StoreRequest as Request,
-    TransactionPurpose as Purpose, TransactionWorkload as Transactions,
-    TransactionWorkloadKind as TransactionKind, WorkloadKind as Kind,
-};

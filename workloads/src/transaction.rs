@@ -5,9 +5,8 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
 
-use crate::client::{BoxFuture, ClientOutcome, IdempotencyKey, ObservedValue, OperationError};
+use crate::client::{ClientOutcome, ObservedValue, OperationError};
 use crate::sql::{SqlShape, SqlStatement};
 
 /// The error kind of a transaction that conflicted with another. The store did respond, so trying
@@ -19,7 +18,6 @@ pub const OVERDRAWN: &str = "overdrawn";
 
 /// One micro-operation of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ClientMicroOp {
     /// Reads a register.
     Read {
@@ -82,7 +80,6 @@ pub enum ClientMicroOp {
         key: Arc<str>,
     },
     /// Runs an SQL statement on one group of rows.
-    #[non_exhaustive]
     Sql {
         /// The group's name in the history.
         key: Arc<str>,
@@ -155,7 +152,6 @@ impl fmt::Display for ClientMicroOp {
 
 /// The role of a transaction in its workload, which decides how the history records it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum TransactionPurpose {
     /// A transaction with no special meaning to its workload. The history records its list of
     /// micro-operations.
@@ -275,7 +271,6 @@ impl ClientTransaction {
     }
 
     /// Turns a final read of rows into an ordinary one, which may run beside writes.
-    #[doc(hidden)]
     pub fn clear_final_marks(&mut self) {
         let mut micro_ops = self.micro_ops.to_vec();
         for micro_op in &mut micro_ops {
@@ -352,7 +347,6 @@ impl fmt::Display for ClientTransaction {
 
 /// The outcome of a transaction. No variant is a harness error.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum TransactionOutcome {
     /// The transaction committed. Holds the value that each micro-operation observed, which is
     /// [`ObservedValue::Nothing`] for a write.
@@ -374,36 +368,6 @@ impl TransactionOutcome {
             TransactionOutcome::Unknown(error) => (ClientOutcome::Unknown(error), Vec::new()),
         }
     }
-}
-
-/// A connection that issues transactions one at a time. The rules of
-/// [`OperationClient`](crate::OperationClient) apply: connect in `prepare`, and never resend a
-/// request.
-pub trait TransactionClient: Send {
-    /// Connects if necessary and encodes the request, within `deadline`.
-    ///
-    /// # Errors
-    /// An error is a definite failure: nothing was sent.
-    fn prepare<'a>(
-        &'a mut self,
-        transaction: &'a ClientTransaction,
-        stamp: IdempotencyKey,
-        deadline: Duration,
-    ) -> BoxFuture<'a, Result<(), OperationError>>;
-
-    /// Sends the prepared transaction and awaits its outcome. Return `Aborted` only if it certainly
-    /// had no effect.
-    fn perform<'a>(
-        &'a mut self,
-        transaction: &'a ClientTransaction,
-        deadline: Duration,
-    ) -> BoxFuture<'a, TransactionOutcome>;
-
-    /// Returns the name of the connected node. Called between `prepare` and `perform`.
-    fn node(&self) -> &str;
-
-    /// Drops the connection, like [`OperationClient::abandon`](crate::OperationClient::abandon).
-    fn abandon(&mut self);
 }
 
 #[cfg(test)]

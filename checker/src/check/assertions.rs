@@ -24,7 +24,6 @@ const LISTED_MAX: usize = 4;
 
 /// The outcome of one assertion in one run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct AssertionOutcome {
     /// The text that identifies the assertion.
     pub message: String,

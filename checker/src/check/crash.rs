@@ -6,14 +6,14 @@
 
 use std::collections::BTreeMap;
 
-use super::earlier_crash_kinds;
-use super::kinds::ViolationKind;
 use super::timeline::{NodeExit, NodeReadinessWait, ReadinessWaitReason, Timeline};
 use crate::escape::printable;
+use crate::finding::ViolationKind;
 use crate::finding::{RuleFinding, ViolationClass};
 use crate::history::History;
 use crate::history::crashes::{CrashContext, NodeCrashEvent};
 use crate::seconds::seconds;
+use crate::stored::crash_kinds;
 use crate::verdict::Verdict;
 
 const RULE: &str = "crash";
@@ -28,10 +28,7 @@ const LOG_TAIL_LINES_MAX: usize = 10;
 ///
 /// A node that never became ready at the start was not yet under test. The readiness rule reports
 /// its exit as a harness error, since a wrong flag or a port in use has the same symptom.
-pub(super) fn check_crashes(
-    history: &History,
-    timeline: &Timeline,
-) -> Vec<(RuleFinding, ViolationKind)> {
+pub(super) fn check_crashes(history: &History, timeline: &Timeline) -> Vec<RuleFinding> {
     let events = NodeCrashEvent::all_in(history);
     let has_begun = !history.operations.is_empty()
         || !timeline.phases.is_empty()
@@ -55,15 +52,11 @@ pub(super) fn check_crashes(
 }
 
 /// An exit before the workload `has_begun` is a failed start, unless it shows a defect.
-fn describe_crash(
-    exit: &NodeExit,
-    event: Option<&NodeCrashEvent>,
-    has_begun: bool,
-) -> (RuleFinding, ViolationKind) {
+fn describe_crash(exit: &NodeExit, event: Option<&NodeCrashEvent>, has_begun: bool) -> RuleFinding {
     let NodeExit { node, status, .. } = exit;
     let crash = event.map(|it| &it.crash);
     let ending = match crash {
-        None => earlier_crash_kinds::describe_ending(exit),
+        None => crash_kinds::describe_ending(exit),
         Some(crash) if crash.frame.is_none() && status.contains(&crash.error) => status.clone(),
         Some(crash) => format!("{status}, {}", crash.describe()),
     };
@@ -79,8 +72,8 @@ fn describe_crash(
         let message = format!("node {node} exited before the first operation: {status}");
         RuleFinding::new(super::readiness::RULE, Verdict::HarnessError, message)
     };
-    let kind = ViolationKind::from_crash(crash, Some(earlier_crash_kinds::kind_of(exit)));
-    (finding.with_evidence(log_evidence(node, &exit.log_tail)), kind)
+    let kind = ViolationKind::from_crash(crash, Some(crash_kinds::kind_of(exit)));
+    finding.with_evidence(log_evidence(node, &exit.log_tail)).with_kind(kind)
 }
 
 /// Returns a note on each crash that is no violation, by the crash's key.

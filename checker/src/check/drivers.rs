@@ -7,10 +7,10 @@ use serde::Deserialize;
 
 use super::assertions::{self, AssertionOutcome, describe_faults_before, quote_message};
 use super::ending;
-use super::kinds::ViolationKind;
 use super::normalized_message::normalize_message;
 use super::timeline::Timeline;
 use crate::escape::printable;
+use crate::finding::ViolationKind;
 use crate::finding::{RuleFinding, ViolationClass};
 use crate::history::History;
 use crate::history::driver_events::{
@@ -65,7 +65,7 @@ fn timed_findings(history: &History, timeline: &Timeline) -> Vec<(u64, RuleFindi
     let mut seen = BTreeSet::new();
     let mut found = assertions::check_assertions(history, timeline);
     found.extend(exits(history).filter_map(|(at_ns, exit)| {
-        let finding = check_exit(&exit, at_ns, timeline)?;
+        let finding = check_exit(&exit, at_ns, timeline)?.with_kind(kind_of_exit(&exit));
         let key = exit.crash.map(|crash| crash.key);
         seen.insert((finding.rule.clone(), finding.verdict, key)).then_some((at_ns, finding))
     }));
@@ -153,18 +153,10 @@ fn check_exit(exit: &DriverExit, at_ns: u64, timeline: &Timeline) -> Option<Rule
     Some(found.with_evidence(output))
 }
 
-/// Returns the finding of each exit. Its kind is the reason that `check` gave, or else the crash.
-pub(super) fn exit_findings_with_kinds(
-    history: &History,
-    timeline: &Timeline,
-) -> Vec<(RuleFinding, ViolationKind)> {
-    let with_kind = |(at_ns, exit): (u64, DriverExit)| {
-        let reason = exit.said.map(|_| normalize_message(split_verdict(&exit.output).0));
-        let kind =
-            ViolationKind::from_crash(exit.crash.as_ref(), reason.filter(|it| !it.is_empty()));
-        Some((check_exit(&exit, at_ns, timeline)?, kind))
-    };
-    exits(history).filter_map(with_kind).collect()
+/// Returns the reason that `check` gave, or else the crash.
+fn kind_of_exit(exit: &DriverExit) -> ViolationKind {
+    let reason = exit.said.map(|_| normalize_message(split_verdict(&exit.output).0));
+    ViolationKind::from_crash(exit.crash.as_ref(), reason.filter(|it| !it.is_empty()))
 }
 
 /// Returns what follows the verdict word in the first line of `output`, and the other lines.

@@ -10,7 +10,6 @@ use super::timeline::InjectionRecord;
 
 /// What one fault did. A name is that of a node (`n1`) or of one of its programs (`n1/etcd`).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct FaultEffect<'a> {
     /// The nodes at which it was aimed. Most partitions have none.
     pub targets: Vec<&'a str>,

@@ -8,7 +8,6 @@ use crate::history::mark::RELAY_BYPASS;
 pub const NOT_SERVING: &str = "the cluster served no request before the first fault";
 
 /// Part of the reason of a skipped fault whose trigger cannot fire in the run.
-#[doc(hidden)]
 pub const NEEDS_FUSE: &str = "needs the FUSE disk, which is not available";
 
 /// The evidence for a `start` command without `check`.
@@ -22,7 +21,6 @@ pub const REFUSED: &str = "refused";
 
 /// Why a fault proves less than its name says.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum FaultRemark<'a> {
     /// It was skipped, because a running cluster was unhealthy from the start.
     ClusterNotServing,

@@ -20,7 +20,7 @@ use crate::finding::RuleFinding;
 use crate::formats::EventOrder;
 use crate::formats::interpret::{
     HistoryInterpretations, Interpretation, NullReadSemantics, SetElementOrigin, UnwrittenValue,
-    has_multi_key_operations, infer_element_origin, initial_flag, with_initial_count,
+    format_init_option, has_multi_key_operations, infer_element_origin, with_initial_count,
     with_initial_value, with_initial_writes,
 };
 use crate::history::History;
@@ -490,7 +490,7 @@ fn recheck_counter_with_inferred_start(
     }
     let alternatives = [
         ("`--init 0`".to_owned(), &result),
-        (format!("`{}`", initial_flag(&first.to_string())), &rechecked),
+        (format!("`{}`", format_init_option(&first.to_string())), &rechecked),
     ];
     conflicting_verdicts_result(
         "a counter was read as nonzero before any add to it was invoked",
@@ -533,7 +533,7 @@ fn recheck_registers_with_inferred_start(
     let (flag, other) = if !has_multi_key_operations(history)
         && unwritten.iter().all(|one| one.value == first.value)
     {
-        (initial_flag(&first.value), with_initial_value(history, &first.value, nulls))
+        (format_init_option(&first.value), with_initial_value(history, &first.value, nulls))
     } else {
         (String::new(), with_initial_writes(history, &unwritten))
     };

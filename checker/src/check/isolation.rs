@@ -9,7 +9,7 @@ use super::timeline::{InjectionRecord, Timeline};
 use super::vacuity::RECORD_READS_REMEDY;
 use super::{CheckAssumptions, CheckResult, ClientCheckResult, operations};
 use crate::finding::{RuleFinding, ViolationClass, vacuous_finding};
-use crate::formats::interpret::initial_flag;
+use crate::formats::interpret::format_init_option;
 use crate::history::History;
 use crate::history::mark::PROMISES;
 use crate::history::operation::Operation;
@@ -403,7 +403,7 @@ fn unknown_initial_value_finding(assumed: &AssumedInitialValue) -> RuleFinding {
         format!(
             "the counter `{key}` may have started at {value}: the history is invalid with `--init \
              nil` and valid with `{}`",
-            initial_flag(value)
+            format_init_option(value)
         )
     } else if assumed.in_list {
         format!(
@@ -414,7 +414,7 @@ fn unknown_initial_value_finding(assumed: &AssumedInitialValue) -> RuleFinding {
         format!(
             "{value} was read from `{key}` but never written: the history is invalid with `--init \
              nil` and valid with `{}`",
-            initial_flag(value)
+            format_init_option(value)
         )
     };
     RuleFinding::new(RULE, Verdict::Unknown, message)

@@ -1,74 +1,35 @@
 //! Tells apart the violations of one rule, such as two anomalies or two crash locations.
 //!
-//! Kinds are stored in corpora and triage files, so they must not change. [`RuleFinding`] is frozen
-//! and has no room for them, so the rules are asked again once a history is known to be invalid.
+//! Kinds are stored in corpora and triage files, so they must not change. Most rules give them
+//! with their findings. Those of client operations take a further search, which happens here.
 
 use std::collections::BTreeSet;
 
 use super::damage::{DamageKind, ViolationAccount};
 use super::distortion::RunDistortion;
+use super::isolation;
 use super::linearizable::{CheckOptions, ModelCheckReport};
 use super::mixed::checked_workloads;
 use super::timeline::Timeline;
 use super::{CheckAssumptions, CheckResult, check_client_operations};
-use super::{crash, drivers, isolation, logs, readiness, siblings};
-use crate::feeds;
-use crate::finding::RuleFinding;
+
+use crate::finding::{RuleFinding, ViolationKind};
 use crate::history::History;
-use crate::history::crashes::CrashIdentity;
+
 use crate::invariants::SESSION_VIOLATIONS;
 use crate::model::{ModelChoice, RegisterGuarantees};
 use crate::transactions::IsolationLevel;
 use crate::verdict::Verdict;
 
 pub use super::crash::crash_notes;
-pub use super::earlier_crash_kinds::crash_signature;
+
 pub use super::normalized_message::normalize_message;
 
 /// The most invalid objects of one workload whose violations are named.
 const NAMED_OBJECTS_MAX: usize = 200;
 
-/// One kind of violation of a rule.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct ViolationKind {
-    /// `None` for the violations that the rule does not tell apart.
-    pub name: Option<String>,
-    /// Describes one such violation, if the finding may be about another.
-    pub example: Option<String>,
-    /// Set if the kind is the key of a recorded crash.
-    pub crash: Option<CrashNaming>,
-}
-
-/// Relates the key of a crash to the names in older corpora and triage files.
-#[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-#[non_exhaustive]
-pub struct CrashNaming {
-    /// The kind that releases up to 0.2.2 would have given it.
-    pub earlier_kind: Option<String>,
-    /// Whether the crash has a known place in the code.
-    pub has_place: bool,
-}
-
-impl ViolationKind {
-    pub(super) fn new(name: Option<&str>, example: Option<String>) -> ViolationKind {
-        ViolationKind { name: name.map(str::to_owned), example, crash: None }
-    }
-
-    /// A history of an earlier release has no `crash`, and keeps its kind.
-    pub(super) fn from_crash(
-        crash: Option<&CrashIdentity>,
-        earlier_kind: Option<String>,
-    ) -> ViolationKind {
-        let Some(crash) = crash else { return ViolationKind::new(earlier_kind.as_deref(), None) };
-        let naming = CrashNaming { earlier_kind, has_place: crash.frame.is_some() };
-        ViolationKind { name: Some(crash.key.clone()), example: None, crash: Some(naming) }
-    }
-}
-
 /// The kinds of one violated finding.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct FindingKinds {
     /// The position of the finding in its result.
     pub finding: usize,
@@ -96,30 +57,9 @@ pub fn violation_kinds(
     let prefix = RunDistortion::earliest_in(history).map(|it| it.undistorted_prefix(history));
     let history = prefix.as_ref().unwrap_or(history);
     let timeline = Timeline::from_history(history);
-    let with_kind =
-        |(finding, name): (RuleFinding, String)| (finding, ViolationKind::new(Some(&name), None));
-    let mut named = crash::check_crashes(history, &timeline);
-    named.extend(
-        logs::forbidden_messages_with_patterns(history, &timeline).into_iter().map(with_kind),
-    );
-    named.extend(drivers::exit_findings_with_kinds(history, &timeline));
-    if violated().any(|(_, it)| it.rule == feeds::FEEDS) {
-        let excuse = readiness::excuse_for_slow_recovery(
-            &timeline,
-            &super::check_recovery(history, &timeline),
-        );
-        for reads_are_valid in [true, false] {
-            named.extend(
-                feeds::check_feeds(history, reads_are_valid, excuse.as_deref())
-                    .kinds
-                    .into_iter()
-                    .map(with_kind),
-            );
-        }
-    }
-    let kinds_of = |finding: &RuleFinding| match named.iter().find(|it| it.0 == *finding) {
-        _ if finding.rule == siblings::RULE => siblings::violation_kinds(history),
-        found => vec![found.map(|it| it.1.clone()).unwrap_or_default()],
+    let kinds_of = |finding: &RuleFinding| match finding.kinds.is_empty() {
+        true => vec![ViolationKind::default()],
+        false => finding.kinds.clone(),
     };
     let mut all: Vec<FindingKinds> = violated()
         .map(|(finding, it)| FindingKinds { finding, kinds: kinds_of(it), damage: None })

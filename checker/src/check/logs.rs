@@ -10,6 +10,7 @@ use super::ending;
 use super::roles::RecordedRole;
 use super::timeline::Timeline;
 use crate::escape::printable;
+use crate::finding::ViolationKind;
 use crate::finding::{RuleFinding, ViolationClass};
 use crate::history::History;
 use crate::history::logged::MatchedLogLine;
@@ -30,7 +31,7 @@ const EVIDENCE_LINES_MAX: usize = 10;
 
 /// Returns a finding for each forbidden pattern that a log matched, and one for conflicting leaders.
 pub(super) fn check_logs(history: &History, timeline: &Timeline) -> Vec<RuleFinding> {
-    let forbidden = forbidden_messages_with_patterns(history, timeline);
+    let forbidden = check_forbidden_messages(history, timeline);
     let conflicts = find_leader_conflicts(history);
     let deciding: Vec<&LoggedLeaderConflict> =
         conflicts.iter().filter(|conflict| conflict.affects_verdict).collect();
@@ -40,7 +41,7 @@ pub(super) fn check_logs(history: &History, timeline: &Timeline) -> Vec<RuleFind
         RuleFinding::violation(LEADERS_RULE, ViolationClass::Safety, message)
             .with_evidence(evidence)
     });
-    forbidden.into_iter().map(|(finding, _)| finding).chain(conflicts).collect()
+    forbidden.into_iter().chain(conflicts).collect()
 }
 
 /// Returns a note if the logs show two leaders in one term, but the run is configured not to count
@@ -115,10 +116,7 @@ pub(super) fn find_forbidden_lines(history: &History, timeline: &Timeline) -> Ve
 }
 
 /// Reports the forbidden messages that nodes logged, once for each pattern.
-pub(super) fn forbidden_messages_with_patterns(
-    history: &History,
-    timeline: &Timeline,
-) -> Vec<(RuleFinding, String)> {
+fn check_forbidden_messages(history: &History, timeline: &Timeline) -> Vec<RuleFinding> {
     let mut by_pattern: Vec<(String, Vec<_>)> = Vec::new();
     let counted = find_forbidden_lines(history, timeline).into_iter().filter(|it| !it.is_excused);
     for ForbiddenLine { node, at_ns, pattern, line, .. } in counted {
@@ -127,7 +125,10 @@ pub(super) fn forbidden_messages_with_patterns(
             None => by_pattern.push((pattern, vec![(node, at_ns, line)])),
         }
     }
-    by_pattern.into_iter().filter_map(|(it, logged)| Some((quote_lines(&logged)?, it))).collect()
+    let findings = by_pattern.into_iter().filter_map(|(pattern, logged)| {
+        Some(quote_lines(&logged)?.with_kind(ViolationKind::new(Some(&pattern), None)))
+    });
+    findings.collect()
 }
 
 /// Builds the finding for the lines that were `logged`, each with its node and time.

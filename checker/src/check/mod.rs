@@ -5,25 +5,21 @@
 //! The result is a pure function of the history and the node traces, so the run itself, a later
 //! `squall check` and another machine all produce the same bytes.
 
-#[doc(hidden)]
 pub mod assertions;
 mod client_ties;
 mod crash;
 mod cut_row;
-#[doc(hidden)]
 pub mod damage;
 mod distortion;
-#[doc(hidden)]
 pub mod drivers;
 mod dropped_keys;
-mod earlier_crash_kinds;
+
 mod ending;
 pub mod evidence;
 mod external;
 pub mod fault_effect;
 mod fault_notes;
 pub mod fault_remarks;
-#[doc(hidden)]
 pub mod final_state;
 mod guessed_outcomes;
 mod heal;
@@ -32,7 +28,6 @@ mod interpretations;
 mod invariant;
 mod isolation;
 mod key_value;
-#[doc(hidden)]
 pub mod kinds;
 mod ledger;
 mod linearizable;
@@ -46,56 +41,41 @@ mod outages;
 mod rare_states;
 mod readiness;
 mod recording_doubts;
-#[doc(hidden)]
 pub mod recovery;
-#[doc(hidden)]
 pub mod roles;
-#[doc(hidden)]
 pub mod serving;
 mod siblings;
 #[cfg(test)]
 mod tests;
-#[doc(hidden)]
 pub mod timeline;
 mod traces;
 mod transactions;
 mod unknown_functions;
 mod unnamed_clients;
-#[doc(hidden)]
 pub mod upgrade;
 mod vacuity;
 
-#[doc(hidden)]
 pub use self::dropped_keys::DROPPED_KEYS;
 use self::dropped_keys::DroppedKeys;
 use self::ending::OnlineViolationConfirmation;
-#[doc(hidden)]
 pub use self::evidence::OPERATIONS_MIN;
 use self::evidence::RunEvidence;
 pub use self::external::check_with_external_model;
-#[doc(hidden)]
 pub use self::guessed_outcomes::{GUESS_RULE, summarize_guess};
-#[doc(hidden)]
 pub use self::interpretations::check_and_choose_interpretation;
 pub use self::interpretations::{check_interpretations, check_interpretations_at_level};
 pub use self::isolation::check_levels;
-#[doc(hidden)]
 pub use self::ledger::NO_REAL_TIME_NOTE;
 pub use self::linearizable::{CheckOptions, ModelCheckReport, ModelChoiceSource};
-#[doc(hidden)]
 pub use self::logs::RULE as LOG_RULE;
-#[doc(hidden)]
 pub use self::mixed::checked_history;
-#[doc(hidden)]
 pub use self::readiness::STALL_MS;
 use self::timeline::Timeline;
 pub use self::transactions::check_transaction_file;
-#[doc(hidden)]
 pub use self::transactions::uses_isolation_checker;
-#[doc(hidden)]
 pub use self::vacuity::is_conclusive;
 use crate::feeds;
-pub use crate::finding::{RuleFinding, ViolationClass};
+pub use crate::finding::{CrashNaming, RuleFinding, ViolationClass, ViolationKind};
 use crate::history::History;
 use crate::history::mark::HistoryHeader;
 use crate::linearizability::LinearizabilityWitness;
@@ -338,8 +318,7 @@ fn check_remaining_rules(
     let slowness_excuse = readiness::excuse_for_slow_recovery(timeline, &recovery_findings);
     let feed_result = feeds::check_feeds(history, reads_are_valid, slowness_excuse.as_deref());
     findings.extend(feed_result.findings);
-    findings
-        .extend(crash::check_crashes(history, timeline).into_iter().map(|(finding, _)| finding));
+    findings.extend(crash::check_crashes(history, timeline));
     findings.extend(drivers::check_drivers(history, timeline));
     findings.extend(logs::check_logs(history, timeline));
     findings.extend(recovery_findings);
@@ -560,15 +539,3 @@ fn collect_notes(
     }
     notes
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    CheckOptions as Judging, CheckResult as Judgement, LOG_RULE as OF_LOGS,
-    ModelCheckReport as Examination, ModelChoiceSource as Chosen, NodeTraceAvailability as Traces,
-    ViolationClass as Class, check_history as judge, check_history_with as judge_with,
-    check_interpretations as judge_interpretations,
-    check_interpretations_at_level as judge_interpretations_at, check_levels as judge_levels,
-    check_transaction_file as judge_transactions, checked_history as examined,
-    uses_isolation_checker as has_levels,
-};

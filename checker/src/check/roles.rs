@@ -19,7 +19,6 @@ pub const FAULT_SCOPE: &str = "fault-scope";
 
 /// A set of nodes that run the same programs.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-#[non_exhaustive]
 pub struct RecordedRole {
     /// Name of the role; empty in a cluster without roles.
     pub name: String,
@@ -53,7 +52,6 @@ impl RecordedRole {
 /// The part of the cluster at which a fault was aimed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct RecordedFaultScope {
     /// The role from which the targets were chosen.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -1,6 +1,6 @@
 //! Summarises the check of multi-value keys ([`crate::siblings`]) as findings over all keys.
 
-use super::kinds::ViolationKind;
+use crate::finding::ViolationKind;
 use crate::finding::{RuleFinding, ViolationClass};
 use crate::history::History;
 use crate::history::operation::{KeyId, Operation};
@@ -32,6 +32,9 @@ pub(super) fn check_siblings(history: &History) -> Vec<RuleFinding> {
                 .map(|indices| overwritten_sibling_finding(history, indices)),
         );
     }
+    if let Some(violation) = findings.first_mut() {
+        violation.kinds = violation_kinds(&anomalies);
+    }
     if let Some((key, SiblingAnomaly::Unjudged(reason))) = unchecked.first() {
         let message = format!("{} could not be checked: {reason}", describe_key(history, *key));
         let more = format_total_if_several(unchecked.len(), "keys could not be checked");
@@ -46,8 +49,7 @@ pub(super) fn check_siblings(history: &History) -> Vec<RuleFinding> {
 }
 
 /// Returns the kinds of the violations in a history that has some.
-pub(super) fn violation_kinds(history: &History) -> Vec<ViolationKind> {
-    let anomalies = siblings::check(history);
+fn violation_kinds<K>(anomalies: &[(K, SiblingAnomaly)]) -> Vec<ViolationKind> {
     let has = |is_it: fn(&SiblingAnomaly) -> bool| anomalies.iter().any(|it| is_it(&it.1));
     let is_phantom = has(|it| matches!(it, SiblingAnomaly::Phantom { .. }));
     let is_lost = has(|it| matches!(it, SiblingAnomaly::Lost { .. }));

@@ -347,11 +347,3 @@ impl Timeline {
         self.injections.iter().filter(|injection| injection.skipped.is_none())
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    ClockFaultBypassReport as ClockWatch, HistoryEndRecord as End, InjectionRecord as Injection,
-    NodeReadinessWait as Readiness, OnlineViolationRecord as SeenOnline,
-    ReadinessWaitReason as WaitedAfter,
-};

@@ -19,7 +19,6 @@ const TEXT_CHARS_MAX: usize = 300;
 /// An event in the course of an upgrade.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "kebab-case")]
-#[non_exhaustive]
 #[allow(missing_docs, reason = "`UpgradeRecord` describes the fields")]
 pub enum UpgradeEvent {
     Planned { variant: String, stages: Vec<String>, first_fault: u64 },
@@ -34,7 +33,6 @@ pub enum UpgradeEvent {
 
 /// The time for which one node was down, without any other fault.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct UpgradeOutage {
     /// The node's name.
     pub node: String,
@@ -64,7 +62,6 @@ impl UpgradeOutage {
 
 /// A planned stage of an upgrade.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct RecordedStage {
     /// One of `old`, `mixed`, `new` and `rolled-back`.
     pub name: String,
@@ -78,7 +75,6 @@ pub struct RecordedStage {
 
 /// All that a history says about its upgrade.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct UpgradeRecord {
     /// The kind of upgrade, such as `calm`.
     pub variant: String,

@@ -44,6 +44,7 @@ use self::delivery::DeliveryLog;
 use self::missing::MissingEventCheck;
 use self::revisions::RevisionLog;
 use self::sequence::LastDeliveryTable;
+use crate::finding::ViolationKind;
 use crate::finding::{RuleFinding, ViolationClass};
 use crate::history::History;
 use crate::history::feeds::FeedFilter;
@@ -120,8 +121,6 @@ pub(crate) struct FeedCheckResult {
     /// One finding for each violated rule. Another is added if too few feed events could be checked
     /// to call the feeds valid.
     pub(crate) findings: Vec<RuleFinding>,
-    /// The findings on violated rules, each with its kind.
-    pub(crate) kinds: Vec<(RuleFinding, String)>,
     /// One-sentence notes on which events were checked and which were not.
     pub(crate) notes: Vec<String>,
 }
@@ -157,8 +156,7 @@ pub(crate) fn check_feeds(
         violations.extend(searched.violation);
         n_unsearched = searched.n_unsearched;
     }
-    let kinds = one_finding_per_rule(violations, slowness_reason);
-    let mut findings: Vec<RuleFinding> = kinds.iter().map(|it| it.0.clone()).collect();
+    let mut findings = one_finding_per_rule(violations, slowness_reason);
     if findings.iter().all(|finding| finding.verdict != Verdict::Invalid) {
         findings.extend(coverage.inconclusive_finding(&context));
     }
@@ -168,7 +166,7 @@ pub(crate) fn check_feeds(
          if the client passes it on, add `feed_filters = true` to the cluster file"
             .into()
     }));
-    FeedCheckResult { findings, kinds, notes }
+    FeedCheckResult { findings, notes }
 }
 
 /// Returns whether, in a run of Squall, the feeds that asked for a prefix got the other keys as a
@@ -253,7 +251,7 @@ fn check_cheap_feed_rules(
 fn one_finding_per_rule(
     mut violations: Vec<FeedViolation>,
     slowness_reason: Option<&str>,
-) -> Vec<(RuleFinding, String)> {
+) -> Vec<RuleFinding> {
     // The sort is stable, so the first violation of each rule stays first.
     violations.light_sort_by_key(|violations| violations.rule);
     let mut findings = Vec::new();
@@ -273,10 +271,8 @@ fn one_finding_per_rule(
             }
             None => RuleFinding::violation(FEEDS, ViolationClass::Safety, message.clone()),
         };
-        findings.push((
-            finding.with_evidence(evidence.iter().cloned().chain(more)),
-            rule.kind().into(),
-        ));
+        let finding = finding.with_evidence(evidence.iter().cloned().chain(more));
+        findings.push(finding.with_kind(ViolationKind::new(Some(rule.kind()), None)));
     }
     findings
 }

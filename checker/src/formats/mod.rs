@@ -466,12 +466,10 @@ fn split_into_records<'a>(
     })
 }
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    ChunkOptions as Chunking, EventOrder as Order, FieldMapping as FieldNames,
-    HistoryFileInterpretations as Understood, HistoryFormat as Format,
-    HistoryInterpretations as Interpretations, ImportedHistory as Import,
-    IndependentKeyMode as Independent, ValueEquality as Spellings,
-    read_interpretations as understand, read_transactions as transactions,
-};
+/// Converts a whole file to text as [`read`] does: from UTF-8, or from UTF-16 by its byte order mark.
+/// Other bytes are [escaped](crate::escape::escape_raw_bytes).
+pub fn decode_text(file: &[u8]) -> String {
+    let mut bytes = Vec::new();
+    std::io::copy(&mut text::decoder(file), &mut bytes).expect("memory is readable");
+    crate::escape::escape_raw_bytes(&bytes).into_owned()
+}

@@ -39,6 +39,15 @@ const TAR_MAGIC: (usize, &[u8]) = (257, b"ustar");
 /// Maximum length of a file excerpt in an error message, in characters.
 const EXCERPT_CHARS_MAX: usize = 40;
 
+/// Names the encoding of a file that begins with ASCII characters of two bytes each.
+fn unmarked_utf16(first_bytes: &[u8]) -> Option<&'static str> {
+    match first_bytes {
+        [1..0x80, 0, 1..0x80, 0, ..] => Some("UTF-16LE"),
+        [0, 1..0x80, 0, 1..0x80, ..] => Some("UTF-16BE"),
+        _ => None,
+    }
+}
+
 /// Describes a file that is not a history, such as a tar archive, and says what to do with it.
 /// Returns `None` if `first_bytes` match no known file type.
 pub(super) fn describe_known_file_type(first_bytes: &[u8]) -> Option<String> {
@@ -51,6 +60,11 @@ pub(super) fn describe_known_file_type(first_bytes: &[u8]) -> Option<String> {
         return Some(
             "a tar archive; extract it with `tar xf FILE` and pass the history file inside".into(),
         );
+    }
+    if let Some(encoding) = unmarked_utf16(first_bytes) {
+        return Some(format!(
+            "encoded as UTF-16 without a byte order mark; type `iconv -f {encoding} -t UTF-8 FILE | squall check -`"
+        ));
     }
     let text = first_bytes.trim_ascii_start();
     let starts_with = |word: &str| {

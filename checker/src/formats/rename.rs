@@ -6,7 +6,7 @@
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 
 use super::edn::EdnForm;
-use super::edn::reader::{EdnItem, EdnReader};
+use super::edn::reader::EdnReader;
 use super::text::{ByteSource, ReadDiagnostics};
 use crate::history::extra_fields::object_fields;
 use crate::history::read::LINE_BYTES_MAX;
@@ -98,23 +98,8 @@ impl FieldRenames {
         let mut reader = EdnReader::new(BufReader::new(source), 1);
         let (diagnostics, mut closer, mut line) = (diagnostics.clone(), None, 1);
         let mut next = move || {
-            while let Some(byte) = reader.skip_blank()? {
-                if closer.is_none() && matches!(byte, b'[' | b'(') {
-                    closer = Some(if byte == b'[' { b']' } else { b')' });
-                    reader.bump(byte)?;
-                    continue;
-                }
-                reader.reset_size_limit();
-                let start = reader.line;
-                let form = match reader.read_item(closer, 0)? {
-                    EdnItem::Form(form) => form.untagged(),
-                    EdnItem::Close => {
-                        closer = None;
-                        continue;
-                    }
-                    EdnItem::Eof => break,
-                };
-                let form = match form {
+            if let Some((form, start)) = reader.read_record(&mut closer)? {
+                let form = match form.untagged() {
                     EdnForm::Map(pairs) => {
                         let mut renamed = Vec::new();
                         self.collect_renamed_edn_fields(pairs, "", &mut renamed);

@@ -40,7 +40,6 @@ const READ_PLACEHOLDER: &str = r#"[["r",null,null]]"#;
 
 /// A parsed history file that contains only transactions.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct TransactionFile {
     /// The detected format of the file.
     pub format: HistoryFormat,

@@ -23,7 +23,7 @@ fn annotation_key(operation: &Operation) -> OperationLineAndProcess {
 /// Extra information about a history imported from another tool, such as TTLs and the original form
 /// of rewritten operations.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct HistoryAnnotations {
+pub struct HistoryAnnotations {
     details: FxHashMap<OperationLineAndProcess, KeyMetadata>,
     /// Each operation's argument and result as they appear in the file. Saved only if the option
     /// `--values alike` rewrote them so that equivalent values compare equal.
@@ -164,15 +164,14 @@ impl HistoryAnnotations {
 
 impl History {
     pub(crate) fn annotations(&self) -> Option<&HistoryAnnotations> {
-        self.values.annotations.as_deref()
+        self.annotations.as_deref()
     }
 
     pub(crate) fn annotations_mut(&mut self) -> &mut HistoryAnnotations {
-        Arc::make_mut(self.values.annotations.get_or_insert_default())
+        Arc::make_mut(self.annotations.get_or_insert_default())
     }
 
     /// Returns whether the history shows which operations precede others in real time.
-    #[doc(hidden)]
     pub fn has_real_time(&self) -> bool {
         self.annotations().is_none_or(|annotations| !annotations.lacks_real_time)
     }

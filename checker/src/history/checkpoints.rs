@@ -13,7 +13,6 @@ pub const READS_SINCE_FIELD: &str = "reads_since_ns";
 /// One pass over all data while no client wrote, with the reads that had to be repeated.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct CheckpointRecord {
     /// One of `opening`, `stage`, `final` and `restart`.
     pub purpose: String,

@@ -10,7 +10,6 @@ pub const CRASH_REPORT: &str = "crash-report";
 /// The facts that tell one crash from others.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct CrashIdentity {
     /// The same in every run with this crash.
     pub key: String,
@@ -40,7 +39,6 @@ impl CrashIdentity {
 /// The circumstances of a crash report.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum CrashContext {
     /// The node printed it. If it explains an exit, a further event says so.
     #[default]
@@ -55,7 +53,6 @@ pub enum CrashContext {
 
 /// A crash report of a node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct NodeCrashEvent {
     /// The node's name.
     pub node: String,

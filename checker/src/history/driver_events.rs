@@ -28,7 +28,6 @@ pub const AUXILIARY_PREFIX: &str = "service-";
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, strum::Display)]
 #[serde(rename_all = "kebab-case")]
 #[strum(serialize_all = "kebab-case")]
-#[non_exhaustive]
 pub enum DriverCommand {
     /// The workload, which runs during the faults.
     Run,
@@ -48,7 +47,6 @@ pub enum DriverCommand {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, strum::VariantNames)]
 #[serde(tag = "f", content = "value", rename_all = "kebab-case")]
 #[strum(serialize_all = "kebab-case")]
-#[non_exhaustive]
 pub enum DriverEvent {
     /// A program declared or evaluated an assertion. Repetitions are not recorded.
     Assertion(AssertionReport),
@@ -113,7 +111,6 @@ impl DriverEvent {
 )]
 #[serde(rename_all = "kebab-case")]
 #[strum(serialize_all = "kebab-case")]
-#[non_exhaustive]
 pub enum AssertionKind {
     /// The condition is true whenever it is evaluated.
     Always,
@@ -129,7 +126,6 @@ pub enum AssertionKind {
 
 /// One declaration or evaluation of an assertion.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct AssertionReport {
     /// The program that reported it, such as `n1`, `driver 2` or `finally`.
     pub source: String,
@@ -196,7 +192,6 @@ impl AssertionReport {
 
 /// The end of one execution of a command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct DriverExit {
     /// The command's field in `[driver]`.
     pub command: DriverCommand,
@@ -228,7 +223,6 @@ pub struct DriverExit {
 /// Why a command ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum DriverEnding {
     /// It exited by itself.
     Exited,
@@ -265,7 +259,6 @@ impl DriverExit {
 
 impl HistoryHeader {
     /// Returns whether Squall recorded a run whose only load came from drivers.
-    #[doc(hidden)]
     pub fn has_only_drivers(&self) -> bool {
         self.workload == DRIVER_WORKLOAD && self.clients == 0 && self.has_nodes_or_faults()
     }

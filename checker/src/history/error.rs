@@ -251,10 +251,6 @@ fn event_type_name(kind: EventType) -> &'static str {
     }
 }
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::HistoryReadError as ReadError;
-
 /// Returns whether `error` may only mean that the JSON `line` ends early, as it does after `1.`.
 pub(crate) fn is_truncated_json(error: &serde_json::Error, line: &[u8]) -> bool {
     error.is_eof() || error.is_syntax() && error.column() >= line.len()

@@ -82,7 +82,3 @@ pub struct HistoryEvent {
     #[serde(flatten)]
     pub extra: Map<String, Value>,
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{EventProcess as Process, HistoryEvent as Event};

@@ -17,7 +17,7 @@ use super::operation::Operation;
 
 /// The extra fields of all lines of one file.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct ExtraFields {
+pub struct ExtraFields {
     names: NameTable,
     /// The JSON texts of all values, concatenated.
     texts: String,
@@ -132,12 +132,7 @@ impl History {
     /// Returns an operation's extra fields as (name, JSON text): first those of its invocation,
     /// then those of its completion.
     pub fn extra_fields(&self, operation: &Operation) -> impl Iterator<Item = (&str, &str)> {
-        self.values
-            .extra_fields
-            .as_deref()
-            .map(|it| it.operation_fields(operation))
-            .into_iter()
-            .flatten()
+        self.extra_fields.as_deref().map(|it| it.operation_fields(operation)).into_iter().flatten()
     }
 
     /// Returns the JSON text of an extra field. The completion's value overrides the invocation's.
@@ -155,24 +150,24 @@ impl History {
 
     /// Returns the names of all extra fields in the file.
     pub fn extra_field_names(&self) -> impl Iterator<Item = &str> {
-        self.values.extra_fields.iter().flat_map(|fields| fields.names())
+        self.extra_fields.iter().flat_map(|fields| fields.names())
     }
 
     /// Attaches the extra fields of the file that this history was read from.
     pub(crate) fn set_extra_fields(&mut self, fields: ExtraFields) {
         let is_empty = fields.entries.is_empty() && fields.info_completion_times.is_empty();
-        self.values.extra_fields = (!is_empty).then(|| Arc::new(fields));
+        self.extra_fields = (!is_empty).then(|| Arc::new(fields));
     }
 
     /// Returns the table of extra fields for a reader to fill, creating it if needed.
     pub(crate) fn extra_fields_mut(&mut self) -> &mut ExtraFields {
-        Arc::make_mut(self.values.extra_fields.get_or_insert_default())
+        Arc::make_mut(self.extra_fields.get_or_insert_default())
     }
 
     /// Returns the table of the file's non-standard fields. It is reference-counted, so the caller
     /// can keep reading it while modifying the history.
     pub(crate) fn shared_extra_fields(&self) -> Arc<ExtraFields> {
-        self.values.extra_fields.clone().unwrap_or_default()
+        self.extra_fields.clone().unwrap_or_default()
     }
 }
 

@@ -426,13 +426,6 @@ fn clamp_line_number(line: u64) -> u32 {
     u32::try_from(line).unwrap_or(u32::MAX)
 }
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    ChangeFeeds as Feeds, FeedFilter as Filter, FeedItem as Item, FeedPayload as What,
-    FeedSubscription as Opening, FeedValue as Content, SubscriptionEnd as End,
-};
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, strum::VariantNames)]
 #[serde(tag = "f", content = "value", rename_all = "kebab-case")]
 #[strum(serialize_all = "kebab-case")]
-#[non_exhaustive]
 pub enum MatchedLogLine {
     /// A node logged a line that matches a forbidden pattern.
     LoggedNever {
@@ -43,7 +42,3 @@ impl MatchedLogLine {
     /// The `f` value of each variant.
     pub const NAMES: &'static [&'static str] = <MatchedLogLine as strum::VariantNames>::VARIANTS;
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::MatchedLogLine as Logged;

@@ -341,10 +341,3 @@ pub enum EndReason {
     /// The harness failed and could not continue.
     HarnessError,
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    FaultStageEvent as FaultStage, HarnessObservation as Finding, HistoryClock as Clock,
-    HistoryHeader as Header, InjectionStage as Stage,
-};

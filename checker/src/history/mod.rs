@@ -39,7 +39,6 @@ pub mod build;
 pub(crate) mod by_key;
 pub mod checkpoints;
 pub(crate) mod chunks;
-#[doc(hidden)]
 pub mod crashes;
 pub mod driver_events;
 pub mod error;
@@ -50,21 +49,17 @@ pub mod feeds;
 pub(crate) mod final_reads;
 pub(crate) mod interval;
 pub(crate) mod line;
-#[doc(hidden)]
 pub mod logged;
 pub mod mark;
 pub(crate) mod micro_operations;
 pub mod names;
 pub mod operation;
 pub(crate) mod pairing;
-#[doc(hidden)]
 pub mod parts;
 mod plain_json;
 pub mod read;
-#[doc(hidden)]
 pub mod register_effect;
 pub mod responses;
-#[doc(hidden)]
 pub mod sessions;
 #[cfg(test)]
 pub(crate) mod testing;
@@ -72,16 +67,12 @@ pub(crate) mod testing;
 mod tests;
 pub(crate) mod tie_order;
 pub(crate) mod ties;
-#[doc(hidden)]
 pub mod time_mapping;
 pub(crate) mod value_map;
 pub(crate) mod value_text;
 pub mod values;
 pub(crate) mod vocabulary;
 pub mod write;
-
-#[doc(hidden)]
-pub use crate::formats;
 
 /// A complete history. Operations hold interned IDs, which the methods resolve to names and values.
 #[derive(Debug, Clone, Default)]
@@ -121,6 +112,10 @@ pub struct History {
     /// null. If it is set, operations store this value as null, so that checkers can always start
     /// from null.
     pub initial: Option<Arc<str>>,
+    /// The non-standard fields of the history's lines.
+    pub extra_fields: Option<Arc<extra_fields::ExtraFields>>,
+    /// What the reader found out about the file.
+    pub annotations: Option<Arc<annotations::HistoryAnnotations>>,
 }
 
 /// An operation whose line in the history file can be interpreted in two ways, so that its effect
@@ -185,7 +180,6 @@ impl NonClientEvent {
     }
 
     /// Parses this mark as an event of a driver or an assertion.
-    #[doc(hidden)]
     pub fn driver_event(&self) -> Option<DriverEvent> {
         if !self.has_actor("harness") || !DriverEvent::NAMES.contains(&self.event.f.as_str()) {
             return None;
@@ -254,7 +248,6 @@ fn is_one_edit_apart(one: &str, other: &str) -> bool {
 
 impl History {
     /// Returns the harness events whose function is `f`, in file order.
-    #[doc(hidden)]
     pub fn harness_events<'a>(&'a self, f: &'a str) -> impl Iterator<Item = &'a HistoryEvent> {
         let lines =
             self.marks.iter().filter(move |mark| mark.event.f == f && mark.has_actor("harness"));
@@ -279,7 +272,6 @@ impl History {
     }
 
     /// Returns the operation that `process` invoked on `line`.
-    #[doc(hidden)]
     pub fn operation_on_line(&self, line: u64, process: u64) -> Option<&Operation> {
         let from = self.operations.partition_point(|it| it.invoke_line() < line);
         let is_it = |it: &&Operation| (it.invoke_line(), it.process) == (line, process);
@@ -398,13 +390,6 @@ pub(crate) fn replace_nulls<'a>(json: &'a str, replacement: &str) -> Cow<'a, str
     }
     Cow::Owned(replaced + &json[copied..])
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    AmbiguousOperation as Doubt, NonClientEvent as Mark, TruncatedLine as CutLine,
-    time_mapping as moments,
-};
 
 #[cfg(test)]
 mod value_display_tests {

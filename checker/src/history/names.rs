@@ -57,7 +57,3 @@ impl NameTable {
         self.names.iter().map(AsRef::as_ref)
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::NameTable as Names;

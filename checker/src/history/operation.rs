@@ -164,10 +164,6 @@ impl Operation {
     }
 }
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{OpFunction as Function, SmallNameId as SmallId};
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -122,10 +122,3 @@ impl ConcurrentWorkload {
         }
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    ConcurrentWorkload as Part, SkippedWorkload as LeftOut, covers_all_operations as cover,
-    skipped_workloads as left_out, workload_parts as parts,
-};

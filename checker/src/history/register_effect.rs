@@ -81,7 +81,6 @@ impl RegisterEffect {
 }
 
 /// Returns the value that a write or compare-and-set tried to store, whatever its outcome.
-#[doc(hidden)]
 pub fn attempted_value(history: &History, operation: &Operation) -> Option<ValueId> {
     match operation.f {
         OpFunction::Write => Some(operation.argument),

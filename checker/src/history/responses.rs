@@ -32,7 +32,6 @@ pub const CLIENT_NOTE_EVENT: &str = "client-note";
 )]
 #[serde(rename_all = "kebab-case")]
 #[strum(serialize_all = "kebab-case")]
-#[non_exhaustive]
 pub enum ResponseMeaning {
     /// The update took effect.
     Ok,
@@ -65,7 +64,6 @@ pub enum ResponseMeaning {
 )]
 #[serde(rename_all = "kebab-case")]
 #[strum(serialize_all = "kebab-case")]
-#[non_exhaustive]
 pub enum MeaningBasis {
     /// The cluster file, the client or the protocol says so.
     Declared,
@@ -79,7 +77,6 @@ pub enum MeaningBasis {
 /// The responses that differ only in keys, values, times and addresses.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct ResponseForm {
     /// Its number within the run.
     pub id: u64,
@@ -103,7 +100,6 @@ pub struct ResponseForm {
 
 /// The two lines of a cluster file of which one replaces a guess.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ResponseDeclarations {
     /// The table in which they belong, such as `http`.
     pub table: String,

@@ -74,16 +74,6 @@ impl History {
             || self.twin_order().is_some_and(|it| !it.processes_in_row_order.is_empty())
     }
 
-    /// Returns the history with ties in the order of the rows, if that differs. The isolation proofs
-    /// of releases up to 0.2.2 number their transactions in that order.
-    #[doc(hidden)]
-    pub fn with_ties_in_row_order(&self) -> Option<History> {
-        self.twin_order()?;
-        let mut earlier = self.clone();
-        earlier.annotations_mut().twin_order = None;
-        Some(earlier)
-    }
-
     /// Returns the indices of each client's operations, in the order of their positions.
     pub(crate) fn operations_by_client(&self) -> Vec<Vec<u32>> {
         let sessions = Sessions::from_names(self);

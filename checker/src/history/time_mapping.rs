@@ -44,7 +44,6 @@ pub struct RetimedEvent {
 
 impl TimeMapping {
     /// Converts an event's timestamp, as the checker uses it, back to the timestamp in the file.
-    #[doc(hidden)]
     pub fn to_file_time_ns(&self, time_ns: u64) -> u64 {
         match self {
             TimeMapping::Recorded | TimeMapping::Counted => time_ns,
@@ -120,10 +119,6 @@ impl History {
         }
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{RetimedEvent as Placed, TimeMapping as Moments};
 
 #[cfg(test)]
 mod tests {

@@ -16,8 +16,6 @@ use hashbrown::HashTable;
 use rustc_hash::{FxBuildHasher, FxHashMap};
 use serde_json::value::RawValue;
 
-use super::annotations::HistoryAnnotations;
-use super::extra_fields::ExtraFields;
 use super::plain_json::{PLAIN_DEPTH_MAX, canonicalize_plain, is_canonical_and_no_pair};
 
 /// The ID of a value. Within one history, IDs are equal exactly if their values are.
@@ -110,12 +108,6 @@ const FIRST_SMALL_PAIR: i64 = -5;
 pub struct ValueTable {
     /// The copies of a history share their values until one of them adds a value.
     interned: Arc<InternedValues>,
-    /// The non-standard fields of the history's lines. They are stored here because `History` is a
-    /// released type and cannot gain a field.
-    pub(super) extra_fields: Option<Arc<ExtraFields>>,
-    /// The history's annotations. They are stored here because `History` is a released type and
-    /// cannot gain a field.
-    pub(super) annotations: Option<Arc<HistoryAnnotations>>,
 }
 
 /// The entries of a [`ValueTable`]. The hash tables are never iterated, so their order cannot

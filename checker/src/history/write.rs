@@ -106,7 +106,3 @@ fn write_line(out: &mut Vec<u8>, line: &impl Serialize) {
         .expect("writing to a Vec cannot fail, and all keys are strings");
     out.push(b'\n');
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::OperationLineValue as LineValue;

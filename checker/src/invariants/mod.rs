@@ -55,11 +55,9 @@ use self::object::{ObjectHistory, TimedOperation};
 pub(crate) use self::owned_lock::{has_fencing_tokens, has_stale_fencing_token};
 pub(crate) use self::semaphore::max_permits_held;
 pub(crate) use self::tolerant_set::DURABLE_SET;
-#[doc(hidden)]
 pub(crate) use self::violation::{InvariantViolation, OperationFormatter, WitnessOperation};
 pub(crate) use self::weak_register::lost_keys;
 pub(crate) use self::weak_register::sessions::SESSION_VIOLATIONS;
-#[doc(hidden)]
 pub use self::weak_register::unsettled_keys;
 pub(crate) use self::weak_register::{
     describe_reliance_on_unknown_write, kept_guarantees, untested_guarantees,
@@ -67,9 +65,6 @@ pub(crate) use self::weak_register::{
 use crate::history::History;
 use crate::history::operation::{Operation, Outcome};
 use crate::model::ModelChoice;
-
-#[doc(hidden)]
-pub use crate::linearizability::general::invariant::check;
 
 /// The violation found in an object, if any, or `Err` with the reason why the verdict is unknown
 /// (lower case, no full stop).

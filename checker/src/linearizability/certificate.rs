@@ -240,7 +240,3 @@ fn candidate_ops_for_value(
         side
     })
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::ConflictingValueOps as Side;

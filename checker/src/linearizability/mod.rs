@@ -15,7 +15,7 @@
 //!   state, linearizes an operation only when a return requires it, and prunes dominated states.
 //!
 //! Each algorithm's module header argues its correctness. A [`certificate`] proves a violation and
-//! an `order` proves validity; [`RegisterProof`] serialises either, [`verify`] replays it and
+//! an `order` proves validity; [`RegisterProof`] serialises either, [`replay()`] checks it and
 //! [`witness`] explains it to a person. The general search (Wing and Gong 1993) is exponential in
 //! the concurrency where one sort suffices, so [`general`] uses it only for the other models.
 //!
@@ -160,24 +160,6 @@ pub fn check_with(history: &History, options: &Options<'_>) -> Vec<KeyResult> {
     })
 }
 
-/// Returns a proof for each of `results`, which must come from the same history and options.
-/// Linearizations are recomputed, which costs as much as the check.
-pub fn proofs(
-    history: &History,
-    results: &[KeyResult],
-    options: &Options<'_>,
-) -> Vec<RegisterProof> {
-    let (registers, by_key) = index_history(history, options.threads);
-    let weight = |result: &KeyResult| result.operations as u64;
-    let key_options = options.per_key_options(results.len());
-    parallel::map(results, options.threads, weight, |result| {
-        let order = (result.verdict == Verdict::Valid).then(|| {
-            key::compute_linearization(&registers, by_key.indices(result.key), &key_options)
-        });
-        RegisterProof::new(history, result, order.flatten())
-    })
-}
-
 /// Returns the result with the earliest violation, going by the time at which the history proves
 /// it. Returns `None` if no result is invalid.
 pub fn first_violation(results: &[KeyResult]) -> Option<&KeyResult> {
@@ -259,12 +241,3 @@ fn check_key(
     tests::verification::assert_proof_verifies(history, &result, options);
     result
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    ConflictingValueOps as Side, FailingOperation as Heart, LinearizabilityWitness as Witness,
-    ProofConclusion as Proved, ProofError as Wrong, RegisterOpRef as Place, RegisterProof as Proof,
-    RegisterWindow as Window, SearchCutoff as Ended, SearchStopCallback as Stop,
-    WitnessRow as WitnessOperation, first_object_violation as first_violation_of,
-};

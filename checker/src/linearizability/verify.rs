@@ -1,19 +1,16 @@
-//! Verifies a register proof in one pass, independently of how it was found.
+//! Verifies the certificate of an invalid register in one pass, independently of how it was found.
 //!
-//! A valid verdict relies only on `replay`: fifty lines that share nothing with the algorithms but
-//! the history. An invalid verdict relies on this file, which has one short rule per kind of
+//! There is one short rule per kind of
 //! certificate. These rules share with the algorithms the operations' effects, the precedence rule
 //! (`a` precedes `b` if a's return plus the clock error is before b's invocation) and, for windows
 //! of more than twenty operations, the search.
 
-mod replay;
 mod window;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
-pub use self::replay::OrderVerifier;
 use super::certificate::{Certificate, ConflictingValueOps};
 use super::effect::RegisterEffect;
 use super::time::RegisterOpRef;
@@ -26,27 +23,8 @@ use crate::history::values::ValueId;
 #[error("{0}")]
 pub struct RegisterProofError(&'static str);
 
-impl RegisterProofError {
-    pub(super) fn new(reason: &'static str) -> RegisterProofError {
-        RegisterProofError(reason)
-    }
-}
-
 fn require(holds: bool, message: &'static str) -> Result<(), RegisterProofError> {
     if holds { Ok(()) } else { Err(RegisterProofError(message)) }
-}
-
-/// Replays `order` (indices into [`History::operations`]) as a linearization of the register `key`.
-///
-/// # Errors
-/// If the order omits or repeats an operation, violates real time, or has a read that does not
-/// return the last value written.
-pub fn verify_order(
-    history: &History,
-    key: Option<KeyId>,
-    order: &[usize],
-) -> Result<(), RegisterProofError> {
-    OrderVerifier::new(history).verify_order(key, order)
 }
 
 /// Checks that `certificate` proves the register `key` not linearizable.
@@ -406,10 +384,3 @@ impl<'a> CertificateVerifier<'a> {
         first.is_none_or(|first| returned_before(self.history, first, then.invoked_ns))
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    OrderVerifier as Replay, RegisterProofError as Rejection, verify_certificate as invalid,
-    verify_order as valid,
-};

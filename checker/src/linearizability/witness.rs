@@ -248,7 +248,6 @@ impl LinearizabilityWitness {
     }
 
     /// Looks up the operations of the rows in the history, other than merged ones.
-    #[doc(hidden)]
     pub fn cited<'a>(&self, history: &'a History) -> Vec<&'a Operation> {
         let rows = self.operations.iter().filter(|row| row.folded == 0);
         rows.filter_map(|row| history.operation_on_line(row.invoke_line, row.process)).collect()
@@ -343,10 +342,3 @@ fn value_json(history: &History, operation: &Operation) -> String {
     };
     value.map_or_else(|| "null".to_owned(), |value| history.display_value(value).into_owned())
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    FailingOperation as Heart, LinearizabilityWitness as Witness, WitnessRow as WitnessOperation,
-    WitnessRowText as Shown,
-};

@@ -195,12 +195,3 @@ pub trait Model {
         size_of_val(state)
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    CasRegisterModel as CasRegister, CounterModel as Counter, KvMicroOp as Micro, KvModel as Kv,
-    ModelCall as Call, ModelValue as Value, MutexModel as Mutex, OperationScope as Touches,
-    QueueModel as Queue, RegisterModel as Register, SetModel as Set,
-    UnsupportedOperation as Foreign,
-};

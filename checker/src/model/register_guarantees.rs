@@ -2,7 +2,6 @@
 
 /// One or more weak guarantees of a register. docs/models.md defines them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
 pub struct RegisterGuarantees(u8);
 
 /// Every combination, with its name. `regular` includes the two guarantees that it implies.

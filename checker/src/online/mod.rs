@@ -247,11 +247,3 @@ fn clamp_time(time_ns: u64) -> i64 {
 fn operation_ref(index: u32) -> RegisterOpRef {
     RegisterOpRef::from(Some(index))
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    OnlineCompletion as Ended, OnlineRegisterChecker as Online, OnlineRequest as Asked,
-    OnlineStateSize as Size, OnlineValue as Value, OnlineViolation as Violation,
-    UncheckableKey as LeftKey,
-};

@@ -13,7 +13,6 @@ use crate::linearizability::RegisterOpRef;
 ///
 /// The k of a history is the largest k of its registers.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum KAtomicity {
     /// Each read returns the last value: the registers are linearizable.
     One,

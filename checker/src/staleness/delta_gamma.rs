@@ -24,7 +24,6 @@ use crate::sorting::LightSort as _;
 /// There is one measurement per conflict. A conflict is a written value that the history places
 /// both before and after an older value, as a stale read does.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub struct DeltaGamma {
     /// For each ordering conflict, how much earlier reads would have to start to remove it. Sorted
     /// in ascending order, so the last entry is the history's Δ.

@@ -57,12 +57,3 @@ pub use self::delta_gamma::{DeltaGamma, delta_gamma};
 pub use self::reads::{StaleReadStats, StalenessHistogramBucket, stale_reads};
 pub use self::registers::RegistersByKey;
 pub use self::sessions::{SessionViolations, client_of, session_violations};
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    DeltaGamma as Gaps, KAtomicity as Atomicity, RegistersByKey as Registers,
-    SessionViolations as SessionBreaches, StaleReadStats as StaleReads,
-    StalenessHistogramBucket as Visibility, delta_gamma as gaps,
-    session_violations as session_breaches,
-};

@@ -11,7 +11,6 @@ use crate::sorting::LightSort as _;
 
 /// Counts of the stale reads in a history and of the writes that they missed.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub struct StaleReadStats {
     /// Number of successful reads.
     pub all: u64,
@@ -28,7 +27,6 @@ pub struct StaleReadStats {
 
 /// A histogram bucket of reads that began a similar time after a write was acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct StalenessHistogramBucket {
     /// The bucket's lower bound on the delay between a write's acknowledgement and the read's
     /// invocation.

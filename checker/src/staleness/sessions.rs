@@ -26,7 +26,6 @@ use crate::sorting::LightSort as _;
 
 /// Number of reads that violated each session guarantee.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub struct SessionViolations {
     /// Reads that missed an earlier write of the same client.
     pub read_your_writes: u64,

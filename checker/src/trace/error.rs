@@ -21,7 +21,6 @@ impl fmt::Display for TraceError {
 
 /// The reason why a trace line is unreadable.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum TraceErrorKind {
     /// The source could not be opened or read.
     #[error("{0}")]

@@ -261,12 +261,3 @@ impl QuorumOperationOutcome {
         }
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    InMemoryQuorumEvent as Heard, InternedName as Name, QuorumCompletion as Done,
-    QuorumEventKind as What, QuorumFunction as Function, QuorumOperationOutcome as Outcome,
-    QuorumTraceSettings as Settings, ReplicaReadReply as Reply, TraceVersion as Version,
-    TraceVersionVector as Vector,
-};

@@ -23,7 +23,6 @@ mod convergence;
 mod definite_failure;
 mod envelope;
 mod error;
-#[doc(hidden)]
 pub mod event;
 mod holdings;
 mod intersection;
@@ -287,10 +286,3 @@ fn format_violation_count(n_violations: u64) -> Option<String> {
     (n_violations > 1)
         .then(|| format!("this is the first of {n_violations} violations of this rule"))
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    FaultFreePeriod as Calm, SafetyOrLiveness as Promise, TraceCheckRunInfo as Conditions,
-    TraceViolation as Violation,
-};

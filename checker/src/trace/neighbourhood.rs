@@ -72,10 +72,3 @@ pub struct DiagramMessage {
     /// The Raft term that the message carries.
     pub term: u64,
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    DiagramEvent as NeighbourEvent, DiagramLane as Lane, DiagramMessage as NeighbourMessage,
-    SpaceTimeDiagram as Neighbourhood,
-};

@@ -157,7 +157,6 @@ pub struct TxnHistory {
 
 /// Why a history cannot be checked as transactions. Messages are lower case, without a full stop.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum TxnHistoryError {
     /// A key is both a register and a list.
     #[error("key `{0}` is used both as a register (write) and as a list (append)")]
@@ -529,10 +528,3 @@ pub struct TxnCompletion {
     /// Whether the transaction committed, aborted or is indeterminate.
     pub outcome: Outcome,
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    TxnCompletion as Ended, TxnHistory as Transactions, TxnHistoryBuilder as Builder,
-    TxnHistoryError as Refused, TxnKey as Key, TxnReadResult as Seen, TxnValue as Value,
-};

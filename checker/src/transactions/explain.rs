@@ -21,7 +21,6 @@ const SHOWN_ELEMENTS_MAX: usize = 4;
 
 /// A set of transactions that violates an isolation level, with an explanation.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct IsolationViolation {
     /// The weakest level that the transactions violate.
     pub level: IsolationLevel,
@@ -47,7 +46,6 @@ pub struct IsolationViolation {
 
 /// One transaction of a violation, prepared for display.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct WitnessTransaction {
     /// The index of the transaction in the whole history.
     pub place: u32,
@@ -60,7 +58,6 @@ pub struct WitnessTransaction {
 
 impl IsolationViolation {
     /// Returns the escaped name of the process of one of the transactions.
-    #[doc(hidden)]
     pub fn process_name(&self, process: u64) -> String {
         let at = self.transactions.iter().position(|it| it.transaction.process == process);
         let name = at.and_then(|at| self.process_names.get(at));

@@ -19,7 +19,6 @@ use crate::history::values::ValueId;
 
 /// The operations of a history, converted to transactions.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct ConvertedOperations {
     /// The converted transactions, in invocation order.
     pub transactions: TxnHistory,
@@ -35,7 +34,6 @@ pub struct ConvertedOperations {
 /// Why operations cannot be converted to transactions. Messages are lower case, without a full
 /// stop.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum TxnConversionError {
     /// An operation is not a read, write, compare-and-set, append or a transaction of those.
     #[error("line {line}: `{function}` is not a read, a write, a compare-and-set or an append")]

@@ -8,7 +8,6 @@ use std::str::FromStr;
 /// Up to [`Isolation::Serializable`], later variants are stronger, except that
 /// [`Isolation::RepeatableRead`] differs from it only for predicate reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
 pub enum Isolation {
     /// The writes of two transactions are not interleaved (Adya's PL-1).
     ReadUncommitted,
@@ -105,7 +104,6 @@ const TRANSITIVE: &str = "transitive";
 
 /// The session or real-time order that a level requires in addition to its isolation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
 pub enum OrderConstraint {
     /// Neither session nor real-time order is required.
     Free,
@@ -274,10 +272,6 @@ impl FromStr for IsolationLevel {
             .ok_or_else(|| UnknownLevel::new(text, &name))
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{IsolationLevel as Level, OrderConstraint as Order};
 
 #[cfg(test)]
 mod tests {

@@ -98,7 +98,6 @@ const STOPPED_REASON: &str = "the check was stopped before it finished";
 
 /// Limits on the work that an isolation check may do.
 #[derive(Clone, Copy)]
-#[non_exhaustive]
 pub struct Options<'a> {
     /// Work limit for each isolation level: the number of dependency edges that the search for a
     /// version order may visit.
@@ -151,7 +150,6 @@ pub struct AmbiguousReadError {
 
 /// A value that the store may have held before the first transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct AssumedInitialValue {
     /// The key that was read.
     pub key: String,
@@ -165,7 +163,6 @@ pub struct AssumedInitialValue {
 
 /// The isolation levels that a history satisfies, violates or leaves undecided.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct IsolationReport {
     /// The strongest levels that are known to hold.
     pub strongest: Vec<IsolationLevel>,
@@ -718,14 +715,3 @@ fn count_reads(history: &TxnHistory) -> usize {
     };
     ended.map(|txn| history.ops_of(txn).iter().filter(is_read).count()).sum()
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    AmbiguousReadError as Ambiguous, AssumedInitialValue as Before,
-    ConvertedOperations as FromOperations, InvalidLevelProof as NotProved, IsolationLevel as Level,
-    IsolationReport as Levels, IsolationViolation as Violation, OrderConstraint as Order,
-    ScannedTransactions as Scanned, TxnConversionError as NotTransactions,
-    WitnessTransaction as Shown, convert_operations as of_operations,
-    extract_transactions as all_of, parse_transactions as of_history,
-};

@@ -64,10 +64,6 @@ impl OnlineTxnChecker {
     }
 }
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::OnlineTxnChecker as Online;
-
 #[cfg(test)]
 mod tests {
     use super::*;

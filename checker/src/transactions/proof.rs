@@ -20,6 +20,7 @@ use super::saturation;
 use super::subhistory::subhistory;
 use super::visibility::find_visibility_violations;
 use super::writers::WriterIndex;
+use crate::stored::earlier_meaning_of;
 
 /// Maximum number of transactions for which a proof is verified by trying all orders.
 const BRUTE_FORCE_TXNS_MAX: usize = 8;
@@ -27,10 +28,8 @@ const BRUTE_FORCE_TXNS_MAX: usize = 8;
 /// A verifiable certificate that one isolation level holds or is violated.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
-#[non_exhaustive]
 pub enum LevelProof {
     /// The level holds.
-    #[non_exhaustive]
     Holds {
         /// The short name of the level.
         level: String,
@@ -39,7 +38,6 @@ pub enum LevelProof {
         order: Vec<u32>,
     },
     /// The level is violated.
-    #[non_exhaustive]
     Broken {
         /// The short name of the level.
         level: String,
@@ -101,13 +99,7 @@ pub(super) fn verify_proof(
             let replayed =
                 |level| ProofReplay::new(history, level, order)?.run().map(|()| (level, true));
             let level = parse_level(level)?;
-            replayed(level).or_else(|error| {
-                // Proofs from older releases use `causal` to mean the level without session order.
-                let older = IsolationLevel { order: OrderConstraint::Free, ..level };
-                let is_older =
-                    (level.isolation, level.order) == (Isolation::Causal, OrderConstraint::Session);
-                if is_older { replayed(older) } else { Err(error) }
-            })
+            replayed(level).or_else(|error| earlier_meaning_of(level).map_or(Err(error), replayed))
         }
         LevelProof::Broken { level, transactions } => {
             let level = parse_level(level)?;

@@ -37,7 +37,6 @@ pub fn scan(
 
 /// The transactions of a scanned file, and whether their timestamps have ties.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct ScannedTransactions {
     /// The transactions, in invocation order.
     pub transactions: TxnHistory,

@@ -137,7 +137,11 @@ fn fuzz_checkers(history: &History) {
             (Verdict::Valid, None) => {
                 let order = linearization_with(history, result.key, &options)
                     .expect("what is valid has an order");
-                assert_eq!(verify::verify_order(history, result.key, &order), Ok(()), "{order:?}");
+                assert_eq!(
+                    crate::order_oracle::verify_order(history, result.key, &order),
+                    Ok(()),
+                    "{order:?}"
+                );
             }
             _ => assert!(result.reason.is_some(), "{result:?}"),
         }

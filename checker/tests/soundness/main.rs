@@ -12,6 +12,8 @@ mod injected_registers;
 mod lines;
 mod million;
 mod oracle;
+#[path = "../../src/linearizability/tests/order_oracle.rs"]
+mod order_oracle;
 mod random;
 mod set_results;
 #[path = "../common/simulate.rs"]
@@ -19,3 +21,5 @@ mod simulate;
 mod ties;
 mod transaction_files;
 mod verified;
+
+use squall_checker::history;

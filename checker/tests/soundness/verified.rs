@@ -46,8 +46,10 @@ pub(crate) fn check_as_registers(history: &History) -> Result<VerifiedVerdict, P
 fn verify_register_proof(history: &History, result: &KeyResult) -> Result<(), ProofFailure> {
     let order = linearization(history, result.key);
     match (result.verdict, &result.certificate, order) {
-        (Verdict::Valid, None, Some(order)) => verify::verify_order(history, result.key, &order)
-            .map_err(|rejection| format!("{rejection}, {order:?}")),
+        (Verdict::Valid, None, Some(order)) => {
+            crate::order_oracle::verify_order(history, result.key, &order)
+                .map_err(|rejection| format!("{rejection}, {order:?}"))
+        }
         (Verdict::Invalid, Some(certificate), None) => {
             verify::verify_certificate(history, result.key, certificate)
                 .map_err(|rejection| rejection.to_string())?;

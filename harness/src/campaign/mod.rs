@@ -14,7 +14,7 @@ mod child;
 pub(crate) mod compare;
 mod deadline;
 mod duration;
-pub mod fuzz;
+pub(crate) mod fuzz;
 pub(crate) mod gate;
 mod job_identity;
 pub(crate) mod live;
@@ -26,7 +26,7 @@ mod reproduce;
 pub(crate) mod shrink;
 mod target_failure;
 pub(crate) mod trends;
-pub mod zoo;
+pub(crate) mod zoo;
 
 pub(crate) use self::account::JobAccount;
 pub(crate) use self::assertion_tally::AssertionCounts;

@@ -9,9 +9,9 @@ use squall_checker::check::assertions::{assertion_rule, quote_message};
 
 use crate::exit::usage;
 use crate::results::failure_key::{FOREIGN_SYSTEM, FailureKey};
-use crate::results::older_names::parse_typed_name;
 use crate::results::run_outcome::{RunOutcome, RunViolation};
 use crate::results::symptom::{AnomalyShape, Symptom};
+use crate::results::typed_failure_name::parse_typed_name;
 use crate::sim::is_supported_system;
 
 /// The options that select which violation of a run is to be reproduced.

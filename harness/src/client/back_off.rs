@@ -14,7 +14,7 @@ const BACK_OFF_MS_MAX: u64 = 250;
 /// One client's exponential back-off with full jitter, so that clients which lost a node together
 /// do not return together (Brooker, "Exponential Backoff And Jitter", 2015).
 #[derive(Debug, Clone)]
-pub struct BackOff {
+pub(crate) struct BackOff {
     /// Number of attempts since a node was last reached.
     misses: u32,
     rng: ChaCha8Rng,
@@ -22,7 +22,7 @@ pub struct BackOff {
 
 impl BackOff {
     /// Creates the back-off of one client, which gets its own random stream.
-    pub fn new(seed: u64, client_index: u32) -> BackOff {
+    pub(crate) fn new(seed: u64, client_index: u32) -> BackOff {
         let mut key = [0u8; 32];
         key[..8].copy_from_slice(&seed.to_le_bytes());
         key[8..23].copy_from_slice(b"client.back-off");
@@ -32,12 +32,12 @@ impl BackOff {
     }
 
     /// Records whether an attempt reached its node. Success resets the back-off.
-    pub fn record_attempt(&mut self, was_reached: bool) {
+    pub(crate) fn record_attempt(&mut self, was_reached: bool) {
         self.misses = if was_reached { 0 } else { self.misses.saturating_add(1) };
     }
 
     /// Returns a random pause before the next attempt, or `None` if the last one reached its node.
-    pub fn next_delay(&mut self) -> Option<Duration> {
+    pub(crate) fn next_delay(&mut self) -> Option<Duration> {
         let doublings = self.misses.checked_sub(1)?;
         let bound_ms = BACK_OFF_MS_FIRST
             .checked_shl(doublings.min(16))
@@ -47,7 +47,7 @@ impl BackOff {
     }
 
     /// Returns a uniformly random pause of up to `bound_ns` before a retry.
-    pub fn jitter_ns(&mut self, bound_ns: u64) -> u64 {
+    pub(crate) fn jitter_ns(&mut self, bound_ns: u64) -> u64 {
         self.rng.random_range(0..=bound_ns)
     }
 }

@@ -260,7 +260,10 @@ impl ClientOperationTracker {
 }
 
 /// Turns an indeterminate outcome into a definite failure if the request changes nothing.
-pub fn fail_indeterminate_read(request: &StoreRequest, outcome: ClientOutcome) -> ClientOutcome {
+pub(crate) fn fail_indeterminate_read(
+    request: &StoreRequest,
+    outcome: ClientOutcome,
+) -> ClientOutcome {
     match outcome {
         ClientOutcome::Unknown(note) if request.is_read_only() => ClientOutcome::Failed(note),
         outcome => outcome,

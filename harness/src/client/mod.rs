@@ -11,17 +11,14 @@ pub(crate) mod final_reads;
 mod lifecycle;
 pub(crate) mod raw_exchange;
 mod session;
+mod store_client;
 
-pub use self::back_off::BackOff;
-pub use self::bind::NodeBinding;
+pub use self::store_client::StoreClient;
+
+pub(crate) use self::back_off::BackOff;
+pub(crate) use self::bind::NodeBinding;
 pub(crate) use self::choice::{EXPECTED_ERRORS, NextNode, NodeSelector, stays_on_its_node};
+pub(crate) use self::lifecycle::fail_indeterminate_read;
 pub(crate) use self::lifecycle::{AttemptDecision, ClientOperationTracker};
-pub use self::lifecycle::{ClientIndex, ClientStats, fail_indeterminate_read};
+pub use self::lifecycle::{ClientIndex, ClientStats};
 pub(crate) use self::session::StoreSession;
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    ClientIndex as Seat, ClientStats as ClientReport, NodeBinding as Bind,
-    fail_indeterminate_read as settle,
-};

@@ -1,9 +1,5 @@
-//! Lets the caller of a client see what the client sent and received.
-//!
-//! The released trait `StoreClient` returns only outcomes, and clients wrap each other. The text
-//! therefore travels beside the call, in a task-local variable.
+//! The text that a client sent and received, and what it means.
 
-use std::cell::RefCell;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -20,13 +16,9 @@ use crate::text_form::fixed_parts_of_response;
 /// Longer requests and responses are cut where they are quoted or saved.
 const QUOTE_CHARS_MAX: usize = 400;
 
-tokio::task_local! {
-    static CURRENT: RefCell<RawExchange>;
-}
-
 /// The last request of an operation and its response, as far as the client has them as text.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct RawExchange {
+pub struct RawExchange {
     pub(crate) request: Option<String>,
     pub(crate) response: Option<RawResponse>,
     /// What the meaning of `response` rests on.
@@ -35,18 +27,6 @@ pub(crate) struct RawExchange {
     pub(crate) declarations: Option<ResponseDeclarations>,
     /// Whether the result is in a body without a length, whose end looks like the death of its node.
     pub(crate) may_be_cut: bool,
-}
-
-impl RawExchange {
-    /// Awaits a call of a client, and returns what the client reported meanwhile.
-    pub(crate) async fn observe<T>(call: impl Future<Output = T>) -> (T, RawExchange) {
-        CURRENT.scope(RefCell::default(), async { (call.await, CURRENT.with(RefCell::take)) }).await
-    }
-
-    /// Changes what [`RawExchange::observe`] returns, if a caller observes this task.
-    pub(crate) fn report(change: impl FnOnce(&mut RawExchange)) {
-        let _ = CURRENT.try_with(|current| change(&mut current.borrow_mut()));
-    }
 }
 
 /// The HTTP status, the exit code, or the completeness of a TCP response.

@@ -188,7 +188,7 @@ mod tests {
     fn typed_arguments_are_repeated_without_defaults_and_hidden_flags() {
         let words = ["run", "-v", "--offset=-5", "it's.toml", "--supervised", "--offset", "7"];
         let typed = TypedArguments::parse::<SampleArgs>(words);
-        assert_eq!(repeated(&typed), r"squall run 'it'\''s.toml' --offset=-5 --offset 7 --verbose");
+        assert_eq!(repeated(&typed), r#"squall run "it's.toml" --offset=-5 --offset 7 --verbose"#);
         let changed = typed.without(&[TypedArguments::POSITIONAL, "--verbose"]).with("--offset", 1);
         assert_eq!(repeated(&changed), "squall run --offset 1");
     }

@@ -55,7 +55,7 @@ macro_rules! catalogue {
             }
 
             /// Returns a short description of what the feature is used for.
-            pub fn purpose(self) -> &'static str {
+            pub(crate) fn purpose(self) -> &'static str {
                 match self { $(Feature::$variant => $purpose,)+ }
             }
         }
@@ -130,7 +130,7 @@ catalogue! {
 
 impl Feature {
     /// Returns the feature called `name`, or `None` if there is no such feature.
-    pub fn from_name(name: &str) -> Option<Feature> {
+    pub(crate) fn from_name(name: &str) -> Option<Feature> {
         Feature::ALL.iter().copied().find(|feature| feature.name() == name)
     }
 }

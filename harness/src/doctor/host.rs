@@ -4,6 +4,7 @@
 use std::fs;
 use std::path::Path;
 
+use procfs::process::{MountInfo, Process};
 use serde::{Deserialize, Serialize};
 
 /// Kernel and system settings of the host. A setting that this kernel lacks is `None`.
@@ -59,16 +60,14 @@ pub enum LinuxDistribution {
 impl HostSettings {
     /// Reads the host's settings. An unreadable file counts as an absent setting.
     pub fn read() -> HostSettings {
-        let status = read_or_empty("/proc/self/status");
+        let status = Process::myself().and_then(|it| it.status());
         let mounts = parse_mount_points(&read_or_empty("/proc/self/mountinfo"));
         let kernel = read_or_empty("/proc/sys/kernel/osrelease").trim().to_owned();
         HostSettings {
             euid: nix::unistd::geteuid().as_raw(),
             distribution: parse_distribution(&read_or_empty("/etc/os-release")),
             container: detect_container(),
-            seccomp_filter: status
-                .lines()
-                .any(|line| line.strip_prefix("Seccomp:").is_some_and(|mode| mode.trim() == "2")),
+            seccomp_filter: status.is_ok_and(|it| it.seccomp == Some(libc::SECCOMP_MODE_FILTER)),
             chrooted: !mounts.iter().any(|point| point == "/"),
             has_modules: ["/lib/modules", "/usr/lib/modules"]
                 .iter()
@@ -99,9 +98,9 @@ fn read_sysctl(path: &str) -> Option<u64> {
     read_or_empty(path).trim().parse().ok()
 }
 
-/// Returns the mount point (fifth field) of each line; see proc_pid_mountinfo(5).
 fn parse_mount_points(mountinfo: &str) -> Vec<String> {
-    mountinfo.lines().filter_map(|line| line.split(' ').nth(4)).map(str::to_owned).collect()
+    let mounts = mountinfo.lines().filter_map(|line| MountInfo::from_line(line).ok());
+    mounts.map(|it| it.mount_point.display().to_string()).collect()
 }
 
 /// Returns true if a mount at `mount_point` hides part of /proc. binfmt_misc is exempt, because the

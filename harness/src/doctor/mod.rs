@@ -27,11 +27,13 @@ mod render;
 mod report;
 mod supervise;
 
-pub use feature::{Feature, FeatureRequirement};
-pub use host::{HostSettings, LinuxDistribution};
-pub use probe::{ProbeFailure, ProbeFailureKind, ProbeOutcome, run_probe};
+pub use feature::Feature;
+pub(crate) use feature::FeatureRequirement;
+pub(crate) use host::HostSettings;
+pub use probe::run_probe;
+pub(crate) use probe::{ProbeFailureKind, ProbeOutcome};
 pub use render::render;
-pub use report::{DoctorReport, FeatureFinding, Remedy};
+pub use report::{DoctorReport, FeatureFinding};
 pub use supervise::Options;
 
 use std::time::Instant;
@@ -64,7 +66,7 @@ pub fn probe_machine(options: &Options) -> DoctorReport {
 
 /// Returns the command that would enable `feature` on this machine, or `None` if it already works
 /// or no remedy is known.
-pub fn remedy_command(feature: Feature, options: &Options) -> Option<String> {
+pub(crate) fn remedy_command(feature: Feature, options: &Options) -> Option<String> {
     match supervise::run_named_probe(feature.name(), options) {
         ProbeOutcome::Works { .. } => None,
         ProbeOutcome::Fails(failure) => {
@@ -88,7 +90,7 @@ pub(crate) fn why_clock_faults_fail() -> Option<String> {
 ///
 /// # Errors
 /// Returns the reason if links cannot even be cut.
-pub fn probe_shaping_capabilities(options: &Options) -> Result<ShapingCapabilities, String> {
+pub(crate) fn probe_shaping_capabilities(options: &Options) -> Result<ShapingCapabilities, String> {
     match supervise::run_named_probe(probe::LINKS_PROBE, options) {
         ProbeOutcome::Works { detail } => codec::from_json(&detail).map_err(|error| {
             format!("cannot probe which link faults this machine supports: {error}")
@@ -96,12 +98,3 @@ pub fn probe_shaping_capabilities(options: &Options) -> Result<ShapingCapabiliti
         ProbeOutcome::Fails(failure) => Err(failure.to_string()),
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    DoctorReport as Report, FeatureFinding as Finding, FeatureRequirement as Need,
-    HostSettings as Host, LinuxDistribution as Distribution, ProbeFailure as Failure,
-    ProbeFailureKind as Stage, Remedy as Mend, probe_machine as examine,
-    probe_shaping_capabilities as link_abilities, remedy_command as command_for,
-};

@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow};
+use squall_nemeses::find_program;
 
 use super::debian;
 use super::spec::{PackageSource, ReleaseSpec};
@@ -38,7 +39,7 @@ pub(super) fn fetch_release(spec: &ReleaseSpec, dir: &Path, bytes_max: u64) -> R
     }
     std::fs::remove_dir_all(&scratch_dir)
         .context("cannot remove the package manager's temporary files")?;
-    Ok(super::subprocess::disk_usage(dir))
+    Ok(crate::files::disk_usage(dir))
 }
 
 /// The download of one release: its directories and size limit.
@@ -293,5 +294,5 @@ fn last_line_containing(text: &str, patterns: &[&str]) -> String {
 }
 
 fn is_installed(program: &str) -> bool {
-    crate::image::users::find_system_program(program).is_some()
+    find_program(program).is_some()
 }

@@ -73,13 +73,6 @@ pub(crate) struct CachedRelease {
 pub(crate) fn open_release(arg: &str) -> Result<CachedRelease> {
     let spec = ReleaseSpec::parse(arg)?;
     let cache = ArtifactCache::open(CACHE_CATEGORY)?.build_entries_in_place();
-    // Earlier releases fetched a Debian package without the packages that its links point into.
-    let cache = cache.rebuild_old_entries_if(|entry| {
-        let dirs = PROGRAM_DIRS.iter().filter_map(|dir| fs::read_dir(entry.root().join(dir)).ok());
-        let mut files = dirs.flatten().flatten();
-        entry.image.name.starts_with("debian:")
-            && files.any(|file| is_broken_link(&entry.root(), &file.path()))
-    });
     let opened = cache.get_or_create(&spec.cache_key(), 0, |dir, quota| {
         let bytes = fetch::fetch_release(&spec, dir, quota.bytes)?;
         let id = sha256_hex(spec.to_string());

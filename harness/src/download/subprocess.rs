@@ -1,8 +1,6 @@
 //! Runs a package manager with limits on time and disk usage, and kills it if Squall exits.
 
 use std::ffi::OsString;
-use std::fs;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::OnceLock;
@@ -11,6 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 
 use crate::exit::usage;
+use crate::files::disk_usage;
 use crate::image::cache::ImageTooLarge;
 use crate::runner::{ProcessPolicy, RunningCommand};
 
@@ -73,15 +72,4 @@ pub(super) fn run_with_time_and_disk_limits(
         }
         Err(error) => Err(error),
     }
-}
-
-/// Returns the disk usage of a directory tree in bytes, counting hard-linked files once.
-pub(super) fn disk_usage(dir: &Path) -> u64 {
-    let Ok(entries) = fs::read_dir(dir) else { return 0 };
-    let sizes = entries.flatten().map(|entry| match entry.metadata() {
-        Ok(metadata) if metadata.is_dir() => disk_usage(&entry.path()),
-        Ok(metadata) => metadata.blocks() * 512 / metadata.nlink().max(1),
-        Err(_) => 0,
-    });
-    sizes.sum()
 }

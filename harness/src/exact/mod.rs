@@ -220,24 +220,10 @@ pub(crate) fn replay(
     if at_ms.is_none() {
         recording.check_compatible(&machine::qemu_version()?, &snapshot.info)?;
     }
-    let work_dir = create_work_dir(run_dir)?;
-    let comparison = (|| {
-        unpack_log(&run_dir.replay_recording_dir(), &work_dir.join("log"))?;
-        let (job, branch) = (&recording.orders, recording.branch);
-        let execution = VmRunParams {
-            snapshot: &snapshot,
-            work_dir: &work_dir,
-            job,
-            branch,
-            mode: ReplayMode::Replay,
-            start_state: from,
-        };
+    with_replay_params(recording, run_dir, &snapshot, from, &mut |execution| {
         let files = hash_result_files(&execute_in_vm(execution, &signals)?.archive)?;
         Ok(ReplayFileDiff { n_files: files.len(), differing: recording.differing_files(&files) })
-    })();
-    // The work directory holds nothing beyond the returned result.
-    let _ = fs::remove_dir_all(&work_dir);
-    comparison
+    })
 }
 
 /// Pauses a replay at VM time `at_ms` and serves gdb on `port` until the user interrupts it.
@@ -253,18 +239,7 @@ pub(crate) fn replay_and_serve_gdb(
 ) -> Result<()> {
     let signals = SignalReceiver::install()?;
     let snapshot = VmSnapshot::at_time(recording, run_dir, out_dir, at_ms, &signals)?;
-    let work_dir = create_work_dir(run_dir)?;
-    let result = (|| {
-        unpack_log(&run_dir.replay_recording_dir(), &work_dir.join("log"))?;
-        let (job, branch) = (&recording.orders, recording.branch);
-        let execution = VmRunParams {
-            snapshot: &snapshot,
-            work_dir: &work_dir,
-            job,
-            branch,
-            mode: ReplayMode::Replay,
-            start_state: SEEK_STATE,
-        };
+    with_replay_params(recording, run_dir, &snapshot, SEEK_STATE, &mut |execution| {
         let setup = VmConfig { gdb_port: Some(port), ..execution.prepare_config()? };
         let mut machine = QemuVm::start(&setup)?;
         machine
@@ -278,7 +253,29 @@ pub(crate) fn replay_and_serve_gdb(
             machine.check_alive()?;
         }
         Ok(())
-    })();
+    })
+}
+
+/// Unpacks the recording into a temporary directory, and calls `replay` with the parameters of a VM
+/// that replays it from `start_state`.
+fn with_replay_params<T>(
+    recording: &VmRecording,
+    run_dir: &RunDirectory,
+    snapshot: &VmSnapshot,
+    start_state: &'static str,
+    replay: &mut dyn FnMut(VmRunParams<'_>) -> Result<T>,
+) -> Result<T> {
+    let work_dir = create_work_dir(run_dir)?;
+    let params = VmRunParams {
+        snapshot,
+        work_dir: &work_dir,
+        job: &recording.orders,
+        branch: recording.branch,
+        mode: ReplayMode::Replay,
+        start_state,
+    };
+    let unpacked = unpack_log(&run_dir.replay_recording_dir(), &work_dir.join("log"));
+    let result = unpacked.and_then(|()| replay(params));
     let _ = fs::remove_dir_all(&work_dir);
     result
 }

@@ -1,7 +1,9 @@
 //! Detects a hung VM from the CPU usage of QEMU and the progress of the VM's clock.
 
-use std::fs;
 use std::time::{Duration, Instant};
+
+use procfs::process::Process;
+use squall_nemeses::deadline::read_thread_waits;
 
 /// CPU time allowed for one second of VM time. That second has at most 10^9 instructions, and a
 /// slow CPU emulates 20 million per second.
@@ -74,26 +76,12 @@ impl VmWatchdog {
 
 impl ProcessCpuTimes {
     fn from_pid(pid: u32) -> ProcessCpuTimes {
-        let text = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-        // Skip to the last `) `, since the command name may contain any character
-        // (proc_pid_stat(5)).
-        let fields = text.rsplit_once(") ").map_or("", |(_, fields)| fields).split(' ');
-        let ticks: u64 =
-            fields.skip(11).take(2).filter_map(|field| field.parse::<u64>().ok()).sum();
+        let stat = Process::new(pid.cast_signed()).and_then(|it| it.stat());
+        let ticks = stat.map_or(0, |stat| stat.utime + stat.stime);
+        let waited = read_thread_waits(pid).map(|(_, waited)| waited).sum();
         // A clock tick is 10 ms on all current Linux systems.
-        ProcessCpuTimes { used: Duration::from_millis(ticks * 10), waited: run_queue_wait(pid) }
+        ProcessCpuTimes { used: Duration::from_millis(ticks * 10), waited }
     }
-}
-
-/// Returns the total time that the threads of `pid` have spent waiting for a CPU, or zero if the
-/// kernel does not record it (Documentation/scheduler/sched-stats).
-fn run_queue_wait(pid: u32) -> Duration {
-    let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
-    let waited_ns = threads.filter_map(|thread| {
-        let text = fs::read_to_string(thread.path().join("schedstat")).ok()?;
-        text.split(' ').nth(1)?.parse::<u64>().ok()
-    });
-    Duration::from_nanos(waited_ns.sum())
 }
 
 #[cfg(test)]

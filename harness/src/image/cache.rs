@@ -54,8 +54,6 @@ pub(crate) struct ArtifactCache {
     bytes_max: u64,
     /// True if entries are created at their final path and synced, so that they survive a reboot.
     in_place: bool,
-    /// Decides whether an entry of an earlier [`ENTRY_VERSION`] must be built again.
-    is_old_entry_defective: fn(&CachedImage) -> bool,
 }
 
 impl ArtifactCache {
@@ -86,7 +84,7 @@ impl ArtifactCache {
     }
 
     pub(super) fn new(dir: PathBuf, bytes_max: u64) -> ArtifactCache {
-        ArtifactCache { dir, bytes_max, in_place: false, is_old_entry_defective: |_| false }
+        ArtifactCache { dir, bytes_max, in_place: false }
     }
 
     /// Makes the cache build each entry directly at its final path instead of moving it there. This
@@ -95,18 +93,10 @@ impl ArtifactCache {
         ArtifactCache { in_place: true, ..self }
     }
 
-    /// Makes the cache rebuild an entry from an earlier release of Squall if `is_defective`.
-    pub(crate) fn rebuild_old_entries_if(
-        self,
-        is_defective: fn(&CachedImage) -> bool,
-    ) -> ArtifactCache {
-        ArtifactCache { is_old_entry_defective: is_defective, ..self }
-    }
-
     /// Returns the entry in `dir`, unless it must be built.
-    fn current_entry(&self, dir: &Path) -> Option<CachedImage> {
-        let is_old = read_metadata(dir)?.version < ENTRY_VERSION;
-        CachedImage::from_dir(dir).filter(|entry| !(is_old && (self.is_old_entry_defective)(entry)))
+    fn current_entry(dir: &Path) -> Option<CachedImage> {
+        let is_current = read_metadata(dir)?.version >= ENTRY_VERSION;
+        CachedImage::from_dir(dir).filter(|_| is_current)
     }
 
     /// Returns true if `file` is inside the cache directory.
@@ -127,14 +117,14 @@ impl ArtifactCache {
     ) -> Result<CachedImage> {
         let dir = self.dir.join(key);
         let lock = self.lock_entry(key, FlockArg::LockShared)?.context("cannot lock the cache")?;
-        if let Some(unpacked) = self.current_entry(&dir) {
+        if let Some(unpacked) = Self::current_entry(&dir) {
             return Ok(protect_entry_from_eviction(lock, unpacked));
         }
         drop(lock);
         let lock =
             self.lock_entry(key, FlockArg::LockExclusive)?.context("cannot lock the cache")?;
         // Another process may have created the entry in the meantime.
-        if self.current_entry(&dir).is_none() {
+        if Self::current_entry(&dir).is_none() {
             // Evict nothing for an entry that may be too large for the cache anyway.
             self.evict_to_fit(if expected_bytes > self.bytes_max { 0 } else { expected_bytes })?;
             self.create_entry(key, populate).map_err(|error| self.add_space_hint(error))?;

@@ -18,7 +18,6 @@ use super::compression::decompress;
 use super::rootfs::{ImageRootfs, LayerFileAttributes, sanitize_layer_path};
 use crate::bounded_tar::BoundedTar;
 use crate::exit::{UsageError, usage};
-use crate::hash::to_hex;
 
 /// Prefix of a whiteout, which deletes a file of a lower layer.
 const WHITEOUT_PREFIX: &[u8] = b".wh.";
@@ -107,7 +106,7 @@ pub(super) fn apply_layer(
     // The hash covers trailing bytes too. A mismatch takes priority, as it explains any other
     // error.
     let rest = std::io::copy(&mut layer, &mut std::io::sink());
-    let found = to_hex(&layer.hash.finalize());
+    let found = hex::encode(layer.hash.finalize());
     if rest.is_err() || found != sha256 {
         bail!(
             "the image is corrupt: layer {} does not match its hash",

@@ -49,8 +49,7 @@ pub(crate) fn open_image(reference: &str, base_dir: &Path) -> Result<CachedImage
     if let Some(unpacked) = CachedImage::from_dir(&base_dir.join(reference)) {
         return Ok(unpacked);
     }
-    // Entries of earlier releases lack the health check, or give files with large IDs to `nobody`.
-    let cache = ArtifactCache::open("images")?.rebuild_old_entries_if(|_| true);
+    let cache = ArtifactCache::open("images")?;
     let mut unpacked = resolve_image(&cache, reference, base_dir)?;
     // The same image may have been unpacked under another name.
     reference.clone_into(&mut unpacked.image.name);

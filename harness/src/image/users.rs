@@ -8,15 +8,12 @@
 use std::fs;
 use std::io::Write;
 use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::sync::OnceLock;
 
 use nix::sched::CloneFlags;
 use nix::unistd::{Uid, User, getegid, geteuid, getpid};
-
-/// Directories of system programs, which are searched even if PATH omits them.
-const SYSTEM_DIRS: [&str; 3] = ["/usr/bin", "/usr/sbin", "/usr/local/bin"];
+use squall_nemeses::find_program;
 
 /// Name of the `squall doctor` probe that tests [`enter_user_namespace`].
 pub(crate) const PROBE_NAME: &str = "other-users";
@@ -143,7 +140,7 @@ pub(crate) fn enter_user_namespace() -> Result<(), IdMapError> {
         ("newgidmap", "/etc/subgid", gid.as_raw(), user_identifiers(uid)),
         ("newuidmap", "/etc/subuid", uid.as_raw(), user_identifiers(uid)),
     ] {
-        let path = find_system_program(program).ok_or(IdMapError::MissingProgram(program))?;
+        let path = find_program(program).ok_or(IdMapError::MissingProgram(program))?;
         let ranges = fs::read_to_string(file).unwrap_or_default();
         let (first, count) = parse_subid_range(&ranges, &names)
             .ok_or_else(|| IdMapError::NoRange(file, names[0].clone()))?;
@@ -190,13 +187,6 @@ fn parse_subid_range(text: &str, names: &[String]) -> Option<(u32, u64)> {
         let (first, count) = (fields.next()?.parse().ok()?, fields.next()?.parse::<u64>().ok()?);
         (count > 0).then_some((first, count))
     })
-}
-
-/// Searches PATH and the system directories for `program`.
-pub(crate) fn find_system_program(program: &str) -> Option<PathBuf> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let dirs = std::env::split_paths(&path).chain(SYSTEM_DIRS.iter().map(PathBuf::from));
-    dirs.map(|dir| dir.join(program)).find(|file| file.is_file())
 }
 
 #[cfg(test)]

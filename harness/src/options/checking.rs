@@ -282,25 +282,13 @@ impl BudgetArg {
     }
 }
 
-/// Size suffixes and their values in bytes.
-const SIZE_UNITS: [(&str, u64); 7] = [
-    ("KiB", 1 << 10),
-    ("MiB", 1 << 20),
-    ("GiB", 1 << 30),
-    ("kB", 1_000),
-    ("MB", 1_000_000),
-    ("GB", 1_000_000_000),
-    ("B", 1),
-];
-
 /// Parses a size such as `2GiB`. Returns `None` if `text` does not end in a size unit.
 pub(crate) fn parse_byte_size(text: &str) -> Option<Result<u64, String>> {
-    let (number, factor) =
-        SIZE_UNITS.iter().find_map(|(unit, factor)| Some((text.strip_suffix(unit)?, *factor)))?;
-    let bytes = number.parse::<u64>().ok().and_then(|number| number.checked_mul(factor));
+    text.strip_suffix('B')?;
+    let bytes = text.parse::<bytesize::ByteSize>().ok().map(|size| size.as_u64());
     let wrong = || {
         format!(
-            "`{text}` is not a size between 1KiB and 1024GiB; use a whole number and a unit, such \
+            "`{text}` is not a size between 1KiB and 1024GiB; use a number and a unit, such \
              as 512MiB, 2GiB or 2GB"
         )
     };
@@ -318,7 +306,14 @@ mod tests {
         assert_eq!(BudgetArg::parse("512MiB, 2m"), limits(120_000, 512 << 20));
         assert_eq!(BudgetArg::parse("500ms"), limits(500, 2 << 30));
         assert_eq!(BudgetArg::parse("64kB"), limits(120_000, 64_000));
-        for (unit, factor) in SIZE_UNITS.into_iter().filter(|(unit, _)| *unit != "B") {
+        for (unit, factor) in [
+            ("KiB", 1 << 10),
+            ("MiB", 1 << 20),
+            ("GiB", 1 << 30),
+            ("kB", 1_000),
+            ("MB", 1_000_000),
+            ("GB", 1_000_000_000),
+        ] {
             assert_eq!(BudgetArg::parse(&format!("3{unit}")), limits(120_000, 3 * factor));
         }
         assert_eq!(BudgetArg::parse(BudgetArg::DEFAULT_TEXT), Ok(BudgetArg::default()));

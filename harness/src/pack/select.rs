@@ -354,10 +354,7 @@ fn is_credential(name: &Path, head: &[u8], requester: FileRequester) -> bool {
     }
 }
 
-/// Formats a file size, such as `12 kB` or `3.5 MB`.
+/// Formats a file size, such as `12.0 kB` or `3.5 MB`.
 pub(crate) fn format_size(bytes: u64) -> String {
-    match bytes {
-        0..1_000_000 => format!("{} kB", bytes.div_ceil(1_000)),
-        _ => format!("{:.1} MB", bytes as f64 / 1e6),
-    }
+    bytesize::ByteSize(bytes).display().si().to_string()
 }

@@ -9,7 +9,7 @@ use crate::spelling::{did_you_mean, synonym_or_near_miss};
 ///
 /// # Errors
 /// A message that proposes a built-in kind, or lists them all.
-pub fn fault_info(name: &str) -> Result<&'static FaultInfo, String> {
+pub(crate) fn fault_info(name: &str) -> Result<&'static FaultInfo, String> {
     command::find_user_fault(name)
         .or_else(|| FAULTS.iter().find(|info| info.name == name))
         .ok_or_else(|| unknown_fault_message(name, FAULTS.iter().map(|info| info.name)))

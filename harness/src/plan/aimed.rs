@@ -24,7 +24,6 @@ const RESUME_READERS: u32 = 3;
 /// A kind of request that aimed clients send in addition to their reads and writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum AimedRequest {
     /// Requests to a paused or cut-off node that stay open until after the heal.
     Late,

@@ -12,7 +12,6 @@ use crate::systems::cluster_file::DriverTable;
 /// The workload of a cluster file that has drivers but no client. It has no settings.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct DriverWorkloadPlan {
     /// A load without clients.
     #[serde(skip)]

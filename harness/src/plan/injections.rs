@@ -11,7 +11,7 @@ use crate::systems::roles::NodeRole;
 impl FaultInjection {
     /// Returns the information, such as the leader, that must be looked up to choose this
     /// injection's targets.
-    pub fn roles_to_look_up(&self) -> NodeRoleQuery {
+    pub(crate) fn roles_to_look_up(&self) -> NodeRoleQuery {
         match self.struck {
             None => self.fault.role_query(),
             Some(_) => self.fault.role_query_for_replay(),

@@ -18,7 +18,7 @@ impl SystemPlan {
 
 /// Returns why a fault is not injected by default, or `None` if it is. Either the fault is
 /// impossible on this system, or the system does not claim to tolerate it.
-pub fn omission_reason(
+pub(crate) fn omission_reason(
     info: &FaultInfo,
     system: &SystemPlan,
     deployment: DeploymentFeatures<'_>,
@@ -57,7 +57,7 @@ pub(crate) fn is_unclaimed_wipe(info: &FaultInfo, system: &SystemPlan) -> bool {
 }
 
 /// Returns why a fault cannot be injected into `system`, or `None` if it can.
-pub fn unsupported_reason(
+pub(crate) fn unsupported_reason(
     info: &FaultInfo,
     system: &SystemPlan,
     deployment: DeploymentFeatures<'_>,

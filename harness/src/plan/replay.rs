@@ -14,11 +14,10 @@ use squall_checker::sorting::{self, LightSort as _};
 use squall_nemeses::{FaultReceipt, RecordedTargets};
 
 use super::schedule::episode::EPISODE_STEP_EVENT;
-use super::scope::FaultScope;
 use super::{FaultInjection, RunPlan};
 use crate::codec;
 
-const NS_PER_MS: u64 = 1_000_000;
+pub(crate) const NS_PER_MS: u64 = 1_000_000;
 
 /// Time that is added to the fault phase when episodes are replayed, as their failovers may take
 /// longer than before.
@@ -53,40 +52,6 @@ impl RunPlan {
             |kind: &String| plan.schedule.iter().any(|injection| injection.fault.kind() == kind);
         plan.requested = self.requested.iter().filter(|kind| is_scheduled(kind)).cloned().collect();
         plan
-    }
-
-    /// Fills the schedule for a history that lacks it, as those up to 0.2.2 do. Returns the names of the
-    /// faults that cannot be read.
-    pub(crate) fn infer_schedule(&mut self, history: &History, timeline: &Timeline) -> Vec<String> {
-        let restart_ns = timeline.last_restart_ns();
-        let mut scopes = FaultScope::from_history(history);
-        let steps = recorded_episode_steps(history);
-        // The plan's stages repeat the faults that belong to them.
-        let upgrade = UpgradeRecord::from_history(history).filter(|_| self.upgrade.is_some());
-        let ids = ..upgrade.map_or(u64::MAX, |it| it.first_fault);
-        let mut unread = Vec::new();
-        for injected in timeline.injected().filter(|it| ids.contains(&it.id)) {
-            let fault = injected.asked.as_ref().and_then(|it| codec::from_value(it).ok());
-            let receipt: Option<FaultReceipt> =
-                injected.resolved.as_ref().and_then(|it| codec::from_value(it).ok());
-            let (Some(fault), Some(receipt), Some(from_ns)) = (fault, receipt, injected.applied_ns)
-            else {
-                unread.push(injected.name());
-                continue;
-            };
-            let for_ms =
-                injected.heal_asked_ns.unwrap_or(u64::MAX).saturating_sub(from_ns) / NS_PER_MS;
-            let mut injection =
-                FaultInjection::new(injected.id, self.timing.warm_up_ms, for_ms.max(1), fault);
-            injection.after_final_reads = restart_ns.is_some_and(|it| from_ns >= it);
-            injection.quiet =
-                self.aimed_clients && steps.iter().any(|(_, it)| it.id == injected.id && it.quiet);
-            self.spares = self.spares.max(receipt.resolved.state.joined.len() as u32);
-            self.schedule
-                .push(injection.with_scope(scopes.remove(&injected.id).unwrap_or_default()));
-        }
-        self.request_scheduled_kinds();
-        unread
     }
 
     pub(crate) fn request_scheduled_kinds(&mut self) {
@@ -183,7 +148,7 @@ fn faults_began_ns(history: &History, timeline: &Timeline) -> Option<u64> {
 }
 
 /// Returns the steps of episodes that became due, as they were planned, each with that time in ns.
-fn recorded_episode_steps(history: &History) -> Vec<(u64, FaultInjection)> {
+pub(crate) fn recorded_episode_steps(history: &History) -> Vec<(u64, FaultInjection)> {
     let events = history.harness_events(EPISODE_STEP_EVENT);
     events.filter_map(|event| Some((event.time, codec::from_value(&event.value).ok()?))).collect()
 }

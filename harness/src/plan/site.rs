@@ -13,7 +13,7 @@ use crate::systems::cluster_file::ClusterService;
 
 /// Returns a message if this network setup supports only cutting links, not degrading them with
 /// delay or loss. `None` means that the setup allows it, though the host may not.
-pub fn why_links_cannot_degrade(
+pub(crate) fn why_links_cannot_degrade(
     network: Option<NetworkKind>,
     deployment: DeploymentFeatures<'_>,
     overlay: Option<Overlay>,
@@ -35,7 +35,7 @@ pub fn why_links_cannot_degrade(
 impl RunPlan {
     /// Returns the deployment features of the plan: its topology, and whether it has a load
     /// balancer and spare nodes.
-    pub fn deployment_features(&self) -> DeploymentFeatures<'_> {
+    pub(crate) fn deployment_features(&self) -> DeploymentFeatures<'_> {
         DeploymentFeatures {
             topology: self.topology.as_ref(),
             balancer: self.balancer,
@@ -44,12 +44,12 @@ impl RunPlan {
     }
 
     /// Returns the names of all nodes: first the members, then the spares.
-    pub fn node_names(&self) -> Vec<String> {
+    pub(crate) fn node_names(&self) -> Vec<String> {
         node_names(self.system.nodes() + self.spares)
     }
 
     /// Returns the names of the spare nodes, which are numbered after the members.
-    pub fn spare_names(&self) -> Vec<String> {
+    pub(crate) fn spare_names(&self) -> Vec<String> {
         self.node_names().split_off(self.system.nodes() as usize)
     }
 
@@ -70,7 +70,7 @@ impl RunPlan {
 
     /// Returns whether the topology adds latency between failure domains, such as racks. Only the
     /// `switch` network back end supports that.
-    pub fn has_inter_domain_latency(&self) -> bool {
+    pub(crate) fn has_inter_domain_latency(&self) -> bool {
         self.topology.as_ref().is_some_and(|topology| !topology.latency.is_zero())
     }
 

@@ -7,12 +7,12 @@ use crate::codec::{self, SCHEMA, SourceDocument};
 
 impl RunPlan {
     /// Serialises the plan as pretty JSON. Equal plans give identical bytes.
-    pub fn to_json(&self) -> String {
+    pub(crate) fn to_json(&self) -> String {
         codec::to_pretty_json(self) + "\n"
     }
 
     /// Serialises the plan as TOML, for editing by hand.
-    pub fn to_toml(&self) -> String {
+    pub(crate) fn to_toml(&self) -> String {
         codec::to_toml(self)
     }
 
@@ -25,7 +25,7 @@ impl RunPlan {
     }
 
     /// Returns the JSON schema of plans (draft 2020-12).
-    pub fn schema() -> String {
+    pub(crate) fn schema() -> String {
         let mut schema = schemars::schema_for!(RunPlan);
         // The defaults of these fields depend on the system, as their descriptions explain.
         for name in ["bind", "disk_rules"] {

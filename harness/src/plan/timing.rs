@@ -44,7 +44,7 @@ fn default_recovery_bound_ms() -> u64 {
 impl RunTiming {
     /// Divides `total_ms` into a warm-up (a seventh), a recovery phase (a sixth), both within
     /// bounds, and the fault phase (the rest).
-    pub fn from_total(total_ms: u64, operation_timeout_ms: u64) -> RunTiming {
+    pub(crate) fn from_total(total_ms: u64, operation_timeout_ms: u64) -> RunTiming {
         let warm_up_ms = (total_ms / 7).clamp(500, 5_000);
         let recovery_ms = (total_ms / 6).clamp(700, 6_000);
         RunTiming {
@@ -54,16 +54,6 @@ impl RunTiming {
             operation_timeout_ms,
             start_bound_ms: default_start_bound_ms(),
             recovery_bound_ms: default_recovery_bound_ms(),
-        }
-    }
-
-    /// Returns the name of the phase planned for `elapsed_ms` after the start of the load.
-    pub fn phase_at(&self, elapsed_ms: u64) -> &'static str {
-        match elapsed_ms {
-            ms if ms < self.warm_up_ms => "warm-up",
-            ms if ms < self.warm_up_ms + self.storm_ms => "storm",
-            ms if ms < self.total_ms() => "recovery",
-            _ => FINAL_PHASE,
         }
     }
 
@@ -86,7 +76,7 @@ impl RunTiming {
     }
 
     /// Returns the planned duration of the warm-up, fault and recovery phases together.
-    pub fn total_ms(&self) -> u64 {
+    pub(crate) fn total_ms(&self) -> u64 {
         self.warm_up_ms.saturating_add(self.storm_ms).saturating_add(self.recovery_ms)
     }
 }

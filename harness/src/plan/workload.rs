@@ -24,7 +24,6 @@ use crate::systems::cluster_file::OptionalOperation;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 #[schemars(rename = "WorkloadPlan")]
-#[non_exhaustive]
 pub enum RunWorkload {
     /// Reads, writes and compare-and-sets of registers.
     Register(Options),
@@ -57,7 +56,6 @@ pub enum RunWorkload {
 /// The settings of the `sql` workload.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct SqlWorkloadPlan {
     /// The clients and their rate, as in the other workloads.
     pub load: Options,
@@ -67,7 +65,7 @@ pub struct SqlWorkloadPlan {
 
 /// An instantiated workload, which generates the clients' requests.
 #[derive(Debug, Clone)]
-pub enum WorkloadInstance {
+pub(crate) enum WorkloadInstance {
     /// Operations on individual objects, such as registers.
     Objects(Workload),
     /// A transactional workload. The queue and lock workloads also belong here.
@@ -122,7 +120,7 @@ impl WorkloadInstance {
 
 impl RunWorkload {
     /// Creates the workload for objects of the given kind.
-    pub fn from_kind(kind: WorkloadKind, options: Options) -> RunWorkload {
+    pub(crate) fn from_kind(kind: WorkloadKind, options: Options) -> RunWorkload {
         match kind {
             WorkloadKind::Register => RunWorkload::Register(options),
             WorkloadKind::Counter => RunWorkload::Counter(options),
@@ -131,7 +129,7 @@ impl RunWorkload {
     }
 
     /// Returns the workload called `name`, or `None` if the name is unknown or `mixed`.
-    pub fn from_name(name: &str, options: Options) -> Option<RunWorkload> {
+    pub(crate) fn from_name(name: &str, options: Options) -> Option<RunWorkload> {
         if let Some(kind) = WorkloadKind::from_name(name) {
             return Some(RunWorkload::from_kind(kind, options));
         }
@@ -146,12 +144,11 @@ impl RunWorkload {
             TransactionWorkloadKind::Sql => {
                 RunWorkload::Sql(SqlWorkloadPlan { load: options, shape: SqlShape::default() })
             }
-            _ => return None,
         })
     }
 
     /// Returns the kind of a register, counter or set workload, or `None` for any other workload.
-    pub fn object_workload_kind(&self) -> Option<WorkloadKind> {
+    pub(crate) fn object_workload_kind(&self) -> Option<WorkloadKind> {
         match self {
             RunWorkload::Register(_) => Some(WorkloadKind::Register),
             RunWorkload::Counter(_) => Some(WorkloadKind::Counter),
@@ -161,7 +158,7 @@ impl RunWorkload {
     }
 
     /// Returns the kind of transactions for a transactional workload, or `None` for any other.
-    pub fn transaction_workload_kind(&self) -> Option<TransactionWorkloadKind> {
+    pub(crate) fn transaction_workload_kind(&self) -> Option<TransactionWorkloadKind> {
         match self {
             RunWorkload::ListAppend(_) => Some(TransactionWorkloadKind::ListAppend),
             RunWorkload::RwRegister(_) => Some(TransactionWorkloadKind::RwRegister),
@@ -308,7 +305,7 @@ impl RunWorkload {
     ///
     /// # Errors
     /// A message that names the invalid option.
-    pub fn instantiate(&self, n_long_lived_keys: u32) -> Result<WorkloadInstance, String> {
+    pub(crate) fn instantiate(&self, n_long_lived_keys: u32) -> Result<WorkloadInstance, String> {
         match self {
             RunWorkload::Mixed(mixed) => return mixed.instantiate(n_long_lived_keys),
             RunWorkload::Driver(_) => return Ok(WorkloadInstance::Mixed(Vec::new())),

@@ -25,8 +25,7 @@ use crate::codec;
 use crate::plan::upgrade::versions::{RollingUpgrade, UPGRADE_FIELD};
 use crate::results::run_outcome::DISK_FULL_EVENT;
 
-/// Additional facts for a report, such as outages and power losses. They are kept here because
-/// `Report` and `RunStats` are public and cannot gain fields.
+/// Additional facts for a report, such as outages and power losses.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct ReportEvidence {
     /// How much the run tested, such as the numbers of writes and leader changes, and which
@@ -119,13 +118,13 @@ impl ReportEvidence {
 impl Report {
     /// Records whether the check had the traces of the nodes.
     pub(crate) fn with_traces(mut self, traces: NodeTraceAvailability<'_>) -> Report {
-        self.objects.evidence.has_traces = matches!(traces, NodeTraceAvailability::AtHand(_));
+        self.evidence.has_traces = matches!(traces, NodeTraceAvailability::AtHand(_));
         self
     }
 
     /// Attaches the names of the unrecognised fields in the input file.
     pub(crate) fn with_ignored_fields(mut self, names: &[String]) -> Report {
-        self.objects.evidence.ignored_fields = names.to_vec();
+        self.evidence.ignored_fields = names.to_vec();
         self
     }
 }

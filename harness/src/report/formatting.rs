@@ -3,9 +3,11 @@
 use std::sync::LazyLock;
 
 use squall_checker::escape::printable;
+use textwrap::core::Word;
+use textwrap::{WordSeparator, WordSplitter};
 
 /// Formats a number with a space between thousands, such as `41 203`.
-pub fn format_count(number: u64) -> String {
+pub(crate) fn format_count(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::with_capacity(digits.len() + digits.len() / 3);
     for (index, digit) in digits.chars().enumerate() {
@@ -49,7 +51,7 @@ const NO_PLURAL: &[&str] = &[
 ];
 
 /// Formats a count of faults of one kind: `9 partitions`, `2 lb-flushes`, `3 read-only`.
-pub fn format_fault_count(number: u64, kind: &str) -> String {
+pub(crate) fn format_fault_count(number: u64, kind: &str) -> String {
     let last = kind.rsplit('-').next().unwrap_or(kind);
     match NO_PLURAL.contains(&last) {
         true => format!("{} {kind}", format_count(number)),
@@ -58,7 +60,7 @@ pub fn format_fault_count(number: u64, kind: &str) -> String {
 }
 
 /// Formats a count with its noun, pluralised as needed: `1 fault`, `14 faults`, `2 histories`.
-pub fn plural(number: u64, noun: &str) -> String {
+pub(crate) fn plural(number: u64, noun: &str) -> String {
     format!("{} {}", format_count(number), inflect(number, noun))
 }
 
@@ -74,7 +76,7 @@ pub(crate) fn inflect(number: u64, noun: &str) -> String {
 
 /// Formats microseconds as milliseconds with about three significant digits: `0.420`, `42.0`,
 /// `4 200`.
-pub fn us_as_millis(time_us: u64) -> String {
+pub(crate) fn us_as_millis(time_us: u64) -> String {
     match time_us {
         0..1_000 => format!("{:.3}", time_us as f64 / 1_000.0),
         1_000..10_000 => format!("{:.2}", time_us as f64 / 1_000.0),
@@ -84,7 +86,7 @@ pub fn us_as_millis(time_us: u64) -> String {
 }
 
 /// Formats nanoseconds as seconds with three decimals, such as `12.118`.
-pub fn ns_as_seconds(time_ns: u64) -> String {
+pub(crate) fn ns_as_seconds(time_ns: u64) -> String {
     format!("{}.{:03}", time_ns / 1_000_000_000, time_ns / 1_000_000 % 1_000)
 }
 
@@ -94,7 +96,7 @@ pub(super) fn format_ms_as_seconds(time_ms: u64) -> String {
 }
 
 /// Formats `part / whole` as a percentage such as `99.2 %`. It never rounds to `0 %` or `100 %`.
-pub fn percent(part: u64, whole: u64) -> String {
+pub(crate) fn percent(part: u64, whole: u64) -> String {
     match (part, whole) {
         (_, 0) => "-".into(),
         (0, _) => "0 %".into(),
@@ -131,7 +133,7 @@ pub(crate) fn confidence_interval((from, to): (f64, f64)) -> String {
 }
 
 /// Escapes control characters in text from a node, a file or a user, making it safe for a terminal.
-pub fn escape_text(text: &str) -> String {
+pub(crate) fn escape_text(text: &str) -> String {
     printable(text, usize::MAX)
 }
 
@@ -143,17 +145,6 @@ static WIDTH: LazyLock<usize> = LazyLock::new(|| {
     let asked = std::env::var("COLUMNS").ok().and_then(|columns| columns.parse().ok());
     asked.filter(|columns| *columns >= COLUMNS / 2).unwrap_or(COLUMNS)
 });
-
-/// Returns the number of visible characters in `text`, ignoring ANSI style sequences.
-fn visible_width(text: &str) -> usize {
-    let mut is_style = false;
-    let is_visible = |c: &char| {
-        let was_style = is_style;
-        is_style = *c == '\u{1b}' || (is_style && *c != 'm');
-        !was_style && !is_style
-    };
-    text.chars().filter(is_visible).count()
-}
 
 /// Wraps a report line that is too wide, preserving its indentation.
 pub(crate) fn wrap_line(line: &str) -> String {
@@ -167,49 +158,40 @@ pub(crate) fn wrap_line(line: &str) -> String {
 /// the others with `indent`. Numbers are never split, nor is text in backticks, so that it can be
 /// pasted.
 pub(crate) fn wrap_text(text: &str, prefix: &str, indent: &str) -> String {
-    let mut lines = vec![prefix.to_owned()];
-    let mut line_width = visible_width(prefix);
-    let mut is_empty = true;
+    let options = textwrap::Options::new(*WIDTH)
+        .initial_indent(prefix)
+        .subsequent_indent(indent)
+        .break_words(false)
+        .word_splitter(WordSplitter::NoHyphenation)
+        .word_separator(WordSeparator::Custom(split_into_words));
+    let lines = if text.is_empty() { prefix.to_owned() } else { textwrap::fill(text, options) };
+    lines + "\n"
+}
+
+/// Splits `text` at the spaces where a line may break.
+fn split_into_words(text: &str) -> Box<dyn Iterator<Item = Word<'_>> + '_> {
     let mut rest = text;
-    while !rest.is_empty() {
+    Box::new(std::iter::from_fn(move || {
         let mut is_quoted = false;
-        let end = rest.char_indices().find_map(|(at, c)| {
+        let space = rest.char_indices().find_map(|(at, c)| {
             is_quoted ^= c == '`';
             (c == ' ' && !is_quoted && !is_inside_number(rest, at)).then_some(at)
         });
         // An unmatched backtick does not start a quotation.
-        let end = end.or_else(|| if is_quoted { rest.find(' ') } else { None });
-        let (word, after) = end.map_or((rest, ""), |end| (&rest[..end], &rest[end + 1..]));
+        let space = space.or_else(|| if is_quoted { rest.find(' ') } else { None });
+        let (word, after) = rest.split_at(space.map_or(rest.len(), |at| at + 1));
         rest = after;
-        let line = lines.last_mut().expect("there is always a line");
-        let (space, word_width) = (if is_empty { "" } else { " " }, visible_width(word));
-        line_width += space.len() + word_width;
-        if is_empty || line_width <= *WIDTH {
-            line.push_str(space);
-            line.push_str(word);
-        } else {
-            lines.push(format!("{indent}{word}"));
-            line_width = visible_width(indent) + word_width;
-        }
-        is_empty = false;
-    }
-    lines.join("\n") + "\n"
+        (!word.is_empty()).then(|| Word::from(word))
+    }))
 }
 
 /// Truncates `text` to at most `chars_max` characters, ending with `…` if anything was cut.
-pub fn truncate_chars(text: &str, chars_max: usize) -> String {
+pub(crate) fn truncate_chars(text: &str, chars_max: usize) -> String {
     match text.char_indices().nth(chars_max) {
         None => text.to_owned(),
         Some(_) => text.chars().take(chars_max.saturating_sub(1)).chain(['…']).collect(),
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    escape_text as shown, format_count as count, format_fault_count as of_kind,
-    ns_as_seconds as seconds, truncate_chars as shortened, us_as_millis as millis,
-};
 
 #[cfg(test)]
 mod tests {
@@ -336,7 +318,7 @@ mod tests {
             "{text}"
         );
         assert!(lines.iter().any(|line| line.contains(&command)), "{text}");
-        assert_eq!(visible_width("\u{1b}[1mbold\u{1b}[0m text"), 9);
+        assert_eq!(textwrap::core::display_width("\u{1b}[1mbold\u{1b}[0m text"), 9);
         assert_eq!(wrap_text("", "  ", ""), "  \n");
         assert!(wrap_text(&format!("{} 8 271", "x".repeat(77)), "", "").ends_with("\n8 271\n"));
         assert_eq!(wrap_text("it`s a word", "", ""), "it`s a word\n");

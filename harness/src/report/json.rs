@@ -87,7 +87,7 @@ struct WitnessSummary<'a> {
 
 /// Returns the contents of `verdict.json`.
 pub(super) fn render_verdict_json(report: &Report) -> String {
-    let (result, evidence) = (&report.judgement, &report.objects.evidence);
+    let (result, evidence) = (&report.judgement, &report.evidence);
     let file = VerdictJson {
         squall_verdict: FORMAT_VERSION,
         verdict: result.verdict,

@@ -8,8 +8,7 @@
 mod axis;
 pub(crate) mod cause;
 mod evidence;
-#[doc(hidden)]
-pub mod formatting;
+pub(crate) mod formatting;
 mod html;
 mod isolation;
 mod json;
@@ -24,14 +23,13 @@ pub(crate) mod run_page;
 mod run_summary;
 pub(crate) mod serve;
 mod spacetime;
-pub mod stats;
+pub(crate) mod stats;
 mod summary;
 mod terminal;
 #[cfg(test)]
 mod tests;
 pub(crate) mod violation_time;
-#[doc(hidden)]
-pub mod witness;
+pub(crate) mod witness;
 
 use std::path::Path;
 
@@ -54,10 +52,9 @@ use self::notes::{
 pub(crate) use self::notes::{debug_build, losses, refusals, roles, strict_disk_rules};
 use self::objects::CheckedObjects;
 use self::stats::RunStats;
-pub use self::summary::RunListEntry;
+pub(crate) use self::summary::RunListEntry;
 use self::terminal::{follow_up, stats_text, text};
-#[doc(hidden)]
-pub use self::terminal::{hints, progress, stdout};
+pub(crate) use self::terminal::{hints, progress, stdout};
 pub(crate) use self::terminal::{json_output, rerun, table};
 use crate::exit;
 use crate::files;
@@ -68,13 +65,15 @@ use crate::results::{CheckResultFiles, ResultsError, RunDirectory};
 
 /// The result of checking a history, with its statistics and diagrams.
 #[derive(Debug)]
-pub struct Report {
+pub(crate) struct Report {
     /// Header of the run; `None` for another tool's history.
     pub header: Option<HistoryHeader>,
     /// The result of the check: the verdict and the findings behind it.
     pub judgement: CheckResult,
     /// The check result of each object, such as a register, as written to `verdict.json`.
     pub objects: CheckedObjects,
+    /// Further facts, such as outages and power losses.
+    evidence: ReportEvidence,
     /// Statistics of the run, such as operation counts and latencies.
     pub numbers: RunStats,
     /// Diagram of the witness, if a safety property is violated and diagrams were requested.
@@ -86,7 +85,7 @@ pub struct Report {
 
 /// The inputs of a report page other than the report itself.
 #[derive(Debug, Clone, Copy)]
-pub struct HtmlReportInputs<'a> {
+pub(crate) struct HtmlReportInputs<'a> {
     /// The history that was checked.
     pub history: &'a History,
     /// The nodes' traces, if there are any.
@@ -100,7 +99,7 @@ pub struct HtmlReportInputs<'a> {
 
 /// Location of the witness, which the report refers to.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum WitnessLocation {
+pub(crate) enum WitnessLocation {
     /// The witness is in files, whose paths are given as the user would type them.
     Files {
         /// Path of `witness.txt`.
@@ -114,7 +113,7 @@ pub enum WitnessLocation {
 
 impl WitnessLocation {
     /// Returns the location of the witness files in `run_dir`.
-    pub fn in_run_dir(run_dir: &RunDirectory) -> WitnessLocation {
+    pub(crate) fn in_run_dir(run_dir: &RunDirectory) -> WitnessLocation {
         let display_path = |file: &Path| run_dir.display_path_of(file).display().to_string();
         WitnessLocation::Files {
             witness: display_path(&run_dir.witness_text()),
@@ -125,7 +124,7 @@ impl WitnessLocation {
 
 /// Limits on the length of a text report: compact for a terminal, or complete for `report.txt`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct TextReportLimits {
+pub(crate) struct TextReportLimits {
     /// Maximum number of findings shown in addition to the one that determined the verdict.
     findings: usize,
     /// Maximum number of evidence lines for the finding that determined the verdict. Other findings
@@ -141,7 +140,7 @@ pub struct TextReportLimits {
 
 impl TextReportLimits {
     /// Limits for a terminal or a CI log. A reader can compare about a dozen faults at a glance.
-    pub const COMPACT: TextReportLimits = TextReportLimits {
+    pub(crate) const COMPACT: TextReportLimits = TextReportLimits {
         findings: 4,
         evidence: 10,
         faults: 12,
@@ -149,7 +148,7 @@ impl TextReportLimits {
         line_chars: 240,
     };
     /// Limits for `report.txt`, which omits practically nothing.
-    pub const FULL: TextReportLimits = TextReportLimits {
+    pub(crate) const FULL: TextReportLimits = TextReportLimits {
         findings: usize::MAX,
         evidence: usize::MAX,
         faults: usize::MAX,
@@ -161,7 +160,7 @@ impl TextReportLimits {
 /// Selects the optional parts of a report. They are optional because each can take as long to
 /// compute as a fast check of the history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ReportSections {
+pub(crate) struct ReportSections {
     /// True to compute latencies per operation kind and phase.
     pub latencies: bool,
     /// True to draw diagrams of violations.
@@ -170,12 +169,12 @@ pub struct ReportSections {
 
 impl ReportSections {
     /// All optional parts, as stored in a run directory.
-    pub const ALL: ReportSections = ReportSections { latencies: true, pictures: true };
+    pub(crate) const ALL: ReportSections = ReportSections { latencies: true, pictures: true };
 }
 
 /// Returns the operation that the HTML report labels `number`. Operations are numbered from 1 in
 /// invocation order.
-pub fn operation_at(history: &History, number: u32) -> Option<&Operation> {
+pub(crate) fn operation_at(history: &History, number: u32) -> Option<&Operation> {
     let order = axis::rows::invocation_order(history);
     let index = *order.get(usize::try_from(number).ok()?.checked_sub(1)?)?;
     history.operations.get(index as usize)
@@ -205,46 +204,42 @@ impl Report {
         (mut result, cause): (CheckResult, ViolationDiagnosis),
         stats: RunStats,
     ) -> Report {
-        let mut objects = CheckedObjects::new(history, &result.examination, sections);
-        objects.evidence.cause = cause;
-        objects.evidence.setting = summary::setting::find_permissive_setting(
+        let objects = CheckedObjects::new(history, &result.examination);
+        let mut evidence = ReportEvidence::from_history(history, sections);
+        evidence.cause = cause;
+        evidence.setting = summary::setting::find_permissive_setting(
             history,
             &result,
-            &objects.evidence.cause,
+            &evidence.cause,
             &stats.faults,
         );
         if sections.pictures {
-            objects.evidence.further_diagrams =
-                objects.evidence.cause.draw_further_violations(history);
+            evidence.further_diagrams = evidence.cause.draw_further_violations(history);
         }
         let listings =
             (result.verdict == Verdict::Invalid).then(|| cause::note_on_listings(history));
-        objects.evidence.warnings.extend(listings.flatten().map(str::to_owned));
-        objects.evidence.warnings.extend(client_limits::describe_client_crashes(history));
-        objects.evidence.warnings.extend(client_limits::describe_unknown_rows(history));
-        objects.evidence.warnings.extend(client_limits::describe_skipped_workloads(history));
-        objects.evidence.warnings.extend(notes::stack_traces::describe_stack_traces(history));
-        objects.evidence.warnings.extend(describe_restarts(history));
-        result.notes.extend(objects.evidence.warnings.iter().cloned());
-        result.notes.extend(sandbox_notes::notes_for_verdict(
-            history,
-            &objects.evidence,
-            result.verdict,
-        ));
+        evidence.warnings.extend(listings.flatten().map(str::to_owned));
+        evidence.warnings.extend(client_limits::describe_client_crashes(history));
+        evidence.warnings.extend(client_limits::describe_unknown_rows(history));
+        evidence.warnings.extend(client_limits::describe_skipped_workloads(history));
+        evidence.warnings.extend(notes::stack_traces::describe_stack_traces(history));
+        evidence.warnings.extend(describe_restarts(history));
+        result.notes.extend(evidence.warnings.iter().cloned());
+        result.notes.extend(sandbox_notes::notes_for_verdict(history, &evidence, result.verdict));
         result.notes.extend(strict_disk_rules::note_for_verdict(
             history.header.as_ref(),
             &stats.faults,
             result.verdict,
         ));
-        let (evidence, without_clients) =
-            (objects.evidence.run_evidence.as_ref(), RunEvidence::default());
+        let without_clients = RunEvidence::default();
         let has_only_drivers = history.header.as_ref().is_some_and(HistoryHeader::has_only_drivers);
-        let evidence = evidence.or(has_only_drivers.then_some(&without_clients));
-        objects.evidence.untested =
-            evidence.map(|it| scope::find_untested(history, it, &stats.faults));
+        let run_evidence =
+            evidence.run_evidence.as_ref().or(has_only_drivers.then_some(&without_clients));
+        evidence.untested = run_evidence.map(|it| scope::find_untested(history, it, &stats.faults));
         Report {
             header: history.header.clone(),
             objects,
+            evidence,
             numbers: stats,
             picture: result
                 .witness
@@ -269,13 +264,13 @@ impl Report {
     }
 
     /// Returns the process exit code for this report's verdict.
-    pub fn exit_code(&self) -> u8 {
+    pub(crate) fn exit_code(&self) -> u8 {
         exit::code_for_verdict(self.judgement.verdict, self.judgement.interrupted)
     }
 
     /// Returns the verdict and its evidence, styled for [`stdout::print`] and ending with a
     /// newline.
-    pub fn verdict_text(&self, witness: &WitnessLocation) -> String {
+    pub(crate) fn verdict_text(&self, witness: &WitnessLocation) -> String {
         text::format_verdict(self, witness, &TextReportLimits::COMPACT)
     }
 
@@ -285,17 +280,14 @@ impl Report {
     }
 
     /// Returns the statistics as a compact block set off by an empty line; empty if there are none.
-    pub fn statistics_text(&self) -> String {
+    pub(crate) fn statistics_text(&self) -> String {
         self.format_statistics(&TextReportLimits::COMPACT)
     }
 
     fn format_statistics(&self, limits: &TextReportLimits) -> String {
-        let mut lines = stats_text::format_stats(&self.numbers, &self.objects.evidence, limits);
+        let mut lines = stats_text::format_stats(&self.numbers, &self.evidence, limits);
         if self.judgement.verdict == Verdict::Valid {
-            lines.extend(losses::describe_disk_losses(
-                &self.objects.evidence.losses,
-                limits.findings,
-            ));
+            lines.extend(losses::describe_disk_losses(&self.evidence.losses, limits.findings));
         }
         lines.extend(self.objects.summary_line());
         if debug_build::is_from_debug_build(self.header.as_ref()) {
@@ -305,19 +297,19 @@ impl Report {
     }
 
     /// Renders this report as an HTML page.
-    pub fn page(&self, inputs: &HtmlReportInputs<'_>) -> RenderedReport {
+    pub(crate) fn page(&self, inputs: &HtmlReportInputs<'_>) -> RenderedReport {
         run_page::render_run_page(self, inputs)
     }
 
     /// Returns the result files for the run directory, which depend only on the recorded files.
-    pub fn files(&self) -> CheckResultFiles {
+    pub(crate) fn files(&self) -> CheckResultFiles {
         let at = WitnessLocation::Files {
             witness: "witness.txt".into(),
             spacetime: "spacetime.html".into(),
         };
         let verdict = text::format_verdict(self, &at, &TextReportLimits::FULL);
         let numbers = self.format_statistics(&TextReportLimits::FULL);
-        let ReportEvidence { cause, quotations, .. } = &self.objects.evidence;
+        let ReportEvidence { cause, quotations, .. } = &self.evidence;
         let quoted: String = quotations.iter().map(quotes::NodeQuotation::to_paragraph).collect();
         let witness = witness::files::witness_files(&self.judgement, cause);
         CheckResultFiles {
@@ -335,18 +327,10 @@ impl Report {
         let script =
             violation.and_then(|it| witness::sql_script::sql_script(self.header.as_ref(), it));
         dir.write_witness_sql(script.as_deref())?;
-        for (number, svg) in &self.objects.evidence.further_diagrams {
+        for (number, svg) in &self.evidence.further_diagrams {
             let path = dir.violation_diagram(*number);
             files::replace(&path, svg).map_err(|cause| ResultsError::Io { path, cause })?;
         }
         dir.write_check_result(&self.files())
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    HtmlReportInputs as Material, ReportSections as Extent, RunListEntry as Card,
-    TextReportLimits as Limits, WitnessLocation as WitnessAt, formatting as words,
-    stats as numbers,
-};

@@ -9,8 +9,6 @@ use squall_checker::history::History;
 use squall_checker::sorting::LightSort as _;
 use squall_checker::verdict::Verdict;
 
-use super::ReportSections;
-use super::evidence::ReportEvidence;
 use super::formatting::{format_count, plural};
 use crate::command_line::TypedArguments;
 
@@ -19,7 +17,7 @@ const LISTED_MAX: usize = 1_000;
 
 /// The per-object check results, as written to `verdict.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct CheckedObjects {
+pub(crate) struct CheckedObjects {
     /// Name of the consistency model, such as `cas-register`.
     pub model: &'static str,
     /// Where the choice of model came from: `asked` (the user), `declared` (the history's header)
@@ -37,10 +35,6 @@ pub struct CheckedObjects {
     /// The options of `squall check` that affect the verdict, such as `--model`.
     #[serde(skip)]
     pub(crate) check_options: TypedArguments,
-    /// Further data for the report, such as outages and power losses. It lives here because adding
-    /// a field to the public `Report` would break the API.
-    #[serde(skip)]
-    pub(super) evidence: ReportEvidence,
 }
 
 /// The check result of one object.
@@ -64,11 +58,7 @@ fn is_zero(number: &usize) -> bool {
 impl CheckedObjects {
     /// Builds the table of verdicts for the independently checked objects (usually keys) of a
     /// history.
-    pub(super) fn new(
-        history: &History,
-        check_report: &ModelCheckReport,
-        sections: ReportSections,
-    ) -> CheckedObjects {
+    pub(super) fn new(history: &History, check_report: &ModelCheckReport) -> CheckedObjects {
         let mut listed: Vec<_> = check_report.objects.iter().collect();
         // The sort is stable, so objects with the same verdict stay in history order.
         listed.light_sort_by_key(|object| std::cmp::Reverse(object.verdict()));
@@ -95,7 +85,6 @@ impl CheckedObjects {
             objects: rows.collect(),
             not_listed: check_report.objects.len().saturating_sub(LISTED_MAX),
             check_options: TypedArguments::default(),
-            evidence: ReportEvidence::from_history(history, sections),
         }
     }
 

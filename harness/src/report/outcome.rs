@@ -13,13 +13,12 @@ use crate::results::run_outcome::{RunEnding, RunOutcome, RunViolation};
 
 impl Report {
     pub(crate) fn outcome(&self) -> RunOutcome {
-        let violations = self.objects.evidence.cause.violations.clone();
-        let mut outcome =
-            outcome_of(&self.judgement, violations, self.objects.evidence.has_reached_end);
-        if self.objects.evidence.was_not_serving && outcome.verdict == Some(Verdict::Vacuous) {
+        let violations = self.evidence.cause.violations.clone();
+        let mut outcome = outcome_of(&self.judgement, violations, self.evidence.has_reached_end);
+        if self.evidence.was_not_serving && outcome.verdict == Some(Verdict::Vacuous) {
             (outcome.ending, outcome.message) = (RunEnding::ClusterUnhealthy, NOT_SERVING.into());
         }
-        if self.objects.evidence.was_disk_full && outcome.ending == RunEnding::HarnessFailed {
+        if self.evidence.was_disk_full && outcome.ending == RunEnding::HarnessFailed {
             outcome.ending = RunEnding::DiskFull;
         }
         let caveat = self.judgement.notes.iter().find(|it| *it == STRICT_DISK_RULES_NOTE);

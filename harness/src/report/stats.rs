@@ -22,9 +22,9 @@ use squall_checker::history::History;
 use squall_checker::history::operation::Outcome;
 use squall_checker::sorting::LightSort as _;
 
-pub use self::latency::LatencyRow;
+pub(crate) use self::latency::LatencyRow;
 use self::success::SuccessIndex;
-pub use self::success::{SuccessRatio, TimeToFirstSuccess};
+pub(crate) use self::success::{SuccessRatio, TimeToFirstSuccess};
 use super::crash_points::UnsyncedDataLoss;
 use crate::plan::PINNED_CLIENTS_FIELD;
 use crate::report::roles::report_timeline;
@@ -38,7 +38,7 @@ const VERIFIED: &str = "verified";
 
 /// Statistics derived from one history.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub struct RunStats {
+pub(crate) struct RunStats {
     /// Number of operations with each outcome.
     pub outcomes: OutcomeCounts,
     /// Duration of the load, from the first invocation to the last completion.
@@ -63,7 +63,7 @@ pub struct RunStats {
 
 /// Number of operations with each outcome.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize)]
-pub struct OutcomeCounts {
+pub(crate) struct OutcomeCounts {
     /// Number of successful operations.
     pub ok: u64,
     /// Number of operations that definitely failed.
@@ -82,7 +82,7 @@ impl OutcomeCounts {
     }
 
     /// Returns the number of operations, regardless of outcome.
-    pub fn total(&self) -> u64 {
+    pub(crate) fn total(&self) -> u64 {
         self.ok + self.failed + self.unknown
     }
 }
@@ -90,7 +90,7 @@ impl OutcomeCounts {
 /// Statistics of one injected fault: what was planned, whether it took effect, and how it affected
 /// clients.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub struct FaultStats {
+pub(crate) struct FaultStats {
     /// The fault's number in the schedule.
     pub id: u64,
     /// The fault kind, such as `partition`.
@@ -130,7 +130,7 @@ impl FaultStats {
 
 /// The impact of a fault on client operations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-pub struct FaultImpact {
+pub(crate) struct FaultImpact {
     /// Time at which the fault was applied, on the history's time axis.
     pub applied_ns: u64,
     /// How long the fault was active.
@@ -149,7 +149,7 @@ pub struct FaultImpact {
 
 impl RunStats {
     /// Computes the statistics of `history`. Including latencies roughly doubles the cost.
-    pub fn from_history(history: &History, with_latencies: bool) -> RunStats {
+    pub(crate) fn from_history(history: &History, with_latencies: bool) -> RunStats {
         let timeline = report_timeline(history);
         let OperationTotals { outcomes, load_ms, kinds } = OperationTotals::from_history(history);
         let mut nodes = timeline.counters.clone();
@@ -173,7 +173,7 @@ impl RunStats {
 
     /// Returns the node with the highest value of `counter`, and that value. Ties go to the first
     /// name.
-    pub fn node_with_highest_count(&self, counter: &str) -> Option<(&str, u64)> {
+    pub(crate) fn node_with_highest_count(&self, counter: &str) -> Option<(&str, u64)> {
         let values = self
             .nodes
             .iter()
@@ -317,10 +317,3 @@ fn fault_stats(injection: &InjectionRecord, successes: &SuccessIndex, end_ns: u6
         felt,
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    FaultImpact as Felt, FaultStats as FaultRow, OutcomeCounts as Outcomes, RunStats as Numbers,
-    SuccessRatio as Share, TimeToFirstSuccess as FirstSuccess,
-};

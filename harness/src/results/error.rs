@@ -11,8 +11,7 @@ use crate::exit::usage;
 
 /// An error from creating, finding or writing a run directory.
 #[derive(Debug, Error)]
-#[non_exhaustive]
-pub enum ResultsError {
+pub(crate) enum ResultsError {
     /// The path cannot be written, for example for lack of permission.
     #[error("cannot write `{path}`: {cause}", path = path.display())]
     NotWritable {
@@ -80,12 +79,12 @@ impl ResultsError {
 
     /// Returns whether the user gave an unusable path (exit 254), as opposed to a machine failure
     /// (exit 255).
-    pub fn is_usage_error(&self) -> bool {
+    pub(crate) fn is_usage_error(&self) -> bool {
         !matches!(self, ResultsError::Io { .. })
     }
 
     /// Returns one line of advice on how to fix the error.
-    pub fn hint(&self) -> String {
+    pub(crate) fn hint(&self) -> String {
         match self {
             ResultsError::NotWritable { .. } => {
                 "choose a writable directory with `--out DIR`".into()

@@ -42,7 +42,7 @@ pub(super) fn find_history(dir: &Path) -> Option<PathBuf> {
 ///
 /// An etcd robustness report has one file per client. If `path` is the report or one of those
 /// files, all are returned, because clients read each other's writes.
-pub fn history_files(path: &Path) -> Vec<PathBuf> {
+pub(crate) fn history_files(path: &Path) -> Vec<PathBuf> {
     let report = if path.is_dir() {
         Some(path)
     } else if path.file_name().is_some_and(|name| name == ETCD_OPERATIONS_FILE)

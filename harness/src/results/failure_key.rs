@@ -4,10 +4,10 @@ use std::cmp::Ordering;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-use squall_checker::check::kinds::CrashNaming;
+use squall_checker::check::CrashNaming;
 
-use super::older_names;
 use super::symptom::Symptom;
+use crate::stored::failure_names;
 
 /// What tells a failure from others. It has no message, so rewording changes no job's decision.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -85,14 +85,14 @@ impl FailureKey {
         let earlier = self.crash.0.as_ref().map_or(&self.kind, |it| &it.earlier_kind);
         earlier
             .as_ref()
-            .is_some_and(|kind| kind == old || older_names::shows_kind(&self.rule, old, kind))
+            .is_some_and(|kind| kind == old || failure_names::shows_kind(&self.rule, old, kind))
     }
 
     /// Returns whether this key names so little that it could hide `failure`, a crash with a place.
     pub(crate) fn is_too_vague_for(&self, failure: &FailureKey) -> bool {
         failure.crash.0.as_ref().is_some_and(|it| it.has_place)
             && self.kind != failure.kind
-            && self.kind.as_deref().is_none_or(older_names::is_bare_crash_kind)
+            && self.kind.as_deref().is_none_or(failure_names::is_bare_crash_kind)
     }
 
     /// Returns whether the keys may denote the same failure.
@@ -161,7 +161,8 @@ macro_rules! stored_with_name {
         pub(crate) mod $module {
             use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-            use super::{FailureKey, older_names};
+            use super::FailureKey;
+            use crate::stored::failure_names;
 
             #[derive(Serialize, Deserialize)]
             struct NamedKey {
@@ -181,7 +182,7 @@ macro_rules! stored_with_name {
                 from: D,
             ) -> Result<FailureKey, D::Error> {
                 let NamedKey { $field: name, key } = NamedKey::deserialize(from)?;
-                Ok(key.unwrap_or_else(|| older_names::parse_name(&name)))
+                Ok(key.unwrap_or_else(|| failure_names::parse_name(&name)))
             }
         }
     };
@@ -195,7 +196,7 @@ stored_with_name!(as_wanted, wanted);
 #[cfg(test)]
 impl From<&str> for FailureKey {
     fn from(name: &str) -> FailureKey {
-        older_names::parse_name(name)
+        failure_names::parse_name(name)
     }
 }
 

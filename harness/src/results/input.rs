@@ -8,7 +8,7 @@ use super::{LATEST, ResultsError, RunDirectory};
 
 /// An input of `squall check`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum CheckInput {
+pub(crate) enum CheckInput {
     /// The output directory of a Squall run. Besides the history, it has the nodes' trace files.
     Folder(RunDirectory),
     /// A lone history file. No results are written beside it, and trace rules cannot be checked.
@@ -17,7 +17,7 @@ pub enum CheckInput {
 
 impl CheckInput {
     /// Returns the path of the history to check.
-    pub fn history_path(&self) -> PathBuf {
+    pub(crate) fn history_path(&self) -> PathBuf {
         match self {
             CheckInput::Folder(run_dir) => run_dir.history(),
             CheckInput::File(path) => path.clone(),
@@ -25,7 +25,7 @@ impl CheckInput {
     }
 
     /// Returns the run directory, or `None` for a lone history file.
-    pub fn run_dir(&self) -> Option<&RunDirectory> {
+    pub(crate) fn run_dir(&self) -> Option<&RunDirectory> {
         match self {
             CheckInput::Folder(run_dir) => Some(run_dir),
             CheckInput::File(_) => None,
@@ -39,14 +39,14 @@ impl CheckInput {
 }
 
 /// The argument that stands for standard input.
-pub const STANDARD_INPUT: &str = "-";
+pub(crate) const STANDARD_INPUT: &str = "-";
 
 /// Resolves `input`, which may be a run directory, another tool's output directory, a history file,
 /// the name of a run in `out_dir`, `latest` or `-`.
 ///
 /// # Errors
 /// [`ResultsError::NotFound`] and [`ResultsError::NotARun`].
-pub fn open(input: &Path, out_dir: &Path) -> Result<CheckInput, ResultsError> {
+pub(crate) fn open(input: &Path, out_dir: &Path) -> Result<CheckInput, ResultsError> {
     if input == Path::new(STANDARD_INPUT) {
         return Ok(CheckInput::File(input.to_path_buf()));
     }

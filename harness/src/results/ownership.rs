@@ -61,7 +61,7 @@ static REPORT_NAME: LazyLock<Regex> = LazyLock::new(|| {
 static UNFINISHED_RUN: LazyLock<Regex> =
     LazyLock::new(|| whole_name(r"[0-9]+|smaller|[a-z-]+-[0-9-]+(\.json)?"));
 
-pub(super) fn whole_name(pattern: &str) -> Regex {
+pub(crate) fn whole_name(pattern: &str) -> Regex {
     Regex::new(&format!("^(?:{pattern})$")).expect("the pattern is valid")
 }
 

@@ -2,7 +2,7 @@
 
 /// The rendered report page and its machine-readable counterpart.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RenderedReport {
+pub(crate) struct RenderedReport {
     /// Contents of `report.html`, a self-contained page.
     pub html: String,
     /// Contents of `report.json`.
@@ -11,7 +11,7 @@ pub struct RenderedReport {
 
 /// A rendered diagram, as an SVG file and as an HTML page.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DiagramFiles {
+pub(crate) struct DiagramFiles {
     /// A stand-alone SVG file, such as `witness.svg`.
     pub svg: String,
     /// A self-contained page that embeds the diagram, such as `witness.html`.

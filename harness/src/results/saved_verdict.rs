@@ -7,11 +7,11 @@ use serde::Deserialize;
 use serde_json::Value;
 use squall_checker::verdict::Verdict;
 
-use super::older_names::violations_in_verdict;
 use super::run_outcome::{RunOutcome, put_root_cause_first};
 use super::symptom::RunSymptom;
 use crate::codec;
 use crate::results::{self, LATEST, RunDirectory};
+use crate::stored::failure_names::violations_in_verdict;
 
 /// The fields of `verdict.json` that other commands base decisions on.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]

@@ -17,7 +17,7 @@ const WRITE_BYTES: usize = 1 << 20;
 
 /// The contents of the check result files, as [`crate::report`] renders them.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct CheckResultFiles {
+pub(crate) struct CheckResultFiles {
     /// Contents of `verdict.json`.
     pub verdict: String,
     /// Contents of `report.txt`.
@@ -52,7 +52,7 @@ impl RunDirectory {
     /// # Errors
     /// [`ResultsError::NotWritable`] for a read-only directory; `squall check` reports it and
     /// continues.
-    pub fn write_check_result(&self, files: &CheckResultFiles) -> Result<(), ResultsError> {
+    pub(crate) fn write_check_result(&self, files: &CheckResultFiles) -> Result<(), ResultsError> {
         match &files.witness {
             Some((text, history)) => {
                 write(&self.witness_text(), text)?;
@@ -86,7 +86,10 @@ impl RunDirectory {
     ///
     /// # Errors
     /// As for [`RunDirectory::write_check_result`].
-    pub fn write_html_and_json_report(&self, report: &RenderedReport) -> Result<(), ResultsError> {
+    pub(crate) fn write_html_and_json_report(
+        &self,
+        report: &RenderedReport,
+    ) -> Result<(), ResultsError> {
         write(&self.report_data(), &report.json)?;
         write(&self.report_page(), &report.html)
     }
@@ -95,7 +98,7 @@ impl RunDirectory {
     ///
     /// # Errors
     /// As for [`RunDirectory::write_check_result`].
-    pub fn write_binary_history(&self, history: &History) -> Result<(), ResultsError> {
+    pub(crate) fn write_binary_history(&self, history: &History) -> Result<(), ResultsError> {
         let path = self.binary_history();
         let written = files::replace_with(&path, &mut |file| {
             let mut out = BufWriter::with_capacity(WRITE_BYTES, file);

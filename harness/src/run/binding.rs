@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use squall_workloads::{
     BoxFuture, ClientMicroOp, ClientOutcome, IdempotencyKey, OperationError, RequestResult,
-    StoreClient, StoreRequest,
+    StoreRequest,
 };
 use tokio::time::Instant;
 
+use crate::client::StoreClient;
+use crate::client::raw_exchange::RawExchange;
 use crate::client::{NextNode, NodeSelector};
 use crate::run::faults::activity::ClientActivity;
 use crate::systems::{Member, System};
@@ -151,5 +153,9 @@ impl StoreClient for NodeSelectingClient {
     fn abandon(&mut self) {
         self.choice.record_timeout();
         self.current.abandon();
+    }
+
+    fn take_exchange(&mut self) -> RawExchange {
+        self.current.take_exchange()
     }
 }

@@ -11,14 +11,16 @@ use serde_json::json;
 use squall_checker::history::sessions::SESSION_EVENT;
 use squall_workloads::{
     ClientOutcome, OperationError, RequestGenerator, RequestResult, RequestStep, RetryPolicy,
-    StoreClient, StoreRequest, TransactionPurpose,
+    StoreRequest, TransactionPurpose,
 };
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+use crate::client::StoreClient;
+pub(crate) use crate::client::fail_indeterminate_read;
 use crate::client::raw_exchange::{RawExchange, cut_body_outcome};
 use crate::client::{AttemptDecision, ClientOperationTracker};
-pub use crate::client::{BackOff, ClientIndex, ClientStats, fail_indeterminate_read};
+pub use crate::client::{ClientIndex, ClientStats};
 use crate::report::cause::REDIRECT_EVENT;
 use crate::run::load_gate::LoadGate;
 use crate::run::record::line::fits_in_line;
@@ -79,7 +81,10 @@ impl ClientDriver {
     ///
     /// # Errors
     /// If the recorder has stopped, in which case the operation was not sent.
-    pub async fn attempt(&mut self, request: &StoreRequest) -> Result<ClientOutcome, RecorderGone> {
+    pub(crate) async fn attempt(
+        &mut self,
+        request: &StoreRequest,
+    ) -> Result<ClientOutcome, RecorderGone> {
         match self.begin_operation(request).await {
             Err(error) if is_shortage(&error) => Ok(ClientOutcome::Failed(error)),
             prepared => self.execute_with_retries(request, prepared).await,
@@ -177,8 +182,9 @@ impl ClientDriver {
         let first_ns = pending.invoked_ns();
         loop {
             let was_prepared = prepared.is_ok();
-            let sent = RawExchange::observe(self.send_once(request, prepared)).await;
-            let (((mut outcome, observed), returned_ns), raw) = sent;
+            let ((mut outcome, observed), returned_ns) = self.send_once(request, prepared).await;
+            let raw =
+                if was_prepared { self.client.take_exchange() } else { RawExchange::default() };
             if raw.may_be_cut && history.may_have_killed_since(pending.invoked_ns()) {
                 outcome = cut_body_outcome();
             }
@@ -324,13 +330,6 @@ pub(super) fn is_stopped(stop: &watch::Receiver<bool>) -> bool {
 pub(super) async fn wait_for_stop(stop: &mut watch::Receiver<bool>) {
     let _ = stop.wait_for(|stop| *stop).await;
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    ClientDriver as Driver, ClientIndex as Seat, ClientStats as ClientReport,
-    DriverSettings as Settings, fail_indeterminate_read as settle,
-};
 
 #[cfg(test)]
 mod tests;

@@ -23,7 +23,7 @@ fn has_time_namespaces() -> bool {
 }
 
 /// The adjustable clocks of all nodes.
-pub struct NodeClocks {
+pub(crate) struct NodeClocks {
     pages: Mutex<LiteMap<String, ClockPage>>,
     monotonic_offset_s: BTreeMap<String, u64>,
     /// How often each node read the host's clock instead of its adjustable one during the
@@ -38,7 +38,7 @@ impl NodeClocks {
     /// # Errors
     /// If this machine does not support clock faults, or a clock's shared-memory file cannot be
     /// created.
-    pub fn create(nodes: &[String], seed: u64) -> Result<NodeClocks> {
+    pub(crate) fn create(nodes: &[String], seed: u64) -> Result<NodeClocks> {
         squall_nemeses::clock::supported()?;
         let dir = &runtime_dir::path("clock");
         std::fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
@@ -58,17 +58,17 @@ impl NodeClocks {
     }
 
     /// Returns the clock settings with which to launch `node`.
-    pub fn launch_settings(&self, node: &str) -> NodeClockSpec {
+    pub(crate) fn launch_settings(&self, node: &str) -> NodeClockSpec {
         NodeClockSpec { page: self.path(node), monotonic_offset_s: self.monotonic_offset_s(node) }
     }
 
     /// Returns how many seconds the node's monotonic clock is ahead of the host's.
-    pub fn monotonic_offset_s(&self, node: &str) -> u64 {
+    pub(crate) fn monotonic_offset_s(&self, node: &str) -> u64 {
         self.monotonic_offset_s[node]
     }
 
     /// Returns the path of the shared-memory file that controls the node's wall clock.
-    pub fn path(&self, node: &str) -> PathBuf {
+    pub(crate) fn path(&self, node: &str) -> PathBuf {
         self.lock_clock_pages().get(node).expect("every node has a clock page").path().to_owned()
     }
 
@@ -76,20 +76,20 @@ impl NodeClocks {
     ///
     /// # Errors
     /// If the node's clock page cannot be written.
-    pub fn set(&self, node: &str, skew: &ClockSkew) -> Result<ClockChange> {
+    pub(crate) fn set(&self, node: &str, skew: &ClockSkew) -> Result<ClockChange> {
         let mut pages = self.lock_clock_pages();
         let page = pages.get_mut(node).context("a fault targets a node that does not exist")?;
         Ok(page.set(skew)?)
     }
 
     /// Returns the parameters that currently determine the node's wall clock.
-    pub fn clock_params(&self, node: &str) -> ClockParams {
+    pub(crate) fn clock_params(&self, node: &str) -> ClockParams {
         self.lock_clock_pages().get(node).expect("every node has a clock page").params()
     }
 
     /// Stores how often a node read the host's clock instead of its adjustable one during the
     /// self-test.
-    pub fn record_host_clock_reads(&self, node: &str, counts: ClockBypasses) {
+    pub(crate) fn record_host_clock_reads(&self, node: &str, counts: ClockBypasses) {
         self.host_clock_reads
             .lock()
             .expect("no holder of this lock panics")
@@ -98,7 +98,7 @@ impl NodeClocks {
 
     /// Returns whether the node was seen to read the host's clock instead of its adjustable one, so
     /// that clock faults may miss it.
-    pub fn reads_host_clock(&self, node: &str) -> bool {
+    pub(crate) fn reads_host_clock(&self, node: &str) -> bool {
         let bypasses = self.host_clock_reads.lock().expect("no holder of this lock panics");
         bypasses.get(node).is_some_and(|bypasses| !bypasses.is_empty())
     }
@@ -107,7 +107,3 @@ impl NodeClocks {
         self.pages.lock().expect("no holder of this lock panics")
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::NodeClocks as Clocks;

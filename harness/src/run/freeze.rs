@@ -31,7 +31,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A frozen node, as reported by the sandboxed process to its parent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FrozenNode {
+pub(crate) struct FrozenNode {
     /// Name of the node.
     pub node: String,
     /// PID of the node's init process, as seen inside the sandbox.
@@ -41,7 +41,7 @@ pub struct FrozenNode {
 /// Reports that all nodes were paused for inspection after a violation. The process inside the
 /// sandbox sends it to its parent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FrozenCluster {
+pub(crate) struct FrozenCluster {
     /// Description of the violation.
     pub why: String,
     /// The nodes that were running and have been frozen.
@@ -151,7 +151,3 @@ impl ClusterRun {
         }
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::FrozenCluster as Held;

@@ -42,7 +42,7 @@ pub(super) fn build_header(
     }
     extra.insert(RECOVERY_BOUND_MS.into(), plan.timing.recovery_bound_ms.into());
     if let SystemPlan::ClusterFile(file) = &plan.system {
-        let file = file.cluster.extensions();
+        let file = &file.cluster;
         let promises = [
             (EVERY_NODE_SERVES, file.every_node_serves),
             (ACCEPTS_WRITES_AGAIN, plan.system.promises_writes_again()),

@@ -12,17 +12,17 @@ mod binding;
 mod checkpoint;
 pub(crate) mod client_check;
 pub(crate) mod client_pool;
-pub mod client_thread;
-pub mod clients;
+pub(crate) mod client_thread;
+pub(crate) mod clients;
 mod clock_watch;
-pub mod clocks;
-pub mod cluster;
+pub(crate) mod clocks;
+pub(crate) mod cluster;
 mod drivers;
 mod dropped_keys;
 pub(crate) mod faults;
 mod feeds;
 pub(crate) mod final_reads;
-pub mod freeze;
+pub(crate) mod freeze;
 mod header;
 mod health;
 mod leader_watch;
@@ -34,12 +34,12 @@ mod metrics;
 mod online;
 pub(crate) mod peer_trial;
 mod phases;
-pub mod record;
+pub(crate) mod record;
 mod recovery;
 mod relay_watch;
 mod services;
 mod serving;
-pub mod stall;
+pub(crate) mod stall;
 mod start_up;
 mod stray_writes;
 mod trace_watch;
@@ -96,7 +96,7 @@ const DISK_POLL_INTERVAL: Duration = Duration::from_millis(200);
 ///
 /// # Errors
 /// If the harness itself fails. The history recorded until then is kept.
-pub fn run_in_sandbox(run_dir: &Path, args: &SandboxArgs) -> Result<i32> {
+pub(crate) fn run_in_sandbox(run_dir: &Path, args: &SandboxArgs) -> Result<i32> {
     let provided = args.provided.as_deref().map(codec::from_json::<HostResources>).transpose();
     let provided =
         provided.context("cannot read the settings passed to the sandbox")?.unwrap_or_default();
@@ -291,7 +291,7 @@ fn configure_cluster(
     cluster.set_services(plan.system.services());
     if let SystemPlan::ClusterFile(file) = &plan.system {
         cluster.localhost_ports.get_or_init(|| file.cluster.ports_by_node());
-        if file.cluster.extensions().first_run.is_some() {
+        if file.cluster.first_run.is_some() {
             cluster.has_joiners.get_or_init(|| ());
         }
     }
@@ -463,7 +463,3 @@ fn stop_run_on_full_disk(run_dir: &RunDirectory, stop_signal: StopSignal) {
         stop_signal.stop(RunStopReason::DiskFull);
     });
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::run_in_sandbox as inside;

@@ -34,10 +34,12 @@ use squall_checker::history::write::write_header;
 use tokio::sync::{Semaphore, watch};
 
 pub use self::clock::RunClock;
-pub use self::handle::{InvokedOperation, OperationSlot, RecorderGone, RecorderHandle};
+pub(crate) use self::handle::RecorderGone;
+pub use self::handle::RecorderHandle;
 use self::handle::{QUEUE_LINES, RecorderEntry};
-pub use self::seal::seal;
-pub use self::tap::{TapReceiver, TapSender, TappedLine, tap};
+pub(crate) use self::seal::seal;
+pub(crate) use self::tap::TapSender;
+pub use self::tap::{TapReceiver, TappedLine, tap};
 use self::writer::{HistoryFiles, HistorySink, RecorderThread};
 
 /// The size of a finished history.
@@ -152,12 +154,6 @@ impl Drop for Recorder {
 
 #[cfg(test)]
 pub(crate) mod test_support;
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    InvokedOperation as Open, OperationSlot as Slot, RecordingStats as Recorded,
-    TapReceiver as Tapped, TapSender as Tap,
-};
 
 #[cfg(test)]
 mod tests;

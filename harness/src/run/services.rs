@@ -52,8 +52,7 @@ pub(super) fn define_names(network: &SandboxNetwork, system: &SystemPlan) -> Res
     if runtime_dir::is_in_unconfined_run() {
         return unconfined::network::define_hosts(&hosts);
     }
-    user::mount_etc_files_with(hosts)
-        .context("cannot set up user and host names in the sandbox")?;
+    user::mount_etc_files(hosts).context("cannot set up user and host names in the sandbox")?;
     if services.is_empty() && file.cluster.images().is_empty() && file.cluster.driver().is_none() {
         return Ok(());
     }

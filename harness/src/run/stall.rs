@@ -23,7 +23,7 @@ const TICK_NS: u64 = 10 * NS_PER_MS;
 const SEVERE_STALL_NS: u64 = 200 * NS_PER_MS;
 
 /// Measures scheduling stalls of the harness and records them in the history.
-pub struct StallMeter {
+pub(crate) struct StallMeter {
     shared: Arc<StallMeterState>,
     thread: Option<JoinHandle<()>>,
     history: RecorderHandle,
@@ -48,7 +48,7 @@ impl StallMeter {
     ///
     /// # Errors
     /// If the thread cannot be spawned.
-    pub fn start(history: RecorderHandle) -> std::io::Result<StallMeter> {
+    pub(crate) fn start(history: RecorderHandle) -> std::io::Result<StallMeter> {
         let shared = Arc::<StallMeterState>::default();
         let ticker = StallMeterThread { shared: Arc::clone(&shared), history: history.clone() };
         let thread =
@@ -58,13 +58,13 @@ impl StallMeter {
 
     /// Records the longest scheduling stall of the phase that just ended. A stall of 0 is recorded
     /// too, because the checker checks liveness only if it knows that stalls were measured.
-    pub fn record_longest_stall_of_phase(&self) {
+    pub(crate) fn record_longest_stall_of_phase(&self) {
         self.shared.record_worst_stall(&self.history);
     }
 
     /// Stops the measuring thread, and writes the longest stall that has not been recorded yet to
     /// the history.
-    pub fn stop(mut self) {
+    pub(crate) fn stop(mut self) {
         self.join_thread();
         self.shared.record_worst_stall(&self.history);
     }

@@ -40,7 +40,7 @@ const UNMOUNT_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// The paths that a node's init process needs to mount its FUSE disk.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct DiskMountSpec {
+pub(crate) struct DiskMountSpec {
     /// The socket over which the FUSE device is sent to the disk server.
     pub socket: PathBuf,
     /// The mount point.
@@ -57,7 +57,7 @@ pub(super) struct PendingDiskMount<'a> {
 
 /// Returns why FUSE disks cannot be used, or `None` if the FUSE device can be opened. The answer is
 /// the same inside a sandbox, which inherits this process's permissions.
-pub fn unavailable_reason() -> Option<String> {
+pub(crate) fn unavailable_reason() -> Option<String> {
     if availability::is_unconfined() {
         return Some(format!(
             "cannot mount the FUSE disks that disk faults need without the sandbox; {}",
@@ -72,7 +72,7 @@ pub fn unavailable_reason() -> Option<String> {
 }
 
 /// The FUSE disks of all nodes in a run.
-pub struct NodeDisks {
+pub(crate) struct NodeDisks {
     nodes: LiteMap<String, (SimulatedDisk, DiskMountSpec)>,
     misses_syncs: Arc<AtomicBool>,
 }
@@ -84,7 +84,7 @@ impl NodeDisks {
     ///
     /// # Errors
     /// If a directory, socket or thread cannot be created.
-    pub fn open(
+    pub(crate) fn open(
         node_dirs: &[(String, PathBuf, PathBuf)],
         socket_dir: &Path,
         rules: DurabilityRules,
@@ -118,12 +118,12 @@ impl NodeDisks {
     }
 
     /// Returns the disk of `node`, or `None` for an unknown node.
-    pub fn disk(&self, node: &str) -> Option<&SimulatedDisk> {
+    pub(crate) fn disk(&self, node: &str) -> Option<&SimulatedDisk> {
         self.nodes.get(node).map(|(disk, _)| disk)
     }
 
     /// Returns the paths with which `node` mounts its disk, or `None` for an unknown node.
-    pub fn mount_spec(&self, node: &str) -> Option<&DiskMountSpec> {
+    pub(crate) fn mount_spec(&self, node: &str) -> Option<&DiskMountSpec> {
         self.nodes.get(node).map(|(_, spec)| spec)
     }
 }
@@ -246,10 +246,6 @@ fn receive_descriptors(socket: &UnixStream) -> Result<(OwnedFd, Option<OwnedFd>,
         .context("the node's init process exited before it sent its FUSE device")?;
     Ok((device, descriptors.next(), descriptors.next()))
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{DiskMountSpec as Door, NodeDisks as Disks, unavailable_reason as refusal};
 
 #[cfg(test)]
 mod tests {

@@ -40,7 +40,7 @@ const OUTPUT_BYTES_MAX: u64 = 1 << 20;
 
 /// Options for the process inside the sandbox that are not part of the plan
 #[derive(Debug, Clone, Default, clap::Args)]
-pub struct SandboxArgs {
+pub(crate) struct SandboxArgs {
     /// Stop at the first violation and keep the nodes frozen for this many milliseconds
     #[arg(long)]
     pub hold_ms: Option<u64>,
@@ -53,7 +53,7 @@ pub struct SandboxArgs {
 }
 
 /// The parent process's handle to a running sandbox.
-pub struct SandboxHandle {
+pub(crate) struct SandboxHandle {
     child: Child,
     /// The sandbox's stdin. EOF on it tells the sandbox that this process has died.
     lifeline: ChildStdin,
@@ -63,7 +63,7 @@ pub struct SandboxHandle {
 }
 
 /// How a sandbox exited.
-pub struct SandboxExit {
+pub(crate) struct SandboxExit {
     /// The exit status, and whether a stop was requested.
     pub ended: ChildExit,
     /// The sandbox's final error message; empty if there was none.
@@ -79,7 +79,7 @@ impl SandboxHandle {
     ///
     /// # Errors
     /// If the namespaces cannot be created. The message gives the cause and a remedy.
-    pub fn launch(
+    pub(crate) fn launch(
         run_dir: &Path,
         args: &SandboxArgs,
         on_nodes_frozen: fn(&str, u32),
@@ -137,7 +137,7 @@ impl SandboxHandle {
     ///
     /// # Errors
     /// If waiting for the process fails.
-    pub fn wait(mut self) -> Result<SandboxExit> {
+    pub(crate) fn wait(mut self) -> Result<SandboxExit> {
         let lifeline = &mut self.lifeline;
         let ended = self.signals.wait_for(&mut self.child, |_| {
             // A broken pipe means that the sandbox is already exiting.
@@ -236,7 +236,7 @@ impl SandboxArgs {
 ///
 /// # Errors
 /// If a step fails. A refused `unshare` is instead reported to the parent as `refused`.
-pub fn enter(run_dir: &Path, args: &SandboxArgs, use_user_namespace: bool) -> Result<i32> {
+pub(crate) fn enter(run_dir: &Path, args: &SandboxArgs, use_user_namespace: bool) -> Result<i32> {
     mark_descriptors_cloexec().context("cannot mark inherited file descriptors close-on-exec")?;
     let mut flags = NAMESPACES;
     let (uid, gid) = (geteuid(), getegid());
@@ -310,19 +310,19 @@ pub(super) fn mark_descriptors_cloexec() -> std::io::Result<()> {
 ///
 /// # Errors
 /// If `prctl` fails, which is not expected.
-pub fn die_with_parent() -> Result<()> {
+pub(crate) fn die_with_parent() -> Result<()> {
     rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))
         .context("cannot set the parent death signal")
 }
 
 /// Sends the sandbox's fatal error message to the parent process, as a single line.
-pub fn report_fatal_error(message: &str) {
+pub(crate) fn report_fatal_error(message: &str) {
     // If the parent is gone, the message is not needed.
     let _ = send_to_parent(&message.replace('\n', " "));
 }
 
 /// Tells the parent process that the nodes are frozen. `description` describes them in one line.
-pub fn report_frozen_nodes(description: &str) {
+pub(crate) fn report_frozen_nodes(description: &str) {
     // If the parent is gone, this process is about to be killed anyway.
     let _ = send_to_parent(&format!("{HELD_PREFIX}{description}"));
 }
@@ -332,7 +332,11 @@ pub fn report_frozen_nodes(description: &str) {
 ///
 /// # Errors
 /// The error names the step that failed.
-pub fn init_sandbox(run_dir: &Path, binaries: &[PathBuf], writable_dirs: &[PathBuf]) -> Result<()> {
+pub(crate) fn init_sandbox(
+    run_dir: &Path,
+    binaries: &[PathBuf],
+    writable_dirs: &[PathBuf],
+) -> Result<()> {
     die_with_parent()?;
     mounts::build_mount_tree(&MountTreeSpec {
         writable: Some(run_dir),
@@ -344,10 +348,3 @@ pub fn init_sandbox(run_dir: &Path, binaries: &[PathBuf], writable_dirs: &[PathB
         minimal_dev: false,
     })
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    SandboxArgs as Orders, SandboxExit as Left, SandboxHandle as Guardian, init_sandbox as settle,
-    report_fatal_error as say_last_words, report_frozen_nodes as say_held,
-};

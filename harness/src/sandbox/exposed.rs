@@ -19,7 +19,7 @@ const USER_RUNTIME_DIR: &str = "/run/user";
 /// The result has each of `files` and its top-level directory there: `/tmp/build` for
 /// `/tmp/build/bin/db`. It also has that directory for the files' symlink targets and for the
 /// running program.
-pub fn paths_to_expose(files: impl IntoIterator<Item = PathBuf>) -> Vec<PathBuf> {
+pub(crate) fn paths_to_expose(files: impl IntoIterator<Item = PathBuf>) -> Vec<PathBuf> {
     // Use the running program's directory, because the file itself may be replaced.
     let own = std::env::current_exe().ok().and_then(|own| first_dir_below_tmpfs(&own));
     let mut exposed = BTreeSet::from_iter(own);
@@ -44,10 +44,6 @@ fn first_dir_below_tmpfs(path: &Path) -> Option<PathBuf> {
     let first = path.strip_prefix(space).ok()?.components().next()?;
     Some(space.join(first)).filter(|first| first.is_dir())
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::paths_to_expose as with_surroundings;
 
 #[cfg(test)]
 mod tests {

@@ -31,7 +31,7 @@ const REMOVE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Host resources that the parent process provides to the sandbox, passed as a JSON argument.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct HostResources {
+pub(crate) struct HostResources {
     /// The run's cgroups.
     pub groups: RunCgroups,
     /// Fault kinds that this machine cannot inject, with reasons. The schedule runs without them.
@@ -44,13 +44,13 @@ pub struct HostResources {
 
 impl HostResources {
     /// Returns the cgroup directories, which must be writable in the sandbox.
-    pub fn cgroup_dirs(&self) -> Vec<PathBuf> {
+    pub(crate) fn cgroup_dirs(&self) -> Vec<PathBuf> {
         self.groups.folders.values().map(|dir| dir.path.clone()).collect()
     }
 }
 
 /// Handle to the process that creates and removes a run's cgroups.
-pub struct CgroupManagerProcess {
+pub(crate) struct CgroupManagerProcess {
     child: Child,
     /// The process's stdin. Closing it makes the process remove the cgroups.
     lifeline: ChildStdin,
@@ -63,7 +63,7 @@ impl CgroupManagerProcess {
     /// # Errors
     /// If the process cannot be started or does not respond. Unavailable cgroups are not an error;
     /// see [`CgroupManagerProcess::host_resources`].
-    pub fn start(
+    pub(crate) fn start(
         fault_kinds: &BTreeSet<&str>,
         run_name: &str,
     ) -> Result<Option<CgroupManagerProcess>> {
@@ -111,7 +111,7 @@ impl CgroupManagerProcess {
 
     /// Returns the cgroups that were created, and the fault kinds that must be skipped for lack of
     /// a cgroup.
-    pub fn host_resources(&self) -> &HostResources {
+    pub(crate) fn host_resources(&self) -> &HostResources {
         &self.resources
     }
 
@@ -119,7 +119,7 @@ impl CgroupManagerProcess {
     ///
     /// # Errors
     /// If a cgroup could not be removed.
-    pub fn end(mut self) -> Result<()> {
+    pub(crate) fn end(mut self) -> Result<()> {
         drop(self.lifeline);
         let status = self
             .child
@@ -144,7 +144,7 @@ fn required_controller(kind: &str) -> Option<CgroupController> {
 ///
 /// # Errors
 /// If the cgroup hierarchy cannot be found or the cgroups cannot be removed.
-pub fn run_keeper(run_name: &str) -> Result<i32> {
+pub(crate) fn run_keeper(run_name: &str) -> Result<i32> {
     let groups = RunCgroups::create(run_name).context("cannot locate the cgroup hierarchy")?;
     let json = codec::to_json(&groups);
     let mut stdout = std::io::stdout().lock();
@@ -157,14 +157,14 @@ pub fn run_keeper(run_name: &str) -> Result<i32> {
 }
 
 /// Returns a command that spins in a node's cgroup and prints the CPU time it got, in microseconds.
-pub fn cpu_burner_command(group: &NodeCgroup) -> Command {
+pub(crate) fn cpu_burner_command(group: &NodeCgroup) -> Command {
     let mut command = Command::new(SQUALL_PATH);
     command.env_clear().arg("__burn").args(group.procs_files());
     command
 }
 
 /// Returns a command that allocates memory in a node's cgroup until it is killed.
-pub fn memory_hog_command(group: &NodeCgroup, bytes: u64) -> Command {
+pub(crate) fn memory_hog_command(group: &NodeCgroup, bytes: u64) -> Command {
     let mut command = Command::new(SQUALL_PATH);
     command.env_clear().arg("__hog").arg(bytes.to_string()).args(group.procs_files());
     command
@@ -174,14 +174,7 @@ pub fn memory_hog_command(group: &NodeCgroup, bytes: u64) -> Command {
 ///
 /// # Errors
 /// If the process cannot join the cgroup.
-pub fn run_cpu_burner(procs_files: &[PathBuf]) -> Result<u64> {
+pub(crate) fn run_cpu_burner(procs_files: &[PathBuf]) -> Result<u64> {
     let got = load::burn_cpu(procs_files, load::BURN_DURATION)?;
     Ok(u64::try_from(got.as_micros()).unwrap_or(u64::MAX))
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    CgroupManagerProcess as Keeper, HostResources as Provided, cpu_burner_command as burner,
-    memory_hog_command as hog, run_cpu_burner as burn, run_keeper as keep,
-};

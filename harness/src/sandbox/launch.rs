@@ -24,7 +24,7 @@ use squall_nemeses::clock::LauncherTracer;
 use super::container::ContainerSpec;
 use super::disks::{DiskMountSpec, PendingDiskMount};
 use super::enter::die_with_parent;
-use super::mounts::{self, MountTreeSpec, SQUALL_PATH};
+use super::mounts::{self, MountTreeSpec};
 use super::programs::NodeProgramsSpec;
 use super::sdk::{self, DetachedSdkDir};
 use super::{runtime_dir, scratch, time, unconfined, user};
@@ -36,7 +36,7 @@ pub(crate) const HOST_NAME_VARIABLE: &str = "SQUALL_HOSTNAME";
 
 /// Everything needed to start one node, passed as a JSON command-line argument.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct LaunchSpec {
+pub(crate) struct LaunchSpec {
     /// The node's name, which is also its host name.
     pub node: String,
     /// Path of the node's network namespace.
@@ -63,7 +63,7 @@ pub struct LaunchSpec {
 
 /// Settings for a node whose clocks can be shifted.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct NodeClockSpec {
+pub(crate) struct NodeClockSpec {
     /// Path of the shared-memory file through which clock faults set the node's wall clock.
     pub page: PathBuf,
     /// Offset of the node's monotonic and boot-time clocks from the host's, in seconds.
@@ -83,11 +83,6 @@ pub struct NodeCommandLine {
 }
 
 impl NodeCommandLine {
-    /// Returns a command that runs this run's own `squall` binary with `args`.
-    pub fn for_squall_binary(args: Vec<String>) -> NodeCommandLine {
-        NodeCommandLine { program: runtime_dir::squall(), args, env: BTreeMap::new() }
-    }
-
     /// Returns a command that runs `program`, or the `squall` binary if it is `None`.
     pub(crate) fn from_program(program: Option<&Path>, args: Vec<String>) -> NodeCommandLine {
         let program = program.map_or_else(runtime_dir::squall, Path::to_path_buf);
@@ -116,7 +111,7 @@ impl NodeCommandLine {
     }
 
     /// Returns the command line for display, without the environment.
-    pub fn display_line(&self) -> String {
+    pub(crate) fn display_line(&self) -> String {
         if let Some(NodeProgramsSpec { programs, .. }) = NodeProgramsSpec::from_command(self) {
             let lines = programs.iter().map(|(name, it)| format!("{name}: {}", it.display_line()));
             return lines.collect::<Vec<_>>().join("\n");
@@ -131,11 +126,6 @@ impl NodeCommandLine {
     }
 }
 
-/// Returns the path of the running `squall` binary inside the sandbox.
-pub fn squall_program() -> &'static str {
-    SQUALL_PATH
-}
-
 impl LaunchSpec {
     pub(super) fn host_name(&self) -> &str {
         self.command.env.get(HOST_NAME_VARIABLE).unwrap_or(&self.node)
@@ -146,7 +136,7 @@ impl LaunchSpec {
     /// The process prints `init PID` and then `started` once the node's program runs; exiting
     /// earlier is a harness failure. Its stderr carries the node's stdout and stderr, and its exit
     /// status is the node's.
-    pub fn command(&self) -> Result<Command> {
+    pub(crate) fn command(&self) -> Result<Command> {
         let mut command = Command::new(runtime_dir::squall());
         // Clear the environment: a node can read that of its PID 1, and the user's may contain
         // secrets.
@@ -161,7 +151,7 @@ impl LaunchSpec {
 ///
 /// # Errors
 /// The error names the step that failed, and appears in the node's log.
-pub fn run_node_launcher(spec_json: &str) -> Result<i32> {
+pub(crate) fn run_node_launcher(spec_json: &str) -> Result<i32> {
     if runtime_dir::is_in_unconfined_run() {
         return unconfined::node::launch(spec_json);
     }
@@ -216,7 +206,7 @@ pub(crate) fn announce_clean_stop(init_pid: u32) {
 ///
 /// # Errors
 /// The error names the step that failed.
-pub fn run_node_init(spec_json: &str) -> Result<i32> {
+pub(crate) fn run_node_init(spec_json: &str) -> Result<i32> {
     die_with_parent()?;
     let launch: LaunchSpec =
         codec::from_json(spec_json).context("cannot parse the node's launch settings")?;
@@ -404,16 +394,9 @@ pub(crate) fn shell_exit_code(status: ExitStatus) -> i32 {
 }
 
 /// Describes a shell-style exit code (128 plus the number for a signal) for a report.
-pub fn describe_exit(code: i32) -> String {
+pub(crate) fn describe_exit(code: i32) -> String {
     match Signal::try_from(code - 128) {
         Ok(signal) => format!("signal {} ({})", code - 128, signal.as_str()),
         Err(_) => format!("exit status {code}"),
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    LaunchSpec as Launch, NodeClockSpec as NodeClock, NodeCommandLine as NodeCommand,
-    run_node_init as init, run_node_launcher as launch,
-};

@@ -24,35 +24,29 @@
 mod account;
 pub(crate) mod availability;
 pub(crate) mod container;
-pub mod disks;
+pub(crate) mod disks;
 pub(crate) mod dns;
-pub mod enter;
+pub(crate) mod enter;
 pub(crate) mod exec;
-pub mod exposed;
-pub mod groups;
+pub(crate) mod exposed;
+pub(crate) mod groups;
 pub(crate) mod id_namespace;
-pub mod launch;
+pub(crate) mod launch;
 mod mounts;
-pub mod network;
+pub(crate) mod network;
 pub(crate) mod node_files;
-pub mod overlay;
-pub mod pids;
+pub(crate) mod overlay;
+pub(crate) mod pids;
 pub(crate) mod programs;
 pub(crate) mod quoting;
 pub(crate) mod read_only;
 pub(crate) mod runtime_dir;
 pub(crate) mod scratch;
 pub(crate) mod sdk;
-pub mod time;
+pub(crate) mod time;
 pub(crate) mod unconfined;
-pub mod user;
+pub(crate) mod user;
 pub(crate) mod volumes;
 
-pub use network::{NetworkEndpoint, SandboxNetwork};
+pub(crate) use network::{NetworkEndpoint, SandboxNetwork};
 pub(crate) use unconfined::network::{connect_as_client, listen_as_client, relay};
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    NetworkEndpoint as Address, SandboxNetwork as Star, exposed as shown, launch as place,
-};

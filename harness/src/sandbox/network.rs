@@ -44,7 +44,7 @@ const OVERLAY_ID: u32 = 77;
 
 /// The network namespaces and addresses of a run.
 #[derive(Debug, Clone)]
-pub struct SandboxNetwork {
+pub(crate) struct SandboxNetwork {
     /// Whether the kernel or the userspace switch carries the packets.
     pub kind: NetworkKind,
     /// The router. In a leaf–spine network, the border router to which the clients are attached.
@@ -73,7 +73,7 @@ pub(crate) struct ServiceEndpoints {
 
 /// The network attachment of a node or of the clients.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NetworkEndpoint {
+pub(crate) struct NetworkEndpoint {
     /// The endpoint's name, such as `n1`.
     pub id: String,
     /// The IP address, valid only in this sandbox.
@@ -95,22 +95,6 @@ struct AddressAssignment {
 }
 
 impl SandboxNetwork {
-    /// Builds the network, with the calling thread's namespace as the router, and moves the thread
-    /// to the clients' namespace, which later threads inherit. With a `topology`, nodes get
-    /// addresses in their racks' subnets, and the kernel network becomes a leaf–spine.
-    ///
-    /// # Errors
-    /// The error names the step that failed.
-    pub fn build(
-        ids: &[String],
-        kind: NetworkKind,
-        topology: Option<&Topology>,
-        overlay: Option<Overlay>,
-    ) -> Result<SandboxNetwork> {
-        let services = &ServiceEndpoints::default();
-        SandboxNetwork::build_with_services((ids, services), kind, topology, overlay)
-    }
-
     /// Like [`SandboxNetwork::build`]. With a topology or an overlay, `services` must be empty.
     pub(crate) fn build_with_services(
         (ids, services): (&[String], &ServiceEndpoints),
@@ -168,7 +152,7 @@ impl SandboxNetwork {
     ///
     /// # Errors
     /// If TUN devices are unavailable.
-    pub fn start_switch(&self, seed: u64) -> Result<Switch> {
+    pub(crate) fn start_switch(&self, seed: u64) -> Result<Switch> {
         let end = |target: TargetNode| -> Result<SwitchEndpoint> {
             Ok(SwitchEndpoint {
                 namespace: netns::open(&target.namespace)?,
@@ -184,7 +168,7 @@ impl SandboxNetwork {
     }
 
     /// Returns the endpoints of all nodes, the clients and the auxiliary services.
-    pub fn probe_targets(&self) -> Vec<TargetNode> {
+    pub(crate) fn probe_targets(&self) -> Vec<TargetNode> {
         let all = self.nodes.iter().chain([&self.clients]).chain(&self.auxiliary);
         all.map(NetworkEndpoint::target).collect()
     }
@@ -350,7 +334,7 @@ impl NetworkEndpoint {
 
     /// Describes this endpoint for the probes that verify network faults. The result has only
     /// network details; its PID and data directory are left empty.
-    pub fn target(&self) -> TargetNode {
+    pub(crate) fn target(&self) -> TargetNode {
         TargetNode {
             id: self.id.clone(),
             address: self.address,
@@ -361,7 +345,3 @@ impl NetworkEndpoint {
         }
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{NetworkEndpoint as Address, SandboxNetwork as Star};

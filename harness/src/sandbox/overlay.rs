@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use squall_nemeses::topology::subnets::Cidr;
 
 /// The overlay's subnet, in the shared address space (RFC 6598) that plans are unlikely to use.
-pub const OVERLAY: Cidr = Cidr::new(std::net::Ipv4Addr::new(100, 64, 0, 0), 16);
+pub(crate) const OVERLAY: Cidr = Cidr::new(std::net::Ipv4Addr::new(100, 64, 0, 0), 16);
 
 /// An overlay network on top of the nodes' network.
 #[derive(

@@ -10,15 +10,15 @@ use std::fs;
 ///
 /// `init_pid` is the PID inside the sandbox. `sandbox_pid` identifies the sandbox: it is the host
 /// PID of the process that created it.
-pub fn host_pid_of_init(init_pid: u32, sandbox_pid: u32) -> Option<u32> {
-    let processes: BTreeMap<u32, ProcStatusPids> = fs::read_dir("/proc")
+pub(crate) fn host_pid_of_init(init_pid: u32, sandbox_pid: u32) -> Option<u32> {
+    let processes: BTreeMap<u32, ProcStatusPids> = procfs::process::all_processes()
         .ok()?
-        .flatten()
-        .filter_map(|entry| {
-            let pid = entry.file_name().to_str()?.parse().ok()?;
+        .filter_map(|process| {
+            let status = process.ok()?.status().ok()?;
+            let ns_pids = status.nspid?.into_iter().map(i32::cast_unsigned).collect();
             Some((
-                pid,
-                ProcStatusPids::parse(&fs::read_to_string(entry.path().join("status")).ok()?)?,
+                status.pid.cast_unsigned(),
+                ProcStatusPids { parent: status.ppid.cast_unsigned(), ns_pids },
             ))
         })
         .collect();
@@ -31,7 +31,7 @@ pub fn host_pid_of_init(init_pid: u32, sandbox_pid: u32) -> Option<u32> {
 /// `--all` does not work for unprivileged users: it also joins the cgroup and time namespaces,
 /// which are shared with the host and need root. Joining one's current user namespace is an error
 /// too (setns(2)).
-pub fn nsenter_options(pid: u32) -> Vec<&'static str> {
+pub(crate) fn nsenter_options(pid: u32) -> Vec<&'static str> {
     const NAMESPACES: [(&str, &str); 6] = [
         ("user", "-U --preserve-credentials"),
         ("mnt", "-m"),
@@ -54,19 +54,6 @@ struct ProcStatusPids {
     ns_pids: Vec<u32>,
 }
 
-impl ProcStatusPids {
-    fn parse(status: &str) -> Option<ProcStatusPids> {
-        let field = |name: &str| status.lines().find_map(|line| line.strip_prefix(name));
-        Some(ProcStatusPids {
-            parent: field("PPid:")?.trim().parse().ok()?,
-            ns_pids: field("NSpid:")?
-                .split_whitespace()
-                .filter_map(|number| number.parse().ok())
-                .collect(),
-        })
-    }
-}
-
 fn find_host_pid_of_init(
     processes: &BTreeMap<u32, ProcStatusPids>,
     init_pid: u32,
@@ -86,10 +73,6 @@ fn find_host_pid_of_init(
         .map(|(pid, _)| *pid)
 }
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::host_pid_of_init as of_node;
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -100,8 +83,10 @@ mod tests {
     }
 
     fn process(parent: u32, numbers: &str) -> ProcStatusPids {
-        ProcStatusPids::parse(&format!("Name:\tx\nPPid:\t{parent}\nNSpid:\t{numbers}\n"))
-            .expect("both fields are there")
+        ProcStatusPids {
+            parent,
+            ns_pids: numbers.split(' ').map(|it| it.parse().unwrap()).collect(),
+        }
     }
 
     #[test]

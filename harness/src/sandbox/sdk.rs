@@ -75,10 +75,12 @@ pub(crate) fn mount_library() -> Result<()> {
     if Path::new(LIBRARY_PATH).exists() {
         return Ok(mount_bind(&library, LIBRARY_PATH)?);
     }
-    let mounts = fs::read_to_string("/proc/self/mountinfo")?;
-    let is_below =
-        |line: &str| line.split(' ').nth(4).is_some_and(|it| it.starts_with("/usr/lib/"));
-    ensure!(!mounts.lines().any(is_below), "an overlay would hide the mounts below /usr/lib");
+    let mounts = procfs::process::Process::myself()?.mountinfo()?;
+    let is_below = |point: &Path| point.parent().is_some_and(|it| it.starts_with("/usr/lib"));
+    ensure!(
+        !mounts.iter().any(|it| is_below(&it.mount_point)),
+        "an overlay would hide the mounts below /usr/lib"
+    );
     let layers = c"lowerdir=/run/squall/lib:/usr/lib";
     Ok(mount("overlay", "/usr/lib", "overlay", MountFlags::RDONLY, Some(layers))?)
 }

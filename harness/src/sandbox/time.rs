@@ -13,7 +13,7 @@ use nix::sched::CloneFlags;
 ///
 /// # Errors
 /// If `unshare` fails.
-pub fn unshare_namespace() -> nix::Result<()> {
+pub(crate) fn unshare_namespace() -> nix::Result<()> {
     nix::sched::unshare(CloneFlags::from_bits_retain(libc::CLONE_NEWTIME))
 }
 
@@ -22,7 +22,7 @@ pub fn unshare_namespace() -> nix::Result<()> {
 ///
 /// # Errors
 /// If the kernel rejects the offsets.
-pub fn set_clock_offsets(offset_s: u64) -> io::Result<()> {
+pub(crate) fn set_clock_offsets(offset_s: u64) -> io::Result<()> {
     let offsets = format!("monotonic {offset_s} 0\nboottime {offset_s} 0\n");
     std::fs::write("/proc/self/timens_offsets", offsets)
 }
@@ -35,12 +35,8 @@ pub fn set_clock_offsets(offset_s: u64) -> io::Result<()> {
 /// # Errors
 /// The same as for [`Command::spawn`].
 #[allow(unsafe_code, reason = "only a step between fork and exec makes the standard library fork")]
-pub fn spawn(command: &mut Command) -> io::Result<Child> {
+pub(crate) fn spawn(command: &mut Command) -> io::Result<Child> {
     // SAFETY: the closure does nothing, so it is safe to run between fork and exec.
     unsafe { command.pre_exec(|| Ok(())) };
     command.spawn()
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{set_clock_offsets as set_ahead, unshare_namespace as separate};

@@ -32,7 +32,7 @@ pub(super) const ETC_FILES_DIR: &str = "/run/squall";
 
 /// A shell command to run as the user `node`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct UserTask {
+pub(crate) struct UserTask {
     /// The command, run by `/bin/sh -c`.
     pub run: String,
     /// The working directory, if not the current one.
@@ -46,19 +46,19 @@ pub struct UserTask {
 
 impl UserTask {
     /// Returns the program and arguments that run this task.
-    pub fn program_and_args(&self) -> (PathBuf, Vec<String>) {
+    pub(crate) fn program_and_args(&self) -> (PathBuf, Vec<String>) {
         let task = codec::to_json(self);
         (runtime_dir::launcher(), vec!["__user".into(), task])
     }
 }
 
 /// Returns whether `dir` is one of the sandbox's tmpfs mounts, which hide the host's contents.
-pub fn is_scratch(dir: &Path) -> bool {
+pub(crate) fn is_scratch(dir: &Path) -> bool {
     SCRATCH_DIRS.iter().any(|scratch| dir == Path::new(scratch))
 }
 
 /// Returns a command that runs `line` in a shell: as `node` in a sandbox, else as the current user.
-pub fn shell(line: &str) -> Command {
+pub(crate) fn shell(line: &str) -> Command {
     if !runtime_dir::launcher().exists() {
         let mut command = Command::new("/bin/sh");
         command.args(["-c", line]);
@@ -79,7 +79,7 @@ pub(crate) fn shell_in(line: &str, env: &BTreeMap<String, String>, dir: &Path) -
 }
 
 /// Sends SIGKILL to the process group led by `leader`. Does nothing for `None`.
-pub fn kill_group(leader: Option<u32>) {
+pub(crate) fn kill_group(leader: Option<u32>) {
     let leader = leader.and_then(|pid| i32::try_from(pid).ok()).filter(|pid| *pid > 1);
     if let Some(leader) = leader {
         // It is fine if the group no longer exists.
@@ -91,7 +91,7 @@ pub fn kill_group(leader: Option<u32>) {
 ///
 /// # Errors
 /// The error names the step that failed.
-pub fn exec_as_node_user(task_json: &str) -> Result<i32> {
+pub(crate) fn exec_as_node_user(task_json: &str) -> Result<i32> {
     let task_json: UserTask =
         codec::from_json(task_json).context("cannot parse the node's command")?;
     let default_home = if runtime_dir::is_in_unconfined_run() {
@@ -213,18 +213,8 @@ pub(crate) fn hosts_file<'a>(hosts: impl Iterator<Item = (&'a str, std::net::Ipv
     format!("127.0.0.1 localhost\n::1 localhost\n{hosts}")
 }
 
-/// Mounts files over `/etc` that define the user `node` and the host names `n1`, `n2`, …
-///
-/// # Errors
-/// If a file cannot be written or mounted.
-pub fn mount_etc_files<'a>(
-    hosts: impl Iterator<Item = (&'a str, std::net::Ipv4Addr)>,
-) -> Result<()> {
-    mount_etc_files_with(hosts_file(hosts))
-}
-
-/// Does what [`mount_etc_files`] does, with `hosts` as the text of `/etc/hosts`.
-pub(crate) fn mount_etc_files_with(hosts: String) -> Result<()> {
+/// Mounts files over `/etc` that define the user `node`, with `hosts` as the text of `/etc/hosts`.
+pub(crate) fn mount_etc_files(hosts: String) -> Result<()> {
     let files = [
         (
             "passwd",
@@ -254,12 +244,6 @@ pub(crate) fn mount_etc_files_with(hosts: String) -> Result<()> {
     }
     Ok(())
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    UserTask as Task, exec_as_node_user as become_and_run, mount_etc_files as name_users_and_hosts,
-};
 
 #[cfg(test)]
 mod tests {

@@ -39,7 +39,7 @@ use squall_checker::check::{CheckResult, NodeTraceAvailability, check_history_wi
 use squall_checker::history::History;
 use squall_checker::linearizability::Budget;
 use squall_checker::trace::NodeTraces;
-pub use squall_node::sim::{DelayDistribution, SimCounters, SimEnvironment, SimTraceLog};
+pub(crate) use squall_node::sim::{SimCounters, SimEnvironment, SimTraceLog};
 
 use self::simulation::{SimOutput, run_simulation};
 use self::store::{SimQuorumStore, SimRaftStore};
@@ -192,12 +192,3 @@ fn build_report(output: SimOutput, check_mode: SimCheckMode) -> SimReport {
     };
     SimReport { history, traces, logs, judgement: check_result, trace_hash, counts }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    DelayDistribution as Delay, SimCheckMode as Judging, SimCounters as Counts,
-    SimEnvironment as World, SimTraceLog as TraceLog,
-};
-#[doc(hidden)]
-pub use crate::compat::plan::simulate;

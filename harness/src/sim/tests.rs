@@ -12,7 +12,9 @@ use squall_checker::history::operation::Outcome;
 use squall_checker::verdict::Verdict;
 use squall_workloads::{Options as WorkloadOptions, RetryPolicy, WorkloadKind};
 
-use super::{DelayDistribution, Options, SimCheckMode, SimEnvironment, SimReport, simulate_plan};
+use squall_node::sim::DelayDistribution;
+
+use super::{Options, SimCheckMode, SimEnvironment, SimReport, simulate_plan};
 use crate::plan::{self, NodeBinding, RunPlan, RunTiming, RunWorkload};
 use crate::systems::SystemPlan;
 

@@ -21,7 +21,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use squall_nemeses::Capability;
 use squall_nemeses::disk::DurabilityRules;
-use squall_workloads::{ClientFunction, StoreClient};
+use squall_workloads::ClientFunction;
 use tokio::time::Instant;
 
 use self::client::EtcdClient;
@@ -36,13 +36,14 @@ use super::{
     AdminRequestOutcome, ElectionStatus, JoinMode, Member, NodeFiles, NodePeers, NodeStatus,
     QUERY_TIMEOUT, System, SystemFuture, SystemInfo, SystemSettings, WallClockReading,
 };
+use crate::client::StoreClient;
 use crate::sandbox::launch::NodeCommandLine;
 
 /// Port for client requests, which faults between clients and nodes target.
-pub const CLIENT_PORT: u16 = 2379;
+pub(crate) const CLIENT_PORT: u16 = 2379;
 
 /// Port for traffic between members.
-pub const PEER_PORT: u16 = 2380;
+pub(crate) const PEER_PORT: u16 = 2380;
 
 /// etcd's default heartbeat interval. Squall passes it explicitly, because it derives from it how
 /// long etcd may take to recover from a fault.
@@ -191,7 +192,7 @@ impl SystemSettings for EtcdSettings {
 }
 
 /// An etcd cluster.
-pub struct Etcd {
+pub(crate) struct Etcd {
     settings: EtcdSettings,
     program: PathBuf,
     version: String,
@@ -203,7 +204,7 @@ impl Etcd {
     ///
     /// # Errors
     /// If etcd is not installed or too old. The one-line message says how to get it.
-    pub fn open(settings: EtcdSettings) -> Result<Etcd> {
+    pub(crate) fn open(settings: EtcdSettings) -> Result<Etcd> {
         let (program, version) = find_etcd()?;
         Ok(Etcd { settings, program, version, heartbeat_ms: HEARTBEAT_MS })
     }
@@ -384,10 +385,6 @@ fn parse_date_header(date: &str) -> Option<WallClockReading> {
 fn endpoint(address: Ipv4Addr) -> SocketAddr {
     SocketAddr::from((address, CLIENT_PORT))
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::EtcdSettings as Settings;
 
 #[cfg(test)]
 mod tests;

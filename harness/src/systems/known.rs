@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::parse::fault::fault_info;
 use crate::results::system_identity::SystemIdentity;
+use crate::stored::known_bugs::message_contains_phrase;
 
 /// Pseudo fault kind in a known bug's `after` list. It matches any abrupt termination of a node.
 const CRASH: &str = "crash";
@@ -15,14 +16,10 @@ const CRASH: &str = "crash";
 /// Faults that terminate a node's processes without warning.
 const CRASH_FAULTS: [&str; 6] = ["kill", "restart-storm", "power", "torn", "memory", "wipe"];
 
-/// The old and the new wording of one phrase in violation messages. Known bugs in released cluster
-/// files still quote the old wording, so the two are treated as equal.
-const REWORDED: (&str, &str) = ("twice within one opening", "twice within one subscription");
-
 /// A bug that the database's developers have confirmed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct KnownBug {
+pub(crate) struct KnownBug {
     /// A one-sentence description of the bug.
     pub about: String,
     /// Where the bug was published: a URL, or a reference such as `etcd-io/etcd#14370`.
@@ -60,7 +57,7 @@ pub(crate) struct FailedRunSummary {
 
 /// A known bug of the tested release that could explain a violation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct KnownBugMatch {
+pub(crate) struct KnownBugMatch {
     /// The URL or issue reference of the bug report.
     pub reference: String,
     /// A one-sentence description of the bug.
@@ -166,13 +163,6 @@ pub(crate) fn find_matching_known_bugs(
     found.into_iter().map(|(_, explanation)| explanation).collect()
 }
 
-/// Returns whether a violation message contains `phrase`. One phrase has an old and a new wording
-/// (see `REWORDED`), and either matches.
-fn message_contains_phrase(message: &str, phrase: &str) -> bool {
-    let (old, new) = REWORDED;
-    message.replace(old, new).contains(phrase) || message.replace(new, old).contains(phrase)
-}
-
 fn parse_release_range(text: &str) -> Option<(VersionNumbers, VersionNumbers)> {
     let (from, fixed) = text.split_once("..")?;
     let parse_release = |text: &str| -> Option<VersionNumbers> {
@@ -205,10 +195,6 @@ fn parse_system_version(version_text: &str) -> Option<VersionNumbers> {
 
 #[cfg(test)]
 mod shows_tests;
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::KnownBugMatch as Explanation;
 
 #[cfg(test)]
 mod tests {

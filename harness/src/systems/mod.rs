@@ -4,22 +4,21 @@
 //! features they have (`Capability`). It neither injects faults nor checks histories. To add a
 //! database, write a module here and register it in [`SYSTEMS`] and [`SystemPlan`].
 
-pub mod cluster_file;
-pub mod etcd;
+pub(crate) mod cluster_file;
+pub(crate) mod etcd;
 mod http;
 pub(crate) mod identity;
-pub mod known;
+pub(crate) mod known;
 pub(crate) mod maelstrom;
 pub(crate) mod program;
 mod protocols;
-pub mod quorum;
-pub mod quorum_extras;
-pub mod raft;
+pub(crate) mod quorum;
+pub(crate) mod quorum_extras;
+pub(crate) mod raft;
 pub(crate) mod recovery_times;
 pub(crate) mod roles;
 mod settings;
-#[doc(hidden)]
-pub mod stop;
+pub(crate) mod stop;
 pub(crate) mod store_client;
 pub(crate) mod test_commands;
 mod transaction;
@@ -36,14 +35,17 @@ use std::time::Duration;
 
 use anyhow::Result;
 use squall_node::bugs::{Bug, BugStore, PlantedBug};
-use squall_workloads::{ClientFunction, StoreClient, TransactionWorkloadKind};
+use squall_workloads::{ClientFunction, TransactionWorkloadKind};
+
+pub(crate) use squall_nemeses::find_program;
 
 pub(crate) use self::protocols::UNKNOWN_ROWS;
 pub(crate) use self::protocols::{DroppedKeyCount, LiveTerms, RowStatements, SideEffect};
 use tokio::time::Instant;
 
-pub use self::settings::SystemPlan;
+pub(crate) use self::settings::SystemPlan;
 pub(crate) use self::settings::SystemSettings;
+use crate::client::StoreClient;
 use crate::download::is_executable;
 use crate::sandbox::launch::NodeCommandLine;
 
@@ -52,7 +54,7 @@ use crate::sandbox::launch::NodeCommandLine;
 const DEFAULT_JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A boxed future, which lets [`System`] be used as a trait object.
-pub type SystemFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+pub(crate) type SystemFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// The name and address of a cluster node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -177,7 +179,6 @@ pub enum AdminRequestOutcome {
 
 /// Describes the workload that clients will run, so that a system can prepare for it.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct WorkloadRequirements {
     /// The functions that clients will invoke.
     pub functions: Vec<ClientFunction>,
@@ -225,13 +226,11 @@ pub trait System: Send + Sync {
     fn client(&self, member: &Member, name: &str) -> Box<dyn StoreClient>;
 
     /// Returns the version that [`System::describe`] mentions.
-    #[doc(hidden)]
     fn reported_version(&self) -> Option<String> {
         None
     }
 
     /// Returns whether `node` is handling the first, empty connection that tests its port.
-    #[doc(hidden)]
     fn is_probing_port(&self, _node: &str) -> bool {
         false
     }
@@ -279,7 +278,6 @@ pub trait System: Send + Sync {
     }
 
     /// Runs the health check inside a service. Returns `None` if it has none.
-    #[doc(hidden)]
     fn check_health<'a>(
         &'a self,
         _member: &'a Member,
@@ -288,7 +286,6 @@ pub trait System: Send + Sync {
     }
 
     /// Runs the commands that follow the first start of a service, each within `timeout`.
-    #[doc(hidden)]
     fn run_post_start<'a>(
         &'a self,
         _member: &'a Member,
@@ -437,7 +434,6 @@ pub trait System: Send + Sync {
 
     /// Asks a member how many keys it has dropped by design, as a full cache does. Returns `None`
     /// if the system never does that.
-    #[doc(hidden)]
     fn count_dropped_keys<'a>(
         &'a self,
         _member: &'a Member,
@@ -456,7 +452,6 @@ pub trait System: Send + Sync {
     }
 
     /// Returns the environment of a user's command that addresses the whole cluster.
-    #[doc(hidden)]
     fn command_environment(&self, _members: &[Member]) -> BTreeMap<String, String> {
         BTreeMap::new()
     }
@@ -473,13 +468,11 @@ pub trait System: Send + Sync {
     }
 
     /// Returns the text that stands for `key` in requests.
-    #[doc(hidden)]
     fn key_as_sent(&self, key: &str) -> String {
         key.to_owned()
     }
 
     /// Tries what the client relies on and no single response shows. Returns a note if it does not hold.
-    #[doc(hidden)]
     fn probe_for_surprises<'a>(
         &'a self,
         _members: &'a [Member],
@@ -488,19 +481,16 @@ pub trait System: Send + Sync {
     }
 
     /// Returns whether the first node, which is ready, also leads or accepts writes.
-    #[doc(hidden)]
     fn accepts_joiners<'a>(&'a self, _first: &'a Member) -> SystemFuture<'a, bool> {
         Box::pin(async { true })
     }
 
     /// Returns how an upgrade asks the node to shut down.
-    #[doc(hidden)]
     fn stop_policy(&self, _member: &Member) -> stop::NodeStopPolicy {
         stop::NodeStopPolicy::default()
     }
 
     /// Returns a likely mistake in the command of a node whose first start has failed.
-    #[doc(hidden)]
     fn advise_on_failed_start(&self, _member: &Member, _files: &NodeFiles) -> Option<String> {
         None
     }
@@ -512,7 +502,7 @@ pub trait System: Send + Sync {
 }
 
 /// A system's entry in `squall list systems`.
-pub struct SystemInfo {
+pub(crate) struct SystemInfo {
     /// The name used on the command line.
     pub name: &'static str,
     /// A one-line description.
@@ -526,7 +516,7 @@ pub struct SystemInfo {
 }
 
 /// All systems that have a built-in adapter.
-pub const SYSTEMS: &[SystemInfo] = &[quorum::INFO, raft::INFO, etcd::INFO];
+pub(crate) const SYSTEMS: &[SystemInfo] = &[quorum::INFO, raft::INFO, etcd::INFO];
 
 /// Checks that the deliberate bug selected with `--bug` exists in `store` and is compiled into this
 /// build.
@@ -543,23 +533,3 @@ fn validate_planted_bug(bug: Option<Bug>, store: BugStore) -> Result<(), String>
 
 /// Timeout for one status or administrative request to a node.
 pub(crate) const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Searches for a program in `PATH` and then in the standard system directories.
-pub(crate) fn find_program(name: &str) -> Option<PathBuf> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let standard_dirs =
-        ["/usr/local/bin", "/usr/bin", "/bin", "/usr/sbin", "/sbin"].map(PathBuf::from);
-    std::env::split_paths(&path)
-        .filter(|dir| dir.is_absolute())
-        .chain(standard_dirs)
-        .map(|dir| dir.join(name))
-        .find(|file| is_executable(file))
-}
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    AdminRequestOutcome as Asked, ElectionStatus as Position, JoinMode as Joining,
-    MembershipView as Standing, NodeJoinInfo as Entry, NodePeers as Peers, SystemFuture as Ask,
-    WallClockReading as WallClock, WorkloadRequirements as ClientWork,
-};

@@ -14,7 +14,7 @@ use squall_nemeses::{Capability, FaultMechanism};
 use squall_node::bugs::Bug;
 use squall_workloads::{
     BoxFuture, ClientFunction, ClientOutcome, IdempotencyKey, ObservedValue, OperationArgument,
-    OperationError, RequestResult, StoreClient, StoreRequest,
+    OperationError, RequestResult, StoreRequest,
 };
 
 use super::program::TestedProgram;
@@ -26,10 +26,11 @@ use super::{
     Member, NodeFiles, NodePeers, NodeStatus, QUERY_TIMEOUT, System, SystemFuture, SystemInfo,
     SystemSettings, WallClockReading,
 };
+use crate::client::StoreClient;
 use crate::sandbox::launch::NodeCommandLine;
 
 /// The port that every node listens on, each at its own address.
-pub const PORT: u16 = 7000;
+pub(crate) const PORT: u16 = 7000;
 
 /// The status field that holds the node's wall-clock time.
 const WALL_NS: &str = "wall_ns";
@@ -160,17 +161,17 @@ pub struct QuorumSettings {
 }
 
 /// Returns the default cluster size. It exceeds the default N, so not every node has every key.
-pub fn default_nodes() -> u32 {
+pub(crate) fn default_nodes() -> u32 {
     5
 }
 
 /// Returns the default replication factor N for a cluster of this size.
-pub fn default_replicas(nodes: u32) -> u32 {
+pub(crate) fn default_replicas(nodes: u32) -> u32 {
     nodes.min(3)
 }
 
 /// Returns the default read and write quorum: a majority of `n` replicas.
-pub fn default_quorum(n: u32) -> u32 {
+pub(crate) fn default_quorum(n: u32) -> u32 {
     n / 2 + 1
 }
 
@@ -289,7 +290,7 @@ impl SystemSettings for QuorumSettings {
 }
 
 /// A cluster of Squall's built-in quorum store, as a system under test.
-pub struct QuorumSystem {
+pub(crate) struct QuorumSystem {
     settings: QuorumSettings,
     /// The `squall` binary that the nodes run; `None` for the running executable.
     program: Option<PathBuf>,
@@ -591,10 +592,3 @@ impl StoreClient for QuorumClient {
         self.connection = None;
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    QuorumSettings as Settings, QuorumSystem as Quorum, VersionSchemeOption as Versions,
-    default_nodes as usual_nodes, default_quorum as usual_quorum, default_replicas as usual_n,
-};

@@ -63,7 +63,8 @@ pub struct QuorumAdvancedOptions {
 
 impl QuorumAdvancedOptions {
     /// No option set, so the nodes use their own defaults.
-    pub const DEFAULT: QuorumAdvancedOptions = QuorumAdvancedOptions {
+    #[cfg(test)]
+    pub(crate) const DEFAULT: QuorumAdvancedOptions = QuorumAdvancedOptions {
         version_read: false,
         digest_reads: false,
         anti_entropy_ms: None,
@@ -73,7 +74,7 @@ impl QuorumAdvancedOptions {
     };
 
     /// Returns whether no option is set.
-    pub fn is_default(&self) -> bool {
+    pub(crate) fn is_default(&self) -> bool {
         *self == QuorumAdvancedOptions::default()
     }
 
@@ -114,16 +115,7 @@ impl QuorumAdvancedOptions {
             reap_after_ms: self.reap_after_ms.unwrap_or(default.reap_after_ms),
         }
     }
-
-    /// Returns the command-line flags of the options that are set.
-    pub fn used_flag_names(&self) -> impl Iterator<Item = &'static str> {
-        self.to_flags().into_iter().map(|(flag, _)| flag)
-    }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{QuorumAdvancedOptions as Extras, TombstoneRemovalOption as Reaping};
 
 #[cfg(test)]
 mod tests {
@@ -143,7 +135,7 @@ mod tests {
         let text = serde_json::to_string(&some).expect("plain data");
         assert_eq!(text, r#"{"digest_reads":true,"anti_entropy_ms":0,"reaping":"grace"}"#);
         assert_eq!(serde_json::from_str::<QuorumAdvancedOptions>(&text).expect("our own"), some);
-        let names: Vec<&str> = some.used_flag_names().collect();
+        let names: Vec<&str> = some.to_flags().into_iter().map(|(flag, _)| flag).collect();
         assert_eq!(names, ["--digest-reads", "--anti-entropy-ms", "--reaping"]);
     }
 }

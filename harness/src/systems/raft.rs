@@ -14,7 +14,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use squall_nemeses::{Capability, FaultMechanism};
 use squall_node::bugs::Bug;
-use squall_workloads::{ClientFunction, StoreClient};
+use squall_workloads::ClientFunction;
 
 use self::client::RaftClient;
 pub(crate) use self::exchange::{
@@ -28,12 +28,13 @@ use super::{
     QUERY_TIMEOUT, System, SystemFuture, SystemInfo, SystemSettings, WallClockReading,
 };
 use crate::client::NodeBinding;
+use crate::client::StoreClient;
 use crate::client::StoreSession;
 use crate::codec;
 use crate::sandbox::launch::NodeCommandLine;
 
 /// The port that every node listens on, each at its own address.
-pub const PORT: u16 = 7000;
+pub(crate) const PORT: u16 = 7000;
 
 /// The entry for this store in `squall list systems`.
 pub(super) const INFO: SystemInfo = SystemInfo {
@@ -204,7 +205,7 @@ impl SystemSettings for RaftSettings {
 const ELECTION_TIMEOUT_MS: u64 = 300;
 
 /// A cluster of Squall's built-in Raft store, as a system under test.
-pub struct RaftSystem {
+pub(crate) struct RaftSystem {
     settings: RaftSettings,
     /// The `squall` binary that the nodes run; `None` for the running executable.
     program: Option<PathBuf>,
@@ -409,10 +410,6 @@ async fn query_status(member: &Member) -> Result<serde_json::Map<String, serde_j
         other => bail!("{} responded to a status request with {other:?}", member.id),
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{RaftSettings as Settings, RaftSystem as Raft, ReadModeOption as Reads};
 
 #[cfg(test)]
 mod tests {

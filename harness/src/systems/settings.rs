@@ -228,7 +228,6 @@ pub(crate) trait SystemSettings {
 /// The system under test and its settings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
-#[non_exhaustive]
 pub enum SystemPlan {
     /// Squall's built-in quorum store.
     Quorum(quorum::QuorumSettings),
@@ -275,56 +274,46 @@ impl SystemPlan {
     ///
     /// # Errors
     /// One sentence that names the invalid values.
-    pub fn validate(&self) -> Result<(), String> {
+    pub(crate) fn validate(&self) -> Result<(), String> {
         self.settings().validate()
     }
 
     /// Returns the features of the system that faults rely on, such as being restartable or
     /// reporting its leader. The result does not depend on the host machine.
-    pub fn capabilities(&self) -> Vec<Capability> {
+    pub(crate) fn capabilities(&self) -> Vec<Capability> {
         self.settings().capabilities()
     }
 
     /// Returns the file system durability rules that the system relies on.
-    pub fn disk_rules(&self) -> DurabilityRules {
+    pub(crate) fn disk_rules(&self) -> DurabilityRules {
         self.settings().disk_rules()
-    }
-
-    /// Returns why the system does not promise to survive this type of fault with its current
-    /// settings, or `None` if it does promise that. Such faults are injected only if the user asks
-    /// for them by name.
-    pub fn fault_not_tolerated_reason(&self, fault: FaultMechanism) -> Option<&'static str> {
-        self.settings().unsupported_mechanism_reason(fault)
     }
 
     /// Returns the non-transactional operations that the system's clients support, such as read,
     /// write and compare-and-set.
-    pub fn functions(&self) -> &'static [ClientFunction] {
+    pub(crate) fn functions(&self) -> &'static [ClientFunction] {
         self.settings().supported_operations()
     }
 
     /// Returns the isolation level that the system claims for transactions, if known.
-    pub fn isolation_level(&self) -> Option<String> {
+    pub(crate) fn isolation_level(&self) -> Option<String> {
         self.settings().isolation_level()
     }
 
     /// Returns whether a read yields all concurrently written values (siblings) rather than one.
-    pub fn has_multi_value_reads(&self) -> bool {
+    pub(crate) fn has_multi_value_reads(&self) -> bool {
         self.settings().has_multi_value_reads()
     }
 
     /// Returns whether the system promises to accept writes again after its faults.
     pub(crate) fn promises_writes_again(&self) -> bool {
         let SystemPlan::ClusterFile(file) = self else { return false };
-        file.cluster
-            .extensions()
-            .accepts_writes_again
-            .unwrap_or(self.declares_that_every_node_serves())
+        file.cluster.accepts_writes_again.unwrap_or(self.declares_that_every_node_serves())
     }
 
     /// Returns whether the system is a cluster file that sets `every_node_serves`.
     pub(crate) fn declares_that_every_node_serves(&self) -> bool {
-        matches!(self, SystemPlan::ClusterFile(it) if it.cluster.extensions().every_node_serves)
+        matches!(self, SystemPlan::ClusterFile(it) if it.cluster.every_node_serves)
     }
 
     /// Builds the extra fields of a history's header: the number of clients, whether they retry,
@@ -366,7 +355,7 @@ impl SystemPlan {
     ///
     /// # Errors
     /// As [`SystemPlan::open`].
-    pub fn open_with_latency(&self, latency_ms: u64) -> Result<Box<dyn System>> {
+    pub(crate) fn open_with_latency(&self, latency_ms: u64) -> Result<Box<dyn System>> {
         self.settings().open(latency_ms, None)
     }
 

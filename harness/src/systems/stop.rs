@@ -13,7 +13,6 @@ const REAL_TIME_MAX: i32 = 64;
 
 /// The signal that stops a node cleanly, and the time that the node gets for it.
 #[derive(Debug, Clone, Copy, Default)]
-#[non_exhaustive]
 pub struct NodeStopPolicy {
     pub(crate) signal: ShutdownSignal,
     /// `None` for the default.

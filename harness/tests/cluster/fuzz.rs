@@ -59,7 +59,7 @@ fn a_campaign_ends_with_a_shrunk_plan_for_its_failure() {
         );
     }
     let text = std::fs::read_to_string(squall.dir().join(plan)).expect("its file");
-    let plan = squall::plan::RunPlan::from_toml(&text).expect("it can be run");
+    let plan = squall::testing::RunPlan::from_toml(&text).expect("it can be run");
     assert!(plan.schedule.len() < 3 && text.lines().count() < 150, "a person can read it: {text}");
 }
 

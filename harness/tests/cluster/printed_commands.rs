@@ -97,7 +97,7 @@ fn commands_after_a_valid_or_failed_run_work_as_printed() {
     let exited = shell.run(&format!("squall run '{file}' --nodes 1 --out 'my runs'"), &[255]);
     assert!(!exited.contains("not ready within"), "{exited}");
     shell.assert_suggestions_work(&[
-        r"^squall doctor 'my store/it'\\''s.toml' --nodes 1$",
+        r#"^squall doctor "my store/it's.toml" --nodes 1$"#,
         "^tail 'my runs/",
     ]);
 }

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::Command;
 
 use serde_json::Value;
-use squall::plan::RunPlan;
+use squall::testing::RunPlan;
 
 use crate::common::{Squall, cluster_or_skip, exit_code, interrupt, wait_for_output};
 use crate::quirky_store::{STORE_COMMAND, run_store, write_cluster_file};

@@ -3,7 +3,7 @@
 use std::fs;
 
 use serde_json::json;
-use squall::plan::schedule::profiles::PROFILES;
+use squall::testing::PROFILES;
 
 use crate::common::{
     CapturedOutput, Squall, cluster_or_skip, disks_or_skip, exit_code, require_python,

@@ -44,7 +44,7 @@ const CASES: &[(&str, i32, &str)] = &[
     ("infinity-bad.json", 1, "1 unknown"),
     ("zero-time-good.csv", 0, "1 unknown"),
     ("rust-enums-bad.jsonl", 1, "3 ok"),
-    ("local-encoding-good.log", 0, "Latin-1"),
+    ("local-encoding-good.log", 0, "not UTF-8"),
     ("no-clients-lock-bad.csv --model lock", 2, "`--model mutex` checks"),
     ("no-clients-lock-bad.csv --model mutex", 1, "4 ok"),
     ("no-clients-lock-good.csv --model owner-lock", 2, "no field names it"),

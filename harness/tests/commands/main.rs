@@ -28,6 +28,7 @@ mod plans;
 mod reference;
 mod saved_runs;
 mod sim;
+mod stored;
 mod summaries;
 mod transaction_files;
 mod trends;

@@ -115,7 +115,7 @@ fn witness_picture_and_report_show_the_fields_of_the_file() {
     let squall = with_history(BOTH_WIN);
     let output = check(&squall, &example("etags"), &["--picture", "p.svg", "--report", "r.json"]);
     let put = r#"put a "c" if_match="e1" etag="e3" status=200"#;
-    let hint = "squall check h.jsonl --model-program 'python3 ";
+    let hint = "squall check h.jsonl --model-program \"python3 '";
     assert_output(
         &output,
         1,

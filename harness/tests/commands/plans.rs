@@ -66,8 +66,12 @@ fn a_plan_is_read_as_editors_save_it() {
         for saved in [text, &with_bom, &with_crlf] {
             assert_eq!(load_plan(&squall, name, saved.as_bytes()), Ok(()), "{saved:?}");
         }
-        let error = load_plan(&squall, name, &encode_utf16(text)).expect_err("UTF-16");
-        assert!(error.contains("this file is encoded as UTF-16; save it as UTF-8"), "{error}");
+        assert_eq!(load_plan(&squall, name, &encode_utf16(text)), Ok(()));
+        let error = load_plan(&squall, name, &encode_utf16(text)[2..]).expect_err("no mark");
+        assert!(
+            error.contains("UTF-16 without a byte order mark; save the file as UTF-8"),
+            "{error}"
+        );
     }
 }
 
@@ -83,15 +87,16 @@ fn a_topology_is_read_as_editors_save_it() {
         ("racks.toml", toml(&headed)),
         ("racks.toml", toml(&plain)),
     ] {
-        for saved in [text.clone(), format!("\u{feff}{text}").replace('\n', "\r\n")] {
-            let output = plan_with_topology(&squall, name, saved.as_bytes());
+        let marked = format!("\u{feff}{text}").replace('\n', "\r\n");
+        for saved in [text.clone().into_bytes(), marked.into_bytes(), encode_utf16(&text)] {
+            let output = plan_with_topology(&squall, name, &saved);
             assert_eq!(exit_code(&output), 0, "{saved:?}: {}", output.text());
             let plan: Value = serde_json::from_str(&output.stdout).expect("a plan");
             assert_eq!(plan["topology"]["racks"].as_array().map(Vec::len), Some(3), "{saved:?}");
         }
-        let output = plan_with_topology(&squall, name, &encode_utf16(&text));
+        let output = plan_with_topology(&squall, name, &encode_utf16(&text)[2..]);
         assert_eq!(exit_code(&output), 254, "{}", output.text());
-        assert!(output.stderr.contains("this file is encoded as UTF-16"), "{}", output.text());
+        assert!(output.stderr.contains("UTF-16 without a byte order mark"), "{}", output.text());
     }
 }
 

@@ -67,3 +67,17 @@ fn an_ignored_sigchld_and_a_huge_number_of_shards_do_no_harm() {
     let merged = shell(&squall, &format!("{edit}; squall merge part"));
     assert!(merged.stderr.contains("shards are too many"), "{}", merged.text());
 }
+
+#[test]
+#[ignore = "nightly: the campaign shrinks its failure for a minute"]
+fn a_campaign_in_its_own_corpus_calls_a_new_failure_new() {
+    let squall = Squall::new();
+    let line = "fuzz quorum --sim --runs 2 --seed 1 --out both --corpus both -- --r 1 --w 1 --time 2s --nodes 3";
+    let output = squall.run(&Vec::from_iter(line.split(' ')));
+    assert_eq!(exit_code(&output), 1, "{}", output.text());
+    assert!(
+        output.stdout.contains("1 new failure") && !output.text().contains("known failure"),
+        "{}",
+        output.text()
+    );
+}

@@ -6,16 +6,12 @@
 
 const TEST_ATTRIBUTE: [&str; 7] = ["#", "[", "cfg", "(", "test", ")", "]"];
 
-const HIDDEN_REEXPORT: [&str; 9] = ["#", "[", "doc", "(", "hidden", ")", "]", "pub", "use"];
-
 /// One reference to an item of the same crate. A `use` group yields one reference per item.
 pub(super) struct PathReference<'a> {
     /// The path of the item, from the crate root.
     pub(super) target: Vec<&'a str>,
     /// For a `use` declaration, the path that the declaration gives to the item.
     pub(super) alias: Option<Vec<&'a str>>,
-    /// Whether the reference is part of a `#[doc(hidden)] pub use` declaration.
-    pub(super) is_hidden_reexport: bool,
 }
 
 /// Returns the references in `source`, which is the text of the module with the path `module`.
@@ -46,7 +42,6 @@ pub(super) fn references<'a>(module: &[&'a str], source: &'a str) -> Vec<PathRef
                 found.extend(items.into_iter().map(|(target, name)| PathReference {
                     target,
                     alias: is_use.then(|| [&scope[..], &[name]].concat()),
-                    is_hidden_reexport: before.ends_with(&HIDDEN_REEXPORT),
                 }));
             }
             _ => {}

@@ -1,9 +1,8 @@
 //! Checks that the top-level modules of `harness`, `checker` and `nemeses` import each other in one
 //! direction only. ARCHITECTURE.md describes the layers.
 //!
-//! Test code may import any module. The only other exception is a `#[doc(hidden)] pub use`, which
-//! keeps a released path working. Code that uses such a path, or a re-export at the crate root,
-//! depends on the module that the re-export points to.
+//! Test code may import any module. The only other exception is [`STORED`]. Code that uses a
+//! re-export at the crate root depends on the module that the re-export points to.
 
 use std::collections::BTreeSet;
 
@@ -13,6 +12,9 @@ use super::{find_files, read, workspace_root};
 /// Each layered crate with its modules. A module may use only the modules listed before it.
 const LAYERED_CRATES: &[(&str, &[&str])] =
     &[("harness", HARNESS_LAYERS), ("checker", CHECKER_LAYERS), ("nemeses", NEMESES_LAYERS)];
+
+/// The module that reads the data of earlier releases. Any layer may call it to get its own types.
+const STORED: &str = "stored";
 
 /// The modules of `harness/src`, lowest layer first. Each may use only those before it.
 const HARNESS_LAYERS: &[&str] = &[
@@ -56,7 +58,6 @@ const HARNESS_LAYERS: &[&str] = &[
     "campaign",
     "doctor",
     "cli",
-    "compat",
 ];
 
 /// The top-level modules of `checker/src`, lowest layer first.
@@ -81,7 +82,6 @@ const CHECKER_LAYERS: &[&str] = &[
     "feeds",
     "formats",
     "check",
-    "compat",
 ];
 
 /// The top-level modules of `nemeses/src`, lowest layer first.
@@ -119,7 +119,6 @@ const NEMESES_LAYERS: &[&str] = &[
     "world",
     "fault",
     "receipt",
-    "compat",
 ];
 
 /// Allowed dependencies between the engines in `harness/src/campaign`, as (user, used). An engine
@@ -135,7 +134,7 @@ struct ItemDependency<'a> {
     file: &'a str,
     /// The path of the file's module.
     module: Vec<&'a str>,
-    /// The path of the item, after following hidden re-exports and those at the crate root.
+    /// The path of the item, after following the re-exports at the crate root.
     target: Vec<&'a str>,
 }
 
@@ -163,8 +162,8 @@ fn item_dependencies(sources: &[SourceFile]) -> Vec<ItemDependency<'_>> {
     let (mut reexports, mut dependencies) = (Vec::new(), Vec::new());
     for (file, text) in sources {
         let module = module_path(file);
-        for PathReference { target, alias, is_hidden_reexport } in references(&module, text) {
-            if module.is_empty() || is_hidden_reexport {
+        for PathReference { target, alias } in references(&module, text) {
+            if module.is_empty() {
                 reexports.extend(alias.map(|alias| (alias, target)));
             } else {
                 dependencies.push(ItemDependency { file, module: module.clone(), target });
@@ -187,13 +186,17 @@ fn layer_violations(sources: &[SourceFile], layers: &[&str]) -> BTreeSet<String>
     let layer = |module: &str| layers.iter().position(|name| *name == module);
     let mut violations = BTreeSet::new();
     for (file, _) in sources {
-        if let Some(module) = module_path(file).first().filter(|module| layer(module).is_none()) {
+        if let Some(module) =
+            module_path(file).first().filter(|it| **it != STORED && layer(it).is_none())
+        {
             violations.insert(format!("`{module}` has no layer in harness/tests/tidy/layers.rs"));
         }
     }
     for ItemDependency { file, module, target } in item_dependencies(sources) {
         let (user, used) = (module[0], target.first().copied().unwrap_or("crate"));
-        if layer(user).is_some_and(|own| layer(used).is_none_or(|other| other > own)) {
+        if used != STORED
+            && layer(user).is_some_and(|own| layer(used).is_none_or(|other| other > own))
+        {
             violations.insert(format!("{file}: `{user}` may not use `{used}`"));
         }
     }
@@ -239,7 +242,7 @@ fn campaign_engines_depend_on_each_other_only_as_listed() {
 fn violations_in_example(code: &str) -> Vec<String> {
     let sources = [
         ("lib.rs", "pub use high::{Top, Other as Renamed}; pub use self::low::Bottom;"),
-        ("low.rs", "#[doc(hidden)]\npub use crate::high::moved;"),
+        ("low.rs", ""),
         ("middle/inner.rs", code),
     ];
     let sources = sources.map(|(file, text)| (file.to_owned(), text.to_owned()));
@@ -255,7 +258,6 @@ fn an_import_from_a_higher_layer_is_detected_in_every_notation() {
         "use crate::{\n    low::{self, Bottom as _},\n    high::{deep::*, Top},\n};",
         "use crate::Top;",
         "use crate::{Bottom, Renamed};",
-        "use crate::low::moved::Item;",
         "use super::super::high;",
         "mod nested { use super::super::super::high; }",
         "fn f() { crate::high::run::<u8>(); }",
@@ -264,7 +266,6 @@ fn an_import_from_a_higher_layer_is_detected_in_every_notation() {
         "#[cfg(test)]\nmod tests { const BRACE: char = '{'; }\nuse crate::high;",
         "struct S { #[cfg(test)] count: u8, top: crate::Top }",
         "fn f<'a>(_: &'a str) { g('\"', '\\'', \"\\\"//\", r#\"\"\\\"#); crate::high::run(); }",
-        "#[doc(hidden)]\npub use crate::low::Bottom;\nuse crate::high;",
     ] {
         let expected = ["middle/inner.rs: `middle` may not use `high`"];
         assert_eq!(violations_in_example(code), expected, "{code}");
@@ -272,7 +273,7 @@ fn an_import_from_a_higher_layer_is_detected_in_every_notation() {
 }
 
 #[test]
-fn lower_layers_tests_comments_and_hidden_reexports_are_not_violations() {
+fn lower_layers_tests_comments_and_stored_data_are_not_violations() {
     for code in [
         "use crate::{Bottom, low::high, middle};",
         "use super::high;",
@@ -281,7 +282,7 @@ fn lower_layers_tests_comments_and_hidden_reexports_are_not_violations() {
         "#[cfg(test)]\nuse crate::high;",
         "#[cfg(test)]\nmod tests { fn f() {} use crate::high; }",
         "/// See [`crate::high`].\nconst TEXT: &str = \"crate::high\"; /* crate::high */",
-        "#[doc(hidden)]\npub use crate::high::{Other, Top};",
+        "use crate::stored::Old;",
     ] {
         assert_eq!(violations_in_example(code), [""; 0], "{code}");
     }

@@ -74,7 +74,7 @@ fn names_follow_the_rules_for_contributors() {
     let sources: Vec<(String, String)> = find_files(&workspace_root(), "rs")
         .iter()
         .map(|path| (relative_path(path), read(path)))
-        .filter(|(file, _)| !file.contains("/compat") && file != ARCHITECTURE_STUB)
+        .filter(|(file, _)| file != ARCHITECTURE_STUB)
         .filter(|(file, _)| !file.starts_with("docs/"))
         .collect();
     let n_definitions = sources.iter().flat_map(|(_, source)| definitions(source)).count();

@@ -22,7 +22,6 @@
 //! - `table`: verification by the conntrack table, for when no connection can be made
 
 mod flows;
-#[doc(hidden)]
 pub mod localhost;
 mod probe;
 mod rules;
@@ -237,10 +236,3 @@ impl LoadBalancer {
             .collect()
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    BalancerChange as Rebalanced, BalancerConfig as Setup, BalancerFaultState as BalancerTrouble,
-    BalancerTestConnection as Through, LoadBalancer as Balancer,
-};

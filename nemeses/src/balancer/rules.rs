@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::{BalancerConfig, FIRST_PORT, N_PORTS, PROBE_PORT};
-use crate::program::{find_program, run_program};
+use crate::program::{find_program_in, run_program};
 use crate::{Error, Result};
 
 /// Timeout for `iptables-restore`. It normally takes 3 ms, but can take a hundred times as long
@@ -36,7 +36,7 @@ pub(super) fn load_iptables_rules(rules: &str, program_dirs: &[PathBuf]) -> Resu
     let mut refused = Vec::new();
     // Plain `iptables-restore` is whichever variant the machine prefers.
     for name in ["iptables-legacy-restore", "iptables-nft-restore", "iptables-restore"] {
-        let Some(program) = find_program(name, program_dirs) else { continue };
+        let Some(program) = find_program_in(name, program_dirs) else { continue };
         match run_iptables_restore(&program, rules) {
             Ok(()) => return Ok(()),
             Err(error) => refused.push(format!("{name}: {error}")),

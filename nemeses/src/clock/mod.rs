@@ -51,12 +51,3 @@ pub use trajectory::ClockTrajectory;
 
 /// The CPU architecture on which clocks can be redirected; see [`supported`].
 pub const ARCHITECTURE: &str = "x86-64";
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    ClockBypasses as Past, ClockChange as Set, ClockEvidence as Seen, ClockPage as Page,
-    ClockParams as Slot, ClockReading as Reading, ClockReadingSource as By,
-    ClockReadingVerdict as Look, ClockSkew as Skew, ClockTrajectory as Course,
-    LauncherTracer as Follower, count_bypasses as count_past, true_time_ns as true_ns,
-};

@@ -18,7 +18,6 @@ pub(super) type DeferredOp = Box<dyn FnOnce() + Send>;
 
 /// A file operation that a node is about to perform.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum FileAction {
     /// Sync the file.
     Sync,
@@ -40,8 +39,6 @@ pub(super) enum BlockPredicateScope {
     /// The predicate is called for fsyncs only. The file's path is not looked up for it.
     #[default]
     Syncs,
-    /// The predicate is called for fsyncs only, and is given the file's path.
-    SyncsWithPaths,
     /// The predicate is called for every [`FileAction`], and is given the file's path.
     AllActions,
 }
@@ -67,8 +64,6 @@ struct DiskOpBlockerState {
     /// Whether a rename, an unlink or an fsync of the root directory is blocked. The kernel may
     /// keep the root directory locked until it completes.
     locks_root_dir: bool,
-    /// Total number of syncs requested.
-    n_syncs: u64,
 }
 
 impl DiskOpBlocker {
@@ -139,16 +134,11 @@ impl DiskOpBlocker {
         std::mem::take(&mut state.blocked)
     }
 
-    /// Returns the total number of syncs requested.
-    pub(super) fn n_syncs(&self) -> u64 {
-        self.state().n_syncs
-    }
-
     /// Runs the file operation `job` now or, if it is to be blocked, stores it until it is
     /// released.
     pub(super) fn run_or_block(&self, action: FileAction, file: &Path, job: DeferredOp) {
         let mut state = self.state();
-        state.n_syncs += u64::from(action == FileAction::Sync);
+
         if state.should_block(action, file) {
             state.locks_root_dir |=
                 matches!(action, FileAction::Rename | FileAction::Remove) || file == Path::new(".");
@@ -329,7 +319,6 @@ mod tests {
             seen.try_iter().collect::<Vec<FileAction>>(),
             [FileAction::Write, FileAction::Sync]
         );
-        assert_eq!(gate.n_syncs(), 1);
     }
 
     #[test]

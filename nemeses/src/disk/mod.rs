@@ -27,7 +27,6 @@ mod inode;
 mod invalidate;
 mod mount;
 mod names;
-#[doc(hidden)]
 pub mod probe;
 mod replies;
 mod requests;
@@ -35,7 +34,6 @@ mod rules;
 mod serve;
 mod store;
 mod survival;
-#[doc(hidden)]
 pub mod syncfs;
 mod unsynced;
 mod write;
@@ -48,16 +46,6 @@ pub use self::core::LostFile;
 pub use self::core::PowerCutLoss;
 pub use fault_state::{BitRot, DiskFaultState, DiskOperation, MisdirectedWritesFault, SyncFault};
 pub use gate::FileAction;
-pub use mount::{duplicate_device, mount, open_device, unmount};
+pub use mount::{mount, open_device, unmount};
 pub use rules::{DurabilityRules, PowerCut};
 pub use serve::{FuseServerHandle, SimulatedDisk, WriteCaching};
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    BitFlip as Flip, BitRot as Rot, DiskFaultState as Trouble, DiskOperation as Operation,
-    DurabilityRules as Rules, FileAction as Act, FuseServerHandle as Served,
-    MisdirectedWritesFault as Misdirects, PowerCut as Cut, PowerCutLoss as Lost,
-    SimulatedDisk as Disk, SyncFault as SyncTrouble, WriteCaching as Caching,
-    duplicate_device as share, syncfs as whole,
-};

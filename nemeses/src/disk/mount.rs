@@ -5,7 +5,7 @@
 //! disappears with its namespace when the node's last process exits.
 
 use std::ffi::CString;
-use std::fs::{File, OpenOptions};
+use std::fs::OpenOptions;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::Path;
 
@@ -59,15 +59,4 @@ pub fn mount(device: &OwnedFd, mount_point: &Path) -> Result<()> {
 pub fn unmount(mount_point: &Path) -> Result<()> {
     rustix::mount::unmount(mount_point, rustix::mount::UnmountFlags::DETACH)
         .map_err(Error::wrap_os_error(format!("unmount {}", mount_point.display())))
-}
-
-/// Duplicates the device descriptor, so that one copy can be served while the other is mounted.
-///
-/// # Errors
-/// If the process has run out of file descriptors.
-pub fn duplicate_device(device: &OwnedFd) -> Result<OwnedFd> {
-    let file = File::from(
-        device.try_clone().map_err(Error::wrap_os_error("duplicate a file descriptor"))?,
-    );
-    Ok(OwnedFd::from(file))
 }

@@ -540,7 +540,3 @@ fn format_size_suffix(n_bytes: usize) -> String {
         _ => format!(" of {n_bytes} bytes"),
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{DiskProbe as Probe, PowerCutProbe as Left};

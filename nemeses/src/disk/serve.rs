@@ -298,21 +298,6 @@ impl SimulatedDisk {
             .set_block_predicate(Arc::new(move |_, _| predicate()), BlockPredicateScope::Syncs);
     }
 
-    /// Calls `predicate` with the path of each fsync. Once it returns true, that fsync and all
-    /// later ones block until [`SimulatedDisk::unblock`] is called.
-    ///
-    /// The path is relative to the mount point, and empty for a sync of the whole disk. `predicate`
-    /// must not block or use the disk.
-    pub fn block_fsyncs_when_path_matches(
-        &self,
-        predicate: impl Fn(&Path) -> bool + Send + Sync + 'static,
-    ) {
-        self.0.gate.set_block_predicate(
-            Arc::new(move |_, file| predicate(file)),
-            BlockPredicateScope::SyncsWithPaths,
-        );
-    }
-
     /// Calls `predicate` before each of the node's fsyncs, writes, renames and unlinks. Once it
     /// returns true, that operation and all later ones block until [`SimulatedDisk::unblock`] is
     /// called.
@@ -347,11 +332,6 @@ impl SimulatedDisk {
     /// blocked operations are discarded.
     pub fn unblock_after_kill(&self) {
         self.0.gate.run_syncs_and_discard_others();
-    }
-
-    /// Returns the number of fsyncs that the node has requested.
-    pub fn n_fsyncs(&self) -> u64 {
-        self.0.gate.n_syncs()
     }
 
     /// Returns how many of the node's disk operations an injected fault has failed since the last

@@ -23,12 +23,3 @@ pub use connections::{ConnectOutcome, TcpResetProbe};
 pub use measurement::{DatagramArrival, FlowMeasurement};
 pub use meter::{LinkMeter, ProbeFlowConfig};
 pub use prober::{ConnectionsAwaitingReset, LinkEffectReport, LinkProber, LinkQualityChange};
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    BoundedMeasurement as Bound, ConnectOutcome as Opening, ConnectionsAwaitingReset as Prepared,
-    DatagramArrival as Arrival, FlowMeasurement as Seen, LinkEffectReport as EffectReport,
-    LinkMeter as Meter, LinkQualityChange as Turn, ProbeFlowConfig as Flow,
-    TcpResetProbe as Connection,
-};

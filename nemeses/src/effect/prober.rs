@@ -123,7 +123,6 @@ impl LinkProber {
     }
 
     /// Returns a prober for the links of `relay`.
-    #[doc(hidden)]
     #[must_use]
     pub fn for_relay(endpoints: &[TargetNode], relay: LoopbackRelay) -> LinkProber {
         let meter = ProbeTransport::Relay(relay);

@@ -155,8 +155,8 @@ fn parallel_map<T: Send, R: Send>(
 }
 
 impl Network for Fabric {
-    fn kind(&self) -> NetworkKind {
-        NetworkKind::Kernel
+    fn name(&self) -> &'static str {
+        NetworkKind::Kernel.name()
     }
 
     fn back_end(&self) -> BackEnd {
@@ -227,7 +227,3 @@ impl Network for Fabric {
         true
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{FabricEndpoint as FabricEnd, FabricLayout as Built, LeafRouter as Leaf};

@@ -107,10 +107,6 @@ impl FaultBehaviour for PortExhaustionFault {
     }
 }
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{LbFlushFault as LbFlush, PortExhaustionFault as LbPorts};
-
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;

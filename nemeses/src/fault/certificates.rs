@@ -51,7 +51,3 @@ impl FaultBehaviour for CertificatesFault {
         Ok(ResolvedFault { nodes, key: self.target.targeted_key_placement(context.roles), state })
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::CertificatesFault as Certificates;

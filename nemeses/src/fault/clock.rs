@@ -126,7 +126,3 @@ impl FaultBehaviour for ClockFault {
         Ok(ResolvedFault { nodes, key: self.target.targeted_key_placement(context.roles), state })
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{ClockFault as Clock, ClockFaultKind as ClockShape};

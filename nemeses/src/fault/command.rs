@@ -123,12 +123,6 @@ impl FaultBehaviour for CommandFault {
     }
 }
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    CommandFault as Command, find_user_fault as defined, register_user_fault as define,
-};
-
 #[cfg(test)]
 mod tests {
     use super::*;

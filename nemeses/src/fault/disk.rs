@@ -304,10 +304,3 @@ impl FaultBehaviour for LyingFsyncFault {
         })
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    EioFault as Eio, EnospcFault as Enospc, FsyncFault as Fsync, LyingFsyncFault as LyingFsync,
-    SlowDiskFault as SlowDisk,
-};

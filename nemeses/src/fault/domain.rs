@@ -250,9 +250,3 @@ impl FaultBehaviour for RegionSlowFault {
         resolve_link_fault(Vec::new(), None, links, context)
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    RackDownFault as RackDown, RegionSlowFault as RegionSlow, SpineCutFault as SpineCut,
-};

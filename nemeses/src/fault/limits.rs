@@ -197,7 +197,3 @@ impl FaultBehaviour for FdLimitFault {
         Ok(resolve_resource_limit_fault(nodes, &self.target, context, &limits))
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{CpuLimitFault as Cpu, FdLimitFault as Fd, MemoryLimitFault as Memory};

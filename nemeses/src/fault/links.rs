@@ -598,7 +598,3 @@ impl SwizzleFault {
         self.links.iter().map(|(pair, gate)| (pair.clone(), quality(gate))).collect_btree()
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{LinkSelector as On, SwizzleFault as Swizzle};

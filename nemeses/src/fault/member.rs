@@ -241,10 +241,3 @@ impl FaultBehaviour for MembershipFault {
         Ok(ResolvedFault { nodes, key: self.target.targeted_key_placement(context.roles), state })
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    MembershipFault as Membership, SecedeFault as Secede, ShrinkFault as Shrink,
-    TransferFault as Transfer,
-};

@@ -79,7 +79,6 @@ pub struct FaultInfo {
 /// What a fault acts on, such as links, processes or disks. This determines how it is injected,
 /// verified and healed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum FaultMechanism {
     /// Cuts links ([`DesiredState::cuts`]). Verified by sending datagrams between every pair of
     /// nodes.
@@ -190,7 +189,6 @@ pub const FAULTS: &[FaultInfo] = &[
 /// One fault in a plan.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
-#[non_exhaustive]
 pub enum Fault {
     /// Cut links between nodes, silently.
     Partition(PartitionFault),
@@ -559,11 +557,3 @@ impl Fault {
         self.behaviour().resolve(&FaultContext { nodes, spares, topology, now: current, roles })
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    ClusterLayout as Ground, DeploymentFeatures as Site, DutyCycle as Pulse, FaultContext as Scene,
-    FaultMechanism as Mechanism, FaultRng as Dice, NodeRoleQuery as Asks,
-    ResolvedFault as Resolved,
-};

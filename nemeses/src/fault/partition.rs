@@ -223,7 +223,3 @@ impl FaultBehaviour for PartitionFault {
         })
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{PartitionFault as Partition, PartitionShape as Shape};

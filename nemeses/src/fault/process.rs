@@ -89,7 +89,6 @@ pub struct KillFault {
 /// Kills one node and erases its disk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct WipeFault {
     /// The target node.
     pub target: TargetChoice,
@@ -249,10 +248,3 @@ impl FaultBehaviour for StutterFault {
         resolve_pause(&self.target, context)
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    KillFault as Kill, PauseFault as Pause, RestartStormFault as RestartStorm,
-    StutterFault as Stutter,
-};

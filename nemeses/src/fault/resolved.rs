@@ -1,6 +1,6 @@
 //! Defines the result of resolving a fault, as recorded in receipts.
 
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
 
 use crate::target::KeyPlacement;
 use crate::world::DesiredState;
@@ -25,7 +25,7 @@ pub struct ResolvedFault {
     #[serde(
         default,
         alias = "node",
-        deserialize_with = "deserialize_one_or_many",
+        deserialize_with = "crate::stored::deserialize_one_or_many",
         skip_serializing_if = "Vec::is_empty"
     )]
     pub nodes: Vec<String>,
@@ -34,21 +34,4 @@ pub struct ResolvedFault {
     pub key: Option<KeyPlacement>,
     /// The state that the fault imposes.
     pub state: DesiredState,
-}
-
-/// Deserialises a list of node names, or the single name that older histories contain.
-fn deserialize_one_or_many<'de, D: Deserializer<'de>>(
-    deserializer: D,
-) -> Result<Vec<String>, D::Error> {
-    #[derive(Deserialize)]
-    #[serde(untagged)]
-    enum OneOrManyNodes {
-        One(String),
-        Several(Vec<String>),
-    }
-    Ok(match Option::<OneOrManyNodes>::deserialize(deserializer)? {
-        None => Vec::new(),
-        Some(OneOrManyNodes::One(node)) => vec![node],
-        Some(OneOrManyNodes::Several(nodes)) => nodes,
-    })
 }

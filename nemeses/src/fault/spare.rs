@@ -124,7 +124,3 @@ impl FaultBehaviour for ReplaceFault {
         Ok(ResolvedFault { nodes, key: self.target.targeted_key_placement(context.roles), state })
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{GrowFault as Grow, ReplaceFault as Replace};

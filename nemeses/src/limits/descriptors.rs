@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
+use procfs::process::{LimitValue, Process};
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use serde::{Deserialize, Serialize};
 
@@ -127,23 +128,13 @@ fn read_soft_limit(pid: u32) -> Option<u64> {
 
 /// Reads the descriptor limits of a process, or returns `None` if it has exited.
 fn read_limits(pid: u32) -> Option<Rlimit> {
-    parse_limits(&fs::read_to_string(format!("/proc/{pid}/limits")).ok()?)
-}
-
-/// Parses the soft and hard limit from the `Max open files` line of `/proc/PID/limits`.
-fn parse_limits(text: &str) -> Option<Rlimit> {
-    let line = text.lines().find_map(|line| line.strip_prefix("Max open files"))?;
-    let mut fields = line.split_whitespace();
-    let mut limit = || match fields.next()? {
-        "unlimited" => Some(None),
-        number => number.parse().ok().map(Some),
+    let limit = Process::new(pid.cast_signed()).ok()?.limits().ok()?.max_open_files;
+    let number = |value| match value {
+        LimitValue::Value(number) => Some(number),
+        LimitValue::Unlimited => None,
     };
-    Some(Rlimit { current: limit()?, maximum: limit()? })
+    Some(Rlimit { current: number(limit.soft_limit), maximum: number(limit.hard_limit) })
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::DescriptorLimiter as Descriptors;
 
 #[cfg(test)]
 mod tests {
@@ -161,12 +152,9 @@ mod tests {
 
     #[test]
     fn reads_the_kernels_table_of_limits() {
-        let table = "Limit  Soft Limit  Hard Limit  Units\nMax open files            1024                 unlimited            files     \n";
-        let limits = parse_limits(table).unwrap();
-        assert_eq!((limits.current, limits.maximum), (Some(1024), None));
-        assert!(
-            parse_limits("Max processes 1 1").is_none()
-                && parse_limits("Max open files x y").is_none()
+        assert_eq!(
+            read_limits(std::process::id()),
+            Some(rustix::process::getrlimit(Resource::Nofile))
         );
     }
 }

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 
 use super::location::{CgroupHierarchy, mounted_hierarchies};
+use crate::process_table::read_stat;
 use crate::{Error, Result};
 
 /// Name prefix of all cgroups that Squall creates.
@@ -204,11 +205,7 @@ fn owner_pid(name: &str) -> Option<u32> {
 
 /// Returns whether the process has exited; a zombie counts as dead.
 fn is_dead(pid: u32) -> bool {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat"));
-    // The command name may contain any character, so it ends at the last parenthesis (proc(5)).
-    stat.map_or(true, |stat| {
-        stat.rsplit_once(')').is_some_and(|(_, rest)| rest.trim_start().starts_with(['Z', 'X']))
-    })
+    read_stat(pid).is_none_or(|stat| matches!(stat.state, 'Z' | 'X'))
 }
 
 /// Removes a cgroup and its descendants, children first, as the kernel requires.
@@ -237,13 +234,6 @@ fn remove_tree(path: &Path, deadline: Instant) -> Result<()> {
         }
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    CgroupController as Controller, CgroupDirectory as Folder, CgroupVersion as Version,
-    RunCgroups as Groups,
-};
 
 #[cfg(test)]
 mod tests {

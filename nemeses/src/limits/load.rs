@@ -212,10 +212,3 @@ pub fn exhaust_memory(
 fn to_micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    BURN_DURATION as BURN, CpuLimitReport as Burnt, OomKillReport as Exhausted, burn_cpu as burn,
-    exhaust_memory as exhaust, hog_memory as hog, verify_cpu_limit as prove_cpu,
-};

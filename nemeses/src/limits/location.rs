@@ -2,7 +2,10 @@
 //! and at the root of a v2 hierarchy.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
+
+use procfs::process::MountInfo;
+use procfs::{FromRead as _, ProcessCGroup, ProcessCGroups};
 
 use crate::{Error, Result};
 
@@ -32,50 +35,38 @@ pub fn mounted_hierarchies(v2: bool) -> Result<Vec<CgroupHierarchy>> {
 /// cgroups(7)).
 fn parse_hierarchies(mountinfo: &str, own_cgroups: &str, v2: bool) -> Vec<CgroupHierarchy> {
     let fs_type = if v2 { "cgroup2" } else { "cgroup" };
-    let mounts = mountinfo.lines().filter_map(|line| {
-        let (front, back) = line.split_once(" - ")?;
-        let mut front = front.split(' ').skip(3);
-        let (root, point) = (front.next()?, front.next()?);
-        let mut back = back.split(' ');
-        (back.next()? == fs_type).then_some(())?;
-        Some((root, point, back.nth(1)?))
-    });
+    let own_cgroups =
+        ProcessCGroups::from_read(own_cgroups.as_bytes()).map(|it| it.0).unwrap_or_default();
+    let mounts = mountinfo.lines().filter_map(|line| MountInfo::from_line(line).ok());
     mounts
-        .filter_map(|(root, point, options)| {
-            let (controllers, path) =
-                own_cgroups.lines().find_map(|line| parse_cgroup_line(line, options, v2))?;
+        .filter(|mount| mount.fs_type == fs_type)
+        .filter_map(|mount| {
+            let own = own_cgroups.iter().find(|group| is_in_hierarchy(group, &mount, v2))?;
             // In a container, the root of the mount is the container's subtree.
-            let below =
-                path.strip_prefix(root.trim_end_matches('/')).unwrap_or("").trim_start_matches('/');
+            let below = own
+                .pathname
+                .strip_prefix(mount.root.trim_end_matches('/'))
+                .unwrap_or("")
+                .trim_start_matches('/');
             Some(CgroupHierarchy {
-                controllers: controllers.to_owned(),
-                folder: Path::new(point).join(below),
-                root: point.into(),
+                controllers: own.controllers.join(","),
+                folder: mount.mount_point.join(below),
+                root: mount.mount_point,
             })
         })
         .collect()
 }
 
-/// Parses a line of `/proc/self/cgroup` into `(controllers, path)`. Returns `None` unless the line
-/// is for the wanted hierarchy: cgroup v2 if `v2`, or else the v1 mount with the mount options
-/// `options`.
-fn parse_cgroup_line<'a>(line: &'a str, options: &str, v2: bool) -> Option<(&'a str, &'a str)> {
-    let mut parts = line.splitn(3, ':');
-    let (controllers, path) = (parts.nth(1)?, parts.next()?);
-    if v2 {
-        return controllers.is_empty().then_some(("", path));
+/// Returns whether `group` belongs to the hierarchy at `mount`. A named v1 hierarchy, such as
+/// systemd's, has no controller and is skipped.
+fn is_in_hierarchy(group: &ProcessCGroup, mount: &MountInfo, v2: bool) -> bool {
+    match group.controllers.first() {
+        None => v2,
+        Some(first) => {
+            !v2 && !first.starts_with("name=") && mount.super_options.contains_key(first)
+        }
     }
-    // Skip named hierarchies, such as systemd's, which have no controller.
-    let first = controllers
-        .split(',')
-        .next()
-        .filter(|first| !first.is_empty() && !first.starts_with("name="))?;
-    options.split(',').any(|option| option == first).then_some((controllers, path))
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{CgroupHierarchy as Place, mounted_hierarchies as places};
 
 #[cfg(test)]
 mod tests {

@@ -15,15 +15,10 @@
 //! - [`load`]: probe processes that show that a limit takes effect
 //! - [`descriptors`]: file descriptor limits
 
-#[doc(hidden)]
 pub mod descriptors;
-#[doc(hidden)]
 pub mod groups;
-#[doc(hidden)]
 pub mod load;
-#[doc(hidden)]
 pub mod location;
-#[doc(hidden)]
 pub mod node;
 
 pub use groups::{CgroupController, CgroupDirectory, CgroupVersion, RunCgroups};
@@ -68,14 +63,6 @@ impl Compose for ResourceLimits {
 fn tighter_limit(one: Option<u32>, other: Option<u32>) -> Option<u32> {
     one.into_iter().chain(other).min()
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    CgroupController as Controller, CgroupDirectory as Folder, CgroupVersion as Version,
-    NodeCgroup as NodeGroup, ResourceLimits as Limits, ResourceLimitsChange as Relimited,
-    RunCgroups as Groups, location as place,
-};
 
 #[cfg(test)]
 mod tests {

@@ -182,10 +182,6 @@ fn read_counter(group: &Path, file: &str, name: &str) -> Result<u64> {
         .ok_or_else(|| Error::Unusable(format!("{}/{file} has no `{name}` entry", group.display())))
 }
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::NodeCgroup as NodeGroup;
-
 #[cfg(test)]
 mod tests {
     use super::*;

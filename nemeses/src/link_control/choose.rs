@@ -59,10 +59,11 @@ pub(super) fn open_in_current_namespace(
         }
         BackEnd::Nftables => Box::new(nftables::NftablesBackEnd::open()?),
         BackEnd::PolicyRules => Box::new(policy_rules::PolicyRulesBackEnd::open()?),
-        BackEnd::Switch => {
-            return Err(Error::Unusable(
-                "the `switch` network cannot be used as a back end of the kernel's router".into(),
-            ));
+        BackEnd::Switch | BackEnd::Relay => {
+            return Err(Error::Unusable(format!(
+                "the `{}` network cannot be used as a back end of the kernel's router",
+                back_end.name()
+            )));
         }
     };
     match self_test(opened.as_mut(), n_nodes) {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use super::rules::FilterRule;
 use super::{BackEnd, BlockedAddressPairs, DropCountsByAddressPair, LinkBackEnd};
 use crate::ordered::CollectByInsertion;
-use crate::program::{find_program, run_program};
+use crate::program::{find_program_in, run_program};
 use crate::{Error, Result};
 
 const CHAIN: &str = "SQUALL";
@@ -98,9 +98,9 @@ fn parse_rule(line: &str) -> Option<((std::net::Ipv4Addr, std::net::Ipv4Addr), O
 /// variant.
 fn find_variant(variant: BackEnd, program_dirs: &[PathBuf]) -> Result<IptablesBackEnd> {
     let own_name = format!("{}-restore", variant.name());
-    let restore = match find_program(&own_name, program_dirs) {
+    let restore = match find_program_in(&own_name, program_dirs) {
         Some(restore) => restore,
-        None => find_program("iptables-restore", program_dirs)
+        None => find_program_in("iptables-restore", program_dirs)
             .filter(|plain| detect_variant(plain).is_ok_and(|found| found == variant))
             .ok_or_else(|| Error::Unusable(format!("the program `{own_name}` is not installed")))?,
     };

@@ -67,10 +67,12 @@ pub enum BackEnd {
     PolicyRules,
     /// The user-space switch ([`crate::switch`]), which replaces the kernel router.
     Switch,
+    /// The TCP proxies of a run without a sandbox ([`crate::relay`]).
+    Relay,
 }
 
 impl BackEnd {
-    /// The back ends that make the kernel drop packets (all except `Switch`), in order of
+    /// The back ends that make the kernel drop packets (all except `Switch` and `Relay`), in order of
     /// preference.
     pub const OF_ROUTER: [BackEnd; 4] =
         [BackEnd::IptablesLegacy, BackEnd::IptablesNft, BackEnd::Nftables, BackEnd::PolicyRules];
@@ -85,6 +87,7 @@ impl BackEnd {
             BackEnd::Nftables => "nftables",
             BackEnd::PolicyRules => "policy-rules",
             BackEnd::Switch => "switch",
+            BackEnd::Relay => "relay",
         }
     }
 }
@@ -151,11 +154,3 @@ trait LinkBackEnd {
     /// never have been installed.
     fn remove(&mut self);
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    BackEndProbeResult as Detected, BlockedAddressPairs as AddressCuts,
-    DropCountsByAddressPair as Standing, LinkChangeSummary as Applied, LinkController as Links,
-    RouterPort as Arm, ShapingCapabilities as Abilities, ShapingMechanism as Shaping,
-};

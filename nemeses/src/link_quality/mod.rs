@@ -16,10 +16,3 @@ mod validate;
 
 pub use pair::{CLIENTS, DirectedLink};
 pub use quality::{BurstLoss, CERTAIN_PPM, GateSchedule, LinkQuality, RateLimit, ReorderSettings};
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    BurstLoss as Burst, DirectedLink as Pair, GateSchedule as Gate, LinkQuality as Quality,
-    RateLimit as Rate, ReorderSettings as Reorder,
-};

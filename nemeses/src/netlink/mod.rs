@@ -19,7 +19,3 @@ pub mod traffic;
 pub mod wire;
 
 pub use socket::NetlinkSocket;
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::NetlinkSocket as Netlink;

@@ -106,7 +106,3 @@ impl NetlinkSocket {
         Ok(())
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::OverlayEndpoint as OverlayEnd;

@@ -131,7 +131,3 @@ fn verdict_message(number: u16, id: u32, verdict: u32) -> NetlinkMessage {
     let header = [verdict.to_be_bytes(), id.to_be_bytes()].concat();
     queue_message(VERDICT, number).attribute(VERDICT_HEADER, &header)
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::NfqueuePacket as Queued;

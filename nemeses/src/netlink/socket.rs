@@ -275,10 +275,6 @@ fn check_error_code(action: &str, reply: &NetlinkReply) -> Result<()> {
     })
 }
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::NetlinkSocket as Netlink;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -379,10 +379,6 @@ fn encode_u32s(values: &[u32]) -> Vec<u8> {
     values.iter().flat_map(|value| value.to_ne_bytes()).collect()
 }
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{NetemLoss as Loss, TcHandle as Handle, TokenBucket as Bucket};
-
 #[cfg(test)]
 mod tests {
     use super::super::wire::{HEADER_BYTES, attributes};

@@ -193,13 +193,6 @@ impl<'a> Iterator for NetlinkAttributeIter<'a> {
     }
 }
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    NetlinkAttributeIter as Attributes, NetlinkMessage as Message, NetlinkReply as Reply,
-    parse_messages as messages,
-};
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -81,7 +81,3 @@ pub fn kill_with_callback(
         duration_us: u64::try_from(start.elapsed().as_micros()).unwrap_or(u64::MAX),
     })
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{KillReport as Killed, kill_with_callback as kill_and};

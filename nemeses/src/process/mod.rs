@@ -12,9 +12,7 @@
 
 pub mod kill;
 pub mod pause;
-#[doc(hidden)]
 pub mod program;
-#[doc(hidden)]
 pub mod terminate;
 
 pub use kill::{KillReport, kill, kill_with_callback};
@@ -44,10 +42,3 @@ pub fn signal(pid: u32, signal: Signal) -> Result<bool> {
     };
     Pidfd::open(pid)?.map_or(Ok(false), |process| process.signal(signal))
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    KillReport as Killed, PauseReport as Paused, kill_with_callback as kill_and,
-    namespace_pids as processes_of, pause_with_callback as pause_and,
-};

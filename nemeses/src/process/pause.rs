@@ -247,10 +247,6 @@ fn is_stopped_state(state: char) -> bool {
     matches!(state, 'T' | 't')
 }
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{PauseReport as Paused, pause_with_callback as pause_and};
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -20,7 +20,6 @@ const NAME_BYTES_MAX: usize = 15;
 
 /// Selects the processes of one program on a node.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct ProgramProcesses {
     /// The first arguments of the program's supervisor.
     pub supervisor_args: Vec<String>,

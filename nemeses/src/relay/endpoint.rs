@@ -17,7 +17,6 @@ const FIRST_SPARE_PORT: u16 = 61_100;
 
 /// A TCP listener of an endpoint.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct RelayListener {
     /// The address that the program asked for.
     pub requested: SocketAddr,

@@ -35,7 +35,6 @@ const READ_BYTES: usize = 1 << 16;
 
 /// The events that a relay has seen so far.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct RelayObservations {
     /// Whether a node has tried to reach another.
     pub has_peer_contact: bool,

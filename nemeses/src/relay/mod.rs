@@ -23,18 +23,20 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::os::fd::AsFd;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 
 pub(crate) use self::bypass::SideChannel;
 pub use self::endpoint::RelayListener;
 use self::engine::RelayEngine;
 pub use self::engine::RelayObservations;
 pub(crate) use self::host_files::HostFileUse;
+use crate::link_control::{BackEnd, LinkChangeSummary, ShapingMechanism};
 use crate::link_quality::{DirectedLink, LinkQuality};
+use crate::network::{Network, summarize_change};
 use crate::{Error, Result};
 
 /// The settings of a [`LoopbackRelay`].
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct RelayConfig {
     /// The names of the nodes.
     pub nodes: Vec<String>,
@@ -85,14 +87,6 @@ impl LoopbackRelay {
     #[must_use]
     pub fn addresses(&self) -> BTreeMap<String, Ipv4Addr> {
         self.engine().endpoints.iter().map(|it| (it.id.clone(), it.addresses.public)).collect()
-    }
-
-    /// Replaces the qualities of all links in one step; unlisted links become healthy.
-    ///
-    /// # Errors
-    /// If a link is not relayed, or its quality is unsupported.
-    pub fn apply(&self, links: &BTreeMap<DirectedLink, LinkQuality>) -> Result<()> {
-        self.engine().apply(links).map_err(Error::wrap_os_error("change the relay's links"))
     }
 
     /// Returns the address that a program of the endpoint `from` must use for `destination`, if it
@@ -155,5 +149,37 @@ impl LoopbackRelay {
     /// established whatever the link's quality, so that it can probe a cut in one direction.
     pub(crate) fn open_probe(&self, link: &DirectedLink, port: u16) -> io::Result<[TcpStream; 2]> {
         self.engine().open_probe(link, port)
+    }
+}
+
+impl Network for LoopbackRelay {
+    fn name(&self) -> &'static str {
+        BackEnd::Relay.name()
+    }
+
+    fn back_end(&self) -> BackEnd {
+        BackEnd::Relay
+    }
+
+    fn shaping(&self) -> Option<ShapingMechanism> {
+        None
+    }
+
+    fn refuses(&self, _pair: &DirectedLink, quality: &LinkQuality) -> Option<String> {
+        (!LoopbackRelay::supports(quality)).then(|| "a relay sees streams, not packets".to_owned())
+    }
+
+    fn apply(&self, links: &BTreeMap<DirectedLink, LinkQuality>) -> Result<LinkChangeSummary> {
+        let began = Instant::now();
+        self.engine().apply(links).map_err(Error::wrap_os_error("change the relay's links"))?;
+        Ok(summarize_change(BackEnd::Relay, links, began.elapsed()))
+    }
+
+    fn dropped(&self) -> Result<Option<BTreeMap<DirectedLink, u64>>> {
+        Ok(None)
+    }
+
+    fn forgets(&self) -> bool {
+        false
     }
 }

@@ -19,7 +19,6 @@ const BUCKET_BITS: u64 = 1500 * 8;
 /// The reason why a packet was dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum DropCause {
     /// A fault blocked the link or the destination port, or a flapping link was in its down period.
     Cut,

@@ -330,11 +330,3 @@ fn await_reply<T>(answer: &Receiver<T>, action: &str) -> Result<T> {
         }
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    DropCause as Cause, LinkUpdateResult as Turned, PacketRecord as Logged,
-    ReleaseReport as Released, SwitchEndpoint as End, TcpDataPacket as Passing,
-    check_access as may_open, check_support as can_open,
-};

@@ -26,7 +26,6 @@ use crate::seccomp::{PendingSyscall, SeccompListener, SeccompRule};
 /// The descriptors that the disk server needs to handle a node's intercepted system calls; see
 /// [`SimulatedDisk::spawn_syscall_handler`](crate::disk::SimulatedDisk::spawn_syscall_handler).
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct DiskSyscallFds {
     /// The seccomp listener that receives all intercepted calls.
     pub listener: OwnedFd,

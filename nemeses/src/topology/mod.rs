@@ -214,7 +214,3 @@ impl fmt::Display for Topology {
         write!(formatter, ", {}", count(self.spines as usize, "spine"))
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{DomainLatency as Latency, DomainTier as Tier, TopologyShape as Shape};

@@ -9,6 +9,7 @@ use std::fmt;
 use std::net::Ipv4Addr;
 use std::str::FromStr;
 
+use ipnet::Ipv4Net;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -22,10 +23,7 @@ use crate::ordered::CollectByInsertion;
 )]
 #[serde(into = "String", try_from = "String")]
 #[schemars(with = "String")]
-pub struct Cidr {
-    network: Ipv4Addr,
-    bits: u8,
-}
+pub struct Cidr(Ipv4Net);
 
 /// The subnets and IP addresses assigned to the racks, nodes, clients and spines of a topology.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,35 +42,34 @@ pub struct AddressPlan {
 }
 
 impl Cidr {
-    /// Creates a network from an address and a prefix length, without validation; for constants.
+    /// Creates a network from an address and a prefix length, for constants.
     #[must_use]
     pub const fn new(network: Ipv4Addr, bits: u8) -> Cidr {
-        Cidr { network, bits }
+        Cidr(Ipv4Net::new_assert(network, bits))
     }
 
     /// Returns whether the two networks have an address in common.
     #[must_use]
     pub fn overlaps(self, other: Cidr) -> bool {
-        let mask = u32::MAX << (32 - self.bits.min(other.bits));
-        (self.network.to_bits() ^ other.network.to_bits()) & mask == 0
+        self.0.contains(&other.0) || other.0.contains(&self.0)
     }
 
     /// Returns the network address, in which all host bits are zero.
     #[must_use]
     pub fn network(self) -> Ipv4Addr {
-        self.network
+        self.0.network()
     }
 
     /// Returns the prefix length: 16 for `10.77.0.0/16`.
     #[must_use]
     pub fn prefix_len(self) -> u8 {
-        self.bits
+        self.0.prefix_len()
     }
 
     /// Returns the address at `offset` from the network address.
     #[must_use]
     pub fn address_at(self, offset: u32) -> Ipv4Addr {
-        Ipv4Addr::from_bits(self.network.to_bits().wrapping_add(offset))
+        Ipv4Addr::from_bits(self.network().to_bits().wrapping_add(offset))
     }
 
     /// Returns the address of the subnet's router, which is the first host address.
@@ -83,13 +80,13 @@ impl Cidr {
 
     /// Returns the number of addresses, excluding the network and broadcast addresses.
     fn n_host_addresses(self) -> u64 {
-        (1u64 << (32 - self.bits)).saturating_sub(2)
+        (1u64 << (32 - self.prefix_len())).saturating_sub(2)
     }
 }
 
 impl Default for Cidr {
     fn default() -> Cidr {
-        Cidr { network: Ipv4Addr::new(10, 77, 0, 0), bits: 16 }
+        Cidr::new(Ipv4Addr::new(10, 77, 0, 0), 16)
     }
 }
 
@@ -97,21 +94,18 @@ impl FromStr for Cidr {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Cidr, String> {
-        let syntax_error =
-            || format!("`{text}` is not a valid network; use CIDR notation, such as 10.77.0.0/16");
-        let (network, bits) = text.split_once('/').ok_or_else(syntax_error)?;
-        let network: Ipv4Addr = network.parse().map_err(|_| syntax_error())?;
-        let digits =
-            !bits.is_empty() && bits.len() <= 2 && bits.bytes().all(|byte| byte.is_ascii_digit());
-        let bits: u8 = bits.parse().ok().filter(|_| digits).ok_or_else(syntax_error)?;
+        let Ok(parsed) = text.parse::<Ipv4Net>() else {
+            return Err(format!(
+                "`{text}` is not a valid network; use CIDR notation, such as 10.77.0.0/16"
+            ));
+        };
+        let (network, bits) = (parsed.network(), parsed.prefix_len());
         if !(8..=30).contains(&bits) {
             return Err(format!("the prefix length of `{text}` must be between /8 and /30"));
         }
-        let mask = u32::MAX << (32 - bits);
-        let masked = Ipv4Addr::from_bits(network.to_bits() & mask);
-        if masked != network {
+        if parsed.addr() != network {
             return Err(format!(
-                "`{text}` has host bits set after the /{bits} prefix; use {masked}/{bits}"
+                "`{text}` has host bits set after the /{bits} prefix; use {network}/{bits}"
             ));
         }
         let is_reserved = network.is_loopback()
@@ -125,13 +119,13 @@ impl FromStr for Cidr {
                  192.168.0.0/16"
             ));
         }
-        Ok(Cidr { network, bits })
+        Ok(Cidr(parsed))
     }
 }
 
 impl fmt::Display for Cidr {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{}/{}", self.network, self.bits)
+        self.0.fmt(formatter)
     }
 }
 
@@ -158,7 +152,7 @@ impl AddressPlan {
         let cidr = topology.cidr;
         let n_subnets = topology.racks.len() as u32 + 1;
         // Round the number of subnets up to a power of two.
-        let bits = u32::from(cidr.bits) + n_subnets.next_power_of_two().trailing_zeros();
+        let bits = u32::from(cidr.prefix_len()) + n_subnets.next_power_of_two().trailing_zeros();
         let too_small = |what: &str, n: usize| {
             format!(
                 "`cidr` {cidr} is too small: {what} needs {n} host addresses, but the network is \
@@ -171,10 +165,8 @@ impl AddressPlan {
         // A rack holds its nodes and a leaf. The border subnet holds the spines, the border router,
         // the clients and a load balancer.
         let (in_rack, at_border) = (n_nodes + 1, topology.spines as usize + 3);
-        let subnet = |offset: u32| Cidr {
-            network: cidr.address_at(offset << (32 - bits).min(31)),
-            bits: bits as u8,
-        };
+        let subnet =
+            |offset: u32| Cidr::new(cidr.address_at(offset << (32 - bits).min(31)), bits as u8);
         let capacity = if bits > 30 { 0 } else { subnet(0).n_host_addresses() };
         if capacity < in_rack as u64 {
             let name = fullest.map_or("", |rack| &rack.name);

@@ -466,7 +466,7 @@ fn confirm_injection_and_heal(test: &str, qualities: &[LinkQuality]) {
                 let mut prepared = prober.prepare(&changes).unwrap();
                 cluster.network.apply(&links).unwrap();
                 let report = prober.verify_changes(&changes, &mut prepared, TIMEOUT).unwrap();
-                assert!(report.ok, "{}: {change:?}: {report:?}", cluster.network.kind());
+                assert!(report.ok, "{}: {change:?}: {report:?}", cluster.network.name());
             }
         }
     });

@@ -301,7 +301,7 @@ fn a_stream_stalls_in_a_cut_and_resumes_after_the_heal() {
                     .by_ref()
                     .take(usize::try_from(TIMEOUT.as_millis()).unwrap() / 100)
                     .any(fits);
-                assert!(seen, "{}: {what}", cluster.network.kind());
+                assert!(seen, "{}: {what}", cluster.network.name());
             };
             wait_for("it moves before the cut", |bytes| bytes > 0.0);
             for _ in 0..2 {

@@ -77,7 +77,7 @@ impl NetworkFixture {
     /// Returns whether this kernel drops every packet whose payload an NFQUEUE verdict has changed,
     /// although its checksum is valid. Seen on Linux 6.18; the cause is unknown.
     fn drops_modified_packets(&self) -> bool {
-        if self.network.kind() != NetworkKind::Kernel {
+        if self.network.name() != NetworkKind::Kernel.name() {
             return false;
         }
         let forged = LinkQuality { corrupt_past_checksum_ppm: 1_000_000, ..LinkQuality::default() };

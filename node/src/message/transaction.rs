@@ -7,7 +7,6 @@ use crate::members::SharedStr;
 /// One micro-operation of a transaction. Encoded as an object with exactly one of these fields.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum TransactionMicroOp {
     /// Read a key.
     Get {

@@ -44,10 +44,3 @@ pub use cell::{SiblingSet, VersionedValue};
 pub use config::{MaintenanceConfig, QuorumConfig, TombstonePolicy, VersioningScheme};
 pub use core::QuorumCore;
 pub use message::{ConcurrentValue, OpId, QuorumMessage};
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    ConcurrentValue as Sibling, MaintenanceConfig as Upkeep, SiblingSet as Cell,
-    TombstonePolicy as Reaping, VersionedValue as Stored, VersioningScheme as VersionScheme,
-};

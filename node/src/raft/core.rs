@@ -25,7 +25,7 @@ use crate::core::{
 use crate::members::{NodeIndex, SharedStr};
 use crate::message::ReplyBody;
 use crate::status::RaftStatus;
-use crate::trace::{LogPosition, NodeTraceEvent, RaftNodeEvent};
+use crate::trace::{NodeTraceEvent, RaftNodeEvent};
 
 pub(super) const NS_PER_MS: u64 = 1_000_000;
 
@@ -240,12 +240,6 @@ impl RaftCore {
     /// Returns the key-value state machine, with all entries applied so far.
     pub fn machine(&self) -> &StateMachine {
         &self.machine
-    }
-
-    /// Returns the current term and the index and term of the last log entry; for tests and
-    /// simulators.
-    pub fn term_and_last_log_position(&self) -> (u64, LogPosition) {
-        (self.hard_state.term, self.log.last())
     }
 
     /// Returns the incarnation number that this core was created with.

@@ -56,12 +56,3 @@ pub use hash::fnv1a;
 pub use machine::{ApplyResult, CommandResult, StateMachine, StoredValue};
 pub use membership::RaftMembership;
 pub use message::{RaftMessage, RaftMessageBody, SnapshotChunk};
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    ApplyResult as Applied, CommandResult as Answer, RaftCommand as Command, RaftEntry as Entry,
-    RaftMembership as Membership, RaftMessageBody as RaftBody, RaftReadMode as Reads,
-    SnapshotChunk as SnapshotPart, StateMachine as Machine, StoredValue as Held,
-    WriteOperation as Operation,
-};

@@ -45,11 +45,3 @@ pub use disk::SimDisk;
 pub use environment::{DelayDistribution, SimEnvironment};
 pub use rng::SimRng;
 pub use trace::{SimTraceEntry, SimTraceLog};
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    DelayDistribution as Delay, RunDigest as Digest, SimCluster as Cluster, SimCounters as Counts,
-    SimEnvironment as World, SimNotification as Notice, SimRng as Chance,
-    SimTraceEntry as TraceEntry, SimTraceLog as TraceLog, SimulatedCore as Simulated,
-};

@@ -11,7 +11,6 @@ use super::storage::WalStorage;
 
 /// An error that prevents recovery of the log.
 #[derive(Debug, Error)]
-#[non_exhaustive]
 pub enum WalError {
     /// Reading, syncing or truncating the log failed.
     #[error("the log {path} cannot be read or truncated", path = .path.display())]

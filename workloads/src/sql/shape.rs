@@ -13,7 +13,6 @@ use crate::rng::SeekableRng;
 
 /// The secondary index, named after its columns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub enum SqlIndex {
     /// No secondary index.
     #[serde(rename = "none")]
@@ -34,7 +33,6 @@ pub enum SqlIndex {
 
 /// The primary key, named after its columns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub enum SqlPrimaryKey {
     /// The rows of a group are neighbours.
     #[serde(rename = "g,k")]
@@ -47,7 +45,6 @@ pub enum SqlPrimaryKey {
 /// The kind of scan that the query planner is told to prefer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum SqlPlanner {
     /// The server decides.
     Default,
@@ -62,7 +59,6 @@ pub enum SqlPlanner {
 /// The table, the query plans and the statements of the `sql` workload.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct SqlShape {
     /// The columns of the primary key.
     pub primary_key: SqlPrimaryKey,

@@ -10,7 +10,6 @@ use crate::client::ObservedValue;
 /// The kind of an SQL statement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum SqlStatementKind {
     /// Selects the matching rows.
     Select,
@@ -42,7 +41,6 @@ impl SqlStatementKind {
 
 /// The column that a predicate tests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum SqlColumn {
     /// `k`, which is unique within a group.
     #[serde(rename = "k")]
@@ -57,7 +55,6 @@ pub type SqlRange = (SqlColumn, i64, i64);
 
 /// One statement, on the rows of one group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct SqlStatement {
     /// What the statement does.
     #[serde(rename = "f")]
@@ -127,7 +124,6 @@ pub type SqlRow = (i64, i64, Vec<i64>);
 /// What a statement returned.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum SqlAnswer {
     /// The rows that were selected or written. A delete returns them as they were.
     Rows(Vec<SqlRow>),

@@ -81,7 +81,6 @@ const KEYS_PER_FINAL_READ: usize = 4;
 /// The type of a transactional workload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum TransactionWorkloadKind {
     /// Reads of lists and appends to them.
     ListAppend,

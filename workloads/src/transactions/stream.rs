@@ -68,7 +68,6 @@ const SHORT_HOLD_MAX_NS: u64 = 100_000_000;
 
 /// The next action that a transaction generator gives its client.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum TransactionStep {
     /// Invoke this transaction.
     Invoke(ClientTransaction),

@@ -36,7 +36,6 @@ const VALUE_CHARS_MAX: usize = 40;
 
 /// The proof of one kind of damage.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct DamageCounterexample {
     /// The kind.
     pub kind: DamageKind,
@@ -50,7 +49,6 @@ pub struct DamageCounterexample {
 
 /// What an invalid history shows beyond its verdict.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct ViolationAccount<'a> {
     /// The damage in the whole history.
     pub damage: Damage<'a>,

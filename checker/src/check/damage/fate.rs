@@ -22,7 +22,6 @@ const ELEMENTS_MAX: usize = 3;
 
 /// What became of a write after a read had missed it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum WriteFate {
     /// The write is lost, and every node served an older value.
     LostOnAllNodes,
@@ -43,7 +42,6 @@ impl WriteFate {
 
 /// A write, the read that missed it, and what the clients saw afterwards.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct FollowedWrite<'a> {
     /// The write and the read.
     pub miss: MissedWrite<'a>,

@@ -33,7 +33,6 @@ use crate::sorting::LightSort as _;
 
 /// A kind of damage, the worst first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum DamageKind {
     /// A read returned a value that no write had stored.
     UnwrittenValue,
@@ -45,7 +44,6 @@ pub enum DamageKind {
 
 /// What the history proves about a write that a read missed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum MissOutcome {
     /// The final reads of its object all missed it.
     Lost,
@@ -59,7 +57,6 @@ pub enum MissOutcome {
 
 /// An acknowledged write, and a later read that missed it.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct MissedWrite<'a> {
     /// The write.
     pub write: &'a Operation,
@@ -96,7 +93,6 @@ struct DamageExample<'a> {
 
 /// The damage that a history proves.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Damage<'a> {
     /// The reads of values that no write had stored.
     pub unwritten: Vec<&'a Operation>,

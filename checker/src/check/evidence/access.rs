@@ -21,7 +21,6 @@ pub const OBJECTS_FIELD: &str = "objects";
 /// which final reads a run needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum ObjectKind {
     /// Independent keys that each hold a value, such as a register or a list. Reading a key returns
     /// its whole value.
@@ -36,7 +35,6 @@ pub enum ObjectKind {
 
 /// The objects, such as keys or queues, that one operation writes and reads.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ReadWriteSet<'a> {
     /// The objects that the operation changes if it takes effect.
     pub changes: Vec<Cow<'a, str>>,

@@ -34,7 +34,6 @@ pub(in crate::check) fn redirecting_nodes(history: &History) -> impl Iterator<It
 
 /// How many objects one workload wrote, and how many of them the final reads missed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct WorkloadWriteCoverage {
     /// The name of the workload.
     pub workload: String,

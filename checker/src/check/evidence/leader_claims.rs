@@ -12,7 +12,6 @@ pub const LEADER_CLAIM: &str = "leader-claim";
 
 /// The value of a [`LEADER_CLAIM`] event.
 #[derive(Debug, Clone, Copy, Deserialize)]
-#[non_exhaustive]
 pub struct LeaderClaim<'a> {
     /// Name of the node.
     pub node: &'a str,

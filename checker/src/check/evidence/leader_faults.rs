@@ -16,7 +16,6 @@ const HANDOVER_NS: u64 = 1_000_000_000;
 
 /// The faults of a run that hit a leader.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct LeaderFaultCount {
     /// Number of faults that stopped or paused a leader or one of its programs, or cut it off from
     /// other nodes.

@@ -29,7 +29,6 @@ const NS_PER_MS: u64 = 1_000_000;
 
 /// The number of leader changes in one role, or in one group of a role.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct FailoverCount {
     /// Name of the role; `None` in a cluster without roles.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -19,26 +19,18 @@ mod upgrade;
 
 use serde::Serialize;
 
-#[doc(hidden)]
 pub use self::access::{OBJECTS_FIELD, ObjectKind, ReadWriteSet, WorkloadTable};
 pub(super) use self::faults::failed_fault_command_output;
-#[doc(hidden)]
 pub use self::faults::{OPENING_FIELD, UNREACHED_REMEDY, fault_rejection_message};
-#[doc(hidden)]
 pub use self::final_reads::{REDIRECTED_READ, WITHOUT_CLIENTS, WorkloadWriteCoverage};
 pub(super) use self::final_reads::{final_reads_start_ns, redirecting_nodes};
-#[doc(hidden)]
 pub use self::leader_claims::{LEADER_CLAIM, LeaderClaim, leader_claims};
-#[doc(hidden)]
 pub use self::leader_faults::LeaderFaultCount;
-#[doc(hidden)]
 pub use self::leaders::{FailoverCount, LEADER_WATCH};
-#[doc(hidden)]
 pub use self::load::OPERATIONS_MIN;
 use super::fault_notes;
 use super::timeline::Timeline;
 use super::vacuity::RULE;
-#[doc(hidden)]
 pub use crate::finding::REMEDY_PREFIX;
 use crate::finding::{RuleFinding, vacuous_finding};
 use crate::history::History;
@@ -53,7 +45,6 @@ const NAME_CHARS_MAX: usize = 40;
 /// A summary of what a run actually tested, such as writes, final reads and leader changes, and of
 /// what it failed to test.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct RunEvidence {
     /// Write and final-read counts for each workload.
     pub workloads: Vec<WorkloadWriteCoverage>,
@@ -87,7 +78,6 @@ pub struct RunEvidence {
 
 /// A piece of evidence that a run lacks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct EvidenceGap {
     /// Description of the missing evidence: lower case, without a full stop.
     pub message: String,

@@ -15,7 +15,6 @@ pub const WRITE_PROBE: &str = "write-probe";
 /// What the outcome of a request says about the node that it was meant for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum ReplyClass {
     /// The node executed the request. A mismatch, a conflict and an overdraft count too.
     Served,
@@ -46,7 +45,6 @@ impl ReplyClass {
 /// A request that the harness sent through a store client to find out whether a node serves. It
 /// does not change the workload's data, so it is recorded as a harness event, at its completion.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ServiceProbe {
     /// Name of the node.
     pub node: String,

@@ -42,6 +42,29 @@ pub(crate) enum EdnItem {
 }
 
 impl<R: BufRead> EdnReader<R> {
+    /// Reads the next form of a file, which may enclose its forms in a vector or list, and returns it
+    /// with its line. `closer` is the bracket that ends the enclosing form, if one is open.
+    pub(crate) fn read_record(
+        &mut self,
+        closer: &mut Option<u8>,
+    ) -> Result<Option<(EdnForm, u64)>, HistoryReadError> {
+        while let Some(byte) = self.skip_blank()? {
+            if closer.is_none() && matches!(byte, b'[' | b'(') {
+                *closer = Some(if byte == b'[' { b']' } else { b')' });
+                self.bump(byte)?;
+                continue;
+            }
+            self.reset_size_limit();
+            let line = self.line;
+            match self.read_item(*closer, 0)? {
+                EdnItem::Form(form) => return Ok(Some((form, line))),
+                EdnItem::Close => *closer = None,
+                EdnItem::Eof => break,
+            }
+        }
+        Ok(None)
+    }
+
     /// Creates a reader for a source whose first line has the number `line`.
     pub(crate) fn new(source: R, line: u64) -> EdnReader<R> {
         EdnReader { source, line, column: 1, operation: None, bytes_left: LINE_BYTES_MAX }

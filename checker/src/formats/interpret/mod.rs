@@ -27,19 +27,17 @@ pub(super) use self::ambiguous_fields::interpret_history;
 pub use self::encodings::ValueEquality;
 pub(crate) use self::encodings::describe_encoding_mismatch;
 pub use self::initial::{
-    NullReadSemantics, format_init_option as initial_flag, with_initial_count, with_initial_value,
+    NullReadSemantics, format_init_option, with_initial_count, with_initial_value,
 };
 use self::keys::KeyTupleLikelihood;
 pub(super) use self::missing_times::add_sequential_interpretations;
 pub use self::order::EventOrder;
 use self::ranking::ExactAndLooseHistories;
 pub(super) use self::results::is_acknowledgement;
-#[doc(hidden)]
 pub use self::results::use_add_results_as_elements;
 pub(crate) use self::results::{SetElementOrigin, infer_element_origin};
 pub(super) use self::ties::interpret_ties;
 pub(crate) use self::unwritten::has_multi_key_operations;
-#[doc(hidden)]
 pub use self::unwritten::{UnwrittenValue, with_initial_writes};
 use super::ledger::InputLedger;
 use super::normalize::{self, AlternativeFieldMappings, NormalizeOptions};
@@ -393,12 +391,3 @@ fn normalize_register_values(
 fn error_at_line(line: u64, kind: ReadErrorKind) -> HistoryReadError {
     HistoryReadError { line, column: None, operation: None, kind }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    EventOrder as Order, HistoryInterpretations as Interpretations, NullReadSemantics as Nulls,
-    UnwrittenValue as Unwritten, ValueEquality as Spellings,
-    use_add_results_as_elements as with_returned_elements, with_initial_count as with_count,
-    with_initial_value as with_initial, with_initial_writes as with_first_writes,
-};

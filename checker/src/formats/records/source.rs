@@ -6,9 +6,10 @@ use super::calls;
 use super::logfmt;
 use super::record::RawRecord;
 use super::table::{TableFormat, TableLine};
+use crate::escape::escape_raw_bytes;
 use crate::escape::printable;
-use crate::formats::edn::reader::{EdnItem, EdnReader};
-use crate::formats::text::{ByteSource, ReadDiagnostics, SkippedLineKind, decode_mixed_text};
+use crate::formats::edn::reader::EdnReader;
+use crate::formats::text::{ByteSource, ReadDiagnostics, SkippedLineKind};
 use crate::history::TruncatedLine;
 use crate::history::error::{HistoryReadError, ReadErrorKind, is_truncated_json};
 use crate::history::read::LINE_BYTES_MAX;
@@ -94,7 +95,7 @@ fn for_each_logfmt_line(
     visit: &mut dyn FnMut(&RawRecord) -> Result<(), HistoryReadError>,
 ) -> Result<u64, HistoryReadError> {
     for_each_line(source, &mut |bytes, line, is_unterminated| {
-        let text = decode_mixed_text(bytes);
+        let text = escape_raw_bytes(bytes);
         match logfmt::parse_line(&text, line) {
             Some(mut record) => {
                 messages.add_fields(&mut record, &text);
@@ -132,7 +133,7 @@ fn for_each_row(
     let mut record = RawRecord::default();
     let n_lines = for_each_line(source, &mut |text, line, is_unterminated| {
         is_cut = is_unterminated;
-        let text = decode_mixed_text(text);
+        let text = escape_raw_bytes(text);
         let Some((line, row)) = rows.push(line, &text) else {
             return Ok(());
         };
@@ -216,27 +217,14 @@ fn for_each_edn_map(
 ) -> Result<u64, HistoryReadError> {
     let mut reader = EdnReader::new(BufReader::new(source), 1);
     let mut closer = None;
-    while let Some(byte) = reader.skip_blank()? {
-        if closer.is_none() && matches!(byte, b'[' | b'(') {
-            closer = Some(if byte == b'[' { b']' } else { b')' });
-            reader.bump(byte)?;
-            continue;
-        }
-        reader.reset_size_limit();
-        let line = reader.line;
-        match reader.read_item(closer, 0)? {
-            EdnItem::Form(form) => {
-                let record = RawRecord::from_edn(form, line).ok_or_else(|| {
-                    error_at_line(
-                        line,
-                        ReadErrorKind::Operation("expected a map such as `{:process 0, …}`".into()),
-                    )
-                })?;
-                visit(&record)?;
-            }
-            EdnItem::Close => closer = None,
-            EdnItem::Eof => break,
-        }
+    while let Some((form, line)) = reader.read_record(&mut closer)? {
+        let record = RawRecord::from_edn(form, line).ok_or_else(|| {
+            error_at_line(
+                line,
+                ReadErrorKind::Operation("expected a map such as `{:process 0, …}`".into()),
+            )
+        })?;
+        visit(&record)?;
     }
     Ok(reader.line - u64::from(reader.column == 1 && reader.line > 1))
 }

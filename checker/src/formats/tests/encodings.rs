@@ -56,8 +56,6 @@ fn every_encoding_is_the_same_history() {
             ("a fence of Markdown", format!("```\n{text}```\n").into_bytes()),
             ("UTF-16, low byte first", utf16(&marked, u16::to_le_bytes)),
             ("UTF-16, high byte first", utf16(&marked, u16::to_be_bytes)),
-            ("UTF-16 without a mark", utf16(text, u16::to_le_bytes)),
-            ("UTF-16 without a mark, high byte first", utf16(text, u16::to_be_bytes)),
         ] {
             for bytes in [bytes.clone(), gzip(&bytes), gzip(&gzip(&bytes))] {
                 let import = read_bytes(&bytes);
@@ -80,15 +78,16 @@ fn a_gzip_file_may_have_several_members() {
 }
 
 #[test]
-fn a_long_text_in_utf16_keeps_every_character() {
+fn a_long_text_keeps_every_character() {
     // The shift makes surrogate pairs straddle buffer boundaries.
     let line = LINES.lines().next().unwrap();
     for shift in 0..2 {
         let value = format!("{}{}", "a".repeat(shift), "😀".repeat(100_000));
-        let text = line.replace(":1}", &format!(":\"{value}\"}}"));
-        let import = read_bytes(&utf16(&text, u16::to_le_bytes));
-        let history = import.history;
-        assert_eq!(history.value(history.operations[0].argument), format!("\"{value}\""));
+        let text = format!("\u{feff}{}", line.replace(":1}", &format!(":\"{value}\"}}")));
+        for bytes in [utf16(&text, u16::to_le_bytes), text.into_bytes()] {
+            let history = read_bytes(&bytes).history;
+            assert_eq!(history.value(history.operations[0].argument), format!("\"{value}\""));
+        }
     }
 }
 
@@ -131,4 +130,52 @@ fn too_many_layers_of_gzip_are_rejected_with_the_limit() {
     assert_eq!(describe_operations(&read_bytes(&four)), describe_operations(&import(LINES)));
     let error = read(&gzip(&four)[..], &ReadOptions::default()).map(drop).unwrap_err();
     assert!(error.to_string().contains("more than 4 nested layers"), "{error}");
+}
+
+#[test]
+fn utf16_without_a_mark_is_refused_with_its_name() {
+    for (bytes, name) in [
+        (utf16(LINES, u16::to_le_bytes), "-f UTF-16LE"),
+        (utf16(EDN, u16::to_be_bytes), "-f UTF-16BE"),
+    ] {
+        let error = read(&bytes[..], &ReadOptions::default()).unwrap_err().to_string();
+        assert!(error.contains("without a byte order mark") && error.contains(name), "{error}");
+    }
+}
+
+#[test]
+fn keys_in_any_encoding_stay_apart_wherever_they_are_in_the_file() {
+    // UTF-8, Latin-1, Shift JIS, and what a replacement or an escape would turn them into.
+    let keys: [&[u8]; 8] = [
+        "é".as_bytes(),
+        b"\xe9",
+        b"\xe8",
+        b"\x82\xa0",
+        b"\x82\xa2",
+        "\u{fffd}".as_bytes(),
+        br"\\xE9",
+        b"E9",
+    ];
+    let layouts = [
+        ("", r#"{"process":0,"type":"TYPE","f":"write","key":"KEY","value":1}"#),
+        ("process,type,f,key,value\n", "0,TYPE,write,KEY,1"),
+    ];
+    for (heading, layout) in layouts {
+        for n_earlier in [0, 5_000] {
+            let mut file = heading.as_bytes().to_vec();
+            for key in std::iter::repeat_n(&b"k"[..], n_earlier).chain(keys) {
+                for kind in ["invoke", "ok"] {
+                    let line = layout.replace("TYPE", kind) + "\n";
+                    let (before, after) = line.split_once("KEY").unwrap();
+                    file.extend([before.as_bytes(), key, after.as_bytes()].concat());
+                }
+            }
+            let history = read_bytes(&file).history;
+            assert_eq!(history.keys.len(), keys.len() + n_earlier.min(1), "{layout}, {n_earlier}");
+        }
+    }
+    assert_eq!(
+        crate::escape::printable(&crate::escape::escape_raw_bytes(b"caf\xe9"), 9),
+        r"caf\xE9"
+    );
 }

@@ -4,19 +4,21 @@ use std::io::{self, BufReader, ErrorKind, Read};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use encoding_rs_io::{DecodeReaderBytes, DecodeReaderBytesBuilder};
 use flate2::bufread::MultiGzDecoder;
 
-use super::latin1::{Latin1Reader, has_local_encoding};
-use super::{ByteSource, PeekedSource, ReadDiagnostics};
+use super::raw_bytes::RawByteEscaper;
+use super::{PeekedSource, ReadDiagnostics};
+use crate::formats::detect::has_squall_header;
+use crate::formats::non_history::describe_known_file_type;
 use crate::history::binary::MAGIC;
 
 const GZIP_MAGIC: &[u8] = &[0x1f, 0x8b];
-const UTF8_BOM: &[u8] = &[0xef, 0xbb, 0xbf];
 
-/// Maximum number of encoding layers to remove. Gzipped UTF-16 has two, and three if gzipped again.
+/// Maximum number of layers of gzip to remove.
 const LAYERS_MAX: usize = 4;
 
-/// Buffer size for compressed or UTF-16 input.
+/// Buffer size for compressed input.
 const READ_BYTES: usize = 64 << 10;
 
 /// A gzip file may decompress to this many bytes, plus [`EXPANSION_MAX`] per compressed byte.
@@ -46,48 +48,45 @@ pub(super) fn decode_to_utf8<'a>(
     // Counts only the outermost gzip stream, so that compressing twice does not multiply the limit.
     let mut packed_bytes: Option<Arc<AtomicU64>> = None;
     for _ in 0..LAYERS_MAX {
-        let head = &text.head;
-        let source: ByteSource<'a> = if head.starts_with(&MAGIC) {
+        if !text.head.starts_with(GZIP_MAGIC) {
             break;
-        } else if head.starts_with(GZIP_MAGIC) {
-            let count = Arc::new(AtomicU64::new(0));
-            let outer = packed_bytes.clone();
-            let packed_bytes = packed_bytes.get_or_insert_with(|| count.clone()).clone();
-            let packed =
-                CountingReader { source: text.into_source(), count, outermost_count: outer };
-            Box::new(GzipReader {
-                source: MultiGzDecoder::new(BufReader::with_capacity(READ_BYTES, packed)),
-                compressed_bytes: packed_bytes,
-                decompressed_bytes: 0,
-                consecutive_blank_bytes: 0,
-                diagnostics: diagnostics.clone(),
-                ended: false,
-            })
-        } else if let Some(order) = detect_utf16(head) {
-            diagnostics.add_note("the file was decoded as UTF-16");
-            Box::new(Utf16Reader::new(text.into_source(), order))
-        } else {
-            break;
-        };
-        text = PeekedSource::peek(source)?;
+        }
+        let count = Arc::new(AtomicU64::new(0));
+        let outer = packed_bytes.clone();
+        let packed_bytes = packed_bytes.get_or_insert_with(|| count.clone()).clone();
+        let packed = CountingReader { source: text.into_source(), count, outermost_count: outer };
+        text = PeekedSource::peek(Box::new(GzipReader {
+            source: MultiGzDecoder::new(BufReader::with_capacity(READ_BYTES, packed)),
+            compressed_bytes: packed_bytes,
+            decompressed_bytes: 0,
+            consecutive_blank_bytes: 0,
+            diagnostics: diagnostics.clone(),
+            ended: false,
+        }))?;
     }
     if text.head.starts_with(GZIP_MAGIC) {
         return Err(io::Error::other(format!(
             "the file has more than {LAYERS_MAX} nested layers of gzip; decompress it first"
         )));
     }
-    if text.head.starts_with(UTF8_BOM) {
-        text.head.drain(..UTF8_BOM.len());
+    if text.head.starts_with(&MAGIC) || describe_known_file_type(&text.head).is_some() {
+        return Ok(text);
     }
-    if has_local_encoding(&text.head) && !text.head.starts_with(&MAGIC) {
-        diagnostics.add_note("the bytes that are not UTF-8 were decoded as Latin-1");
-        text = PeekedSource::peek(Box::new(Latin1Reader::new(text.into_source())))?;
+    text = PeekedSource::peek(Box::new(decoder(text.into_source())))?;
+    // Squall writes UTF-8, so any other byte in its own history is damage.
+    if !has_squall_header(&text.head) {
+        text = PeekedSource::peek(Box::new(RawByteEscaper::new(text.into_source(), diagnostics)))?;
     }
     let has = |byte| memchr::memchr(byte, &text.head).is_some();
-    if has(b'\r') && !has(b'\n') && !text.head.starts_with(&MAGIC) {
+    if has(b'\r') && !has(b'\n') {
         text = PeekedSource::peek(Box::new(CrToLfReader(text.into_source())))?;
     }
     Ok(text)
+}
+
+/// Removes a byte order mark, and converts the text to UTF-8 if that is the mark of UTF-16.
+pub(in crate::formats) fn decoder<S: Read>(source: S) -> DecodeReaderBytes<S, Vec<u8>> {
+    DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(source)
 }
 
 /// A reader that converts classic Mac OS line endings (a lone carriage return) to newlines.
@@ -176,96 +175,5 @@ impl<S: io::BufRead> Read for GzipReader<S> {
             }
             error => error,
         }
-    }
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Utf16ByteOrder {
-    LittleEndian,
-    BigEndian,
-}
-
-/// Returns the byte order if the file is UTF-16. Without a byte order mark, it is detected from
-/// leading ASCII characters, since histories start with brackets, quotes or digits.
-fn detect_utf16(head: &[u8]) -> Option<Utf16ByteOrder> {
-    let is_ascii = |byte: u8| matches!(byte, b'\t' | b'\n' | b'\r' | 0x20..=0x7e);
-    match *head {
-        // No text starts with NUL, so this is the UTF-32 byte order mark.
-        [0xff, 0xfe, 0, 0, ..] => None,
-        [0xff, 0xfe, ..] => Some(Utf16ByteOrder::LittleEndian),
-        [0xfe, 0xff, ..] => Some(Utf16ByteOrder::BigEndian),
-        [first, 0, second, 0, ..] if is_ascii(first) && is_ascii(second) => {
-            Some(Utf16ByteOrder::LittleEndian)
-        }
-        [0, first, 0, second, ..] if is_ascii(first) && is_ascii(second) => {
-            Some(Utf16ByteOrder::BigEndian)
-        }
-        _ => None,
-    }
-}
-
-/// A reader that converts UTF-16 to UTF-8. An unpaired surrogate becomes U+FFFD.
-struct Utf16Reader<S> {
-    source: S,
-    order: Utf16ByteOrder,
-    /// Input that is not decoded yet: an odd byte, or the first half of a surrogate pair.
-    raw: Vec<u8>,
-    text: Vec<u8>,
-    consumed: usize,
-    begun: bool,
-    ended: bool,
-}
-
-impl<S: Read> Utf16Reader<S> {
-    fn new(source: S, order: Utf16ByteOrder) -> Utf16Reader<S> {
-        Utf16Reader {
-            source,
-            order,
-            raw: Vec::new(),
-            text: Vec::new(),
-            consumed: 0,
-            begun: false,
-            ended: false,
-        }
-    }
-
-    /// Decodes the next block of input. Returns `false` at end of file.
-    fn fill(&mut self) -> io::Result<bool> {
-        let wanted = (READ_BYTES - self.raw.len()) as u64;
-        let is_end = self.source.by_ref().take(wanted).read_to_end(&mut self.raw)? == 0;
-        let unit = |pair: &[u8]| match (self.order, pair) {
-            (Utf16ByteOrder::LittleEndian, &[low, high])
-            | (Utf16ByteOrder::BigEndian, &[high, low]) => u16::from_le_bytes([low, high]),
-            _ => 0,
-        };
-        // A truncated file may end in an odd byte, which is dropped.
-        let mut whole = self.raw.len() & !1;
-        let is_first_half = |unit: u16| (0xd800..0xdc00).contains(&unit);
-        if !is_end && whole >= 2 && is_first_half(unit(&self.raw[whole - 2..whole])) {
-            whole -= 2;
-        }
-        let characters = char::decode_utf16(self.raw[..whole].chunks(2).map(unit));
-        let text: String =
-            characters.map(|character| character.unwrap_or(char::REPLACEMENT_CHARACTER)).collect();
-        let text =
-            if self.begun { text.as_str() } else { text.strip_prefix('\u{feff}').unwrap_or(&text) };
-        self.begun = true;
-        self.text.clear();
-        self.text.extend_from_slice(text.as_bytes());
-        self.consumed = 0;
-        self.raw.drain(..whole);
-        Ok(!is_end)
-    }
-}
-
-impl<S: Read> Read for Utf16Reader<S> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.consumed == self.text.len() && !self.ended {
-            self.ended = !self.fill()?;
-        }
-        let count = buffer.len().min(self.text.len() - self.consumed);
-        buffer[..count].copy_from_slice(&self.text[self.consumed..][..count]);
-        self.consumed += count;
-        Ok(count)
     }
 }

@@ -7,17 +7,18 @@
 mod decode;
 mod diagnostics;
 mod forms;
-mod latin1;
 mod numbered;
 mod objects;
+mod raw_bytes;
 mod tail;
 mod wrapper;
 
 use std::io::{self, Cursor, Read};
 
+pub(super) use self::decode::decoder;
 pub(super) use self::diagnostics::{ImportAmbiguities, ReadDiagnostics, SkippedLineKind};
 use self::forms::TruncatedEdnFilter;
-pub(super) use self::latin1::decode_mixed_text;
+
 pub(super) use self::numbered::strip_line_numbers;
 use self::objects::JsonLinesAdapter;
 pub(super) use self::objects::{float_to_integer, has_log_prefix, replace_non_finite};

@@ -50,6 +50,8 @@ pub(super) fn describe_result(read: Result<History, HistoryReadError>) -> String
             format!("{operation:?} {} {observed:?}", history.value(operation.argument))
         })
         .collect();
+    // The binary format keeps neither.
+    let history = History { extra_fields: None, annotations: None, ..history };
     format!("{values:#?} {history:?}")
 }
 

@@ -220,7 +220,11 @@ fn only_the_last_final_read_of_each_replica_counts() {
         ("1 read 2 a, final, end", Unknown, false),
     ] {
         let history = sequential(&format!("0 write 1 a, 0 write 2 b, 0 read 1 a, {finals}"));
-        let results = crate::invariants::check(&history, model("durable"), &Default::default());
+        let results = crate::linearizability::general::invariant::check(
+            &history,
+            model("durable"),
+            &Default::default(),
+        );
         assert_eq!(results[0].answer.verdict(), expected, "{finals}");
         assert_eq!(unsettled_keys(&history).is_empty(), is_settled, "{finals}");
     }

@@ -19,7 +19,11 @@ const ALGORITHM: &str = "invariant";
 
 /// Checks every object of a history against the model's invariant, in key order. Returns no results
 /// for a model that needs a linearizability search.
-pub fn check(history: &History, choice: ModelChoice, options: &Options<'_>) -> Vec<ModelResult> {
+pub(crate) fn check(
+    history: &History,
+    choice: ModelChoice,
+    options: &Options<'_>,
+) -> Vec<ModelResult> {
     if choice == ModelChoice::PlainCounter {
         return check_model(history, ModelChoice::Counter, options);
     }

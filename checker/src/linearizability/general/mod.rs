@@ -48,6 +48,7 @@ pub(crate) use self::external::{
     ALGORITHM as EXTERNAL_ALGORITHM, ExternalCounterexample, check_external,
 };
 pub(super) use self::problem::to_model_op;
+pub(super) use self::proof::extend_counterexample_for_increment_results;
 pub(super) use self::proof::verify_violation;
 pub use self::proof::{CounterexampleProof, ModelProof};
 pub use self::refutation::{CounterexampleConfirmation, Refutation};
@@ -465,11 +466,3 @@ fn max_concurrency<Op>(problem: &SearchProblem<Op>) -> usize {
     }
     max_pending
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    CounterexampleConfirmation as Confirmed, CounterexampleProof as WindowProof,
-    InconclusiveSearch as Undecided, ModelVerdict as Answer, Refutation as Refusal,
-    ViolationClaim as Claim, check_custom_model as check_model_of,
-};

@@ -113,7 +113,7 @@ impl ModelProof {
 /// Extends a counter's counterexample to cover both meanings of an increment's result. The returned
 /// number may be the counter's value before the increment or after it, and the proof must hold
 /// either way.
-fn extend_counterexample_for_increment_results(
+pub(in crate::linearizability) fn extend_counterexample_for_increment_results(
     history: &History,
     result: &ModelResult,
     refutation: &Refutation,

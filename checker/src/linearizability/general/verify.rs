@@ -231,10 +231,3 @@ fn is_linearizable_by_brute_force<M: Model>(
     }
     Some(false)
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    ModelProofError as Rejection, verify_claim as claim, verify_order as valid,
-    verify_refutation as invalid,
-};

@@ -21,12 +21,14 @@ use crate::verdict::Verdict;
 fn check_and_verify(history: &History) -> KeyResult {
     let result = check(history).remove(0);
     let replayed = match &result.certificate {
-        Some(certificate) => verify::verify_certificate(history, result.key, certificate),
-        None => verify::verify_order(
+        Some(certificate) => verify::verify_certificate(history, result.key, certificate)
+            .map_err(|it| it.to_string()),
+        None => super::order_oracle::verify_order(
             history,
             result.key,
             &linearization(history, result.key).expect("decided"),
-        ),
+        )
+        .map_err(String::from),
     };
     assert_eq!(replayed, Ok(()), "{result:?} of {:#?}", history.operations);
     result

@@ -15,7 +15,7 @@ use crate::history::testing::rounds;
 use crate::history::values::ValueId;
 use crate::linearizability::budget::{Budget, BudgetMeter};
 use crate::linearizability::frontier::{FrontierResult, RegisterProblem, SweepOperation, search};
-use crate::linearizability::{Certificate, LinearizabilityWitness, check, linearization, verify};
+use crate::linearizability::{Certificate, LinearizabilityWitness, check, linearization};
 use crate::verdict::Verdict;
 
 #[derive(Debug, Default)]
@@ -73,7 +73,8 @@ fn assert_frontier_verdict(history: &History, linearizable: bool) {
         FrontierResult::Valid(order) => {
             assert!(linearizable, "the frontier is wrong about {:#?}", history.operations);
             let order: Vec<usize> = order.into_iter().map(|index| index as usize).collect();
-            let verified = verify::verify_order(history, history.operations[0].key, &order);
+            let verified =
+                super::order_oracle::verify_order(history, history.operations[0].key, &order);
             assert_eq!(verified, Ok(()), "{order:?} of {:#?}", history.operations);
         }
         FrontierResult::Invalid(_) => {

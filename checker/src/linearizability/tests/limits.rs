@@ -13,8 +13,10 @@ use crate::history::History;
 use crate::history::operation::{OpFunction, Operation, Outcome};
 use crate::history::testing::{history_from_operations, operation};
 use crate::linearizability::{
-    Budget, KeyResult, Options, RegisterProof, check, check_with, linearization, proofs, verify,
+    Budget, KeyResult, ObjectProof, Options, ProofConclusion, RegisterProof, check, check_objects,
+    check_with, linearization, replay,
 };
+use crate::model::ModelChoice;
 use crate::verdict::Verdict;
 
 /// Returns a history that is expensive to search: twelve clients and few distinct values.
@@ -123,7 +125,7 @@ fn any_number_of_operations_may_be_concurrent() {
             result.reason
         );
         let order = linearization(&good, result.key).unwrap();
-        assert_eq!(verify::verify_order(&good, result.key, &order), Ok(()));
+        assert_eq!(super::order_oracle::verify_order(&good, result.key, &order), Ok(()));
         operations.push(read(width + 3, 7, 40));
         assert_eq!(check(&history_from_operations(operations))[0].verdict, Verdict::Invalid);
     }
@@ -164,17 +166,21 @@ fn multi_key_history() -> History {
     History::read(lines.join("\n").as_bytes()).unwrap()
 }
 
+const MODEL: ModelChoice = ModelChoice::CasRegister;
+
+fn prove(history: &History, options: &Options<'_>) -> Vec<ObjectProof> {
+    ObjectProof::from_results(history, MODEL, &check_objects(history, MODEL, options), options)
+}
+
 #[test]
 fn the_answer_is_the_same_for_any_number_of_threads() {
     let history = multi_key_history();
     let with = |threads: usize| -> (Vec<KeyResult>, String) {
         let options = Options { threads, ..Options::default() };
         let results = check_with(&history, &options);
-        let proofs = proofs(&history, &results, &options);
+        let proofs = prove(&history, &options);
         assert_eq!(proofs.len(), 40);
-        for proof in &proofs {
-            assert_eq!(proof.verify(&history), Ok(()), "{proof:?}");
-        }
+        assert!(matches!(replay(&history, MODEL, &proofs), Ok(ProofConclusion::Invalid(_))));
         (results, serde_json::to_string(&proofs).unwrap())
     };
     let one = with(1);
@@ -188,19 +194,23 @@ fn the_answer_is_the_same_for_any_number_of_threads() {
 #[test]
 fn a_saved_proof_verifies_and_a_tampered_one_is_rejected() {
     let history = multi_key_history();
-    let saved =
-        serde_json::to_string(&proofs(&history, &check(&history), &Options::default())).unwrap();
+    let saved = serde_json::to_string(&prove(&history, &Options::default())).unwrap();
     let proofs: Vec<RegisterProof> = serde_json::from_str(&saved).unwrap();
+    let verify =
+        |proof: &RegisterProof| replay(&history, MODEL, &[ObjectProof::Register(proof.clone())]);
     for proof in proofs {
-        assert_eq!(proof.verify(&history), Ok(()));
+        assert!(verify(&proof).is_ok());
         let flipped = match proof.verdict {
             Verdict::Valid => Verdict::Invalid,
             _ => Verdict::Valid,
         };
+        // The operations tell the object, so another key cannot make a proof cover more.
+        for key in [Some("k40".to_owned()), None] {
+            let renamed = verify(&RegisterProof { key, ..proof.clone() });
+            assert!(renamed.is_err() || renamed == verify(&proof), "{renamed:?}");
+        }
         let forgeries = [
             RegisterProof { verdict: flipped, ..proof.clone() },
-            RegisterProof { key: Some("k40".to_owned()), ..proof.clone() },
-            RegisterProof { key: None, ..proof.clone() },
             RegisterProof { order: None, certificate: None, ..proof.clone() },
             RegisterProof {
                 order: proof.order.clone().map(|order| order[1..].to_vec()),
@@ -209,7 +219,7 @@ fn a_saved_proof_verifies_and_a_tampered_one_is_rejected() {
             },
         ];
         for forgery in forgeries {
-            assert!(forgery.verify(&history).is_err(), "{forgery:?}");
+            assert!(verify(&forgery).is_err(), "{forgery:?}");
         }
     }
 }

@@ -11,6 +11,7 @@ mod fuzz;
 mod injected;
 mod limits;
 mod oracle;
+mod order_oracle;
 mod proofs;
 pub(crate) mod random;
 #[path = "../../../tests/common/simulate.rs"]

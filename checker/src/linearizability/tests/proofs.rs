@@ -114,7 +114,7 @@ fn a_random_order_is_accepted_only_if_brute_force_agrees() {
             .collect();
         for _ in 0..3 {
             order.shuffle(&mut rng);
-            if verify::verify_order(&history, key, &order).is_ok() {
+            if super::order_oracle::verify_order(&history, key, &order).is_ok() {
                 accepted += 1;
                 assert!(
                     is_linearizable(&history, &history.operations),
@@ -145,16 +145,22 @@ fn rejects_an_order_that_was_tampered_with() {
         let index = rng.random_range(0..order.len());
         let dropped: Vec<usize> =
             order.iter().copied().filter(|&kept| kept != order[index]).collect();
-        assert!(verify::verify_order(&history, key, &dropped).is_err(), "one operation dropped");
-        let doubled: Vec<usize> = order.iter().copied().chain([order[index]]).collect();
-        assert!(verify::verify_order(&history, key, &doubled).is_err(), "one operation twice");
-        assert!(verify::verify_order(&history, key, &[]).is_err(), "nothing at all");
-        assert!(verify::verify_order(&history, None, &order).is_err(), "another key");
         assert!(
-            verify::verify_order(&history, key, &[history.operations.len()]).is_err(),
+            super::order_oracle::verify_order(&history, key, &dropped).is_err(),
+            "one operation dropped"
+        );
+        let doubled: Vec<usize> = order.iter().copied().chain([order[index]]).collect();
+        assert!(
+            super::order_oracle::verify_order(&history, key, &doubled).is_err(),
+            "one operation twice"
+        );
+        assert!(super::order_oracle::verify_order(&history, key, &[]).is_err(), "nothing at all");
+        assert!(super::order_oracle::verify_order(&history, None, &order).is_err(), "another key");
+        assert!(
+            super::order_oracle::verify_order(&history, key, &[history.operations.len()]).is_err(),
             "an operation that does not exist"
         );
         let backwards: Vec<usize> = order.iter().rev().copied().collect();
-        assert!(verify::verify_order(&history, key, &backwards).is_err(), "backwards");
+        assert!(super::order_oracle::verify_order(&history, key, &backwards).is_err(), "backwards");
     }
 }

@@ -17,7 +17,7 @@ pub(in crate::linearizability) fn assert_proof_verifies(
             let order =
                 linearization_with(history, result.key, options).expect("a valid key has an order");
             assert_eq!(
-                verify::verify_order(history, result.key, &order),
+                super::order_oracle::verify_order(history, result.key, &order),
                 Ok(()),
                 "{order:?} of {:#?}",
                 history.operations

@@ -9,14 +9,12 @@ use super::{
 use crate::history::History;
 use crate::history::operation::{Operation, Outcome};
 use crate::invariants;
-use crate::linearizability::Options;
+use crate::linearizability::general::extend_counterexample_for_increment_results;
 use crate::linearizability::general::{
-    EXTERNAL_ALGORITHM, ModelResult, ModelVerdict, Refutation, ViolationClaim, check_custom_model,
-    invariant,
+    EXTERNAL_ALGORITHM, ModelResult, ModelVerdict, Refutation, ViolationClaim, invariant,
 };
 use crate::model::{
-    AdditionResultClassifier, CounterModel, CounterOp, FetchAddCounterModel, Model, ModelCall,
-    ModelChoice, ModelValue,
+    AdditionResultClassifier, CounterModel, CounterOp, Model, ModelCall, ModelChoice, ModelValue,
 };
 use crate::sorting::LightSort as _;
 
@@ -119,21 +117,10 @@ fn counterexample_indices(
     result: &ModelResult,
     refutation: &Refutation,
 ) -> BTreeSet<usize> {
-    let mut indices: BTreeSet<usize> = refutation.window.iter().copied().collect();
-    if AdditionResultClassifier::any_op_returned_counter_value(history, &result.places) {
-        for after in [true, false] {
-            let all = check_custom_model(
-                history,
-                &FetchAddCounterModel::new(history, after),
-                &Options::default(),
-            );
-            let own = all.into_iter().find(|other| other.key == result.key);
-            if let Some(ModelResult { answer: ModelVerdict::Invalid(refutation), .. }) = own {
-                indices.extend(refutation.window);
-            }
-        }
-    }
-    indices
+    extend_counterexample_for_increment_results(history, result, refutation)
+        .window
+        .into_iter()
+        .collect()
 }
 
 /// Gives an unused process number to each row that merges several operations, such as a sum of

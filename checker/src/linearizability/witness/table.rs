@@ -61,7 +61,7 @@ impl LinearizabilityWitness {
         text
     }
 
-    #[doc(hidden)]
+    /// Returns the cells of the row that shows `operation`.
     pub fn table_row(&self, operation: &WitnessRow) -> [String; 6] {
         let value = printable(&operation.value, SHOWN_CHARS_MAX);
         let description = if !self.descriptions.is_empty() {

@@ -389,12 +389,3 @@ impl TraceMessageKind {
         }
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    AckEvent as Ack, AckOutcome as Outcome, ApplyEvent as Apply, CommitSource as By,
-    ConfigStage as Stage, RaftEventHeader as Told, RaftEventKind as What, RaftStartEvent as Start,
-    ReadBasis as Basis, TraceCommandId as Command, TraceLogIndex as Index,
-    TraceMessageKind as Message, TraceRole as Role, TraceTerm as Term, VoterConfig as Config,
-};

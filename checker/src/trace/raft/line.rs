@@ -8,9 +8,9 @@ use super::event::{
     AckEvent, AckOutcome, ApplyEvent, CommitSource, ConfigStage, RaftEventKind, RaftStartEvent,
     ReadBasis, TraceCommandId, TraceMessageKind, TraceRole, TraceTerm, VoterConfig,
 };
+use super::fields::{LineScanError, ScannedValue, for_each_field, parse_hash, parse_pair};
 use super::keywords::MessageId;
 use super::names::{NameId, RaftNameInterner};
-use super::scan::{JsonFieldScanner, LineScanError, ScannedValue, parse_hash, parse_pair};
 use crate::trace::envelope::host_time_ns;
 
 /// The `kind` of an incarnation's first event.
@@ -96,13 +96,12 @@ struct EventBoolFields {
 
 impl<'a> RaftTraceLine<'a> {
     pub(super) fn parse(line: &'a [u8]) -> Result<RaftTraceLine<'a>, LineScanError> {
-        let mut fields = JsonFieldScanner::new(line)?;
         let mut parsed = RaftTraceLine::default();
-        while let Some((name, value)) = fields.next_field()? {
-            if let Err(error) = parsed.set_field(&name, value) {
+        for_each_field(line, |name, value| {
+            if let Err(error) = parsed.set_field(name, value) {
                 parsed.type_error.get_or_insert(error);
             }
-        }
+        })?;
         Ok(parsed)
     }
 

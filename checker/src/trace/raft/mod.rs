@@ -10,7 +10,7 @@
 //! clocks: `commit` and `freshness` explain why that is sound, and `clocks` detects when it is not.
 //! A violation inferred from a missing event is reported only if the node's trace is complete.
 //!
-//! `scan`, `line`, `keywords` and `stream` parse events; `node`, `log` and `slots` hold the state;
+//! `fields`, `line`, `keywords` and `stream` parse events; `node`, `log` and `slots` hold the state;
 //! `dispatch` calls the rules: `election` (T1, T2), `monotone` (T3), `matching` (T4, T5), `state`
 //! (T6), `completeness` (T7), `commit` (T8, T9), `exactly_once` (T10, T11), `freshness` (T12),
 //! `membership` (T13, T18), `amplification` (T14), `progress` (T15), `confirm` (T16), `term_order`
@@ -27,9 +27,9 @@ mod deposed;
 mod describe;
 mod dispatch;
 mod election;
-#[doc(hidden)]
 pub mod event;
 mod exactly_once;
+mod fields;
 mod freshness;
 mod keywords;
 mod line;
@@ -42,7 +42,6 @@ mod neighbours;
 mod node;
 mod progress;
 mod provenance;
-mod scan;
 mod send_times;
 mod slots;
 mod state;
@@ -471,9 +470,3 @@ impl RaftRules {
         })
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    LeadershipPeriod as Reign, LiveRaftViolation as Alarm, TraceCheckLimitation as Doubt,
-};

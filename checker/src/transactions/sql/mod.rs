@@ -82,7 +82,6 @@ impl SqlCheckOptions<'_> {
 
 /// How many groups of an SQL history satisfy one isolation level.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, serde::Deserialize)]
-#[non_exhaustive]
 pub struct SqlLevelTally {
     /// The short name of the level.
     pub level: String,
@@ -383,7 +382,6 @@ impl IsolationReport {
 
 /// The isolation that an SQL history shows, whatever its store guarantees.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct SqlIsolationSurvey {
     /// The result for each level that the checker decides. A level precedes those that imply it.
     pub levels: Vec<SqlLevelTally>,

@@ -14,7 +14,6 @@ use crate::history::History;
 /// A certificate that an SQL history satisfies or violates one isolation level.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct SqlLevelProof {
     pub(super) level: String,
     pub(super) claim: SqlProofClaim,

@@ -98,7 +98,7 @@ fn open_combinations(
     only.iter()
         .try_for_each(|(name, value)| file.allow_client_setting(name, value))
         .map_err(wrong)?;
-    let table = &file.extensions().settings;
+    let table = &file.settings;
     only.iter().try_for_each(|(name, value)| table.check_value(name, value)).map_err(wrong)?;
     for name in table.names().into_iter().filter(|name| !args.sets(name)) {
         let mut values = table.values_of(name).map_err(wrong)?;

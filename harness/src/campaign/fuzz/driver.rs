@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
-use super::EarlierNames;
 use super::budget::CampaignBudget;
 use super::corpus::{Corpus, current_checkout};
 use super::evaluation::CampaignResult;
@@ -23,13 +22,11 @@ use crate::exit::usage;
 use crate::options::run_options::RunOptions;
 use crate::report::stdout;
 use crate::results::OutputFolder;
+use crate::stored::campaign_names::EarlierNames;
 
-/// Default limit on the size of a campaign's directory.
-const KEEP_BYTES_DEFAULT: u64 = 2 << 30;
-
-/// The systems, budget, seed and shard of a fuzzing campaign.
+/// The options of a fuzzing campaign.
 #[derive(Debug, Clone)]
-pub struct FuzzOptions {
+pub(crate) struct FuzzOptions {
     /// The systems to test, by name.
     pub systems: Vec<String>,
     /// Additional `squall run` arguments for every run.
@@ -47,19 +44,9 @@ pub struct FuzzOptions {
     pub share: CampaignShard,
     /// The output directory of this shard.
     pub out: PathBuf,
-}
-
-/// Further options of a fuzzing campaign: whether to simulate, where to keep plans and how much
-/// disk space to use.
-#[derive(Debug, Clone)]
-#[non_exhaustive]
-pub struct AdvancedFuzzOptions {
     /// Whether to use only the simulator. If false, the time is shared between simulated runs and
     /// runs on real processes.
     pub simulated: bool,
-    /// Has no effect. Coverage-guided fault selection did not find bugs any sooner than random
-    /// selection.
-    pub guided: bool,
     /// Directory in which plans are kept between campaigns.
     pub corpus: Option<PathBuf>,
     /// Maximum size of the campaign's directory.
@@ -70,22 +57,9 @@ pub struct AdvancedFuzzOptions {
     pub(crate) triage: Option<TriageFile>,
 }
 
-impl Default for AdvancedFuzzOptions {
-    fn default() -> AdvancedFuzzOptions {
-        AdvancedFuzzOptions {
-            simulated: false,
-            guided: false,
-            corpus: None,
-            keep_bytes: KEEP_BYTES_DEFAULT,
-            live_args: Vec::new(),
-            triage: None,
-        }
-    }
-}
-
 /// One machine's shard of a campaign: the runs whose number modulo `of` equals `index`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct CampaignShard {
+pub(crate) struct CampaignShard {
     /// The 0-based shard index.
     pub index: u32,
     /// The total number of shards.
@@ -94,12 +68,12 @@ pub struct CampaignShard {
 
 impl CampaignShard {
     /// The only shard of a campaign that runs on one machine.
-    pub const ALL: CampaignShard = CampaignShard { index: 0, of: 1 };
+    pub(crate) const ALL: CampaignShard = CampaignShard { index: 0, of: 1 };
 }
 
 /// The outcome of running one shard of a campaign.
 #[derive(Debug, Clone, PartialEq)]
-pub struct CampaignOutcome {
+pub(crate) struct CampaignOutcome {
     /// The campaign's verdict and statistics. With several shards, they are incomplete until the
     /// shards' records are merged.
     pub(crate) result: CampaignResult,
@@ -112,15 +86,15 @@ pub struct CampaignOutcome {
 pub(crate) fn run_campaign_since(
     began: Instant,
     options: &FuzzOptions,
-    tuning: &AdvancedFuzzOptions,
+
     folder: Rc<OutputFolder>,
     publish: &dyn Fn(&CampaignResult) -> Result<()>,
 ) -> Result<CampaignOutcome> {
     let budget = CampaignBudget::new(began, options.budget);
-    let corpus = tuning.corpus.as_deref();
+    let corpus = options.corpus.as_deref();
     let corpus = corpus.map(|dir| Corpus::open(dir, &options.systems)).transpose()?;
-    let mut scheduler = JobScheduler::new(options, tuning, corpus.as_ref());
-    if tuning.simulated && scheduler.simulated_systems.len() < options.systems.len() {
+    let mut scheduler = JobScheduler::new(options, corpus.as_ref());
+    if options.simulated && scheduler.simulated_systems.len() < options.systems.len() {
         let other =
             options.systems.iter().find(|system| !scheduler.simulated_systems.contains(system));
         return Err(usage(
@@ -130,7 +104,7 @@ pub(crate) fn run_campaign_since(
     }
     // Reject incompatible arguments before the first run. If only the simulator cannot handle them,
     // continue without it.
-    scheduler.new_run_generator(tuning.simulated).run_args(0)?;
+    scheduler.new_run_generator(options.simulated).run_args(0)?;
     if !scheduler.simulated_systems.is_empty()
         && scheduler.new_run_generator(true).run_args(0).is_err()
     {
@@ -142,7 +116,7 @@ pub(crate) fn run_campaign_since(
         seed: options.seed,
         systems: options.systems.clone(),
         with: options.with.clone(),
-        simulated: tuning.simulated,
+        simulated: options.simulated,
         shard: options.share.index,
         of: options.share.of,
         began: CampaignStartInfo { inputs: hash_inputs(options), ..CampaignStartInfo::capture() },
@@ -151,7 +125,7 @@ pub(crate) fn run_campaign_since(
         merged: None,
     };
 
-    let mut store = CampaignStore::open(folder, manifest, tuning.keep_bytes)?;
+    let mut store = CampaignStore::open(folder, manifest, options.keep_bytes)?;
     if !store.records.is_empty() {
         let runs = describe_finished_runs(store.records.values());
         stdout::print_note(&format!("resuming after {runs} in {}", options.out.display()));
@@ -177,14 +151,14 @@ pub(crate) fn run_campaign_since(
                 corpus.known.path().display()
             ));
         }
-        store.save_known_failures(known)?;
+        store.save_known_failures(known, options.corpus.as_deref())?;
     }
     let earlier = EarlierNames::new(store.manifest.began.checkouts.clone(), &store.known_failures);
-    store.triage = tuning.triage.clone().unwrap_or_default().adapted_to(&earlier);
+    store.triage = options.triage.clone().unwrap_or_default().adapted_to(&earlier);
     let evaluate = |interrupted: bool| -> Result<CampaignResult> {
         let mut campaign = read_shards(std::slice::from_ref(&options.out))?;
         campaign.expected_shards = interrupted.then_some(0);
-        tuning.triage.iter().for_each(|triage| campaign.apply_triage(triage));
+        options.triage.iter().for_each(|triage| campaign.apply_triage(triage));
         Ok(CampaignResult::from_campaign(&campaign))
     };
     let publish = || publish(&evaluate(true)?);
@@ -209,4 +183,26 @@ fn hash_inputs(options: &FuzzOptions) -> Option<JobIdentity> {
         run.clone()
     });
     Some(JobIdentity::from_inputs(&runs.collect::<Vec<_>>(), Vec::new()))
+}
+
+#[cfg(test)]
+impl FuzzOptions {
+    /// Returns the options of a campaign of 100 real runs of `raft`.
+    pub(super) fn sample() -> FuzzOptions {
+        FuzzOptions {
+            systems: vec!["raft".into()],
+            with: Vec::new(),
+            budget: None,
+            runs: Some(100),
+            jobs: 1,
+            seed: 7,
+            share: CampaignShard::ALL,
+            out: "unused".into(),
+            simulated: false,
+            corpus: None,
+            keep_bytes: 1 << 30,
+            live_args: Vec::new(),
+            triage: None,
+        }
+    }
 }

@@ -23,13 +23,13 @@ mod summary;
 pub(crate) use self::acceptance::key_for_triage;
 pub(crate) use self::batch::{BatchPurpose, BatchRecord};
 pub(crate) use self::driver::run_campaign_since;
-pub use self::driver::{AdvancedFuzzOptions, CampaignOutcome, CampaignShard, FuzzOptions};
-pub(crate) use self::earlier_names::EarlierNames;
+pub(crate) use self::driver::{CampaignShard, FuzzOptions};
+
 pub(crate) use self::evaluation::CampaignResult;
 #[cfg(test)]
 pub(crate) use self::execution::generate;
 use self::execution::{budget, executor, pairs, scheduler, settings, shrink_queue};
-use self::failures::{acceptance, corpus, earlier_names, experiments, groups, identify, regroup};
+use self::failures::{acceptance, corpus, experiments, groups, identify, regroup};
 pub(crate) use self::failures::{known, triage};
 pub(crate) use self::groups::FailureGroup;
 pub(crate) use self::manifest::{CampaignManifest, CampaignStartInfo, SHARDS_MAX};
@@ -48,10 +48,3 @@ pub(crate) use self::store::{SUMMARY_FILES, take_campaign_folder};
 use self::summary::{evaluation, repeats, systems};
 pub(crate) use self::summary::{page, report};
 pub(crate) use self::systems::SystemRunStats;
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    AdvancedFuzzOptions as Tuning, CampaignOutcome as Played, CampaignShard as Share,
-    FuzzOptions as Options,
-};

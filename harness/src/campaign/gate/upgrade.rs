@@ -191,7 +191,7 @@ mod tests {
     fn only_a_failure_that_the_control_shares_is_not_blamed_on_the_upgrade() {
         let failed = |names: &[&str]| RunMeasurements {
             violated: Some(true),
-            failures: names.iter().map(|it| crate::results::older_names::parse_name(it)).collect(),
+            failures: names.iter().map(|it| crate::stored::failure_names::parse_name(it)).collect(),
             ..run(Calm, Some(1))
         };
         let (known, new) = ("raft: crash: panic: a in a.go:f", "raft: crash: panic: b in a.go:g");

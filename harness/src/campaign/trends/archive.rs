@@ -12,7 +12,6 @@ use squall_checker::sorting::LightSort as _;
 use super::FailureTrends;
 use super::digest::CampaignDigest;
 use super::location::{FileSizeAndMtime, campaign_timestamps_s, file_stamps, find_campaigns};
-use super::summary::CampaignSummaryFile;
 use crate::campaign::JobAccount;
 use crate::campaign::fuzz::read_shards;
 use crate::campaign::fuzz::triage::TriageFile;
@@ -21,6 +20,7 @@ use crate::exit::usage;
 use crate::report::formatting::plural;
 use crate::report::stdout;
 use crate::results::{OutputFolder, versioned_json};
+use crate::stored::campaign_summary::CampaignSummaryFile;
 
 /// Name of the file that caches the summaries of all fuzzing campaigns and their trends.
 pub(crate) const CACHE_FILE: &str = "nights.json";

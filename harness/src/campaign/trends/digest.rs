@@ -10,14 +10,15 @@ use squall_checker::verdict::Verdict;
 use crate::campaign::JobAccount;
 use crate::campaign::fuzz::triage::TriageFile;
 use crate::campaign::fuzz::{
-    BatchPurpose, BatchRecord, CampaignManifest, CampaignRecords, CampaignResult, EarlierNames,
-    FailureGroup, RunPurpose, RunRecord, key_for_triage, report,
+    BatchPurpose, BatchRecord, CampaignManifest, CampaignRecords, CampaignResult, FailureGroup,
+    RunPurpose, RunRecord, key_for_triage, report,
 };
 use crate::options::plan::is_cluster_file;
 use crate::report::formatting::plural;
 use crate::results::failure_key::{self, FailureKey, with_settings};
 use crate::results::run_outcome::RunEnding;
 use crate::results::symptom::{FaultNeed, Symptom};
+use crate::stored::campaign_names::EarlierNames;
 use crate::systems::identity::system_identity;
 
 /// The summary of a campaign that trend analysis needs.
@@ -110,7 +111,7 @@ const UNKNOWN_FAULT: &str = "unknown";
 
 impl ObservedFailure {
     /// Returns what the failure may need according to its preceding faults, if they are known.
-    pub(super) fn preceding_fault_needs(&self) -> Option<BTreeSet<FaultNeed>> {
+    pub(crate) fn preceding_fault_needs(&self) -> Option<BTreeSet<FaultNeed>> {
         let kinds = &self.preceding_faults;
         let needs = kinds.iter().flat_map(|kind| match kind.as_str() {
             NO_FAULT => &[FaultNeed::Nothing],
@@ -120,13 +121,13 @@ impl ObservedFailure {
     }
 
     /// Adds the faults of a `scene`, in which each is described like `kill of the leader`.
-    pub(super) fn add_preceding_faults<'a>(&mut self, scene: impl Iterator<Item = &'a String>) {
+    pub(crate) fn add_preceding_faults<'a>(&mut self, scene: impl Iterator<Item = &'a String>) {
         let kinds = scene.filter_map(|fault| fault.split(' ').next());
         self.preceding_faults.extend(kinds.map(str::to_owned));
     }
 
     /// Adds the occurrences of `other`, which turned out to be the same failure.
-    pub(super) fn absorb(&mut self, other: &ObservedFailure) {
+    pub(crate) fn absorb(&mut self, other: &ObservedFailure) {
         self.triage_keys.extend(other.triage_keys.iter().cloned());
         self.releases.extend(other.releases.iter().cloned());
         self.hits += other.hits;
@@ -152,19 +153,19 @@ pub(crate) struct FailureExample {
 
 impl CampaignDigest {
     /// Returns the campaign's options in one spelling, which stored digests may not have.
-    pub(super) fn options(&self) -> Option<String> {
+    pub(crate) fn options(&self) -> Option<String> {
         let with = self.with.as_ref()?;
         options_without_program(&Vec::from_iter(with.split_whitespace())).or(Some(with.clone()))
     }
 
     /// Returns the campaign's own count of the clean runs that would confirm a fix of the failure `id`,
     /// if its corpus lists that.
-    pub(super) fn clean_runs_to_go_for(&self, id: &FailureKey) -> Option<u32> {
+    pub(crate) fn clean_runs_to_go_for(&self, id: &FailureKey) -> Option<u32> {
         self.clean_runs_to_go.iter().filter(|it| it.0.is_same(id)).map(|it| it.1).max()
     }
 
     /// Joins the failures that `triage` declares to be the same.
-    pub(super) fn apply_triage(&mut self, triage: &TriageFile) {
+    pub(crate) fn apply_triage(&mut self, triage: &TriageFile) {
         let triage = triage.adapted_to(&self.earlier);
         for mut failure in std::mem::take(&mut self.found) {
             failure.id = triage.root(&failure.id).clone();
@@ -183,7 +184,7 @@ impl CampaignDigest {
     }
 
     /// Summarises the campaign that was read from `shard_dirs`. `root` is the archive root.
-    pub(super) fn from_records(
+    pub(crate) fn from_records(
         root: &Path,
         shard_dirs: &[PathBuf],
         lines: &CampaignRecords,
@@ -235,7 +236,7 @@ impl CampaignDigest {
         Some(digest)
     }
 
-    pub(super) fn failure_entry(&mut self, id: &FailureKey) -> &mut ObservedFailure {
+    pub(crate) fn failure_entry(&mut self, id: &FailureKey) -> &mut ObservedFailure {
         let index = self.found.iter().position(|failure| failure.id == *id).unwrap_or_else(|| {
             let (id, triage_keys) = (id.clone(), vec![id.clone()]);
             self.found.push(ObservedFailure { id, triage_keys, ..ObservedFailure::default() });
@@ -329,7 +330,7 @@ impl FailureExample {
 
     /// Returns a sort key that is greater for more useful examples. Having a minimised plan matters
     /// most, then having a saved run directory, then the reproduction rate.
-    pub(super) fn usefulness_sort_key(&self) -> (bool, bool, u32, bool) {
+    pub(crate) fn usefulness_sort_key(&self) -> (bool, bool, u32, bool) {
         let (came, tried) = self.came;
         let percent = (came * 100).checked_div(tried).unwrap_or(0);
         (self.plan.is_some(), self.run.is_some(), percent, !self.command.is_empty())
@@ -403,6 +404,6 @@ fn options_without_program(args: &[impl AsRef<str>]) -> Option<String> {
 }
 
 /// Returns `path` relative to `root`, or unchanged if it is outside `root`.
-pub(super) fn relative_path(root: &Path, path: &Path) -> String {
+pub(crate) fn relative_path(root: &Path, path: &Path) -> String {
     path.strip_prefix(root).unwrap_or(path).display().to_string()
 }

@@ -9,8 +9,8 @@ use std::time::UNIX_EPOCH;
 use anyhow::Result;
 use squall_checker::sorting::LightSort as _;
 
-use super::summary::{CampaignSummaryFile, SUMMARY};
 use crate::campaign::fuzz::{CampaignManifest, CampaignStartInfo, read_manifest};
+use crate::stored::campaign_summary::{CampaignSummaryFile, SUMMARY};
 
 /// Names of the files in a campaign directory. One that an earlier release merged has only the
 /// summary.

@@ -215,7 +215,6 @@ fn a_failure_of_an_earlier_release_continues_with_a_symptom_and_hides_no_other()
     };
     let mut old = runs_with(Some(LOST));
     for run in &mut old {
-        run.symptoms.clear();
         run.coverage.scene = ["power of one node".to_owned()].into();
     }
     assert_eq!(news(1, &old), [None]);

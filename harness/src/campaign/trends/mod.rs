@@ -14,7 +14,7 @@ use crate::results::failure_key::FailureKey;
 
 mod absence;
 mod archive;
-mod digest;
+pub(crate) mod digest;
 mod history;
 mod location;
 #[cfg(test)]
@@ -26,7 +26,7 @@ mod registry;
 mod rewording;
 #[cfg(test)]
 mod simulation;
-mod summary;
+
 mod text;
 
 pub(crate) use self::archive::{CACHE_FILE, CampaignArchive};

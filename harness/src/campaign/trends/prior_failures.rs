@@ -9,10 +9,10 @@ use squall_checker::sorting::LightSort as _;
 use super::digest::CampaignDigest;
 use super::location::{CampaignLocation, campaign_timestamps_s, find_campaigns};
 use super::registry::FailureRegistry;
-use super::summary::CampaignSummaryFile;
 use crate::campaign::fuzz::known::KnownFailure;
 use crate::campaign::fuzz::{read_failed_runs, read_manifest};
 use crate::results::failure_key::FailureKey;
+use crate::stored::campaign_summary::CampaignSummaryFile;
 
 /// The failures of a campaign that the corpus listed, or that earlier campaigns in sibling
 /// directories had found.

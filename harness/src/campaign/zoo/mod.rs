@@ -12,7 +12,7 @@ pub(crate) mod outside;
 pub(crate) mod report;
 mod rounds;
 mod score;
-pub mod simulated;
+pub(crate) mod simulated;
 mod subject;
 
 use std::cmp::Reverse;
@@ -37,7 +37,7 @@ use crate::report::stdout;
 
 /// Settings of a zoo session.
 #[derive(Debug, Clone)]
-pub struct Options {
+pub(crate) struct Options {
     /// Bugs to test, or empty for all. Controls always run.
     pub bugs: Vec<Bug>,
     /// Time after which no new run starts.
@@ -59,7 +59,7 @@ pub struct Options {
 
 /// The result of a zoo session.
 #[derive(Debug, Clone)]
-pub struct ZooSessionResult {
+pub(crate) struct ZooSessionResult {
     /// The score as a human-readable table.
     pub text: String,
     /// The score as JSON.
@@ -70,14 +70,6 @@ pub struct ZooSessionResult {
     pub false_alarms: u32,
     /// Whether the user interrupted the session.
     pub interrupted: bool,
-}
-
-/// Tests the planted bugs and the controls, and scores the results.
-///
-/// # Errors
-/// Fails if this build has no planted bugs or runs cannot be started.
-pub fn run_zoo(options: &Options) -> Result<ZooSessionResult> {
-    run_zoo_session(options, false)
 }
 
 /// Tests the planted bugs and the bug-free controls, and scores the results. With
@@ -307,7 +299,3 @@ fn summary_lines(score: &ZooScore<'_>) -> Vec<String> {
     }
     lines
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{ZooSessionResult as Visit, run_zoo as visit};

@@ -16,7 +16,7 @@ use crate::sim::{Options, simulate_plan};
 
 /// The results of testing one planted bug or bug-free control in the simulator.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-pub struct SimulatedRunCounts {
+pub(crate) struct SimulatedRunCounts {
     /// Number of runs. Half of them inject only the faults known to trigger the bug, and half
     /// inject the default faults.
     pub runs: u32,
@@ -26,19 +26,6 @@ pub struct SimulatedRunCounts {
     pub by_rule: BTreeMap<String, u32>,
     /// Number of inconclusive runs, by verdict.
     pub undecided: BTreeMap<String, u32>,
-}
-
-/// Simulates `runs` runs of every bug and control that the simulator supports, with consecutive
-/// seeds starting at `seed`. Returns each subject's ID and results.
-///
-/// # Errors
-/// Fails if this build has no planted bugs.
-pub fn simulate_all_bugs_and_controls(
-    seed: u64,
-    runs: u32,
-) -> Result<Vec<(&'static str, SimulatedRunCounts)>> {
-    let all = ZooSubject::all().into_iter().filter(|subject| subject.can_be_simulated());
-    all.map(|subject| Ok((subject.id(), run_simulations(subject, seed, runs)?))).collect()
 }
 
 /// Simulates the plans that `squall run` would execute for `subject`, and counts the verdicts.
@@ -71,10 +58,6 @@ pub(super) fn run_simulations(
     }
     Ok(tally)
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{SimulatedRunCounts as Tally, simulate_all_bugs_and_controls as tally_all};
 
 #[cfg(test)]
 mod tests {

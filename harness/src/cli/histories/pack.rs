@@ -236,15 +236,14 @@ fn choose_cluster_files(
             selection.omitted.push(earlier);
         }
     }
-    let more = recorded.cluster.extensions();
-    if !more.from_environment.is_empty() {
+    if !recorded.cluster.from_environment.is_empty() {
         stdout::print_note(&format!(
             "the archive has the values that `squall init` took from the environment: {}",
-            more.from_environment.join(", ")
+            recorded.cluster.from_environment.join(", ")
         ));
     }
     let has_env = recorded.cluster.services().iter().any(|service| !service.table.env.is_empty());
-    if has_env || more.connection.credentials().password.is_some() {
+    if has_env || recorded.cluster.connection.credentials().password.is_some() {
         stdout::print_note(
             "the archive has the literal values of `env` and `[connection]`, even passwords",
         );

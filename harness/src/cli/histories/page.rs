@@ -125,7 +125,13 @@ pub(super) fn write_chosen_file(
     write: &mut dyn FnMut(&mut File) -> io::Result<()>,
 ) -> Result<()> {
     files::replace_chosen(path, write).map_err(|error| {
-        usage(format!("cannot write `{}`: {error}", path.display()), "choose a writable path")
+        let message = format!("cannot write `{}`: {error}", path.display());
+        match error.kind() {
+            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
+                anyhow::Error::msg(message)
+            }
+            _ => usage(message, "choose a writable path"),
+        }
     })
 }
 

@@ -20,6 +20,7 @@ use squall_checker::history::History;
 use squall_checker::history::parts::{covers_all_operations, workload_parts};
 use squall_checker::linearizability::{ObjectProof, ProofConclusion, replay};
 use squall_checker::model::ModelChoice;
+use squall_checker::stored::with_ties_in_row_order;
 use squall_checker::transactions::{IsolationLevel, IsolationReport, extract_transactions};
 use squall_checker::verdict::Verdict;
 
@@ -280,7 +281,7 @@ pub(in crate::cli) fn verify_proof(
             verify_workload_proofs(path, (history, begins_empty), model_names, level, &lines)
         };
         verify(history).or_else(|error| {
-            history.with_ties_in_row_order().and_then(|it| verify(&it).ok()).ok_or(error)
+            with_ties_in_row_order(history).and_then(|it| verify(&it).ok()).ok_or(error)
         })?
     };
     let mut gaps = if verdict == Verdict::Invalid { Vec::new() } else { coverage_gaps(history) };

@@ -144,7 +144,7 @@ mod tests {
         };
         let written = render_cluster_file("store.tar", &config).replace("# run =", "run =");
         let file = ClusterFile::from_toml(&written).expect("it can be read");
-        assert_eq!(file.extensions().keep_image_env, Some(true));
+        assert_eq!(file.keep_image_env, Some(true));
         assert_eq!(file.run, "sh -c 'a b' --peers $SQUALL_PEERS");
         assert!(!written.contains("$SQUALL_IP"), "{written}");
     }

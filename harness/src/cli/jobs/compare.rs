@@ -79,10 +79,6 @@ pub(in crate::cli) struct CompareArgs {
     )]
     write_back: Vec<OnOff>,
 
-    /// For the `quorum` store: the same as `--write-back off,on`
-    #[arg(long, hide = true)]
-    no_write_back_too: bool,
-
     /// For the `quorum` store: methods of assigning versions to writes (see `squall run --help-all`),
     /// as a comma-separated list to compare, such as `quorum,wall-clock`
     #[arg(
@@ -265,7 +261,7 @@ pub(in crate::cli) fn options_from_args(args: &CompareArgs, seed: u64) -> Result
         configurations.iter().map(|it| Ok(it.run.test.read_cluster_file()?.map(|it| it.cluster)));
     // Empty unless every configuration is a cluster file.
     let files = files.collect::<Result<Option<Vec<_>>>>()?.unwrap_or_default();
-    let compares_settings = files.iter().any(|file| !file.extensions().settings.is_empty());
+    let compares_settings = files.iter().any(|file| !file.settings.is_empty());
     let profiles = args.profiles.iter().map(|it| it.replace('+', ","));
     let mut faults: Vec<String> = profiles.chain(args.faults.iter().cloned()).collect();
     let has_default_faults = faults.is_empty();
@@ -274,7 +270,7 @@ pub(in crate::cli) fn options_from_args(args: &CompareArgs, seed: u64) -> Result
         if args.live
             || compares_settings
             || files.first().is_some_and(|file| file.usual.faults.is_some())
-            || files.iter().any(|file| !file.extensions().survives.is_empty())
+            || files.iter().any(|file| !file.survives.is_empty())
         {
             configurations[0].run.planner()?.faults_spec().clone_into(&mut faults[1]);
             if args.live && files.iter().all(|file| file.fault.is_empty()) {
@@ -454,9 +450,8 @@ fn variants_from_args(args: &CompareArgs) -> Result<Vec<ComparedConfiguration>> 
     let mut variants = Vec::new();
     for (r, w) in (r_from..=r_to).flat_map(|r| (w_from..=w_to).map(move |w| (r, w))) {
         for versions in &args.versions {
-            let both = [OnOff::Off, OnOff::On];
-            let switches = if args.no_write_back_too { &both[..] } else { &args.write_back };
-            variants.extend(switches.iter().map(|it| quorum_variant((n, r, w), *versions, *it)));
+            variants
+                .extend(args.write_back.iter().map(|it| quorum_variant((n, r, w), *versions, *it)));
         }
     }
     if variants.is_empty() {

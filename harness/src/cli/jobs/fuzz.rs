@@ -12,8 +12,7 @@ use squall_checker::verdict::Verdict;
 use super::triage::TriageFileArgs;
 use crate::campaign::fuzz::triage::TriageFile;
 use crate::campaign::fuzz::{
-    self, AdvancedFuzzOptions, CampaignRecords, CampaignResult, CampaignShard, FuzzOptions,
-    SHARDS_MAX,
+    self, CampaignRecords, CampaignResult, CampaignShard, FuzzOptions, SHARDS_MAX,
 };
 use crate::campaign::fuzz::{page as fuzz_page, report};
 use crate::campaign::trends::{PriorFailures, find_returned_failures};
@@ -92,10 +91,6 @@ pub(in crate::cli) struct FuzzArgs {
 
     #[command(flatten)]
     live: LiveJobArgs,
-
-    /// No effect; accepted for compatibility
-    #[arg(long, hide = true)]
-    guided: bool,
 
     /// Directory that keeps, across campaigns, the plans that found a failure or increased
     /// coverage. Squall reruns the plans in it and adds new ones
@@ -203,7 +198,7 @@ fn run_fuzz_campaign(args: &FuzzArgs) -> Result<u8> {
         None => format!("results/fuzz-{seed}"),
     };
     let systems = resolve_systems(&args.systems, args.program.program.is_some())?;
-    let options = FuzzOptions {
+    let mut options = FuzzOptions {
         with: args_shared_by_all_runs(&systems, args)?,
         systems,
         budget,
@@ -212,11 +207,13 @@ fn run_fuzz_campaign(args: &FuzzArgs) -> Result<u8> {
         seed,
         share: shard.unwrap_or(CampaignShard::ALL),
         out: args.out.clone().unwrap_or_else(|| name.into()),
+        simulated: args.sim,
+        corpus: args.corpus.clone(),
+        keep_bytes: args.keep,
+        live_args: Vec::new(),
+        triage: triage.clone(),
     };
-    let mut tuning = AdvancedFuzzOptions::default();
-    (tuning.simulated, tuning.guided) = (args.sim, args.guided);
-    (tuning.corpus, tuning.keep_bytes) = (args.corpus.clone(), args.keep);
-    (tuning.live_args, tuning.triage) = (live_args(args, &options)?, triage.clone());
+    options.live_args = live_args(args, &options)?;
     if !args.sim {
         let mut run = RunOptions::parse_for_job(&options.with)?;
         run.test.set.clear();
@@ -231,8 +228,7 @@ fn run_fuzz_campaign(args: &FuzzArgs) -> Result<u8> {
         Some(_) => Ok(()),
         None => write_summaries(result, &folder),
     };
-    let mut campaign =
-        fuzz::run_campaign_since(began, &options, &tuning, folder.clone(), &publish)?;
+    let mut campaign = fuzz::run_campaign_since(began, &options, folder.clone(), &publish)?;
     if let Some(shard) = shard {
         json_output::set_document(|| codec::to_pretty_json(&campaign.result));
         stdout::print(&report::render_shard_summary(&campaign.result, &options.out));

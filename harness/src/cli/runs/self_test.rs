@@ -162,8 +162,8 @@ pub(in crate::cli) fn warn_if_self_test_not_passed(
     // The self-test writes to the default directory, wherever the runs go.
     let lists = [results_dir, Path::new("results")].map(|dir| dir.join(PASSED_FILE));
     let passed: String = lists.iter().filter_map(|list| fs::read_to_string(list).ok()).collect();
-    let fingerprints = [client_fingerprint(settings), whole_file_fingerprint(settings)];
-    if passed.lines().any(|line| fingerprints.iter().any(|it| it == line)) {
+    let fingerprint = client_fingerprint(settings);
+    if passed.lines().any(|line| line == fingerprint) {
         return;
     }
     if let Some(doctor) = ClusterFileRun::from_plan(plan, dir).and_then(|it| it.self_test_command())
@@ -204,11 +204,6 @@ fn client_fingerprint(settings: &ClusterFileSettings) -> String {
         fields.extend(FIELDS.into_iter().chain(["leads", "clients"]).map(|name| &role[name]));
     }
     hash(&codec::to_json(&(fields, programs)))
-}
-
-/// Returns the hash under which earlier releases recorded a self-test.
-fn whole_file_fingerprint(settings: &ClusterFileSettings) -> String {
-    hash(&codec::to_json(&(&settings.cluster.without_proposed_fields(), &settings.programs)))
 }
 
 fn hash(text: &str) -> String {

@@ -1,16 +1,11 @@
 //! Probes installed programs: finds each in PATH or the system directories, and queries its version
 //! to verify that it runs.
 
-use std::env;
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
 use super::{ProbeFailure, ProbeResultExt};
-use crate::download::is_executable;
-
-/// Directories of system tools, which an ordinary user's PATH may omit (as on Debian).
-const SYSTEM_DIRS: [&str; 4] = ["/usr/local/sbin", "/usr/sbin", "/sbin", "/usr/bin"];
 
 /// Maximum length of a program's error message in the report.
 const MESSAGE_CHARS_MAX: usize = 300;
@@ -47,11 +42,7 @@ fn query_version(program: PathBuf, argument: &str) -> Result<String, ProbeFailur
 
 /// Searches PATH and the system directories for an executable called `name`.
 pub(super) fn find_executable(name: &str) -> Result<PathBuf, ProbeFailure> {
-    let path = env::var_os("PATH").unwrap_or_default();
-    let dirs = env::split_paths(&path).chain(SYSTEM_DIRS.iter().map(PathBuf::from));
-    dirs.map(|dir| dir.join(name))
-        .find(|file| is_executable(file))
-        .ok_or_else(|| ProbeFailure::missing_file(name))
+    squall_nemeses::find_program(name).ok_or_else(|| ProbeFailure::missing_file(name))
 }
 
 /// Returns a failed program's stderr, else its stdout, else its exit status, as one printable line.

@@ -7,6 +7,8 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use cpio::NewcBuilder;
+
 const S_IFDIR: u32 = 0o040_000;
 const S_IFREG: u32 = 0o100_000;
 const S_IFLNK: u32 = 0o120_000;
@@ -78,8 +80,8 @@ impl<'a> CpioWriter<'a> {
     }
 
     /// Writes the trailer entry and flushes the archive.
-    pub(super) fn finish(mut self) -> io::Result<()> {
-        self.append_entry(Path::new("TRAILER!!!"), CpioAttributes::root_owned(0), b"")?;
+    pub(super) fn finish(self) -> io::Result<()> {
+        cpio::newc::trailer(&mut *self.out)?;
         self.out.flush()
     }
 
@@ -90,30 +92,17 @@ impl<'a> CpioWriter<'a> {
         bytes: &[u8],
     ) -> io::Result<()> {
         let CpioAttributes { mode, user, group, mtime_s } = attributes;
-        let path = path.as_os_str().as_bytes();
-        let name = path.strip_prefix(b"/").unwrap_or(path);
+        let name = path.to_str().ok_or_else(|| io::Error::other("its name is not UTF-8"))?;
+        let name = name.strip_prefix('/').unwrap_or(name);
         let too_long =
             || io::Error::other("a file of 4 GB or more does not fit into the VM's initramfs");
         let size = u32::try_from(bytes.len()).map_err(|_| too_long())?;
         self.last_inode += 1;
         let links = if mode & S_IFDIR == S_IFDIR { 2 } else { 1 };
-        let name_size = u32::try_from(name.len() + 1).map_err(|_| too_long())?;
-        // Header fields: inode, mode, uid, gid, nlink, mtime, size, four device numbers, name size,
-        // checksum.
-        let fields =
-            [self.last_inode, mode, user, group, links, mtime_s, size, 0, 0, 0, 0, name_size, 0];
-        self.out.write_all(b"070701")?;
-        for field in fields {
-            write!(self.out, "{field:08X}")?;
-        }
-        self.out.write_all(name)?;
-        self.out.write_all(b"\0")?;
-        self.write_padding(110 + name.len() + 1)?;
-        self.out.write_all(bytes)?;
-        self.write_padding(bytes.len())
-    }
-
-    fn write_padding(&mut self, written: usize) -> io::Result<()> {
-        self.out.write_all(&[0; 3][..written.next_multiple_of(4) - written])
+        let header = NewcBuilder::new(name).ino(self.last_inode).nlink(links);
+        let header = header.mode(mode).uid(user).gid(group).mtime(mtime_s);
+        let mut entry = header.write(&mut *self.out, size);
+        entry.write_all(bytes)?;
+        entry.finish().map(drop)
     }
 }

@@ -182,37 +182,52 @@ fn top_of_checkout(dir: &Path) -> Option<&Path> {
     dir.ancestors().find(|dir| REPOSITORY_MARKERS.iter().any(|name| dir.join(name).exists()))
 }
 
-/// Returns the candidates of the nearest directory that has any, from `start` up to the top of its
-/// checkout. A file that was saved in `/a/b` may be in that directory, in its `b`, or in its `a/b`.
+/// Returns the candidates from `start` up to the top of its checkout. Unless the saved checkout tells
+/// the place, a file that was saved in `/a/b` may be in each directory, in its `b`, or in its `a/b`.
 fn candidates_around(saved: &ClusterFileSettings, start: &Path) -> Vec<ClusterFileCandidate> {
     let top = top_of_checkout(start);
     let original = saved.cluster_file_path();
     let parts = Vec::from_iter(
         saved.files.iter().filter(|part| !["/", ".", ".."].iter().any(|it| part == it)),
     );
+    let candidate_in = |place: &Path| {
+        let (path, is_same) = find_cluster_file(saved, place)?;
+        let has_other_name = original.as_ref().is_some_and(|it| it.file_name() != path.file_name());
+        let is_original = is_same_file(place, &saved.files);
+        (!has_other_name).then_some(ClusterFileCandidate { path, is_same, is_original })
+    };
+    let place_in_checkout = top.zip(relative_to_checkout(&saved.files));
+    if let Some(exact) =
+        place_in_checkout.as_ref().and_then(|(top, it)| candidate_in(&top.join(it)))
+    {
+        return vec![exact];
+    }
+    let mut found: Vec<ClusterFileCandidate> = Vec::new();
     for dir in start.ancestors() {
         // Above a directory without version control, subdirectories may be other checkouts.
         let depth_max = if top.is_some() || dir == start { parts.len() } else { 0 };
-        let mut found: Vec<ClusterFileCandidate> = Vec::new();
         for depth in 0..=depth_max {
             let place = dir.join(PathBuf::from_iter(&parts[parts.len() - depth..]));
-            let Some((path, is_same)) = find_cluster_file(saved, &place) else { continue };
-            let has_other_name =
-                original.as_ref().is_some_and(|it| it.file_name() != path.file_name());
-            if !has_other_name && !found.iter().any(|it| is_same_file(parent_of(&it.path), &place))
-            {
-                found.push(ClusterFileCandidate {
-                    path,
-                    is_same,
-                    is_original: is_same_file(&place, &saved.files),
-                });
+            if !found.iter().any(|it| is_same_file(parent_of(&it.path), &place)) {
+                found.extend(candidate_in(&place));
             }
         }
-        if !found.is_empty() || top == Some(dir) {
-            return found;
+        let has_saved_name =
+            |it: &ClusterFileCandidate| parent_of(&it.path).file_name() == saved.files.file_name();
+        let is_settled = found.iter().any(|it| top.is_none() || has_saved_name(it));
+        if is_settled || top == Some(dir) {
+            break;
         }
     }
-    Vec::new()
+    // A file in another place of the repository is another store's, unless it is a copy.
+    found.retain(|it| it.is_same || place_in_checkout.is_none());
+    found
+}
+
+/// Returns the path of `dir` from the top of its checkout, if that still exists.
+fn relative_to_checkout(dir: &Path) -> Option<PathBuf> {
+    let dir = dir.canonicalize().ok()?;
+    dir.strip_prefix(top_of_checkout(&dir)?).ok().map(Path::to_owned)
 }
 
 /// Returns the place of `path` in the checkout that has `new_dir`, if it is in the one that has

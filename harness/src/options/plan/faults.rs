@@ -243,8 +243,7 @@ impl Planner {
     ) -> Option<String> {
         let SystemPlan::ClusterFile(file) = &self.store else { return None };
         let has_episodes = plans.iter().any(RunPlan::has_episodes);
-        let lists_kills =
-            file.cluster.extensions().survives.iter().any(|it| it == CONCURRENT_KILLS);
+        let lists_kills = file.cluster.survives.iter().any(|it| it == CONCURRENT_KILLS);
         let is_planned =
             |it: &&FaultInfo| plans.iter().any(|plan| plan.fault_kinds().contains(it.name));
         let has_taken_effect = |kind: &str| took_effect.map(|took_effect| took_effect(kind));

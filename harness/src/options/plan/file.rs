@@ -1,14 +1,17 @@
-//! Reads hand-edited text files: UTF-8 with an optional byte order mark, and LF or CRLF line
+//! Reads hand-edited text files: UTF-8, or UTF-16 with a byte order mark, with LF or CRLF line
 //! endings.
 
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
+use squall_checker::escape::raw_byte;
+use squall_checker::formats::decode_text;
+
 /// Reads a text file, or standard input if the path is `-`.
 ///
 /// # Errors
-/// A message that says why the file is unreadable, too long or not UTF-8, and how to convert it.
+/// A message that says why the file is unreadable, too long or in another encoding.
 pub(crate) fn read_text(path: &Path, bytes_max: u64) -> Result<String, String> {
     let cannot_read = |error| format!("cannot read the file: {error}");
     let mut bytes = Vec::new();
@@ -20,38 +23,22 @@ pub(crate) fn read_text(path: &Path, bytes_max: u64) -> Result<String, String> {
     if read.map_err(cannot_read)? as u64 > bytes_max {
         return Err(format!("the file is longer than {bytes_max} bytes"));
     }
-    let text = String::from_utf8(bytes).map_err(|error| {
-        describe_encoding_error(error.as_bytes(), error.utf8_error().valid_up_to())
-    })?;
-    // UTF-16 text without a byte order mark can be valid UTF-8, but it contains NUL bytes.
-    if text.contains('\0') {
-        return Err(describe_encoding_error(text.as_bytes(), text.find('\0').unwrap_or_default()));
+    if bytes.starts_with(b"\x1f\x8b") {
+        return Err("this file is compressed with gzip; unpack it with `gunzip`".into());
     }
-    let text = text.strip_prefix('\u{feff}').map(str::to_owned).unwrap_or(text);
+    let text = decode_text(&bytes);
+    for (number, line) in (1..).zip(text.lines()) {
+        if line.contains('\0') {
+            return Err(format!(
+                "line {number} has a NUL byte, as in UTF-32 or in UTF-16 without a byte order mark; save the file as UTF-8"
+            ));
+        }
+        // The bytes of a command could not be saved in a plan, but those of a comment need not be.
+        if !line.trim_start().starts_with('#') && line.chars().any(|it| raw_byte(it).is_some()) {
+            return Err(format!("line {number}: invalid UTF-8; save the file as UTF-8"));
+        }
+    }
     Ok(if text.contains('\r') { text.replace("\r\n", "\n") } else { text })
-}
-
-/// Returns an error message that names the actual encoding, or the line of the first invalid byte.
-fn describe_encoding_error(bytes: &[u8], valid_up_to: usize) -> String {
-    let encoding = match bytes {
-        [0x1f, 0x8b, ..] => {
-            return "this file is compressed with gzip; unpack it with `gunzip`".into();
-        }
-        [0xff, 0xfe, 0, 0, ..] | [1..=255, 0, 0, 0, ..] => "UTF-32LE",
-        [0, 0, 0xfe, 0xff, ..] | [0, 0, 0, 1..=255, ..] => "UTF-32BE",
-        [0xff, 0xfe, ..] | [1..=255, 0, ..] => "UTF-16LE",
-        [0xfe, 0xff, ..] | [0, 1..=255, ..] => "UTF-16BE",
-        _ => {
-            let valid = String::from_utf8_lossy(&bytes[..valid_up_to]);
-            let line = valid.matches('\n').count() + 1;
-            return format!("line {line}: invalid UTF-8; save the file as UTF-8");
-        }
-    };
-    let (name, _) = encoding.split_at("UTF-16".len());
-    format!(
-        "this file is encoded as {name}; save it as UTF-8, or convert it with `iconv -f \
-         {encoding} -t UTF-8`"
-    )
 }
 
 #[cfg(test)]
@@ -78,22 +65,21 @@ mod tests {
     }
 
     #[test]
-    fn other_encodings_are_named_in_the_error() {
+    fn other_encodings_are_read_or_named_in_the_error() {
         let wide = |to_bytes: fn(u16) -> [u8; 2], text: &str| {
             text.encode_utf16().flat_map(to_bytes).collect::<Vec<u8>>()
         };
+        for to_bytes in [u16::to_le_bytes, u16::to_be_bytes] {
+            assert_eq!(read(&wide(to_bytes, "\u{feff}a = 'é'\r\n")).as_deref(), Ok("a = 'é'\n"));
+        }
+        assert!(read(b"# na\xefve\nseed = 7\n").is_ok_and(|it| it.ends_with("\nseed = 7\n")));
         for (bytes, expected) in [
-            (
-                wide(u16::to_le_bytes, "\u{feff}{}"),
-                "this file is encoded as UTF-16; save it as UTF-8, or convert it with `iconv -f UTF-16LE",
-            ),
-            (wide(u16::to_be_bytes, "\u{feff}{}"), "iconv -f UTF-16BE"),
-            (wide(u16::to_le_bytes, "{\"seed\": 7}"), "iconv -f UTF-16LE"),
-            (wide(u16::to_be_bytes, "seed = 7"), "iconv -f UTF-16BE"),
-            (b"\xff\xfe\0\0{\0\0\0".to_vec(), "this file is encoded as UTF-32"),
+            (wide(u16::to_le_bytes, "{\"seed\": 7}"), "UTF-16 without a byte order mark"),
+            (wide(u16::to_be_bytes, "seed = 7"), "UTF-16 without a byte order mark"),
+            (b"\xff\xfe\0\0{\0\0\0".to_vec(), "UTF-32"),
             (b"\x1f\x8b\x08\0\0".to_vec(), "gzip"),
-            (b"seed = 7\n# na\xefve\n".to_vec(), "line 2: invalid UTF-8"),
-            (b"seed = 7\n\0\n".to_vec(), "line 2: invalid UTF-8"),
+            (b"seed = 7\na = 'na\xefve'\n".to_vec(), "line 2: invalid UTF-8"),
+            (b"seed = 7\n\0\n".to_vec(), "line 2 has a NUL byte"),
             (vec![b'#'; 41], "the file is longer than 40 bytes"),
         ] {
             let error = read(&bytes).expect_err("it is no text in UTF-8");

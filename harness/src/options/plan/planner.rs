@@ -67,7 +67,7 @@ impl Deref for Planner {
 ///
 /// # Errors
 /// The usage error that `squall run` would report.
-pub(crate) fn plan_from_args(args: &[String]) -> Result<RunPlan> {
+pub fn plan_from_args(args: &[String]) -> Result<RunPlan> {
     RunOptions::parse(args)?.to_plan()
 }
 

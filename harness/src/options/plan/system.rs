@@ -115,7 +115,7 @@ impl PlanArgs {
         self.reject_flags_of_other_systems("a cluster file").map_err(|error| error.to_string())?;
         let mut file = file.clone();
         self.set.iter().try_for_each(|(name, value)| file.allow_client_setting(name, value))?;
-        let settings = &file.extensions().settings;
+        let settings = &file.settings;
         self.set.iter().try_for_each(|(name, value)| settings.check_value(name, value))?;
         // These three give way to the table's other fields.
         let rest = PlanArgs { faults: None, workload: None, nodes: Vec::new(), ..self.clone() };

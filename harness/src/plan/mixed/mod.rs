@@ -26,7 +26,7 @@ use squall_workloads::RetryPolicy;
 
 pub(crate) use self::header::PINNED_CLIENTS_FIELD;
 pub(crate) use self::open::FinalReadGenerator;
-pub use self::open::WorkloadInMix;
+pub(crate) use self::open::WorkloadInMix;
 pub(crate) use self::quiet_period::QuietPeriodWriteFilter;
 use super::{NodeBinding, RunPlan, RunWorkload};
 use crate::seed::seed_for_run;

@@ -60,7 +60,7 @@ impl MixedWorkload {
 
 /// One workload of a mix, ready to generate requests, with its clients and key prefix.
 #[derive(Debug, Clone)]
-pub struct WorkloadInMix {
+pub(crate) struct WorkloadInMix {
     pub(crate) workload: WorkloadInstance,
     /// The two workloads that clients run if they are pinned to nodes. Clients with an even index
     /// run the first, which only reads. The others run the second, which only writes.

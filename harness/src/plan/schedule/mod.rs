@@ -8,14 +8,14 @@
 pub(crate) mod aim;
 mod combos;
 pub(crate) mod crash_points;
-pub mod episode;
+pub(crate) mod episode;
 pub(crate) mod links_and_clocks;
-pub mod outage;
-pub mod packet;
-pub mod profiles;
+pub(crate) mod outage;
+pub(crate) mod packet;
+pub(crate) mod profiles;
 #[cfg(test)]
 mod tests;
-pub mod trigger;
+pub(crate) mod trigger;
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -27,7 +27,7 @@ use squall_nemeses::{Fault, FaultRng, TargetChoice, Topology};
 
 use self::aim::{FaultAim, split_aim};
 use crate::plan::{FaultInjection, INJECTIONS_MAX, RunTiming};
-pub use crate::seed::generator;
+pub(crate) use crate::seed::generator;
 use crate::seed::shuffle;
 use crate::systems::SystemPlan;
 use crate::systems::recovery_times::StoreRecoveryTimes;
@@ -41,7 +41,7 @@ const DEFAULT_DURATION_MS: RangeInclusive<u64> = 750..=1_700;
 
 /// The parameters from which a fault schedule is generated.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ScheduleRecipe {
+pub(crate) struct ScheduleRecipe {
     /// Fault kinds to inject; every kind is used once before any is repeated. A kind may name a role
     /// or a program, as in `kill@master`.
     pub kinds: Vec<String>,
@@ -84,7 +84,7 @@ pub enum TargetPolicy {
 
 /// Duration of the faults in a schedule.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum FaultDuration {
+pub(crate) enum FaultDuration {
     /// The default duration, which Squall chooses to fit the interval between faults.
     Suggested,
     /// A random duration in this range, in milliseconds.
@@ -116,7 +116,7 @@ type FaultPeriod = (u64, u64);
 /// # Errors
 /// If the fault phase is too short for all required kinds, or would have more than
 /// [`INJECTIONS_MAX`] faults.
-pub fn generate(
+pub(crate) fn generate(
     seed: u64,
     (system, topology): (&SystemPlan, Option<&Topology>),
     timing: &RunTiming,
@@ -311,11 +311,3 @@ fn generate_evenly_spread_periods(
     };
     (0..count).map(period).collect()
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    FaultDuration as Lasts, ScheduleRecipe as Recipe, TargetPolicy as Aim, trigger as when,
-};
-#[doc(hidden)]
-pub use crate::compat::plan::draw;

@@ -64,7 +64,7 @@ impl UnavailableNodes {
 /// Only faults that are sure to take whole nodes down count. Their targets are assumed to be
 /// distinct, since faults skip nodes that are already down. A failed rack or other domain may
 /// overlap with any of them.
-pub fn excessive_quorum_loss_ms(plan: &RunPlan) -> Option<u64> {
+pub(crate) fn excessive_quorum_loss_ms(plan: &RunPlan) -> Option<u64> {
     let without_ms = total_quorum_loss_ms(plan);
     (without_ms * 100 >= plan.timing.storm_ms * OUTAGE_THRESHOLD_PERCENT).then_some(without_ms)
 }
@@ -123,10 +123,6 @@ fn outage_events(plan: &RunPlan, role: &NodeRole) -> Vec<OutageEvent> {
     }
     events
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use crate::compat::plan::without_majority_ms;
 
 #[cfg(test)]
 mod tests {

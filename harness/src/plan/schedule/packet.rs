@@ -47,7 +47,7 @@ pub enum PacketEndpoint {
 
 /// Sender, receiver and size of a packet that reached the switch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ObservedPacket<'a> {
+pub(crate) struct ObservedPacket<'a> {
     /// Name of the sending node, or [`CLIENTS`].
     pub from: &'a str,
     /// Name of the receiving node, or [`CLIENTS`].
@@ -59,14 +59,14 @@ pub struct ObservedPacket<'a> {
 impl ObservedPacket<'_> {
     /// Returns the node that the event is attributed to: the sender, or the receiver if a client
     /// sent it.
-    pub fn node(&self) -> &str {
+    pub(crate) fn node(&self) -> &str {
         if self.from == CLIENTS { self.to } else { self.from }
     }
 }
 
 impl PacketTrigger {
     /// Returns true if `packet` matches this trigger, given the current `leaders`.
-    pub fn matches(&self, packet: &ObservedPacket<'_>, leaders: &BTreeSet<String>) -> bool {
+    pub(crate) fn matches(&self, packet: &ObservedPacket<'_>, leaders: &BTreeSet<String>) -> bool {
         let endpoint_matches = |end: &Option<PacketEndpoint>, id: &str| {
             end.as_ref().is_none_or(|end| end.matches(id, leaders))
         };
@@ -130,10 +130,6 @@ impl fmt::Display for PacketTrigger {
         }
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{ObservedPacket as Packet, PacketEndpoint as End, PacketTrigger as NthPacket};
 
 #[cfg(test)]
 mod tests {

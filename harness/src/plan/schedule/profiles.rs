@@ -46,7 +46,7 @@ pub enum ProfileDuration {
 }
 
 /// Name of the profile that is used if `--faults` is not given.
-pub const DEFAULT: &str = "storm";
+pub(crate) const DEFAULT: &str = "storm";
 
 /// The profile that the others vary.
 const STORM: FaultProfile = FaultProfile {
@@ -240,7 +240,7 @@ impl FaultProfile {
 
     /// Returns the parameters for generating a schedule that follows this profile but uses only the
     /// fault kinds in `kinds`.
-    pub fn recipe(&self, kinds: Vec<String>) -> ScheduleRecipe {
+    pub(crate) fn recipe(&self, kinds: Vec<String>) -> ScheduleRecipe {
         ScheduleRecipe {
             kinds,
             all: false,
@@ -257,7 +257,7 @@ impl FaultProfile {
 
     /// If the profile injects faults in pairs, reschedules every second fault to start just after
     /// its predecessor.
-    pub fn align_fault_pairs(&self, seed: u64, schedule: &mut [FaultInjection]) {
+    pub(crate) fn align_fault_pairs(&self, seed: u64, schedule: &mut [FaultInjection]) {
         if !self.in_pairs {
             return;
         }
@@ -278,7 +278,7 @@ impl FaultProfile {
 /// Returns a random subset of `fault_kinds`, which is empty only if `fault_kinds` is. A subset can
 /// reach states that the full set does not, as one fault may mask another (Groce et al., "Swarm
 /// Testing", ISSTA 2012).
-pub fn choose_swarm_subset(seed: u64, fault_kinds: &[String]) -> Vec<String> {
+pub(crate) fn choose_swarm_subset(seed: u64, fault_kinds: &[String]) -> Vec<String> {
     let mut rng = generator(seed, "schedule.swarm");
     loop {
         let subset: Vec<String> =
@@ -288,7 +288,3 @@ pub fn choose_swarm_subset(seed: u64, fault_kinds: &[String]) -> Vec<String> {
         }
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{FaultProfile as Profile, ProfileDuration as For, choose_swarm_subset as swarm};

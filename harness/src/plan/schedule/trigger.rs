@@ -58,7 +58,6 @@ pub struct EventOccurrence {
 /// The node on which an event occurs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
-#[non_exhaustive]
 #[schemars(rename = "On")]
 pub enum TriggerNode {
     /// The node with this name.
@@ -75,7 +74,7 @@ pub(super) fn default_occurrence_number() -> u64 {
 
 /// An event observed on a node, which may fire a trigger.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ObservedNodeEvent {
+pub(crate) enum ObservedNodeEvent {
     /// The node became the leader.
     Leads,
     /// The node reported that it is not the leader, for example after stepping down.
@@ -88,7 +87,7 @@ pub enum ObservedNodeEvent {
 
 impl FaultTrigger {
     /// Returns true if the trigger needs the nodes' traces, to see the event or to know the leader.
-    pub fn needs_traces(&self) -> bool {
+    pub(crate) fn needs_traces(&self) -> bool {
         match self {
             FaultTrigger::LeaderElected(_) | FaultTrigger::Append(_) => true,
             FaultTrigger::BeforeFsync(_) => self.depends_on_leader(),
@@ -100,12 +99,12 @@ impl FaultTrigger {
     }
 
     /// Returns true if the event is observed on the nodes' FUSE disks.
-    pub fn is_disk_event(&self) -> bool {
+    pub(crate) fn is_disk_event(&self) -> bool {
         matches!(self, FaultTrigger::BeforeFsync(_) | FaultTrigger::CrashPoint {})
     }
 
     /// Returns whether this trigger waits for a network packet.
-    pub fn is_packet_event(&self) -> bool {
+    pub(crate) fn is_packet_event(&self) -> bool {
         matches!(self, FaultTrigger::BeforePacket(_))
     }
 
@@ -114,7 +113,7 @@ impl FaultTrigger {
     ///
     /// The substitute fires on a log append. At that moment, Squall's own nodes have written their
     /// data but not yet synced it.
-    pub fn fallback_without_fuse(&self) -> Option<FaultTrigger> {
+    pub(crate) fn fallback_without_fuse(&self) -> Option<FaultTrigger> {
         match self {
             FaultTrigger::BeforeFsync(nth) => Some(FaultTrigger::Append(nth.clone())),
             FaultTrigger::CrashPoint {} => Some(FaultTrigger::Append(EventOccurrence {
@@ -139,7 +138,12 @@ impl FaultTrigger {
     }
 
     /// Returns true if `event` on `node` matches this trigger.
-    pub fn matches_event(&self, node: &str, is_leader: bool, event: ObservedNodeEvent) -> bool {
+    pub(crate) fn matches_event(
+        &self,
+        node: &str,
+        is_leader: bool,
+        event: ObservedNodeEvent,
+    ) -> bool {
         let nth = match (self, event) {
             (FaultTrigger::LeaderElected(nth), ObservedNodeEvent::Leads)
             | (FaultTrigger::Append(nth), ObservedNodeEvent::Appends)
@@ -155,12 +159,16 @@ impl FaultTrigger {
     }
 
     /// Returns true if `packet` matches this trigger, given the current `leaders`.
-    pub fn matches_packet(&self, packet: &ObservedPacket<'_>, leaders: &BTreeSet<String>) -> bool {
+    pub(crate) fn matches_packet(
+        &self,
+        packet: &ObservedPacket<'_>,
+        leaders: &BTreeSet<String>,
+    ) -> bool {
         matches!(self, FaultTrigger::BeforePacket(nth) if nth.matches(packet, leaders))
     }
 
     /// Returns which matching event fires the trigger, counting from 1.
-    pub fn occurrence_number(&self) -> u64 {
+    pub(crate) fn occurrence_number(&self) -> u64 {
         match self {
             FaultTrigger::BeforePacket(nth) => nth.nth,
             _ => self.occurrence().map_or(1, |nth| nth.nth),
@@ -199,7 +207,7 @@ impl FaultTrigger {
     ///
     /// # Errors
     /// A message that names the invalid value, or the event that the system cannot report.
-    pub fn validate(&self, system: &SystemPlan, nodes: &[String]) -> Result<(), String> {
+    pub(crate) fn validate(&self, system: &SystemPlan, nodes: &[String]) -> Result<(), String> {
         if self.occurrence_number() == 0 {
             return Err("`nth` is 0; counting starts at 1".into());
         }
@@ -263,9 +271,3 @@ impl fmt::Display for FaultTrigger {
         }
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    EventOccurrence as Nth, FaultTrigger as When, ObservedNodeEvent as Seen, TriggerNode as On,
-};

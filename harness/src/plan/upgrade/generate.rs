@@ -47,7 +47,7 @@ impl<'a> UpgradedStore<'a> {
         if let SystemPlan::ClusterFile(file) = system {
             let names = file.cluster.roles_that_run(from);
             roles.retain(|role| names.is_empty() || names.contains(&role.name));
-            limits = file.cluster.extensions().upgrade.unwrap_or_default();
+            limits = file.cluster.upgrade.unwrap_or_default();
         }
         UpgradedStore { system, from, roles, limits }
     }

@@ -2,11 +2,11 @@
 //! the directories are kept together: on disk, in a CI artifact or under `squall serve`.
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
 use std::fs;
 use std::path::{Component, Path};
 
 use maud::{Markup, html};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC};
 use squall_checker::sorting::LightSort as _;
 
 use crate::results::RunDirectory;
@@ -35,17 +35,9 @@ pub(in crate::report) fn served_dir_url(name: &str) -> String {
 }
 
 fn percent_encode(name: &std::ffi::OsStr) -> String {
-    let mut url = String::new();
-    for byte in name.as_encoded_bytes() {
-        match byte {
-            b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z' | b'-' | b'_' | b'.' | b'=' => {
-                url.push(char::from(*byte));
-            }
-            // Writing to a string cannot fail.
-            byte => drop(write!(url, "%{byte:02X}")),
-        }
-    }
-    url
+    const ENCODED: &AsciiSet =
+        &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'=');
+    percent_encoding::percent_encode(name.as_encoded_bytes(), ENCODED).to_string()
 }
 
 /// Returns the programs of `node` that have a log, each with the log's URL in the run directory.

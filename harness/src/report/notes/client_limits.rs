@@ -18,7 +18,7 @@ const TIMEOUTS_MIN: u64 = 5;
 pub(in crate::report) fn client_limit_hints(history: &History, timeline: &Timeline) -> Vec<String> {
     let n_waits = history.harness_events(CLIENT_SHORTAGE_EVENT).count() as u64;
     let settings = history.header.as_ref().and_then(cluster_file_settings);
-    let runs_commands = settings.is_some_and(|it| it.cluster.extensions().command.is_some());
+    let runs_commands = settings.is_some_and(|it| it.cluster.command.is_some());
     let (what, remedy) = match runs_commands {
         true => {
             ("a CPU", "`[tcp]`, `[http]` and client programs need no process for each operation")

@@ -82,7 +82,7 @@ pub(in crate::report) fn table_lines(faults: &[FaultStats]) -> Vec<String> {
 
 /// Counts of the unsynced data that power failures removed from the nodes' disks.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
-pub struct UnsyncedDataLoss {
+pub(crate) struct UnsyncedDataLoss {
     /// Number of sectors that were written but not durable.
     pub sectors: u64,
     /// Number of unsynced directory changes that were lost: entries that had been created, changed

@@ -53,8 +53,7 @@ pub(in crate::report) fn find_untested(
     });
     let mut exempt = file.as_ref().map(|it| it.cluster.services()).unwrap_or_default();
     exempt.retain(|it| it.is_auxiliary() && !it.table.once && !it.is_workload);
-    let claimed =
-        file.as_ref().map(|it| it.cluster.extensions().survives.clone()).unwrap_or_default();
+    let claimed = file.as_ref().map(|it| it.cluster.survives.clone()).unwrap_or_default();
     let is_single_server = n_nodes == 1
         && file.as_ref().is_some_and(|it| {
             it.cluster.protocol().is_some() && !it.cluster.describes_existing_cluster()
@@ -163,11 +162,7 @@ fn have_all_listings_failed(history: &History) -> bool {
 impl Report {
     /// Returns what the run did not test, if it is a valid run.
     pub(in crate::report) fn untested(&self) -> Option<&[String]> {
-        self.objects
-            .evidence
-            .untested
-            .as_deref()
-            .filter(|_| self.judgement.verdict == Verdict::Valid)
+        self.evidence.untested.as_deref().filter(|_| self.judgement.verdict == Verdict::Valid)
     }
 
     /// Returns the line that follows the verdict of a valid run.
@@ -183,10 +178,8 @@ impl Report {
 
     /// Returns the notes that the line about the scope does not replace.
     pub(in crate::report) fn notes_beyond_scope(&self) -> impl Iterator<Item = &String> {
-        let gaps = self
-            .untested()
-            .and(self.objects.evidence.run_evidence.as_ref())
-            .map_or(&[][..], |it| &it.gaps);
+        let gaps =
+            self.untested().and(self.evidence.run_evidence.as_ref()).map_or(&[][..], |it| &it.gaps);
         let is_replaced = move |note: &str| {
             gaps.iter().any(|it| it.untested.is_some() && note.starts_with(&it.message))
         };

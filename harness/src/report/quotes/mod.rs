@@ -171,7 +171,7 @@ impl Report {
         }
         let logs = RunLogs::new(run_dir);
         let outage = find_lasting_outage(history, self);
-        let evidence = &self.objects.evidence;
+        let evidence = &self.evidence;
         let crash = evidence.cause.violations.iter().find(|it| it.key.rule == "crash");
         let instant_ns =
             evidence.reported_violations.first().map(|it| it.1).or(outage.map(|it| it.0));
@@ -196,6 +196,6 @@ impl Report {
             outage.and_then(|(since_ns, _)| last_error::quote(history, since_ns, run_dir, &logs)),
             common_errors::quote(history, &logs, n_brief_errors),
         ];
-        self.objects.evidence.quotations = all.into_iter().flatten().collect();
+        self.evidence.quotations = all.into_iter().flatten().collect();
     }
 }

@@ -62,7 +62,7 @@ pub(crate) fn render_run_page(report: &Report, inputs: &HtmlReportInputs<'_>) ->
         (
             "What the nodes said",
             "quotes",
-            html! { @for it in &report.objects.evidence.quotations { (it.to_markup()) } },
+            html! { @for it in &report.evidence.quotations { (it.to_markup()) } },
         ),
         (timeline_title(&summary), "when", axis.as_ref().map(timeline_section).unwrap_or_default()),
         (
@@ -188,7 +188,7 @@ fn details_section(
                 }
             }
             @for lost in
-                losses::describe_disk_losses(&report.objects.evidence.losses, LOST_FILES_MAX) {
+                losses::describe_disk_losses(&report.evidence.losses, LOST_FILES_MAX) {
                 li { (to_sentence(&lost)) }
             }
             @for found in known_bugs::matching_known_bugs(report) {
@@ -250,7 +250,7 @@ fn headline_figures(
         format_count(summary.outcomes.failed),
         format_count(summary.outcomes.unknown)
     );
-    let faults = text::describe_faults(&stats.faults, &report.objects.evidence.refusals);
+    let faults = text::describe_faults(&stats.faults, &report.evidence.refusals);
     let (n_faults, faults) = faults.split_once(": ").unwrap_or((&faults, ""));
     let n_violated = summary.rules.iter().filter(|rule| rule.verdict == Verdict::Invalid).count();
     let n_passed = summary.rules.iter().filter(|rule| rule.verdict == Verdict::Valid).count();

@@ -55,7 +55,7 @@ impl Report {
     /// Returns whether the nodes' traces were checked, and broke no invariant.
     pub(in crate::report) fn have_invariants_held(&self) -> bool {
         self.header.as_ref().is_some_and(|header| header.traces)
-            && self.objects.evidence.has_traces
+            && self.evidence.has_traces
             && self.judgement.findings.iter().all(|it| !it.rule.starts_with("trace"))
     }
 

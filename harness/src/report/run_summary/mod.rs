@@ -66,7 +66,7 @@ impl Report {
     fn notes_for_summary(&self) -> impl Iterator<Item = &String> {
         let is_invalid = self.judgement.verdict == Verdict::Invalid;
         self.notes_beyond_scope().filter(move |note| {
-            let mut gaps = self.objects.evidence.run_evidence.iter().flat_map(|it| &it.gaps);
+            let mut gaps = self.evidence.run_evidence.iter().flat_map(|it| &it.gaps);
             if note.starts_with("faults not tested: ") {
                 return !is_invalid && self.untested().is_none();
             }
@@ -109,7 +109,7 @@ impl Report {
     /// Returns the decisive response, stack trace and log line, unless they are already `shown`.
     fn quotations_beyond(&self, shown: &[SummaryLine]) -> Vec<SummaryLine> {
         let is_shown = |line: &String| shown.iter().any(|it| it.text.contains(line.trim()));
-        let quotations = self.objects.evidence.quotations.iter().map(|it| it.verdict_lines(true));
+        let quotations = self.evidence.quotations.iter().map(|it| it.verdict_lines(true));
         let new = quotations.filter(|lines| !lines.iter().skip(1).all(is_shown));
         new.flat_map(evidence_lines).collect()
     }
@@ -122,7 +122,7 @@ impl Report {
     }
 
     fn next_steps(&self, commands: &FollowUpCommands<'_>) -> Vec<String> {
-        let facts = &self.objects.evidence;
+        let facts = &self.evidence;
         let mut steps = Vec::new();
         steps.extend(facts.client_hints.iter().map(|it| format!("hint: {it}")));
         steps.extend(commands.self_test().map(|(why, doctor)| format!("hint: {why}: `{doctor}`")));

@@ -55,7 +55,7 @@ fn list_workloads(header: &HistoryHeader) -> Option<String> {
 
 /// Counts the faults of each kind, and those that did not go as planned.
 fn describe_faults(report: &Report) -> String {
-    let refusals = &report.objects.evidence.refusals;
+    let refusals = &report.evidence.refusals;
     let accepted = report.numbers.faults.iter().filter(|it| !refusals.contains_key(&it.id));
     let (skipped, mut injected): (Vec<&FaultStats>, Vec<_>) =
         accepted.partition(|it| it.skipped.is_some());

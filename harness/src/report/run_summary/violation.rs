@@ -23,7 +23,7 @@ const QUOTED_LIMITS: TextReportLimits = TextReportLimits { evidence: 2, ..LIMITS
 
 /// For a history file, the counterexample `has_line_numbers`.
 pub(super) fn explain(report: &Report, has_line_numbers: bool, summary: &mut ResultSummary) {
-    let facts = &report.objects.evidence;
+    let facts = &report.evidence;
     let cause = &facts.cause;
     let lines = &mut summary.explanation;
     if let Some(total) = cause.damage.lead() {
@@ -62,7 +62,7 @@ fn counterexample_lines(report: &Report, has_line_numbers: bool) -> Vec<SummaryL
         proof_and_other_evidence(result, if is_quoted { &QUOTED_LIMITS } else { &LIMITS });
     let ends_with_quotation =
         rest.last().is_some_and(|last| quoted.iter().any(|it| last.ends_with(it.text.trim())));
-    let violations = &report.objects.evidence.cause.violations;
+    let violations = &report.evidence.cause.violations;
     let has_place =
         violations.iter().filter_map(|it| it.key.crash.0.as_ref()).any(|it| it.has_place);
     if is_quoted && (ends_with_quotation || has_place) {
@@ -73,7 +73,7 @@ fn counterexample_lines(report: &Report, has_line_numbers: bool) -> Vec<SummaryL
         return evidence_lines([proof, rest].concat());
     };
     let mut lines = timed_lines(witness, has_line_numbers);
-    let damage = report.objects.evidence.cause.damage.lead();
+    let damage = report.evidence.cause.damage.lead();
     if !damage.is_some_and(|it| it.is_decisive()) || !is_plain_missed_write(result, witness) {
         lines.extend(evidence_lines(proof));
     }
@@ -114,7 +114,7 @@ fn timed_lines(witness: &LinearizabilityWitness, has_line_numbers: bool) -> Vec<
 }
 
 fn describe_other_violations(report: &Report) -> Option<String> {
-    let cause = &report.objects.evidence.cause;
+    let cause = &report.evidence.cause;
     let mut others: Vec<String> = cause.damage.others().map(|it| it.headline()).collect();
     let findings = &report.judgement.findings;
     others.extend(
@@ -152,7 +152,7 @@ impl Report {
         if self.judgement.verdict != Verdict::Invalid {
             return Vec::new();
         }
-        let cause = &self.objects.evidence.cause;
+        let cause = &self.evidence.cause;
         let damage = cause.damage.lead();
         let mut lines = Vec::from_iter(damage.map(|it| it.describe_extent()));
         if !damage.is_some_and(|it| it.is_decisive()) {
@@ -172,7 +172,7 @@ impl Report {
         if self.judgement.verdict != Verdict::Invalid {
             return Vec::new();
         }
-        let facts = &self.objects.evidence;
+        let facts = &self.evidence;
         let mut causes = self.causes_besides_faults();
         causes.extend(facts.cause.describe_fault_briefly(facts.setting.is_some()));
         causes
@@ -180,7 +180,7 @@ impl Report {
 
     /// Names the setting that allows the violation, and says if the damage preceded the faults.
     pub(in crate::report) fn causes_besides_faults(&self) -> Vec<String> {
-        let facts = &self.objects.evidence;
+        let facts = &self.evidence;
         let setting = facts.setting.iter().map(|it| escape_text(&it.describe()));
         let mut onset = facts.cause.describe_onset_before_faults();
         if onset.is_some() && self.numbers.faults.is_empty() {

@@ -1,7 +1,6 @@
 //! Parses and builds the query string of the run list: search text, filters, sort order and page.
 
 use std::cmp::Ordering;
-use std::fmt::Write;
 
 use serde::Serialize;
 use squall_checker::sorting::LightSort as _;
@@ -158,32 +157,9 @@ fn parse_verdict(word: &str) -> Option<Verdict> {
 
 /// Decodes URL form encoding: `a+b%2Fc` becomes `a b/c`. Invalid escapes are left unchanged.
 pub(super) fn url_decode(text: &str) -> String {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.as_bytes();
-    while let [first, after @ ..] = rest {
-        let hex = after.get(..2).and_then(|hex| std::str::from_utf8(hex).ok());
-        let byte = hex.and_then(|hex| u8::from_str_radix(hex, 16).ok());
-        bytes.push(match (first, byte) {
-            (b'%', Some(byte)) => byte,
-            (b'+', _) => b' ',
-            (first, _) => *first,
-        });
-        rest = if *first == b'%' && byte.is_some() { &after[2..] } else { after };
-    }
-    String::from_utf8_lossy(&bytes).into_owned()
+    percent_encoding::percent_decode_str(&text.replace('+', " ")).decode_utf8_lossy().into_owned()
 }
 
 fn url_encode(text: &str) -> String {
-    let mut encoded = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        match byte {
-            b' ' => encoded.push('+'),
-            b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z' | b'-' | b'_' | b'.' => {
-                encoded.push(byte.into())
-            }
-            // Writing to a string cannot fail.
-            byte => drop(write!(encoded, "%{byte:02X}")),
-        }
-    }
-    encoded
+    form_urlencoded::byte_serialize(text.as_bytes()).collect()
 }

@@ -20,7 +20,7 @@ const OVERFLOW_ROW_NAME: &str = "other";
 /// Statistics for the operations of one kind invoked in one phase. Latencies cover only successful
 /// operations and are accurate to 0.1 %.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub struct LatencyRow {
+pub(crate) struct LatencyRow {
     /// The operation kind, such as `read`.
     pub f: String,
     /// Name of the phase of the run in which the operations were invoked; `all` if the history has

@@ -66,7 +66,7 @@ impl SuccessSeries {
 
 /// The number of successful operations out of those attempted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize)]
-pub struct SuccessRatio {
+pub(crate) struct SuccessRatio {
     /// Number of successful operations.
     pub ok: u64,
     /// Number of operations invoked.
@@ -77,7 +77,7 @@ pub struct SuccessRatio {
 /// ordered from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum TimeToFirstSuccess {
+pub(crate) enum TimeToFirstSuccess {
     /// No operation was invoked.
     NothingTried,
     /// The delay in milliseconds, rounded up.

@@ -24,7 +24,7 @@ const HEAD_BYTES: u64 = 8 << 10;
 
 /// A short summary of a run, for one row of a run list.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RunListEntry {
+pub(crate) struct RunListEntry {
     /// The run's name; empty for a history from another tool.
     pub name: String,
     /// The verdict; `None` if the run is in progress or was never checked.

@@ -18,7 +18,7 @@ use squall_checker::seconds::seconds;
 use squall_checker::transactions::IsolationReport;
 use squall_checker::verdict::Verdict;
 
-pub use self::card::RunListEntry;
+pub(crate) use self::card::RunListEntry;
 use self::rules::RuleResultRow;
 use self::setting::ConfigurationAdvice;
 use self::suggestions::SuggestedCommand;
@@ -133,7 +133,7 @@ impl<'a> ReportSummary<'a> {
     ) -> ReportSummary<'a> {
         let history = inputs.history;
         let result = &report.judgement;
-        let cause = &report.objects.evidence.cause;
+        let cause = &report.evidence.cause;
         let witnesses = collect_witnesses(history, result, &cause.damage);
         let conflicts: Vec<Option<ConflictingOperations<'_>>> =
             witnesses.iter().map(|witness| find_conflicting_operations(history, witness)).collect();
@@ -167,7 +167,7 @@ impl<'a> ReportSummary<'a> {
         broken.splice(at..at, windows);
         // The evidence of these violations already lists their faults.
         let meanwhile = broken.first().map(|broken| describe_active_faults(timeline, broken));
-        let reported = report.objects.evidence.reported_violations.iter();
+        let reported = report.evidence.reported_violations.iter();
         broken.extend(reported.map(|(rule, at_ns)| ViolationInterval {
             from_ns: *at_ns,
             to_ns: *at_ns,
@@ -193,17 +193,17 @@ impl<'a> ReportSummary<'a> {
                 .map(|finding| format!("{}: {}", finding.rule, finding.message)),
             cause,
             meanwhile,
-            setting: report.objects.evidence.setting.clone(),
+            setting: report.evidence.setting.clone(),
             violations,
             more_violations,
             rules: rules::rule_rows(history, report, timeline),
-            assertions: &report.objects.evidence.assertions,
+            assertions: &report.evidence.assertions,
             next: suggestions::suggest_commands(report, inputs.named, inputs.folder),
             notes: &result.notes,
             not_tested: report.untested(),
-            ignored_fields: &report.objects.evidence.ignored_fields,
-            account: report.objects.evidence.run_evidence.as_ref(),
-            outages: report.objects.evidence.outages,
+            ignored_fields: &report.evidence.ignored_fields,
+            account: report.evidence.run_evidence.as_ref(),
+            outages: report.evidence.outages,
             outcomes: &report.numbers.outcomes,
             faults: &report.numbers.faults,
             latency: &report.numbers.latency,

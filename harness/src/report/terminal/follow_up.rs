@@ -71,7 +71,7 @@ impl<'a> FollowUpCommands<'a> {
     /// Checks registers that are not linearizable against weaker guarantees: those that held, or
     /// else `durable` if reads were stale. Also returns when that is useful, as a clause.
     pub(in crate::report) fn weaker_check(&self) -> Option<(&'static str, SquallCommand)> {
-        let cause = &self.report.objects.evidence.cause;
+        let cause = &self.report.evidence.cause;
         let (why, promises) = match &cause.weaker_guarantees.as_ref()?[..] {
             _ if !cause.is_weaker_check_useful => return None,
             [] => ("if the store allows stale reads, check only for lost writes", "durable".into()),
@@ -85,7 +85,7 @@ impl<'a> FollowUpCommands<'a> {
 
     /// Finds the faults that the violation needs, if none stands out.
     pub(in crate::report) fn shrink(&self) -> Option<SquallCommand> {
-        if !self.report.objects.evidence.cause.has_open_cause() {
+        if !self.report.evidence.cause.has_open_cause() {
             return None;
         }
         self.replay().map(|_| SquallCommand::new("shrink").path(self.input))
@@ -132,7 +132,7 @@ impl<'a> FollowUpCommands<'a> {
     /// Runs the client self-test, if the result casts doubt on the client or a remedy asks for it.
     /// Also returns the reason, as a clause.
     pub(in crate::report) fn self_test(&self) -> Option<(&'static str, SquallCommand)> {
-        let account = self.report.objects.evidence.run_evidence.as_ref();
+        let account = self.report.evidence.run_evidence.as_ref();
         let why = if has_failed_write(self.report) {
             "a read returned a value whose write was reported as failed; see whether the store or \
              its client is at fault"

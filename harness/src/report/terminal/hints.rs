@@ -14,7 +14,7 @@ use crate::results::RunDirectory;
 
 /// The command that produced the report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ReportingSubcommand {
+pub(crate) enum ReportingSubcommand {
     /// `squall run`.
     Run,
     /// `squall check`.
@@ -29,7 +29,7 @@ pub enum ReportingSubcommand {
 /// `input` is the input path as the user typed it. A run directory is named by its own path
 /// instead, because `input` may be a short name that depends on a results directory given in
 /// another option.
-pub fn format_hints(
+pub(crate) fn format_hints(
     report: &Report,
     command: ReportingSubcommand,
     input: &Path,
@@ -86,7 +86,7 @@ fn collect_hints(
     }
     hints.extend(commands.self_test().map(|(why, doctor)| format!("{why}: `{doctor}`")));
     hints.extend(commands.diagnosis().map(|(what, command)| format!("{what}: `{command}`")));
-    hints.extend(report.objects.evidence.client_hints.iter().cloned());
+    hints.extend(report.evidence.client_hints.iter().cloned());
     match command {
         ReportingSubcommand::Run => hints
             .extend(commands.check().map(|it| format!("check the saved history again: `{it}`"))),
@@ -96,7 +96,3 @@ fn collect_hints(
     }
     hints
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{ReportingSubcommand as Done, format_hints as text};

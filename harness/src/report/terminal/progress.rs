@@ -15,7 +15,7 @@ const LINE_INTERVAL: Duration = Duration::from_secs(10);
 /// Progress indicator of a run. Output is rate-limited, so [`RunProgress::tick`] can be called
 /// often.
 #[derive(Debug)]
-pub struct RunProgress {
+pub(crate) struct RunProgress {
     total: Duration,
     output: ProgressOutput,
 }
@@ -24,12 +24,11 @@ pub struct RunProgress {
 enum ProgressOutput {
     Bar(ProgressBar),
     Lines { next_at: Duration },
-    Hidden,
 }
 
 /// A snapshot of a run's progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ProgressTick<'a> {
+pub(crate) struct ProgressTick<'a> {
     /// Time since the start of the run.
     pub elapsed: Duration,
     /// Number of completed operations.
@@ -43,7 +42,7 @@ pub struct ProgressTick<'a> {
 
 impl RunProgress {
     /// Starts showing progress for a run that is expected to take `total`.
-    pub fn start(total: Duration) -> RunProgress {
+    pub(crate) fn start(total: Duration) -> RunProgress {
         let output = if std::io::stderr().is_terminal() {
             ProgressOutput::Bar(new_bar(total))
         } else {
@@ -52,13 +51,8 @@ impl RunProgress {
         RunProgress { total, output }
     }
 
-    /// Creates an indicator that prints nothing, for runs whose supervisor reports progress itself.
-    pub fn hidden() -> RunProgress {
-        RunProgress { total: Duration::ZERO, output: ProgressOutput::Hidden }
-    }
-
     /// Updates the bar, or prints a progress line if one is due.
-    pub fn tick(&mut self, tick: ProgressTick<'_>) {
+    pub(crate) fn tick(&mut self, tick: ProgressTick<'_>) {
         match &mut self.output {
             ProgressOutput::Bar(bar) => {
                 bar.set_position(saturating_millis(tick.elapsed));
@@ -72,7 +66,6 @@ impl RunProgress {
                         writeln!(std::io::stderr().lock(), "{}", progress_line(self.total, tick));
                 }
             }
-            ProgressOutput::Hidden => {}
         }
     }
 }
@@ -130,10 +123,6 @@ fn saturating_millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{ProgressTick as Tick, RunProgress as Progress};
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -172,6 +161,5 @@ mod tests {
             RunProgress { total: Duration::from_secs(15), output: ProgressOutput::Bar(bar) };
         progress.tick(TICK);
         drop(progress);
-        RunProgress::hidden().tick(TICK);
     }
 }

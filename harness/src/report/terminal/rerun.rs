@@ -79,7 +79,8 @@ fn options_from_plan(
         if let Some(sizes) = roles.reduce(|all, size| format!("{all},{size}")) {
             // The plan does not say which sizes are the file's own.
             options = options.with("--nodes", sizes);
-        } else if settings.nodes != usual.nodes.unwrap_or(ClusterFileSettings::DEFAULT_NODES) {
+        } else if settings.nodes != usual.node_count().unwrap_or(ClusterFileSettings::DEFAULT_NODES)
+        {
             options = options.with("--nodes", settings.nodes);
         }
         if let Some(program) = program.filter(|program| program.named) {

@@ -244,13 +244,9 @@ fn describe_nodes_and_shape(
     }
 }
 
-/// Lists the chosen nodes, such as `n1, n3`. Older histories have a single `node` field instead.
+/// Lists the chosen nodes, such as `n1, n3`.
 fn format_target_nodes(resolved_fault: &Value) -> Option<String> {
-    let chosen = resolved_fault.get("nodes").or_else(|| resolved_fault.get("node"))?;
-    let nodes: Vec<&str> = match chosen {
-        Value::Array(nodes) => nodes.iter().filter_map(Value::as_str).collect(),
-        node => node.as_str().into_iter().collect(),
-    };
+    let nodes = squall_nemeses::stored::target_nodes(resolved_fault);
     (!nodes.is_empty()).then(|| nodes.join(", "))
 }
 

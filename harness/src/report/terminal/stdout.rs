@@ -40,7 +40,7 @@ pub(crate) fn final_exit_code(code: u8) -> u8 {
 }
 
 /// Writes `text` to stdout, dropping ANSI styles for `NO_COLOR`, a pipe or a dumb terminal.
-pub fn print(text: &str) {
+pub(crate) fn print(text: &str) {
     if cfg!(test) {
         #[expect(clippy::print_stdout, reason = "the test harness captures only this macro")]
         return print!("{text}");
@@ -51,7 +51,7 @@ pub fn print(text: &str) {
 
 /// Prints a value that came from a node, followed by a newline. Control characters are escaped on a
 /// terminal; a pipe gets the value unchanged.
-pub fn print_untrusted(text: &str) {
+pub(crate) fn print_untrusted(text: &str) {
     let mut out = std::io::stdout().lock();
     let line =
         if out.is_terminal() { format!("{}\n", escape_text(text)) } else { format!("{text}\n") };
@@ -60,7 +60,7 @@ pub fn print_untrusted(text: &str) {
 
 /// Writes an informational message to stderr: wrapped on a terminal, and otherwise on one line so
 /// that it can be searched for.
-pub fn print_note(text: &str) {
+pub(crate) fn print_note(text: &str) {
     let text = escape_text(text);
     let lines = match std::io::stderr().is_terminal() {
         true => wrap_text(&text, "", "  "),
@@ -94,7 +94,7 @@ pub(crate) fn is_verbose() -> bool {
 }
 
 /// Writes an error to stderr with its causes on one line, and the hint of a [`UsageError`] below.
-pub fn print_error(error: &anyhow::Error) {
+pub(crate) fn print_error(error: &anyhow::Error) {
     let _ = anstream::stderr().lock().write_all(error_text(error).as_bytes());
 }
 
@@ -119,10 +119,6 @@ fn error_text(error: &anyhow::Error) -> String {
     }
     text
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{print_error as error, print_note as note, print_untrusted as print_foreign};
 
 #[cfg(test)]
 mod tests {

@@ -48,7 +48,7 @@ pub(in crate::report) fn format_verdict(
     limits: &TextReportLimits,
 ) -> String {
     let result = &report.judgement;
-    let facts = &report.objects.evidence;
+    let facts = &report.evidence;
     let indent = |line: String| format!("  {line}");
     let mut lines = opening_lines(report, limits);
     lines.push(headline(report, limits));
@@ -83,7 +83,7 @@ fn opening_lines(report: &Report, limits: &TextReportLimits) -> Vec<String> {
         lines.push(format!("  {}", describe_outcomes(&report.numbers)));
     }
     if header.is_some_and(has_run_metadata) || !report.numbers.faults.is_empty() {
-        let faults = describe_faults(&report.numbers.faults, &report.objects.evidence.refusals);
+        let faults = describe_faults(&report.numbers.faults, &report.evidence.refusals);
         lines.push(format!("  {}", truncate_chars(&faults, limits.line_chars)));
     }
     lines
@@ -95,7 +95,7 @@ pub(in crate::report) fn describe_nodes_and_programs(report: &Report) -> Vec<Str
     let program = header.and_then(TestedProgram::from_header);
     let lines = [
         roles::describe_roles(header).map(|it| format!("roles: {it}")),
-        report.objects.evidence.upgrade.clone(),
+        report.evidence.upgrade.clone(),
         program.map(|it| format!("program under test: {}", it.describe())),
     ];
     lines.iter().flatten().map(|it| escape_text(it)).collect()
@@ -125,7 +125,7 @@ fn violation_lines(
     limits: &TextReportLimits,
 ) -> Vec<String> {
     let result = &report.judgement;
-    let cause = &report.objects.evidence.cause;
+    let cause = &report.evidence.cause;
     let describe_damage = |total: &DamageTotal, prefix: &str| {
         let details = cause.damage.details(total, limits.findings.saturating_sub(1));
         let head =

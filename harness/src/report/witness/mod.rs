@@ -34,7 +34,7 @@ use super::page::{ViolationFigure, breadcrumb};
 
 impl DiagramFiles {
     /// Draws `witness`. Returns `None` if its operations are not in `history`.
-    pub fn from_witness(
+    pub(crate) fn from_witness(
         history: &History,
         witness: &LinearizabilityWitness,
     ) -> Option<DiagramFiles> {

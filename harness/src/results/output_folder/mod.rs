@@ -1,10 +1,9 @@
 //! Owns the output folder of a command, in which Squall removes and replaces only what it made.
 //!
 //! The folder may be any directory, such as a checkout. [`record`] lists what Squall has made there,
-//! and [`earlier`] recognises the results of a folder that lacks this list.
+//! and [`output_folders`] recognises the results of a folder that lacks this list.
 
-mod earlier;
-mod record;
+pub(crate) mod record;
 #[cfg(test)]
 mod tests;
 
@@ -20,6 +19,7 @@ use super::{ResultsError, RunDirectory, results_error_to_anyhow};
 use crate::exit::usage;
 use crate::files;
 use crate::hash::{sha256, sha256_hex};
+use crate::stored::output_folders;
 
 /// A directory for the results of a command. All names are relative to it, as in `steps/001.toml`.
 pub(crate) struct OutputFolder {
@@ -62,7 +62,7 @@ impl OutputFolder {
     pub(crate) fn adopt_unlisted(&mut self, names: &[String]) {
         if !self.root.join(RECORD_FILE).exists() {
             for name in names {
-                earlier::adopt(self.record.get_mut(), &self.root, name);
+                output_folders::adopt(self.record.get_mut(), &self.root, name);
             }
         }
     }

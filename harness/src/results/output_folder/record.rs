@@ -12,17 +12,17 @@ use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
 use serde::{Deserialize, Serialize};
 
-use super::earlier;
 use crate::codec;
+use crate::stored::output_folders;
 
-pub(super) const RECORD_FILE: &str = ".squall-files";
+pub(crate) const RECORD_FILE: &str = ".squall-files";
 
 const HEADER: &str = r#"{"squall_files":1}"#;
 
 /// A state in which a name is Squall's.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(super) enum EntryState {
+pub(crate) enum EntryState {
     Directory,
     /// A regular file with any contents.
     File,
@@ -33,7 +33,7 @@ pub(super) enum EntryState {
 }
 
 #[derive(Default)]
-pub(super) struct OwnershipRecord {
+pub(crate) struct OwnershipRecord {
     states: BTreeMap<String, BTreeSet<EntryState>>,
     /// The lines of what was adopted, which are written along with the first change.
     unwritten: String,
@@ -43,7 +43,7 @@ pub(super) struct OwnershipRecord {
 impl OwnershipRecord {
     /// Reads the list in `root`, or else recognises the results there. Returns `None` if another
     /// file has the name of the list.
-    pub(super) fn read(root: &Path) -> Option<OwnershipRecord> {
+    pub(crate) fn read(root: &Path) -> Option<OwnershipRecord> {
         let path = root.join(RECORD_FILE);
         let bytes = match path.symlink_metadata() {
             Ok(found) if found.is_file() => fs::read(&path).unwrap_or_default(),
@@ -52,7 +52,7 @@ impl OwnershipRecord {
         };
         let mut record = OwnershipRecord::default();
         if bytes.is_empty() {
-            earlier::adopt_results(&mut record, root);
+            output_folders::adopt_results(&mut record, root);
             return Some(record);
         }
         let text = String::from_utf8_lossy(&bytes);
@@ -65,7 +65,7 @@ impl OwnershipRecord {
         Some(record)
     }
 
-    pub(super) fn read_again(&mut self, root: &Path) {
+    pub(crate) fn read_again(&mut self, root: &Path) {
         if let Some(current) = OwnershipRecord::read(root) {
             self.states = current.states;
             self.unwritten = current.unwritten;
@@ -73,7 +73,7 @@ impl OwnershipRecord {
     }
 
     /// Creates and locks the list. Returns `false` if another process has the lock.
-    pub(super) fn lock(&mut self, root: &Path) -> io::Result<bool> {
+    pub(crate) fn lock(&mut self, root: &Path) -> io::Result<bool> {
         if self.lock.is_some() {
             return Ok(true);
         }
@@ -86,26 +86,26 @@ impl OwnershipRecord {
         Ok(true)
     }
 
-    pub(super) fn is_locked_and_empty(&self) -> bool {
+    pub(crate) fn is_locked_and_empty(&self) -> bool {
         self.lock.as_ref().is_some_and(|file| file.metadata().is_ok_and(|it| it.len() == 0))
     }
 
-    pub(super) fn mentions(&self, name: &str) -> bool {
+    pub(crate) fn mentions(&self, name: &str) -> bool {
         self.states.contains_key(name)
     }
 
-    pub(super) fn has(&self, name: &str, state: &EntryState) -> bool {
+    pub(crate) fn has(&self, name: &str, state: &EntryState) -> bool {
         self.states.get(name).is_some_and(|states| states.contains(state))
     }
 
     /// Counts something that exists already as Squall's.
-    pub(super) fn adopt(&mut self, name: &str, state: EntryState) {
+    pub(crate) fn adopt(&mut self, name: &str, state: EntryState) {
         self.unwritten += &format_line(name, &state);
         self.apply(name, state);
     }
 
     /// Appends a line to the list in `root`, unless it would add nothing.
-    pub(super) fn add(&mut self, root: &Path, name: &str, state: EntryState) -> io::Result<()> {
+    pub(crate) fn add(&mut self, root: &Path, name: &str, state: EntryState) -> io::Result<()> {
         if self.has(name, &state) && self.unwritten.is_empty() {
             return Ok(());
         }

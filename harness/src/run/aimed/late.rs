@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use squall_workloads::{
-    BoxFuture, ClientOutcome, IdempotencyKey, OperationError, RequestResult, StoreClient,
-    StoreRequest,
+    BoxFuture, ClientOutcome, IdempotencyKey, OperationError, RequestResult, StoreRequest,
 };
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::client::StoreClient;
+use crate::client::raw_exchange::RawExchange;
 use crate::plan::AimedRequest;
 use crate::plan::schedule::episode::pace::StorePace;
 use crate::run::client_pool::ClientPool;
@@ -114,5 +115,9 @@ impl StoreClient for PatientClient {
 
     fn abandon(&mut self) {
         self.inner.abandon();
+    }
+
+    fn take_exchange(&mut self) -> RawExchange {
+        self.inner.take_exchange()
     }
 }

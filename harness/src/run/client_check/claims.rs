@@ -42,7 +42,7 @@ fn propose_survives(file: &ClusterFile, is_durable: bool) -> SelfTestOutcome {
     };
     faults.push("clock");
     faults.retain(|kind| !is_disclaimed(kind));
-    if faults.is_empty() || !file.extensions().survives.is_empty() {
+    if faults.is_empty() || !file.survives.is_empty() {
         return SelfTestOutcome::Fine;
     }
     let purpose = "with those faults that the store claims to survive, so that runs inject them";
@@ -56,19 +56,17 @@ fn propose_every_node_serves(
     reads: &SelfTestOutcome,
 ) -> Option<SelfTestOutcome> {
     let purpose = "if every node must serve clients, so that runs report a node that stops";
-    (*reads == SelfTestOutcome::Fine && !file.extensions().every_node_serves)
+    (*reads == SelfTestOutcome::Fine && !file.every_node_serves)
         .then(|| SelfTestOutcome::Note(format_proposal(purpose, "every_node_serves = true")))
 }
 
 /// Proposes the promises to recover, unless the file has decided on one of them.
 fn propose_recovery(file: &ClusterFile, n_nodes: usize) -> Option<SelfTestOutcome> {
-    let (more, purpose) = (
-        file.extensions(),
-        "if the store must recover from faults unaided, so that runs report it if it does not",
-    );
+    let purpose =
+        "if the store must recover from faults unaided, so that runs report it if it does not";
     let lines = ["accepts_writes_again = true", "replicas_converge = true"];
-    let lines = &lines[usize::from(more.every_node_serves)..if n_nodes > 1 { 2 } else { 1 }];
-    (more.accepts_writes_again.is_none() && !more.replicas_converge && !lines.is_empty())
+    let lines = &lines[usize::from(file.every_node_serves)..if n_nodes > 1 { 2 } else { 1 }];
+    (file.accepts_writes_again.is_none() && !file.replicas_converge && !lines.is_empty())
         .then(|| SelfTestOutcome::Note(format_proposal(purpose, &lines.join("\n               "))))
 }
 

@@ -9,11 +9,11 @@ use std::time::Duration;
 use squall_nemeses::deadline::AdaptiveDeadline;
 use squall_workloads::{
     ClientFunction, ClientOperation, ClientOutcome, MISMATCH, ObservedValue, OperationArgument,
-    StoreClient,
 };
 
 use super::steps::{ClientSelfTest, POLL_INTERVAL, SETTLE_TIMEOUT, execute};
 use super::{SelfTestOutcome, describe_value, format_proposal};
+use crate::client::StoreClient;
 use crate::systems::Member;
 use crate::systems::cluster_file::{ClusterFile, OptionalOperation};
 

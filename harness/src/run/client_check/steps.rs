@@ -8,12 +8,13 @@ use std::time::{Duration, Instant};
 use squall_nemeses::Capability;
 use squall_nemeses::deadline::AdaptiveDeadline;
 use squall_workloads::{
-    ClientOperation, ClientOutcome, IdempotencyKey, ObservedValue, StoreClient, StoreRequest,
+    ClientOperation, ClientOutcome, IdempotencyKey, ObservedValue, StoreRequest,
 };
 
 use super::relay::{RELAY_ADDRESS, RelayResponseAction, TcpRelay};
 use super::routing::RedirectSurvey;
 use super::{SelfTestOutcome, SelfTestStep, describe_outcome, describe_value};
+use crate::client::StoreClient;
 use crate::plan::RunPlan;
 use crate::run::cluster::NodeCluster;
 use crate::systems::cluster_file::{CustomFaultRunner, OPERATION_TIMED_OUT};

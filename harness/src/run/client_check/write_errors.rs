@@ -4,10 +4,11 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use squall_workloads::{ClientOperation, ClientOutcome, OperationError, StoreClient};
+use squall_workloads::{ClientOperation, ClientOutcome, OperationError};
 
 use super::SelfTestOutcome;
 use super::steps::{ClientSelfTest, execute};
+use crate::client::StoreClient;
 use crate::systems::cluster_file::{ERROR_IN_RESPONSE, UNMATCHED_RESPONSE, mentions_timeout};
 
 /// Number of test writes; enough to see an intermittent error.

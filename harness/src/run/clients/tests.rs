@@ -9,12 +9,13 @@ use squall_checker::history::event::{EventType, HistoryEvent};
 use squall_workloads::{
     BoxFuture, ClientFunction, ClientOperation, ClientOutcome, IdempotencyKey, ObservedValue,
     OperationArgument, OperationError, RequestGenerator, RequestResult, RequestStep, RetryPolicy,
-    StoreClient, StoreRequest,
+    StoreRequest,
 };
 use tempfile::TempDir;
 use tokio::sync::watch;
 
 use super::{ClientDriver, ClientIndex, ClientStats, DriverSettings, drive};
+use crate::client::StoreClient;
 use crate::run::record::Recorder;
 use crate::run::record::test_support::{read_events, temp_recorder};
 use crate::systems::cluster_file::NO_PROCESS_READY;

@@ -52,7 +52,7 @@ use crate::systems::{JoinMode, Member, NodeFiles, NodePeers, System};
 
 /// All nodes of the cluster under test: the initial members, and spare nodes that membership faults
 /// can add and remove.
-pub struct NodeCluster {
+pub(crate) struct NodeCluster {
     system: Arc<dyn System>,
     /// The initial members, followed by the spare nodes.
     nodes: Vec<Member>,
@@ -115,7 +115,7 @@ impl NodeCluster {
     ///
     /// # Errors
     /// If a directory cannot be created.
-    pub fn new(
+    pub(crate) fn new(
         system: Arc<dyn System>,
         (network, n_members): (&SandboxNetwork, usize),
         run_dir: &RunDirectory,
@@ -196,17 +196,17 @@ impl NodeCluster {
     }
 
     /// Returns the initial members, in order of their numbers.
-    pub fn members(&self) -> &[Member] {
+    pub(crate) fn members(&self) -> &[Member] {
         &self.nodes[..self.n_members]
     }
 
     /// Returns all nodes: the initial members, followed by the spare nodes.
-    pub fn nodes(&self) -> &[Member] {
+    pub(crate) fn nodes(&self) -> &[Member] {
         &self.nodes
     }
 
     /// Returns the nodes that are not initial members but can join later.
-    pub fn spares(&self) -> &[Member] {
+    pub(crate) fn spares(&self) -> &[Member] {
         &self.nodes[self.n_members..]
     }
 
@@ -230,12 +230,12 @@ impl NodeCluster {
     }
 
     /// Returns whether `node` is a spare rather than an initial member.
-    pub fn is_spare(&self, node: &str) -> bool {
+    pub(crate) fn is_spare(&self, node: &str) -> bool {
         self.spares().iter().any(|spare| spare.id == node)
     }
 
     /// Returns whether a node has ever run, and therefore has data.
-    pub fn has_run(&self, node: &str) -> bool {
+    pub(crate) fn has_run(&self, node: &str) -> bool {
         self.with_state(node, |node| node.has_run)
     }
 
@@ -282,7 +282,7 @@ impl NodeCluster {
 
     /// Records that a node has joined the cluster and is serving. From now on its exit counts as a
     /// crash, unless `is_exit_allowed` says that another active fault could cause it.
-    pub fn mark_joined(&self, node: &str, is_exit_allowed: bool) {
+    pub(crate) fn mark_joined(&self, node: &str, is_exit_allowed: bool) {
         self.with_state(node, |node| node.mark_joined());
         if !is_exit_allowed {
             self.expect_no_exit(node);
@@ -332,22 +332,22 @@ impl NodeCluster {
     }
 
     /// Returns the system under test.
-    pub fn system(&self) -> &Arc<dyn System> {
+    pub(crate) fn system(&self) -> &Arc<dyn System> {
         &self.system
     }
 
     /// Returns a node's fault-injecting disk, if the run has disk faults.
-    pub fn disk(&self, node: &str) -> Option<&SimulatedDisk> {
+    pub(crate) fn disk(&self, node: &str) -> Option<&SimulatedDisk> {
         self.disks.as_ref()?.disk(node)
     }
 
     /// Returns the nodes' adjustable clocks, if the run has clock faults.
-    pub fn clocks(&self) -> Option<&NodeClocks> {
+    pub(crate) fn clocks(&self) -> Option<&NodeClocks> {
         self.clocks.as_ref()
     }
 
     /// Subscribes to the error message that is set when one of the harness's own processes fails.
-    pub fn subscribe_to_harness_failure(&self) -> watch::Receiver<Option<String>> {
+    pub(crate) fn subscribe_to_harness_failure(&self) -> watch::Receiver<Option<String>> {
         self.failure.subscribe()
     }
 
@@ -357,7 +357,7 @@ impl NodeCluster {
     }
 
     /// Returns whether a node has a process. A paused node counts as running.
-    pub fn is_running(&self, node: &str) -> bool {
+    pub(crate) fn is_running(&self, node: &str) -> bool {
         let is_running = || match &self.stopped_hosts {
             Some(stopped) => !stopped.borrow().contains(node),
             None => self.with_state(node, |node| node.process.is_some()),
@@ -369,7 +369,7 @@ impl NodeCluster {
     ///
     /// # Panics
     /// If there is no such node. Plans are validated beforehand.
-    pub fn target(&self, node: &str) -> TargetNode {
+    pub(crate) fn target(&self, node: &str) -> TargetNode {
         let slot = self.node_resources(node);
         TargetNode {
             id: node.to_owned(),
@@ -385,7 +385,7 @@ impl NodeCluster {
     ///
     /// # Panics
     /// If there is no such node. Plans are validated beforehand.
-    pub fn cgroup(&self, node: &str) -> &NodeCgroup {
+    pub(crate) fn cgroup(&self, node: &str) -> &NodeCgroup {
         &self.node_resources(node).group
     }
 
@@ -393,12 +393,12 @@ impl NodeCluster {
     ///
     /// # Panics
     /// If there is no such node. Plans are validated beforehand.
-    pub fn node_dir(&self, node: &str) -> &Path {
+    pub(crate) fn node_dir(&self, node: &str) -> &Path {
         &self.node_resources(node).dir
     }
 
     /// Returns the last lines of a node's log, oldest first.
-    pub fn log_tail(&self, node: &str) -> Vec<String> {
+    pub(crate) fn log_tail(&self, node: &str) -> Vec<String> {
         self.node_resources(node)
             .tail
             .lock()
@@ -420,13 +420,9 @@ impl NodeCluster {
     ///
     /// # Panics
     /// If there is no such node. Plans are validated beforehand.
-    pub fn member(&self, node: &str) -> &Member {
+    pub(crate) fn member(&self, node: &str) -> &Member {
         self.nodes_and_services()
             .find(|member| member.id == node)
             .expect("a validated plan names only nodes of its cluster")
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::NodeCluster as Cluster;

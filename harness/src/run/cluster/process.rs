@@ -45,7 +45,7 @@ impl NodeCluster {
     /// # Errors
     /// If the process cannot be started. The message includes the output of the process that sets
     /// up the node's sandbox.
-    pub async fn start(self: &Arc<Self>, node: &str) -> Result<()> {
+    pub(crate) async fn start(self: &Arc<Self>, node: &str) -> Result<()> {
         let _turn = self.node_resources(node).starting.lock().await;
         match self.is_running(node) {
             true if self.with_state(node, |node| node.service.is_restarted) => Ok(()),
@@ -157,7 +157,7 @@ impl NodeCluster {
 
     /// Records that a fault is about to kill the node or may make it exit. The exit is then not
     /// reported as a crash, and only the fault's heal starts the node again.
-    pub fn expect_exit(&self, node: &str) {
+    pub(crate) fn expect_exit(&self, node: &str) {
         self.with_state(node, |node| {
             node.service.is_restart_due = false;
             if let Some(process) = &mut node.process {
@@ -175,13 +175,13 @@ impl NodeCluster {
     /// Sets whether the node is being removed from the cluster. Some systems shut a removed node
     /// down, so its exit is then not reported as a crash. Pass `false` once the removal has
     /// definitely failed.
-    pub fn expect_departure(&self, node: &str, is_being_removed: bool) {
+    pub(crate) fn expect_departure(&self, node: &str, is_being_removed: bool) {
         self.update_process(node, |process| process.is_being_removed = is_being_removed);
     }
 
     /// Records that no request to change this node's membership can still take effect. From now on,
     /// an exit of the node counts as a crash again.
-    pub fn mark_membership_change_finished(&self, node: &str) {
+    pub(crate) fn mark_membership_change_finished(&self, node: &str) {
         self.with_state(node, |node| node.mark_removal_settled());
         let may_exit = self.is_exit_allowed(node);
         self.update_process(node, |process| {
@@ -193,7 +193,7 @@ impl NodeCluster {
     /// Undoes [`NodeCluster::expect_exit`], so that an exit of the node counts as a crash again.
     /// The node may still exit if its disk is corrupted or if it may have been removed from the
     /// cluster.
-    pub fn expect_no_exit(&self, node: &str) {
+    pub(crate) fn expect_no_exit(&self, node: &str) {
         let may_exit = self.is_exit_allowed(node);
         self.update_process(node, |process| {
             process.exit_expected = may_exit;
@@ -220,7 +220,7 @@ impl NodeCluster {
     ///
     /// # Errors
     /// If the process is still running after `timeout`.
-    pub async fn wait_for_exit(&self, node: &str, timeout: Duration) -> Result<()> {
+    pub(crate) async fn wait_for_exit(&self, node: &str, timeout: Duration) -> Result<()> {
         let limit = AdaptiveDeadline::for_processes(timeout, self.target(node).init_pid);
         while self.is_running(node) {
             if limit.is_over() {
@@ -233,7 +233,7 @@ impl NodeCluster {
 
     /// Kills every node and waits for the processes to exit. These exits are not recorded as
     /// findings.
-    pub async fn stop_all(&self) {
+    pub(crate) async fn stop_all(&self) {
         self.stopped_ns.get_or_init(|| self.clock.now_ns());
         self.stop_log_scan();
         // Removing a process from the node's state keeps its exit from being recorded.

@@ -28,7 +28,7 @@ impl NodeCluster {
     ///
     /// # Errors
     /// The node's last status or error message, if it did not become ready.
-    pub async fn poll_until_ready(
+    pub(crate) async fn poll_until_ready(
         &self,
         node: &str,
         timeout: Duration,
@@ -72,7 +72,7 @@ impl NodeCluster {
 
     /// Polls a node until it is ready or `timeout` expires, and records the result. `phase` is
     /// `start`, `recovery` or `restart`.
-    pub async fn wait_ready(
+    pub(crate) async fn wait_ready(
         &self,
         node: &str,
         phase: &str,
@@ -113,7 +113,7 @@ impl NodeCluster {
     /// Records a node's incarnation number. Returns `false` if it has not increased, which means
     /// that the process was not restarted. Always returns `true` if the system does not count its
     /// starts.
-    pub fn record_incarnation(&self, node: &str, incarnation: Option<u64>) -> bool {
+    pub(crate) fn record_incarnation(&self, node: &str, incarnation: Option<u64>) -> bool {
         let Some(incarnation) = incarnation else { return true };
         let previous = self.with_state(node, |node| node.incarnation.replace(incarnation));
         previous.is_none_or(|previous| previous < incarnation)

@@ -2,13 +2,13 @@
 //! specify another port or a loopback address.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, SocketAddr};
+
+use procfs::net::{TcpNetEntry, TcpState};
+use procfs::process::Process;
 
 use super::NodeCluster;
 use crate::sandbox::relay;
-
-/// The `TCP_LISTEN` state as `/proc/net/tcp` prints it (include/net/tcp_states.h).
-const TCP_LISTEN: &str = "0A";
 
 /// The flag of a listening socket in `/proc/net/unix` (`__SO_ACCEPTCON`).
 const UNIX_LISTEN: &str = "00010000";
@@ -60,7 +60,7 @@ impl NodeCluster {
 
     fn listen_addresses(&self, node: &str, init_pid: u32) -> Vec<SocketAddr> {
         let Some(relay) = relay() else {
-            return socket_tables(init_pid).flat_map(|it| parse_listen_addresses(&it)).collect();
+            return tcp_listeners(init_pid).map(|it| it.local_address).collect();
         };
         let mut addresses = Vec::from_iter(relay.listeners(node).iter().map(|it| it.requested));
         // Others can reach the node's own address, although it is a loopback address.
@@ -71,9 +71,14 @@ impl NodeCluster {
     }
 }
 
-fn socket_tables(pid: u32) -> impl Iterator<Item = String> {
-    let tables = ["tcp", "tcp6"].map(|table| format!("/proc/{pid}/net/{table}"));
-    tables.into_iter().filter_map(|table| std::fs::read_to_string(table).ok())
+/// Returns the listening sockets in the network namespace of a process.
+fn tcp_listeners(pid: u32) -> impl Iterator<Item = TcpNetEntry> {
+    let tables = Process::new(pid.cast_signed()).map(|it| [it.tcp(), it.tcp6()]);
+    let sockets = tables.into_iter().flatten().flat_map(Result::unwrap_or_default);
+    sockets.filter(|socket| socket.state == TcpState::Listen).map(|mut socket| {
+        socket.local_address.set_ip(socket.local_address.ip().to_canonical());
+        socket
+    })
 }
 
 /// Returns the sockets on which a node listens at `port`, as `/proc/PID/fd` names them.
@@ -82,36 +87,8 @@ pub(super) fn listening_sockets(node: &str, pid: u32, port: u16) -> Vec<String> 
         let at_port = relay.listeners(node).into_iter().filter(|it| it.requested.port() == port);
         return at_port.map(|it| format!("socket:[{}]", it.inode)).collect();
     }
-    socket_tables(pid).flat_map(|table| parse_listening_inodes(&table, port)).collect()
-}
-
-fn parse_listening_inodes(sockets: &str, port: u16) -> Vec<String> {
-    let port = format!(":{port:04X}");
-    let number = |line: &str| {
-        let fields: Vec<&str> = line.split_whitespace().collect();
-        let is_match = fields.get(1)?.ends_with(&port) && *fields.get(3)? == TCP_LISTEN;
-        is_match.then(|| fields.get(9).map(|number| format!("socket:[{number}]")))?
-    };
-    sockets.lines().skip(1).filter_map(number).collect()
-}
-
-/// Parses the addresses of the listening sockets from `/proc/net/tcp` or `tcp6` (proc(5)).
-fn parse_listen_addresses(sockets: &str) -> Vec<SocketAddr> {
-    let parse = |line: &str| {
-        let mut fields = line.split_whitespace().skip(1);
-        let (address, port) = fields.next()?.split_once(':')?;
-        if fields.nth(1)? != TCP_LISTEN {
-            return None;
-        }
-        // Each 32-bit word of the address is printed in the host's byte order.
-        let words =
-            (0..4).map_while(|at| u32::from_str_radix(address.get(8 * at..8 * at + 8)?, 16).ok());
-        let bytes = Vec::from_iter(words.flat_map(u32::to_ne_bytes));
-        let ipv4 = <[u8; 4]>::try_from(&bytes[..]).map(IpAddr::from);
-        let address = ipv4.or_else(|_| <[u8; 16]>::try_from(&bytes[..]).map(IpAddr::from)).ok()?;
-        Some(SocketAddr::new(address.to_canonical(), u16::from_str_radix(port, 16).ok()?))
-    };
-    sockets.lines().skip(1).filter_map(parse).collect()
+    let at_port = tcp_listeners(pid).filter(|it| it.local_address.port() == port);
+    at_port.map(|it| format!("socket:[{}]", it.inode)).collect()
 }
 
 fn diagnose_listeners(
@@ -147,33 +124,21 @@ fn diagnose_listeners(
 mod tests {
     use super::*;
 
-    const SOCKETS: &str = "  sl  local_address rem_address   st tx_queue rx_queue
-   0: 0100007F:1F90 00000000:0000 0A 00000000:00000000
-   1: 0200000A:C350 0100000A:1F90 01 00000000:00000000
-";
-
     #[test]
-    fn a_connection_whose_address_contains_the_listen_state_is_not_a_listener() {
-        let address = "0000000000000000FFFF00000200000A:1F90";
-        let table =
-            |state: &str| format!("  sl  local_address\n 0: {address} {address} {state} 0:0\n");
-        assert_eq!(parse_listen_addresses(&table("01")), []);
-        assert_eq!(parse_listen_addresses(&table("0A")).len(), 1);
+    fn a_listener_is_found_by_its_port_and_its_connections_are_not() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        let _connection =
+            (std::net::TcpStream::connect(address).unwrap(), listener.accept().unwrap());
+        let inode = rustix::fs::fstat(&listener).unwrap().st_ino;
+        let pid = std::process::id();
+        assert_eq!(listening_sockets("n1", pid, address.port()), [format!("socket:[{inode}]")]);
+        assert_eq!(tcp_listeners(pid).filter(|it| it.local_address == address).count(), 1);
     }
 
     #[test]
-    fn the_socket_at_a_port_is_found_by_its_number() {
-        let line = "   0: 0100007F:1F90 00000000:0000 0A 00000000:00000000 00:00000000 00000000 0 0 4711 1 0";
-        let table = format!("  sl  local_address\n{line}\n{}\n", line.replace(" 0A ", " 01 "));
-        assert_eq!(parse_listening_inodes(&table, 8080), ["socket:[4711]"]);
-        assert!(parse_listening_inodes(&table, 80).is_empty());
-    }
-
-    #[test]
-    #[cfg(target_endian = "little")]
     fn a_wrong_address_and_a_wrong_port_are_named() {
-        let found = parse_listen_addresses(SOCKETS);
-        assert_eq!(found, ["127.0.0.1:8080".parse().unwrap()]);
+        let found = ["127.0.0.1:8080".parse().unwrap()];
         let diagnose = |expected: &str| diagnose_listeners("n1", expected.parse().unwrap(), &found);
         let loopback = diagnose("10.0.0.2:8080").unwrap();
         assert!(
@@ -183,11 +148,10 @@ mod tests {
         let other = ["[::]:8080".parse().unwrap()];
         let port = diagnose_listeners("n1", "10.0.0.2:9090".parse().unwrap(), &other).unwrap();
         assert!(port.contains("port 8080, but the cluster file"), "{port:?}");
-        let ipv6 = SOCKETS.replace("0100007F:1F90 0", "00000000000000000000000001000000:1F90 0");
         let ipv6 = diagnose_listeners(
             "n1",
             "10.0.0.2:80".parse().unwrap(),
-            &parse_listen_addresses(&ipv6),
+            &["[::1]:8080".parse().unwrap()],
         );
         assert!(ipv6.unwrap().contains("address [::1]:8080, which clients"));
         let all = ["0.0.0.0:8080".parse().unwrap()];

@@ -113,7 +113,7 @@ impl RunNetwork {
         let resolved = FaultMechanismsReport {
             squall_resolved: 1,
             no_sandbox: matches!(links, NetworkBackEnd::Relay(_)),
-            network: links.kind_name(),
+            network: links.network().name(),
             network_seed: links.uses_plan_seed().then(|| plan.network_seed()),
             leaves: sandbox.leaves.len(),
             partitions_by: links.name(),
@@ -160,7 +160,7 @@ impl RunNetwork {
         if self.baseline_qualities.is_empty() {
             return Ok(());
         }
-        self.links.apply(&self.baseline_qualities)?;
+        self.links.network().apply(&self.baseline_qualities)?;
         let to_transition = |(pair, quality): (&DirectedLink, &LinkQuality)| {
             let to_transition =
                 LinkQualityChange { before: LinkQuality::default(), now: quality.clone() };
@@ -355,12 +355,12 @@ impl RunNetwork {
         &self,
         links: &BTreeMap<DirectedLink, LinkQuality>,
         transitions: &BTreeMap<DirectedLink, LinkQualityChange>,
-    ) -> Result<(Option<LinkChangeSummary>, ConnectionsAwaitingReset)> {
+    ) -> Result<(LinkChangeSummary, ConnectionsAwaitingReset)> {
         let mut prober = self.link_prober.lock().expect("no holder of this lock panics");
         let changes = self.add_baseline_to_changes(transitions);
         prober.measure_idle_latency(&changes)?;
         let prepared = prober.prepare(&changes)?;
-        Ok((self.links.apply(&self.effective_link_qualities(links))?, prepared))
+        Ok((self.links.network().apply(&self.effective_link_qualities(links))?, prepared))
     }
 
     /// Verifies the new behaviour of each changed link, apart from partitions.
@@ -417,7 +417,7 @@ impl RunNetwork {
     /// dropped.
     pub(crate) fn counters(&self) -> BTreeMap<String, BTreeMap<String, u64>> {
         self.accumulate_dropped_packets();
-        let counts = self.links.as_network().is_some_and(|it| matches!(it.dropped(), Ok(Some(_))));
+        let counts = matches!(self.links.network().dropped(), Ok(Some(_)));
         let dropped = self.dropped.lock().expect("no holder of this lock panics");
         let node_counters = |node: &NetworkEndpoint| {
             let mut counters = BTreeMap::new();
@@ -436,7 +436,7 @@ impl RunNetwork {
     /// Changing the partitions resets their counters, so call this first. It may spawn a program,
     /// so call it even before the change is requested.
     pub(crate) fn accumulate_dropped_packets(&self) {
-        let Some(network) = self.links.as_network() else { return };
+        let network = self.links.network();
         let Ok(Some(by_link)) = network.dropped() else { return };
         let mut dropped = self.dropped.lock().expect("no holder of this lock panics");
         if !network.forgets() {

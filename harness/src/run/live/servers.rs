@@ -1,19 +1,17 @@
 //! Identifies the servers of a running cluster under any of their names, and locks them for one run.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs::File;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs, UdpSocket};
 use std::path::Path;
 
 use anyhow::{Context, Result, anyhow};
 use nix::fcntl::{Flock, FlockArg};
+use procfs::net::TcpState;
 
 use super::ledger::state_dir;
 use crate::hash::sha256_hex;
 use crate::systems::cluster_file::ClusterFile;
-
-/// The state `TCP_LISTEN` in `/proc/net/tcp`.
-const LISTENING: &str = "0A";
 
 /// The names under which other runs may know the servers of a cluster.
 #[derive(Debug, Default)]
@@ -68,14 +66,10 @@ fn is_own_address(ip: IpAddr) -> bool {
 
 /// Returns whether a TCP server of this machine listens on `port` of the unspecified address.
 fn listens_on_all_addresses(port: u16) -> bool {
-    let tables =
-        ["/proc/net/tcp", "/proc/net/tcp6"].map(|it| fs::read_to_string(it).unwrap_or_default());
-    let port = format!(":{port:04X}");
-    tables.iter().flat_map(|table| table.lines()).any(|line| {
-        match Vec::from_iter(line.split_whitespace().take(4))[..] {
-            [_, local, _, LISTENING] => local.trim_start_matches('0') == port,
-            _ => false,
-        }
+    let mut sockets = [procfs::net::tcp(), procfs::net::tcp6()].into_iter().flatten().flatten();
+    sockets.any(|socket| {
+        let address = socket.local_address;
+        socket.state == TcpState::Listen && address.ip().is_unspecified() && address.port() == port
     })
 }
 

@@ -23,7 +23,7 @@ impl RunClock {
 
     /// Returns the `CLOCK_MONOTONIC` value at which the run's clock reads 0. Subtract it from a raw
     /// monotonic timestamp, such as one in a node's trace, to get a history time.
-    pub fn origin_ns(&self) -> u64 {
+    pub(crate) fn origin_ns(&self) -> u64 {
         self.origin_ns
     }
 }

@@ -157,7 +157,7 @@ impl RecorderHandle {
 
     /// Records a finding and returns its timestamp. Never blocks: findings are rare and do not
     /// count against the queue's capacity.
-    pub fn record_finding(&self, finding: HarnessObservation) -> u64 {
+    pub(crate) fn record_finding(&self, finding: HarnessObservation) -> u64 {
         let time_ns = self.clock.now_ns();
         self.push(RecorderEntry::Finding { time_ns, finding: Box::new(finding) });
         time_ns
@@ -175,7 +175,7 @@ impl RecorderHandle {
     }
 
     /// Records that a fault of `kind` entered a stage, and returns the timestamp. Never blocks.
-    pub fn record_fault(&self, kind: &str, stage: FaultStageEvent) -> u64 {
+    pub(crate) fn record_fault(&self, kind: &str, stage: FaultStageEvent) -> u64 {
         let time_ns = self.clock.now_ns();
         if stage.stage != InjectionStage::Skipped {
             self.mark_first_fault();
@@ -291,7 +291,7 @@ impl InvokedOperation<'_> {
 
     /// Enqueues the completion of a transaction, with the values that its micro-operations
     /// observed.
-    pub fn complete_with_reads(
+    pub(crate) fn complete_with_reads(
         self,
         returned_ns: u64,
         outcome: ClientOutcome,

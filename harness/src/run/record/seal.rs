@@ -23,7 +23,7 @@ const TRUNCATE_BYTES: usize = 64 << 10;
 ///
 /// # Errors
 /// If the file cannot be read or written, or holds no complete line.
-pub fn seal(path: &Path, reason: EndReason, detail: &str) -> io::Result<bool> {
+pub(crate) fn seal(path: &Path, reason: EndReason, detail: &str) -> io::Result<bool> {
     let mut file = OpenOptions::new().read(true).write(true).open(path)?;
     let length = file.seek(SeekFrom::End(0))?;
     let start = length.saturating_sub(TAIL_BYTES);

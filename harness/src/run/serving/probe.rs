@@ -8,12 +8,12 @@ use std::time::Duration;
 use squall_checker::check::serving::{ReplyClass, SERVICE_PROBE, ServiceProbe, WRITE_PROBE};
 use squall_workloads::{
     ClientMicroOp, ClientOutcome, ClientTransaction, IdempotencyKey, OperationArgument, SqlColumn,
-    SqlStatement, SqlStatementKind, StoreClient, StoreRequest, TransactionPurpose,
-    TransactionWorkloadKind,
+    SqlStatement, SqlStatementKind, StoreRequest, TransactionPurpose, TransactionWorkloadKind,
 };
 use tokio::time::timeout;
 
 use super::replies::classify_outcome;
+use crate::client::StoreClient;
 use crate::codec;
 use crate::plan::WorkloadInstance;
 use crate::run::client_pool::ClientPool;

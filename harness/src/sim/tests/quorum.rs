@@ -1,6 +1,5 @@
 //! Simulated runs of the quorum store with sound and unsound settings.
 
-use squall_checker::invariants;
 use squall_checker::model::{ModelChoice, RegisterGuarantees};
 use squall_checker::trace::NodeTraces;
 use squall_nemeses::fault::partition::{PartitionFault, PartitionShape};
@@ -444,7 +443,11 @@ fn each_setting_gives_exactly_the_predicted_register_guarantees() {
             let history = simulate_plan(&plan, &options).unwrap().history;
             unrefuted.retain(|it| {
                 let model = ModelChoice::WeakRegister(**it);
-                let results = invariants::check(&history, model, &Default::default());
+                let results = squall_checker::linearizability::general::check_model(
+                    &history,
+                    model,
+                    &Default::default(),
+                );
                 results.iter().all(|result| result.answer.verdict() != Verdict::Invalid)
             });
         }

@@ -19,10 +19,10 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow};
 use squall_checker::history::mark::REFUSED;
-use squall_workloads::{StoreClient, TransactionWorkloadKind};
+use squall_workloads::TransactionWorkloadKind;
 
 use self::certificates::CertificateAuthority;
-pub use self::certificates::CertificateStatus;
+pub(crate) use self::certificates::CertificateStatus;
 pub(crate) use self::claims::{CONCURRENT_KILLS, OptionalOperation, REMOVED_NODES};
 use self::client_processes::ClientProcessPool;
 use self::clients::{
@@ -30,7 +30,6 @@ use self::clients::{
     redirects, requests, server_setup,
 };
 pub(crate) use self::container::conflicting_image_variables;
-pub use self::custom_faults::CustomFault;
 pub(crate) use self::custom_faults::HOST_FAULTS;
 pub(crate) use self::defaults::option_values;
 pub(crate) use self::driver_table::DriverTable;
@@ -49,14 +48,13 @@ use self::file::{
 pub(crate) use self::file::{
     secret_table, service_table, setting_guarantee, setting_table, upgrade_table,
 };
+pub(crate) use self::format::ClusterFile;
 use self::format::CommandVariables;
-pub use self::format::{ClusterFile, HttpFailure, HttpTable};
-pub use self::guarantee::{LockLease, StoreGuarantee};
+pub(crate) use self::guarantee::{LockLease, StoreGuarantee};
 pub(crate) use self::guarantee::{NO_GUARANTEE, is_valid_guarantee};
 pub(crate) use self::hold::HeldCommand;
 use self::leaders::LeaderTracker;
 pub(crate) use self::log_table::LogRules;
-pub use self::log_table::{LeaderLogPattern, LogPattern, LogSection};
 use self::members::JoiningNodes;
 pub(crate) use self::nodes::relative_paths;
 use self::nodes::{
@@ -79,12 +77,13 @@ pub(crate) use self::requests::{ERROR_IN_RESPONSE, RequestTransport, UNMATCHED_R
 pub(crate) use self::service_checks::is_kernel_path;
 pub(crate) use self::service_mounts::MountLayout;
 pub(crate) use self::services::{ClusterService, natural_sort_key};
-pub use self::settings::ClusterFileSettings;
-pub use self::span::ClusterFileDuration;
+pub(crate) use self::settings::ClusterFileSettings;
+pub(crate) use self::span::ClusterFileDuration;
 use super::{
     AdminRequestOutcome, JoinMode, Member, MembershipView, NodeFiles, NodePeers, NodeStatus,
     System, SystemFuture, WorkloadRequirements,
 };
+use crate::client::StoreClient;
 use crate::parse::path::normalize;
 use crate::sandbox::launch::NodeCommandLine;
 use crate::sandbox::user::is_scratch;
@@ -307,7 +306,7 @@ impl System for ClusterFileAdapter {
     fn is_leader_now<'a>(&'a self, member: &'a Member) -> SystemFuture<'a, Result<Option<bool>>> {
         Box::pin(async move {
             let OpenRole { file, .. } = self.role_of(member);
-            if let Some(command) = &file.extensions().leads {
+            if let Some(command) = &file.leads {
                 return Ok(Some(self.refresh_groups(member, command).await));
             }
             let Some(leader) = &file.leader else { return self.is_leader(member).await };
@@ -463,11 +462,8 @@ impl System for ClusterFileAdapter {
         let OpenRole { file, image, .. } = self.role_of(member);
         let of_image = || image.as_ref()?.config().stop_signal.clone()?.try_into().ok();
         NodeStopPolicy {
-            signal: file.extensions().stop_signal.or_else(of_image).unwrap_or_default(),
-            grace_period: file
-                .extensions()
-                .stop_grace_period
-                .map(|it| Duration::from_millis(it.as_ms())),
+            signal: file.stop_signal.or_else(of_image).unwrap_or_default(),
+            grace_period: file.stop_grace_period.map(|it| Duration::from_millis(it.as_ms())),
         }
     }
 
@@ -589,12 +585,3 @@ impl System for ClusterFileAdapter {
         })
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    CertificateStatus as Shown, ClusterFileDuration as Span, ClusterFileSettings as Settings,
-    CustomFault as OwnFault, HttpFailure as Refusal, LeaderLogPattern as LeaderExpression,
-    LockLease as Lease, LogPattern as Expression, LogSection as LogTable,
-    StoreGuarantee as Promise,
-};

@@ -54,7 +54,7 @@ impl ClusterFileSettings {
         let allowance = self.timeout_with_recovery_time(Duration::ZERO);
         Ok(CustomFaultRunner {
             faults,
-            held: self.cluster.extensions().held_faults.clone(),
+
             slots: Default::default(),
             print_note: |_| {},
             has_ready_check: self.cluster.ready.is_some(),
@@ -144,7 +144,7 @@ impl ClusterFileSettings {
         if let Some(program) = &program {
             settings.cluster = settings.cluster.with_program(program);
         }
-        settings.cluster.usual.extensions.secret_values = self.secret_values()?;
+        settings.cluster.secret_values = self.secret_values()?;
         let version = settings.query_version(&path, program.as_deref());
         let node_roles = settings.roles();
         let open = |(name, service, file): (Option<String>, Option<ClusterService>, _)| {
@@ -154,7 +154,7 @@ impl ClusterFileSettings {
         };
         let roles: Vec<OpenRole> =
             settings.cluster.start_files().into_iter().map(open).collect::<Result<_>>()?;
-        let version = version.or_else(|| self.cluster.extensions().server_version.clone());
+        let version = version.or_else(|| self.cluster.server_version.clone());
         let version = version.or_else(|| {
             roles.iter().find_map(|open| open.image.as_ref()).map(NodeImage::display_name)
         });

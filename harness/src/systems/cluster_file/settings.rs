@@ -294,9 +294,8 @@ impl SystemSettings for ClusterFileSettings {
     }
 
     fn capabilities(&self) -> Vec<Capability> {
-        let more = self.cluster.extensions();
-        let of_roles = more.role.values().flat_map(|role| [&role.leader, &role.leads]);
-        let mut commands = of_roles.chain([&self.cluster.leader, &more.leads]);
+        let of_roles = self.cluster.role.values().flat_map(|role| [&role.leader, &role.leads]);
+        let mut commands = of_roles.chain([&self.cluster.leader, &self.cluster.leads]);
         let leader = commands.any(Option::is_some).then_some(Capability::Leader);
         if self.cluster.describes_existing_cluster() {
             let own = [
@@ -320,7 +319,7 @@ impl SystemSettings for ClusterFileSettings {
     /// Returns the crash behaviour that the simulated disks follow. The default is that of ext4,
     /// because most databases expect a journalling file system.
     fn disk_rules(&self) -> DurabilityRules {
-        self.cluster.extensions().disk_rules.unwrap_or(DurabilityRules::Ext4Ordered)
+        self.cluster.disk_rules.unwrap_or(DurabilityRules::Ext4Ordered)
     }
 
     fn unsupported_fault_reason(&self, fault: &FaultInfo) -> Option<String> {

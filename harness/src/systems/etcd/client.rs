@@ -10,11 +10,12 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use squall_workloads::{
     BoxFuture, ClientFunction, ClientOperation, ClientOutcome, IdempotencyKey, ObservedValue,
-    OperationArgument, OperationError, RequestResult, StoreClient, StoreRequest,
+    OperationArgument, OperationError, RequestResult, StoreRequest,
 };
 
 use super::super::http::{HttpConnection, HttpError, HttpResponse};
 use super::refusal::parse_rejection;
+use crate::client::StoreClient;
 
 /// A client bound to one etcd member. It never retries and never contacts another member.
 pub(super) struct EtcdClient {

@@ -79,7 +79,6 @@ impl ConnectionLimit {
 
 /// A server's count of the keys that it has dropped by design, such as by eviction.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct DroppedKeyCount {
     /// The cause, as the history names it.
     pub(crate) cause: &'static str,

@@ -6,12 +6,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use squall_workloads::{
-    BoxFuture, ClientOutcome, IdempotencyKey, OperationError, RequestResult, StoreClient,
-    StoreRequest,
+    BoxFuture, ClientOutcome, IdempotencyKey, OperationError, RequestResult, StoreRequest,
 };
 
 use super::super::wire::{WireConnection, WireError, WireErrorDetails, WireReply, WireRequest};
 use super::exchange::{SESSION_EXPIRED, send_as_wire_request, to_completion, to_operation_error};
+use crate::client::StoreClient;
 use crate::client::StoreSession;
 
 /// A client bound to one node of the built-in Raft store.

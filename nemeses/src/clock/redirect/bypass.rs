@@ -17,12 +17,14 @@ use nix::sys::ptrace::{self, Options};
 use nix::sys::signal::Signal;
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
+use procfs::process::MemoryMap;
 
 use super::follow::{EVENT_STOP, ignore_esrch, is_launcher, is_stop_signal};
 use super::raw;
-use super::vdso::find_mapping;
+use super::vdso::{find_vdso, read_mappings};
 use crate::clock::ClockBypasses;
 use crate::process_table::namespace_pids;
+use crate::process_table::{read_status, threads_of};
 use crate::{Error, Result};
 
 /// Time to sleep between polls when no traced thread has stopped. It is short compared with a
@@ -62,7 +64,7 @@ fn count_unpatched_processes(
         clock_page.display()
     )))?;
     for pid in namespace_pids(init_pid)? {
-        let read_maps = || fs::read_to_string(format!("/proc/{pid}/maps")).unwrap_or_default();
+        let read_maps = || read_mappings(pid.cast_signed()).unwrap_or_default();
         if runs_without_mapping(read_maps, clock_page.dev(), clock_page.ino()) {
             bypasses.n_unreached += 1;
             bypasses.program =
@@ -77,23 +79,22 @@ fn count_unpatched_processes(
 ///
 /// Reading that file takes several system calls, so the listing is cut short if the process exits
 /// meanwhile. A process that has exited has no mappings, which a second reading reveals.
-fn runs_without_mapping(mut read_maps: impl FnMut() -> String, device: u64, inode: u64) -> bool {
+fn runs_without_mapping(
+    mut read_maps: impl FnMut() -> Vec<MemoryMap>,
+    device: u64,
+    inode: u64,
+) -> bool {
     let mut lacks_file = || {
         let maps = read_maps();
-        !maps.is_empty() && !maps.lines().any(|line| is_mapping_of_file(line, device, inode))
+        !maps.is_empty() && !maps.iter().any(|it| is_mapping_of_file(it, device, inode))
     };
     lacks_file() && lacks_file()
 }
 
-/// Returns whether a line of `/proc/PID/maps` maps the given file. The format is `start-end rwxp
-/// offset major:minor inode path`, with hexadecimal device numbers.
-fn is_mapping_of_file(maps_line: &str, device: u64, inode: u64) -> bool {
-    let mut fields = maps_line.split_whitespace().skip(3);
-    let (Some(numbers), Some(found)) = (fields.next(), fields.next()) else {
-        return false;
-    };
-    let expected = format!("{:02x}:{:02x}", rustix::fs::major(device), rustix::fs::minor(device));
-    numbers == expected && found.parse() == Ok(inode)
+fn is_mapping_of_file(mapping: &MemoryMap, device: u64, inode: u64) -> bool {
+    let (major, minor) = mapping.dev;
+    rustix::fs::makedev(major.cast_unsigned(), minor.cast_unsigned()) == device
+        && mapping.inode == inode
 }
 
 #[derive(Default)]
@@ -232,8 +233,7 @@ fn clock_id(register: u64) -> libc::clockid_t {
 }
 
 fn thread_ids(pid: u32) -> Vec<i32> {
-    let entries = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
-    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
+    threads_of(pid).map(|thread| thread.tid).collect()
 }
 
 fn has_exited(thread: i32) -> bool {
@@ -242,15 +242,14 @@ fn has_exited(thread: i32) -> bool {
 }
 
 fn is_traced_by_us(thread: i32) -> bool {
-    let status = fs::read_to_string(format!("/proc/{thread}/status")).unwrap_or_default();
-    let tracer = status.lines().find_map(|line| line.strip_prefix("TracerPid:"));
+    let tracer = read_status(thread.cast_unsigned()).map(|status| status.tracerpid.to_string());
     let own = fs::read_link("/proc/thread-self").ok();
-    tracer.is_some_and(|tracer| own.is_some_and(|own| own.ends_with(tracer.trim())))
+    tracer.is_some_and(|tracer| own.is_some_and(|own| own.ends_with(tracer)))
 }
 
 fn is_in_vdso(pid: Pid, address: u64) -> bool {
-    let maps = fs::read_to_string(format!("/proc/{pid}/maps")).unwrap_or_default();
-    find_mapping(&maps, "[vdso]").is_some_and(|(first, last)| (first..last).contains(&address))
+    let mappings = read_mappings(pid.as_raw()).unwrap_or_default();
+    find_vdso(&mappings).is_some_and(|vdso| vdso.contains(&address))
 }
 
 fn program_name(pid: Pid) -> Option<String> {
@@ -260,14 +259,20 @@ fn program_name(pid: Pid) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use procfs::FromRead as _;
+
     use super::*;
+
+    fn parse(maps: &str) -> Vec<MemoryMap> {
+        procfs::process::MemoryMaps::from_read(maps.as_bytes()).unwrap().0
+    }
 
     #[test]
     fn a_process_that_exits_while_its_mappings_are_read_is_not_counted() {
         let program = "400000-401000 r--p 00000000 fe:00 12    /store\n";
         let both = format!("{program}7f2000-7f3000 r--s 00000000 00:1d 4711    /clock/n1\n");
         let is_counted = |readings: [&str; 2]| {
-            let mut readings = readings.into_iter().map(str::to_owned);
+            let mut readings = readings.into_iter().map(parse);
             let read_maps = || readings.next().unwrap_or_default();
             runs_without_mapping(read_maps, rustix::fs::makedev(0, 0x1d), 4711)
         };
@@ -279,13 +284,12 @@ mod tests {
 
     #[test]
     fn knows_the_mapping_of_a_file_by_its_device_and_inode() {
-        let line = "7f2000-7f3000 r--s 00000000 00:1d 4711    /clock/n1 (deleted)";
+        let line = &parse("7f2000-7f3000 r--s 00000000 00:1d 4711    /clock/n1 (deleted)\n")[0];
         let device = rustix::fs::makedev(0, 0x1d);
         assert!(is_mapping_of_file(line, device, 4711));
         assert!(
             !is_mapping_of_file(line, device, 471)
                 && !is_mapping_of_file(line, rustix::fs::makedev(0, 0x1e), 4711)
         );
-        assert!(!is_mapping_of_file("7f2000-7f3000 r--s", device, 4711));
     }
 }

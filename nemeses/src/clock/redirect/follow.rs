@@ -16,6 +16,7 @@ use nix::sys::ptrace::{self, Options};
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
+use procfs::process::Process;
 
 use super::install::install;
 use super::raw;
@@ -163,8 +164,7 @@ pub(super) fn is_launcher(pid: Pid) -> bool {
 /// (getauxval(3), `AT_EXECFN`).
 fn is_script(pid: Pid) -> bool {
     let read = || -> Option<[u8; 2]> {
-        let vector = fs::read(format!("/proc/{pid}/auxv")).ok()?;
-        let address = auxv_entry(&vector, libc::AT_EXECFN)?;
+        let address = *Process::new(pid.as_raw()).ok()?.auxv().ok()?.get(&libc::AT_EXECFN)?;
         let memory = File::open(format!("/proc/{pid}/mem")).ok()?;
         let path = read_path_at(&memory, address)?;
         let path = fs::read_link(format!("/proc/{pid}/cwd")).ok()?.join(path);
@@ -175,15 +175,6 @@ fn is_script(pid: Pid) -> bool {
         Some(begin)
     };
     read() == Some(*b"#!")
-}
-
-/// Looks up an entry in the auxiliary vector, which consists of pairs of 64-bit words.
-fn auxv_entry(vector: &[u8], kind: u64) -> Option<u64> {
-    let words: Vec<u64> = vector
-        .chunks_exact(8)
-        .map(|word| u64::from_ne_bytes(word.try_into().expect("chunks have 8 bytes")))
-        .collect();
-    words.chunks_exact(2).find(|pair| pair[0] == kind).map(|pair| pair[1])
 }
 
 fn read_path_at(memory: &File, address: u64) -> Option<PathBuf> {
@@ -207,12 +198,5 @@ mod tests {
     #[test]
     fn launchers_are_sorted_so_that_a_person_finds_them() {
         assert!(LAUNCHERS.is_sorted());
-    }
-
-    #[test]
-    fn finds_a_value_in_the_auxiliary_vector() {
-        let vector: Vec<u8> =
-            [33u64, 7, libc::AT_EXECFN, 9, 0, 0].into_iter().flat_map(u64::to_ne_bytes).collect();
-        assert_eq!((auxv_entry(&vector, libc::AT_EXECFN), auxv_entry(&vector, 5)), (Some(9), None));
     }
 }

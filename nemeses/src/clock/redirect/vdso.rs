@@ -1,7 +1,14 @@
 //! Locates a process's vDSO and parses its symbol table (vdso(7), elf(5)).
 
 use std::fs::File;
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
+
+use object::LittleEndian;
+use object::elf::{FileHeader64, SHT_DYNSYM, Sym64};
+use object::read::elf::{FileHeader as _, Sym as _};
+use procfs::FromRead as _;
+use procfs::process::{MMapPath, MemoryMap, MemoryMaps};
 
 use crate::{Error, Result};
 
@@ -34,22 +41,21 @@ impl Vdso {
     /// Reads the vDSO of a stopped process.
     pub(super) fn read(pid: i32) -> Result<Vdso> {
         let fail = || format!("read the vDSO of process {pid}");
-        let maps = std::fs::read_to_string(format!("/proc/{pid}/maps"))
-            .map_err(Error::wrap_os_error(fail()))?;
-        let range = find_mapping(&maps, "[vdso]").ok_or_else(|| {
+        let maps = read_mappings(pid).map_err(Error::wrap_os_error(fail()))?;
+        let range = find_vdso(&maps).ok_or_else(|| {
             Error::Unusable(format!(
                 "process {pid} has no vDSO: the kernel was started with `vdso=0`"
             ))
         })?;
         let mut image = vec![
             0;
-            usize::try_from((range.1 - range.0).min(BYTES_MAX))
+            usize::try_from((range.end - range.start).min(BYTES_MAX))
                 .expect("the length is at most BYTES_MAX")
         ];
         let memory =
             File::open(format!("/proc/{pid}/mem")).map_err(Error::wrap_os_error(fail()))?;
-        memory.read_exact_at(&mut image, range.0).map_err(Error::wrap_os_error(fail()))?;
-        Vdso::parse(&image, range.0).ok_or_else(|| {
+        memory.read_exact_at(&mut image, range.start).map_err(Error::wrap_os_error(fail()))?;
+        Vdso::parse(&image, range.start).ok_or_else(|| {
             Error::Unusable(format!(
                 "the vDSO of process {pid} is not a 64-bit library with a symbol table"
             ))
@@ -74,13 +80,8 @@ impl Vdso {
     }
 
     fn parse(image: &[u8], base: u64) -> Option<Vdso> {
-        const ELF64_LITTLE: [u8; 6] = [0x7f, b'E', b'L', b'F', 2, 1];
-        let image = ElfImage(image);
-        if image.0.get(..6)? != ELF64_LITTLE {
-            return None;
-        }
-        let symbols = image.symbols()?;
-        let syscall = image.0.windows(2).position(|pair| pair == [0x0f, 0x05])?;
+        let symbols = read_symbols(image)?;
+        let syscall = image.windows(2).position(|pair| pair == [0x0f, 0x05])?;
         Some(Vdso { base, symbols, syscall_address: base.wrapping_add(syscall as u64) })
     }
 }
@@ -92,84 +93,37 @@ impl VdsoSymbol {
     }
 }
 
-/// Returns the start and end address of the mapping called `name` in `/proc/PID/maps`.
-pub(super) fn find_mapping(maps: &str, name: &str) -> Option<(u64, u64)> {
-    let line = maps.lines().find(|line| line.ends_with(name))?;
-    let (first, last) = line.split(' ').next()?.split_once('-')?;
-    let (first, last) = (u64::from_str_radix(first, 16).ok()?, u64::from_str_radix(last, 16).ok()?);
-    (last > first).then_some((first, last))
+pub(super) fn read_mappings(pid: i32) -> std::io::Result<Vec<MemoryMap>> {
+    let maps = MemoryMaps::from_file(format!("/proc/{pid}/maps"));
+    maps.map(|it| it.0).map_err(std::io::Error::other)
 }
 
-/// The bytes of an ELF image. In the vDSO, addresses relative to the base equal file offsets.
-struct ElfImage<'a>(&'a [u8]);
+/// Returns the addresses of the vDSO.
+pub(super) fn find_vdso(mappings: &[MemoryMap]) -> Option<Range<u64>> {
+    let (start, end) = mappings.iter().find(|it| it.pathname == MMapPath::Vdso)?.address;
+    Some(start..end)
+}
 
-impl ElfImage<'_> {
-    fn read_bytes<const N: usize>(&self, offset: u64) -> Option<[u8; N]> {
-        let offset = usize::try_from(offset).ok()?;
-        self.0.get(offset..offset.checked_add(N)?)?.try_into().ok()
+/// Returns the defined symbols of the dynamic symbol table. In the vDSO, addresses relative to the
+/// base equal file offsets.
+fn read_symbols(image: &[u8]) -> Option<Vec<VdsoSymbol>> {
+    let header = FileHeader64::<LittleEndian>::parse(image).ok()?;
+    let sections = header.sections(LittleEndian, image).ok()?;
+    let table =
+        sections.symbols(LittleEndian, image, SHT_DYNSYM).ok().filter(|it| !it.is_empty())?;
+    let mut symbols = Vec::new();
+    for symbol in table.iter().filter(|symbol| !symbol.is_undefined(LittleEndian)) {
+        let entry_offset = std::ptr::from_ref(symbol).addr() - image.as_ptr().addr();
+        symbols.push(VdsoSymbol {
+            name: String::from_utf8_lossy(table.symbol_name(LittleEndian, symbol).ok()?)
+                .into_owned(),
+            value_offset: (entry_offset + std::mem::offset_of!(Sym64<LittleEndian>, st_value))
+                as u64,
+            value: symbol.st_value(LittleEndian),
+            size: symbol.st_size(LittleEndian),
+        });
     }
-
-    fn read_u16(&self, offset: u64) -> Option<u16> {
-        self.read_bytes(offset).map(u16::from_le_bytes)
-    }
-
-    fn read_u32(&self, offset: u64) -> Option<u32> {
-        self.read_bytes(offset).map(u32::from_le_bytes)
-    }
-
-    fn read_u64(&self, offset: u64) -> Option<u64> {
-        self.read_bytes(offset).map(u64::from_le_bytes)
-    }
-
-    fn read_c_string(&self, offset: u64) -> Option<String> {
-        let rest = self.0.get(usize::try_from(offset).ok()?..)?;
-        let end = rest.iter().position(|byte| *byte == 0)?;
-        Some(String::from_utf8_lossy(&rest[..end]).into_owned())
-    }
-
-    /// Returns the value of a tag in the dynamic section.
-    fn dynamic_entry(&self, tag: u64) -> Option<u64> {
-        const PT_DYNAMIC: u32 = 2;
-        let (headers, size, n) =
-            (self.read_u64(32)?, u64::from(self.read_u16(54)?), u64::from(self.read_u16(56)?));
-        let header = (0..n)
-            .map(|number| headers.wrapping_add(number * size))
-            .find(|header| self.read_u32(*header) == Some(PT_DYNAMIC))?;
-        let (section, bytes) = (self.read_u64(header + 16)?, self.read_u64(header + 40)?);
-        let entry = (0..bytes / 16)
-            .map(|number| section.wrapping_add(number * 16))
-            .find(|entry| self.read_u64(*entry) == Some(tag))?;
-        self.read_u64(entry + 8)
-    }
-
-    /// Returns all defined symbols in the dynamic symbol table.
-    fn symbols(&self) -> Option<Vec<VdsoSymbol>> {
-        const DT_HASH: u64 = 4;
-        const DT_STRTAB: u64 = 5;
-        const DT_SYMTAB: u64 = 6;
-        const ENTRY_BYTES: u64 = 24;
-        let (table, names) = (self.dynamic_entry(DT_SYMTAB)?, self.dynamic_entry(DT_STRTAB)?);
-        // `DT_HASH` holds the symbol count. With only a GNU hash table, derive the count from the
-        // string table, which directly follows the symbols.
-        let n = match self.dynamic_entry(DT_HASH) {
-            Some(hash) => u64::from(self.read_u32(hash + 4)?),
-            None => names.checked_sub(table)? / ENTRY_BYTES,
-        };
-        let mut symbols = Vec::new();
-        for entry in (0..n).map(|number| table.wrapping_add(number * ENTRY_BYTES)) {
-            let defined = self.read_u16(entry + 6)? != 0;
-            if defined {
-                symbols.push(VdsoSymbol {
-                    name: self
-                        .read_c_string(names.wrapping_add(u64::from(self.read_u32(entry)?)))?,
-                    value_offset: entry + 8,
-                    value: self.read_u64(entry + 8)?,
-                    size: self.read_u64(entry + 16)?,
-                });
-            }
-        }
-        Some(symbols)
-    }
+    Some(symbols)
 }
 
 #[cfg(test)]
@@ -196,29 +150,20 @@ mod tests {
 
     #[test]
     fn truncated_or_corrupt_images_are_handled_safely() {
-        let range =
-            find_mapping(&std::fs::read_to_string("/proc/self/maps").unwrap(), "[vdso]").unwrap();
-        let mut image = vec![0; usize::try_from(range.1 - range.0).unwrap()];
-        File::open("/proc/self/mem").unwrap().read_exact_at(&mut image, range.0).unwrap();
-        assert!(Vdso::parse(&image, range.0).is_some());
+        let range = find_vdso(&read_mappings(std::process::id().cast_signed()).unwrap()).unwrap();
+        let mut image = vec![0; usize::try_from(range.end - range.start).unwrap()];
+        File::open("/proc/self/mem").unwrap().read_exact_at(&mut image, range.start).unwrap();
+        assert!(Vdso::parse(&image, range.start).is_some());
         for length in [0, 5, 40, 64, 200, 500] {
-            assert!(Vdso::parse(&image[..length], range.0).is_none(), "{length} bytes");
+            assert!(Vdso::parse(&image[..length], range.start).is_none(), "{length} bytes");
         }
         for byte in 0..1000 {
             let mut damaged = image.clone();
             damaged[byte] ^= 0xff;
             // Any result is fine as long as parsing does not panic.
-            let _ = Vdso::parse(&damaged, range.0);
+            let _ = Vdso::parse(&damaged, range.start);
         }
         image[4] = 1;
-        assert!(Vdso::parse(&image, range.0).is_none(), "a 32-bit one");
-    }
-
-    #[test]
-    fn reads_a_line_of_the_kernels_maps() {
-        let maps = "7ffd6000-7ffd8000 r--p 00000000 00:00 0    [vvar]\n7ffd8000-7ffda000 r-xp 00000000 00:00 0    [vdso]\n";
-        assert_eq!(find_mapping(maps, "[vdso]"), Some((0x7ffd_8000, 0x7ffd_a000)));
-        assert_eq!(find_mapping(maps, "[stack]"), None);
-        assert_eq!(find_mapping("8-7 x [vdso]", "[vdso]"), None);
+        assert!(Vdso::parse(&image, range.start).is_none(), "a 32-bit one");
     }
 }

@@ -18,7 +18,6 @@ use crate::disk::unsynced::{CrashConstraints, SECTOR_BYTES};
 
 /// The data that one file lost in a power cut.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
-#[non_exhaustive]
 pub struct LostFile {
     /// The file's path before the cut, relative to the mount point. A path that ends with `/` is that
     /// of a directory, and stands for all files in it.

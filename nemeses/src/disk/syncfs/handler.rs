@@ -7,6 +7,7 @@ use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::Duration;
 
+use procfs::process::MountInfo;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::paths;
@@ -14,6 +15,7 @@ use crate::disk::core::errno;
 use crate::disk::mount::FS_TYPE;
 use crate::disk::serve::{SharedDiskState, SimulatedDisk};
 use crate::error::{Error, Result};
+use crate::process_table::read_status;
 use crate::seccomp::{PendingSyscall, SeccompListener};
 
 /// How long to wait for a node's remaining processes to exit once its init process has. A timeout
@@ -30,15 +32,6 @@ pub struct SyncInterceptionFds {
 }
 
 impl SimulatedDisk {
-    /// Starts a thread that syncs the whole disk whenever the node calls `sync` or `syncfs`, until
-    /// the node's last process exits. Call this once the mount is being served.
-    ///
-    /// # Errors
-    /// If the thread cannot be started.
-    pub fn spawn_sync_handler(&self, channels: SyncInterceptionFds) -> Result<()> {
-        self.spawn_syscall_handler(channels, None)
-    }
-
     /// Starts a thread that receives the system calls intercepted by
     /// [`syscalls::start_intercepting_syscalls`](crate::syscalls::start_intercepting_syscalls). It
     /// handles `sync` and `syncfs` itself, and forwards the rest to `other_calls_socket`.
@@ -116,11 +109,8 @@ impl SyncCallHandler {
     /// Forwards a call to the node's init, with the thread ID translated into the node's PID
     /// namespace.
     fn forward_to_init_process(&mut self, call: PendingSyscall) {
-        let status =
-            fs::read_to_string(format!("/proc/{}/status", call.thread)).unwrap_or_default();
-        let numbers =
-            status.lines().find_map(|line| line.strip_prefix("NSpid:")).unwrap_or_default();
-        let thread = numbers.split_whitespace().nth(1).and_then(|number| number.parse().ok());
+        let numbers = read_status(call.thread).and_then(|status| status.nspid).unwrap_or_default();
+        let thread = numbers.get(1).map(|number| number.cast_unsigned());
         let bytes = PendingSyscall { thread: thread.unwrap_or(call.thread), ..call }.to_bytes();
         if self.forward.as_mut().is_none_or(|socket| socket.write_all(&bytes).is_err()) {
             self.calls.pass_to_kernel(&call);
@@ -178,10 +168,8 @@ fn is_fd_on_disk(pid: u32, descriptor: i32) -> bool {
 
 /// Returns whether `mountinfo` lists `mount_id` as one of Squall's simulated disks.
 fn is_simulated_disk(mountinfo: &str, mount_id: &str) -> bool {
-    let mount = mountinfo.lines().find(|mount| mount.split(' ').next() == Some(mount_id));
-    mount
-        .and_then(|mount| mount.split_once(" - "))
-        .is_some_and(|(_, kind)| kind.split(' ').next() == Some(FS_TYPE))
+    let mut mounts = mountinfo.lines().filter_map(|line| MountInfo::from_line(line).ok());
+    mounts.any(|mount| mount.fs_type == FS_TYPE && mount_id.parse() == Ok(mount.mnt_id))
 }
 
 #[cfg(test)]

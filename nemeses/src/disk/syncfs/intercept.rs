@@ -3,27 +3,16 @@
 
 use std::fs::File;
 use std::io::{self, Write};
-use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
 use super::paths;
 use crate::error::{Error, Result};
-use crate::seccomp::{SeccompListener, SeccompRule};
+use crate::seccomp::SeccompRule;
 
 /// Returns the seccomp rules that match `sync` and `syncfs`.
 pub(crate) fn sync_rules() -> [SeccompRule; 2] {
     [libc::SYS_sync, libc::SYS_syncfs].map(|number| SeccompRule { number, conditions: Vec::new() })
-}
-
-/// Installs a seccomp filter that blocks each `sync` and `syncfs` until the holder of the returned
-/// descriptor responds. It covers this thread and its future children, but not existing threads.
-///
-/// # Errors
-/// If the kernel is older than 5.0, or a container runtime already has a seccomp listener.
-pub fn intercept_syncs() -> Result<OwnedFd> {
-    let listener = SeccompListener::install(&sync_rules(), false).and_then(|it| it.try_clone_fd());
-    listener.map_err(Error::wrap_os_error("intercept `sync` and `syncfs`"))
 }
 
 /// Starts a thread that writes back the dirty pages of each file whose path, relative to `mount`,

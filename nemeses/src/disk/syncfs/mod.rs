@@ -15,12 +15,5 @@ mod intercept;
 mod paths;
 
 pub use handler::SyncInterceptionFds;
+pub use intercept::spawn_write_back_thread;
 pub(crate) use intercept::sync_rules;
-pub use intercept::{intercept_syncs, spawn_write_back_thread};
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    SyncInterceptionFds as Caught, intercept_syncs as catch,
-    spawn_write_back_thread as write_back_when_asked,
-};

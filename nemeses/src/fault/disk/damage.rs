@@ -140,7 +140,3 @@ impl FaultBehaviour for MisdirectedWriteFault {
         resolve_disk_fault(&self.target, context, fault_state)
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{BitRotFault as BitRot, MisdirectedWriteFault as MisdirectedWrite};

@@ -271,7 +271,3 @@ impl FaultBehaviour for TornWriteFault {
         self.hits.resolve(context, |node| PowerCut::Torn(self.seed.wrapping_add(index_of(node))))
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{PowerLossFault as Power, PowerLossScope as Hits, TornWriteFault as Torn};

@@ -130,7 +130,3 @@ impl FaultBehaviour for DiskRateFault {
         resolve_disk_fault(&self.target, context, fault_state)
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{DiskFullFault as DiskFull, DiskRateFault as DiskRate, ReadOnlyFault as ReadOnly};

@@ -30,7 +30,6 @@ use crate::seccomp::{PendingSyscall, SeccompListener};
 
 /// Says to which endpoint a process belongs.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct EndpointIdentity {
     /// The endpoint's name in the relay.
     pub endpoint: String,

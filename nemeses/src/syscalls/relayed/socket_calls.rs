@@ -260,13 +260,8 @@ impl EndpointSupervisor {
 /// Answers a second `connect`, with which programs ask for the outcome of the first. After a failure,
 /// the kernel would make a new connection, which would bypass the relay.
 fn repeat_connect(inode: u64) -> io::Result<SyscallAnswer> {
-    let inode = inode.to_string();
-    let is_listed = |table: &&str| {
-        let sockets = fs::read_to_string(table).unwrap_or_default();
-        let mut lines = sockets.lines().filter(|line| line.contains(&inode));
-        lines.any(|line| line.split_whitespace().nth(9) == Some(&inode))
-    };
-    if ["/proc/net/tcp", "/proc/net/tcp6"].iter().any(is_listed) {
+    let tables = [procfs::net::tcp, procfs::net::tcp6].into_iter();
+    if tables.flat_map(|read| read().unwrap_or_default()).any(|socket| socket.inode == inode) {
         return Ok(SyscallAnswer::Continue);
     }
     Err(Errno::CONNABORTED.into())

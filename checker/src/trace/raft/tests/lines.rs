@@ -8,9 +8,9 @@ use serde_json::Value;
 use super::{COMMITTED_PUT, scenario_traces};
 use crate::trace::raft::RaftRules;
 use crate::trace::raft::event::RaftEventKind;
+use crate::trace::raft::fields::{ScannedValue, for_each_field, parse_pair};
 use crate::trace::raft::line::RaftTraceLine;
 use crate::trace::raft::names::RaftNameInterner;
-use crate::trace::raft::scan::{JsonFieldScanner, ScannedValue, parse_pair};
 
 const GOLDEN: &str = include_str!("../../../../../node/tests/golden/raft_trace.jsonl");
 
@@ -48,14 +48,14 @@ fn rejects_a_malformed_event_with_a_reason() {
     for (line, reason) in [
         ("", "expected a JSON object"),
         ("[1]", "expected a JSON object"),
-        ("{", "expected a field name"),
-        (r#"{"kind":"hard""#, "expected `,` or `}`"),
+        ("{", "the JSON object is incomplete"),
+        (r#"{"kind":"hard""#, "the JSON object is incomplete"),
         (r#"{"kind":"hard","term":4} x"#, "unexpected characters after the JSON object"),
         (r#"{"kind":"hard"}"#, "the field `term` is missing"),
         (r#"{"kind":"hard","term":"4"}"#, "expected an integer"),
         (r#"{"kind":"hard","term":4,"vote":7}"#, "expected a string"),
         (r#"{"kind":"hard","term":-4}"#, "expected an integer"),
-        (r#"{"kind":"hard","term":04}"#, "invalid number"),
+        (r#"{"kind":"hard","term":04}"#, "invalid JSON"),
         (
             r#"{"kind":"append","index":0,"term":1,"digest":"0123456789abcdef"}"#,
             "the field `index` is not a valid log index",
@@ -73,7 +73,7 @@ fn rejects_a_malformed_event_with_a_reason() {
             "the field `id` is not a valid message id",
         ),
         (r#"{"term":1}"#, "the field `kind` is missing"),
-        (r#"{"kind":"x","a":["#, "unterminated array or object"),
+        (r#"{"kind":"x","a":["#, "the JSON object is incomplete"),
         (r#"{"kind":"x","a":[}]}"#, "invalid array or object"),
         ("{\"kind\":\"a\u{1}\"}", "a string contains a control character"),
         (r#"{"kind":"\x"}"#, "a string contains an invalid escape sequence"),
@@ -122,10 +122,15 @@ fn the_scanner_agrees_with_serde_json() {
     assert!((10_000..39_000).contains(&n_accepted), "{n_accepted}");
 }
 
+fn fields_of(line: &[u8]) -> Option<Vec<(String, ScannedValue<'_>)>> {
+    let mut fields = Vec::new();
+    for_each_field(line, |name, value| fields.push((name.to_owned(), value))).ok()?;
+    Some(fields)
+}
+
 fn scan_to_json_map(line: &[u8]) -> Option<serde_json::Map<String, Value>> {
-    let mut fields = JsonFieldScanner::new(line).ok()?;
     let mut read = serde_json::Map::new();
-    while let Some((name, value)) = fields.next_field().ok()? {
+    for (name, value) in fields_of(line)? {
         let value = match value {
             ScannedValue::Text(text) => Value::String(text.into_owned()),
             ScannedValue::Number(number) => number.into(),
@@ -135,7 +140,7 @@ fn scan_to_json_map(line: &[u8]) -> Option<serde_json::Map<String, Value>> {
                 serde_json::from_str(text).ok()?
             }
         };
-        read.insert(name.into_owned(), value);
+        read.insert(name, value);
     }
     Some(read)
 }
@@ -188,13 +193,12 @@ fn extreme_numbers_cause_no_panic() {
 }
 
 #[test]
-fn integers_too_long_for_the_fast_path_are_still_integers() {
+fn the_largest_integers_are_still_integers() {
     for number in [10_u64.pow(18) - 1, 10_u64.pow(18), u64::MAX] {
         let line = format!(r#"{{"n":{number}}}"#);
-        let field = JsonFieldScanner::new(line.as_bytes()).unwrap().next_field().unwrap();
+        let field = fields_of(line.as_bytes()).unwrap().pop();
         assert_eq!(field, Some(("n".into(), ScannedValue::Number(number))));
     }
-    let field =
-        JsonFieldScanner::new(br#"{"n":18446744073709551616}"#).unwrap().next_field().unwrap();
+    let field = fields_of(br#"{"n":18446744073709551616}"#).unwrap().pop();
     assert_eq!(field, Some(("n".into(), ScannedValue::OtherNumber("18446744073709551616"))));
 }

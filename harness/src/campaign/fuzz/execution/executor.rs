@@ -114,7 +114,7 @@ impl<'a> CampaignExecutor<'a> {
                 return self.cut_off_jobs(&mut pool);
             }
             // A free slot means that the scheduler has no other job to start.
-            self.only_simulations_remain = !self.scheduler.tuning.simulated
+            self.only_simulations_remain = !self.scheduler.options.simulated
                 && pool.len() < jobs
                 && pool.running_tags().all(FuzzJob::is_exploration_batch);
             if pool.signals().wait()? > 0 {
@@ -165,7 +165,7 @@ impl<'a> CampaignExecutor<'a> {
                 match shrink.spawn_shrink_process(
                     &self.store,
                     *limit,
-                    &self.scheduler.tuning.live_args,
+                    &self.scheduler.options.live_args,
                 ) {
                     Ok(child) => child,
                     Err(error) => return self.store.record_shrink(shrink.with_error(&error)),
@@ -188,7 +188,7 @@ impl<'a> CampaignExecutor<'a> {
 
     /// Returns the options that the run `id` needs if it tests a running cluster.
     fn live_args(&self, id: RunId) -> &[String] {
-        if id.0 == RunPurpose::Canary { &[] } else { &self.scheduler.tuning.live_args }
+        if id.0 == RunPurpose::Canary { &[] } else { &self.scheduler.options.live_args }
     }
 
     /// Stops the jobs in progress within a bounded time, and records what they found. Returns
@@ -392,7 +392,7 @@ impl<'a> CampaignExecutor<'a> {
             return false;
         }
         let is_over = job.is_exploration_batch() && self.is_winding_down();
-        is_over || (!self.scheduler.tuning.simulated && elapsed > self.batch_time_limit())
+        is_over || (!self.scheduler.options.simulated && elapsed > self.batch_time_limit())
     }
 
     fn batch_time_limit(&self) -> Duration {
@@ -469,8 +469,7 @@ impl<'a> CampaignExecutor<'a> {
             message: outcome.describe(),
             violations: outcome.violations,
             group: None,
-            symptoms: Vec::new(),
-            other_violations: Vec::new(),
+
             stopped_serving: outcome.ending == RunEnding::StoppedServing,
             rests_on_guess: outcome.ending == RunEnding::RestsOnGuess,
             overloaded,

@@ -324,7 +324,7 @@ fn may_lack_transactions(planner: &Planner) -> bool {
 fn allows_strict_disk_rules(planner: &Planner) -> bool {
     let SystemPlan::ClusterFile(settings) = &planner.store else { return false };
     settings.cluster.claims_to_survive("power")
-        && settings.cluster.extensions().disk_rules.is_none()
+        && settings.cluster.disk_rules.is_none()
         && planner.disk_rules.is_none()
 }
 

@@ -17,7 +17,7 @@ use super::retry::retry_args;
 use super::shrink_queue::ShrinkBudget;
 use crate::campaign::fuzz::batch::{BATCH_SIZE, BatchId, BatchPurpose};
 use crate::campaign::fuzz::corpus::{Corpus, CorpusEntry};
-use crate::campaign::fuzz::driver::{AdvancedFuzzOptions, CampaignShard, FuzzOptions};
+use crate::campaign::fuzz::driver::{CampaignShard, FuzzOptions};
 use crate::campaign::fuzz::experiments::{experiment_id, plan_without, removed_family};
 use crate::campaign::fuzz::identify::identify_failures;
 use crate::campaign::fuzz::known::KnownFailure;
@@ -96,7 +96,6 @@ pub(in crate::campaign::fuzz) struct ActiveJobs {
 /// Picks the next job of a campaign.
 pub(in crate::campaign::fuzz) struct JobScheduler<'a> {
     pub(in crate::campaign::fuzz) options: &'a FuzzOptions,
-    pub(in crate::campaign::fuzz) tuning: &'a AdvancedFuzzOptions,
     pub(in crate::campaign::fuzz) corpus: Option<&'a Corpus>,
     /// The systems that the simulator supports.
     pub(in crate::campaign::fuzz) simulated_systems: Vec<String>,
@@ -105,12 +104,12 @@ pub(in crate::campaign::fuzz) struct JobScheduler<'a> {
 impl<'a> JobScheduler<'a> {
     pub(in crate::campaign::fuzz) fn new(
         options: &'a FuzzOptions,
-        tuning: &'a AdvancedFuzzOptions,
+
         corpus: Option<&'a Corpus>,
     ) -> JobScheduler<'a> {
         let simulated_systems =
             options.systems.iter().filter(|system| is_supported_system(system)).cloned().collect();
-        JobScheduler { options, tuning, corpus, simulated_systems }
+        JobScheduler { options, corpus, simulated_systems }
     }
 
     pub(in crate::campaign::fuzz) fn new_run_generator(&self, simulated: bool) -> RunGenerator<'_> {
@@ -157,7 +156,7 @@ impl<'a> JobScheduler<'a> {
         if let Some(job) = self.next_shrink_job(store, active) {
             return Ok(Some(job));
         }
-        if self.tuning.simulated || self.is_simulation_due(store, active) {
+        if self.options.simulated || self.is_simulation_due(store, active) {
             return self.next_exploration_batch_job(store, active);
         }
         if let Some(job) = self.next_corpus_replay_job(store, active) {
@@ -184,7 +183,7 @@ impl<'a> JobScheduler<'a> {
             let seed = format!("--seed={}", crate::seed::seed_for_run(self.options.seed, number));
             CANARY_ARGS.split(' ').map(str::to_owned).chain([seed]).collect()
         };
-        if self.tuning.simulated {
+        if self.options.simulated {
             let id = (BatchPurpose::Canary, u64::from(index));
             let is_new = !store.batches.contains_key(&id) && !active.batches.contains(&id);
             return is_new.then(|| FuzzJob::Batch { id, run_args: numbers.map(args).collect() });
@@ -232,7 +231,7 @@ impl<'a> JobScheduler<'a> {
         store: &CampaignStore,
         active: &ActiveJobs,
     ) -> Option<FuzzJob> {
-        if self.tuning.simulated {
+        if self.options.simulated {
             return None;
         }
         let is_due = self.due_failures(store, active);
@@ -371,7 +370,7 @@ impl<'a> JobScheduler<'a> {
             !store.batches.contains_key(&id) && !active.batches.contains(&id)
         };
         let Some(number) = numbers.find(is_new) else { return Ok(None) };
-        let runs = self.options.runs.filter(|_| self.tuning.simulated).unwrap_or(u64::MAX);
+        let runs = self.options.runs.filter(|_| self.options.simulated).unwrap_or(u64::MAX);
         let n_runs = runs.saturating_sub(number * BATCH_SIZE).min(BATCH_SIZE);
         if n_runs == 0 {
             return Ok(None);

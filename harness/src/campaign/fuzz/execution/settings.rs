@@ -31,7 +31,7 @@ pub(crate) fn setting_choices(
         let wrong = |why: String| usage(format!("{system}: {why}"), "see docs/cluster-file.md");
         let file = RunOptions::parse(&[system])?.test.read_cluster_file()?;
         let file = file.ok_or_else(|| wrong("`--set` and `--draw` need a cluster file".into()))?;
-        let table = &file.cluster.extensions().settings;
+        let table = &file.cluster.settings;
         for name in drawn.iter().filter(|_| index == 0) {
             let all = table.values_of(name).map_err(wrong)?;
             values.extend(all.into_iter().map(|value| (name.clone(), value.to_owned())));

@@ -87,7 +87,7 @@ impl JobScheduler<'_> {
         let was_tried = |hit: &FailedSimulation| {
             let tries = runs()
                 .filter(|run| run.why == RunPurpose::FromSimulator && run.number == hit.number);
-            self.tuning.simulated || tries.count() >= FIRST_FAILURE_RERUNS as usize
+            self.options.simulated || tries.count() >= FIRST_FAILURE_RERUNS as usize
         };
         let known = |group: &FailureKey| {
             store.is_accepted(group) || store.shrinks.values().any(|shrink| shrink.group == *group)
@@ -172,23 +172,12 @@ mod tests {
     use squall_checker::verdict::Verdict;
 
     use super::*;
-    use crate::campaign::fuzz::driver::{AdvancedFuzzOptions, CampaignShard, FuzzOptions};
+    use crate::campaign::fuzz::driver::FuzzOptions;
     use crate::campaign::fuzz::shrink_record::ShrinkStopReason;
     use crate::campaign::fuzz::store::tests::{open_store, sample_manifest, sample_record};
 
     fn options(budget: Option<Duration>, runs: Option<u64>) -> FuzzOptions {
-        let systems = vec!["raft".to_owned()];
-        let (with, out) = (Vec::new(), "unused".into());
-        FuzzOptions {
-            systems,
-            with,
-            budget,
-            runs,
-            jobs: 2,
-            seed: 7,
-            share: CampaignShard::ALL,
-            out,
-        }
+        FuzzOptions { budget, runs, jobs: 2, ..FuzzOptions::sample() }
     }
 
     /// Creates a campaign store with one failed run of 8 s for each entry of `groups`.
@@ -209,8 +198,7 @@ mod tests {
         store: &mut CampaignStore,
         end: &ShrinkStopReason,
     ) -> Vec<(u64, ShrinkBudget)> {
-        let tuning = AdvancedFuzzOptions::default();
-        let chooser = JobScheduler::new(options, &tuning, None);
+        let chooser = JobScheduler::new(options, None);
         let mut order = Vec::new();
         while let Some(job) = chooser.next_shrink_job(store, &ActiveJobs::default()) {
             let FuzzJob::Shrink { mut shrink, limit } = job else { panic!("it is no shrink") };

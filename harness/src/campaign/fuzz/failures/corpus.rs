@@ -8,7 +8,6 @@ use anyhow::{Context, Result};
 use squall_checker::sorting::LightSort as _;
 
 use super::known::{KnownFailure, KnownFailureList};
-use crate::campaign::fuzz::EarlierNames;
 use crate::campaign::fuzz::record::RunRecord;
 use crate::codec;
 use crate::exit::usage;
@@ -17,7 +16,8 @@ use crate::options::plan::{is_cluster_file, plan_from_args};
 use crate::plan::RunPlan;
 use crate::results::coverage::short_hash;
 use crate::results::failure_key::FailureKey;
-use crate::systems::SystemPlan;
+use crate::stored::campaign_names::EarlierNames;
+use crate::stored::campaign_records::system_of_untagged_plan;
 use crate::systems::cluster_file::ClusterFileSettings;
 use crate::systems::identity::{DEFAULT_FILE, system_identity};
 
@@ -249,22 +249,7 @@ fn system_of_plan<'a>(name: &str, plan: &RunPlan, systems: &'a [String]) -> Opti
     if name.contains("-of-") {
         return systems.iter().find(|system| name.contains(&system_tag(system, systems)));
     }
-    // Earlier releases wrote no tag, and named a default cluster file after its directory.
-    let uses_file = matches!(plan.system, SystemPlan::ClusterFile(_));
-    let find = |identity: &str| {
-        systems
-            .iter()
-            .find(|it| is_cluster_file(it) == uses_file && system_identity(it, systems) == identity)
-    };
-    find(plan.system.name()).or_else(|| {
-        let (SystemPlan::ClusterFile(saved), default) = (&plan.system, find(DEFAULT_FILE)?) else {
-            return None;
-        };
-        let own = format!("{}.toml", saved.name);
-        let has_own =
-            saved.files.join(&own).exists() || Path::new(default).with_file_name(own).exists();
-        (saved.files.ends_with(&saved.name) && !has_own).then_some(default)
-    })
+    system_of_untagged_plan(plan, systems)
 }
 
 /// Returns the name of the directory that has the default cluster file among `systems`, unless another

@@ -14,14 +14,15 @@ use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 
 use super::identify::failure_of;
-use crate::campaign::fuzz::{EarlierNames, RunPurpose, RunRecord};
+use crate::campaign::fuzz::{RunPurpose, RunRecord};
 use crate::codec;
 use crate::exit::usage;
 use crate::files;
 use crate::results::coverage;
 use crate::results::failure_key::FailureKey;
-use crate::results::older_names;
 use crate::statistics::{runs_needed_to_rule_out_rate, wilson_interval};
+use crate::stored::campaign_names::EarlierNames;
+use crate::stored::campaign_records::parse_known_failure;
 use crate::systems::identity::DEFAULT_FILE;
 
 /// Name of the known-failures file in a corpus directory.
@@ -73,18 +74,6 @@ impl KnownFailure {
         KnownFailure { name, key, message, ..KnownFailure::default() }
     }
 
-    /// Gives a line of an earlier release its key.
-    pub(in crate::campaign::fuzz) fn upgrade(mut self) -> KnownFailure {
-        if self.key == FailureKey::default() {
-            let key = older_names::parse_name(&self.name);
-            self.earlier_names =
-                vec![self.name.clone(), older_names::name_with_message(&key, &self.message)];
-            self.earlier_names.dedup();
-            self.set_key(key);
-        }
-        self
-    }
-
     /// Returns those of the `known` failures that `key` may be, and that are not considered fixed.
     pub(in crate::campaign::fuzz) fn open_matches<'a>(
         known: &'a [KnownFailure],
@@ -125,7 +114,7 @@ impl KnownFailure {
     }
 
     /// Renames the failure. It keeps its plan files, which are named after the old name.
-    pub(in crate::campaign::fuzz) fn set_key(&mut self, key: FailureKey) {
+    pub(crate) fn set_key(&mut self, key: FailureKey) {
         let old = std::mem::replace(&mut self.name, key.to_string());
         self.add_alias(if self.key.rule.is_empty() && self.key.system == old {
             old
@@ -247,9 +236,9 @@ enum KnownFailureLine {
 
 impl KnownFailureLine {
     fn parse(text: &str) -> KnownFailureLine {
-        match codec::from_json(text) {
-            Ok(known) => KnownFailureLine::Known(Box::new(KnownFailure::upgrade(known))),
-            Err(_) => KnownFailureLine::Verbatim(text.to_owned()),
+        match parse_known_failure(text.as_bytes()) {
+            Some(known) => KnownFailureLine::Known(Box::new(known)),
+            None => KnownFailureLine::Verbatim(text.to_owned()),
         }
     }
 

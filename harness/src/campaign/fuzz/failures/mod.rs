@@ -2,7 +2,7 @@
 
 pub(super) mod acceptance;
 pub(super) mod corpus;
-pub(super) mod earlier_names;
+
 pub(super) mod experiments;
 pub(super) mod groups;
 pub(super) mod identify;

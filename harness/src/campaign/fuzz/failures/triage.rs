@@ -9,13 +9,14 @@ use anyhow::{Context, Result};
 use chrono::{DateTime, NaiveDate, SecondsFormat, Utc};
 use serde::{Deserialize, Serialize};
 
-use crate::campaign::fuzz::{EarlierNames, RunRecord};
+use crate::campaign::fuzz::RunRecord;
 use crate::codec;
 use crate::command_line::SquallCommand;
 use crate::exit::usage;
 use crate::files;
 use crate::results::failure_key::FailureKey;
-use crate::results::older_names::parse_typed_name;
+use crate::results::typed_failure_name::parse_typed_name;
+use crate::stored::campaign_names::EarlierNames;
 
 /// The format version that this release reads.
 const FORMAT: u32 = 1;

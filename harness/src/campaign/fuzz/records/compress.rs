@@ -2,7 +2,6 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Instant;
 
@@ -10,9 +9,6 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 
 use crate::results::{self, LATEST, RunDirectory};
-
-/// Size of the blocks that `st_blocks` counts.
-const BLOCK_BYTES: u64 = 512;
 
 /// Compresses the nodes' data and traces of the latest run in `out`. `squall check` can still read
 /// the compressed traces.
@@ -94,21 +90,10 @@ impl Write for TimedEncoder {
     }
 }
 
-/// Returns the bytes allocated on disk for a file, or below a directory. Holes do not count.
-pub(in crate::campaign::fuzz) fn disk_usage(path: &Path) -> u64 {
-    match path.symlink_metadata() {
-        Ok(found) if found.is_dir() => {
-            let entries = fs::read_dir(path).into_iter().flatten().flatten();
-            entries.map(|entry| disk_usage(&entry.path())).sum()
-        }
-        Ok(found) => found.blocks() * BLOCK_BYTES,
-        Err(_) => 0,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::files::disk_usage;
 
     #[test]
     fn large_files_are_packed_and_nothing_is_lost() {

@@ -144,7 +144,7 @@ pub(crate) struct CampaignStartInfo {
     /// The hashes of the programs and files under test.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) inputs: Option<JobIdentity>,
-    /// See [`EarlierNames::checkouts`](crate::campaign::fuzz::EarlierNames::checkouts).
+    /// See [`EarlierNames::checkouts`](crate::stored::campaign_names::EarlierNames::checkouts).
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) checkouts: BTreeSet<String>,
 }

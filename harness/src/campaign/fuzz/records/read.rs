@@ -13,14 +13,16 @@ use super::batch::{BatchId, BatchRecord};
 use super::manifest::SHARDS_MAX;
 use super::manifest::{CampaignManifest, FORMAT, RecordCounts};
 use super::shrink_record::{ShrinkId, ShrinkRecord};
-use super::store::{BATCHES, KNOWN, MANIFEST, RECORDS, SHRINKS, saved_run_path};
+use super::store::{BATCHES, MANIFEST, RECORDS, SHRINKS, known_list, saved_run_path};
 use crate::campaign::fuzz::identify::{name_failures, rename_shrinks};
 use crate::campaign::fuzz::known::KnownFailure;
-use crate::campaign::fuzz::{EarlierNames, RunId, RunRecord};
+use crate::campaign::fuzz::{RunId, RunRecord};
 use crate::codec;
 use crate::exit::usage;
 use crate::report::formatting::plural;
 use crate::results::failure_key::FailureKey;
+use crate::stored::campaign_names::EarlierNames;
+use crate::stored::campaign_records::{parse_known_failure, parse_run_record};
 
 /// The replay of a corpus plan has at least this number, and a generated run a lower one.
 const CORPUS_NUMBERS_MIN: u64 = 1 << 40;
@@ -184,24 +186,25 @@ pub(crate) fn read_failed_runs(dirs: &[PathBuf]) -> CampaignRecords {
     const FAILED: &str = r#""group""#;
     // The reruns and experiments that passed show which fault a failure needs.
     const FAILED_OR_RERUN: [&str; 3] = [FAILED, r#""why":"again""#, r#""why":"experiment""#];
-    fn lines_with<T: DeserializeOwned>(path: &Path, texts: &[&str]) -> Vec<T> {
+    fn lines_with<T>(path: &Path, texts: &[&str], parse: LineParser<T>) -> Vec<T> {
         let bytes = fs::read(path).unwrap_or_default();
         let lines = String::from_utf8_lossy(&bytes);
         let lines = lines.lines().filter(|line| texts.iter().any(|text| line.contains(text)));
-        lines.filter_map(|line| codec::from_bytes(line.as_bytes()).ok()).collect()
+        lines.filter_map(|line| parse(line.as_bytes())).collect()
     }
     let mut all = CampaignRecords::default();
     for dir in dirs {
         let Ok(Some(manifest)) = read_manifest(dir) else { continue };
-        let runs: Vec<RunRecord> = lines_with(&dir.join(RECORDS), &FAILED_OR_RERUN);
-        let batches: Vec<BatchRecord> = lines_with(&dir.join(BATCHES), &[FAILED]);
-        let shrinks: Vec<ShrinkRecord> = lines_with(&dir.join(SHRINKS), &[FAILED]);
-        let known = lines_with(&dir.join(KNOWN), &[r#""name""#]).into_iter();
+        let runs: Vec<RunRecord> =
+            lines_with(&dir.join(RECORDS), &FAILED_OR_RERUN, parse_run_record);
+        let batches: Vec<BatchRecord> = lines_with(&dir.join(BATCHES), &[FAILED], parse_line);
+        let shrinks: Vec<ShrinkRecord> = lines_with(&dir.join(SHRINKS), &[FAILED], parse_line);
+        let known = lines_with(&known_list(dir), &[r#""name""#], parse_known_failure);
         let shard = CampaignRecords {
-            records: runs.into_iter().map(|record| (record.id(), record.upgrade())).collect(),
+            records: runs.into_iter().map(|record| (record.id(), record)).collect(),
             batches: batches.into_iter().map(|batch| (batch.id(), batch)).collect(),
             shrinks: shrinks.into_iter().map(|shrink| (shrink.id(), shrink)).collect(),
-            known: dir.join(KNOWN).exists().then(|| known.map(KnownFailure::upgrade).collect()),
+            known: known_list(dir).exists().then_some(known),
             ..CampaignRecords::default()
         };
         all.add_shard(dir, manifest, shard);
@@ -250,17 +253,14 @@ pub(in crate::campaign::fuzz) fn read_records(
     written: Option<RecordCounts>,
 ) -> Result<CampaignRecords> {
     let mut all = CampaignRecords::default();
-    let runs = JsonLinesFile::<RunRecord>::read(root.join(RECORDS))?;
-    let batches = JsonLinesFile::<BatchRecord>::read(root.join(BATCHES))?;
-    let shrinks = JsonLinesFile::<ShrinkRecord>::read(root.join(SHRINKS))?;
-    let known = JsonLinesFile::<KnownFailure>::read(root.join(KNOWN))?;
-    all.records = runs.lines.into_iter().map(|record| (record.id(), record.upgrade())).collect();
+    let runs = JsonLinesFile::read(root.join(RECORDS), parse_run_record)?;
+    let batches = JsonLinesFile::<BatchRecord>::read(root.join(BATCHES), parse_line)?;
+    let shrinks = JsonLinesFile::<ShrinkRecord>::read(root.join(SHRINKS), parse_line)?;
+    let known = JsonLinesFile::read(known_list(root), parse_known_failure)?;
+    all.records = runs.lines.into_iter().map(|record| (record.id(), record)).collect();
     all.batches = batches.lines.into_iter().map(|batch| (batch.id(), batch)).collect();
     all.shrinks = shrinks.lines.into_iter().map(|shrink| (shrink.id(), shrink)).collect();
-    all.known = root
-        .join(KNOWN)
-        .exists()
-        .then(|| known.lines.into_iter().map(KnownFailure::upgrade).collect());
+    all.known = known_list(root).exists().then_some(known.lines);
     let (found, written) = (all.counts(), written.unwrap_or_default());
     for (file, n_found, n_written) in [
         (runs.unreadable, found.runs, written.runs),
@@ -297,8 +297,14 @@ struct UnreadableLines {
     is_only_truncated: bool,
 }
 
-impl<T: DeserializeOwned> JsonLinesFile<T> {
-    fn read(path: PathBuf) -> Result<JsonLinesFile<T>> {
+type LineParser<T> = fn(&[u8]) -> Option<T>;
+
+fn parse_line<T: DeserializeOwned>(line: &[u8]) -> Option<T> {
+    codec::from_bytes(line).ok()
+}
+
+impl<T> JsonLinesFile<T> {
+    fn read(path: PathBuf, parse: LineParser<T>) -> Result<JsonLinesFile<T>> {
         let bytes = match fs::read(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             bytes => bytes.with_context(|| format!("cannot read {}", path.display()))?,
@@ -306,10 +312,10 @@ impl<T: DeserializeOwned> JsonLinesFile<T> {
         let (mut lines, mut numbers, mut last) = (Vec::new(), Vec::new(), 0);
         for (line, number) in bytes.split(|&byte| byte == b'\n').zip(1..) {
             last = number;
-            match codec::from_bytes(line) {
-                Ok(line) => lines.push(line),
-                Err(_) if line.trim_ascii().is_empty() => {}
-                Err(_) => numbers.push(number),
+            match parse(line) {
+                Some(line) => lines.push(line),
+                None if line.trim_ascii().is_empty() => {}
+                None => numbers.push(number),
             }
         }
         let is_only_truncated = numbers == [last];

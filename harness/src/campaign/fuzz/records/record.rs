@@ -16,9 +16,8 @@ use crate::command_line::SquallCommand;
 use crate::results::OutputFolder;
 use crate::results::coverage::RunCoverage;
 use crate::results::failure_key::FailureKey;
-use crate::results::older_names;
 use crate::results::run_outcome::{RunEnding, RunViolation};
-use crate::results::symptom::{FaultNeed, RunSymptom};
+use crate::results::symptom::FaultNeed;
 use crate::systems::program::WrappedProgram;
 
 /// The purpose of a run in a campaign.
@@ -84,11 +83,6 @@ pub(crate) struct RunRecord {
     /// The name of the run's first failure, for other programs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) group: Option<String>,
-    /// With `group` and `other_violations`, what earlier releases stored instead of `violations`.
-    #[serde(default, skip_serializing)]
-    pub(crate) symptoms: Vec<RunSymptom>,
-    #[serde(default, skip_serializing)]
-    pub(crate) other_violations: Vec<String>,
     /// The message of the finding that determined the verdict or, if there is none, the last output
     /// of the run.
     #[serde(default)]
@@ -176,23 +170,9 @@ impl RunRecord {
         }
     }
 
-    /// Gives a record of an earlier release its `violations`.
-    pub(in crate::campaign::fuzz) fn upgrade(mut self) -> RunRecord {
-        let unnamed = || format!("{}: a violation without a name", self.system());
-        let name = self.group.clone().or((self.verdict == Some(Verdict::Invalid)).then(unnamed));
-        if let Some(name) = name.filter(|_| self.violations.is_empty()) {
-            self.violations = older_names::violations_of(&name, &self.message, &self.symptoms);
-            let others =
-                self.other_violations.iter().flat_map(|it| older_names::violations_of(it, it, &[]));
-            self.violations.extend(others.map(|it| RunViolation { is_reported: false, ..it }));
-            self.count_failures(false);
-        }
-        self
-    }
-
     /// Decides which violations count as failures. One bug often violates several rules, so these are
     /// the first violated rule, assertions and log patterns, unless `all` must count.
-    pub(in crate::campaign::fuzz) fn count_failures(&mut self, all: bool) {
+    pub(crate) fn count_failures(&mut self, all: bool) {
         let root = self.violations.first().map(|it| it.key.rule.clone()).unwrap_or_default();
         for RunViolation { key, failure, .. } in &mut self.violations {
             if all || key.rule == root || key.rule == LOG_RULE || is_assertion_rule(&key.rule) {

@@ -45,7 +45,7 @@ pub(crate) fn write_sample_shard(
     };
     let mut store = open_store(dir, manifest, u64::MAX).expect("the store opens");
     if let Some(known) = known {
-        store.save_known_failures(known.to_vec()).expect("the list is written");
+        store.save_known_failures(known.to_vec(), None).expect("the list is written");
     }
     let canary = RunRecord {
         why: RunPurpose::Canary,

@@ -273,7 +273,7 @@ impl ShrinkRecord {
         };
         let subpath = |name: &str| format!("{}/{name}", self.folder);
         let others = state.others.into_iter().map(|(name, other)| {
-            let key = other.key.unwrap_or_else(|| crate::results::older_names::parse_name(&name));
+            let key = other.key.unwrap_or_else(|| crate::stored::failure_names::parse_name(&name));
             // Only the campaign knows the identity of the system, and its settings.
             let group = failure_of(&key.in_system_of(&self.group));
             OtherViolationFound {

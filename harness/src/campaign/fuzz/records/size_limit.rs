@@ -9,12 +9,12 @@ use std::path::PathBuf;
 use anyhow::Result;
 use squall_checker::sorting::LightSort as _;
 
-use super::compress::disk_usage;
 use super::store::{
     CampaignStore, FAILURES, KNOWN, PLANS, SMALLER, STORED_NAMES, SUMMARY_FILES, latest_run,
 };
 use crate::campaign::fuzz::{RunId, RunRecord};
 use crate::campaign::shrink::{EXAMPLE, OTHERS};
+use crate::files::disk_usage;
 use crate::results::ownership::remove_file_or_tree;
 use crate::results::{OutputFolder, RunDirectory};
 

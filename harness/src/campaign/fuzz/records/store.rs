@@ -38,6 +38,8 @@ pub(in crate::campaign::fuzz) const SHRINKS: &str = "shrunk.jsonl";
 pub(in crate::campaign::fuzz) const BATCHES: &str = "simulated.jsonl";
 /// File of the failures known from earlier campaigns.
 pub(in crate::campaign::fuzz) const KNOWN: &str = "known.jsonl";
+/// Replaces [`KNOWN`] in a directory that is also the corpus, whose own list has that name.
+const KNOWN_BEFORE: &str = "known-before.jsonl";
 /// Subdirectory for the copies of corpus plans.
 pub(in crate::campaign::fuzz) const PLANS: &str = "plans";
 /// Subdirectory for the examples of failures.
@@ -67,14 +69,21 @@ pub(crate) fn take_campaign_folder(
 ) -> Result<OutputFolder> {
     let mut names = STORED_NAMES.to_vec();
     names.push(RUNNING);
-    // If the directory is also the corpus, they share its list of known failures.
-    if !corpus.is_some_and(|corpus| files::is_same_file(corpus, out)) {
-        names.push(KNOWN);
-    }
+    names.push(known_list_name(out, corpus));
     if has_summaries {
         names.extend(SUMMARY_FILES);
     }
     OutputFolder::for_job(out, "--out", &names)
+}
+
+fn known_list_name(out: &Path, corpus: Option<&Path>) -> &'static str {
+    if corpus.is_some_and(|corpus| files::is_same_file(corpus, out)) { KNOWN_BEFORE } else { KNOWN }
+}
+
+/// Returns the file of the failures that were known when the campaign in `dir` began.
+pub(super) fn known_list(dir: &Path) -> PathBuf {
+    let before = dir.join(KNOWN_BEFORE);
+    if before.exists() { before } else { dir.join(KNOWN) }
 }
 
 /// Maximum number of run directories kept for each distinct failure: one to inspect and one to
@@ -231,11 +240,13 @@ impl CampaignStore {
     pub(in crate::campaign::fuzz) fn save_known_failures(
         &mut self,
         known: Vec<KnownFailure>,
+        corpus: Option<&Path>,
     ) -> Result<()> {
-        if self.root().join(KNOWN).exists() {
+        let name = known_list_name(self.root(), corpus);
+        if self.root().join(name).exists() {
             return Ok(());
         }
-        self.folder.write(KNOWN, &known.iter().map(json_line).collect::<String>())?;
+        self.folder.write(name, &known.iter().map(json_line).collect::<String>())?;
         self.known_failures = known;
         Ok(())
     }
@@ -503,8 +514,7 @@ pub(in crate::campaign::fuzz) mod tests {
             violations: Vec::new(),
             served_by: None,
             group: None,
-            symptoms: Vec::new(),
-            other_violations: Vec::new(),
+
             message: "it is broken".into(),
             settings: String::new(),
             stopped_serving: false,

@@ -10,8 +10,8 @@ use crate::campaign::replay::from_history::{ReconstructedPlan, reconstruct_plan}
 use crate::campaign::shrink::report::describe_fault;
 use crate::plan::{RunPlan, node_names};
 use crate::results::CheckInput;
-use crate::results::older_names::parse_name;
 use crate::results::run_outcome::{RunOutcome, RunViolation};
+use crate::stored::failure_names::parse_name;
 
 fn translate(text: &str, args: &str) -> ReconstructedPlan {
     let source = Box::new(std::io::Cursor::new(text.to_owned()));

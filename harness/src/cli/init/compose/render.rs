@@ -1,6 +1,7 @@
 //! Writes the text of a generated cluster file. Each guess gets a comment.
 
 use serde_json::{Map, Value, json};
+use toml_writer::{ToTomlKey as _, ToTomlValue as _, TomlKeyBuilder};
 
 use super::application::DRIVER_SKELETON;
 use super::client::ProposedWorkload;
@@ -46,13 +47,12 @@ type ServiceFields = Map<String, Value>;
 struct ClusterFileText(String);
 
 fn toml_key(key: &str) -> String {
-    let is_bare = |char: char| char.is_ascii_alphanumeric() || "-_".contains(char);
-    if !key.is_empty() && key.chars().all(is_bare) { key.to_owned() } else { codec::to_json(&key) }
+    TomlKeyBuilder::new(key).as_default().to_toml_key()
 }
 
 fn toml_value(value: &Value) -> String {
     match value {
-        Value::String(text) => toml::Value::from(text.as_str()).to_string(),
+        Value::String(text) => text.to_toml_value(),
         Value::Array(items) => {
             let items: Vec<String> = items.iter().map(toml_value).collect();
             match items.join(", ") {

@@ -96,3 +96,18 @@ fn a_program_follows_to_the_other_checkout() {
     assert_eq!(moved("/a/target/store"), Some("/x/b/target/store".into()));
     assert_eq!(moved("/usr/bin/store"), None);
 }
+
+#[test]
+fn another_store_of_the_same_repository_is_never_taken_for_the_plans() {
+    let in_other_store = |files| Checkouts {
+        saved: "a/db/squall.toml",
+        files,
+        current_dir: "b/other",
+        input_dir: "b/other",
+    };
+    let both = &["a/.git", "a/db/squall.toml", "b/.git", "b/db/squall.toml", "b/other/squall.toml"];
+    assert_eq!(decide(in_other_store(both)), ["b/db/squall.toml", "b/db"]);
+    assert_eq!(decide(in_other_store(&both[2..]))[0], "refused");
+    let renamed = &["a/.git", "a/db/squall.toml", "b/.git", "b/kv/squall.toml", "b/squall.toml*"];
+    assert_eq!(decide(in_other_store(renamed))[0], "refused");
+}

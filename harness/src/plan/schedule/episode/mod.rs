@@ -41,7 +41,6 @@ const DELAY_MS_MAX: u64 = 24 * 3_600 * 1_000;
 /// A fault's part in an episode: a few faults that overlap or follow each other closely.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct EpisodeStep {
     /// The episode's number. An episode starts when the store has recovered from all episodes with
     /// lower numbers.
@@ -63,7 +62,6 @@ pub struct EpisodeStep {
 /// A point in time, relative to the progress of a fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct FaultMoment {
     /// The `id` of the fault.
     pub fault: u64,
@@ -77,7 +75,6 @@ pub struct FaultMoment {
 /// An event in the course of a fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum FaultMilestone {
     /// The fault has taken effect.
     Injected,
@@ -104,7 +101,6 @@ pub enum FaultMilestone {
 /// The node that a step of an episode targets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
-#[non_exhaustive]
 pub enum StepTarget {
     /// The leader among the nodes that no fault has stopped or cut off. The fault waits for one to
     /// be elected. If the system does not report its leader, the nodes that acknowledge writes take

@@ -66,7 +66,7 @@ fn history(workload: &str, rows: &str) -> History {
 
 fn cause(workload: &str, rows: &str) -> (String, String) {
     let report = Report::from_history(&history(workload, rows), NodeTraceAvailability::Missing);
-    let cause = report.objects.evidence.cause;
+    let cause = report.evidence.cause;
     (cause.nodes.unwrap_or_default(), cause.fault.unwrap_or_default())
 }
 
@@ -246,8 +246,7 @@ fn every_output_has_the_cause_and_calls_a_delete_a_delete() {
 }
 
 fn symptoms(history: &History) -> Vec<String> {
-    let cause =
-        Report::from_history(history, NodeTraceAvailability::Missing).objects.evidence.cause;
+    let cause = Report::from_history(history, NodeTraceAvailability::Missing).evidence.cause;
     cause.symptoms.iter().map(|it| it.symptom.to_string()).collect()
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use anyhow::{Context, Result};
 use squall_nemeses::{DesiredState, FaultMechanism, ProbeEvidence, ResolvedFault};
 
-use super::links::{probe_changed_links, probe_healed_links};
+use super::links::{probe_healed_links, probe_injected_links};
 use super::{FaultStateUpdate, FaultToVerify, Injector, InjectorFuture};
 use crate::run::faults::network::RunNetwork;
 use crate::run::faults::probe::FaultVerification;
@@ -56,10 +56,8 @@ impl Injector for PartitionInjector {
         fault: &'a mut FaultToVerify<'_>,
     ) -> InjectorFuture<'a, FaultVerification> {
         Box::pin(async {
-            let changed = probe_changed_links(&self.network, &mut fault.update).await?;
-            fault.update.evidence.extend(changed);
+            probe_injected_links(&self.network, fault).await?;
             fault.update.evidence.push(self.probe_partition(&fault.update.after).await?);
-            fault.update.evidence.extend(self.network.find_bypass(&fault.resolved.state));
             Ok(fault.conclude_injection())
         })
     }

@@ -38,7 +38,7 @@ impl Injector for LinkInjector {
             let (network, turned) = (Arc::clone(&self.network), update.change.turned.clone());
             let changed = run_blocking(move || network.apply_links(&links, &turned)).await;
             let (links, prepared) = changed.context("cannot reconfigure the network links")?;
-            (update.links, update.reset_probe_connections) = (links, prepared);
+            (update.links, update.reset_probe_connections) = (Some(links), prepared);
             Ok(())
         })
     }
@@ -48,9 +48,7 @@ impl Injector for LinkInjector {
         fault: &'a mut FaultToVerify<'_>,
     ) -> InjectorFuture<'a, FaultVerification> {
         Box::pin(async {
-            let changed = probe_changed_links(&self.network, &mut fault.update).await?;
-            fault.update.evidence.extend(changed);
-            fault.update.evidence.extend(self.network.find_bypass(&fault.resolved.state));
+            probe_injected_links(&self.network, fault).await?;
             Ok(fault.conclude_injection())
         })
     }
@@ -86,9 +84,20 @@ impl Injector for LinkInjector {
     }
 }
 
+/// Adds the evidence that the links have changed, and that no traffic avoids them.
+pub(super) async fn probe_injected_links(
+    network: &Arc<RunNetwork>,
+    fault: &mut FaultToVerify<'_>,
+) -> Result<()> {
+    let changed = probe_changed_links(network, &mut fault.update).await?;
+    fault.update.evidence.extend(changed);
+    fault.update.evidence.extend(network.find_bypass(&fault.resolved.state));
+    Ok(())
+}
+
 /// Probes that each link whose degradation changed behaves as requested. Returns `None` if none
 /// changed.
-pub(super) async fn probe_changed_links(
+async fn probe_changed_links(
     network: &Arc<RunNetwork>,
     update: &mut FaultStateUpdate,
 ) -> Result<Option<ProbeEvidence>> {

@@ -86,7 +86,7 @@ impl MemberChangeRules {
         MemberChangeRules {
             can_transfer: plan.system.capabilities().contains(&Capability::Transfer),
             uses_commands: file.is_some(),
-            starts_before_join: file.is_some_and(|it| it.extensions().start_before_join),
+            starts_before_join: file.is_some_and(|it| it.start_before_join),
             keeps_removed_nodes: file.is_some_and(|it| it.claims_to_survive(REMOVED_NODES)),
             patience: Duration::from_millis(StorePace::from_plan(plan).patience_ms),
             recovery_bound: Duration::from_millis(plan.timing.recovery_bound_ms),

@@ -6,17 +6,14 @@ use std::path::PathBuf;
 use anyhow::{Context, Result};
 use squall_nemeses::fabric::LeafRouter;
 use squall_nemeses::link_control::{
-    BackEnd, LinkChangeSummary, LinkController, ShapingCapabilities, ShapingMechanism,
+    BackEnd, LinkController, ShapingCapabilities, ShapingMechanism,
 };
-use squall_nemeses::link_quality::{DirectedLink, LinkQuality};
 use squall_nemeses::relay::LoopbackRelay;
 use squall_nemeses::switch::Switch;
 use squall_nemeses::{Fabric, KernelNetwork, Network, NetworkKind, netns};
 
 use crate::plan::RunPlan;
 use crate::sandbox::{SandboxNetwork, relay};
-
-const RELAY_NAME: &str = "relay";
 
 pub(super) enum NetworkBackEnd {
     Kernel(KernelNetwork),
@@ -43,34 +40,18 @@ impl NetworkBackEnd {
         }
     }
 
-    /// Returns the back end if it carries packets. The relay cannot implement the trait, whose
-    /// released enums have no name for it.
-    pub(super) fn as_network(&self) -> Option<&dyn Network> {
+    pub(super) fn network(&self) -> &dyn Network {
         match self {
-            NetworkBackEnd::Kernel(network) => Some(network),
-            NetworkBackEnd::Fabric(fabric) => Some(fabric),
-            NetworkBackEnd::Switch(switch) => Some(switch),
-            NetworkBackEnd::Relay(_) => None,
+            NetworkBackEnd::Kernel(network) => network,
+            NetworkBackEnd::Fabric(fabric) => fabric,
+            NetworkBackEnd::Switch(switch) => switch,
+            NetworkBackEnd::Relay(relay) => relay,
         }
-    }
-
-    pub(super) fn kind_name(&self) -> &'static str {
-        self.as_network().map_or(RELAY_NAME, |network| network.kind().name())
     }
 
     /// Returns the name of the mechanism that cuts links.
     pub(super) fn name(&self) -> &'static str {
-        self.as_network().map_or(RELAY_NAME, |network| network.back_end().name())
-    }
-
-    pub(super) fn apply(
-        &self,
-        links: &BTreeMap<DirectedLink, LinkQuality>,
-    ) -> Result<Option<LinkChangeSummary>> {
-        if let NetworkBackEnd::Relay(relay) = self {
-            relay.apply(links)?;
-        }
-        Ok(self.as_network().map(|network| network.apply(links)).transpose()?)
+        self.network().back_end().name()
     }
 
     /// Returns which traffic shaping features the kernel offers on this host. Returns `None` for

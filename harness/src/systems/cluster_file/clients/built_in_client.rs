@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use squall_workloads::{
-    BoxFuture, ClientOutcome, IdempotencyKey, OperationError, RequestResult, StoreClient,
-    StoreRequest,
+    BoxFuture, ClientOutcome, IdempotencyKey, OperationError, RequestResult, StoreRequest,
 };
 
 use super::redirect_targets::RedirectTarget;
 use super::redirects::redirect_to;
 use super::requests::add_leader_hint_or_fail_read;
+use crate::client::StoreClient;
 use crate::server_url::credentials;
 use crate::systems::cluster_file::connection_table::TlsMode;
 use crate::systems::cluster_file::leaders::LeaderTracker;
@@ -86,7 +86,7 @@ impl ClusterFile {
             (Some(host), Some(login)) => {
                 (host.clone(), credentials::look_up(login, &format!("{host}:{}", address.port())))
             }
-            _ => (address.ip().to_string(), self.extensions().connection.credentials()),
+            _ => (address.ip().to_string(), self.connection.credentials()),
         };
         for text in credentials.password.iter_mut().chain(&mut credentials.access_key) {
             *text = self.expand_secrets(text);
@@ -104,7 +104,7 @@ impl ClusterFileAdapter {
         let cluster = &self.settings.cluster;
         let protocol = cluster.protocol()?;
         Some(self.built_in.get_or_init(|| {
-            let table = &cluster.extensions().connection;
+            let table = &cluster.connection;
             let values = cluster.client_settings().expect("the settings were validated");
             let expand = |text: &String| cluster.expand_secrets(text);
             let settings = ProtocolSettings {
@@ -115,7 +115,7 @@ impl ClusterFileAdapter {
                 tls: self.tls_settings(),
                 allows_cleartext: table.cleartext_password,
                 run_id: cluster.live_run_id().map(str::to_owned),
-                live: cluster.live_run_id().and(cluster.extensions().live_terms.clone()),
+                live: cluster.live_run_id().and(cluster.live_terms.clone()),
                 binds_channel: table.channel_binding,
                 isolation: values.isolation,
                 session: values.session,
@@ -131,7 +131,7 @@ impl ClusterFileAdapter {
     }
 
     fn tls_settings(&self) -> Option<TlsSettings> {
-        let table = &self.settings.cluster.extensions().connection;
+        let table = &self.settings.cluster.connection;
         let issued = self.certificates.get().and_then(|it| Some(it.as_ref().ok()?.client_dir()));
         let path = |named: &Option<PathBuf>, default: &str| {
             let named = named.as_ref().map(|path| self.settings.files.join(path));

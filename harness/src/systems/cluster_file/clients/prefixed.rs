@@ -3,9 +3,10 @@
 
 use std::time::Duration;
 
-use squall_workloads::{
-    BoxFuture, IdempotencyKey, OperationError, RequestResult, StoreClient, StoreRequest,
-};
+use squall_workloads::{BoxFuture, IdempotencyKey, OperationError, RequestResult, StoreRequest};
+
+use crate::client::StoreClient;
+use crate::client::raw_exchange::RawExchange;
 
 /// A client wrapper that prefixes every key before sending a request.
 pub(in crate::systems::cluster_file) struct KeyPrefixingClient {
@@ -54,5 +55,9 @@ impl StoreClient for KeyPrefixingClient {
 
     fn abandon(&mut self) {
         self.client.abandon();
+    }
+
+    fn take_exchange(&mut self) -> RawExchange {
+        self.client.take_exchange()
     }
 }

@@ -15,8 +15,7 @@ use serde_json::json;
 use squall_checker::history::mark::REFUSED;
 use squall_workloads::{
     BoxFuture, ClientFunction, ClientOperation, ClientOutcome, IdempotencyKey, ObservedValue,
-    OperationArgument, OperationError, RequestResult, StoreClient, StoreRequest,
-    TransactionWorkloadKind,
+    OperationArgument, OperationError, RequestResult, StoreRequest, TransactionWorkloadKind,
 };
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
@@ -27,6 +26,7 @@ use super::redirects::redirect_to;
 use super::requests::{add_leader_hint_or_fail_read, parse_json_value};
 use super::response::ProgramResponse;
 use super::transactions;
+use crate::client::StoreClient;
 use crate::client::raw_exchange::RawExchange;
 use crate::systems::Member;
 use crate::systems::cluster_file::ClusterFileAdapter;
@@ -73,6 +73,7 @@ pub(in crate::systems::cluster_file) struct ProgramClient {
     worker: ClientProgramState,
     /// Whether the process is a replacement that has had no request from this client yet.
     is_replacement_unused: bool,
+    last_request: Option<String>,
 }
 
 impl ProgramClient {
@@ -83,6 +84,7 @@ impl ProgramClient {
     ) -> ProgramClient {
         let (name, worker) = (client_name.into(), ClientProgramState::Missing);
         ProgramClient {
+            last_request: None,
             programs: pool,
             name,
             node: node.into(),
@@ -310,8 +312,9 @@ impl StoreClient for ProgramClient {
                     transactions::encode_request(it, node, deadline)
                 }
             };
+            self.last_request = None;
             let answer = self.send_request(&line, deadline).await;
-            RawExchange::report(|it| it.request = Some(line));
+            self.last_request = Some(line);
             let (outcome, seen) = match (answer, request) {
                 (Err(note), _) => (ClientOutcome::Unknown(note), Vec::new()),
                 (Ok(answer), StoreRequest::Operation(it)) => (to_outcome(it, answer), Vec::new()),
@@ -345,6 +348,10 @@ impl StoreClient for ProgramClient {
 
     fn abandon(&mut self) {
         self.abandon_process();
+    }
+
+    fn take_exchange(&mut self) -> RawExchange {
+        RawExchange { request: self.last_request.take(), ..RawExchange::default() }
     }
 }
 

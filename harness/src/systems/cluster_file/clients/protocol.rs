@@ -61,12 +61,12 @@ fn is_transactional(workload: &str) -> bool {
 
 impl ClusterFile {
     pub(crate) fn protocol(&self) -> Option<WireProtocol> {
-        self.extensions().protocol
+        self.protocol
     }
 
     /// Returns the command of the program that serves change feeds.
     pub(crate) fn feed_command(&self) -> Option<&String> {
-        self.client.as_ref().or(self.extensions().feed_client.as_ref())
+        self.client.as_ref().or(self.feed_client.as_ref())
     }
 
     /// Fills in what a file with `protocol` may leave out.
@@ -76,31 +76,30 @@ impl ClusterFile {
                 self.lease = LockLease::try_from(REDIS_LEASE.to_owned()).ok();
             }
             Some(protocol) if protocol.is_sql() && !has_promises => {
-                self.usual.extensions.promises_source = Some(GuaranteeSource::Inferred);
+                self.promises_source = Some(GuaranteeSource::Inferred);
             }
             _ => {}
         }
     }
 
     pub(in crate::systems::cluster_file) fn validate_protocol(&self) -> Result<(), String> {
-        let more = self.extensions();
         let Some(protocol) = self.protocol() else {
             let fields = [
-                ("connection", !more.connection.is_empty()),
-                ("feed_client", more.feed_client.is_some()),
+                ("connection", !self.connection.is_empty()),
+                ("feed_client", self.feed_client.is_some()),
             ];
             return match fields.iter().find(|(_, is_set)| *is_set) {
                 Some((field, _)) => Err(format!("`{field}` needs `protocol`; add that field")),
                 None => Ok(()),
             };
         };
-        more.connection.validate(protocol, self.describes_existing_cluster())?;
+        self.connection.validate(protocol, self.describes_existing_cluster())?;
         let is_in_name = |it: char| it.is_ascii_lowercase() || it.is_ascii_digit() || it == '_';
-        if more.run_id.as_ref().is_some_and(|id| !id.chars().all(is_in_name)) {
+        if self.run_id.as_ref().is_some_and(|id| !id.chars().all(is_in_name)) {
             return Err("`run_id` is written by Squall; remove the field".into());
         }
         for name in client_setting_names(protocol) {
-            for value in more.settings.values_of(name).unwrap_or_default() {
+            for value in self.settings.values_of(name).unwrap_or_default() {
                 self.client_settings_with(Some((name, value)))?;
             }
         }
@@ -143,7 +142,7 @@ impl ClusterFile {
         let is_covered = |workload: &&str| match &self.promises {
             StoreGuarantee::Each(each) if *workload == SQL => each.contains_key(SQL),
             _ if *workload == SQL => false,
-            _ if self.extensions().promises_source == Some(GuaranteeSource::Inferred) => true,
+            _ if self.promises_source == Some(GuaranteeSource::Inferred) => true,
             StoreGuarantee::Each(each) => each.contains_key(*workload),
             StoreGuarantee::Linearizable => !(is_sql && is_transactional(workload)),
             StoreGuarantee::Isolated(level) => {
@@ -161,7 +160,7 @@ impl ClusterFile {
     /// Returns what a single PostgreSQL or InnoDB primary is documented to give at the current
     /// isolation level, if no guarantee is named. InnoDB's REPEATABLE READ allows lost updates.
     pub(in crate::systems::cluster_file) fn inferred_guarantee(&self) -> Option<StoreGuarantee> {
-        self.extensions().promises_source.filter(|it| *it == GuaranteeSource::Inferred)?;
+        self.promises_source.filter(|it| *it == GuaranteeSource::Inferred)?;
         let level = match (self.protocol()?, self.client_settings().ok()?.isolation) {
             (_, SqlIsolation::Serializable) => "ser",
             (WireProtocol::Postgres, SqlIsolation::RepeatableRead) => "si",
@@ -178,7 +177,7 @@ impl ClusterFile {
     /// Replaces the file's guarantees with the one that `--promises` names.
     pub(crate) fn choose_guarantee(&mut self, guarantee: StoreGuarantee) {
         self.promises = guarantee;
-        self.usual.extensions.promises_source = Some(GuaranteeSource::CommandLine);
+        self.promises_source = Some(GuaranteeSource::CommandLine);
     }
 
     /// Keeps the guarantee that the command line chose for an `earlier` run, and that run's names.
@@ -186,19 +185,15 @@ impl ClusterFile {
         &mut self,
         earlier: &ClusterFile,
     ) {
-        let is_chosen = |file: &ClusterFile| {
-            file.extensions().promises_source == Some(GuaranteeSource::CommandLine)
-        };
+        let is_chosen =
+            |file: &ClusterFile| file.promises_source == Some(GuaranteeSource::CommandLine);
         if is_chosen(earlier) && !is_chosen(self) {
             self.choose_guarantee(earlier.promises.clone());
         }
-        self.usual
-            .extensions
-            .skippable_operations
-            .clone_from(&earlier.extensions().skippable_operations);
-        self.usual.extensions.run_id.clone_from(&earlier.extensions().run_id);
-        self.usual.extensions.live_terms.clone_from(&earlier.extensions().live_terms);
-        self.usual.extensions.server_version.clone_from(&earlier.extensions().server_version);
+        self.skippable_operations.clone_from(&earlier.skippable_operations);
+        self.run_id.clone_from(&earlier.run_id);
+        self.live_terms.clone_from(&earlier.live_terms);
+        self.server_version.clone_from(&earlier.server_version);
     }
 
     /// Returns whether "linearizable" covers the transactions of `workload`, which makes them
@@ -221,10 +216,10 @@ impl ClusterFile {
 
     /// Names a current setting that declares a weaker guarantee than `--promises` asks for.
     pub(crate) fn describe_overruled_setting(&self) -> Option<String> {
-        if self.extensions().promises_source != Some(GuaranteeSource::CommandLine) {
+        if self.promises_source != Some(GuaranteeSource::CommandLine) {
             return None;
         }
-        let table = crate::codec::to_value(&self.extensions().settings);
+        let table = crate::codec::to_value(&self.settings);
         self.current_settings().into_iter().find_map(|(name, value)| {
             let mut entries = table[&name].as_array()?.iter();
             let entry =

@@ -10,14 +10,15 @@ use std::time::{Duration, Instant};
 
 use squall_checker::history::mark::REFUSED;
 use squall_workloads::{
-    BoxFuture, ClientOutcome, IdempotencyKey, OperationError, RequestResult, StoreClient,
-    StoreRequest,
+    BoxFuture, ClientOutcome, IdempotencyKey, OperationError, RequestResult, StoreRequest,
 };
 
 use super::built_in_client::BuiltInClient;
 use super::program_client::ProgramClient;
 use super::redirect_targets::{RedirectTarget, RedirectTargets};
 use super::requests::RequestClient;
+use crate::client::StoreClient;
+use crate::client::raw_exchange::RawExchange;
 use crate::systems::Member;
 use crate::systems::cluster_file::ClusterFileAdapter;
 use crate::systems::protocols::REDIRECT;
@@ -198,6 +199,10 @@ impl StoreClient for RedirectFollowingClient {
 
     fn abandon(&mut self) {
         self.client.at(&self.current).abandon();
+    }
+
+    fn take_exchange(&mut self) -> RawExchange {
+        self.client.at(&self.current).take_exchange()
     }
 }
 

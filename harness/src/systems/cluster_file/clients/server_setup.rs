@@ -47,7 +47,7 @@ struct ServerProblem {
 impl ClusterFile {
     /// Returns the part of the names that is unique to a run against a running cluster.
     pub(in crate::systems::cluster_file) fn live_run_id(&self) -> Option<&str> {
-        self.extensions().run_id.as_deref().filter(|_| self.describes_existing_cluster())
+        self.run_id.as_deref().filter(|_| self.describes_existing_cluster())
     }
 
     /// Returns the value of `$TABLES`: the run's SQL tables, separated by commas.
@@ -62,7 +62,7 @@ impl ClusterFile {
 
     /// Returns whether the run's tables are unlogged, to keep them out of a publication.
     pub(crate) fn has_unlogged_tables(&self) -> bool {
-        self.extensions().server_version.as_ref().is_some_and(|it| it.ends_with(UNLOGGED))
+        self.server_version.as_ref().is_some_and(|it| it.ends_with(UNLOGGED))
     }
 
     /// Describes what a built-in client creates on a running server.
@@ -289,8 +289,8 @@ impl ClusterFileSettings {
         if self.cluster.protocol().is_none() {
             return Ok(());
         }
-        self.cluster.usual.extensions.run_id = Some(new_run_id());
-        self.cluster.usual.extensions.live_terms = Some(terms);
+        self.cluster.run_id = Some(new_run_id());
+        self.cluster.live_terms = Some(terms);
         // `setup` may create the database, and runs only once the run has begun.
         if self.cluster.setup.is_some() {
             return Ok(());
@@ -308,8 +308,7 @@ impl ClusterFileSettings {
             Ok(version) => {
                 let mut version = squall_checker::escape::printable(&version, 80).to_string();
                 version += if settings.has_unlogged_tables() { UNLOGGED } else { "" };
-                self.cluster.usual.extensions.server_version =
-                    Some(version).filter(|it| !it.is_empty());
+                self.cluster.server_version = Some(version).filter(|it| !it.is_empty());
                 Ok(())
             }
             Err(ServerProblem { mut cause, fix }) => {

@@ -18,63 +18,38 @@ pub(in crate::systems::cluster_file) const NODE_VARIABLES: [&str; 5] =
     ["NODE", "ID", "IP", "HOST", "PORT"];
 
 /// A custom fault that is injected by running commands.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "OwnFault")]
-pub struct CustomFault {
+pub(crate) struct CustomFault {
     /// The command that starts the fault.
-    pub start: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub start: Option<String>,
     /// The command that heals the fault. It must also work if the fault never started. If omitted,
     /// the fault is assumed to end on its own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub end: Option<String>,
-    /// A health check that exits with 0 while the fault is not in effect. Squall uses it to verify
-    /// that the fault took effect and that it was healed. If omitted, Squall trusts the exit status
-    /// of `start` and `end`, and reports the fault as not verified.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub check: Option<String>,
-}
-
-/// A custom fault that is injected by running commands.
-#[derive(Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields, expecting = "struct CustomFault")]
-#[schemars(rename = "OwnFault")]
-pub(in crate::systems::cluster_file) struct FaultTable {
-    /// The command that starts the fault.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    start: Option<String>,
-    /// The command that heals the fault. It must also work if the fault never started. If omitted,
-    /// the fault is assumed to end on its own.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    end: Option<String>,
     /// Instead of `start` and `end`: a command that begins the fault, prints a line, and heals the
     /// fault when its input ends. Squall writes a newline to it twice a second.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    hold: Option<String>,
+    pub hold: Option<String>,
     /// With `hold`, for a running cluster: a command that must succeed on each node before the first
     /// fault. That of `partition` prints the host's addresses and the store's sockets.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    inspect: Option<String>,
+    pub inspect: Option<String>,
     /// A health check that exits with 0 while the fault is not in effect. Squall uses it to verify
     /// that the fault took effect and that it was healed. If omitted, Squall trusts the other
     /// commands, and reports the fault as not verified.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    check: Option<String>,
+    pub check: Option<String>,
 }
 
-type FaultTables = BTreeMap<String, FaultTable>;
-
-/// The faults whose `start` stands for `hold`, each with its `inspect` command.
-pub(crate) type HeldFaults = BTreeMap<String, Option<String>>;
-
-type FaultsAndHolds = (BTreeMap<String, CustomFault>, HeldFaults);
-
-impl FaultTable {
+impl CustomFault {
     pub(in crate::systems::cluster_file) fn deserialize_all<'de, D: Deserializer<'de>>(
         input: D,
-    ) -> Result<FaultTables, D::Error> {
-        let tables = FaultTables::deserialize(input)?;
-        for (name, FaultTable { start, end, hold, inspect, .. }) in &tables {
+    ) -> Result<BTreeMap<String, CustomFault>, D::Error> {
+        let tables = BTreeMap::deserialize(input)?;
+        for (name, CustomFault { start, end, hold, inspect, .. }) in &tables {
             let wrong = match (start.as_ref().or(end.as_ref()), hold) {
                 (Some(_), Some(_)) => "has `hold`, which replaces `start` and `end`",
                 (_, None) if start.is_none() => "needs `start` or `hold`",
@@ -86,32 +61,8 @@ impl FaultTable {
         Ok(tables)
     }
 
-    pub(in crate::systems::cluster_file) fn into_parts(tables: FaultTables) -> FaultsAndHolds {
-        let held = tables.iter().filter(|(_, table)| table.hold.is_some());
-        let held = held.map(|(name, table)| (name.clone(), table.inspect.clone())).collect();
-        let faults =
-            tables.into_iter().map(|(name, FaultTable { start, end, hold, check, .. })| {
-                (name, CustomFault { start: start.or(hold).unwrap_or_default(), end, check })
-            });
-        (faults.collect(), held)
-    }
-
-    pub(in crate::systems::cluster_file) fn from_parts(
-        (faults, held): FaultsAndHolds,
-    ) -> FaultTables {
-        let tables = faults.into_iter().map(|(name, CustomFault { start, end, check })| {
-            let (start, hold) =
-                if held.contains_key(&name) { (None, Some(start)) } else { (Some(start), None) };
-            let inspect = held.get(&name).cloned().flatten();
-            (name, FaultTable { start, end, hold, inspect, check })
-        });
-        tables.collect()
-    }
-}
-
-impl CustomFault {
     fn commands(&self) -> impl Iterator<Item = &String> {
-        std::iter::once(&self.start).chain(&self.end).chain(&self.check)
+        [&self.start, &self.hold, &self.end, &self.check].into_iter().flatten()
     }
 
     /// Returns whether the fault targets single nodes, i.e. a command uses a per-node variable.
@@ -137,8 +88,7 @@ impl ClusterFile {
             if fault.commands().any(|line| line.trim().is_empty()) {
                 return Err(format!("`fault.{name}` has an empty command"));
             }
-            let has_inspect = self.extensions().held_faults.get(name).is_some_and(Option::is_some);
-            if has_inspect && !self.describes_existing_cluster() {
+            if fault.inspect.is_some() && !self.describes_existing_cluster() {
                 return Err(format!("`fault.{name}.inspect` needs a running cluster in `nodes`"));
             }
             if self.has_host_fault(name) {
@@ -165,7 +115,7 @@ impl ClusterFile {
 
     /// Returns whether the fault `name` has a `hold` command.
     pub(crate) fn is_held(&self, name: &str) -> bool {
-        self.extensions().held_faults.contains_key(name)
+        self.fault.get(name).is_some_and(|fault| fault.hold.is_some())
     }
 
     /// Returns whether the file's commands carry out the built-in fault `kind` on a running cluster.
@@ -174,16 +124,16 @@ impl ClusterFile {
     }
 
     fn validate_host_fault(&self, name: &str, fault: &CustomFault) -> Result<(), String> {
-        let Some(check) = &fault.check else {
+        let (Some(hold), Some(check)) = (&fault.hold, &fault.check) else {
             return Err(format!("`fault.{name}` needs `check`, because it is a built-in fault"));
         };
         let uses = |line: &str, names: &[&str]| names.iter().any(|it| uses_variable(line, it));
         let hosts: BTreeSet<&str> = self.parse_hosts()?.into_iter().map(|it| it.0).collect();
         let wrong = match name {
-            _ if !uses(&fault.start, &NODE_VARIABLES) || !uses(check, &NODE_VARIABLES) => {
+            _ if !uses(hold, &NODE_VARIABLES) || !uses(check, &NODE_VARIABLES) => {
                 "`hold` and `check` must name their node, as with `$HOST`"
             }
-            "partition" if !uses(&fault.start, &["BLOCK"]) || !uses(check, &["OTHER"]) => {
+            "partition" if !uses(hold, &["BLOCK"]) || !uses(check, &["OTHER"]) => {
                 "`hold` must use `$BLOCK`, and `check` must use `$OTHER`"
             }
             "partition" if hosts.len() < self.nodes.len() => "each node needs a host of its own",
@@ -212,7 +162,7 @@ mod tests {
 
     #[test]
     fn a_fault_whose_commands_name_a_node_hits_nodes() {
-        let fault = |start: &str| CustomFault { start: start.into(), end: None, check: None };
+        let fault = |start: &str| CustomFault { start: Some(start.into()), ..Default::default() };
         assert!(fault("ssh $NODE reboot").targets_nodes() && fault("db ${ID}").targets_nodes());
         assert!(!fault("ssh db1 reboot $NODES $PEERS").targets_nodes());
         let end = CustomFault { end: Some("start $IP".into()), ..fault("stop") };

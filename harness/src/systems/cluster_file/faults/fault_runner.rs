@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use squall_checker::check::fault_remarks::{UNVERIFIED_HOLD, UNVERIFIED_START};
 use squall_nemeses::{AdminRequestResult, ProbeEvidence};
 
-use super::custom_faults::{CustomFault, HeldFaults, NODE_VARIABLES};
+use super::custom_faults::{CustomFault, NODE_VARIABLES};
 use super::hold::HeldCommand;
 use crate::runner::ProcessPolicy::KeepBackground;
 use crate::systems::cluster_file::format::CommandVariables;
@@ -35,7 +35,7 @@ type FaultSlot = Arc<tokio::sync::Mutex<Option<HeldCommand>>>;
 /// Runs the commands that start and heal a cluster file's custom faults.
 pub(crate) struct CustomFaultRunner {
     pub(in crate::systems::cluster_file) faults: BTreeMap<String, CustomFault>,
-    pub(in crate::systems::cluster_file) held: HeldFaults,
+
     /// Whether the file has `ready`. Without it, a paused node looks ready.
     pub(crate) has_ready_check: bool,
     /// Tells the user about a slow heal.
@@ -109,7 +109,7 @@ impl CustomFaultRunner {
     }
 
     pub(crate) fn is_held(&self, name: &str) -> bool {
-        self.held.contains_key(name)
+        self.faults.get(name).is_some_and(|fault| fault.hold.is_some())
     }
 
     /// Passes the risks that the user accepts to the commands, as `$ALLOW`.
@@ -121,7 +121,7 @@ impl CustomFaultRunner {
     }
 
     pub(crate) fn inspect_command(&self, name: &str) -> Option<&str> {
-        self.held.get(name)?.as_deref()
+        self.faults.get(name)?.inspect.as_deref()
     }
 
     /// Runs a fault's `inspect` command for `node`, if it has one, and returns its output.
@@ -159,7 +159,9 @@ impl CustomFaultRunner {
         let fault = self.faults.get(name).ok_or("the cluster file does not define this fault")?;
         let variables = self.variables.get(node).ok_or_else(|| format!("unknown node {node}"))?;
         let (field, line, expected) = match step {
-            CustomFaultStep::Start => ("start", Some(&fault.start), CheckExpectation::TakesEffect),
+            CustomFaultStep::Start => {
+                ("start", fault.start.as_ref(), CheckExpectation::TakesEffect)
+            }
             CustomFaultStep::End => ("end", fault.end.as_ref(), CheckExpectation::Healed),
         };
         let mut slot = self.slot(target).lock_owned().await;
@@ -193,9 +195,10 @@ impl CustomFaultRunner {
         (name, node): (&str, &str),
         block: &str,
     ) -> Result<HeldCommand, String> {
-        let fault = self.faults.get(name).ok_or("the cluster file does not define this fault")?;
+        let hold = self.faults.get(name).and_then(|fault| fault.hold.as_ref());
+        let hold = hold.ok_or("the cluster file does not define this fault")?;
         let variables = self.hold_variables(node, None).with("BLOCK", block.into());
-        let shell = variables.shell(&fault.start, &self.path, &self.files);
+        let shell = variables.shell(hold, &self.path, &self.files);
         let name = format!("`hold` of `fault.{name}`{}", self.describe_place(" on ", node));
         HeldCommand::spawn(name, shell, self.command_timeout())
             .map_err(|error| format!("cannot start a shell: {error}"))

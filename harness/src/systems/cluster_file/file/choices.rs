@@ -13,14 +13,13 @@ impl ClusterFileSettings {
             self.nodes = earlier.nodes;
         }
         let mut sizes = earlier.role_sizes();
-        sizes.retain(|(role, _)| self.cluster.extensions().role.contains_key(role));
+        sizes.retain(|(role, _)| self.cluster.role.contains_key(role));
         self.resize_roles(&sizes)?;
         self.cluster.usual.flush_after_setup |= earlier.cluster.usual.flush_after_setup;
         self.cluster.keep_protocol_choices_of(&earlier.cluster);
         let mut chosen = earlier.cluster.current_settings();
         chosen.retain(|name, _| {
-            self.cluster.extensions().settings.values_of(name).is_ok()
-                || self.cluster.is_client_setting(name)
+            self.cluster.settings.values_of(name).is_ok() || self.cluster.is_client_setting(name)
         });
         self.cluster.choose_settings(chosen)
     }

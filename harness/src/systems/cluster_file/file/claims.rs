@@ -78,7 +78,7 @@ impl ClusterFile {
     /// they are all that the built-in client has.
     fn operation_entries(&self) -> &[DeclaredOperation] {
         use DeclaredOperation::{Cas, Delete, List};
-        match (self.protocol(), self.extensions().operations.as_deref()) {
+        match (self.protocol(), self.operations.as_deref()) {
             (Some(_), None) if !self.protocol_workloads().contains(&"register") => &[],
             (Some(WireProtocol::S3), None) => &[Cas, Delete, List],
             (Some(_), None) => &[Cas, Delete],
@@ -88,10 +88,9 @@ impl ClusterFile {
 
     /// Returns whether a run goes on without `operation` if the server lacks it.
     pub(crate) fn may_skip(&self, operation: OptionalOperation) -> bool {
-        let more = self.extensions();
         let is_skippable =
-            more.skippable_operations.iter().any(|it| it.as_update() == Some(operation));
-        self.protocol().is_some() && (more.operations.is_none() || is_skippable)
+            self.skippable_operations.iter().any(|it| it.as_update() == Some(operation));
+        self.protocol().is_some() && (self.operations.is_none() || is_skippable)
     }
 
     /// Lets a built-in client skip those entries of `operations` that satisfy `is_skippable`.
@@ -100,9 +99,8 @@ impl ClusterFile {
         is_skippable: impl Fn(OptionalOperation) -> bool,
     ) {
         if self.protocol().is_some() {
-            let more = &mut self.usual.extensions;
-            more.skippable_operations = more.operations.clone().unwrap_or_default();
-            more.skippable_operations.retain(|it| it.as_update().is_some_and(&is_skippable));
+            self.skippable_operations = self.operations.clone().unwrap_or_default();
+            self.skippable_operations.retain(|it| it.as_update().is_some_and(&is_skippable));
         }
     }
 
@@ -134,7 +132,7 @@ impl ClusterFile {
 
     /// Returns whether `survives` covers `fault`, which is a fault kind or another of its entries.
     pub(crate) fn claims_to_survive(&self, fault: &str) -> bool {
-        let lists = |entry: &str| self.extensions().survives.iter().any(|listed| listed == entry);
+        let lists = |entry: &str| self.survives.iter().any(|listed| listed == entry);
         let is_implied = match fault_info(fault) {
             Ok(info) => {
                 info.mechanism == FaultMechanism::Disks
@@ -172,7 +170,7 @@ impl ClusterFile {
             }
         }
         let groups = [CONCURRENT_KILLS, REMOVED_NODES, DISK_FAULTS];
-        for entry in &self.extensions().survives {
+        for entry in &self.survives {
             if !groups.contains(&entry.as_str()) && fault_info(entry).is_err() {
                 let kinds = FAULTS.iter().chain(self.custom_fault_kinds()).map(|info| info.name);
                 let message = unknown_fault_message(entry, kinds.chain(groups));

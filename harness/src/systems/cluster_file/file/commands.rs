@@ -40,31 +40,30 @@ pub(in crate::systems::cluster_file) fn is_config_file(field: &str) -> bool {
 impl ClusterFile {
     /// Returns all commands and configuration files.
     pub(crate) fn templates_mut(&mut self) -> NamedTemplates<'_> {
-        let more = &mut self.usual.extensions;
         let own = vec![
             ("init", self.init.as_mut()),
             ("run", Some(&mut self.run).filter(|run| !run.is_empty())),
-            ("first_run", more.first_run.as_mut()),
+            ("first_run", self.first_run.as_mut()),
             ("ready", self.ready.as_mut()),
             ("setup", self.setup.as_mut()),
             ("client", self.client.as_mut()),
-            ("feed_client", more.feed_client.as_mut()),
+            ("feed_client", self.feed_client.as_mut()),
             ("leader", self.leader.as_mut()),
-            ("leads", more.leads.as_mut()),
+            ("leads", self.leads.as_mut()),
             ("members", self.members.as_mut()),
             ("join", self.join.as_mut()),
             ("leave", self.leave.as_mut()),
             ("version", self.version.as_mut()),
         ];
         let mut all = named("", own);
-        let requests = more.command.iter_mut().flat_map(RequestTable::requests_mut);
+        let requests = self.command.iter_mut().flat_map(RequestTable::requests_mut);
         all.extend(requests.map(|(name, line)| (format!("command.{name}"), line)));
-        all.extend(program_and_config_templates("", &mut more.programs, &mut more.config));
-        if let Some(DriverTable { run, finally, check, .. }) = &mut more.driver {
+        all.extend(program_and_config_templates("", &mut self.programs, &mut self.config));
+        if let Some(DriverTable { run, finally, check, .. }) = &mut self.driver {
             let own = [("run", run), ("finally", finally), ("check", check)];
             all.extend(named("driver.", own.map(|(name, line)| (name, line.as_mut())).into()));
         }
-        for (name, role) in &mut more.role {
+        for (name, role) in &mut self.role {
             let table = format!("role.{name}.");
             let own = vec![
                 ("init", role.init.as_mut()),
@@ -78,16 +77,16 @@ impl ClusterFile {
             let own = role.service.iter_mut().flat_map(ServiceTable::templates_mut);
             all.extend(own.map(|(field, text)| (format!("{table}service.{field}"), text)));
         }
-        for (name, service) in &mut more.service {
+        for (name, service) in &mut self.service {
             let own = service.templates_mut().into_iter();
             all.extend(own.map(|(field, text)| (format!("service.{name}.{field}"), text)));
         }
-        let mut held = BTreeMap::from_iter(&mut more.held_faults);
+
         for (name, fault) in &mut self.fault {
-            let inspect = held.remove(name);
             let steps = vec![
-                (if inspect.is_some() { "hold" } else { "start" }, Some(&mut fault.start)),
-                ("inspect", inspect.and_then(Option::as_mut)),
+                ("start", fault.start.as_mut()),
+                ("hold", fault.hold.as_mut()),
+                ("inspect", fault.inspect.as_mut()),
                 ("end", fault.end.as_mut()),
                 ("check", fault.check.as_mut()),
             ];
@@ -98,16 +97,15 @@ impl ClusterFile {
 
     /// Returns the lines of `[command]`.
     pub(in crate::systems::cluster_file) fn request_commands(&self) -> Vec<String> {
-        let mut table = self.extensions().command.clone();
+        let mut table = self.command.clone();
         table.iter_mut().flat_map(RequestTable::requests_mut).map(|it| it.1.clone()).collect()
     }
 
     /// Returns whether the paths in a field of [`ClusterFile::templates_mut`] are those of an image.
     pub(crate) fn is_inside_image(&self, field: &str) -> bool {
-        let more = self.extensions();
         let is_in = |table: &str, name: &str| field.starts_with(&format!("{table}.{name}."));
-        let named = more.service.iter().find(|(name, _)| is_in("service", name)).map(|it| it.1);
-        let role = more.role.iter().find(|(name, _)| {
+        let named = self.service.iter().find(|(name, _)| is_in("service", name)).map(|it| it.1);
+        let role = self.role.iter().find(|(name, _)| {
             is_in("role", name) || named.is_some_and(|it| it.role.as_ref() == Some(name))
         });
         let service = named.or(role.and_then(|(_, role)| role.service.as_ref()));
@@ -127,10 +125,9 @@ impl ClusterFile {
 
     /// Returns the fields that name a program, an image or the source of a bind mount.
     pub(crate) fn host_paths_mut(&mut self) -> Vec<&mut String> {
-        let more = &mut self.usual.extensions;
         let mut paths = Vec::from_iter(self.program.iter_mut().chain(&mut self.image));
-        let mut services = Vec::from_iter(more.service.values_mut());
-        for role in more.role.values_mut() {
+        let mut services = Vec::from_iter(self.service.values_mut());
+        for role in self.role.values_mut() {
             paths.extend(&mut role.image);
             services.extend(&mut role.service);
         }
@@ -150,6 +147,6 @@ impl ClusterFile {
         });
         let on_host = files.iter().map(|(.., file)| file).filter(|file| file.image.is_none());
         let commands = on_host.flat_map(ClusterFile::start_commands).map(|(_, it)| it.to_owned());
-        commands.chain(self.extensions().first_run.clone()).collect()
+        commands.chain(self.first_run.clone()).collect()
     }
 }

@@ -14,7 +14,7 @@ const BYTES_MAX: usize = 32 << 10;
 
 impl ClusterFile {
     pub(in crate::systems::cluster_file) fn validate_config_files(&self) -> Result<(), String> {
-        let files = &self.extensions().config;
+        let files = &self.config;
         for (path, text) in files {
             let is_allowed = |part| {
                 matches!(part, Component::Normal(_) | Component::CurDir)
@@ -46,7 +46,7 @@ impl ClusterFile {
         &self,
         variables: &CommandVariables,
     ) -> BTreeMap<String, String> {
-        let files = self.extensions().config.iter();
+        let files = self.config.iter();
         files.map(|(path, text)| (path.clone(), variables.render(text))).collect()
     }
 

@@ -147,7 +147,7 @@ impl SystemPlan {
 impl ClusterFile {
     /// Returns the protocol and the user, which identify a login together with an address.
     pub(crate) fn login(&self) -> Option<(WireProtocol, Option<&str>)> {
-        Some((self.protocol()?, self.extensions().connection.user.as_deref()))
+        Some((self.protocol()?, self.connection.user.as_deref()))
     }
 
     /// Returns each entry of `nodes` as `HOST:PORT`.
@@ -162,12 +162,12 @@ impl ClusterFile {
     /// Takes a running cluster's credentials out of the file, so that they are never stored.
     /// Returns whether there were any.
     pub(crate) fn move_credentials_to_memory(&mut self) -> bool {
-        let found = self.extensions().connection.credentials();
+        let found = self.connection.credentials();
         let Some(login) = self.login().filter(|_| self.describes_existing_cluster()) else {
             return false;
         };
         credentials::remember(login, &self.server_addresses(), &found);
-        let table = &mut self.usual.extensions.connection;
+        let table = &mut self.connection;
         (table.password, table.access_key, table.secret_key) = (None, None, None);
         !found.is_empty()
     }

@@ -82,11 +82,11 @@ impl DriverTable {
 
 impl ClusterFile {
     pub(crate) fn driver(&self) -> Option<&DriverTable> {
-        self.extensions().driver.as_ref()
+        self.driver.as_ref()
     }
 
     pub(crate) fn driver_mut(&mut self) -> Option<&mut DriverTable> {
-        self.usual.extensions.driver.as_mut()
+        self.driver.as_mut()
     }
 
     pub(in crate::systems::cluster_file) fn driver_lines(&self) -> impl Iterator<Item = String> {
@@ -99,7 +99,7 @@ impl ClusterFile {
     }
 
     fn validate_service_workload(&self, driver: &DriverTable) -> Result<(), String> {
-        let services = &self.extensions().service;
+        let services = &self.service;
         let is_wrong = |name: &&String| services.get(*name).is_none_or(|it| it.once);
         if let Some(name) = driver.services.iter().find(is_wrong) {
             return Err(format!(
@@ -124,16 +124,15 @@ impl ClusterFile {
             return Err(format!("`driver.{command}` is empty"));
         }
         self.validate_service_workload(driver)?;
-        let more = self.extensions();
         let is_taken = |name: &&str| ["SEED", "DRIVER", "SHARED", "HISTORY"].contains(name);
-        if let Some(name) = more.settings.names().into_iter().find(is_taken) {
+        if let Some(name) = self.settings.names().into_iter().find(is_taken) {
             return Err(format!("`driver` sets `${name}`; rename the setting of that name"));
         }
         let for_clients = [
-            ("every_node_serves", more.every_node_serves),
-            ("accepts_writes_again", more.accepts_writes_again == Some(true)),
-            ("replicas_converge", more.replicas_converge),
-            ("operations", more.operations.iter().any(|it| !it.is_empty())),
+            ("every_node_serves", self.every_node_serves),
+            ("accepts_writes_again", self.accepts_writes_again == Some(true)),
+            ("replicas_converge", self.replicas_converge),
+            ("operations", self.operations.iter().any(|it| !it.is_empty())),
             ("rate", self.rate.is_some()),
         ];
         let unused = for_clients.iter().find(|(_, is_set)| *is_set && !self.has_client());

@@ -5,13 +5,11 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use squall_checker::sorting;
 
 use super::claims::REMOVED_NODES;
-pub use super::fields::ClusterFile;
+pub(crate) use super::fields::ClusterFile;
 use super::log_table::LogSection;
 use super::misplaced::explain_misplaced_field;
 use crate::codec::{SCHEMA, SourceDocument};
@@ -27,35 +25,6 @@ const PROTOCOL_VERSION: &str = "1";
 
 /// The current cluster file format version, which a file may declare as `squall_cluster`.
 const FORMAT_VERSION: u64 = 1;
-
-/// Templates of HTTP requests. Each has a method and a path, then headers, an empty line and the
-/// body. `$KEY` and `$VALUE` are replaced by the key and the value.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct HttpTable {
-    /// The request that reads the value of a key.
-    pub read: String,
-    /// The request that writes the value of a key.
-    pub write: String,
-    /// A JSON pointer to the value in the response. By default, the whole body is the value.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub value: Option<String>,
-    /// Status codes and response texts that mean that the operation definitely failed and will
-    /// never take effect.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub failed: Vec<HttpFailure>,
-}
-
-/// A response that means that the operation definitely failed.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(untagged)]
-#[schemars(rename = "Refusal")]
-pub enum HttpFailure {
-    /// An HTTP status code.
-    Status(u16),
-    /// Text that the response body contains.
-    Text(String),
-}
 
 impl ClusterFile {
     /// Parses and validates a cluster file.
@@ -100,7 +69,7 @@ impl ClusterFile {
     ///
     /// # Errors
     /// The message names the invalid field.
-    pub fn validate(&self) -> Result<(), String> {
+    pub(crate) fn validate(&self) -> Result<(), String> {
         // This comes first, because other checks copy the file for each role.
         self.validate_role_count()?;
         let mut clients = Vec::from_iter(self.client.iter().map(|_| "`client`".to_owned()));
@@ -160,7 +129,7 @@ impl ClusterFile {
             );
         }
         for (name, is_set) in [
-            ("start_before_join", self.extensions().start_before_join),
+            ("start_before_join", self.start_before_join),
             (REMOVED_NODES, self.claims_to_survive(REMOVED_NODES)),
         ] {
             if is_set && self.members.is_none() {
@@ -178,18 +147,18 @@ impl ClusterFile {
             ("program", self.program.is_some()),
             ("init", self.init.is_some()),
             ("role", self.has_roles()),
-            ("service", !self.extensions().service.is_empty()),
-            ("setup_complete", self.extensions().setup_complete),
+            ("service", !self.service.is_empty()),
+            ("setup_complete", self.setup_complete),
             ("driver.tests", self.driver().is_some_and(|it| it.tests.is_some())),
-            ("programs", !self.extensions().programs.is_empty()),
-            ("config", !self.extensions().config.is_empty()),
-            ("peer_lists", !self.extensions().peer_lists.is_empty()),
+            ("programs", !self.programs.is_empty()),
+            ("config", !self.config.is_empty()),
+            ("peer_lists", !self.peer_lists.is_empty()),
             ("members", self.members.is_some()),
             ("tls", self.tls),
-            ("first_run", self.extensions().first_run.is_some()),
-            ("localhost_ports", !self.extensions().localhost_ports.is_empty()),
+            ("first_run", self.first_run.is_some()),
+            ("localhost_ports", !self.localhost_ports.is_empty()),
             ("log", self.log.is_some()),
-            ("usual.nodes", self.usual.nodes.is_some()),
+            ("usual.nodes", self.usual.node_count().is_some()),
         ];
         if let Some((field, _)) = started.iter().find(|(_, is_set)| *is_set) {
             return Err(format!(

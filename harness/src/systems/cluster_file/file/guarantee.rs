@@ -51,8 +51,7 @@ const LEVEL_PREFIXES: [&str; 2] = ["session-", "strong-"];
 /// The consistency guarantee that a cluster file claims for its store.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(try_from = "RawGuarantee", into = "RawGuarantee")]
-#[non_exhaustive]
-pub enum StoreGuarantee {
+pub(crate) enum StoreGuarantee {
     /// No client sees an old value after a newer one, and no acknowledged write is lost.
     #[default]
     Linearizable,
@@ -168,7 +167,7 @@ pub(crate) fn is_valid_guarantee(workload: &str, word: &str) -> bool {
 impl StoreGuarantee {
     /// Returns the guarantee as written in a cluster file. For a table, this is its first isolation
     /// level, or else `linearizable`.
-    pub fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         match self {
             StoreGuarantee::Linearizable => LINEARIZABLE,
             StoreGuarantee::Isolated(word) | StoreGuarantee::Objects(word) => word,
@@ -240,7 +239,7 @@ impl StoreGuarantee {
     }
 
     /// Returns the isolation level of transactions, if the file names one.
-    pub fn isolation(&self) -> Option<&str> {
+    pub(crate) fn isolation(&self) -> Option<&str> {
         match self {
             StoreGuarantee::Linearizable | StoreGuarantee::Objects(_) => None,
             StoreGuarantee::Isolated(level) => Some(level),
@@ -343,7 +342,7 @@ pub struct LockLease(u64);
 
 impl LockLease {
     /// Returns the lease duration in milliseconds.
-    pub fn as_ms(self) -> u64 {
+    pub(crate) fn as_ms(self) -> u64 {
         self.0
     }
 }

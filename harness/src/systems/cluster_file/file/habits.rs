@@ -27,12 +27,12 @@ impl NodePorts {
 impl ClusterFile {
     /// Returns whether one of these fields shows that the nodes form one cluster.
     pub(in crate::systems::cluster_file) fn relates_nodes(&self) -> bool {
-        self.extensions().first_run.is_some() || !self.extensions().localhost_ports.is_empty()
+        self.first_run.is_some() || !self.localhost_ports.is_empty()
     }
 
     /// Returns the entries of `localhost_ports` by node.
     pub(crate) fn ports_by_node(&self) -> BTreeMap<String, Vec<u16>> {
-        let entries = self.extensions().localhost_ports.iter().zip(1..);
+        let entries = self.localhost_ports.iter().zip(1..);
         entries.map(|(ports, number)| (format!("n{number}"), ports.as_slice().to_vec())).collect()
     }
 
@@ -49,22 +49,21 @@ impl ClusterFile {
         &self,
         n_nodes: u32,
     ) -> Result<(), String> {
-        let more = self.extensions();
-        let has_kinds_of_nodes = self.has_roles() || !more.service.is_empty();
-        if more.first_run.is_some()
-            && (has_kinds_of_nodes || !more.programs.is_empty() || self.image.is_some())
+        let has_kinds_of_nodes = self.has_roles() || !self.service.is_empty();
+        if self.first_run.is_some()
+            && (has_kinds_of_nodes || !self.programs.is_empty() || self.image.is_some())
         {
             return Err("`first_run` cannot be used with roles, services, `programs` or `image`; give the first node a role, and name it in `after`".into());
         }
-        let Some(first) = more.localhost_ports.first() else { return Ok(()) };
+        let Some(first) = self.localhost_ports.first() else { return Ok(()) };
         if has_kinds_of_nodes {
             return Err("`localhost_ports` cannot be used with roles or services".into());
         }
-        let mut lists = more.localhost_ports.iter().map(NodePorts::as_slice);
+        let mut lists = self.localhost_ports.iter().map(NodePorts::as_slice);
         if lists.any(|it| it.len() != first.as_slice().len() || it.is_empty() || it.contains(&0)) {
             return Err("`localhost_ports` must give every node the same number of ports, and none may be 0".into());
         }
-        let n_listed = more.localhost_ports.len();
+        let n_listed = self.localhost_ports.len();
         if n_listed != n_nodes as usize {
             return Err(format!(
                 "`localhost_ports` is for {n_listed} nodes, not {n_nodes}; add `usual.nodes = {n_listed}`, or list the ports of each node"

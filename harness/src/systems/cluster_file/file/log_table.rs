@@ -19,7 +19,7 @@ const PRE_VOTE_PATTERN: &str = r"(?i)pre-?\s?(vote|candidate|election|campaign)"
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "LogTable")]
-pub struct LogSection {
+pub(crate) struct LogSection {
     /// Regular expressions for lines that must never appear in a node's log.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub never: Vec<LogPattern>,

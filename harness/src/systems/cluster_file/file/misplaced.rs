@@ -3,13 +3,13 @@
 use serde_json::{Value, json};
 
 use super::defaults::RunDefaults;
-use super::fields::TOP_LEVEL_FIELDS;
+
 use crate::codec;
 use crate::systems::cluster_file::ClusterFile;
 
 impl ClusterFile {
     pub(crate) fn has_top_level_field(name: &str) -> bool {
-        TOP_LEVEL_FIELDS.contains(&name) && !codec::INTERNAL_FIELDS.contains(&name)
+        ClusterFile::schema()["properties"].get(name).is_some()
     }
 }
 
@@ -30,8 +30,9 @@ pub(in crate::systems::cluster_file) fn explain_misplaced_field(
     let field = message.strip_prefix("unknown field `").and_then(|rest| rest.split('`').next());
     let Some(field) = field else { return error };
     let is_default = |value: &Value| {
-        codec::from_value::<RunDefaults>(&json!({ field: value }))
-            .is_ok_and(|it| it.options.is_empty())
+        codec::from_value::<RunDefaults>(&json!({ field: value })).is_ok_and(|it| {
+            it.options.is_empty() && it.nodes.is_some() == it.node_count().is_some()
+        })
     };
     let mut tables = file.as_object().into_iter().flat_map(|fields| fields.values());
     if file.get(field).is_some_and(is_default)

@@ -10,7 +10,7 @@ impl ClusterFile {
     /// Rejects more roles than a cluster can have nodes. The sum of their sizes is checked later,
     /// because `--nodes` may still reduce it.
     pub(super) fn validate_role_count(&self) -> Result<(), String> {
-        let (count, most) = (self.extensions().role.len(), ClusterFileSettings::NODES_MAX);
+        let (count, most) = (self.role.len(), ClusterFileSettings::NODES_MAX);
         if count > most as usize {
             return Err(format!(
                 "`role` lists {count} roles, but a cluster can have at most {most} nodes"
@@ -42,7 +42,7 @@ impl ClusterFile {
     }
 
     fn validate_start(&self, needs_port: bool, needs_check: bool) -> Result<(), String> {
-        let programs = &self.extensions().programs;
+        let programs = &self.programs;
         if self.image.is_none() && self.run.trim().is_empty() && programs.is_empty() {
             return Err("`run` is missing; set it to the command that starts a node, or list the \
                         nodes of an existing cluster in `nodes`"
@@ -68,7 +68,7 @@ impl ClusterFile {
     }
 
     fn validate_role_tables(&self) -> Result<(), String> {
-        let roles = &self.extensions().role;
+        let roles = &self.role;
         let Some(first) = roles.keys().next() else { return Ok(()) };
 
         for (name, role) in roles {

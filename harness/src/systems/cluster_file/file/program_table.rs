@@ -28,7 +28,7 @@ pub(crate) struct ProgramTable {
 
 impl ClusterFile {
     pub(in crate::systems::cluster_file) fn node_programs(&self) -> Vec<NodeProgram> {
-        let tables = self.extensions().programs.clone().into_iter();
+        let tables = self.programs.clone().into_iter();
         tables
             .map(|(name, it)| NodeProgram { name, started_by: it.started_by, after: it.after })
             .collect()
@@ -37,7 +37,7 @@ impl ClusterFile {
     /// Returns the name and command of each program that Squall starts on a node of this role. The
     /// name of `run` is empty.
     pub(in crate::systems::cluster_file) fn start_commands(&self) -> Vec<(&str, &str)> {
-        let programs = &self.extensions().programs;
+        let programs = &self.programs;
         match programs.is_empty() {
             true => vec![("", &self.run)],
             false => programs
@@ -48,7 +48,7 @@ impl ClusterFile {
     }
 
     pub(in crate::systems::cluster_file) fn validate_programs(&self) -> Result<(), String> {
-        let programs = &self.extensions().programs;
+        let programs = &self.programs;
         if !programs.is_empty() && !self.run.is_empty() {
             return Err(
                 "`run` cannot be used with `[programs]`; give the command a `[programs.NAME]` \
@@ -70,7 +70,7 @@ impl ClusterFile {
     }
 
     fn validate_program(&self, program: &ProgramTable) -> Result<(), String> {
-        let programs = &self.extensions().programs;
+        let programs = &self.programs;
         let lacks_check = |name: &&String| programs.get(*name).is_some_and(|it| it.ready.is_none());
         if let Some(name) = program.after.iter().find(lacks_check) {
             return Err(format!("`after` waits for `{name}`, which has no `ready` check; add one"));

@@ -97,22 +97,21 @@ impl RoleTable {
 
     /// Overrides the fields of `file` with those that this role sets.
     fn apply_to(self, mut file: ClusterFile) -> ClusterFile {
-        let more = &mut file.usual.extensions;
         if self.run.is_some() || !self.programs.is_empty() {
-            (file.run, more.programs) = (self.run.unwrap_or_default(), self.programs);
+            (file.run, file.programs) = (self.run.unwrap_or_default(), self.programs);
         }
         if self.leader.is_some() || self.leads.is_some() {
-            (file.leader, more.leads) = (self.leader, self.leads);
+            (file.leader, file.leads) = (self.leader, self.leads);
         }
         file.image = self.image.or(file.image);
         match file.image {
             Some(_) => file.program = None,
-            None => more.keep_image_env = None,
+            None => file.keep_image_env = None,
         }
-        more.stop_signal = self.stop_signal.or(more.stop_signal);
-        more.stop_grace_period = self.stop_grace_period.or(more.stop_grace_period);
-        more.config.extend(self.config);
-        more.peer_lists = self.peer_lists;
+        file.stop_signal = self.stop_signal.or(file.stop_signal);
+        file.stop_grace_period = self.stop_grace_period.or(file.stop_grace_period);
+        file.config.extend(self.config);
+        file.peer_lists = self.peer_lists;
         file.data.extend(self.data);
         ClusterFile {
             port: self.port.unwrap_or(file.port),
@@ -128,14 +127,14 @@ impl RoleTable {
 
 impl ClusterFile {
     pub(crate) fn has_roles(&self) -> bool {
-        !self.extensions().role.is_empty()
+        !self.role.is_empty()
     }
 
     /// Returns the name of each role, in the order of their nodes, with the file as it applies to that
     /// role. A file without roles has one, with an empty name.
     pub(crate) fn role_files(&self) -> Vec<(String, ClusterFile)> {
         let mut shared = self.clone();
-        let mut roles = Vec::from_iter(std::mem::take(&mut shared.usual.extensions.role));
+        let mut roles = Vec::from_iter(std::mem::take(&mut shared.role));
         if roles.is_empty() {
             return vec![(String::new(), shared)];
         }
@@ -145,7 +144,7 @@ impl ClusterFile {
 
     /// Returns whether clients use the role `name`. A file's only role needs no `clients` field.
     pub(in crate::systems::cluster_file) fn role_serves_clients(&self, name: &str) -> bool {
-        let roles = &self.extensions().role;
+        let roles = &self.role;
         roles.len() < 2 || roles[name].clients
     }
 
@@ -162,7 +161,7 @@ impl ClusterFile {
     /// Stores the order in which `document` lists the roles, which a plan would otherwise lose.
     pub(in crate::systems::cluster_file) fn number_roles(&mut self, document: &SourceDocument<'_>) {
         let offsets = document.offsets_of_keys("role");
-        let mut roles = Vec::from_iter(&mut self.usual.extensions.role);
+        let mut roles = Vec::from_iter(&mut self.role);
         roles.sort_by_key(|(name, _)| offsets.get(name.as_str()).copied());
         for (position, (_, role)) in (1..).zip(roles) {
             role.order.get_or_insert(position);
@@ -178,7 +177,7 @@ impl ClusterFile {
 
     /// Returns the number of nodes in all roles, or `None` if the file has no roles.
     pub(in crate::systems::cluster_file) fn n_nodes_in_roles(&self) -> Option<u32> {
-        self.extensions().role.values().map(RoleTable::n_nodes).reduce(u32::saturating_add)
+        self.role.values().map(RoleTable::n_nodes).reduce(u32::saturating_add)
     }
 }
 
@@ -193,8 +192,8 @@ impl ClusterFileSettings {
     ) -> Vec<(NodeRole, ClusterFile)> {
         let mut names = (1..=Self::NODES_MAX).map(|number| format!("n{number}"));
         let describe = |(name, file): (String, ClusterFile)| {
-            let table = self.cluster.extensions().role.get(&name);
-            let has_groups = file.extensions().leads.is_some();
+            let table = self.cluster.role.get(&name);
+            let has_groups = file.leads.is_some();
             let role = NodeRole {
                 nodes: names
                     .by_ref()
@@ -224,7 +223,7 @@ impl ClusterFileSettings {
 
     /// Returns the number of nodes in each role. The result is empty if the file has no roles.
     pub(crate) fn role_sizes(&self) -> Vec<(String, u32)> {
-        let roles = self.cluster.extensions().role.iter();
+        let roles = self.cluster.role.iter();
         roles.map(|(name, role)| (name.clone(), role.n_nodes())).collect()
     }
 
@@ -233,7 +232,7 @@ impl ClusterFileSettings {
     /// # Errors
     /// If the file has no such role.
     pub(crate) fn resize_roles(&mut self, sizes: &[(String, u32)]) -> Result<(), String> {
-        let roles = &mut self.cluster.usual.extensions.role;
+        let roles = &mut self.cluster.role;
         for (name, count) in sizes {
             let Some(role) = roles.get_mut(name) else {
                 let known: Vec<&str> = roles.keys().map(String::as_str).collect();

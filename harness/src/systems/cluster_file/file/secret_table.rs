@@ -52,11 +52,10 @@ impl SecretSource {
 
 impl ClusterFile {
     pub(in crate::systems::cluster_file) fn validate_secrets(&self) -> Result<(), String> {
-        let more = self.extensions();
         let is_taken = |name: &&String| {
-            !is_free_secret_name(name) || more.settings.names().contains(&name.as_str())
+            !is_free_secret_name(name) || self.settings.names().contains(&name.as_str())
         };
-        more.secrets.keys().find(is_taken).map_or(Ok(()), |name| {
+        self.secrets.keys().find(is_taken).map_or(Ok(()), |name| {
             Err(format!(
                 "`secrets.{name}` is not free as the name of a variable; rename it, as in \
                  `MY_SECRET = {{ name = \"{name}\" }}`"
@@ -70,24 +69,24 @@ impl ClusterFile {
         let is_needed = |name: &str| {
             rest.contains(&format!("${name}")) || !written.contains(&format!("${{{name}}}"))
         };
-        self.usual.extensions.secrets.retain(|name, _| is_needed(name));
+        self.secrets.retain(|name, _| is_needed(name));
     }
 
     /// Makes the paths of the env files start at `dir`, wherever the cluster file is.
     pub(crate) fn keep_env_files_in(&mut self, dir: &Path) {
-        for source in self.usual.extensions.secrets.values_mut() {
+        for source in self.secrets.values_mut() {
             source.file.iter_mut().chain(&mut source.fallback).for_each(|it| *it = dir.join(&it));
         }
     }
 
     /// Substitutes the secrets in a field of `[connection]`, which has no other variables.
     pub(in crate::systems::cluster_file) fn expand_secrets(&self, text: &str) -> String {
-        CommandVariables::default().with_secrets(&self.extensions().secret_values).expand(text)
+        CommandVariables::default().with_secrets(&self.secret_values).expand(text)
     }
 
     /// Returns the names of the secrets whose values the file does not have.
     pub(crate) fn outside_secrets(&self) -> Vec<&str> {
-        let outside = self.extensions().secrets.iter().filter(|(_, it)| it.value.is_none());
+        let outside = self.secrets.iter().filter(|(_, it)| it.value.is_none());
         outside.map(|(key, it)| it.name.as_deref().unwrap_or(key)).collect()
     }
 
@@ -104,7 +103,7 @@ impl ClusterFile {
             variables.extend(service.environment(&own));
         }
         variables.extend(self.request_table().into_iter().flat_map(|it| it.literal_credentials()));
-        passwords.extend(self.extensions().connection.credentials().password);
+        passwords.extend(self.connection.credentials().password);
         passwords.retain(|it| !self.is_user_name(it));
         SecretMask::new(&variables, &passwords)
     }
@@ -128,7 +127,7 @@ pub(crate) fn is_free_secret_name(name: &str) -> bool {
 impl ClusterFileSettings {
     /// Returns the absolute paths of the env files that the secrets name.
     pub(crate) fn env_files(&self) -> BTreeSet<PathBuf> {
-        let sources = self.cluster.extensions().secrets.values();
+        let sources = self.cluster.secrets.values();
         let paths = sources.flat_map(|it| it.file.iter().chain(&it.fallback));
         paths.map(|path| normalize(&self.files.join(path))).collect()
     }
@@ -156,7 +155,7 @@ impl ClusterFileSettings {
     /// Reads the secrets that have a value, and names the others.
     pub(crate) fn read_available_secrets(&self) -> (RunSecrets, Vec<String>) {
         let (mut values, mut missing, mut files) = (BTreeMap::new(), Vec::new(), BTreeMap::new());
-        for (key, source) in &self.cluster.extensions().secrets {
+        for (key, source) in &self.cluster.secrets {
             let SecretSource { name, value, file, raw, fallback } = source;
             let [first, last] = files
                 .entry((file, raw, fallback))
@@ -185,8 +184,8 @@ impl ClusterFileSettings {
         variables.extend(mounted.clone());
         let declared = Vec::from_iter(values.clone().into_iter().chain(mounted));
         let mut cluster = self.cluster.clone();
-        cluster.usual.extensions.secret_values = values.into();
-        let password = cluster.extensions().connection.credentials().password;
+        cluster.secret_values = values.into();
+        let password = cluster.connection.credentials().password;
         let password = password.filter(|it| cluster.expand_secrets(it) != *it);
         let passwords = Vec::from_iter(
             known_passwords()
@@ -199,7 +198,7 @@ impl ClusterFileSettings {
             declared: SecretMask::new(&declared, &passwords),
             in_files: SecretMask::new(&variables, &passwords),
             in_quotes: cluster.literal_mask(variables, passwords),
-            values: cluster.usual.extensions.secret_values,
+            values: cluster.secret_values,
         };
         (secrets, missing)
     }

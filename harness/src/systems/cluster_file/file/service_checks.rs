@@ -34,7 +34,7 @@ impl ClusterService {
     /// Returns the path of the service's table in `file`.
     pub(in crate::systems::cluster_file) fn table_path(&self, file: &ClusterFile) -> String {
         match &self.table.role {
-            Some(role) if !file.extensions().service.contains_key(&self.name) => {
+            Some(role) if !file.service.contains_key(&self.name) => {
                 format!("role.{role}.service")
             }
             _ => format!("service.{}", self.name),
@@ -121,21 +121,20 @@ fn check_mount(target: &Path, mount: &MountTable) -> Result<(), &'static str> {
 impl ClusterFile {
     /// Checks how the services relate to the roles and to each other.
     pub(in crate::systems::cluster_file) fn validate_services(&self) -> Result<(), String> {
-        let more = self.extensions();
-        if !more.omit.is_empty() {
+        if !self.omit.is_empty() {
             return Err("`omit` belongs in a cluster file; in a plan, remove the services".into());
         }
-        let roles = Vec::from_iter(more.role.keys().map(String::as_str));
-        for (name, table) in &more.service {
-            if let Some(role) = table.role.as_ref().filter(|it| !more.role.contains_key(*it)) {
+        let roles = Vec::from_iter(self.role.keys().map(String::as_str));
+        for (name, table) in &self.service {
+            if let Some(role) = table.role.as_ref().filter(|it| !self.role.contains_key(*it)) {
                 let advice = suggest_or_list(role, &roles);
                 return Err(format!(
                     "`service.{name}`: `role`: `[role.{role}]` is missing{advice}"
                 ));
             }
         }
-        for (name, role) in &more.role {
-            let count = more.service.values().filter(|it| it.role.as_ref() == Some(name)).count();
+        for (name, role) in &self.role {
+            let count = self.service.values().filter(|it| it.role.as_ref() == Some(name)).count();
             if count > 0 && count != role.n_nodes() as usize {
                 return Err(format!(
                     "`role.{name}` has one node for each of its {count} services, and cannot have \
@@ -154,7 +153,7 @@ impl ClusterFile {
             own.map(|it| it.name.clone()).collect::<Vec<_>>()
         };
         let waits_for = |table: &ServiceTable| {
-            let after = table.role.iter().flat_map(|role| &more.role[role].after);
+            let after = table.role.iter().flat_map(|role| &self.role[role].after);
             after.flat_map(nodes_of).chain(table.depends_on.keys().cloned()).collect()
         };
         let order = services.iter().map(|it| (&*it.name, waits_for(&it.table))).collect();
@@ -167,7 +166,7 @@ impl ClusterFile {
         addresses: &mut BTreeSet<std::net::Ipv4Addr>,
     ) -> Result<(), String> {
         for (name, condition) in &table.depends_on {
-            let runs_on = self.extensions().service.get(name).is_some_and(|it| !it.once);
+            let runs_on = self.service.get(name).is_some_and(|it| !it.once);
             if *condition == StartCondition::Completed && runs_on {
                 return Err(format!(
                     "`depends_on` waits until `{name}` has completed; add `once = true` to `{name}`"

@@ -217,8 +217,8 @@ impl SettingTable {
 impl ClusterFile {
     /// Returns each setting's name and its chosen value, or else its default.
     fn current_values(&self) -> impl Iterator<Item = (&String, &SettingValue)> {
-        self.extensions().settings.0.iter().map(|(SettingName(name), values)| {
-            let chosen = self.extensions().chosen_settings.get(name);
+        self.settings.0.iter().map(|(SettingName(name), values)| {
+            let chosen = self.chosen_settings.get(name);
             let chosen = values.0.iter().find(|it| Some(&it.text) == chosen);
             (name, chosen.unwrap_or_else(|| self.default_value(name, values)))
         })
@@ -235,7 +235,7 @@ impl ClusterFile {
     /// Returns the settings that do not have their default value.
     pub(crate) fn changed_settings(&self) -> ChosenSettings {
         let mut settings = self.current_settings();
-        for (SettingName(name), values) in &self.extensions().settings.0 {
+        for (SettingName(name), values) in &self.settings.0 {
             if settings[name] == self.default_value(name, values).text {
                 settings.remove(name);
             }
@@ -249,8 +249,7 @@ impl ClusterFile {
     /// If `[settings]` does not list one of the values.
     pub(crate) fn choose_settings(&mut self, chosen: ChosenSettings) -> Result<(), String> {
         chosen.iter().try_for_each(|(name, value)| self.allow_client_setting(name, value))?;
-        self.usual.extensions.chosen_settings =
-            self.current_settings().into_iter().chain(chosen).collect();
+        self.chosen_settings = self.current_settings().into_iter().chain(chosen).collect();
         self.validate_settings()
     }
 
@@ -265,13 +264,11 @@ impl ClusterFile {
     /// # Errors
     /// If the client does not accept the value.
     pub(crate) fn allow_client_setting(&mut self, name: &str, value: &str) -> Result<(), String> {
-        if !self.is_client_setting(name)
-            || self.extensions().settings.check_value(name, value).is_ok()
-        {
+        if !self.is_client_setting(name) || self.settings.check_value(name, value).is_ok() {
             return Ok(());
         }
         let text = setting_value_text(&value.into())?;
-        let table = &mut self.usual.extensions.settings.0;
+        let table = &mut self.settings.0;
         let values =
             &mut table.entry(SettingName(name.into())).or_insert(SettingValues(Vec::new())).0;
         // Another spelling of a listed isolation level keeps that level's guarantee.
@@ -291,15 +288,15 @@ impl ClusterFile {
     pub(in crate::systems::cluster_file) fn value_guarantees(
         &self,
     ) -> impl Iterator<Item = &ValueGuarantee> {
-        let is_overridden = self.extensions().promises_source == Some(GuaranteeSource::CommandLine);
+        let is_overridden = self.promises_source == Some(GuaranteeSource::CommandLine);
         let guarantees = self.current_values().filter_map(|(_, value)| value.promises.as_ref());
         guarantees.filter(move |_| !is_overridden)
     }
 
     /// Checks that `[settings]` lists every chosen value.
     pub(in crate::systems::cluster_file) fn validate_settings(&self) -> Result<(), String> {
-        let table = &self.extensions().settings;
-        let mut chosen = self.extensions().chosen_settings.iter();
+        let table = &self.settings;
+        let mut chosen = self.chosen_settings.iter();
         chosen.try_for_each(|(name, value)| table.check_value(name, value))
     }
 
@@ -308,7 +305,7 @@ impl ClusterFile {
         &self,
         variables: CommandVariables,
     ) -> CommandVariables {
-        let variables = variables.with_secrets(&self.extensions().secret_values);
+        let variables = variables.with_secrets(&self.secret_values);
         let add = |all: CommandVariables, (name, value): (String, String)| all.with(&name, value);
         let settings = self.current_settings().into_iter().fold(CommandVariables::default(), add);
         let peers = variables

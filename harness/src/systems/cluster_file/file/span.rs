@@ -17,7 +17,7 @@ pub struct ClusterFileDuration(u64);
 
 impl ClusterFileDuration {
     /// Returns the duration in milliseconds.
-    pub fn as_ms(self) -> u64 {
+    pub(crate) fn as_ms(self) -> u64 {
         self.0
     }
 }

@@ -43,7 +43,7 @@ impl ClusterFileSettings {
             && file.has_unrelated_nodes(&self.files);
         let unrelated = "warning: no command of the cluster file names another node (`$PEERS`, `$N`, an \
              address or a name such as `n1`). If the nodes are unrelated servers, they will seem to lose writes; test one with `--nodes 1`";
-        let names = file.extensions().settings.names().into_iter();
+        let names = file.settings.names().into_iter();
         let misplaced = names.filter(|name| ClusterFile::has_top_level_field(name)).map(|name| {
             format!(
                 "warning: `{name}` is below `[settings]`, so it is a setting, not the field of that \

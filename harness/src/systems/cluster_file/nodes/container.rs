@@ -66,7 +66,7 @@ impl ClusterFile {
             |name: &&str| self.has_roles() && image.config.variables().any(|(own, _)| own == *name);
         names.extend(ROLE_VARIABLES.into_iter().filter(is_overwritten));
         // A service keeps the image's values.
-        let is_affected = self.extensions().keep_image_env.is_none()
+        let is_affected = self.keep_image_env.is_none()
             && self.start_files().iter().any(|(_, service, _)| service.is_none());
         let example = names.first().filter(|_| is_affected)?;
         Some(format!(
@@ -82,7 +82,7 @@ impl ClusterFile {
     /// Validates the fields that concern a container image.
     pub(in crate::systems::cluster_file) fn validate_image_settings(&self) -> Result<(), String> {
         let Some(image) = &self.image else {
-            if self.extensions().keep_image_env.is_some() {
+            if self.keep_image_env.is_some() {
                 return Err(
                     "`keep_image_env` applies to a container image, but `image` is not set".into(),
                 );
@@ -328,7 +328,7 @@ impl ClusterFileAdapter {
         let host_name = host_name.unwrap_or_else(|| variables.expand("$NODE"));
         environment.entry("HOSTNAME".into()).or_insert(host_name);
         let mut overrides = variables.environment("");
-        let keeps_image_env = self.settings.cluster.extensions().keep_image_env;
+        let keeps_image_env = self.settings.cluster.keep_image_env;
         if keeps_image_env.unwrap_or(service.is_some()) {
             for name in environment.keys() {
                 variables.remove(name);

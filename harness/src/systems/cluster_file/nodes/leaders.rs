@@ -157,7 +157,7 @@ impl ClusterFileAdapter {
         self.leaders.without_clients.get_or_init(|| others.into_iter().map(|it| it.id).collect());
         for member in members {
             let OpenRole { file, .. } = self.role_of(member);
-            if let Some(command) = &file.extensions().leads {
+            if let Some(command) = &file.leads {
                 self.watch_groups(member, command);
                 continue;
             }

@@ -59,9 +59,9 @@ impl ClusterFileAdapter {
         // A node that joins a running cluster starts with an empty data directory each time.
         let first =
             script.or_else(|| peers.entry.map(|_| NO_COMMAND.into())).map(|it| (it, marker));
-        if file.extensions().programs.is_empty() {
+        if file.programs.is_empty() {
             // After a removal, the first node joins like any other.
-            return match &file.extensions().first_run {
+            return match &file.first_run {
                 Some(run) if member.id == "n1" && peers.entry.is_none() => command(run, first),
                 _ => command(&file.run, first),
             };

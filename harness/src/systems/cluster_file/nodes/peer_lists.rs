@@ -19,9 +19,8 @@ fn variable_suffix(name: &str) -> String {
 impl ClusterFile {
     /// Checks that each `$PEERS_NAME` has one definition, and that the commands use no other.
     pub(in crate::systems::cluster_file) fn validate_peer_lists(&self) -> Result<(), String> {
-        let own =
-            self.extensions().peer_lists.keys().map(|name| (format!("peer_lists.{name}"), name));
-        let of_roles = self.extensions().role.iter().flat_map(|(role, table)| {
+        let own = self.peer_lists.keys().map(|name| (format!("peer_lists.{name}"), name));
+        let of_roles = self.role.iter().flat_map(|(role, table)| {
             let lists =
                 table.peer_lists.keys().map(move |it| (format!("role.{role}.peer_lists.{it}"), it));
             std::iter::once((format!("role.{role}"), role)).chain(lists)
@@ -38,9 +37,7 @@ impl ClusterFile {
         }
         let defined: Vec<&str> = defined.iter().map(String::as_str).collect();
         let lists = [&["PEERS"], &defined[..]].concat();
-        if let Some(name) =
-            self.extensions().separators.keys().find(|it| !lists.contains(&it.as_str()))
-        {
+        if let Some(name) = self.separators.keys().find(|it| !lists.contains(&it.as_str())) {
             return Err(format!(
                 "`separators.{name}` names no list{}",
                 suggest_or_list(name, &lists)
@@ -79,8 +76,7 @@ impl ClusterFileAdapter {
         name: &str,
         entries: &[(bool, String)],
     ) -> CommandVariables {
-        let separator =
-            self.settings.cluster.extensions().separators.get(name).map_or(",", |it| it);
+        let separator = self.settings.cluster.separators.get(name).map_or(",", |it| it);
         let join = |has_own: bool| {
             let listed = entries.iter().filter(|(is_own, _)| has_own || !is_own);
             Vec::from_iter(listed.map(|(_, text)| text.as_str())).join(separator)
@@ -113,7 +109,7 @@ impl ClusterFileAdapter {
         };
         let mut all = self.with_identity(variables.clone(), member);
         let variable = |name: &str| format!("{LIST_PREFIX}{}", variable_suffix(name));
-        for (name, format) in &self.settings.cluster.extensions().peer_lists {
+        for (name, format) in &self.settings.cluster.peer_lists {
             all = self.with_list(all, &variable(name), &list(None, format));
         }
         let mut roles = Vec::from_iter(self.roles.iter().filter(|it| !it.role.name.is_empty()));
@@ -127,7 +123,7 @@ impl ClusterFileAdapter {
             all = self
                 .with_list(all, &variable(name), &peers)
                 .with(&format!("N_{}", variable_suffix(name)), count);
-            for (name, format) in &open.file.extensions().peer_lists {
+            for (name, format) in &open.file.peer_lists {
                 all = self.with_list(all, &variable(name), &list(Some(open), format));
             }
         }
@@ -142,7 +138,7 @@ impl ClusterFileAdapter {
         if let Some(service) = service {
             variables = variables.with("HOSTNAME", service.hostname().to_owned());
         }
-        if !file.extensions().localhost_ports.is_empty() {
+        if !file.localhost_ports.is_empty() {
             variables = variables.with("PORT", file.client_port_of(&member.id).to_string());
         }
         if role.name.is_empty() {

@@ -165,14 +165,14 @@ impl ClusterFileAdapter {
         member: &Member,
         name: &str,
     ) -> Result<(), String> {
-        let program = self.role_of(member).file.extensions().programs.get(name);
+        let program = self.role_of(member).file.programs.get(name);
         let Some(ready) = program.and_then(|it| it.ready.as_ref()) else { return Ok(()) };
         self.probe_member(member, ready).await.map_err(|why| format!("the program `{name}`: {why}"))
     }
 
     async fn check_programs_and_port(&self, member: &Member) -> Result<(), String> {
         let file = &self.role_of(member).file;
-        for name in file.extensions().programs.keys() {
+        for name in file.programs.keys() {
             self.probe_program(member, name).await?;
         }
         let (node, ready) = (&*member.id, file.ready.as_ref());

@@ -252,7 +252,7 @@ impl ClusterFileAdapter {
             // A bare word such as `server` is more likely a subcommand than the directory of its code.
             let is_named =
                 files.join(&path).is_file() || (path.contains('/') && files.join(&path).exists());
-            is_named && !is_there && !file.extensions().config.contains_key(&path)
+            is_named && !is_there && !file.config.contains_key(&path)
         };
         let runs = file.start_commands().into_iter().map(|(_, run)| ("run", run));
         let mut scripts = file.init.as_deref().map(|it| ("init", it)).into_iter().chain(runs);

@@ -57,24 +57,24 @@ impl ClusterService {
 
     /// Returns the file that applies to the service, given that of its role.
     fn apply_to(&self, mut file: ClusterFile) -> ClusterFile {
-        let (table, more) = (self.table.clone(), &mut file.usual.extensions);
+        let table = self.table.clone();
         let has_command =
             table.run.is_some() || table.entrypoint.is_some() || table.command.is_some();
         if has_command || self.is_auxiliary() {
-            (file.run, more.programs) = (table.run.unwrap_or_default(), Default::default());
+            (file.run, file.programs) = (table.run.unwrap_or_default(), Default::default());
         }
         if self.is_auxiliary() {
             (file.port, file.init, file.ready, file.data) = Default::default();
-            more.config.clear();
+            file.config.clear();
         }
-        more.config.extend(table.config);
-        more.stop_signal = table.stop_signal.or(more.stop_signal);
-        more.stop_grace_period = table.stop_grace_period.or(more.stop_grace_period);
+        file.config.extend(table.config);
+        file.stop_signal = table.stop_signal.or(file.stop_signal);
+        file.stop_grace_period = table.stop_grace_period.or(file.stop_grace_period);
         file.port = table.port.unwrap_or(file.port);
         file.image = table.image.or(file.image);
         match file.image {
             Some(_) => file.program = None,
-            None => more.keep_image_env = None,
+            None => file.keep_image_env = None,
         }
         file
     }
@@ -90,10 +90,9 @@ impl ClusterFile {
     /// the size of each role to the number of its services.
     pub(in crate::systems::cluster_file) fn resolve_services(&mut self) -> Result<(), String> {
         let workloads = self.driver().map(|it| it.services.clone()).unwrap_or_default();
-        let written = (!self.extensions().omit.is_empty()).then(|| crate::codec::to_json(self));
-        let more = &mut self.usual.extensions;
-        let mut omitted = std::mem::take(&mut more.omit);
-        let known = Vec::from_iter(more.service.keys().chain(more.role.keys()).map(String::as_str));
+        let written = (!self.omit.is_empty()).then(|| crate::codec::to_json(self));
+        let mut omitted = std::mem::take(&mut self.omit);
+        let known = Vec::from_iter(self.service.keys().chain(self.role.keys()).map(String::as_str));
         if let Some(name) = omitted.iter().find(|name| !known.contains(&name.as_str())) {
             let advice = suggest_or_list(name, &known);
             return Err(format!(
@@ -101,39 +100,39 @@ impl ClusterFile {
             ));
         }
         // If a service and a role have the same name, it means the service.
-        let is_role = |name: &&String| !more.service.contains_key(*name);
+        let is_role = |name: &&String| !self.service.contains_key(*name);
         let mut gone_roles: Vec<String> = omitted.iter().filter(is_role).cloned().collect();
         let named_roles: BTreeSet<String> =
-            more.service.values().filter_map(|it| it.role.clone()).collect();
-        for (name, service) in &mut more.service {
+            self.service.values().filter_map(|it| it.role.clone()).collect();
+        for (name, service) in &mut self.service {
             let Some(role) = service.role.clone() else { continue };
             omitted.extend(gone_roles.contains(&role).then(|| name.clone()));
-            let Some(role) = more.role.get(&role) else { continue };
+            let Some(role) = self.role.get(&role) else { continue };
             service.inherit(role.service.clone().unwrap_or_default());
             if service.once || workloads.contains(name) {
                 (service.role, service.port) = (None, None);
                 service.image = service.image.take().or(role.image.clone());
             }
         }
-        more.service.retain(|name, _| !omitted.contains(name));
+        self.service.retain(|name, _| !omitted.contains(name));
         let mut sizes: BTreeMap<String, u32> = BTreeMap::new();
-        for role in more.service.values().filter_map(|it| it.role.clone()) {
+        for role in self.service.values().filter_map(|it| it.role.clone()) {
             *sizes.entry(role).or_default() += 1;
         }
-        for (name, role) in more.role.iter_mut().filter(|(name, _)| named_roles.contains(*name)) {
+        for (name, role) in self.role.iter_mut().filter(|(name, _)| named_roles.contains(*name)) {
             role.service = None;
             match sizes.get(name).copied().unwrap_or(0) {
                 0 => gone_roles.push(name.clone()),
                 count => role.count = role.count.or(Some(count)),
             }
         }
-        more.role.retain(|name, _| !gone_roles.contains(name));
-        if more.role.is_empty() && !gone_roles.is_empty() {
+        self.role.retain(|name, _| !gone_roles.contains(name));
+        if self.role.is_empty() && !gone_roles.is_empty() {
             return Err(
                 "no node is left: every service is omitted, runs once or is the workload".into()
             );
         }
-        more.role.values_mut().for_each(|role| role.after.retain(|it| !gone_roles.contains(it)));
+        self.role.values_mut().for_each(|role| role.after.retain(|it| !gone_roles.contains(it)));
         for service in self.service_tables_mut() {
             service.depends_on.retain(|name, _| !omitted.contains(name));
         }
@@ -143,20 +142,18 @@ impl ClusterFile {
 
     /// Returns the named services and the `service` tables of the roles.
     fn service_tables_mut(&mut self) -> impl Iterator<Item = &mut ServiceTable> {
-        let more = &mut self.usual.extensions;
-        more.service.values_mut().chain(more.role.values_mut().flat_map(|it| &mut it.service))
+        self.service.values_mut().chain(self.role.values_mut().flat_map(|it| &mut it.service))
     }
 
     /// Returns the services that are nodes, in their order, and then the auxiliary services.
     pub(crate) fn services(&self) -> Vec<ClusterService> {
-        let more = self.extensions();
         let named = |role: Option<&String>| {
-            let mut own = Vec::from_iter(more.service.iter());
+            let mut own = Vec::from_iter(self.service.iter());
             own.retain(|(_, table)| table.role.as_ref() == role);
             own.sort_by_key(|(name, _)| natural_sort_key(name));
             own.into_iter().map(|(name, table)| (name.clone(), table.clone()))
         };
-        let mut roles = Vec::from_iter(&more.role);
+        let mut roles = Vec::from_iter(&self.role);
         roles.sort_by_key(|(_, role)| role.order);
         let (mut all, mut numbers) = (Vec::new(), 1..);
         for (role_name, role) in roles {
@@ -204,7 +201,7 @@ impl ClusterFile {
             let n_before = all.len();
             for service in services.iter().filter(|service| service.table.role == role) {
                 // A service's file lists no services. Copying them would take quadratic time.
-                file.usual.extensions.service.clear();
+                file.service.clear();
                 all.push((role.clone(), Some(service.clone()), service.apply_to(file.clone())));
             }
             if all.len() == n_before && role.is_some() {
@@ -217,7 +214,7 @@ impl ClusterFile {
     /// Returns how long to wait for the `setup_complete` signal, or `None` if nothing sends it.
     pub(crate) fn setup_signal_timeout(&self) -> Option<Duration> {
         let own = self.services().into_iter().map(|it| it.start_timeout(Duration::ZERO));
-        self.extensions().setup_complete.then(|| own.fold(SIGNAL_TIMEOUT, Duration::max))
+        self.setup_complete.then(|| own.fold(SIGNAL_TIMEOUT, Duration::max))
     }
 }
 

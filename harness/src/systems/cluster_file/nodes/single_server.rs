@@ -147,8 +147,8 @@ impl ClusterFile {
     /// Returns whether the file has at most one role and no services, and nothing that it names in
     /// `dir` mentions a peer.
     pub(in crate::systems::cluster_file) fn has_unrelated_nodes(&self, dir: &Path) -> bool {
-        let settings = to_json(&self.extensions().settings);
-        self.extensions().role.len() <= 1
+        let settings = to_json(&self.settings);
+        self.role.len() <= 1
             && self.services().is_empty()
             && !self.relates_nodes()
             && !names_other_nodes(&(self.read_commands(dir, |_| true).0 + &settings))
@@ -194,8 +194,7 @@ impl ClusterFile {
         binaries.extend(self.read_commands(dir, |field| ["init", "setup"].contains(&field)).1);
         let image = self.image.as_deref().filter(|_| start.is_empty());
         let image = image.and_then(|it| it.rsplit('/').next()?.split([':', '@', '.']).next());
-        (runs_stock_server(&start, &to_json(&self.extensions().settings))
-            || image.is_some_and(is_stock_server))
+        (runs_stock_server(&start, &to_json(&self.settings)) || image.is_some_and(is_stock_server))
             && !binaries
                 .iter()
                 .any(|it| is_executable(it) && !is_stock_server(&it.to_string_lossy()))

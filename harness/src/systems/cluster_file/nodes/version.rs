@@ -30,7 +30,7 @@ impl ClusterFileSettings {
             .args(["-c", &line])
             .env_clear()
             .envs(self.cluster.current_settings())
-            .envs(&*self.cluster.extensions().secret_values)
+            .envs(&*self.cluster.secret_values)
             .envs([("PATH", path), ("FILES", &self.files.to_string_lossy())])
             .envs(program.map(|program| (PROGRAM, program)))
             .current_dir(&self.files);

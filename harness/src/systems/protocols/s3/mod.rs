@@ -25,7 +25,6 @@ use super::{
     ObservedValues, ProtocolSettings, RequestAttempt, ServerConnection, ServerEndpoint,
     ServerFacts, SideEffect,
 };
-use crate::hash::to_hex;
 use crate::systems::transaction_steps::common_key_prefix;
 
 /// The first page of a listing is this small so that most listings have several pages. Each further
@@ -82,7 +81,7 @@ impl ObjectKnowledge {
 }
 
 fn md5_etag(value: i64) -> String {
-    to_hex(&Md5::digest(value.to_string()))
+    hex::encode(Md5::digest(value.to_string()))
 }
 
 pub(super) struct S3Session {
@@ -118,7 +117,7 @@ impl S3Session {
         if let (ObservedValue::Number(number), Some(etag)) = (&value, &etag) {
             // A weak ETag is not an MD5 digest.
             let is_digest = self.objects().lock().has_md5_etags && !etag.starts_with("W/");
-            if is_digest && !etag.eq_ignore_ascii_case(&to_hex(&Md5::digest(&body))) {
+            if is_digest && !etag.eq_ignore_ascii_case(&hex::encode(Md5::digest(&body))) {
                 value = ObservedValue::foreign(&format!("{number} with a wrong ETag"));
             } else {
                 self.objects().learn(object, etag.clone(), *number);

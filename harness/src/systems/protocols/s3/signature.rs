@@ -3,7 +3,7 @@
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use ring::hmac;
 
-use crate::hash::{sha256_hex, to_hex};
+use crate::hash::sha256_hex;
 
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
@@ -39,7 +39,7 @@ impl CanonicalRequest<'_> {
             hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key), part.as_bytes()).as_ref().to_vec()
         };
         let key = format!("AWS4{secret_key}").into_bytes();
-        let signature = to_hex(&scope.split('/').chain([&*text]).fold(key, sign));
+        let signature = hex::encode(scope.split('/').chain([&*text]).fold(key, sign));
         format!(
             "AWS4-HMAC-SHA256 Credential={access_key}/{scope}, SignedHeaders={names}, \
              Signature={signature}"

@@ -6,7 +6,7 @@
 mod array;
 pub(super) mod store;
 
-use squall::plan::schedule::profiles::PROFILES;
+use squall::testing::PROFILES;
 
 use self::array::{FeatureRow, RunFeature, cover_pairs, draw_values, plainest_row, with_values};
 use self::store::{

@@ -4,40 +4,17 @@ use super::*;
 use crate::campaign::fuzz::store::tests::{open_store, sample_manifest, sample_record};
 
 fn options() -> FuzzOptions {
-    FuzzOptions {
-        systems: vec!["raft".into()],
-        with: Vec::new(),
-        budget: None,
-        runs: Some(100),
-        jobs: 1,
-        seed: 7,
-        share: CampaignShard::ALL,
-        out: "unused".into(),
-    }
+    FuzzOptions { systems: vec!["raft".into()], with: Vec::new(), ..FuzzOptions::sample() }
 }
 
 /// Drives the scheduler for `steps` jobs and returns the run ids. `fails` selects the search
 /// runs that have a violation.
-fn run_scheduler(
-    tuning: &AdvancedFuzzOptions,
-    steps: usize,
-    fails: impl Fn(u64) -> bool,
-) -> Vec<RunId> {
-    run_scheduler_with(tuning, steps, &[], |id| id.0 != RunPurpose::Again && fails(id.1))
+fn run_scheduler(options: &FuzzOptions, steps: usize, fails: impl Fn(u64) -> bool) -> Vec<RunId> {
+    run_scheduler_with(options, steps, &[], |id| id.0 != RunPurpose::Again && fails(id.1))
 }
 
 fn run_scheduler_with(
-    tuning: &AdvancedFuzzOptions,
-    steps: usize,
-    known: &[KnownFailure],
-    fails: impl Fn(RunId) -> bool,
-) -> Vec<RunId> {
-    run_campaign(options(), tuning, steps, known, fails)
-}
-
-fn run_campaign(
-    options: FuzzOptions,
-    tuning: &AdvancedFuzzOptions,
+    options: &FuzzOptions,
     steps: usize,
     known: &[KnownFailure],
     fails: impl Fn(RunId) -> bool,
@@ -45,8 +22,8 @@ fn run_campaign(
     let root = tempfile::tempdir().unwrap();
     let mut store = open_store(root.path(), sample_manifest(0, 1), 1 << 30).unwrap();
     (store.known_failures, store.triage) =
-        (known.to_vec(), tuning.triage.clone().unwrap_or_default());
-    let scheduler = JobScheduler::new(&options, tuning, None);
+        (known.to_vec(), options.triage.clone().unwrap_or_default());
+    let scheduler = JobScheduler::new(options, None);
     let mut order = Vec::new();
     for _ in 0..steps {
         let Some(next) = scheduler.next_job(&store, &ActiveJobs::default(), false).unwrap() else {
@@ -78,7 +55,7 @@ fn run_campaign(
         }
     }
     assert!(
-        tuning.simulated || store.batches.len() >= order.len() / 6,
+        options.simulated || store.batches.len() >= order.len() / 6,
         "the simulator has its share"
     );
     order
@@ -86,7 +63,7 @@ fn run_campaign(
 
 #[test]
 fn a_failure_is_repeated_at_once_and_each_tenth_hit_later() {
-    let order = run_scheduler(&AdvancedFuzzOptions::default(), 80, |_| true);
+    let order = run_scheduler(&options(), 80, |_| true);
     assert_eq!(
         order[..3],
         [(RunPurpose::Canary, 0, 0), (RunPurpose::Search, 0, 0), (RunPurpose::Again, 0, 1)]
@@ -100,8 +77,7 @@ fn a_failure_is_repeated_at_once_and_each_tenth_hit_later() {
 fn with_an_ample_budget_new_runs_alternate_with_reruns() {
     use RunPurpose::{Again, Search};
     let options = FuzzOptions { budget: Some(AMPLE_BUDGET), ..options() };
-    let order =
-        run_campaign(options, &AdvancedFuzzOptions::default(), 20, &[], |id| id == (Search, 0, 0));
+    let order = run_scheduler_with(&options, 20, &[], |id| id == (Search, 0, 0));
     let purposes = Vec::from_iter(order[1..10].iter().map(|id| id.0));
     assert_eq!(purposes, [Search, Again, Again, Search, Again, Search, Again, Search, Again]);
 }
@@ -114,8 +90,8 @@ fn an_accepted_failure_gets_at_most_a_fifth_of_the_runs_at_any_time() {
         None,
     )
     .ok();
-    let tuning = AdvancedFuzzOptions { triage, ..AdvancedFuzzOptions::default() };
-    let order = run_scheduler_with(&tuning, 40, &[], |_| true);
+    let options = FuzzOptions { triage, ..options() };
+    let order = run_scheduler_with(&options, 40, &[], |_| true);
     let n_reruns = |runs: &[RunId]| runs.iter().filter(|id| id.0 == RunPurpose::Again).count();
     assert!((1..order.len()).all(|end| 5 * n_reruns(&order[1..end]) < end), "{order:?}");
     assert!(n_reruns(&order) >= 5, "{order:?}");
@@ -125,7 +101,7 @@ fn an_accepted_failure_gets_at_most_a_fifth_of_the_runs_at_any_time() {
 fn a_rate_that_the_corpus_knows_is_not_measured_again() {
     for (runs, expected) in [(5, 0), (3, 2)] {
         let known = [KnownFailure { hits: 2, runs, ..KnownFailure::new(&"raft: rule".into(), "") }];
-        let order = run_scheduler_with(&AdvancedFuzzOptions::default(), 9, &known, |id| id.1 == 0);
+        let order = run_scheduler_with(&options(), 9, &known, |id| id.1 == 0);
         assert_eq!(order.iter().filter(|id| id.0 == RunPurpose::Again).count(), expected);
     }
 }
@@ -150,7 +126,7 @@ fn a_hit_under_other_faults_than_all_before_is_repeated_as_well() {
 #[test]
 fn failures_take_turns_at_the_reruns_that_can_still_finish() {
     let (root, options) = (tempfile::tempdir().unwrap(), options());
-    let tuning = AdvancedFuzzOptions::default();
+
     let mut store = open_store(root.path(), sample_manifest(0, 1), 1 << 30).unwrap();
     for (number, group) in [(0, "one"), (1, "other")] {
         let hit = sample_record(number, Verdict::Invalid);
@@ -162,7 +138,7 @@ fn failures_take_turns_at_the_reruns_that_can_still_finish() {
             time_left: Some(Duration::from_secs(seconds_left)),
             ..ActiveJobs::default()
         };
-        let scheduler = JobScheduler::new(&options, &tuning, None);
+        let scheduler = JobScheduler::new(&options, None);
         match scheduler.next_failure_rerun_job(&store, &active) {
             Some(FuzzJob::Run { id, .. }) => Some(id),
             _ => None,
@@ -179,10 +155,10 @@ fn every_shard_replays_its_own_corpus_under_an_id_of_its_own() {
     Corpus::open(dir.path(), &options().systems).unwrap().save_if_interesting(&novel, None);
     let corpus = Corpus::open(dir.path(), &options().systems).unwrap();
     let store = open_store(root.path(), sample_manifest(0, 1), 1 << 30).unwrap();
-    let tuning = AdvancedFuzzOptions::default();
+
     for index in 0..3 {
         let options = FuzzOptions { share: CampaignShard { index, of: 3 }, ..options() };
-        let job = JobScheduler::new(&options, &tuning, Some(&corpus))
+        let job = JobScheduler::new(&options, Some(&corpus))
             .next_corpus_replay_job(&store, &ActiveJobs::default());
         let expected = (RunPurpose::Corpus, corpus.plans[0].number, index);
         assert!(matches!(job, Some(FuzzJob::Run { id, .. }) if id == expected), "{index}");
@@ -191,6 +167,6 @@ fn every_shard_replays_its_own_corpus_under_an_id_of_its_own() {
 
 #[test]
 fn a_simulated_campaign_starts_no_real_process() {
-    let tuning = AdvancedFuzzOptions { simulated: true, ..AdvancedFuzzOptions::default() };
-    assert!(run_scheduler(&tuning, 3, |_| false).is_empty());
+    let options = FuzzOptions { simulated: true, ..options() };
+    assert!(run_scheduler(&options, 3, |_| false).is_empty());
 }

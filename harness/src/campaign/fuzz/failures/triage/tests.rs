@@ -50,7 +50,8 @@ fn night(triage: &str, first: RunRecord, known: Option<&[KnownFailure]>) -> Camp
 
 /// Returns a line of a corpus from release 0.2.1.
 fn old_line(name: &str) -> KnownFailure {
-    KnownFailure { name: name.into(), ..KnownFailure::default() }.upgrade()
+    let line = serde_json::json!({"name": name, "hits": 0, "runs": 0, "clean": 0}).to_string();
+    crate::stored::campaign_records::parse_known_failure(line.as_bytes()).unwrap()
 }
 
 fn same(one: &str, other: &str) -> String {

@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 use anyhow::Result;
 use squall_checker::history::responses::MeaningBasis;
 use squall_workloads::ClientFunction::{Cas, Write};
-use squall_workloads::StoreClient;
 use squall_workloads::{ClientOperation, MISMATCH, ObservedValue, OperationArgument, StoreRequest};
 
 use super::super::requests::ResponseRules;
 use super::survey::NodeSurvey;
 use super::{ExchangeAttempt, OpeningExchange, SHORT_ATTEMPT_TIMEOUT, new_key};
+use crate::client::StoreClient;
 use crate::client::raw_exchange::{RawResponse, request_kind};
 use crate::systems::System;
 use crate::systems::cluster_file::OptionalOperation;

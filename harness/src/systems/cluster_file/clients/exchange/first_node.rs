@@ -1,11 +1,12 @@
 //! Tells whether the first node serves, before any other has joined it.
 
-use squall_workloads::{ClientOperation, ClientOutcome, IdempotencyKey, StoreClient, StoreRequest};
+use squall_workloads::{ClientOperation, ClientOutcome, IdempotencyKey, StoreRequest};
 
 use super::super::program_client::ProgramClient;
 use super::operations::TRIAL_VALUE;
 use super::{ATTEMPT_TIMEOUT, SHORT_ATTEMPT_TIMEOUT, new_key};
-use crate::client::raw_exchange::RawExchange;
+use crate::client::StoreClient;
+
 use crate::systems::cluster_file::ClusterFileAdapter;
 use crate::systems::{Member, System};
 
@@ -28,9 +29,8 @@ impl ClusterFileAdapter {
         let key = new_key();
         let mut send = async |request: StoreRequest| {
             client.prepare(&request, IdempotencyKey(1), ATTEMPT_TIMEOUT).await.ok()?;
-            let ((outcome, _), raw) =
-                RawExchange::observe(client.perform(&request, SHORT_ATTEMPT_TIMEOUT)).await;
-            Some((outcome, raw.response))
+            let (outcome, _) = client.perform(&request, SHORT_ATTEMPT_TIMEOUT).await;
+            Some((outcome, client.take_exchange().response))
         };
         let written = send(ClientOperation::write(&*key, TRIAL_VALUE).into()).await;
         if self.requests.is_none() {

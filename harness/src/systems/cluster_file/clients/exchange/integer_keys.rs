@@ -3,13 +3,14 @@
 use std::sync::atomic::Ordering;
 
 use anyhow::{Result, bail};
-use squall_workloads::{ClientOperation, StoreClient};
+use squall_workloads::ClientOperation;
 
 use super::operations::TRIAL_VALUE;
 use super::proposals::ProposedLines;
 use super::{
     ExchangeAttempt, FAILED, NEXT_KEY_NUMBER, OpeningExchange, SHORT_ATTEMPT_TIMEOUT, new_key,
 };
+use crate::client::StoreClient;
 use crate::systems::{Member, System};
 
 impl OpeningExchange<'_> {

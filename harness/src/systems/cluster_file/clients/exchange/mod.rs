@@ -22,13 +22,13 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use squall_nemeses::deadline::AdaptiveDeadline;
 use squall_workloads::{
-    ClientOutcome, IdempotencyKey, ObservedValue, OperationArgument, OperationError, StoreClient,
-    StoreRequest,
+    ClientOutcome, IdempotencyKey, ObservedValue, OperationArgument, OperationError, StoreRequest,
 };
 
 pub(crate) use self::operations::MissingFeature;
 pub(crate) use self::proposals::{PROPOSAL_HEAD, mentions_timeout};
 use super::client_processes::START_TIMED_OUT;
+use crate::client::StoreClient;
 use crate::client::raw_exchange::{RawExchange, RawResponse, describe_value, quote_line};
 use crate::secrets::hide;
 use crate::systems::cluster_file::ClusterFileAdapter;
@@ -185,7 +185,7 @@ impl<'a> OpeningExchange<'a> {
         let prepared = client.prepare(request, IdempotencyKey(1), patience).await;
         let node = client.node().to_owned();
         let ((mut outcome, seen), raw) = match prepared {
-            Ok(()) => RawExchange::observe(client.perform(request, timeout)).await,
+            Ok(()) => (client.perform(request, timeout).await, client.take_exchange()),
             Err(error) => ((ClientOutcome::Failed(error), Vec::new()), RawExchange::default()),
         };
         let is_sql = matches!(request, StoreRequest::Transaction(it) if it.sql_shape().is_some());

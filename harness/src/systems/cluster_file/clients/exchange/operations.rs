@@ -6,7 +6,7 @@ use std::sync::Arc;
 use anyhow::{Context, Result, anyhow, bail};
 use squall_workloads::{
     ClientFunction, ClientMicroOp, ClientOperation, ClientOutcome, ClientTransaction,
-    IdempotencyKey, MISMATCH, ObservedValue, OperationArgument, StoreClient, StoreRequest,
+    IdempotencyKey, MISMATCH, ObservedValue, OperationArgument, StoreRequest,
     TransactionWorkloadKind,
 };
 
@@ -18,6 +18,7 @@ use super::{
     ATTEMPT_TIMEOUT, ExchangeAttempt, OpeningExchange, RETRY_DELAY, SHORT_ATTEMPT_TIMEOUT,
     UnsupportedRequest, new_key,
 };
+use crate::client::StoreClient;
 use crate::server_url::WireProtocol;
 use crate::systems::System;
 use crate::systems::cluster_file::OptionalOperation;

@@ -205,7 +205,7 @@ impl OpeningExchange<'_> {
             }
         }
         if self.is_first {
-            let refusals = survey.refusals().filter(|_| !cluster.extensions().every_node_serves);
+            let refusals = survey.refusals().filter(|_| !cluster.every_node_serves);
             self.system.refusals.learn(refusals);
             let advice = survey.advise_on_responses(cluster, &self.system.redirect_targets);
             let slow = self.system.requests.as_ref().and_then(|it| it.warning());

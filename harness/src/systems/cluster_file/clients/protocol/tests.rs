@@ -165,9 +165,8 @@ fn the_sql_workload_runs_only_on_request_and_gets_statement_snapshots() {
 }
 
 #[test]
-fn a_plan_records_the_shape_which_the_released_type_cannot_hold() {
+fn a_plan_records_the_shape() {
     let plan = plan("postgres://db/x", "--workload sql --seed 9").unwrap();
     assert_eq!(plan.workload.sql_shape(), Some(&squall_workloads::SqlShape::draw(9)));
     assert_eq!(RunPlan::from_toml(&plan.to_toml()).as_ref(), Ok(&plan));
-    assert!(crate::plan::Plan::from_json(&plan.to_json()).unwrap_err().contains("`sql`"));
 }

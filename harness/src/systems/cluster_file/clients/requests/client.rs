@@ -11,7 +11,7 @@ use squall_checker::history::mark::REFUSED;
 use squall_checker::history::responses::{MeaningBasis, ResponseMeaning};
 use squall_workloads::{
     BoxFuture, ClientOperation, ClientOutcome, IdempotencyKey, MISMATCH, OperationError,
-    RequestResult, StoreClient, StoreRequest,
+    RequestResult, StoreRequest,
 };
 use tokio::time::timeout;
 
@@ -20,6 +20,7 @@ use super::super::redirects::redirect_to;
 use super::command::CommandTurn;
 use super::tcp::LineConnection;
 use super::{RequestProtocol, RequestTemplate, command};
+use crate::client::StoreClient;
 use crate::client::raw_exchange::{
     RawExchange, RawResponse, ResponseStatus, cut_body_outcome, request_kind,
 };
@@ -52,6 +53,7 @@ pub(in crate::systems::cluster_file) struct RequestClient {
     client_ports: ClientPortTracker,
     /// The connections without a request in flight, by node.
     idle: LiteMap<String, RequestChannel>,
+    last_exchange: RawExchange,
     /// The next request as text, and its channel.
     prepared: Option<(String, RequestChannel)>,
 }
@@ -70,6 +72,7 @@ impl RequestClient {
         protocol: &Arc<RequestProtocol>,
     ) -> RequestClient {
         RequestClient {
+            last_exchange: RawExchange::default(),
             target: Arc::new(system.to_redirect_target(member)),
             protocol: Arc::clone(protocol),
             place: (system.path.clone(), system.settings.files.clone()),
@@ -250,6 +253,7 @@ impl StoreClient for RequestClient {
         deadline: Duration,
     ) -> BoxFuture<'a, RequestResult> {
         Box::pin(async move {
+            self.last_exchange = RawExchange::default();
             // Taken out, so that the connection is closed if this future is dropped.
             let (Ok(operation), Some((text, mut channel))) =
                 (request.operation(), self.prepared.take())
@@ -257,7 +261,7 @@ impl StoreClient for RequestClient {
                 let note = OperationError::new("unreachable", "not connected");
                 return (ClientOutcome::Failed(note), Vec::new());
             };
-            RawExchange::report(|it| *it = RawExchange::default());
+
             let result = timeout(deadline, self.exchange(&text, &mut channel)).await;
             let timed_out = |_| OperationError::new("timeout", "timed out waiting for a response");
             let mut raw = RawExchange::default();
@@ -287,7 +291,7 @@ impl StoreClient for RequestClient {
             if !matches!(outcome, ClientOutcome::Unknown(_)) {
                 self.idle.insert(self.target.node.clone(), channel);
             }
-            RawExchange::report(|it| *it = RawExchange { request: Some(text), response, ..raw });
+            self.last_exchange = RawExchange { request: Some(text), response, ..raw };
             (add_leader_hint_or_fail_read(request, outcome, &self.leaders), Vec::new())
         })
     }
@@ -299,6 +303,10 @@ impl StoreClient for RequestClient {
     fn abandon(&mut self) {
         self.prepared = None;
         self.idle.remove(&self.target.node);
+    }
+
+    fn take_exchange(&mut self) -> RawExchange {
+        std::mem::take(&mut self.last_exchange)
     }
 }
 

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use squall_checker::history::responses::ResponseMeaning;
 
 use crate::systems::cluster_file::claims::OptionalOperation;
-use crate::systems::cluster_file::format::{ClusterFile, HttpFailure, HttpTable};
+use crate::systems::cluster_file::format::ClusterFile;
 use crate::systems::cluster_file::log_table::compile_regex;
 
 /// A credential in a request: a header, a parameter, a JSON field or an option, with its value.
@@ -123,36 +123,6 @@ impl RequestTable {
         }
     }
 
-    /// Moves out what the released [`HttpTable`] can hold.
-    pub(in crate::systems::cluster_file) fn split_off_released(
-        mut self,
-    ) -> (HttpTable, RequestTable) {
-        let mut failed = Vec::new();
-        self.failed.retain(|rule| {
-            failed.push(match rule {
-                ResponseRule::Status(status) => HttpFailure::Status(*status),
-                ResponseRule::Text(text) => HttpFailure::Text(text.clone()),
-                ResponseRule::Regex { .. } => return true,
-            });
-            false
-        });
-        let (read, write) = (std::mem::take(&mut self.read), std::mem::take(&mut self.write));
-        (HttpTable { read, write, value: self.value.take(), failed }, self)
-    }
-
-    /// The inverse of [`RequestTable::split_off_released`].
-    pub(in crate::systems::cluster_file) fn with_released(
-        self,
-        released: HttpTable,
-    ) -> RequestTable {
-        let HttpTable { read, write, value, failed } = released;
-        let failed = failed.into_iter().map(|rule| match rule {
-            HttpFailure::Status(status) => ResponseRule::Status(status),
-            HttpFailure::Text(text) => ResponseRule::Text(text),
-        });
-        RequestTable { read, write, value, failed: failed.chain(self.failed).collect(), ..self }
-    }
-
     /// Returns the requests with their names.
     pub(crate) fn requests_mut(&mut self) -> impl Iterator<Item = (&'static str, &mut String)> {
         let optional =
@@ -183,8 +153,8 @@ impl ClusterFile {
     pub(crate) fn request_transports(&self) -> impl Iterator<Item = RequestTransport> + use<> {
         let all = [
             self.http.as_ref().map(|_| RequestTransport::Http),
-            self.extensions().tcp.as_ref().map(|_| RequestTransport::Tcp),
-            self.extensions().command.as_ref().map(|_| RequestTransport::Command),
+            self.tcp.as_ref().map(|_| RequestTransport::Tcp),
+            self.command.as_ref().map(|_| RequestTransport::Command),
         ];
         all.into_iter().flatten()
     }
@@ -195,9 +165,7 @@ impl ClusterFile {
 
     /// Returns `[http]`, `[tcp]` or `[command]`.
     pub(crate) fn request_table(&self) -> Option<RequestTable> {
-        let more = self.extensions();
-        let http = self.http.clone().map(|it| more.http.clone().with_released(it));
-        http.or_else(|| more.tcp.clone()).or_else(|| more.command.clone())
+        self.http.as_ref().or(self.tcp.as_ref()).or(self.command.as_ref()).cloned()
     }
 
     /// Checks the table of requests, if there is one.
@@ -232,8 +200,7 @@ impl ClusterFile {
                 "`request_end` and `response_end` are for `[tcp]`, not `[{name}]`"
             ));
         }
-        let mut updates =
-            self.extensions().operations.iter().flatten().filter_map(|it| it.as_update());
+        let mut updates = self.operations.iter().flatten().filter_map(|it| it.as_update());
         if let Some(operation) = updates.find(|it| !table.has_template_for(*it)) {
             return Err(format!(
                 "`operations` lists `{0}`, but `[{name}]` has no request for it; add `{name}.{0}`",

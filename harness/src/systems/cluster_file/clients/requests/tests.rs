@@ -274,3 +274,12 @@ async fn connections_are_not_reused_once_a_second_request_was_ignored() {
     assert!(tokio::time::timeout(Duration::ZERO, first.exchange("x\n", &framing)).await.is_err());
     assert!(!other.is_usable(&framing));
 }
+
+#[test]
+fn a_proposed_text_is_still_toml_once_it_is_printed() {
+    for text in ["plain \\d", "it's \"x\"", "bad \u{fffe}\u{ffff} \u{1}\u{7f}\u{200b}\u{e0001}"] {
+        let line = format!("text = {}", super::wording::toml_string(text));
+        let printed = squall_checker::escape::printable(&line, usize::MAX);
+        assert_eq!(printed.parse::<toml::Table>().unwrap()["text"].as_str(), Some(text));
+    }
+}

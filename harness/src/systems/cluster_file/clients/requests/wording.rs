@@ -1,6 +1,7 @@
 //! Recognizes the words with which responses speak of timeouts and errors, and writes rules for them.
 
 use serde_json::Value;
+use squall_checker::escape::needs_escaping;
 
 use super::table::ResponseRule;
 use crate::client::raw_exchange::RawResponse;
@@ -85,8 +86,13 @@ pub(in crate::systems::cluster_file) fn format_rules(
 }
 
 pub(in crate::systems::cluster_file) fn toml_string(text: &str) -> String {
-    match text.contains(|it: char| it == '\'' || it.is_control()) {
-        true => Value::from(text).to_string(),
-        false => format!("'{text}'"),
+    if !text.contains(|it: char| it == '\'' || needs_escaping(it)) {
+        return format!("'{text}'");
     }
+    // What is left raw would be printed with an escape that TOML lacks.
+    let escape = |it: char| match needs_escaping(it) {
+        true => format!("\\U{:08X}", u32::from(it)),
+        false => it.to_string(),
+    };
+    Value::from(text).to_string().chars().map(escape).collect()
 }

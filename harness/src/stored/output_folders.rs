@@ -7,9 +7,9 @@ use std::sync::LazyLock;
 
 use regex::Regex;
 
-use super::record::{EntryState, OwnershipRecord};
 use crate::files::names_in;
 use crate::hash::sha256;
+use crate::results::output_folder::record::{EntryState, OwnershipRecord};
 use crate::results::ownership::{RUNNING, whole_name};
 use crate::results::saved_verdict::OUTPUT_FILE;
 
@@ -68,7 +68,7 @@ static RUN_HOLDER: LazyLock<Regex> =
     LazyLock::new(|| whole_name(r"(isolation/)?run-[0-9]+|[0-9]+/[0-9]+-(new|old)|running/[0-9]+"));
 
 /// Adds the results in `root` to `record`.
-pub(super) fn adopt_results(record: &mut OwnershipRecord, root: &Path) {
+pub(crate) fn adopt_results(record: &mut OwnershipRecord, root: &Path) {
     let top_level = names_in(root);
     for marker in MARKERS.iter().filter(|marker| marker.is_in(root)) {
         let pattern = whole_name(marker.names);
@@ -107,7 +107,7 @@ fn names_below(root: &Path, dir: &str) -> impl Iterator<Item = String> {
 }
 
 /// Adds `name` to `record` as it is now.
-pub(super) fn adopt(record: &mut OwnershipRecord, root: &Path, name: &str) {
+pub(crate) fn adopt(record: &mut OwnershipRecord, root: &Path, name: &str) {
     let path = root.join(name);
     let Ok(found) = path.symlink_metadata() else { return };
     if found.is_dir() {

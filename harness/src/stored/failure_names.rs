@@ -1,16 +1,15 @@
 //! Reads the names of failures as releases up to 0.2.1 stored them, `system: rule: message [symptom]`.
-//! This is the only code that takes a name or a message apart. It also reads the names that users
-//! copy into triage files and options.
+//! This is the only code that takes a message apart.
 
-use squall_checker::check::kinds::{
-    crash_signature, invariant_kind, normalize_message, without_aside,
-};
+use squall_checker::check::kinds::{invariant_kind, normalize_message, without_aside};
 use squall_checker::model::ModelChoice;
+use squall_checker::stored::crash_signature;
 
-use super::failure_key::FailureKey;
-use super::run_outcome::RunViolation;
-use super::saved_verdict::SavedFinding;
-use super::symptom::{RunSymptom, Symptom};
+use crate::results::failure_key::FailureKey;
+use crate::results::run_outcome::RunViolation;
+use crate::results::saved_verdict::SavedFinding;
+use crate::results::symptom::{RunSymptom, Symptom};
+use crate::results::typed_failure_name::{is_driver_rule, split_symptom};
 
 /// The only anomalies that those releases told apart. Their other names had no kind.
 const ANOMALIES: [&str; 15] = [
@@ -77,42 +76,6 @@ pub(crate) fn parse_name(name: &str) -> FailureKey {
     }
 }
 
-/// Reads a name that a user has copied from a summary.
-///
-/// # Errors
-/// If it does not have the form of a name, so that a typing error does not go unnoticed.
-pub(crate) fn parse_typed_name(name: &str) -> Result<FailureKey, String> {
-    let labels = ["new: ", "accepted: ", "back again: ", "failure: "];
-    let mut name = name.trim();
-    for label in labels {
-        // A cluster file may be called `new.toml`.
-        name = name.strip_prefix(label).filter(|rest| !begins_with_rule(rest)).unwrap_or(name);
-    }
-    let (key, (base, _)) = (parse_name(name), split_symptom(name));
-    let has_brackets = base.ends_with(']') || base.rfind('[') > base.rfind(']');
-    match &*key.rule {
-        "" => Err(format!("`{name}` is not the name of a failure")),
-        // These kinds are the store's own text.
-        "crash" | "log" | "check" => Ok(key),
-        rule if is_driver_rule(rule) => Ok(key),
-        _ if has_brackets => Err(format!("`{name}` ends with a symptom that does not exist")),
-        _ => Ok(key),
-    }
-}
-
-/// Returns whether `name` lacks its system.
-fn begins_with_rule(name: &str) -> bool {
-    let Some((first, _)) = split_symptom(name).0.split_once(": ") else { return true };
-    ["crash", "log", "check", "isolation", "feeds", "siblings"].contains(&first)
-        || is_driver_rule(first) && first != "test"
-}
-
-fn split_symptom(name: &str) -> (&str, Symptom) {
-    let parts = name.strip_suffix(']').and_then(|name| name.rsplit_once(" ["));
-    let parsed = parts.and_then(|(base, symptom)| Some((base, symptom.parse().ok()?)));
-    parsed.unwrap_or((name, Symptom::default()))
-}
-
 /// Returns the kind that `text` shows. It is a message of `rule`, or a kind already.
 fn kind_in<'a>(rule: &str, text: &'a str) -> Option<&'a str> {
     let after = |phrase: &str| text.split_once(phrase).map(|(_, rest)| rest);
@@ -161,18 +124,14 @@ fn is_literal_kind(rule: &str, text: &str) -> bool {
     }
 }
 
-fn is_driver_rule(rule: &str) -> bool {
-    matches!(rule.split(' ').next(), Some("driver" | "finally" | "test"))
-}
-
 /// Returns whether the `kind` of a crash is only an exit status, a signal or `Assertion …`.
-pub(super) fn is_bare_crash_kind(kind: &str) -> bool {
+pub(crate) fn is_bare_crash_kind(kind: &str) -> bool {
     let is_signal = kind.parse::<nix::sys::signal::Signal>().is_ok();
     is_signal || kind.starts_with("exit status ") || kind.starts_with("Assertion …")
 }
 
 /// Returns whether `old`, a kind that was read from an old name of `rule`, stands for `kind`.
-pub(super) fn shows_kind(rule: &str, old: &str, kind: &str) -> bool {
+pub(crate) fn shows_kind(rule: &str, old: &str, kind: &str) -> bool {
     match (rule, old.split_once(LOGGED).and_then(|(_, rest)| rest.split_once(": "))) {
         ("log", Some((_, line))) => {
             let is_match = |it: regex::bytes::Regex| it.is_match(line.replace('#', "0").as_bytes());
@@ -233,7 +192,7 @@ pub(crate) fn violations_of(
 }
 
 /// Returns the violations of an old `verdict.json`. Its `symptoms` are those of the first finding.
-pub(super) fn violations_in_verdict<'a>(
+pub(crate) fn violations_in_verdict<'a>(
     findings: impl Iterator<Item = &'a SavedFinding>,
     symptoms: &[RunSymptom],
 ) -> Vec<RunViolation> {
@@ -250,6 +209,7 @@ pub(super) fn violations_in_verdict<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::results::typed_failure_name::parse_typed_name;
 
     #[test]
     fn an_old_name_has_the_key_that_its_rule_gives_today() {

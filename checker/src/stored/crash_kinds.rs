@@ -1,17 +1,17 @@
 //! Names a crash from the last lines of its log, as releases up to 0.2.2 did. Their histories keep
 //! these names, and their corpora and triage files match by them, so this must not change.
 
-use super::normalized_message::normalize_message;
-use super::timeline::NodeExit;
+use crate::check::kinds::normalize_message;
+use crate::check::timeline::NodeExit;
 use crate::escape::printable;
 
 /// Returns the exit status, followed by the cause if the log shows one.
-pub(super) fn describe_ending(exit: &NodeExit) -> String {
+pub(crate) fn describe_ending(exit: &NodeExit) -> String {
     let why = crash_cause(&exit.log_tail).map(|why| format!(", {why}")).unwrap_or_default();
     format!("{}{why}", exit.status)
 }
 
-pub(super) fn kind_of(exit: &NodeExit) -> String {
+pub(crate) fn kind_of(exit: &NodeExit) -> String {
     let frame = innermost_python_frame(&exit.log_tail).unwrap_or_default();
     crash_signature(&normalize_message(&describe_ending(exit))).to_owned() + &frame
 }

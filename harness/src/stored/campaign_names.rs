@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::known::KnownFailure;
-use crate::campaign::fuzz::read::CampaignRecords;
+use crate::campaign::fuzz::CampaignRecords;
+use crate::campaign::fuzz::known::KnownFailure;
 use crate::results::failure_key::FailureKey;
-use crate::results::older_names::entry_with_kind_of;
+use crate::stored::failure_names::entry_with_kind_of;
 use crate::systems::identity::{DEFAULT_FILE, system_identity};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,10 +21,7 @@ pub(crate) struct EarlierNames {
 }
 
 impl EarlierNames {
-    pub(in crate::campaign::fuzz) fn new(
-        checkouts: BTreeSet<String>,
-        known: &[KnownFailure],
-    ) -> EarlierNames {
+    pub(crate) fn new(checkouts: BTreeSet<String>, known: &[KnownFailure]) -> EarlierNames {
         let failures = known.iter().flat_map(|it| it.earlier_names.iter().cloned()).collect();
         EarlierNames { checkouts, failures }
     }
@@ -38,7 +35,7 @@ impl EarlierNames {
     }
 
     /// Returns the key of a triage `entry`, followed by one for each kind that it covered before.
-    pub(in crate::campaign::fuzz) fn keys_of_entry(&self, entry: &FailureKey) -> Vec<FailureKey> {
+    pub(crate) fn keys_of_entry(&self, entry: &FailureKey) -> Vec<FailureKey> {
         let entry = self.adopt(entry);
         let shown = self.failures.iter().filter_map(|name| entry_with_kind_of(&entry, name));
         let shown = shown.map(|it| self.adopt(&it)).filter(|it| it.is_of_rule(&entry));
@@ -48,7 +45,7 @@ impl EarlierNames {
 
 impl CampaignRecords {
     /// Collects the earlier names, and gives all failures today's identity of their system.
-    pub(in crate::campaign::fuzz) fn adopt_earlier_names(&mut self) {
+    pub(crate) fn adopt_earlier_names(&mut self) {
         let checkouts = self.manifests.iter().flat_map(|it| it.began.checkouts.iter().cloned());
         let mut earlier =
             EarlierNames::new(checkouts.collect(), self.known.as_deref().unwrap_or_default());

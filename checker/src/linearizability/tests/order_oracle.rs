@@ -3,13 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use super::{RegisterProofError, require};
 use crate::history::History;
 use crate::history::operation::{KeyId, MISMATCH, OpFunction, Operation, Outcome};
 use crate::history::values::ValueId;
 
 /// Verifier for the linearizations of one history, one order per key.
-pub struct OrderVerifier<'a> {
+struct OrderVerifier<'a> {
     history: &'a History,
     used: Vec<bool>,
     /// For each key, the number of operations that a linearization may not leave out. Indeterminate
@@ -53,7 +52,7 @@ fn register_transition(history: &History, operation: &Operation) -> Option<Regis
 impl<'a> OrderVerifier<'a> {
     /// Creates a verifier for `history`. It counts each key's operations in advance, to detect a
     /// linearization that leaves one out.
-    pub fn new(history: &'a History) -> OrderVerifier<'a> {
+    fn new(history: &'a History) -> OrderVerifier<'a> {
         let mut n_required = BTreeMap::new();
         for operation in &history.operations {
             let known = operation.outcome != Outcome::Unknown
@@ -79,18 +78,13 @@ impl<'a> OrderVerifier<'a> {
     /// # Errors
     /// If the order omits or repeats an operation, violates real time, or has a read that does not
     /// return the last value written.
-    pub fn verify_order(
-        &mut self,
-        key: Option<KeyId>,
-        order: &[usize],
-    ) -> Result<(), RegisterProofError> {
+    fn verify_order(&mut self, key: Option<KeyId>, order: &[usize]) -> Result<(), &'static str> {
         let mut n_required = self.n_required.get(&key).copied().unwrap_or(0);
         let (mut value, mut latest_invocation_ns) = (ValueId::NULL, 0);
         for &index in order {
             let operation = self.history.operations.get(index);
-            let operation = operation.ok_or(RegisterProofError(
-                "the proof's order lists an operation that does not exist",
-            ))?;
+            let operation =
+                operation.ok_or("the proof's order lists an operation that does not exist")?;
             require(operation.key == key, "the proof's order lists an operation on another key")?;
             require(
                 !std::mem::replace(&mut self.used[index], true),
@@ -124,13 +118,26 @@ impl<'a> OrderVerifier<'a> {
                     value = new;
                 }
                 None => {
-                    return Err(RegisterProofError(
+                    return Err(
                         "the proof's order lists an operation that neither changes nor observes \
                          the register",
-                    ));
+                    );
                 }
             }
         }
         require(n_required == 0, "the proof's order omits an operation that took effect")
     }
+}
+
+fn require(holds: bool, message: &'static str) -> Result<(), &'static str> {
+    if holds { Ok(()) } else { Err(message) }
+}
+
+/// Replays `order` (indices into the history's operations) as a linearization of the register `key`.
+pub(crate) fn verify_order(
+    history: &History,
+    key: Option<KeyId>,
+    order: &[usize],
+) -> Result<(), &'static str> {
+    OrderVerifier::new(history).verify_order(key, order)
 }

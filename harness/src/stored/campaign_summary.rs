@@ -11,17 +11,17 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use squall_checker::verdict::Verdict;
 
-use super::digest::{CampaignDigest, FailureExample, relative_path};
 use crate::campaign::JobAccount;
-use crate::campaign::fuzz::EarlierNames;
+use crate::campaign::trends::digest::{CampaignDigest, FailureExample, relative_path};
 use crate::codec;
 use crate::exit::usage;
 use crate::report::formatting::plural;
 use crate::results::failure_key::{self, FailureKey, with_settings};
+use crate::stored::campaign_names::EarlierNames;
 use crate::systems::identity::{DEFAULT_FILE, system_identity};
 
 /// File name of a campaign summary.
-pub(super) const SUMMARY: &str = "summary.json";
+pub(crate) const SUMMARY: &str = "summary.json";
 
 /// The summary format version that this release reads.
 const FORMAT: u32 = 1;
@@ -31,9 +31,9 @@ const RUNS_PER_BATCH: u32 = 100;
 
 /// The fields of `summary.json` that trend analysis needs.
 #[derive(Debug, Deserialize)]
-pub(super) struct CampaignSummaryFile {
+pub(crate) struct CampaignSummaryFile {
     squall_fuzz: u32,
-    pub(super) seed: u64,
+    pub(crate) seed: u64,
     verdict: Verdict,
     #[serde(default)]
     account: Option<JobAccount>,
@@ -83,7 +83,7 @@ impl CampaignSummaryFile {
     ///
     /// # Errors
     /// Fails if the file is unreadable, malformed or from a later release.
-    pub(super) fn read(dir: &Path) -> Result<Option<CampaignSummaryFile>> {
+    pub(crate) fn read(dir: &Path) -> Result<Option<CampaignSummaryFile>> {
         let path = dir.join(SUMMARY);
         let text = match fs::read_to_string(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
@@ -125,7 +125,7 @@ impl CampaignSummaryFile {
 
     /// Converts `summary.json` to the digest that trend analysis uses. The directories of failed
     /// runs keep the paths that the user gave, so they are not relative to `root`.
-    pub(super) fn into_digest(self, root: &Path, dir: &Path) -> CampaignDigest {
+    pub(crate) fn into_digest(self, root: &Path, dir: &Path) -> CampaignDigest {
         debug_assert_eq!(self.squall_fuzz, FORMAT, "others are refused");
         let account_of = |it: &SummarySystemEntry| {
             let (mut account, conclusive) =

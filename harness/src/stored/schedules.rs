@@ -1,0 +1,47 @@
+//! Recovers the fault schedule of a history whose header has none.
+
+use squall_checker::check::timeline::Timeline;
+use squall_checker::check::upgrade::UpgradeRecord;
+use squall_checker::history::History;
+use squall_nemeses::FaultReceipt;
+
+use crate::codec;
+use crate::plan::replay::{NS_PER_MS, recorded_episode_steps};
+use crate::plan::scope::FaultScope;
+use crate::plan::{FaultInjection, RunPlan};
+
+impl RunPlan {
+    /// Fills the schedule for a history that lacks it, as those up to 0.2.2 do. Returns the names of the
+    /// faults that cannot be read.
+    pub(crate) fn infer_schedule(&mut self, history: &History, timeline: &Timeline) -> Vec<String> {
+        let restart_ns = timeline.last_restart_ns();
+        let mut scopes = FaultScope::from_history(history);
+        let steps = recorded_episode_steps(history);
+        // The plan's stages repeat the faults that belong to them.
+        let upgrade = UpgradeRecord::from_history(history).filter(|_| self.upgrade.is_some());
+        let ids = ..upgrade.map_or(u64::MAX, |it| it.first_fault);
+        let mut unread = Vec::new();
+        for injected in timeline.injected().filter(|it| ids.contains(&it.id)) {
+            let fault = injected.asked.as_ref().and_then(|it| codec::from_value(it).ok());
+            let receipt: Option<FaultReceipt> =
+                injected.resolved.as_ref().and_then(|it| codec::from_value(it).ok());
+            let (Some(fault), Some(receipt), Some(from_ns)) = (fault, receipt, injected.applied_ns)
+            else {
+                unread.push(injected.name());
+                continue;
+            };
+            let for_ms =
+                injected.heal_asked_ns.unwrap_or(u64::MAX).saturating_sub(from_ns) / NS_PER_MS;
+            let mut injection =
+                FaultInjection::new(injected.id, self.timing.warm_up_ms, for_ms.max(1), fault);
+            injection.after_final_reads = restart_ns.is_some_and(|it| from_ns >= it);
+            injection.quiet =
+                self.aimed_clients && steps.iter().any(|(_, it)| it.id == injected.id && it.quiet);
+            self.spares = self.spares.max(receipt.resolved.state.joined.len() as u32);
+            self.schedule
+                .push(injection.with_scope(scopes.remove(&injected.id).unwrap_or_default()));
+        }
+        self.request_scheduled_kinds();
+        unread
+    }
+}
