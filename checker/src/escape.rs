@@ -13,18 +13,23 @@ const RAW_BYTE_BASE: u32 = 0x10_ff00;
 /// Converts `bytes` to text. Each byte that is not UTF-8 gets a character of its own, so different
 /// texts stay different in any encoding. [`printable`] shows it as `\xE9`.
 pub fn escape_raw_bytes(bytes: &[u8]) -> Cow<'_, str> {
-    if let Ok(text) = str::from_utf8(bytes) {
+    // The characters that stand for bytes begin with 0xF4.
+    if let Ok(text) = str::from_utf8(bytes)
+        && memchr::memchr(0xf4, bytes).is_none()
+    {
         return Cow::Borrowed(text);
     }
     let mut text = String::with_capacity(bytes.len());
+    let escape = |byte: &u8| char::from_u32(RAW_BYTE_BASE + u32::from(*byte));
     for chunk in bytes.utf8_chunks() {
-        text.push_str(chunk.valid());
-        text.extend(
-            chunk
-                .invalid()
-                .iter()
-                .filter_map(|byte| char::from_u32(RAW_BYTE_BASE + u32::from(*byte))),
-        );
+        for character in chunk.valid().chars() {
+            match raw_byte(character) {
+                // It must differ from the byte that it would stand for.
+                Some(_) => text.extend(character.to_string().as_bytes().iter().filter_map(escape)),
+                None => text.push(character),
+            }
+        }
+        text.extend(chunk.invalid().iter().filter_map(escape));
     }
     Cow::Owned(text)
 }

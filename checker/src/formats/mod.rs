@@ -353,6 +353,16 @@ fn read_uninterpreted(
     sample: Option<&RecordSample>,
 ) -> Result<UninterpretedHistory, HistoryReadError> {
     let diagnostics = ReadDiagnostics::default();
+    read_with_diagnostics(source, options, sample, diagnostics.clone())
+        .map_err(|error| diagnostics.add_encoding_hint(error))
+}
+
+fn read_with_diagnostics(
+    source: &mut (dyn Read + Send),
+    options: &ReadOptions,
+    sample: Option<&RecordSample>,
+    diagnostics: ReadDiagnostics,
+) -> Result<UninterpretedHistory, HistoryReadError> {
     let file_error = |kind| HistoryReadError { line: 1, column: None, operation: None, kind };
     let (text, header) =
         open_operations(source, &options.fields, &diagnostics).map_err(file_error)?;
@@ -466,10 +476,9 @@ fn split_into_records<'a>(
     })
 }
 
-/// Converts a whole file to text as [`read`] does: from UTF-8, or from UTF-16 by its byte order mark.
-/// Other bytes are [escaped](crate::escape::escape_raw_bytes).
-pub fn decode_text(file: &[u8]) -> String {
-    let mut bytes = Vec::new();
-    std::io::copy(&mut text::decoder(file), &mut bytes).expect("memory is readable");
-    crate::escape::escape_raw_bytes(&bytes).into_owned()
+/// Removes a byte order mark, and converts `file` from UTF-16 if it has that mark. Other bytes stay.
+pub fn to_utf8(file: &[u8]) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(file.len());
+    text::decoder(file).read_to_end(&mut bytes).expect("memory is readable");
+    bytes
 }

@@ -63,7 +63,7 @@ pub(super) fn describe_known_file_type(first_bytes: &[u8]) -> Option<String> {
     }
     if let Some(encoding) = unmarked_utf16(first_bytes) {
         return Some(format!(
-            "encoded as UTF-16 without a byte order mark; type `iconv -f {encoding} -t UTF-8 FILE | squall check -`"
+            "encoded as UTF-16 without a byte order mark; type `gzip -dcf FILE | iconv -f {encoding} -t UTF-8 | squall check -`"
         ));
     }
     let text = first_bytes.trim_ascii_start();

@@ -7,10 +7,14 @@ use std::path::Path;
 /// Size limit for stored files that are read whole, such as a plan or a list of known failures.
 const FILE_BYTES_MAX: u64 = 128 << 20;
 
-/// Reads a whole UTF-8 file into a string. Fails if the file exceeds `FILE_BYTES_MAX`.
+/// Reads a whole file of UTF-8, or of UTF-16 with a byte order mark.
+/// Fails if the file exceeds `FILE_BYTES_MAX`.
 pub(crate) fn read_file(path: impl AsRef<Path>) -> io::Result<String> {
     let mut bytes = Vec::new();
     File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 <= FILE_BYTES_MAX {
+        bytes = squall_checker::formats::to_utf8(&bytes);
+    }
     into_bounded_string(bytes, FILE_BYTES_MAX, "file")
 }
 

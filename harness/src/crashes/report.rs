@@ -199,11 +199,11 @@ impl CrashReport {
     pub(crate) fn identity(&self) -> CrashIdentity {
         let is_assertion =
             self.error_type.contains("Assert") || self.message.to_lowercase().starts_with("assert");
-        let mut identity = CrashIdentity::default();
-        identity.key = self.key();
-        identity.error = self.headline();
-        identity.frame = self.own_frame().map(str::to_owned);
-        identity.is_defect = self.is_memory_error || is_assertion;
-        identity
+        CrashIdentity {
+            key: self.key(),
+            error: self.headline(),
+            frame: self.own_frame().map(str::to_owned),
+            is_defect: self.is_memory_error || is_assertion,
+        }
     }
 }

@@ -65,19 +65,24 @@ impl RunPlan {
         let services = self.system.services();
         // The relay tells whether the store has answered a driver.
         let has_drivers = matches!(&self.system, SystemPlan::ClusterFile(file) if file.cluster.driver().is_some());
-        let mut config = RelayConfig::default();
-        config.nodes = self.node_names();
-        config.others =
-            services.iter().filter(|it| it.is_auxiliary()).map(|it| it.id.clone()).collect();
-        config.relays_others = has_drivers
-            || self.topology.is_some()
-            || self.schedule.iter().any(|injection| may_affect_clients(&injection.fault));
-        config.is_intercepting = !self.has_built_in_store();
-        if let SystemPlan::ClusterFile(file) = &self.system {
-            config.localhost_ports = file.cluster.ports_by_node();
+        let localhost_ports = match &self.system {
+            SystemPlan::ClusterFile(file) => file.cluster.ports_by_node(),
+            _ => Default::default(),
+        };
+        RelayConfig {
+            nodes: self.node_names(),
+            others: services
+                .iter()
+                .filter(|it| it.is_auxiliary())
+                .map(|it| it.id.clone())
+                .collect(),
+            relays_others: has_drivers
+                || self.topology.is_some()
+                || self.schedule.iter().any(|injection| may_affect_clients(&injection.fault)),
+            is_intercepting: !self.has_built_in_store(),
+            localhost_ports,
+            seed: self.network_seed(),
         }
-        config.seed = self.network_seed();
-        config
     }
 }
 

@@ -94,8 +94,8 @@ impl ClusterRun {
         let began = Instant::now();
         let mut checkpoint =
             CheckpointReader { run: self, purpose, limits, began_ns: pool.clock.now_ns() };
-        let mut record = CheckpointRecord::default();
-        record.unread = checkpoint.read_all(keys).await;
+        let unread = checkpoint.read_all(keys).await;
+        let mut record = CheckpointRecord { unread, ..CheckpointRecord::default() };
         checkpoint.limits.is_in_time &= began.elapsed() < limits.timeout;
         // After a checkpoint with losses, the store has had its time already.
         let has_waited = pool.lossy_checkpoint_ns.get().is_some();

@@ -262,11 +262,10 @@ impl SecretMask {
                 && data.len() <= FILE_BYTES_MAX
                 && let Some(text) = fs::read_to_string(&path).ok().filter(|it| !it.contains('\0'))
                 && let Some(masked) = Some(self.apply(&text)).filter(|masked| *masked != text)
+                && files::replace(&path, masked).is_err()
             {
-                if files::replace(&path, masked).is_err() {
-                    // The disk is full, and the secret must not stay.
-                    let _ = fs::remove_file(&path);
-                }
+                // The disk is full, and the secret must not stay.
+                let _ = fs::remove_file(&path);
             }
         }
     }

@@ -235,3 +235,20 @@ fn options_that_cannot_apply_to_the_cluster_are_refused() {
         assert!(exit_code(&plan) == 254 && plan.stderr.contains(expected), "{}", plan.text());
     }
 }
+
+#[test]
+fn a_triage_file_and_a_replayed_plan_may_be_utf16() {
+    let squall = Squall::new();
+    let plan = squall.run(&["plan", "--seed", "1"]).stdout;
+    std::fs::write(squall.dir().join("plan.json"), encode_utf16(&plan)).unwrap();
+    std::fs::write(squall.dir().join("triage.toml"), encode_utf16("# é\nsquall_triage = 1\n"))
+        .unwrap();
+    for args in [
+        &["replay", "plan.json", "--print-plan"][..],
+        &["triage", "db: linearizability", "--accept", "known", "--triage", "triage.toml"],
+    ] {
+        let output = squall.run(args);
+        assert_eq!(exit_code(&output), 0, "{}", output.text());
+    }
+    assert!(std::fs::read_to_string(squall.dir().join("triage.toml")).unwrap().starts_with("# é"));
+}

@@ -15,15 +15,15 @@ const COMMANDS: &str = include_str!("../data/stored/commands.tsv");
 fn unpack_sample() -> Squall {
     let squall = Squall::new().with_default_output();
     let mut archive = tar::Archive::new(flate2::read::GzDecoder::new(SAMPLE));
-    archive.unpack(squall.dir()).unwrap();
+    archive.unpack(squall.dir()).expect("the sample unpacks");
     // `gate.toml` names these.
-    let packed = fs::File::open(squall.dir().join("packed.tar.gz")).unwrap();
+    let packed = fs::File::open(squall.dir().join("packed.tar.gz")).expect("the sample has a pack");
     tar::Archive::new(flate2::read::GzDecoder::new(packed))
         .unpack(squall.dir().join("results"))
-        .unwrap();
-    fs::create_dir(squall.dir().join("bin")).unwrap();
+        .expect("the pack unpacks");
+    fs::create_dir(squall.dir().join("bin")).expect("the directory is writable");
     std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_squall"), squall.dir().join("bin/squall"))
-        .unwrap();
+        .expect("the directory is writable");
     squall
 }
 
@@ -93,7 +93,8 @@ fn plans_and_cluster_files_are_accepted() {
 }
 
 fn free_address() -> String {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string()
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
+    listener.local_addr().expect("it is bound").to_string()
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Reads the lines or EDN maps of a file sequentially as [`RawRecord`]s.
 
+use std::borrow::Cow;
 use std::io::{BufRead, BufReader, Read};
 
 use super::calls;
@@ -95,7 +96,7 @@ fn for_each_logfmt_line(
     visit: &mut dyn FnMut(&RawRecord) -> Result<(), HistoryReadError>,
 ) -> Result<u64, HistoryReadError> {
     for_each_line(source, &mut |bytes, line, is_unterminated| {
-        let text = escape_raw_bytes(bytes);
+        let text = line_text(bytes);
         match logfmt::parse_line(&text, line) {
             Some(mut record) => {
                 messages.add_fields(&mut record, &text);
@@ -133,7 +134,7 @@ fn for_each_row(
     let mut record = RawRecord::default();
     let n_lines = for_each_line(source, &mut |text, line, is_unterminated| {
         is_cut = is_unterminated;
-        let text = escape_raw_bytes(text);
+        let text = line_text(text);
         let Some((line, row)) = rows.push(line, &text) else {
             return Ok(());
         };
@@ -239,4 +240,9 @@ pub(super) fn json_error(error: &serde_json::Error, line: u64) -> HistoryReadErr
 
 pub(super) fn error_at_line(line: u64, kind: ReadErrorKind) -> HistoryReadError {
     HistoryReadError { line, column: None, operation: None, kind }
+}
+
+/// Converts a line to text. Only a file with Squall's header can still have bytes that are not UTF-8.
+fn line_text(line: &[u8]) -> Cow<'_, str> {
+    str::from_utf8(line).map_or_else(|_| escape_raw_bytes(line), Cow::Borrowed)
 }

@@ -146,7 +146,8 @@ fn utf16_without_a_mark_is_refused_with_its_name() {
 #[test]
 fn keys_in_any_encoding_stay_apart_wherever_they_are_in_the_file() {
     // UTF-8, Latin-1, Shift JIS, and what a replacement or an escape would turn them into.
-    let keys: [&[u8]; 8] = [
+    let keys: [&[u8]; 9] = [
+        "\u{10ffe9}".as_bytes(),
         "é".as_bytes(),
         b"\xe9",
         b"\xe8",
@@ -178,4 +179,15 @@ fn keys_in_any_encoding_stay_apart_wherever_they_are_in_the_file() {
         crate::escape::printable(&crate::escape::escape_raw_bytes(b"caf\xe9"), 9),
         r"caf\xE9"
     );
+}
+
+#[test]
+fn a_character_that_ends_in_a_backslash_is_named_as_the_cause() {
+    let line = [
+        &br#"{"process":0,"type":"invoke","f":"write","value":1,"key":""#[..],
+        b"\x95\x5c\x8e\xa6\"}\n",
+    ]
+    .concat();
+    let error = read(&line.repeat(2)[..], &ReadOptions::default()).unwrap_err().to_string();
+    assert!(error.contains("if it is Shift JIS, type `iconv"), "{error}");
 }

@@ -1,9 +1,10 @@
 //! Collects the notes, ambiguities and errors that arise while a file is read.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::history::annotations::{DoubtfulRow, RoundingError};
-use crate::history::error::HistoryReadError;
+use crate::history::error::{HistoryReadError, ReadErrorKind};
 use crate::history::extra_fields::ExtraFields;
 use crate::history::time_mapping::TimeMapping;
 use crate::history::{History, TruncatedLine};
@@ -13,7 +14,11 @@ use crate::history::{History, TruncatedLine};
 /// The decoders and the parser each hold a clone. The contents are complete once the parser has
 /// finished.
 #[derive(Debug, Clone, Default)]
-pub(in crate::formats) struct ReadDiagnostics(Arc<Mutex<DiagnosticsState>>);
+pub(in crate::formats) struct ReadDiagnostics {
+    state: Arc<Mutex<DiagnosticsState>>,
+    /// Outlasts `state`, which is emptied when the history is finished.
+    has_backslash_after_raw_byte: Arc<AtomicBool>,
+}
 
 /// The kind of a line that is left out of the history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -90,10 +95,30 @@ struct DiagnosticsState {
     fatal_error: Option<HistoryReadError>,
     /// Whether the times are synthetic, with one microsecond between consecutive events.
     is_untimed: bool,
+
     ambiguities: ImportAmbiguities,
 }
 
 impl ReadDiagnostics {
+    pub(super) fn note_backslash_after_raw_byte(&self) {
+        self.has_backslash_after_raw_byte.store(true, Ordering::Relaxed);
+    }
+
+    /// Adds the likely cause to `error`, if a parser may have taken part of a character for an escape.
+    pub(in crate::formats) fn add_encoding_hint(
+        &self,
+        error: HistoryReadError,
+    ) -> HistoryReadError {
+        if !self.has_backslash_after_raw_byte.load(Ordering::Relaxed) {
+            return error;
+        }
+        let message = format!(
+            "{}; the file is not UTF-8, and one of its characters seems to end in the byte of a backslash; if it is Shift JIS, type `iconv -f CP932 -t UTF-8 FILE | squall check -`",
+            error.kind
+        );
+        HistoryReadError { kind: ReadErrorKind::Meaning(message), ..error }
+    }
+
     /// Adds a note for the user, unless an identical one exists.
     pub(in crate::formats) fn add_note(&self, note: impl Into<String>) {
         let note = note.into();
@@ -162,6 +187,6 @@ impl ReadDiagnostics {
     }
 
     fn lock_state(&self) -> MutexGuard<'_, DiagnosticsState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,9 +1,10 @@
 //! Keeps the bytes that are not UTF-8 through parsers that need UTF-8.
 
+use std::borrow::Cow;
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 
 use super::ReadDiagnostics;
-use crate::escape::escape_raw_bytes;
+use crate::escape::{escape_raw_bytes, raw_byte};
 
 const BLOCK_BYTES: u64 = 64 << 10;
 
@@ -14,13 +15,12 @@ const CONTINUATION_BYTES_MAX: usize = 3;
 pub(super) struct RawByteEscaper<S> {
     source: BufReader<S>,
     block: Cursor<Vec<u8>>,
-    /// Is told of the first such byte.
-    diagnostics: Option<ReadDiagnostics>,
+    diagnostics: ReadDiagnostics,
 }
 
 impl<S: Read> RawByteEscaper<S> {
     pub(super) fn new(source: S, diagnostics: &ReadDiagnostics) -> RawByteEscaper<S> {
-        let diagnostics = Some(diagnostics.clone());
+        let diagnostics = diagnostics.clone();
         RawByteEscaper { source: BufReader::new(source), block: Cursor::default(), diagnostics }
     }
 
@@ -35,13 +35,16 @@ impl<S: Read> RawByteEscaper<S> {
             block.push(byte);
             self.source.consume(1);
         }
-        if let std::borrow::Cow::Owned(escaped) = escape_raw_bytes(block) {
-            *block = escaped.into_bytes();
-            if let Some(diagnostics) = self.diagnostics.take() {
-                diagnostics.add_note(
-                    r"the file has bytes that are not UTF-8, which are shown like `\xE9`",
-                );
+        if let Cow::Owned(escaped) = escape_raw_bytes(block) {
+            self.diagnostics
+                .add_note(r"the file has bytes that are not UTF-8, which are shown like `\xE9`");
+            if escaped
+                .split_inclusive('\\')
+                .any(|it| it.ends_with('\\') && it.chars().nth_back(1).and_then(raw_byte).is_some())
+            {
+                self.diagnostics.note_backslash_after_raw_byte();
             }
+            *block = escaped.into_bytes();
         }
         Ok(())
     }

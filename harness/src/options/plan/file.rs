@@ -5,8 +5,8 @@ use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
-use squall_checker::escape::raw_byte;
-use squall_checker::formats::decode_text;
+use squall_checker::escape::{escape_raw_bytes, raw_byte};
+use squall_checker::formats::to_utf8;
 
 /// Reads a text file, or standard input if the path is `-`.
 ///
@@ -26,7 +26,7 @@ pub(crate) fn read_text(path: &Path, bytes_max: u64) -> Result<String, String> {
     if bytes.starts_with(b"\x1f\x8b") {
         return Err("this file is compressed with gzip; unpack it with `gunzip`".into());
     }
-    let text = decode_text(&bytes);
+    let text = escape_raw_bytes(&to_utf8(&bytes)).into_owned();
     for (number, line) in (1..).zip(text.lines()) {
         if line.contains('\0') {
             return Err(format!(

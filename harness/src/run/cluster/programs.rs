@@ -57,12 +57,12 @@ impl ProgramOnNode<'_> {
     }
 
     pub(crate) fn processes(&self) -> ProgramProcesses {
-        let mut processes = ProgramProcesses::default();
-        processes.supervisor_args = supervisor_args(self.supervised_name());
-        processes.only = self.program.started_by.as_ref().map(|_| self.program.name.clone());
         let children = self.siblings.iter().filter(|other| other.started_by.is_some());
-        processes.except = children.map(|child| child.name.clone()).collect();
-        processes
+        ProgramProcesses {
+            supervisor_args: supervisor_args(self.supervised_name()),
+            only: self.program.started_by.as_ref().map(|_| self.program.name.clone()),
+            except: children.map(|child| child.name.clone()).collect(),
+        }
     }
 
     /// Keeps Squall from starting the program, also when its node restarts.

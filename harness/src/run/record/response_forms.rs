@@ -88,19 +88,22 @@ impl ResponseTally {
             key = ResponseFormKey { basis, status: Some(u16::MAX), text: String::new(), ..key };
         }
         let form = self.forms.entry(key).or_insert_with_key(|key| {
-            let mut form = ResponseForm::default();
-            form.id = n_forms as u64;
-            form.request = request.into();
             let said = raw.response.as_ref().map(ToString::to_string);
-            form.example = said.or_else(|| Some(quote_line(&error?.message))).unwrap_or_default();
+            let mut example =
+                said.or_else(|| Some(quote_line(&error?.message))).unwrap_or_default();
             if is_over_limit {
-                form.example += &format!(" (or any form beyond the first {FORMS_MAX})");
+                example += &format!(" (or any form beyond the first {FORMS_MAX})");
             }
-            form.error = error.map(|it| it.kind.to_string());
-            form.meaning = meaning;
-            form.basis = key.basis;
-            form.declarations.clone_from(&raw.declarations);
-            form
+            ResponseForm {
+                id: n_forms as u64,
+                request: request.into(),
+                example,
+                error: error.map(|it| it.kind.to_string()),
+                meaning,
+                basis: key.basis,
+                declarations: raw.declarations.clone(),
+                ..ResponseForm::default()
+            }
         });
         form.count += 1;
         (form.basis == MeaningBasis::Guessed && may_be_guess(request, meaning)).then_some(form)

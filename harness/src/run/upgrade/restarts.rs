@@ -250,8 +250,8 @@ impl UpgradeRunner<'_> {
     ) -> StageResult<bool> {
         let (plan, nodes) = (&self.run.pool.plan, &restart.nodes);
         let role = self.role_of(&nodes[0]);
-        let mut outage = UpgradeOutage::default();
-        outage.was_leader = self.leaders(&role).await.contains(&nodes[0]);
+        let was_leader = self.leaders(&role).await.contains(&nodes[0]);
+        let mut outage = UpgradeOutage { was_leader, ..UpgradeOutage::default() };
         let cluster = &self.run.cluster;
         let groups = match role.has_groups {
             true => cluster.system().led_groups(cluster.member(&nodes[0])).await,

@@ -65,10 +65,11 @@ pub(in crate::sandbox) fn attach_to_clients() -> Result<()> {
 }
 
 fn identity_of(endpoint: &str) -> EndpointIdentity {
-    let mut identity = EndpointIdentity::default();
-    identity.endpoint = endpoint.to_owned();
-    identity.etc_dir = etc_dir(endpoint);
-    identity
+    EndpointIdentity {
+        endpoint: endpoint.to_owned(),
+        etc_dir: etc_dir(endpoint),
+        ..EndpointIdentity::default()
+    }
 }
 
 fn etc_dir(endpoint: &str) -> PathBuf {

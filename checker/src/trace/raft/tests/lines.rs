@@ -74,11 +74,11 @@ fn rejects_a_malformed_event_with_a_reason() {
         ),
         (r#"{"term":1}"#, "the field `kind` is missing"),
         (r#"{"kind":"x","a":["#, "the JSON object is incomplete"),
-        (r#"{"kind":"x","a":[}]}"#, "invalid array or object"),
-        ("{\"kind\":\"a\u{1}\"}", "a string contains a control character"),
-        (r#"{"kind":"\x"}"#, "a string contains an invalid escape sequence"),
-        (r#"{"kind":"\"#, "unterminated string"),
-        (r#"{"kind":tru}"#, "expected a value"),
+        (r#"{"kind":"x","a":[}]}"#, "invalid JSON"),
+        ("{\"kind\":\"a\u{1}\"}", "invalid JSON"),
+        (r#"{"kind":"\x"}"#, "invalid JSON"),
+        (r#"{"kind":"\"#, "the JSON object is incomplete"),
+        (r#"{"kind":tru}"#, "invalid JSON"),
     ] {
         assert_eq!(parse_event(line), Err(reason), "{line}");
     }

@@ -1,7 +1,6 @@
 //! The triage file: the failures that a team has accepted as known, or has declared to be the same.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
@@ -190,7 +189,9 @@ impl TriageFile {
         let mut contents = Vec::new();
         if path.exists() {
             TriageFile::read(path)?;
-            contents = fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
+            let old = codec::read_file(path)
+                .with_context(|| format!("cannot read {}", path.display()))?;
+            contents = old.into_bytes();
             contents.push(b'\n');
         }
         let text = codec::to_toml(self);

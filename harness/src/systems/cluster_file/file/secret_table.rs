@@ -213,7 +213,9 @@ impl SystemPlan {
 
     /// Reads the secrets for the run that this process executes, and hides them from now on.
     pub(crate) fn install_secrets(&self) -> Result<()> {
-        let _ = self.read_secrets()?.map(|secrets| RUN_SECRETS.set(secrets));
+        if let Some(secrets) = self.read_secrets()? {
+            RUN_SECRETS.get_or_init(|| secrets);
+        }
         Ok(())
     }
 }

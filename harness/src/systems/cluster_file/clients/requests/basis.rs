@@ -150,10 +150,10 @@ impl ResponseRules {
         });
         definite.push(rule.clone());
         definite.dedup();
-        let mut lines = ResponseDeclarations::default();
-        lines.table = self.transport.name().into();
-        lines.definite = format_rules(&meaning.to_string(), &definite);
-        lines.unknown = format_rules("unknown", &[&self.table.unknown[..], &[rule]].concat());
-        lines
+        ResponseDeclarations {
+            table: self.transport.name().into(),
+            definite: format_rules(&meaning.to_string(), &definite),
+            unknown: format_rules("unknown", &[&self.table.unknown[..], &[rule]].concat()),
+        }
     }
 }
