@@ -89,7 +89,8 @@ impl FrameDecoder {
     }
 
     /// Returns whether a partial frame is buffered, in which case end of stream means truncation.
-    pub fn is_inside_a_frame(&self) -> bool {
+    #[cfg(test)]
+    pub(crate) fn is_inside_a_frame(&self) -> bool {
         self.start < self.buffer.len()
     }
 }

@@ -1,7 +1,4 @@
-//! Defines a client operation, its three outcomes, and the trait through which a client performs
-//! it.
-//!
-//! The implementations are in `harness/src/systems/`, next to the code that starts each database.
+//! Defines a client operation and its three outcomes.
 
 use std::borrow::Cow;
 use std::fmt;

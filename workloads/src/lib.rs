@@ -1,5 +1,4 @@
-//! Defines Squall's workloads: operation generators, final reads, the model for each workload, and
-//! the traits through which a client talks to a store.
+//! Defines Squall's workloads: operation generators, final reads and the model for each workload.
 //!
 //! ```
 //! use squall_workloads::{Options, Workload, WorkloadKind};
@@ -47,9 +46,7 @@ pub use sql::{
     SqlAnswer, SqlColumn, SqlIndex, SqlPlanner, SqlPrimaryKey, SqlRange, SqlRow, SqlShape,
     SqlStatement, SqlStatementKind,
 };
-pub use transaction::{
-    CONFLICT, ClientMicroOp, ClientTransaction, OVERDRAWN, TransactionOutcome, TransactionPurpose,
-};
+pub use transaction::{CONFLICT, ClientMicroOp, ClientTransaction, OVERDRAWN, TransactionPurpose};
 pub use transactions::{
     TRANSACTION_WORKLOADS, TransactionStep, TransactionStream, TransactionWorkload,
     TransactionWorkloadKind,

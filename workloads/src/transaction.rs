@@ -1,4 +1,4 @@
-//! Defines a transaction, its outcomes, and the trait through which a client performs it.
+//! Defines a transaction.
 //!
 //! A transaction is a list of micro-operations that execute atomically. The store's isolation level
 //! constrains their results and the apparent order of transactions, and the checker verifies both.
@@ -6,7 +6,6 @@
 use std::fmt;
 use std::sync::Arc;
 
-use crate::client::{ClientOutcome, ObservedValue, OperationError};
 use crate::sql::{SqlShape, SqlStatement};
 
 /// The error kind of a transaction that conflicted with another. The store did respond, so trying
@@ -345,31 +344,6 @@ impl fmt::Display for ClientTransaction {
     }
 }
 
-/// The outcome of a transaction. No variant is a harness error.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum TransactionOutcome {
-    /// The transaction committed. Holds the value that each micro-operation observed, which is
-    /// [`ObservedValue::Nothing`] for a write.
-    Committed(Vec<ObservedValue>),
-    /// The transaction did not take effect and never will.
-    Aborted(OperationError),
-    /// The transaction may have taken effect, or may do so later.
-    Unknown(OperationError),
-}
-
-impl TransactionOutcome {
-    /// Splits this into an operation outcome and the values that the micro-operations observed.
-    pub fn into_outcome_and_values(self) -> (ClientOutcome, Vec<ObservedValue>) {
-        match self {
-            TransactionOutcome::Committed(seen) => {
-                (ClientOutcome::Ok(ObservedValue::Nothing), seen)
-            }
-            TransactionOutcome::Aborted(error) => (ClientOutcome::Failed(error), Vec::new()),
-            TransactionOutcome::Unknown(error) => (ClientOutcome::Unknown(error), Vec::new()),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -383,20 +357,5 @@ mod tests {
         assert!(ClientTransaction::read_balances(["a1".into(), "a2".into()], 100).is_read_only());
         let longer = ClientTransaction::transfer("x-a1".into(), "x-a2".into(), 5, 100);
         assert_eq!(transfer.prefixed("x-"), longer);
-    }
-
-    #[test]
-    fn only_a_committed_transaction_has_observed_values() {
-        let error = || OperationError::new("conflict", "");
-        let seen = vec![ObservedValue::Number(3)];
-        let committed = TransactionOutcome::Committed(seen.clone());
-        assert_eq!(
-            committed.into_outcome_and_values(),
-            (ClientOutcome::Ok(ObservedValue::Nothing), seen)
-        );
-        let aborted = TransactionOutcome::Aborted(error()).into_outcome_and_values();
-        assert_eq!(aborted, (ClientOutcome::Failed(error()), Vec::new()));
-        let unknown = TransactionOutcome::Unknown(error()).into_outcome_and_values();
-        assert_eq!(unknown, (ClientOutcome::Unknown(error()), Vec::new()));
     }
 }

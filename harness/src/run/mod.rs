@@ -157,7 +157,7 @@ fn build_network(plan: &RunPlan) -> Result<SandboxNetwork> {
     if runtime_dir::is_in_unconfined_run() {
         return unconfined::network::start(plan.relay_config());
     }
-    SandboxNetwork::build_with_services(
+    SandboxNetwork::build(
         (&plan.node_names(), &services::service_endpoints(&plan.system.services())),
         plan.network_kind(),
         plan.topology.as_ref(),

@@ -73,8 +73,7 @@ pub(crate) struct NodeClockSpec {
 /// A node's command line and environment. Nothing is inherited from the harness.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeCommandLine {
-    /// Absolute path of the program. See [`NodeCommandLine::for_squall_binary`] for the running
-    /// binary.
+    /// Absolute path of the program.
     pub program: PathBuf,
     /// Arguments, without the program name.
     pub args: Vec<String>,

@@ -95,8 +95,14 @@ struct AddressAssignment {
 }
 
 impl SandboxNetwork {
-    /// Like [`SandboxNetwork::build`]. With a topology or an overlay, `services` must be empty.
-    pub(crate) fn build_with_services(
+    /// Builds the network, with the calling thread's namespace as the router, and moves the thread
+    /// to the clients' namespace, which later threads inherit. With a `topology`, nodes get
+    /// addresses in their racks' subnets, and the kernel network becomes a leaf–spine.
+    /// With a topology or an overlay, `services` must be empty.
+    ///
+    /// # Errors
+    /// The error names the step that failed.
+    pub(crate) fn build(
         (ids, services): (&[String], &ServiceEndpoints),
         kind: NetworkKind,
         topology: Option<&Topology>,

@@ -46,7 +46,8 @@ impl SimDisk {
     }
 
     /// Returns the number of bytes that are written but not yet durable.
-    pub fn unsynced_bytes(&self) -> usize {
+    #[cfg(test)]
+    pub(crate) fn unsynced_bytes(&self) -> usize {
         let state = self.lock_state();
         state.bytes.len() - state.durable_len
     }

@@ -24,7 +24,7 @@ const LAST_PROCESS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The descriptors needed to handle a node's intercepted `sync` and `syncfs` calls.
 pub struct SyncInterceptionFds {
-    /// The seccomp listener returned by [`super::intercept_syncs`].
+    /// The seccomp listener that receives the calls.
     pub calls: OwnedFd,
     /// Socket for asking the node's init process to write back dirty pages. Its other end is passed
     /// to [`super::spawn_write_back_thread`].

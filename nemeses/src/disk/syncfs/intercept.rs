@@ -16,7 +16,7 @@ pub(crate) fn sync_rules() -> [SeccompRule; 2] {
 }
 
 /// Starts a thread that writes back the dirty pages of each file whose path, relative to `mount`,
-/// arrives on `socket`. Call it before [`intercept_syncs`], or the thread would wait for itself.
+/// arrives on `socket`. Call it before syncs are intercepted, or it would wait for itself.
 ///
 /// # Errors
 /// If the thread cannot be started.
