@@ -115,7 +115,7 @@ fn a_gate_resumes_unless_its_program_has_changed() {
     fs::remove_file(squall.dir().join(first_run.0)).unwrap();
     let changed = stop_job(&squall, &args, first_run, Signal::SIGKILL);
     assert!(
-        changed.stderr.contains("not resuming") && changed.stderr.contains("/new"),
+        changed.stderr.contains("not resuming") && changed.stderr.contains("changes in: new"),
         "{}",
         changed.text()
     );

@@ -150,6 +150,8 @@ fn log_patterns_are_different_failures_and_no_message_decides() {
     };
     let before = decisions();
     assert_eq!((before.0.each_ref().map(|it| it.0), before.2.len(), before.3), ([0, 0, 1], 2, 1));
+    // `merge` would not replace its output once that is edited.
+    fs::remove_dir_all(squall.dir().join("merged")).unwrap();
     let mut count = 0;
     scramble_records(squall.dir(), &mut count);
     assert!(count > 50, "{count}");

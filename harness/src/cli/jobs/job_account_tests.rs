@@ -135,7 +135,8 @@ fn outputs(job: JobRenderer, outcomes: &[IsViolated]) -> (u8, Vec<(String, Strin
     let code = job.1(&out, outcomes);
     let names =
         fs::read_dir(&out).unwrap().map(|it| it.unwrap().file_name().into_string().unwrap());
-    let names = names.filter(|name| !name.starts_with("night.") && !name.ends_with(".jsonl"));
+    let is_record = |name: &str| name.starts_with('.') || name.starts_with("night.");
+    let names = names.filter(|name| !is_record(name) && !name.ends_with(".jsonl"));
     let files =
         names.filter_map(|name| Some((name.clone(), fs::read_to_string(out.join(name)).ok()?)));
     (code, files.collect())
