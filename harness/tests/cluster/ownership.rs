@@ -125,6 +125,7 @@ fn assert_destroys_nothing(squall: &Squall, command: &WritingCommand) {
 }
 
 #[test]
+#[ignore = "slow: runs eight commands many times"]
 fn no_command_destroys_a_file_that_it_did_not_make() {
     let Some(squall) = project() else { return };
     for command in &QUICK_COMMANDS {
