@@ -52,7 +52,7 @@ mod text_form;
 pub use cli::main;
 pub use memory::OomReportingAllocator;
 
-/// What the tests and benchmarks of this package use. Every other module is private, so that the
+/// The items for this package's tests and benchmarks. Every other module is private, so that the
 /// compiler finds dead code.
 pub mod testing {
     pub use crate::client::StoreClient;

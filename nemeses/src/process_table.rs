@@ -171,9 +171,20 @@ mod tests {
     #[test]
     fn reads_a_process_whose_name_is_hostile() {
         let reader = std::thread::Builder::new().name("evil) T 1 (x)".into());
-        let states =
-            reader.spawn(|| live_thread_states(std::process::id())).unwrap().join().unwrap();
-        assert!(states.contains(&'R') && !states.contains(&'T'), "{states:?}");
+        let read_own = || read_stat(rustix::thread::gettid().as_raw_pid().cast_unsigned());
+        let stat = reader.spawn(read_own).unwrap().join().unwrap().unwrap();
+        assert_eq!(stat.comm, "evil) T 1 (x)");
+        assert_eq!(
+            (stat.state, stat.ppid.cast_unsigned()),
+            ('R', std::os::unix::process::parent_id())
+        );
+    }
+
+    #[test]
+    fn sees_a_pending_stop_among_other_signals() {
+        assert!(has_signal(0x4_0000, libc::SIGSTOP) && has_signal(0x4_4100, libc::SIGSTOP));
+        assert!(!has_signal(0x2_0000, libc::SIGSTOP));
+        assert!(!has_stop_pending(std::process::id()));
     }
 
     #[test]

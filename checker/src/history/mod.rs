@@ -114,7 +114,7 @@ pub struct History {
     pub initial: Option<Arc<str>>,
     /// The non-standard fields of the history's lines.
     pub extra_fields: Option<Arc<extra_fields::ExtraFields>>,
-    /// What the reader found out about the file.
+    /// Properties of the file that the reader noted, such as missing timestamps.
     pub annotations: Option<Arc<annotations::HistoryAnnotations>>,
 }
 

@@ -95,8 +95,10 @@ impl ArtifactCache {
 
     /// Returns the entry in `dir`, unless it must be built.
     fn current_entry(dir: &Path) -> Option<CachedImage> {
-        let is_current = read_metadata(dir)?.version >= ENTRY_VERSION;
-        CachedImage::from_dir(dir).filter(|_| is_current)
+        if read_metadata(dir)?.version < ENTRY_VERSION {
+            return None;
+        }
+        CachedImage::from_dir(dir)
     }
 
     /// Returns true if `file` is inside the cache directory.

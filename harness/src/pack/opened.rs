@@ -123,7 +123,7 @@ impl OpenListener {
         let mut events = inotify::Reader::new(&self.inotify, &mut buffer);
         while let Ok(event) = events.next() {
             if event.events().contains(ReadFlags::MODIFY) {
-                // A file that changes is no input. In the sandbox, another program is using it.
+                // A file that changes during the run is not an input of the run.
                 for name in self.names.remove(&event.wd()).unwrap_or_default() {
                     opened.files.remove(&name);
                 }

@@ -58,7 +58,7 @@ pub(crate) struct FileSelection {
     pub(super) unopened: BTreeSet<PathBuf>,
 }
 
-/// What to choose besides the files that the commands use, and what not to. All paths but those of
+/// The files to add to those that the commands use, and those to omit. All paths but those of
 /// `programs` are relative to the cluster file's directory.
 #[derive(Default)]
 pub(crate) struct FileRequest<'a> {

@@ -50,7 +50,7 @@ pub(crate) struct ComparisonResults {
     pub(super) n_pending: u64,
 }
 
-/// What a comparison makes of one run.
+/// The result of one run of a comparison.
 pub(super) struct RecordedComparisonRun {
     /// One line for the progress display.
     pub(super) summary: String,

@@ -167,7 +167,9 @@ impl RunToReplay {
         let tests_named_fix =
             needs.tests_fix && program.named && !needs.has_own_program && dir != old_dir;
         // The program may be built elsewhere in the checkout.
-        match path_in_checkout(&program.path, &old_dir, &dir).filter(|_| tests_named_fix) {
+        let own_program =
+            if tests_named_fix { path_in_checkout(&program.path, &old_dir, &dir) } else { None };
+        match own_program {
             Some(own) if own.exists() => program.path = own,
             Some(own) => {
                 let message = format!(

@@ -58,7 +58,7 @@ impl RateFile {
     /// A run's directory has the rate of its own plan. Those of other plans are kept in `out`.
     pub(crate) fn locate(original: &RunToReplay, input: &CheckInput, out: &Path) -> RateFile {
         let is_of_original = original.is_original && original.omissions.essential.is_empty();
-        if let Some(dir) = input.own_run_dir().filter(|_| is_of_original) {
+        if is_of_original && let Some(dir) = input.own_run_dir() {
             return RateFile { path: dir.reproduction_rate_file(), is_of_original };
         }
         // A fix changes the system, and nothing else.

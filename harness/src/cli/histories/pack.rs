@@ -64,7 +64,7 @@ struct PackedFilesArgs {
 
 const DEFAULT_MAX_SIZE: &str = "10MB";
 
-/// What goes into the archive of a run, besides the run's own files.
+/// The files that an archive has in addition to the run's own.
 struct ArchiveContents {
     /// `None` if the run cannot be replayed, which is still worth sending.
     original: Option<RunToReplay>,

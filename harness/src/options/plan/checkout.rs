@@ -88,8 +88,11 @@ impl<'a> CheckoutSearch<'a> {
     /// # Errors
     /// The reason why it is unknown.
     pub(crate) fn current_file(&self) -> Result<PathBuf, String> {
-        let only = self.candidates.first().filter(|_| self.candidates.len() == 1);
-        match only.or_else(|| self.only_copy()) {
+        let chosen = match &self.candidates[..] {
+            [only] => Some(only),
+            _ => self.only_copy(),
+        };
+        match chosen {
             Some(found) => Ok(self.shorten(&found.path)),
             None => Err(self.describe_doubt()),
         }
@@ -105,7 +108,9 @@ impl<'a> CheckoutSearch<'a> {
         if self.has_original() && self.others().next().is_none() {
             return Ok(None);
         }
-        if let Some(copy) = self.only_copy().filter(|_| !self.has_original()) {
+        if !self.has_original()
+            && let Some(copy) = self.only_copy()
+        {
             stdout::print_note_once(&self.describe_move(&self.shorten(&copy.path)));
             return Ok(Some(parent_of(&copy.path).to_owned()));
         }

@@ -370,7 +370,10 @@ impl<'a> JobScheduler<'a> {
             !store.batches.contains_key(&id) && !active.batches.contains(&id)
         };
         let Some(number) = numbers.find(is_new) else { return Ok(None) };
-        let runs = self.options.runs.filter(|_| self.options.simulated).unwrap_or(u64::MAX);
+        let runs = match self.options.runs {
+            Some(runs) if self.options.simulated => runs,
+            _ => u64::MAX,
+        };
         let n_runs = runs.saturating_sub(number * BATCH_SIZE).min(BATCH_SIZE);
         if n_runs == 0 {
             return Ok(None);
