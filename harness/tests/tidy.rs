@@ -17,9 +17,10 @@ use std::path::{Path, PathBuf};
 /// Each crate's directory, with the workspace crates and external packages it may depend on (see
 /// ARCHITECTURE.md). Development dependencies count too.
 const ALLOWED: &[(&str, &[&str], &[&str])] = &[
+    ("checker/record", &[], &["serde", "serde_json", "strum"]),
     (
         "checker",
-        &[],
+        &["squall-record"],
         &[
             "base64",
             "chrono",
@@ -89,7 +90,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
     ),
     (
         "harness",
-        &["squall-checker", "squall-nemeses", "squall-node", "squall-workloads"],
+        &["squall-checker", "squall-nemeses", "squall-node", "squall-record", "squall-workloads"],
         &[
             "aho-corasick",
             "anstream",
@@ -255,7 +256,8 @@ fn crates_have_only_the_dependencies_that_the_architecture_allows() {
 #[test]
 fn the_checker_uses_no_clock_file_network_or_thread() {
     let mut problems = Vec::new();
-    let sources = find_files(&workspace_root().join("checker/src"), "rs");
+    let mut sources = find_files(&workspace_root().join("checker/src"), "rs");
+    sources.extend(find_files(&workspace_root().join("checker/record/src"), "rs"));
     assert!(sources.len() > 5, "the test must see the checker's sources");
     for path in sources {
         let text = read(&path);

@@ -6,13 +6,10 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::mark::HistoryHeader;
+pub use super::mark::DRIVER_WORKLOAD;
 
 /// The header field that lists each [`DriverCommand`] that the run was to execute.
 pub const DRIVER_FIELD: &str = "driver";
-
-/// The name of the workload of a run that has no client.
-pub const DRIVER_WORKLOAD: &str = "driver";
 
 /// How the source of an assertion begins if a copy of the command `run` reported it.
 pub const DRIVER_SOURCE_PREFIX: &str = "driver ";
@@ -254,12 +251,5 @@ impl DriverExit {
     /// Returns whether the command exited by itself with 0.
     pub fn is_success(&self) -> bool {
         self.ending == DriverEnding::Exited && self.code == 0
-    }
-}
-
-impl HistoryHeader {
-    /// Returns whether Squall recorded a run whose only load came from drivers.
-    pub fn has_only_drivers(&self) -> bool {
-        self.workload == DRIVER_WORKLOAD && self.clients == 0 && self.has_nodes_or_faults()
     }
 }

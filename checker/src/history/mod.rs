@@ -33,6 +33,8 @@ use self::pairing::NON_CLIENT_PROCESSES;
 use self::time_mapping::TimeMapping;
 use self::values::{ValueId, ValueTable};
 
+pub use squall_record::mark;
+
 pub(crate) mod annotations;
 pub mod binary;
 pub mod build;
@@ -50,7 +52,6 @@ pub(crate) mod final_reads;
 pub(crate) mod interval;
 pub(crate) mod line;
 pub mod logged;
-pub mod mark;
 pub(crate) mod micro_operations;
 pub mod names;
 pub mod operation;

@@ -60,11 +60,19 @@ impl HistoryHeader {
         !self.nodes.is_empty() || !self.requested.is_empty()
     }
 
+    /// Returns whether Squall recorded a run whose only load came from drivers.
+    pub fn has_only_drivers(&self) -> bool {
+        self.workload == DRIVER_WORKLOAD && self.clients == 0 && self.has_nodes_or_faults()
+    }
+
     /// Returns whether Squall recorded this history.
-    pub(crate) fn is_recorded_by_squall(&self) -> bool {
+    pub fn is_recorded_by_squall(&self) -> bool {
         self.has_nodes_or_faults() || !self.run.is_empty()
     }
 }
+
+/// The name of the workload of a run that has no client.
+pub const DRIVER_WORKLOAD: &str = "driver";
 
 /// Name of the header field that lists the fault kinds that the system does not promise to survive
 /// with its current settings.

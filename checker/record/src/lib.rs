@@ -1,0 +1,6 @@
+//! The types of what a Squall run records besides its client operations.
+//!
+//! Writers and readers share these definitions. The serde names are the stored format, so they
+//! never change.
+
+pub mod mark;
