@@ -69,10 +69,10 @@ fn measure(dir: &Path) -> Result<[f64; 2]> {
 }
 
 fn check_file(path: &Path) -> Result<()> {
-    let all =
-        read_interpretations(File::open(path)?, &ReadOptions::default(), None)?.interpretations;
+    let all = read_interpretations(File::open(path)?, None, &ReadOptions::default(), None)?
+        .interpretations;
     let result =
-        check_interpretations(&all, NodeTraceAvailability::Missing, &CheckOptions::default());
+        check_interpretations(&all, NodeTraceAvailability::Missing, &CheckOptions::default(), None);
     match result.verdict {
         Verdict::Valid => Ok(()),
         _ => Err(format!("{:?}", result.findings).into()),

@@ -14,7 +14,8 @@ use squall_checker::history::History;
 use squall_checker::history::binary::write_binary;
 use squall_checker::history::event::EventType;
 use squall_checker::history::write::{OperationLine, OperationLineValue, write_operation};
-use squall_checker::linearizability::{LinearizabilityWitness, check, first_violation};
+use squall_checker::linearizability::{Options, check_objects, first_object_violation};
+use squall_checker::model::ModelChoice;
 use squall_checker::staleness::{RegistersByKey, atomicity, delta_gamma, stale_reads};
 use squall_checker::verdict::Verdict;
 
@@ -117,12 +118,12 @@ fn generate_lines(shape: BenchShape) -> Vec<u8> {
 }
 
 fn check_and_assert_verdict(history: &History, shape: BenchShape) {
-    let results = check(history);
+    let results = check_objects(history, ModelChoice::CasRegister, &Options::default());
     let expected = if shape.stale { Verdict::Invalid } else { Verdict::Valid };
-    assert_eq!(Verdict::merge(results.iter().map(|result| result.verdict)), expected);
+    assert_eq!(Verdict::merge(results.iter().map(|result| result.verdict())), expected);
     black_box(
-        first_violation(&results)
-            .and_then(|result| LinearizabilityWitness::from_key_result(history, result)),
+        first_object_violation(&results)
+            .and_then(|result| result.witness(history, ModelChoice::CasRegister)),
     );
 }
 

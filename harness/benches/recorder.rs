@@ -19,7 +19,8 @@ use squall::testing::{ClientDriver, ClientIndex, ClientStats, DriverSettings, dr
 use squall::testing::{Recorder, RunClock, TapReceiver, TappedLine, tap};
 use squall_checker::history::History;
 use squall_checker::history::operation::Outcome as RecordedOutcome;
-use squall_checker::linearizability;
+use squall_checker::linearizability::{self, check_objects};
+use squall_checker::model::ModelChoice;
 use squall_checker::online::OnlineRegisterChecker;
 use squall_checker::verdict::Verdict;
 use squall_workloads::{
@@ -190,8 +191,9 @@ fn check_recorded_history(path: &Path, report: &ClientStats) {
         .filter(|operation| operation.outcome == RecordedOutcome::Ok)
         .count();
     assert_eq!(ok as u64, report.ok, "every operation is in the file, with both its lines");
-    let results = linearizability::check(&history);
-    let verdict = Verdict::merge(results.iter().map(|result| result.verdict));
+    let results =
+        check_objects(&history, ModelChoice::CasRegister, &linearizability::Options::default());
+    let verdict = Verdict::merge(results.iter().map(|result| result.verdict()));
     println!(
         "judged    {:>10} keys in {:.2} s: {verdict}",
         results.len(),

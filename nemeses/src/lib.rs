@@ -93,7 +93,7 @@ pub use program::{find_program, program_directories};
 pub use receipt::{AdminRequestResult, FaultReceipt, ProbeEvidence};
 pub use target::{
     FaultSkipReason, KeyPlacement, ObservedRoles, RecordedTargets, RouterNamespace, TargetChoice,
-    TargetNode, TargetNodeSelection,
+    TargetNode,
 };
 pub use topology::Topology;
 pub use world::{ActiveFaults, DesiredState, StateTransition};

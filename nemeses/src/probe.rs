@@ -10,7 +10,6 @@
 //! a cut may take effect late.
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, UdpSocket};
 use std::time::{Duration, Instant};
 
@@ -51,15 +50,6 @@ struct ProbeEndpoint {
     socket: UdpSocket,
 }
 
-/// The directed links between nodes that delivered a datagram.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ConnectivityMatrix {
-    /// The node names, in the prober's order.
-    pub nodes: Vec<String>,
-    /// The pairs (from, to) over which a datagram arrived.
-    pub passed: BTreeSet<(String, String)>,
-}
-
 /// The result of verifying a partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -98,23 +88,6 @@ impl PartitionProber {
     /// nothing. On a delayed link, a leaked datagram arrives late.
     pub fn set_extra_grace_period(&mut self, extra: Duration) {
         self.grace = GRACE + extra;
-    }
-
-    /// Sends one datagram over every directed link and returns those that arrive within `wait`.
-    /// Returns early once all have arrived.
-    ///
-    /// # Errors
-    /// If waiting on the sockets fails.
-    pub fn measure_connectivity(&mut self, wait: Duration) -> Result<ConnectivityMatrix> {
-        let all = self.all_links();
-        let mut arrived = LinkIndexSet::new();
-        self.nonce += 1;
-        self.send(&all);
-        self.receive_probes(&mut arrived, &all, Instant::now() + wait)?;
-        Ok(ConnectivityMatrix {
-            nodes: self.endpoints.iter().map(|end| end.id.clone()).collect(),
-            passed: arrived.iter().map(|&pair| self.endpoint_names(pair)).collect_btree(),
-        })
     }
 
     /// Probes until exactly the `expected` links are cut or `timeout` expires, and reports any
@@ -295,29 +268,6 @@ impl ProbeEndpoint {
 }
 
 /// Prints one line per sender: `#` for itself, `.` for delivered, `x` for not delivered.
-impl fmt::Display for ConnectivityMatrix {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for from in &self.nodes {
-            for to in &self.nodes {
-                let passed = self.passed.contains(&(from.clone(), to.clone()));
-                write!(
-                    formatter,
-                    "{}",
-                    if from == to {
-                        '#'
-                    } else if passed {
-                        '.'
-                    } else {
-                        'x'
-                    }
-                )?;
-            }
-            writeln!(formatter, " {from}")?;
-        }
-        Ok(())
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -381,14 +331,5 @@ mod tests {
             .receive_probes(&mut arrived, &LinkIndexSet::from([(0, 1)]), Instant::now() + TIMEOUT)
             .unwrap();
         assert_eq!(arrived, LinkIndexSet::from([(0, 1)]));
-    }
-
-    #[test]
-    fn a_matrix_is_drawn_one_line_per_sender() {
-        let passed = BTreeSet::from([("n1".to_string(), "n2".to_string())]);
-        insta::assert_snapshot!(ConnectivityMatrix { nodes: vec!["n1".into(), "n2".into()], passed }, @r"
-        #. n1
-        x# n2
-        ");
     }
 }

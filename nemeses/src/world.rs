@@ -6,7 +6,7 @@
 //! means applying the default state.
 //!
 //! The state has one field per fault mechanism. Each field's type implements [`Compose`], which
-//! combines two faults on the same mechanism. [`changed_entries`] computes the difference between
+//! combines two faults on the same mechanism. `change` computes the difference between
 //! two per-node or per-link maps.
 
 mod change;
@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-pub use self::change::{StateTransition, changed_entries};
+pub use self::change::StateTransition;
 use crate::balancer::BalancerFaultState;
 use crate::clock::ClockSkew;
 pub use crate::compose::Compose;
@@ -156,6 +156,7 @@ impl ActiveFaults {
 
 #[cfg(test)]
 mod tests {
+    use super::change::changed_entries;
     use super::*;
 
     fn cut(from: &str, to: &str) -> DesiredState {

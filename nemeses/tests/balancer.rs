@@ -9,6 +9,7 @@
 
 mod support;
 
+use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
 
@@ -70,7 +71,12 @@ fn closed_connections_release_their_ports() {
 #[ignore = "needs iptables"]
 fn connections_go_to_every_node_in_turn() {
     with_balancer("connections_go_to_every_node_in_turn", |_, probe| {
-        assert_eq!(probe.count_reached_nodes(9, TIMEOUT).unwrap(), 3);
+        let mut reached = BTreeSet::new();
+        for _ in 0..9 {
+            let connection = probe.open_connection(TIMEOUT).unwrap().unwrap();
+            reached.insert(connection.server.local_addr().unwrap().ip());
+        }
+        assert_eq!(reached.len(), 3);
     });
 }
 

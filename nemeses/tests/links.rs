@@ -15,7 +15,7 @@ use std::net::{TcpListener, TcpStream, UdpSocket};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use squall_nemeses::link_control::{BackEnd, BlockedAddressPairs, LinkController, detect};
+use squall_nemeses::link_control::{BackEnd, BlockedAddressPairs, LinkController};
 use squall_nemeses::partition::{self, NodeCuts};
 use squall_nemeses::probe::PartitionProber;
 use squall_nemeses::program_directories;
@@ -66,13 +66,13 @@ fn check_every_shape(test: &str, back_end: BackEnd) {
             assert_eq!((applied.back_end, applied.n_cuts), (back_end, cuts.len()));
             let report = prober.verify_partition(&cuts, TIMEOUT).unwrap();
             assert!(report.ok, "{shape}: {report:?}");
-            let matrix = prober.measure_connectivity(Duration::from_millis(20)).unwrap();
-            let expected: BTreeSet<_> = partition::halves(&star.ids())
-                .into_iter()
-                .chain(all_pairs(&star))
-                .filter(|pair| !cuts.contains(pair))
-                .collect();
-            assert_eq!(matrix.passed, expected, "{shape}:\n{matrix}");
+            // A single round that expects every link to be cut reports those that deliver.
+            let all = all_pairs(&star);
+            prober.set_extra_grace_period(Duration::from_millis(20));
+            let delivered = prober.verify_partition(&all, Duration::ZERO).unwrap().leaked;
+            prober.set_extra_grace_period(Duration::ZERO);
+            let expected: BTreeSet<_> = all.difference(&cuts).cloned().collect();
+            assert_eq!(BTreeSet::from_iter(delivered), expected, "{shape}");
             let installed = links.list_cut_links().unwrap();
             assert!(installed.keys().eq(to_address_cuts(&star, &cuts).iter()));
             assert!(
@@ -236,14 +236,12 @@ fn iptables_stalls_a_connection_silently_until_the_heal() {
 fn works_without_any_external_program() {
     run_isolated("works_without_any_external_program", || {
         let star = StarNetwork::new(3);
-        for found in detect(&[]).unwrap() {
-            match found.back_end {
-                BackEnd::IptablesLegacy | BackEnd::IptablesNft => {
-                    assert!(found.outcome.unwrap_err().to_string().ends_with("is not installed"));
-                }
-                BackEnd::Nftables | BackEnd::PolicyRules | BackEnd::Switch | BackEnd::Relay => {
-                    found.outcome.unwrap()
-                }
+        for back_end in BackEnd::OF_ROUTER {
+            let opened = LinkController::open(&star.router, Some(back_end), &[]);
+            if IPTABLES_BACK_ENDS.contains(&back_end) {
+                assert!(opened.unwrap_err().to_string().ends_with("is not installed"));
+            } else {
+                assert_eq!(opened.unwrap().back_end(), back_end);
             }
         }
         let links = LinkController::open(&star.router, None, &[]).unwrap();
@@ -256,8 +254,10 @@ fn works_without_any_external_program() {
 fn selects_the_best_working_back_end_and_lists_the_rejected_ones() {
     run_isolated("selects_the_best_working_back_end_and_lists_the_rejected_ones", || {
         let star = StarNetwork::new(2);
-        let detected = detect(&program_directories()).unwrap();
-        let best = detected.iter().find(|found| found.outcome.is_ok()).unwrap().back_end;
+        let works = |&back_end: &BackEnd| {
+            LinkController::open(&star.router, Some(back_end), &program_directories()).is_ok()
+        };
+        let best = BackEnd::OF_ROUTER.into_iter().find(works).unwrap();
         let links = LinkController::open(&star.router, None, &program_directories()).unwrap();
         assert_eq!(links.back_end(), best);
         let better: Vec<BackEnd> =

@@ -11,10 +11,9 @@ mod peer;
 mod transaction;
 
 pub use client::{
-    ReplyBody, ReplyFrame, ReplyFrameHeader, RequestBody, RequestFrame, RequestFrameHeader,
-    SiblingValue,
+    ReplyBody, ReplyFrame, RequestBody, RequestFrame, RequestFrameHeader, SiblingValue,
 };
-pub use peer::{PeerBody, PeerFrame, PeerGreeting, PeerHeader, PeerMessage};
+pub use peer::{PeerBody, PeerFrame, PeerGreeting, PeerMessage};
 pub use transaction::TransactionMicroOp;
 
 use serde::{Deserialize, Serialize};

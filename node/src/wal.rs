@@ -15,7 +15,8 @@ mod recovery;
 mod storage;
 
 pub use batch::{HEADER_BYTES, PAYLOAD_BYTES_MAX, WalBatch};
-pub use recovery::{WalError, WalRecoveryStats};
+pub use recovery::WalError;
+use recovery::WalRecoveryStats;
 pub use storage::{FileStorage, WalStorage};
 
 use std::io;

@@ -38,17 +38,14 @@ pub use client::{
     BoxFuture, ClientFunction, ClientOperation, ClientOutcome, IdempotencyKey, MISMATCH,
     ObservedValue, OperationArgument, OperationError,
 };
-pub use generator::{FinalRead, GeneratorStep, OperationGenerator, final_reads};
+pub use generator::{GeneratorStep, OperationGenerator, final_reads};
 pub use options::Options;
 pub use request::{RequestGenerator, RequestResult, RequestStep, StoreRequest};
 pub use retry::{RetryDecision, RetryPolicy, RetryTracker};
 pub use sql::{
-    SqlAnswer, SqlColumn, SqlIndex, SqlPlanner, SqlPrimaryKey, SqlRange, SqlRow, SqlShape,
-    SqlStatement, SqlStatementKind,
+    SqlAnswer, SqlColumn, SqlIndex, SqlPlanner, SqlPrimaryKey, SqlRow, SqlShape, SqlStatement,
+    SqlStatementKind,
 };
 pub use transaction::{CONFLICT, ClientMicroOp, ClientTransaction, OVERDRAWN, TransactionPurpose};
-pub use transactions::{
-    TRANSACTION_WORKLOADS, TransactionStep, TransactionStream, TransactionWorkload,
-    TransactionWorkloadKind,
-};
+pub use transactions::{TRANSACTION_WORKLOADS, TransactionWorkload, TransactionWorkloadKind};
 pub use workload::{WORKLOADS, Workload, WorkloadInfo, WorkloadKind};

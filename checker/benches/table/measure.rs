@@ -10,7 +10,8 @@ use std::time::Instant;
 use serde::{Deserialize, Serialize};
 use squall_checker::check::{CheckOptions, NodeTraceAvailability, check_interpretations};
 use squall_checker::formats::{ReadOptions, read, read_interpretations};
-use squall_checker::linearizability::{LinearizabilityWitness, check, first_violation};
+use squall_checker::linearizability::{Options, check_objects, first_object_violation};
+use squall_checker::model::ModelChoice;
 use squall_checker::verdict::Verdict;
 
 use super::Result;
@@ -36,13 +37,13 @@ pub(super) fn measure_check(path: &Path) -> Result<()> {
     let file = BufReader::with_capacity(1 << 20, File::open(path)?);
     let history = read(file, &ReadOptions::default())?.history;
     let read_ms = started.elapsed().as_secs_f64() * 1e3;
-    let results = check(&history);
+    let results = check_objects(&history, ModelChoice::CasRegister, &Options::default());
     black_box(
-        first_violation(&results)
-            .and_then(|result| LinearizabilityWitness::from_key_result(&history, result)),
+        first_object_violation(&results)
+            .and_then(|result| result.witness(&history, ModelChoice::CasRegister)),
     );
-    let algorithms: BTreeSet<&str> = results.iter().map(|result| result.algorithm).collect();
-    let verdict = Verdict::merge(results.iter().map(|result| result.verdict));
+    let algorithms: BTreeSet<&str> = results.iter().map(|result| result.algorithm()).collect();
+    let verdict = Verdict::merge(results.iter().map(|result| result.verdict()));
     print_measurements(verdict, Vec::from_iter(algorithms).join(", "), read_ms)
 }
 
@@ -50,10 +51,14 @@ pub(super) fn measure_check(path: &Path) -> Result<()> {
 pub(super) fn measure_full_check(path: &Path) -> Result<()> {
     let started = Instant::now();
     let file = BufReader::with_capacity(1 << 20, File::open(path)?);
-    let file = read_interpretations(file, &ReadOptions::default(), None)?.interpretations;
+    let file = read_interpretations(file, None, &ReadOptions::default(), None)?.interpretations;
     let read_ms = started.elapsed().as_secs_f64() * 1e3;
-    let result =
-        check_interpretations(&file, NodeTraceAvailability::Missing, &CheckOptions::default());
+    let result = check_interpretations(
+        &file,
+        NodeTraceAvailability::Missing,
+        &CheckOptions::default(),
+        None,
+    );
     print_measurements(result.verdict, "all rules".to_owned(), read_ms)
 }
 

@@ -9,7 +9,8 @@ mod simulate;
 use std::time::Instant;
 
 use simulate::{SimulationSize, StoreIsolation, WriteStyle, simulate};
-use squall_checker::transactions::{IsolationLevel, IsolationReport, Options, scan};
+use squall_checker::formats::read_transactions;
+use squall_checker::transactions::{IsolationLevel, IsolationReport, Options};
 
 /// Number of blind-write histories sampled to measure the share of unknown results.
 const N_SAMPLES: u64 = 200;
@@ -38,9 +39,9 @@ fn print_row(n: usize, name: &str, store: StoreIsolation, work: WriteStyle) {
     let size = SimulationSize { transactions: n, clients: 20, keys: 10, writes_per_key: 64 };
     let lines = simulate(store, work, size, 1);
     let began = cpu_s();
-    let all = scan(lines.as_bytes(), true).expect("bytes can be read").expect("the usual shape");
-    let levels = IsolationReport::check(&all.expect("a history"), &Options::default())
-        .expect("unique values");
+    let file = read_transactions(lines.as_bytes(), true).expect("the usual shape");
+    let levels =
+        IsolationReport::check(&file.transactions, &Options::default()).expect("unique values");
     let strongest: Vec<String> = levels.strongest.iter().map(ToString::to_string).collect();
     println!(
         "{n:>9}  {name:<28} {:>9.2} {:>8}  {}",
@@ -59,8 +60,8 @@ fn print_unknown_share() {
         let (mut n_unknown, began) = (0, Instant::now());
         for seed in 0..N_SAMPLES {
             let lines = simulate(store, WriteStyle::Write, size, seed);
-            let all = scan(lines.as_bytes(), true).expect("bytes").expect("the usual shape");
-            let levels = IsolationReport::check(&all.expect("a history"), &Options::default());
+            let file = read_transactions(lines.as_bytes(), true).expect("the usual shape");
+            let levels = IsolationReport::check(&file.transactions, &Options::default());
             let levels = levels.expect("unique values");
             n_unknown +=
                 usize::from(IsolationLevel::all().any(|level| levels.holds(level).is_none()));

@@ -38,17 +38,8 @@ const RULE: &str = "interpretation";
 
 /// Checks a history file in every way that it can be read, such as ordered by timestamp or by line.
 /// If the verdicts differ, the result is unknown and names the command-line option for each.
+/// A given `level` overrides the isolation level in the history's header.
 pub fn check_interpretations(
-    interpretations: &HistoryInterpretations,
-    traces: NodeTraceAvailability<'_>,
-    config: &CheckOptions<'_>,
-) -> CheckResult {
-    check_interpretations_at_level(interpretations, traces, config, None)
-}
-
-/// Like [`check_interpretations`], but a given `level` overrides the isolation level in the
-/// history's header.
-pub fn check_interpretations_at_level(
     interpretations: &HistoryInterpretations,
     traces: NodeTraceAvailability<'_>,
     config: &CheckOptions<'_>,
@@ -57,7 +48,7 @@ pub fn check_interpretations_at_level(
     check_and_choose_interpretation(interpretations, traces, config, level).0
 }
 
-/// Like [`check_interpretations_at_level`], and also returns the history that an invalid result is
+/// Like [`check_interpretations`], and also returns the history that an invalid result is
 /// about.
 pub fn check_and_choose_interpretation<'a>(
     interpretations: &'a HistoryInterpretations,

@@ -49,7 +49,7 @@ pub use self::detect::detect;
 use self::detect::{FileSyntax, has_squall_header};
 pub use self::independent::IndependentKeyMode;
 use self::interpret::InterpretContext;
-pub use self::interpret::{EventOrder, HistoryInterpretations, Interpretation, ValueEquality};
+pub use self::interpret::{EventOrder, HistoryInterpretations, ValueEquality};
 use self::ledger::InputLedger;
 pub use self::ledger::ReopenFile;
 pub(crate) use self::normalize::is_transaction_control;
@@ -211,25 +211,13 @@ pub fn read(
 }
 
 /// Reads a history file of any format. An ambiguous file can describe several histories, so this
-/// returns every plausible interpretation.
+/// returns every plausible interpretation. If `reopen` can open the file again from its start, a
+/// file of any size can be read again, to try out what its fields could mean.
 ///
 /// # Errors
 /// If the source cannot be read, is malformed, has contradictory operations, or does not support
 /// the requested `order`.
 pub fn read_interpretations(
-    mut source: impl Read + Send,
-    options: &ReadOptions,
-    order: Option<EventOrder>,
-) -> Result<HistoryFileInterpretations, HistoryReadError> {
-    enforce_strict_mode(ledger::read_and_keep(&mut source, None, options, order)?)
-}
-
-/// Like [`read_interpretations`], for a file that `reopen` can open again from its start. A file of
-/// any size can then be read again, to try out what its fields could mean.
-///
-/// # Errors
-/// As for [`read_interpretations`].
-pub fn read_reopenable_interpretations(
     mut source: impl Read + Send,
     reopen: Option<ReopenFile>,
     options: &ReadOptions,

@@ -45,7 +45,8 @@ pub struct TransactionFile {
     pub format: HistoryFormat,
     /// One-line notes that tell the user what had to be guessed while parsing the file.
     pub notes: Vec<String>,
-    pub(crate) transactions: TxnHistory,
+    /// The transactions, in invocation order.
+    pub transactions: TxnHistory,
     /// Whether some transaction completed at the same time as another was invoked.
     pub(crate) has_ties: bool,
     /// A copy of the transactions with strings such as `"7"` converted to numbers. Present only if

@@ -31,16 +31,17 @@
 //!
 //! ```
 //! use squall_checker::history::History;
-//! use squall_checker::linearizability::{LinearizabilityWitness, check, first_violation};
+//! use squall_checker::linearizability::{Options, check_objects, first_object_violation};
+//! use squall_checker::model::ModelChoice;
 //!
 //! let file = br#"{"time":10,"type":"invoke","process":3,"f":"write","value":17}
 //! {"time":20,"type":"ok","process":3,"f":"write","value":17}
 //! {"time":30,"type":"invoke","process":5,"f":"read"}
 //! {"time":40,"type":"ok","process":5,"f":"read","value":null}"#;
 //! let history = History::read(&file[..])?;
-//! let results = check(&history);
-//! let violation = first_violation(&results).expect("17 was lost");
-//! let witness = LinearizabilityWitness::from_key_result(&history, violation);
+//! let results = check_objects(&history, ModelChoice::Register, &Options::default());
+//! let violation = first_object_violation(&results).expect("17 was lost");
+//! let witness = violation.witness(&history, ModelChoice::Register);
 //! println!("{}", witness.expect("a violation has a witness").text());
 //! # Ok::<(), squall_checker::history::error::HistoryReadError>(())
 //! ```
@@ -79,9 +80,8 @@ pub(crate) use self::effect::RegisterEffect;
 pub use self::object_proof::ObjectProof;
 pub use self::objects::{ObjectResult, check_objects, first_object_violation};
 pub use self::proof::RegisterProof;
-pub use self::replay::{ProofConclusion, ProofError, replay};
+pub use self::replay::{ProofConclusion, replay};
 pub use self::time::RegisterOpRef;
-pub use self::window::RegisterWindow;
 pub(crate) use self::witness::has_multi_key_transactions;
 pub use self::witness::{FailingOperation, LinearizabilityWitness, WitnessRow};
 
@@ -112,14 +112,6 @@ impl Default for Options<'_> {
     }
 }
 
-impl<'a> Options<'a> {
-    /// Returns the options with which to check each of `n_keys` keys. Several keys are checked in
-    /// parallel with one thread each, whereas a single key gets all threads.
-    fn per_key_options(&self, n_keys: usize) -> Options<'a> {
-        Options { threads: if n_keys > 1 { 1 } else { self.threads }, ..*self }
-    }
-}
-
 /// Result of checking one key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyResult {
@@ -141,51 +133,6 @@ pub struct KeyResult {
     pub certificate: Option<Certificate>,
     /// For a violation, the time at which the last operation of its proof returned.
     pub certain_ns: Option<u64>,
-}
-
-/// Checks every key of a register history with the default [`Budget`], in order of first
-/// appearance.
-pub fn check(history: &History) -> Vec<KeyResult> {
-    check_with(history, &Options::default())
-}
-
-/// Checks every key of a register history, in order of first appearance.
-pub fn check_with(history: &History, options: &Options<'_>) -> Vec<KeyResult> {
-    let (registers, by_key) = index_history(history, options.threads);
-    let keys: Vec<Option<KeyId>> = by_key.keys().collect();
-    let weight = |key: &Option<KeyId>| by_key.indices(*key).len() as u64;
-    let key_options = options.per_key_options(keys.len());
-    parallel::map(&keys, options.threads, weight, |&key| {
-        check_key(&registers, key, by_key.indices(key), &key_options)
-    })
-}
-
-/// Returns the result with the earliest violation, going by the time at which the history proves
-/// it. Returns `None` if no result is invalid.
-pub fn first_violation(results: &[KeyResult]) -> Option<&KeyResult> {
-    results
-        .iter()
-        .filter(|result| result.verdict == Verdict::Invalid)
-        .min_by_key(|result| result.certain_ns)
-}
-
-/// Returns a linearization of `key` as indices into [`History::operations`], or `None` unless the
-/// key is valid.
-///
-/// This costs as much as the check itself, so the check does not compute it.
-pub fn linearization(history: &History, key: Option<KeyId>) -> Option<Vec<usize>> {
-    linearization_with(history, key, &Options::default())
-}
-
-/// Returns a linearization of `key` as operation indices, or `None` unless the key is valid. Uses
-/// the budget and thread count in `options`.
-pub fn linearization_with(
-    history: &History,
-    key: Option<KeyId>,
-    options: &Options<'_>,
-) -> Option<Vec<usize>> {
-    let (registers, by_key) = index_history(history, options.threads);
-    key::compute_linearization(&registers, by_key.indices(key), options)
 }
 
 /// Checks some operations of one register, and returns the counterexample if they are invalid.
@@ -238,6 +185,6 @@ fn check_key(
         certain_ns,
     };
     #[cfg(test)]
-    tests::verification::assert_proof_verifies(history, &result, options);
+    tests::verification::assert_proof_verifies(registers, op_indices, &result, options);
     result
 }

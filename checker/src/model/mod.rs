@@ -38,7 +38,7 @@ pub(crate) use self::external::{
     final_and_overwritten_extra_fields, operation_json, standard_fields,
 };
 pub(crate) use self::kv::InPlaceKvModel;
-pub use self::kv::{KvMicroOp, KvModel, KvOp};
+pub use self::kv::{KvModel, KvOp};
 pub(crate) use self::lists::{ListAppendModel, is_list_append_txn};
 pub use self::mutex::{MutexModel, MutexOp};
 pub(crate) use self::object_store::ObjectStoreModel;

@@ -14,7 +14,8 @@ use crate::history::testing::history_from_operations;
 use crate::history::testing::rounds;
 use crate::history::values::ValueId;
 use crate::linearizability::tests::random::{self, ValueUniqueness};
-use crate::linearizability::{check, verify};
+use crate::linearizability::tests::registers::check;
+use crate::linearizability::verify;
 use crate::verdict::Verdict;
 
 /// The invocation or completion of one operation.

@@ -53,7 +53,7 @@ mod tests;
 mod two_atomicity;
 
 pub use self::atomicity::{KAtomicity, atomicity};
-pub use self::delta_gamma::{DeltaGamma, delta_gamma};
-pub use self::reads::{StaleReadStats, StalenessHistogramBucket, stale_reads};
+pub use self::delta_gamma::delta_gamma;
+pub use self::reads::stale_reads;
 pub use self::registers::RegistersByKey;
-pub use self::sessions::{SessionViolations, client_of, session_violations};
+pub use self::sessions::{client_of, session_violations};

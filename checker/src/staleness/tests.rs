@@ -4,7 +4,9 @@
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
+use super::reads::StalenessHistogramBucket;
 use super::registers::{TIME_MAX, TIME_MIN};
+use super::sessions::SessionViolations;
 use super::*;
 use crate::history::History;
 use crate::history::operation::{OpFunction, Operation};

@@ -1,14 +1,15 @@
 //! Checks a history of transactions against all isolation levels in one pass.
 //!
 //! ```
-//! use squall_checker::transactions::{IsolationReport, Options, scan};
+//! use squall_checker::formats::read_transactions;
+//! use squall_checker::transactions::{IsolationReport, Options};
 //!
 //! // Two clients read the same list and both append to it.
 //! let lines = r#"{"time":1,"process":0,"type":"invoke","f":"txn","value":[["r","x",null],["append","x",1]]}
 //! {"time":2,"process":1,"type":"invoke","f":"txn","value":[["r","x",null],["append","x",2]]}
 //! {"time":3,"process":0,"type":"ok","f":"txn","value":[["r","x",[]],["append","x",1]]}
 //! {"time":4,"process":1,"type":"ok","f":"txn","value":[["r","x",[]],["append","x",2]]}"#;
-//! let all = scan(lines.as_bytes(), true).unwrap().expect("transactions").unwrap();
+//! let all = read_transactions(lines.as_bytes(), true).expect("only transactions").transactions;
 //! let levels = IsolationReport::check(&all, &Options::default()).unwrap();
 //! assert_eq!(levels.holds("prefix".parse().unwrap()), Some(true));
 //! assert_eq!(levels.holds("snapshot-isolation".parse().unwrap()), Some(false));
@@ -76,15 +77,13 @@ pub(crate) use self::data::TxnHistory;
 pub use self::explain::{IsolationViolation, WitnessTransaction};
 use self::facts::TxnFacts;
 pub use self::from_history::parse_transactions;
-pub use self::from_operations::{
-    ConvertedOperations, TxnConversionError, convert_operations, extract_transactions,
-};
+pub use self::from_operations::{convert_operations, extract_transactions};
 pub(crate) use self::interpret::{NumberStringMismatch, TxnIntervals};
 pub use self::level::{Isolation, IsolationLevel, OrderConstraint};
 use self::levels::LevelResults;
-pub use self::proof::{InvalidLevelProof, LevelProof};
+use self::proof::InvalidLevelProof;
+pub use self::proof::LevelProof;
 pub(crate) use self::scan::{RawEventsAndErrors, TxnScanner};
-pub use self::scan::{ScannedTransactions, scan, scan_lines};
 pub(crate) use self::sql::SqlCheckOptions;
 use self::sql::SqlResults;
 pub use self::sql::{SqlIsolationSurvey, SqlLevelProof, SqlLevelTally};

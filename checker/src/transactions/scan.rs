@@ -9,8 +9,6 @@ mod cursor;
 mod extras;
 mod write_hash;
 
-use std::io::{self, BufRead};
-
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use self::clock::ScanClock;
@@ -22,50 +20,6 @@ use super::data::{
     TxnValue,
 };
 use crate::sorting::LightSort as _;
-
-/// Parses the transactions of a file, or returns `None` if the fast parser does not support its
-/// format. `starts_empty` declares that the store was initially empty.
-///
-/// # Errors
-/// Fails if the source cannot be read.
-pub fn scan(
-    source: impl BufRead,
-    starts_empty: bool,
-) -> io::Result<Option<Result<TxnHistory, TxnHistoryError>>> {
-    Ok(scan_lines(source, starts_empty)?.map(|read| read.map(|scanned| scanned.transactions)))
-}
-
-/// The transactions of a scanned file, and whether their timestamps have ties.
-#[derive(Debug, Clone)]
-pub struct ScannedTransactions {
-    /// The transactions, in invocation order.
-    pub transactions: TxnHistory,
-    /// Whether a completion and the next invocation have the same timestamp, so that only line
-    /// order separates them.
-    pub has_ties: bool,
-}
-
-/// Like [`scan`], but also reports whether timestamps have ties.
-///
-/// # Errors
-/// Fails if the source cannot be read.
-pub fn scan_lines(
-    mut source: impl BufRead,
-    starts_empty: bool,
-) -> io::Result<Option<Result<ScannedTransactions, TxnHistoryError>>> {
-    let mut scanner = TxnScanner::new(starts_empty);
-    let mut line = Vec::new();
-    while source.read_until(b'\n', &mut line)? > 0 {
-        if scanner.parse_line(&line).is_none() {
-            return Ok(None);
-        }
-        line.clear();
-    }
-    let has_ties = scanner.has_timestamp_ties();
-    Ok(scanner
-        .finish()
-        .map(|read| read.map(|transactions| ScannedTransactions { transactions, has_ties })))
-}
 
 /// The latest invocation of a process, and whether it is still pending.
 #[derive(Debug, Clone)]

@@ -12,14 +12,13 @@ use squall_checker::formats::export::{ExportOptions, write_edn};
 use squall_checker::formats::{EdnValue, HistoryFormat, IndependentKeyMode, ReadOptions, read};
 use squall_checker::history::History;
 use squall_checker::linearizability::general::{ModelChoice, ModelVerdict, check_model};
-use squall_checker::linearizability::{
-    Budget, LinearizabilityWitness, Options, check_with, general, linearization_with, verify,
-};
+use squall_checker::linearizability::{Budget, LinearizabilityWitness, Options, general, verify};
 use squall_checker::trace::{NodeTraces, TraceCheckRunInfo};
 use squall_checker::verdict::Verdict;
 
 use super::lines::to_json_lines;
 use super::random::{OracleObjectKind, random_history};
+use super::registers::{check_with, linearization_with};
 use super::simulate::{HistgenOptions, simulate, write_history};
 
 /// Search budget for one key of a fuzzed file.
@@ -135,7 +134,7 @@ fn fuzz_checkers(history: &History) {
                 );
             }
             (Verdict::Valid, None) => {
-                let order = linearization_with(history, result.key, &options)
+                let order = linearization_with(history, result, &options)
                     .expect("what is valid has an order");
                 assert_eq!(
                     crate::order_oracle::verify_order(history, result.key, &order),

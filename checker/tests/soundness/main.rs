@@ -15,6 +15,8 @@ mod oracle;
 #[path = "../../src/linearizability/tests/order_oracle.rs"]
 mod order_oracle;
 mod random;
+#[path = "../../src/linearizability/tests/registers.rs"]
+mod registers;
 mod set_results;
 #[path = "../common/simulate.rs"]
 mod simulate;
@@ -22,4 +24,4 @@ mod ties;
 mod transaction_files;
 mod verified;
 
-use squall_checker::history;
+use squall_checker::{history, linearizability, model};

@@ -88,9 +88,12 @@ fn check(text: &[u8], fields: &str) -> (CheckResult, History) {
     let fields = fields.parse::<squall_checker::formats::FieldMapping>().expect("a mapping");
     let fields = fields.for_model(ModelChoice::Set);
     let options = ReadOptions { fields, ..ReadOptions::default() };
-    let file = read_interpretations(text, &options, None).expect("a history").interpretations;
+    let file = read_interpretations(text, None, &options, None).expect("a history").interpretations;
     let options = CheckOptions { model: Some(ModelChoice::Set), ..CheckOptions::default() };
-    (check_interpretations(&file, NodeTraceAvailability::Missing, &options), file.main.history)
+    (
+        check_interpretations(&file, NodeTraceAvailability::Missing, &options, None),
+        file.main.history,
+    )
 }
 
 #[test]

@@ -47,11 +47,13 @@ fn check_rows(
 ) -> (Verdict, Vec<String>) {
     let text = format!("client;start;end;op;key;value;status\n{}", rows.concat());
     let options = ReadOptions { initial: EdnValue::parse("nil"), ..ReadOptions::default() };
-    let file = read_interpretations(text.as_bytes(), &options, order).expect(&text).interpretations;
+    let file =
+        read_interpretations(text.as_bytes(), None, &options, order).expect(&text).interpretations;
     let result = check_interpretations(
         &file,
         NodeTraceAvailability::Missing,
         &CheckOptions { model: Some(model), ..CheckOptions::default() },
+        None,
     );
     (result.verdict, result.notes)
 }

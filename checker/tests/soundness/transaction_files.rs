@@ -8,8 +8,7 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use simulate::{SimulationSize, StoreIsolation, WriteStyle, simulate};
 use squall_checker::check::{
-    CheckOptions, CheckResult, NodeTraceAvailability, check_interpretations_at_level,
-    check_transaction_file,
+    CheckOptions, CheckResult, NodeTraceAvailability, check_interpretations, check_transaction_file,
 };
 use squall_checker::formats::{self, ReadOptions};
 use squall_checker::transactions::IsolationLevel;
@@ -24,11 +23,10 @@ fn summarize(result: CheckResult, notes: &[String]) -> String {
 
 /// Checks a file through its `History`. Returns `None` if it cannot be parsed or has no levels.
 fn check_via_history(text: &[u8], level: Option<IsolationLevel>) -> Option<String> {
-    let read = formats::read_interpretations(text, &ReadOptions::default(), None).ok()?;
+    let read = formats::read_interpretations(text, None, &ReadOptions::default(), None).ok()?;
     let check_options = CheckOptions::default();
     let all = &read.interpretations;
-    let result =
-        check_interpretations_at_level(all, NodeTraceAvailability::Missing, &check_options, level);
+    let result = check_interpretations(all, NodeTraceAvailability::Missing, &check_options, level);
     result.levels.is_some().then(|| summarize(result, &read.notes))
 }
 

@@ -5,13 +5,13 @@ use squall_checker::linearizability::general::verify as general_verify;
 use squall_checker::linearizability::general::{
     CounterexampleConfirmation, ModelChoice, ModelResult, ModelVerdict, Options, check_model,
 };
-use squall_checker::linearizability::{
-    KeyResult, LinearizabilityWitness, check, linearization, verify,
-};
+use squall_checker::linearizability::{KeyResult, LinearizabilityWitness, verify};
 use squall_checker::model::{
     CasRegisterModel, CounterModel, KvModel, Model, MutexModel, QueueModel, RegisterModel, SetModel,
 };
 use squall_checker::verdict::Verdict;
+
+use super::registers::{check, linearization};
 
 /// The overall verdict, and the algorithm and verdict for each object.
 #[derive(Debug)]
@@ -44,7 +44,7 @@ pub(crate) fn check_as_registers(history: &History) -> Result<VerifiedVerdict, P
 }
 
 fn verify_register_proof(history: &History, result: &KeyResult) -> Result<(), ProofFailure> {
-    let order = linearization(history, result.key);
+    let order = linearization(history, result);
     match (result.verdict, &result.certificate, order) {
         (Verdict::Valid, None, Some(order)) => {
             crate::order_oracle::verify_order(history, result.key, &order)

@@ -381,7 +381,7 @@ fn parse_history_interpretations(
         let path = path.to_owned();
         Arc::new(move || Ok(Box::new(File::open(&path)?) as BoxedReader)) as formats::ReopenFile
     });
-    let import = formats::read_reopenable_interpretations(source, reopen, &options, order);
+    let import = formats::read_interpretations(source, reopen, &options, order);
     let import = import.map_err(|error| {
         // An error that already names an option needs no further hint.
         let has_own_hint = ["type `", "`--"].iter().any(|it| error.to_string().contains(it));

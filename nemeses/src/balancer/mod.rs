@@ -38,7 +38,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use self::flows::ConntrackTable;
-pub use self::probe::{BalancerProbe, BalancerReport, BalancerTestConnection};
+pub use self::probe::{BalancerProbe, BalancerReport};
 use crate::compose::Compose;
 use crate::netlink::NetlinkSocket;
 use crate::{Error, Result, netns};

@@ -32,7 +32,8 @@ pub struct BalancerProbe {
 #[derive(Debug)]
 pub struct BalancerTestConnection {
     client: TcpStream,
-    server: TcpStream,
+    /// The end that a node accepted.
+    pub server: TcpStream,
 }
 
 /// The result of verifying a change to the load balancer.
@@ -165,22 +166,6 @@ impl BalancerProbe {
     pub fn prove_exhausted(&self) -> Result<BalancerReport> {
         let began = Instant::now();
         Ok(BalancerReport::new(vec![expect_none_forwarded(self.count_forwarded()?)], began))
-    }
-
-    /// Opens `n` connections and returns how many distinct nodes they reach.
-    ///
-    /// # Errors
-    /// If the clients' namespace cannot be entered.
-    pub fn count_reached_nodes(&self, n: usize, timeout: Duration) -> Result<usize> {
-        let mut nodes = std::collections::BTreeSet::new();
-        for _ in 0..n {
-            if let Some(connection) =
-                self.connect(&AdaptiveDeadline::new(timeout), CONNECT_TIMEOUT)?
-            {
-                nodes.extend(connection.server.local_addr().ok().map(|address| address.ip()));
-            }
-        }
-        Ok(nodes.len())
     }
 
     /// Verifies that the load balancer went from fault state `before` to `after`.

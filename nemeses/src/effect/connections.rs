@@ -16,7 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A TCP connection from a link's sender to its receiver. The prober owns both sockets.
 #[derive(Debug)]
-pub struct TcpResetProbe {
+pub(super) struct TcpResetProbe {
     streams: [TcpStream; 2],
     address: SocketAddrV4,
     listener: TcpListener,
@@ -25,7 +25,7 @@ pub struct TcpResetProbe {
 
 /// The result of an attempt to open a probe connection.
 #[derive(Debug)]
-pub enum ConnectOutcome {
+pub(super) enum ConnectOutcome {
     /// The connection is established.
     Open(TcpResetProbe),
     /// The connection was refused or reset.
@@ -44,11 +44,7 @@ impl TcpResetProbe {
     ///
     /// # Errors
     /// If an endpoint of the link is unknown, or its namespace cannot be entered.
-    pub fn open(endpoints: &[TargetNode], pair: &DirectedLink) -> Result<ConnectOutcome> {
-        TcpResetProbe::open_via(None, endpoints, pair)
-    }
-
-    pub(super) fn open_via(
+    pub(super) fn open(
         relay: Option<&LoopbackRelay>,
         endpoints: &[TargetNode],
         pair: &DirectedLink,
@@ -99,7 +95,7 @@ impl TcpResetProbe {
 
     /// Returns whether both sockets see a reset within `timeout`. Both keep writing, so a socket
     /// that missed the first RST provokes another.
-    pub fn is_reset(&mut self, timeout: Duration) -> bool {
+    pub(super) fn is_reset(&mut self, timeout: Duration) -> bool {
         let deadline = AdaptiveDeadline::new(timeout);
         let mut gone = [false; 2];
         loop {
@@ -113,7 +109,7 @@ impl TcpResetProbe {
     }
 
     /// Returns whether the connection still delivers bytes in both directions within `timeout`.
-    pub fn is_alive(&mut self, timeout: Duration) -> bool {
+    pub(super) fn is_alive(&mut self, timeout: Duration) -> bool {
         let [client, server] = &mut self.streams;
         can_deliver(client, server, timeout) && can_deliver(server, client, timeout)
     }
@@ -123,7 +119,7 @@ impl TcpResetProbe {
     ///
     /// # Errors
     /// If the namespace cannot be entered.
-    pub fn is_new_connection_refused(
+    pub(super) fn is_new_connection_refused(
         &self,
         endpoints: &[TargetNode],
         link: &DirectedLink,

@@ -3,7 +3,7 @@
 //! - [`LinkProber`]: chooses the measurements for a change of links and builds the report
 //! - `bound`: statistical bounds on the measured values
 //! - [`LinkMeter`], [`FlowMeasurement`]: UDP probe flows and their results
-//! - [`TcpResetProbe`]: a TCP connection that detects resets
+//! - `TcpResetProbe`: a TCP connection that detects resets
 //! - `ports`: UDP probes of blocked ports
 //! - `relayed`: the same probes over TCP, for the relay
 
@@ -19,7 +19,6 @@ mod relayed;
 mod transport;
 
 pub use bound::BoundedMeasurement;
-pub use connections::{ConnectOutcome, TcpResetProbe};
-pub use measurement::{DatagramArrival, FlowMeasurement};
+pub use measurement::FlowMeasurement;
 pub use meter::{LinkMeter, ProbeFlowConfig};
 pub use prober::{ConnectionsAwaitingReset, LinkEffectReport, LinkProber, LinkQualityChange};

@@ -179,7 +179,7 @@ impl LinkProber {
             is_reset(change) && is_open(&pair.reversed()) && !is_covered(pair)
         });
         let opened = parallel_map(to_be_reset, |(pair, _)| -> Result<_> {
-            Ok((pair.clone(), TcpResetProbe::open_via(self.meter.relay(), &self.endpoints, pair)?))
+            Ok((pair.clone(), TcpResetProbe::open(self.meter.relay(), &self.endpoints, pair)?))
         });
         let mut connections = BTreeMap::new();
         for opened in opened {
@@ -553,7 +553,7 @@ impl LinkProber {
         pair: &DirectedLink,
         timeout: Duration,
     ) -> Result<Vec<BoundedMeasurement>> {
-        let is_alive = match TcpResetProbe::open_via(self.meter.relay(), &self.endpoints, pair)? {
+        let is_alive = match TcpResetProbe::open(self.meter.relay(), &self.endpoints, pair)? {
             ConnectOutcome::Late => return Ok(Vec::new()),
             ConnectOutcome::Open(mut connection) => connection.is_alive(timeout),
             ConnectOutcome::Refused => false,

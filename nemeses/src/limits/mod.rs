@@ -21,7 +21,7 @@ pub mod load;
 pub mod location;
 pub mod node;
 
-pub use groups::{CgroupController, CgroupDirectory, CgroupVersion, RunCgroups};
+pub use groups::{CgroupController, CgroupVersion, RunCgroups};
 pub use node::NodeCgroup;
 
 use serde::{Deserialize, Serialize};

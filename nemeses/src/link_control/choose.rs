@@ -2,49 +2,14 @@
 //! permissions are unreliable indicators.
 
 use std::net::Ipv4Addr;
-use std::os::fd::AsFd;
 use std::path::PathBuf;
 
-use super::{
-    BackEnd, BlockedAddressPairs, LinkBackEnd, LinkController, iptables, nftables, policy_rules,
-};
+use super::{BackEnd, BlockedAddressPairs, LinkBackEnd, iptables, nftables, policy_rules};
 use crate::ordered::CollectByInsertion;
-use crate::{Error, Result, netns};
+use crate::{Error, Result};
 
 /// Number of nodes with which to test whether a back end works on this host.
 pub(super) const SELF_TEST_NODES: u8 = 2;
-
-/// The result of testing one back end.
-#[derive(Debug)]
-pub struct BackEndProbeResult {
-    /// The tested back end.
-    pub back_end: BackEnd,
-    /// `Ok`, or the reason why the back end does not work on this host.
-    pub outcome: Result<()>,
-}
-
-/// Tests each back end in a fresh network namespace, so that a partial failure cannot affect the
-/// next. Programs are looked up in `program_dirs` ([`crate::program_directories`]).
-///
-/// # Errors
-/// If a network namespace cannot be created.
-pub fn detect(program_dirs: &[PathBuf]) -> Result<Vec<BackEndProbeResult>> {
-    let mut found = Vec::new();
-    for back_end in BackEnd::OF_ROUTER {
-        let namespace = netns::new_namespace()?;
-        found.push(BackEndProbeResult {
-            back_end,
-            outcome: LinkController::start(
-                namespace.as_fd(),
-                back_end,
-                program_dirs,
-                SELF_TEST_NODES,
-            )
-            .map(drop),
-        });
-    }
-    Ok(found)
-}
 
 /// Opens a back end in the calling thread's namespace and checks that it can install, list and
 /// remove all cuts between `n_nodes` nodes.

@@ -36,7 +36,6 @@ use std::net::Ipv4Addr;
 
 use serde::{Deserialize, Serialize};
 
-pub use choose::{BackEndProbeResult, detect};
 pub use router::LinkController;
 pub use shape::{AddressPair, RouterPort};
 pub use shaping::{ShapingCapabilities, ShapingMechanism};

@@ -26,7 +26,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 pub(crate) use self::bypass::SideChannel;
-pub use self::endpoint::RelayListener;
+use self::endpoint::RelayListener;
 use self::engine::RelayEngine;
 pub use self::engine::RelayObservations;
 pub(crate) use self::host_files::HostFileUse;

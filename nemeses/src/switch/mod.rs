@@ -9,7 +9,7 @@
 //!
 //! The qualities of all directed links are in one table, which is swapped between two packets.
 //! Random decisions derive from the run's seed, the outcome of every packet is known, and it works
-//! on any host that allows opening [`DEVICE`]. Each packet costs one more wake-up than a veth pair,
+//! on any host that allows opening `/dev/net/tun`. Each packet costs one more wake-up than a veth pair,
 //! but segmentation offload frames pass unsplit, so streams are nearly as fast.
 //!
 //! NFQUEUE on the kernel router is no faster and needs a program and kernel modules, so it is only
@@ -56,11 +56,11 @@ use self::forward::{Forwarder, SwitchCommand, TunDevices};
 use self::gate::IncomingPacket;
 pub use self::gate::ReleaseReport;
 pub use self::link_model::DropCause;
-pub use self::log::PacketRecord;
+use self::log::PacketRecord;
 use self::pcap::PacketCapture;
 pub use self::table::LinkCounts;
 use self::table::LinkTable;
-pub use self::tun::{DEVICE, check_access, check_support};
+pub use self::tun::{check_access, check_support};
 use crate::awake::keep_cpus_awake;
 use crate::link_quality::{DirectedLink, LinkQuality};
 use crate::ordered::CollectByInsertion;

@@ -13,7 +13,7 @@ use crate::netlink::NetlinkSocket;
 use crate::{Error, Result, netns};
 
 /// Path of the TUN clone device.
-pub const DEVICE: &str = "/dev/net/tun";
+const DEVICE: &str = "/dev/net/tun";
 
 /// Transmit queue length, which buffers packets while the switch thread is not running. A burst of
 /// datagrams overruns the default of 500.

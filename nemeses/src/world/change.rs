@@ -14,7 +14,7 @@ use crate::partition::NodeCuts;
 
 /// Returns the entries whose value differs between `before` and `now`, with the new value. A
 /// missing entry counts as the default (healthy) value.
-pub fn changed_entries<K: Ord + Clone, V: Clone + Default + PartialEq>(
+pub(super) fn changed_entries<K: Ord + Clone, V: Clone + Default + PartialEq>(
     now: &BTreeMap<K, V>,
     before: &BTreeMap<K, V>,
 ) -> BTreeMap<K, V> {

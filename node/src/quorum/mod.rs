@@ -40,7 +40,6 @@ mod replica;
 mod version_source;
 mod work;
 
-pub use cell::{SiblingSet, VersionedValue};
 pub use config::{MaintenanceConfig, QuorumConfig, TombstonePolicy, VersioningScheme};
 pub use core::QuorumCore;
-pub use message::{ConcurrentValue, OpId, QuorumMessage};
+pub use message::{OpId, QuorumMessage};

@@ -51,8 +51,4 @@ mod transfer;
 
 pub use config::{RaftConfig, RaftReadMode};
 pub use core::RaftCore;
-pub use entry::{RaftCommand, RaftEntry, WriteOperation};
-pub use hash::fnv1a;
-pub use machine::{ApplyResult, CommandResult, StateMachine, StoredValue};
-pub use membership::RaftMembership;
-pub use message::{RaftMessage, RaftMessageBody, SnapshotChunk};
+pub use message::RaftMessage;

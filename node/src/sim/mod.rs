@@ -41,7 +41,6 @@ mod trace;
 
 pub use cluster::{SimCluster, SimCounters, SimNotification, SimulatedCore};
 pub use digest::RunDigest;
-pub use disk::SimDisk;
 pub use environment::{DelayDistribution, SimEnvironment};
 pub use rng::SimRng;
 pub use trace::{SimTraceEntry, SimTraceLog};

@@ -8,4 +8,4 @@ mod tests;
 
 pub(crate) use self::generate::{SqlGenerator, final_read};
 pub use self::shape::{SqlIndex, SqlPlanner, SqlPrimaryKey, SqlShape};
-pub use self::statement::{SqlAnswer, SqlColumn, SqlRange, SqlRow, SqlStatement, SqlStatementKind};
+pub use self::statement::{SqlAnswer, SqlColumn, SqlRow, SqlStatement, SqlStatementKind};

@@ -51,7 +51,7 @@ pub enum SqlColumn {
 }
 
 /// The predicate `column BETWEEN low AND high`.
-pub type SqlRange = (SqlColumn, i64, i64);
+pub(super) type SqlRange = (SqlColumn, i64, i64);
 
 /// One statement, on the rows of one group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::stream::{TransactionStep, TransactionStream};
+pub(crate) use self::stream::{TransactionStep, TransactionStream};
 use crate::options::Options;
 use crate::rotation::{ClientGroup, LongLivedKeyOptions};
 use crate::sql::{self, SqlShape};

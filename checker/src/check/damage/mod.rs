@@ -15,7 +15,7 @@ mod tests;
 
 use rustc_hash::FxHashSet;
 
-pub use self::counterexample::{DamageCounterexample, ViolationAccount, explain_violation};
+pub use self::counterexample::{ViolationAccount, explain_violation};
 pub use self::fate::{FollowedWrite, WriteFate};
 use self::loss::{NodeLags, measure_lags};
 use self::objects::{DataObject, DataObjects, Effect, ObjectAccess};

@@ -109,7 +109,7 @@ pub(super) fn check_fault_effects(context: &EvidenceCheckInputs<'_>, evidence: &
 pub const OPENING_FIELD: &str = "opening";
 
 /// The remedy for each of those faults that a run did not get to.
-pub const UNREACHED_REMEDY: &str = "use a longer `--time`";
+const UNREACHED_REMEDY: &str = "use a longer `--time`";
 
 /// Notes the faults that the run was to begin with, but did not get to.
 pub(super) fn check_opening_was_reached(

@@ -19,13 +19,14 @@ mod upgrade;
 
 use serde::Serialize;
 
-pub use self::access::{OBJECTS_FIELD, ObjectKind, ReadWriteSet, WorkloadTable};
+use self::access::ReadWriteSet;
+pub use self::access::{OBJECTS_FIELD, ObjectKind, WorkloadTable};
 pub(super) use self::faults::failed_fault_command_output;
-pub use self::faults::{OPENING_FIELD, UNREACHED_REMEDY, fault_rejection_message};
+pub use self::faults::{OPENING_FIELD, fault_rejection_message};
 pub use self::final_reads::{REDIRECTED_READ, WITHOUT_CLIENTS, WorkloadWriteCoverage};
 pub(super) use self::final_reads::{final_reads_start_ns, redirecting_nodes};
-pub use self::leader_claims::{LEADER_CLAIM, LeaderClaim, leader_claims};
-pub use self::leader_faults::LeaderFaultCount;
+pub use self::leader_claims::{LEADER_CLAIM, leader_claims};
+use self::leader_faults::LeaderFaultCount;
 pub use self::leaders::{FailoverCount, LEADER_WATCH};
 pub use self::load::OPERATIONS_MIN;
 use super::fault_notes;

@@ -9,12 +9,13 @@ use crate::verdict::Verdict::{self, Invalid, Unknown, Valid};
 /// or the read error.
 fn check_and_describe(text: &str, fields: &str) -> Result<(Verdict, String), String> {
     let options = ReadOptions { fields: fields.parse().unwrap(), ..ReadOptions::default() };
-    let read =
-        read_interpretations(text.as_bytes(), &options, None).map_err(|error| error.to_string())?;
+    let read = read_interpretations(text.as_bytes(), None, &options, None)
+        .map_err(|error| error.to_string())?;
     let result = check_interpretations(
         &read.interpretations,
         NodeTraceAvailability::Missing,
         &CheckOptions::default(),
+        None,
     );
     let messages = result.findings.iter().flat_map(|finding| {
         std::iter::once(finding.message.clone()).chain(finding.evidence.clone())

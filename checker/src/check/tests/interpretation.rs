@@ -1,10 +1,7 @@
 //! Tests the heuristics that interpret external histories, each with histories on which it must and
 //! must not fire.
 
-use crate::check::{
-    CheckOptions, CheckResult, NodeTraceAvailability, check_interpretations,
-    check_interpretations_at_level,
-};
+use crate::check::{CheckOptions, CheckResult, NodeTraceAvailability, check_interpretations};
 use crate::formats::{EdnValue, EventOrder, ReadOptions, read_interpretations};
 use crate::model::ModelChoice;
 use crate::verdict::Verdict::{self, Invalid, Unknown, Vacuous, Valid};
@@ -19,10 +16,15 @@ pub(super) fn check_text(
         initial: init.map(|init| EdnValue::parse(init).unwrap()),
         ..ReadOptions::default()
     };
-    let read = read_interpretations(text.as_bytes(), &options, order)
+    let read = read_interpretations(text.as_bytes(), None, &options, order)
         .unwrap_or_else(|error| panic!("{error}\n{text}"));
     let check_options = CheckOptions { model, ..CheckOptions::default() };
-    check_interpretations(&read.interpretations, NodeTraceAvailability::Missing, &check_options)
+    check_interpretations(
+        &read.interpretations,
+        NodeTraceAvailability::Missing,
+        &check_options,
+        None,
+    )
 }
 
 /// Builds sequential operations as EDN from `(process, f, argument, type, result)` tuples.
@@ -194,18 +196,17 @@ fn values_written_twice_cause_no_false_positive_at_weaker_levels() {
     let stale = [&twice[..], &[(1, "txn", "[[:r 1 nil]]", "ok", "[[:r 1 nil]]")]].concat();
     assert_verdict(&stale, Unknown);
     let at = |level: &str| {
-        let understood =
-            read_interpretations(sequential_edn(&stale).as_bytes(), &ReadOptions::default(), None)
-                .unwrap();
+        let understood = read_interpretations(
+            sequential_edn(&stale).as_bytes(),
+            None,
+            &ReadOptions::default(),
+            None,
+        )
+        .unwrap();
         let level = Some(level.parse().unwrap());
         let all = understood.interpretations;
-        check_interpretations_at_level(
-            &all,
-            NodeTraceAvailability::Missing,
-            &CheckOptions::default(),
-            level,
-        )
-        .verdict
+        check_interpretations(&all, NodeTraceAvailability::Missing, &CheckOptions::default(), level)
+            .verdict
     };
     assert_eq!((at("si"), at("strong-ser")), (Valid, Invalid));
 }
@@ -387,7 +388,7 @@ fn transactions_need_no_name_and_other_operations_do() {
 {\"time\":4,\"type\":\"ok\",\"process\":0,\"value\":[[\"r\",\"x\",1]]}";
     assert_eq!(check_text(lines, None, None, None).verdict, Valid);
     let register = "{\"time\":1,\"type\":\"invoke\",\"process\":0,\"value\":1}\n{\"time\":2,\"type\":\"ok\",\"process\":0,\"value\":1}";
-    let error = read_interpretations(register.as_bytes(), &ReadOptions::default(), None)
+    let error = read_interpretations(register.as_bytes(), None, &ReadOptions::default(), None)
         .unwrap_err()
         .to_string();
     assert_eq!(
@@ -542,11 +543,12 @@ fn what_an_increment_returns_can_be_named() {
     assert_eq!(verdict(ModelChoice::Counter), Invalid);
     // A level also applies together with a model, but non-transactional counters have no levels.
     let at_level = |text: &str| {
-        let read = read_interpretations(text.as_bytes(), &ReadOptions::default(), None).unwrap();
+        let read =
+            read_interpretations(text.as_bytes(), None, &ReadOptions::default(), None).unwrap();
         let check_options =
             CheckOptions { model: Some(ModelChoice::PlainCounter), ..CheckOptions::default() };
         let level = Some("ser".parse().unwrap());
-        check_interpretations_at_level(
+        check_interpretations(
             &read.interpretations,
             NodeTraceAvailability::Missing,
             &check_options,

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::check_file;
 use crate::check::{CheckOptions, CheckResult, NodeTraceAvailability, check_interpretations};
-use crate::formats::{ReadOptions, ReopenFile, read_reopenable_interpretations};
+use crate::formats::{ReadOptions, ReopenFile, read_interpretations};
 use crate::verdict::Verdict::{self, Invalid, Unknown, Valid};
 
 /// Enough operations to fill the sample of 64 KiB in every layout.
@@ -171,9 +171,9 @@ fn a_late_field_can_be_mapped_and_a_missing_one_is_refused() {
 
 fn check_reopenable(text: &str, reopen: ReopenFile) -> CheckResult {
     let options = ReadOptions::default();
-    let read = read_reopenable_interpretations(text.as_bytes(), Some(reopen), &options, None);
+    let read = read_interpretations(text.as_bytes(), Some(reopen), &options, None);
     let file = read.unwrap().interpretations;
-    check_interpretations(&file, NodeTraceAvailability::Missing, &CheckOptions::default())
+    check_interpretations(&file, NodeTraceAvailability::Missing, &CheckOptions::default(), None)
 }
 
 #[test]

@@ -30,7 +30,7 @@ mod vacuity;
 mod wrapped;
 
 use super::{
-    CheckOptions, CheckResult, NodeTraceAvailability, check_history, check_interpretations_at_level,
+    CheckOptions, CheckResult, NodeTraceAvailability, check_history, check_interpretations,
 };
 use crate::formats::{FieldMapping, ReadOptions, read_interpretations};
 use crate::history::History;
@@ -57,8 +57,9 @@ fn check_file_with(
 ) -> Result<CheckResult, String> {
     let check_options = CheckOptions { model: fields.model(), ..CheckOptions::default() };
     let options = ReadOptions { fields, ..ReadOptions::default() };
-    let read = read_interpretations(file, &options, None).map_err(|error| error.to_string())?;
-    Ok(check_interpretations_at_level(
+    let read =
+        read_interpretations(file, None, &options, None).map_err(|error| error.to_string())?;
+    Ok(check_interpretations(
         &read.interpretations,
         NodeTraceAvailability::Missing,
         &check_options,

@@ -3,8 +3,7 @@
 
 use super::interpretation::{decisive_message, sequential_edn};
 use crate::check::{
-    CheckOptions, CheckResult, NodeTraceAvailability, check_interpretations_at_level,
-    check_transaction_file,
+    CheckOptions, CheckResult, NodeTraceAvailability, check_interpretations, check_transaction_file,
 };
 use crate::formats::{self, EdnValue, ReadOptions, read_interpretations};
 use crate::model::ModelChoice;
@@ -24,13 +23,10 @@ pub(super) fn check_with_args(text: &str, options: &str) -> CheckResult {
         fields: option("--fields").map(|fields| fields.parse().unwrap()).unwrap_or_default(),
         ..ReadOptions::default()
     };
-    let read = read_interpretations(text.as_bytes(), &read_options, None).unwrap().interpretations;
-    let result = check_interpretations_at_level(
-        &read,
-        NodeTraceAvailability::Missing,
-        &check_options,
-        level,
-    );
+    let read =
+        read_interpretations(text.as_bytes(), None, &read_options, None).unwrap().interpretations;
+    let result =
+        check_interpretations(&read, NodeTraceAvailability::Missing, &check_options, level);
     let is_plain = model.is_none() && read_options.initial.is_none();
     if let Some(file) = formats::read_transactions(text.as_bytes(), false).filter(|_| is_plain) {
         assert_eq!(

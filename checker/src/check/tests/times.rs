@@ -74,7 +74,8 @@ fn a_duration_counts_where_its_unit_is_known() {
         "",
     );
     let bare = missed_write(r#""start":100,"duration":2"#, r#""start":200,"duration":2"#);
-    let error = read_interpretations(bare.as_bytes(), &ReadOptions::default(), None).unwrap_err();
+    let error =
+        read_interpretations(bare.as_bytes(), None, &ReadOptions::default(), None).unwrap_err();
     assert!(error.to_string().contains("`--fields duration=duration`"), "{error}");
     assert_verdict_and_message(&bare, "--fields duration=duration", Invalid, "");
     assert_verdict_and_message(&bare, "--fields ignore=duration", Valid, "");

@@ -22,11 +22,12 @@ fn assert_values_option_decides(operations: &[WrappedValueRow<'_>], alike: Verdi
 
 fn verdict_with_values(text: &str, values: ValueEquality) -> Verdict {
     let options = ReadOptions { values: Some(values), ..ReadOptions::default() };
-    let read = read_interpretations(text.as_bytes(), &options, None).expect("a history");
+    let read = read_interpretations(text.as_bytes(), None, &options, None).expect("a history");
     check_interpretations(
         &read.interpretations,
         NodeTraceAvailability::Missing,
         &CheckOptions::default(),
+        None,
     )
     .verdict
 }

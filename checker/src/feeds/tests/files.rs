@@ -9,9 +9,10 @@ use crate::formats::{
 use crate::verdict::Verdict::{self, Invalid, Unknown, Valid};
 
 fn check_text(text: &str, options: &ReadOptions) -> CheckResult {
-    let all =
-        read_interpretations(text.as_bytes(), options, None).expect("a history").interpretations;
-    check_interpretations(&all, NodeTraceAvailability::Missing, &CheckOptions::default())
+    let all = read_interpretations(text.as_bytes(), None, options, None)
+        .expect("a history")
+        .interpretations;
+    check_interpretations(&all, NodeTraceAvailability::Missing, &CheckOptions::default(), None)
 }
 
 /// Asserts the verdict, and that a finding or a note contains `expected`.

@@ -174,7 +174,7 @@ fn completions_without_invocations_imply_no_order() {
         )
     };
     let text = [line(10, 1, "write", 1), line(20, 1, "write", 2), line(30, 2, "read", 1)].concat();
-    let read = read_interpretations(text.as_bytes(), &ReadOptions::default(), None).unwrap();
+    let read = read_interpretations(text.as_bytes(), None, &ReadOptions::default(), None).unwrap();
     let spans = |history: &crate::history::History| {
         let spans = history.operations.iter().map(|one| (one.invoked_ns, one.returned_ns));
         spans.collect::<Vec<_>>()
@@ -256,7 +256,7 @@ fn lines_written_on_completion_are_ordered_by_their_times() {
             line(begin, "invoke", process) + &line(end, "ok", process)
         });
         let text: String = lines.collect();
-        read_interpretations(text.as_bytes(), &ReadOptions::default(), None)
+        read_interpretations(text.as_bytes(), None, &ReadOptions::default(), None)
             .unwrap()
             .interpretations
             .others

@@ -11,7 +11,7 @@ use crate::formats::{
 };
 use crate::history::History;
 use crate::history::operation::Outcome;
-use crate::linearizability::check;
+use crate::linearizability::tests::registers::check;
 use crate::verdict::Verdict;
 
 /// Converts the single EDN form in `text` to JSON.
@@ -94,7 +94,8 @@ fn every_token_round_trips() {
 fn an_integral_float_is_distinct_only_if_its_integer_also_occurs() {
     let readings = |seen: &str| {
         let text = OPERATIONS.join("\n").replace(":read :value 3", &format!(":read :value {seen}"));
-        let read = read_interpretations(text.as_bytes(), &ReadOptions::default(), None).unwrap();
+        let read =
+            read_interpretations(text.as_bytes(), None, &ReadOptions::default(), None).unwrap();
         let all = std::iter::once(&read.interpretations.main).chain(&read.interpretations.others);
         let value = |history: &History| history.value(history.operations[1].observed).into_owned();
         all.map(|reading| (value(&reading.history), reading.flags.clone())).collect::<Vec<_>>()

@@ -131,7 +131,7 @@ fn corrupt_bytes_with_valid_checksums_are_rejected_or_checkable() {
 
 /// Reads and checks a corrupt history as `squall check` does. Returns whether it could be read.
 fn try_read_and_check(bytes: &[u8]) -> bool {
-    let Ok(parsed) = read_interpretations(bytes, &ReadOptions::default(), None) else {
+    let Ok(parsed) = read_interpretations(bytes, None, &ReadOptions::default(), None) else {
         return false;
     };
     let check_options = CheckOptions { model: None, options: Options::default() };
@@ -139,6 +139,7 @@ fn try_read_and_check(bytes: &[u8]) -> bool {
         &parsed.interpretations,
         NodeTraceAvailability::Missing,
         &check_options,
+        None,
     );
     if let Some(witness) = result.witness {
         assert!(!witness.text().is_empty() && !witness.history_lines().is_empty());

@@ -161,7 +161,7 @@ fn no_bytes_make_the_reader_panic() {
         match History::read(bytes.as_slice()) {
             Ok(history) => {
                 read += 1;
-                crate::linearizability::check(&history);
+                crate::linearizability::tests::registers::check(&history);
             }
             Err(error) => {
                 refused += 1;

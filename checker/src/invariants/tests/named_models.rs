@@ -16,13 +16,14 @@ fn verdict_or_error(model: Option<&str>, operations: &[(&str, &str, &str)]) -> S
     let model = model.map(|name| ModelChoice::from_name(name).unwrap());
     let fields = model.into_iter().fold(FieldMapping::default(), FieldMapping::for_model);
     let options = ReadOptions { fields, ..ReadOptions::default() };
-    match read_interpretations(lines.collect::<String>().as_bytes(), &options, None) {
+    match read_interpretations(lines.collect::<String>().as_bytes(), None, &options, None) {
         Ok(file) => {
             let check_options = CheckOptions { model, options: Options::default() };
             let result = check_interpretations(
                 &file.interpretations,
                 NodeTraceAvailability::Missing,
                 &check_options,
+                None,
             );
             result.verdict.to_string()
         }

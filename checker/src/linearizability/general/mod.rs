@@ -48,9 +48,9 @@ pub(crate) use self::external::{
     ALGORITHM as EXTERNAL_ALGORITHM, ExternalCounterexample, check_external,
 };
 pub(super) use self::problem::to_model_op;
+pub use self::proof::ModelProof;
 pub(super) use self::proof::extend_counterexample_for_increment_results;
 pub(super) use self::proof::verify_violation;
-pub use self::proof::{CounterexampleProof, ModelProof};
 pub use self::refutation::{CounterexampleConfirmation, Refutation};
 pub(super) use self::store::check_kv;
 pub use super::Options;

@@ -1,9 +1,16 @@
 //! Tests hand-written corner cases of register linearizability.
 
+use super::registers::{check, linearization};
 use crate::history::History;
 use crate::history::testing::history_from_notation;
-use crate::linearizability::{Certificate, KeyResult, check, first_violation, linearization};
+use crate::linearizability::{Certificate, KeyResult, ObjectResult, first_object_violation};
 use crate::verdict::Verdict;
+
+/// Returns the time at which the earliest violation became certain.
+fn first_violation_ns(results: &[KeyResult]) -> Option<u64> {
+    let objects: Vec<_> = results.iter().cloned().map(ObjectResult::Register).collect();
+    first_object_violation(&objects).map(|it| it.violation_time_ns().expect("a time"))
+}
 
 #[track_caller]
 fn check_verdict(notation: &str, expected: Verdict) -> KeyResult {
@@ -242,9 +249,9 @@ fn unknown_is_neither_valid_nor_invalid_nor_a_violation() {
     let history = history_from_notation("1 write 1 0 5 \n 2 pop [1,2] 6 9");
     let results = check(&history);
     assert_eq!(results[0].verdict, Verdict::Unknown);
-    assert_eq!(first_violation(&results), None);
+    assert_eq!(first_violation_ns(&results), None);
     assert_eq!(results[0].certificate, None);
-    assert_eq!(linearization(&history, results[0].key), None);
+    assert_eq!(linearization(&history, &results[0]), None);
 }
 
 #[test]
@@ -358,7 +365,7 @@ fn keys_are_checked_separately_and_the_earliest_violation_comes_first() {
             (Some("5"), Verdict::Invalid)
         ]
     );
-    assert_eq!(first_violation(&results).and_then(|result| result.certain_ns), Some(20));
+    assert_eq!(first_violation_ns(&results), Some(20));
 }
 
 #[test]

@@ -2,6 +2,7 @@
 //! values, and the frontier search against the general search for repeated values. `checker/tests`
 //! compares all three with brute force on small histories.
 
+use super::registers::check;
 use super::simulate::{HistgenOptions, InjectedAnomaly, simulate, write_history};
 use crate::formats::{ReadOptions, read};
 use crate::history::History;
@@ -9,7 +10,6 @@ use crate::history::by_key::OperationsByKey;
 use crate::history::testing::rounds;
 use crate::history::values::ValueId;
 use crate::linearizability::budget::{Budget, BudgetMeter};
-use crate::linearizability::check;
 use crate::linearizability::frontier::{FrontierResult, RegisterProblem, SweepOperation, search};
 use crate::linearizability::general::{self, ModelChoice, check_model};
 use crate::verdict::Verdict;

@@ -6,6 +6,7 @@ use rand_chacha::ChaCha8Rng;
 
 use super::oracle::is_linearizable;
 use super::random::{ValueUniqueness, linearizable_cas_history};
+use super::registers::{check, linearization};
 use crate::history::History;
 use crate::history::operation::{OpFunction, Operation, Outcome};
 use crate::history::testing::history_from_notation;
@@ -13,7 +14,7 @@ use crate::history::testing::rounds;
 use crate::history::values::ValueId;
 use crate::linearizability::budget::{Budget, BudgetMeter};
 use crate::linearizability::frontier::{FrontierResult, RegisterProblem, SweepOperation, search};
-use crate::linearizability::{KeyResult, check, linearization, verify};
+use crate::linearizability::{KeyResult, verify};
 use crate::verdict::Verdict;
 
 /// Checks the only key, replays its proof and returns the result.
@@ -26,7 +27,7 @@ fn check_and_verify(history: &History) -> KeyResult {
         None => super::order_oracle::verify_order(
             history,
             result.key,
-            &linearization(history, result.key).expect("decided"),
+            &linearization(history, &result).expect("decided"),
         )
         .map_err(String::from),
     };

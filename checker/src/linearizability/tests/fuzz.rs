@@ -8,6 +8,7 @@ use super::random::{
     ValueUniqueness, arbitrary_cas_history, arbitrary_operations, linearizable_cas_history,
     linearizable_operations, perturb_one_read,
 };
+use super::registers::{check, linearization};
 use crate::history::History;
 use crate::history::operation::{OpFunction, Operation};
 use crate::history::testing::history_from_operations;
@@ -15,7 +16,7 @@ use crate::history::testing::rounds;
 use crate::history::values::ValueId;
 use crate::linearizability::budget::{Budget, BudgetMeter};
 use crate::linearizability::frontier::{FrontierResult, RegisterProblem, SweepOperation, search};
-use crate::linearizability::{Certificate, LinearizabilityWitness, check, linearization};
+use crate::linearizability::{Certificate, LinearizabilityWitness};
 use crate::verdict::Verdict;
 
 #[derive(Debug, Default)]
@@ -42,7 +43,7 @@ fn assert_matches_brute_force(history: History, tally: &mut FuzzVerdictCounts) {
                 result.certificate, history.operations
             );
             let certificate = result.certificate.clone().expect("an invalid key has a certificate");
-            assert_eq!(linearization(&history, result.key), None);
+            assert_eq!(linearization(&history, &result), None);
             let has_cas = history.operations.iter().any(|operation| operation.f == OpFunction::Cas);
             if !has_cas && result.algorithm == "zones" {
                 assert_witness_is_minimal(&history, &certificate);

@@ -6,10 +6,10 @@ use rand_chacha::ChaCha8Rng;
 
 use super::oracle::is_linearizable;
 use super::random::{ValueUniqueness, linearizable_operations};
+use super::registers::check;
 use crate::history::operation::{OpFunction, Operation, Outcome};
 use crate::history::testing::history_from_operations;
 use crate::history::values::ValueId;
-use crate::linearizability::check;
 use crate::verdict::Verdict;
 
 /// Checks that a violation is detected in each of 1,000 histories. `inject` makes a valid history

@@ -9,12 +9,12 @@ use rand_chacha::ChaCha8Rng;
 use super::random::{
     ValueUniqueness, linearizable_cas_history, linearizable_operations, perturb_one_read,
 };
+use super::registers::{check, check_with, linearization};
 use crate::history::History;
 use crate::history::operation::{OpFunction, Operation, Outcome};
 use crate::history::testing::{history_from_operations, operation};
 use crate::linearizability::{
-    Budget, KeyResult, ObjectProof, Options, ProofConclusion, RegisterProof, check, check_objects,
-    check_with, linearization, replay,
+    Budget, KeyResult, ObjectProof, Options, ProofConclusion, RegisterProof, check_objects, replay,
 };
 use crate::model::ModelChoice;
 use crate::verdict::Verdict;
@@ -124,7 +124,7 @@ fn any_number_of_operations_may_be_concurrent() {
             "{:?}",
             result.reason
         );
-        let order = linearization(&good, result.key).unwrap();
+        let order = linearization(&good, &result).unwrap();
         assert_eq!(super::order_oracle::verify_order(&good, result.key, &order), Ok(()));
         operations.push(read(width + 3, 7, 40));
         assert_eq!(check(&history_from_operations(operations))[0].verdict, Verdict::Invalid);

@@ -14,6 +14,7 @@ mod oracle;
 mod order_oracle;
 mod proofs;
 pub(crate) mod random;
+pub(crate) mod registers;
 #[path = "../../../tests/common/simulate.rs"]
 mod simulate;
 pub(super) mod verification;

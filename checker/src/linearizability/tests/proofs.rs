@@ -6,10 +6,9 @@ use rand_chacha::ChaCha8Rng;
 
 use super::oracle::is_linearizable;
 use super::random::{ValueUniqueness, arbitrary_operations, linearizable_operations};
+use super::registers::{check, linearization};
 use crate::history::testing::history_from_operations;
-use crate::linearizability::{
-    Certificate, ConflictingValueOps, RegisterOpRef, check, linearization, verify,
-};
+use crate::linearizability::{Certificate, ConflictingValueOps, RegisterOpRef, verify};
 use crate::verdict::Verdict;
 
 #[test]
@@ -140,8 +139,9 @@ fn rejects_an_order_that_was_tampered_with() {
             ValueUniqueness::Unique,
         ));
         let key = history.operations[0].key;
-        assert_eq!(check(&history)[0].verdict, Verdict::Valid);
-        let order = linearization(&history, key).unwrap();
+        let result = check(&history).remove(0);
+        assert_eq!(result.verdict, Verdict::Valid);
+        let order = linearization(&history, &result).unwrap();
         let index = rng.random_range(0..order.len());
         let dropped: Vec<usize> =
             order.iter().copied().filter(|&kept| kept != order[index]).collect();

@@ -2,19 +2,20 @@
 
 use insta::assert_snapshot;
 
+use super::registers::check;
 use crate::formats::{ReadOptions, read};
 use crate::history::History;
 use crate::history::testing::history_from_notation;
-use crate::linearizability::{LinearizabilityWitness, check, first_violation};
+use crate::linearizability::{
+    LinearizabilityWitness, Options, check_objects, first_object_violation,
+};
+use crate::model::ModelChoice;
 use crate::verdict::Verdict;
 
 fn first_witness(history: &History) -> LinearizabilityWitness {
-    let results = check(history);
-    LinearizabilityWitness::from_key_result(
-        history,
-        first_violation(&results).expect("the history is invalid"),
-    )
-    .unwrap()
+    let results = check_objects(history, ModelChoice::CasRegister, &Options::default());
+    let violation = first_object_violation(&results).expect("the history is invalid");
+    violation.witness(history, ModelChoice::CasRegister).unwrap()
 }
 
 fn witness_text(notation: &str) -> String {

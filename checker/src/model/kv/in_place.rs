@@ -132,7 +132,7 @@ mod tests {
     use rand::{RngExt, SeedableRng};
 
     use super::*;
-    use crate::model::KvMicroOp;
+    use crate::model::kv::KvMicroOp;
 
     #[test]
     fn agrees_with_kv_model() {

@@ -2,9 +2,10 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use super::scan;
 use super::simulated::simulate::{SimulationSize, StoreIsolation, WriteStyle, simulate};
 use crate::transactions::data::TxnHistory;
-use crate::transactions::{IsolationLevel, IsolationReport, Options, scan};
+use crate::transactions::{IsolationLevel, IsolationReport, Options};
 
 /// Runs a check that is cancelled after `n_polls` polls of the stop callback. Returns the result
 /// for each level, and whether the cancellation took effect.
@@ -50,9 +51,8 @@ fn cancellation_gives_no_wrong_result_for_registers_and_lists() {
             [StoreIsolation::Serial, StoreIsolation::Snapshot].into_iter().cycle().zip(0..6)
         {
             let lines = simulate(store, work, size, seed);
-            let transactions =
-                scan(lines.as_bytes(), true).expect("bytes").expect("the usual shape");
-            n_unknown += assert_cancellation_is_sound(&transactions.expect("a history"), &lines);
+            let transactions = scan(&lines);
+            n_unknown += assert_cancellation_is_sound(&transactions, &lines);
         }
         assert!(n_unknown > 0, "{work:?} was never stopped");
     }

@@ -1,5 +1,6 @@
 //! Tests histories with known isolation levels, each of which has at most one anomaly.
 
+use super::scan;
 use super::simulated::simulate::{SimulationSize, StoreIsolation, WriteStyle, simulate};
 use serde::Deserialize;
 use serde_json::Value;
@@ -11,7 +12,6 @@ use crate::transactions::facts::TxnFacts;
 use crate::transactions::from_history::parse_transactions;
 use crate::transactions::level::IsolationLevel;
 use crate::transactions::levels::LevelResults;
-use crate::transactions::scan::scan;
 
 #[derive(Deserialize)]
 struct KnownIsolationCase {
@@ -51,8 +51,8 @@ impl KnownIsolationCase {
 fn every_known_answer_is_found() {
     for known in load_known_cases().iter().filter(|known| !known.history.is_empty()) {
         let text = known.history_text();
-        let scanned = scan(text.as_bytes(), true).expect("bytes can be read");
-        known.assert_levels(&scanned.expect("the usual shape").expect("a history"), "scanned");
+        let scanned = scan(&text);
+        known.assert_levels(&scanned, "scanned");
         let import = formats::read(text.as_bytes(), &ReadOptions::default()).expect("a history");
         let read =
             parse_transactions(&import.history, true).expect("transactions").expect("a history");
@@ -79,8 +79,8 @@ fn every_anomaly_is_found_in_a_long_history() {
             }
             text += &format!("{line}\n");
         }
-        let transactions = scan(text.as_bytes(), true).expect("bytes").expect("the usual shape");
-        known.assert_levels(&transactions.expect("a history"), "planted");
+        let transactions = scan(&text);
+        known.assert_levels(&transactions, "planted");
     }
 }
 
@@ -92,11 +92,11 @@ fn a_list_to_which_nobody_appended_is_empty() {
             "{{\"time\":1,\"process\":0,\"type\":\"invoke\",\"f\":\"txn\",\"value\":[[\"r\",\"x\",null]]}}\n\
              {{\"time\":2,\"process\":0,\"type\":\"ok\",\"f\":\"txn\",\"value\":[[\"r\",\"x\",{seen}]]}}\n"
         );
-        let scanned = scan(lines.as_bytes(), true).expect("bytes can be read");
+        let scanned = scan(&lines);
         let import = formats::read(lines.as_bytes(), &ReadOptions::default()).expect("a history");
-        let read = parse_transactions(&import.history, true);
+        let read =
+            parse_transactions(&import.history, true).expect("transactions").expect("a history");
         for transactions in [scanned, read] {
-            let transactions = transactions.expect("transactions").expect("a history");
             let facts = TxnFacts::from_history(&transactions).expect("values are unique");
             let answers = LevelResults::check_all_levels(&facts, 1_000);
             assert_eq!(answers.holds(IsolationLevel::STRICT_SERIALIZABLE), Some(true), "{seen}");

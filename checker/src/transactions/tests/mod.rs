@@ -14,3 +14,12 @@ mod random;
 pub(super) mod reference;
 mod sessions;
 mod simulated;
+
+use crate::formats::read_transactions;
+use crate::transactions::TxnHistory;
+
+/// Reads the history of a store that started empty with the fast parser.
+#[track_caller]
+fn scan(lines: &str) -> TxnHistory {
+    read_transactions(lines.as_bytes(), true).expect("the usual shape").transactions
+}

@@ -5,9 +5,7 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::reference;
-use crate::check::{
-    CheckOptions, CheckResult, NodeTraceAvailability, check_interpretations_at_level,
-};
+use crate::check::{CheckOptions, CheckResult, NodeTraceAvailability, check_interpretations};
 use crate::formats::{EdnValue, ReadOptions, read_interpretations};
 use crate::history::History;
 use crate::history::operation::{OpFunction, Operation, Outcome};
@@ -139,10 +137,10 @@ fn random_history(seed: u64) -> (String, Vec<PlainOracleOp>) {
 
 pub(super) fn check_text_at_level(text: &str, level: IsolationLevel) -> CheckResult {
     let options = ReadOptions { initial: EdnValue::parse("nil"), ..ReadOptions::default() };
-    let read = read_interpretations(text.as_bytes(), &options, None)
+    let read = read_interpretations(text.as_bytes(), None, &options, None)
         .unwrap_or_else(|error| panic!("{error}\n{text}"));
     let check_options = CheckOptions::default();
-    check_interpretations_at_level(
+    check_interpretations(
         &read.interpretations,
         NodeTraceAvailability::Missing,
         &check_options,

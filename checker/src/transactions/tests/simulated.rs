@@ -6,16 +6,16 @@ pub(super) mod simulate;
 
 use simulate::{SimulationSize, StoreIsolation, WriteStyle, simulate};
 
+use super::scan;
 use crate::transactions::level::IsolationLevel;
-use crate::transactions::{IsolationReport, Options, replay, scan};
+use crate::transactions::{IsolationReport, Options, replay};
 
 const SIZE: SimulationSize =
     SimulationSize { transactions: 1_000, clients: 20, keys: 10, writes_per_key: 64 };
 
 fn check_levels(lines: &str) -> IsolationReport {
-    let all = scan(lines.as_bytes(), true).expect("bytes can be read");
-    IsolationReport::check(&all.expect("the usual shape").expect("a history"), &Options::default())
-        .expect("values are unique")
+    let all = scan(lines);
+    IsolationReport::check(&all, &Options::default()).expect("values are unique")
 }
 
 #[test]
@@ -57,7 +57,7 @@ fn with_few_values(lines: &str, n_values: u32) -> String {
 
 /// Asserts that every proof in `levels` replays against the history.
 fn assert_proofs_replay(levels: &IsolationReport, lines: &str) {
-    let all = scan(lines.as_bytes(), true).expect("bytes").expect("a shape").expect("a history");
+    let all = scan(lines);
     for proof in levels.proofs() {
         let replayed = replay(&all, &proof);
         assert!(replayed.is_ok(), "{replayed:?}: {proof:?}");

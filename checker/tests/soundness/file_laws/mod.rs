@@ -9,7 +9,7 @@ mod writer;
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 use squall_checker::check::{
-    CheckOptions, CheckResult, NodeTraceAvailability, check_interpretations_at_level,
+    CheckOptions, CheckResult, NodeTraceAvailability, check_interpretations,
 };
 use squall_checker::formats::{
     EventOrder, FieldMapping, HistoryInterpretations, ReadOptions, read_interpretations,
@@ -32,7 +32,7 @@ struct TypedOptions {
 impl TypedOptions {
     fn read(&self, text: &str) -> Result<HistoryInterpretations, String> {
         let options = ReadOptions { fields: self.fields.clone(), ..ReadOptions::default() };
-        read_interpretations(text.as_bytes(), &options, self.order)
+        read_interpretations(text.as_bytes(), None, &options, self.order)
             .map(|it| it.interpretations)
             .map_err(|it| it.to_string())
     }
@@ -63,12 +63,7 @@ fn check(file: &HistoryInterpretations, guarantee: &str) -> CheckResult {
     let model = RegisterGuarantees::from_name(guarantee)
         .map_or(ModelChoice::Register, ModelChoice::WeakRegister);
     let options = CheckOptions { model: Some(model), ..CheckOptions::default() };
-    check_interpretations_at_level(
-        file,
-        NodeTraceAvailability::Missing,
-        &options,
-        guarantee.parse().ok(),
-    )
+    check_interpretations(file, NodeTraceAvailability::Missing, &options, guarantee.parse().ok())
 }
 
 fn output_of(result: &CheckResult) -> String {

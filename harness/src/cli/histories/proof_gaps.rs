@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use squall_checker::check::{
-    CheckOptions, NodeTraceAvailability, RuleFinding, check_interpretations_at_level,
+    CheckOptions, NodeTraceAvailability, RuleFinding, check_interpretations,
 };
 use squall_checker::formats::HistoryInterpretations;
 use squall_checker::history::History;
@@ -79,7 +79,7 @@ pub(in crate::cli) fn describe_other_verdict(
     let stop = || Instant::now() >= deadline;
     let options = CheckOptions { model, ..CheckerArgs::default().to_check_options(&stop) };
     let traces = NodeTraceAvailability::Missing;
-    let result = check_interpretations_at_level(interpretations, traces, &options, level);
+    let result = check_interpretations(interpretations, traces, &options, level);
     // The proof replaces a search that gave up.
     let gave_up = |finding: &&RuleFinding| {
         finding.verdict == Verdict::Unknown

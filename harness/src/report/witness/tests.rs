@@ -6,7 +6,8 @@ mod models;
 use base64::Engine;
 use sha2::{Digest, Sha256};
 use squall_checker::history::History;
-use squall_checker::linearizability::{LinearizabilityWitness, check, first_violation};
+use squall_checker::linearizability::{Options, check_objects, first_object_violation};
+use squall_checker::model::ModelChoice;
 
 use crate::report::page::{STYLE, STYLE_HASH};
 use crate::results::DiagramFiles;
@@ -14,10 +15,10 @@ use fixture::WitnessFixture;
 
 fn render_picture(fixture: &WitnessFixture) -> DiagramFiles {
     let history = History::read(fixture.to_jsonl().as_bytes()).unwrap();
-    let results = check(&history);
-    let violation = first_violation(&results).expect("the story breaks the rule");
-    let witness = LinearizabilityWitness::from_key_result(&history, violation)
-        .expect("a violation has a witness");
+    let results = check_objects(&history, ModelChoice::CasRegister, &Options::default());
+    let violation = first_object_violation(&results).expect("the story breaks the rule");
+    let witness =
+        violation.witness(&history, ModelChoice::CasRegister).expect("a violation has a witness");
     let picture =
         DiagramFiles::from_witness(&history, &witness).expect("the witness is of this history");
     assert_eq!(

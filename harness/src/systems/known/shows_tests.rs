@@ -63,12 +63,13 @@ fn matching_references(known: &[KnownBug], system: &str, message: &str) -> Vec<S
 
 /// Checks an invalid history, and joins its violation messages as a report does.
 fn violation_messages(history: &str) -> String {
-    let read =
-        read_interpretations(history.as_bytes(), &ReadOptions::default(), None).expect("a history");
+    let read = read_interpretations(history.as_bytes(), None, &ReadOptions::default(), None)
+        .expect("a history");
     let result = check_interpretations(
         &read.interpretations,
         NodeTraceAvailability::Missing,
         &CheckOptions::default(),
+        None,
     );
     assert_eq!(result.verdict, Verdict::Invalid, "{:?}\n{history}", result.findings);
     let safety =

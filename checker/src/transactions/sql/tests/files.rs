@@ -46,10 +46,11 @@ fn a_whole_number_may_be_written_as_a_float() {
     let text =
         history_text(&notation::parse("0..1 insert k1 v7 w1\n 2..3 select k1 = 1,7,1"), "ser");
     let floats = text.replace("\"v\":7", "\"v\":7.0").replace("[1,7,[1]]", "[1.0,7.0,[1]]");
-    let read = formats::read_interpretations(floats.as_bytes(), &ReadOptions::default(), None);
+    let read =
+        formats::read_interpretations(floats.as_bytes(), None, &ReadOptions::default(), None);
     let (traces, options) = (crate::check::NodeTraceAvailability::Missing, Default::default());
     let result =
-        crate::check::check_interpretations(&read.unwrap().interpretations, traces, &options);
+        crate::check::check_interpretations(&read.unwrap().interpretations, traces, &options, None);
     assert!(floats != text && result.verdict == Verdict::Valid, "{:?}", result.findings);
 }
 
@@ -132,7 +133,7 @@ fn an_edn_export_needs_no_options() {
     let edn = r#"
 {:type :invoke, :process 0, :f :sql, :value [:g0 [{"f" "count", "where" ["k" 1 1]}]]}
 {:type :ok, :process 0, :f :sql, :value [:g0 [{"f" "count", "n" 0, "where" ["k" 1 1]}]]}"#;
-    let file = formats::read_interpretations(edn.as_bytes(), &ReadOptions::default(), None);
+    let file = formats::read_interpretations(edn.as_bytes(), None, &ReadOptions::default(), None);
     let interpretations = file.expect("the export is valid EDN").interpretations;
     assert_eq!(interpretations.main.history.keys.iter().collect::<Vec<_>>(), ["g0"]);
     assert!(interpretations.main.history.has_sql_transactions());

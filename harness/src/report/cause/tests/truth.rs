@@ -16,7 +16,7 @@ use crate::report::{HtmlReportInputs, Report, ReportSections};
 /// Returns the report on a history, and the first sentence of its page.
 fn check(text: &str, model: Option<&str>) -> (Report, String) {
     let options = ReadOptions { initial: EdnValue::parse("nil"), ..ReadOptions::default() };
-    let file = read_interpretations(text.as_bytes(), &options, None).unwrap().interpretations;
+    let file = read_interpretations(text.as_bytes(), None, &options, None).unwrap().interpretations;
     let options = CheckOptions {
         model: model.map(|it| ModelChoice::from_name(it).unwrap()),
         ..Default::default()
