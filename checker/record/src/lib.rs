@@ -3,4 +3,9 @@
 //! Writers and readers share these definitions. The serde names are the stored format, so they
 //! never change.
 
+pub mod checkpoints;
+pub mod crashes;
+pub mod driver_events;
 pub mod mark;
+pub mod responses;
+pub mod verdict;

@@ -11,7 +11,7 @@ use crate::escape::printable;
 use crate::finding::ViolationKind;
 use crate::finding::{RuleFinding, ViolationClass};
 use crate::history::History;
-use crate::history::crashes::{CrashContext, NodeCrashEvent};
+use crate::history::crashes::{CrashContext, CrashIdentity, NodeCrashEvent};
 use crate::seconds::seconds;
 use crate::stored::crash_kinds;
 use crate::verdict::Verdict;
@@ -29,7 +29,7 @@ const LOG_TAIL_LINES_MAX: usize = 10;
 /// A node that never became ready at the start was not yet under test. The readiness rule reports
 /// its exit as a harness error, since a wrong flag or a port in use has the same symptom.
 pub(super) fn check_crashes(history: &History, timeline: &Timeline) -> Vec<RuleFinding> {
-    let events = NodeCrashEvent::all_in(history);
+    let events = history.crash_reports();
     let has_begun = !history.operations.is_empty()
         || !timeline.phases.is_empty()
         || !timeline.injections.is_empty();
@@ -58,7 +58,7 @@ fn describe_crash(exit: &NodeExit, event: Option<&NodeCrashEvent>, has_begun: bo
     let ending = match crash {
         None => crash_kinds::describe_ending(exit),
         Some(crash) if crash.frame.is_none() && status.contains(&crash.error) => status.clone(),
-        Some(crash) => format!("{status}, {}", crash.describe()),
+        Some(crash) => format!("{status}, {}", describe_identity(crash)),
     };
     let finding = if has_begun || crash.is_some_and(|it| it.is_defect) {
         let is_removed = event.is_some_and(|it| it.context == CrashContext::Removal);
@@ -78,7 +78,7 @@ fn describe_crash(exit: &NodeExit, event: Option<&NodeCrashEvent>, has_begun: bo
 
 /// Returns a note on each crash that is no violation, by the crash's key.
 pub fn crash_notes(history: &History, timeline: &Timeline) -> BTreeMap<String, String> {
-    let events = NodeCrashEvent::all_in(history);
+    let events = history.crash_reports();
     let forbidden = super::logs::find_forbidden_lines(history, timeline);
     let has_other_account = |event: &NodeCrashEvent| {
         let marker = event.pattern.replace('\\', "");
@@ -107,7 +107,7 @@ pub fn crash_notes(history: &History, timeline: &Timeline) -> BTreeMap<String, S
         let is_excused = exit.is_some_and(|it| it.expected);
         let node = printable(&event.node, NAME_CHARS_MAX);
         let at = seconds(event.began_ns);
-        let what = event.crash.describe();
+        let what = describe_identity(&event.crash);
         let note = match event.context {
             CrashContext::Removal if !event.crash.is_defect => {
                 format!(
@@ -147,5 +147,15 @@ pub(super) fn node_never_became_ready(node: &str, timeline: &Timeline) -> bool {
         Some(first) => failed(first),
         // Another node's failed start may have ended the run before this node was polled.
         None => timeline.readiness.iter().any(failed),
+    }
+}
+
+/// Returns the error of `crash` and its frame, or else the exit status.
+pub fn describe_identity(crash: &CrashIdentity) -> String {
+    let shorten = |text: &str| printable(text, 160);
+    match &crash.frame {
+        _ if crash.error.is_empty() => shorten(&crash.key),
+        Some(frame) => format!("{} ({})", shorten(&crash.error), shorten(frame)),
+        None => shorten(&crash.error),
     }
 }

@@ -141,7 +141,7 @@ fn check_exit(exit: &DriverExit, at_ns: u64, timeline: &Timeline) -> Option<Rule
                 ),
             };
             if let Some(crash) = exit.crash.as_ref().filter(|it| !it.error.is_empty()) {
-                message += &format!(", {}", crash.describe());
+                message += &format!(", {}", super::describe_identity(crash));
             }
             RuleFinding::violation(rule, ViolationClass::Safety, message).with_evidence([format!(
                 "{who} exited at {}; {}",

@@ -11,6 +11,7 @@ use serde_json::value::RawValue;
 use super::{ClientCheckResult, ModelCheckReport};
 use crate::finding::RuleFinding;
 use crate::history::History;
+use crate::history::mark::KeyDropCause;
 use crate::history::micro_operations::{MicroOpKind, parse_known_micro_ops};
 use crate::history::operation::{
     MISMATCH, NEVER_NS, OpFunction, Operation, Outcome, SmallNameId, UNSPECIFIED_ERROR,
@@ -21,19 +22,6 @@ use crate::verdict::Verdict;
 
 /// The name of the harness event that reports dropped keys, and of this rule.
 pub const DROPPED_KEYS: &str = "dropped-keys";
-
-/// Why a server dropped keys. A later variant can explain more.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-enum KeyDropCause {
-    /// Eviction of keys with an expiry time, which only locks have.
-    VolatileEviction,
-    /// The server does not tell whether it evicts.
-    Unobserved,
-    Eviction,
-    /// A crash or a failover emptied PostgreSQL's unlogged tables.
-    UnloggedTables,
-}
 
 /// The keys that the servers of a run dropped, including those of other users.
 #[derive(Debug, Clone, Copy, Deserialize)]

@@ -85,7 +85,7 @@ impl GuessedOutcomes {
             }
             return rest;
         }
-        let mut forms = Vec::from_iter(ResponseForm::all_in(history).into_values());
+        let mut forms = Vec::from_iter(history.response_forms().into_values());
         forms.retain(|form| self.0.values().any(|id| *id == form.id));
         forms.sort_by_key(|form| Reverse(form.count));
         // The first form whose guess brings a violation back is one that matters.
@@ -146,7 +146,7 @@ pub fn summarize_guess(message: &str, evidence: &[String]) -> String {
 pub(super) fn response_notes(history: &History) -> Vec<String> {
     let said = history.harness_events(CLIENT_NOTE_EVENT).filter_map(|it| it.value.as_str());
     let mut notes = Vec::from_iter(said.map(|it| printable(it, LINE_CHARS_MAX)));
-    let mut impossible = Vec::from_iter(ResponseForm::all_in(history).into_values());
+    let mut impossible = Vec::from_iter(history.response_forms().into_values());
     impossible.retain(|it| it.error.as_deref() == Some("malformed-reply"));
     if let Some(commonest) = impossible.iter().max_by_key(|it| it.count) {
         let subject = match impossible.iter().fold(0_u64, |sum, it| sum.saturating_add(it.count)) {

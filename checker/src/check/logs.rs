@@ -13,7 +13,7 @@ use crate::escape::printable;
 use crate::finding::ViolationKind;
 use crate::finding::{RuleFinding, ViolationClass};
 use crate::history::History;
-use crate::history::logged::MatchedLogLine;
+use crate::history::mark::HarnessEvent;
 use crate::seconds::seconds;
 
 /// Name of the rule that forbids certain log messages.
@@ -87,8 +87,8 @@ impl ForbiddenLine {
 pub(super) fn find_forbidden_lines(history: &History, timeline: &Timeline) -> Vec<ForbiddenLine> {
     let mut found = Vec::new();
     for mark in &history.marks {
-        let Some(MatchedLogLine::LoggedNever { node, expression, line, may_end }) =
-            mark.matched_log_line()
+        let Some(HarnessEvent::LoggedNever { node, expression, line, may_end }) =
+            mark.driver_event()
         else {
             continue;
         };
@@ -183,8 +183,7 @@ fn find_leader_conflicts(history: &History) -> Vec<LoggedLeaderConflict> {
     let mut first: BTreeMap<_, (String, u64, bool)> = BTreeMap::new();
     let mut found = Vec::new();
     for mark in &history.marks {
-        let Some(MatchedLogLine::LoggedLeader { node, group, term, decides }) =
-            mark.matched_log_line()
+        let Some(HarnessEvent::LoggedLeader { node, group, term, decides }) = mark.driver_event()
         else {
             continue;
         };

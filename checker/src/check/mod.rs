@@ -47,7 +47,6 @@ pub mod serving;
 mod siblings;
 #[cfg(test)]
 mod tests;
-pub mod timeline;
 mod traces;
 mod transactions;
 mod unknown_functions;
@@ -55,6 +54,7 @@ mod unnamed_clients;
 pub mod upgrade;
 mod vacuity;
 
+pub use self::crash::describe_identity;
 pub use self::dropped_keys::DROPPED_KEYS;
 use self::dropped_keys::DroppedKeys;
 use self::ending::OnlineViolationConfirmation;
@@ -77,6 +77,7 @@ use crate::feeds;
 pub use crate::finding::{CrashNaming, RuleFinding, ViolationClass, ViolationKind};
 use crate::history::History;
 use crate::history::mark::HistoryHeader;
+pub use crate::history::timeline;
 use crate::linearizability::LinearizabilityWitness;
 use crate::linearizability::model_variants::has_lists;
 use crate::model::ModelChoice;

@@ -10,7 +10,7 @@
 //!
 //! The retry check needs `"retries": true` in the header and `retried_ok`, the number of operations
 //! that succeeded after more than one attempt, in the
-//! [`RoleGuesser::Counters`](crate::history::mark::HarnessObservation::Counters) of `clients`.
+//! [`RoleGuesser::Counters`](crate::history::mark::HarnessEvent::Counters) of `clients`.
 //! Without that counter it reports nothing.
 
 use serde_json::Value;

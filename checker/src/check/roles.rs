@@ -3,18 +3,17 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde::Deserialize;
 
 use super::timeline::Timeline;
 use crate::check::fault_effect::FaultEffect;
 use crate::history::History;
-use crate::history::mark::HistoryHeader;
+use crate::history::mark::{FaultScope, HistoryHeader};
 
 /// Header field that lists the [`RecordedRole`]s of a cluster that has roles.
 pub const ROLES_FIELD: &str = "roles";
 
-/// The `f` of the harness event that records a [`RecordedFaultScope`].
+/// The `f` of the harness event that records a [`FaultScope`].
 pub const FAULT_SCOPE: &str = "fault-scope";
 
 /// A set of nodes that run the same programs.
@@ -49,31 +48,6 @@ impl RecordedRole {
     }
 }
 
-/// The part of the cluster at which a fault was aimed.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct RecordedFaultScope {
-    /// The role from which the targets were chosen.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub role: Option<String>,
-    /// The program that the fault hit, if not the whole node.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub program: Option<String>,
-    /// The group whose leader the fault looked for.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub group: Option<String>,
-    /// The roles from which a partition separated `role`.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub cut_from: Vec<String>,
-}
-
-impl RecordedFaultScope {
-    /// Reads the scope from the receipt of a fault in a [`timeline_with_scopes`].
-    pub fn from_receipt(receipt: &Value) -> RecordedFaultScope {
-        RecordedFaultScope::deserialize(&receipt["scope"]).unwrap_or_default()
-    }
-}
-
 /// Builds a timeline for reports, in which the receipt of each fault has its `scope`. A fault that
 /// was not aimed at a role gets the role that all its targets have.
 pub fn timeline_with_scopes(history: &History) -> Timeline {
@@ -87,7 +61,7 @@ pub fn timeline_with_scopes(history: &History) -> Timeline {
         };
         let recorded = by_id.get(&Some(injection.id));
         let mut scope =
-            recorded.and_then(|it| RecordedFaultScope::deserialize(*it).ok()).unwrap_or_default();
+            recorded.and_then(|it| FaultScope::deserialize(*it).ok()).unwrap_or_default();
         let effect = FaultEffect::from_receipt(Some(receipt));
         let mut hit =
             roles.iter().filter(|it| it.nodes.iter().any(|node| effect.is_aimed_at(node)));
@@ -96,7 +70,7 @@ pub fn timeline_with_scopes(history: &History) -> Timeline {
         }
         scope.role.take_if(|name| name.is_empty());
         scope.group.take_if(|name| name.is_empty());
-        if scope != RecordedFaultScope::default() {
+        if scope != FaultScope::default() {
             receipt["scope"] = serde_json::to_value(scope).unwrap_or_default();
         }
     }

@@ -5,9 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::escape::printable;
 use crate::history::History;
-
-/// The `f` of the harness events that hold an [`UpgradeEvent`].
-pub const UPGRADE_EVENT: &str = "upgrade";
+use crate::history::mark::{HarnessEvent, UpgradeEvent, UpgradeOutage};
 
 /// The hint for a stop that had to be forced.
 pub const FORCED_STOP_REMEDY: &str =
@@ -16,48 +14,13 @@ pub const FORCED_STOP_REMEDY: &str =
 /// Maximum length of a recorded name or reason, in characters.
 const TEXT_CHARS_MAX: usize = 300;
 
-/// An event in the course of an upgrade.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-#[serde(tag = "event", rename_all = "kebab-case")]
-#[allow(missing_docs, reason = "`UpgradeRecord` describes the fields")]
-pub enum UpgradeEvent {
-    Planned { variant: String, stages: Vec<String>, first_fault: u64 },
-    StageBegan { stage: String },
-    StageVerified { stage: String },
-    StageFailed { stage: String, reason: String },
-    FaultsBegan,
-    Outage(UpgradeOutage),
-    Untested { what: String },
-    StopForced { node: String, signal: String, waited_ms: u64 },
-}
-
-/// The time for which one node was down, without any other fault.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct UpgradeOutage {
-    /// The node's name.
-    pub node: String,
-    /// The node's role; empty if the cluster has no roles.
-    pub role: String,
-    /// Whether the node had said that it leads.
-    pub was_leader: bool,
-    /// The time until the store acknowledged a new write, if it did within `limit_ms`.
-    pub served_ms: Option<u64>,
-    /// How long Squall would wait for that write.
-    pub limit_ms: u64,
-    /// The stage, which follows from the order of the events. It is empty after the last stage.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub stage: String,
-}
-
-impl UpgradeOutage {
-    /// Says how a cluster file declares that its store need not serve in this outage.
-    pub fn describe_limits(&self) -> String {
-        let stage = if self.stage == "rolled-back" { &self.stage } else { "mixed" };
-        let limit = describe_stage_limit(stage).unwrap_or_default();
-        format!(
-            "{limit}; if an old node cannot follow a new leader, add `upgrade.followers_first = true`"
-        )
-    }
+/// Says how a cluster file declares that its store need not serve in `outage`.
+pub fn describe_outage_limits(outage: &UpgradeOutage) -> String {
+    let stage = if outage.stage == "rolled-back" { &outage.stage } else { "mixed" };
+    let limit = describe_stage_limit(stage).unwrap_or_default();
+    format!(
+        "{limit}; if an old node cannot follow a new leader, add `upgrade.followers_first = true`"
+    )
 }
 
 /// A planned stage of an upgrade.
@@ -96,9 +59,10 @@ pub struct UpgradeRecord {
 impl UpgradeRecord {
     /// Returns `None` if the run had no staged upgrade, or ended before its first stage.
     pub fn from_history(history: &History) -> Option<UpgradeRecord> {
-        let mut events = history
-            .harness_events(UPGRADE_EVENT)
-            .filter_map(|event| Some((event.time, UpgradeEvent::deserialize(&event.value).ok()?)));
+        let mut events = history.events().filter_map(|(time_ns, event)| match event {
+            HarnessEvent::Upgrade(event) => Some((time_ns, event.clone())),
+            _ => None,
+        });
         let (_, UpgradeEvent::Planned { variant, stages, first_fault }) = events.next()? else {
             return None;
         };

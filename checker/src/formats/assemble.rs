@@ -334,7 +334,7 @@ impl HistoryAssembler {
                         time: time_ns,
                         ..kept.unwrap_or_else(|| line.to_non_client_event(entry.process))
                     };
-                    history.marks.push(NonClientEvent { line: entry.line.into(), event });
+                    history.marks.push(NonClientEvent::new(entry.line.into(), event));
                 }
             }
         }

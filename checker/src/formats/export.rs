@@ -24,7 +24,7 @@ use super::edn::EdnForm;
 use super::edn::json::{is_keyword, json_to_form};
 use super::keys::name_to_key;
 use crate::history::event::{EventProcess, EventType, HistoryEvent};
-use crate::history::mark::{InjectionStage, PLANNED_FAULTS, PLANNED_OPERATIONS};
+use crate::history::mark::{HarnessEvent, InjectionStage};
 use crate::history::operation::{MISMATCH, OpFunction, Operation, Outcome};
 use crate::history::values::ValueId;
 use crate::history::{History, NonClientEvent};
@@ -212,7 +212,7 @@ impl<W: Write> EdnWriter<'_, W> {
         let EventProcess::Named(actor) = &mark.event.process else {
             return Ok(());
         };
-        if mark.finding().is_some() || [PLANNED_FAULTS, PLANNED_OPERATIONS].contains(&f.as_str()) {
+        if mark.harness_event().is_some_and(is_left_out) {
             return Ok(());
         }
         let actor = keyword_or_string(actor);
@@ -266,4 +266,23 @@ fn keyword_or_string(name: &str) -> EdnForm {
     } else {
         EdnForm::Text(name.to_owned())
     }
+}
+
+/// Returns whether an export omits `event`, which is about the course of the run or its plan.
+fn is_left_out(event: &HarnessEvent) -> bool {
+    matches!(
+        event,
+        HarnessEvent::Phase { .. }
+            | HarnessEvent::Ready { .. }
+            | HarnessEvent::Exit { .. }
+            | HarnessEvent::Stall { .. }
+            | HarnessEvent::Counters { .. }
+            | HarnessEvent::Violation { .. }
+            | HarnessEvent::NotCheckedOnline { .. }
+            | HarnessEvent::Frozen { .. }
+            | HarnessEvent::ClockWatch { .. }
+            | HarnessEvent::End { .. }
+            | HarnessEvent::PlannedFaults(_)
+            | HarnessEvent::PlannedOperations(_)
+    )
 }

@@ -197,7 +197,7 @@ impl TransactionFile {
                 true => HistoryEvent { time: time_ns, ..parse_edn_non_client_event(&bytes)? },
                 false => serde_json::from_slice(&bytes).ok()?,
             };
-            self.base_history.marks.push(NonClientEvent { line: line.into(), event });
+            self.base_history.marks.push(NonClientEvent::new(line.into(), event));
         }
         let kind = |bytes: &Vec<u8>| -> Option<Option<SmallNameId>> {
             let json =

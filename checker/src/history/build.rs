@@ -47,7 +47,7 @@ impl HistoryBuilder {
     pub fn push_event(&mut self, event: HistoryEvent) {
         self.history.lines += 1;
         let line = self.history.lines;
-        self.history.marks.push(NonClientEvent { line, event });
+        self.history.marks.push(NonClientEvent::new(line, event));
     }
 
     /// Returns the history. Operations that are still pending remain indeterminate.

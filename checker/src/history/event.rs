@@ -7,6 +7,8 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use super::mark::{FaultStageEvent, HarnessEvent};
+
 /// Jepsen's `:type`: whether a line is an invocation, or which kind of completion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -81,4 +83,38 @@ pub struct HistoryEvent {
     /// All other fields, unchanged.
     #[serde(flatten)]
     pub extra: Map<String, Value>,
+}
+
+impl HistoryEvent {
+    /// Builds the line for an event of the harness.
+    pub fn from_harness(index: u64, time: u64, event: &HarnessEvent) -> HistoryEvent {
+        let (f, value) = event.to_name_and_value();
+        HistoryEvent::from_actor(index, time, "harness", f, value)
+    }
+
+    /// Builds the line for a stage of a fault of this `kind`.
+    pub fn from_nemesis(
+        index: u64,
+        time: u64,
+        kind: &str,
+        stage: &FaultStageEvent,
+    ) -> HistoryEvent {
+        let value = serde_json::to_value(stage).expect("a stage has only strings as keys");
+        HistoryEvent::from_actor(index, time, "nemesis", kind.to_owned(), value)
+    }
+
+    fn from_actor(index: u64, time: u64, actor: &str, f: String, value: Value) -> HistoryEvent {
+        HistoryEvent {
+            index,
+            time,
+            kind: EventType::Info,
+            process: EventProcess::Named(actor.to_owned()),
+            f,
+            key: None,
+            value,
+            node: None,
+            error: None,
+            extra: Map::new(),
+        }
+    }
 }

@@ -8,10 +8,9 @@
 use rustc_hash::FxHashMap;
 
 use super::History;
-use super::checkpoints::READS_SINCE_FIELD;
 use super::extra_fields::is_flag;
 use super::interval::interval;
-use super::mark::{EndReason, HarnessObservation};
+use super::mark::{EndReason, HarnessEvent};
 use super::operation::{Operation, SmallNameId};
 use super::sessions::{SessionId, Sessions};
 use crate::sorting::LightSort as _;
@@ -31,20 +30,18 @@ impl RunExtent {
     /// Returns how far the run got, if the history records its phases.
     pub(crate) fn from_history(history: &History) -> Option<RunExtent> {
         let mut is_complete = false;
-        let mut marks = history.marks.iter().rev().filter(|mark| mark.is_phase_or_end());
-        marks.find_map(|mark| match mark.finding()? {
-            HarnessObservation::End { reason, .. } => {
-                is_complete = reason == EndReason::Complete;
-                None
+        for (time_ns, event) in history.events().rev() {
+            match event {
+                HarnessEvent::End { reason, .. } => is_complete = *reason == EndReason::Complete,
+                HarnessEvent::Phase { name, reads_since_ns } => {
+                    let since_ns = reads_since_ns.unwrap_or(time_ns);
+                    let final_reads_ns = if name == "final" { since_ns } else { u64::MAX };
+                    return Some(RunExtent { final_reads_ns, is_complete });
+                }
+                _ => {}
             }
-            HarnessObservation::Phase { name } => {
-                let since_ns =
-                    mark.event.value[READS_SINCE_FIELD].as_u64().unwrap_or(mark.event.time);
-                let final_reads_ns = if name == "final" { since_ns } else { u64::MAX };
-                Some(RunExtent { final_reads_ns, is_complete })
-            }
-            _ => None,
-        })
+        }
+        None
     }
 }
 

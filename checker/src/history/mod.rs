@@ -17,32 +17,22 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use serde::Deserialize;
-use serde::de::value::{Error as ValueError, StrDeserializer};
-use serde_json::{Value, json};
-
-use self::driver_events::DriverEvent;
-use self::event::{EventProcess, EventType, HistoryEvent};
 use self::feeds::ChangeFeeds;
-use self::logged::MatchedLogLine;
-use self::mark::{FaultStageEvent, HarnessObservation, HistoryHeader, InjectionStage};
+use self::mark::HistoryHeader;
+pub use self::marks::{Marks, NonClientEvent};
 use self::micro_operations::{SQL_FUNCTION, lists_statements};
 use self::names::NameTable;
 use self::operation::{OpFunction, Operation};
-use self::pairing::NON_CLIENT_PROCESSES;
 use self::time_mapping::TimeMapping;
 use self::values::{ValueId, ValueTable};
 
-pub use squall_record::mark;
+pub use squall_record::{checkpoints, crashes, driver_events, mark, responses};
 
 pub(crate) mod annotations;
 pub mod binary;
 pub mod build;
 pub(crate) mod by_key;
-pub mod checkpoints;
 pub(crate) mod chunks;
-pub mod crashes;
-pub mod driver_events;
 pub mod error;
 pub mod event;
 pub(crate) mod extra_fields;
@@ -51,7 +41,7 @@ pub mod feeds;
 pub(crate) mod final_reads;
 pub(crate) mod interval;
 pub(crate) mod line;
-pub mod logged;
+mod marks;
 pub(crate) mod micro_operations;
 pub mod names;
 pub mod operation;
@@ -60,7 +50,6 @@ pub mod parts;
 mod plain_json;
 pub mod read;
 pub mod register_effect;
-pub mod responses;
 pub mod sessions;
 #[cfg(test)]
 pub(crate) mod testing;
@@ -69,6 +58,7 @@ mod tests;
 pub(crate) mod tie_order;
 pub(crate) mod ties;
 pub mod time_mapping;
+pub mod timeline;
 pub(crate) mod value_map;
 pub(crate) mod value_text;
 pub mod values;
@@ -83,7 +73,7 @@ pub struct History {
     /// The client operations, in the line order of their invocations.
     pub operations: Vec<Operation>,
     /// The events that are not client operations, such as nemesis actions, in file order.
-    pub marks: Vec<NonClientEvent>,
+    pub marks: Marks,
     /// The recorded change feeds.
     pub feeds: ChangeFeeds,
     /// Interned names of the keys that operations use.
@@ -139,122 +129,7 @@ pub struct TruncatedLine {
     pub bytes: usize,
 }
 
-/// A history line that is not a client operation: a nemesis action, a harness finding, or an event
-/// of an external tool.
-#[derive(Debug, Clone, PartialEq)]
-pub struct NonClientEvent {
-    /// Line number in the file, counted from 1.
-    pub line: u64,
-    /// The parsed line, with all its fields.
-    pub event: HistoryEvent,
-}
-
-impl NonClientEvent {
-    /// Returns the fault stage, if this is a nemesis event in Squall's format.
-    pub fn fault_stage(&self) -> Option<FaultStageEvent> {
-        if !self.has_actor("nemesis") {
-            return None;
-        }
-        serde_json::from_value(self.event.value.clone()).ok()
-    }
-
-    /// Returns whether this event may start a phase of the run or end the run.
-    pub(crate) fn is_phase_or_end(&self) -> bool {
-        self.event.f == "phase" || self.event.f == "end"
-    }
-
-    /// Parses this event as something that the harness observed during the run. Returns `None` for
-    /// any other event.
-    pub fn finding(&self) -> Option<HarnessObservation> {
-        if !self.has_actor("harness") {
-            return None;
-        }
-        serde_json::from_value(json!({ "f": self.event.f, "value": self.event.value })).ok()
-    }
-
-    /// Returns the node log line that this harness event reports, if it reports one.
-    pub fn matched_log_line(&self) -> Option<MatchedLogLine> {
-        if !self.has_actor("harness") || !MatchedLogLine::NAMES.contains(&self.event.f.as_str()) {
-            return None;
-        }
-        serde_json::from_value(json!({ "f": self.event.f, "value": self.event.value })).ok()
-    }
-
-    /// Parses this mark as an event of a driver or an assertion.
-    pub fn driver_event(&self) -> Option<DriverEvent> {
-        if !self.has_actor("harness") || !DriverEvent::NAMES.contains(&self.event.f.as_str()) {
-            return None;
-        }
-        serde_json::from_value(json!({ "f": self.event.f, "value": self.event.value })).ok()
-    }
-
-    /// Returns whether this is one of Squall's nemesis or harness events, but is too corrupt to
-    /// parse. `kinds` lists the fault kinds that the run requested.
-    ///
-    /// An event with an unknown name is not corrupt: it comes from another tool or a later version.
-    /// The exception is a name that differs from a known one by a single byte.
-    pub fn is_unreadable(&self, kinds: &[String]) -> bool {
-        let is_damaged = |known: &&str| is_one_edit_apart(&self.event.f, known);
-        if self.has_actor("harness") {
-            let known = [HarnessObservation::NAMES, MatchedLogLine::NAMES, DriverEvent::NAMES];
-            let is_known = |known: &&str| *known == self.event.f || is_damaged(known);
-            return known.into_iter().flatten().any(is_known)
-                && self.finding().is_none()
-                && self.matched_log_line().is_none()
-                && self.driver_event().is_none();
-        }
-        if let EventProcess::Named(name) = &self.event.process
-            && NON_CLIENT_PROCESSES.iter().any(|actor| is_one_edit_apart(name, actor))
-        {
-            return true;
-        }
-        if !self.has_actor("nemesis") {
-            return false;
-        }
-        if self.fault_stage().is_some() {
-            return false;
-        }
-        match self.event.value.get("stage") {
-            Some(Value::String(stage)) => {
-                InjectionStage::deserialize(StrDeserializer::<ValueError>::new(stage)).is_ok()
-            }
-            Some(_) => true,
-            None => kinds.contains(&self.event.f),
-        }
-    }
-
-    /// Returns whether this is an invocation or completion by a named process other than Squall's
-    /// nemesis or harness.
-    pub fn is_other_tools_operation(&self) -> bool {
-        self.event.kind != EventType::Info
-            && !self.has_actor("nemesis")
-            && !self.has_actor("harness")
-    }
-
-    fn has_actor(&self, actor: &str) -> bool {
-        matches!(&self.event.process, EventProcess::Named(name) if name == actor)
-    }
-}
-
-/// Returns whether the two strings differ by exactly one changed, inserted or deleted byte.
-fn is_one_edit_apart(one: &str, other: &str) -> bool {
-    let (one, other) = (one.as_bytes(), other.as_bytes());
-    let count_equal = |pairs: &mut dyn Iterator<Item = (&u8, &u8)>| {
-        pairs.take_while(|(one, other)| one == other).count()
-    };
-    let prefix_len = count_equal(&mut one.iter().zip(other));
-    let suffix_len = count_equal(&mut one.iter().rev().zip(other.iter().rev()));
-    one != other && prefix_len + suffix_len + 1 >= one.len().max(other.len())
-}
-
 impl History {
-    /// Returns the harness events whose function is `f`, in file order.
-    pub fn harness_events<'a>(&'a self, f: &'a str) -> impl Iterator<Item = &'a HistoryEvent> {
-        let lines =
-            self.marks.iter().filter(move |mark| mark.event.f == f && mark.has_actor("harness"));
-        lines.map(|mark| &mark.event)
-    }
-
     /// Returns whether Squall recorded this history, as opposed to another tool. Other tools'
     /// histories are normalised when they are read, even if they have a header.
     pub(crate) fn is_recorded_by_squall(&self) -> bool {

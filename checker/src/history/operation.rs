@@ -6,6 +6,7 @@
 
 use std::num::{NonZeroU16, NonZeroU32};
 
+pub use super::mark::MISMATCH;
 use super::values::ValueId;
 
 /// The ID of a key. Keys are numbered in order of first appearance.
@@ -108,10 +109,6 @@ pub struct Operation {
     /// Whether the operation succeeded, failed or is indeterminate.
     pub outcome: Outcome,
 }
-
-/// Error kind of a compare-and-set whose comparison failed. If the store reported the actual value,
-/// it is in [`Operation::observed`].
-pub const MISMATCH: &str = "mismatch";
 
 /// Error kind given to a failed compare-and-set that reports no error. Such a failure says nothing
 /// about the register's value, because the comparison may never have run.

@@ -7,11 +7,8 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use super::checkpoints::CHECKPOINT_EVENT;
-use super::event::EventProcess;
-use super::mark::HistoryHeader;
+use super::mark::{HarnessEvent, HistoryHeader, SkippedWorkload};
 use super::operation::Operation;
-use super::sessions::SESSION_EVENT;
 use super::{AmbiguousOperation, History, NonClientEvent};
 
 /// Header field that lists the workloads, each as a [`ConcurrentWorkload`].
@@ -19,9 +16,6 @@ pub const PARTS: &str = "parts";
 
 /// Header field with the total number of clients across all workloads.
 pub const SEATS: &str = "seats";
-
-/// The `f` of a `harness` event that reports a [`SkippedWorkload`].
-pub const LEFT_OUT_WORKLOAD: &str = "left-out-workload";
 
 /// One workload in a history of several concurrent workloads.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -39,15 +33,6 @@ pub struct ConcurrentWorkload {
     /// had run alone.
     #[serde(flatten)]
     pub says: Map<String, Value>,
-}
-
-/// A workload that the harness left out of a run before starting the clients, with the reason.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SkippedWorkload {
-    /// Name of the skipped workload.
-    pub workload: String,
-    /// Why the workload was skipped, in lower case and without a full stop.
-    pub reason: String,
 }
 
 /// Returns the workloads that the header lists; `None` if it has no valid list.
@@ -69,12 +54,11 @@ pub fn covers_all_operations(parts: &[ConcurrentWorkload], history: &History) ->
 
 /// Returns the workloads that the harness skipped, with the reasons.
 pub fn skipped_workloads(history: &History) -> Vec<SkippedWorkload> {
-    let is_skip = |mark: &&NonClientEvent| {
-        mark.event.f == LEFT_OUT_WORKLOAD
-            && matches!(&mark.event.process, EventProcess::Named(name) if name == "harness")
-    };
-    let marks = history.marks.iter().filter(is_skip);
-    marks.filter_map(|mark| SkippedWorkload::deserialize(&mark.event.value).ok()).collect()
+    let skipped = history.events().filter_map(|(_, event)| match event {
+        HarnessEvent::LeftOutWorkload(skipped) => Some(skipped.clone()),
+        _ => None,
+    });
+    skipped.collect()
 }
 
 impl ConcurrentWorkload {
@@ -106,7 +90,11 @@ impl ConcurrentWorkload {
         });
         // These say which reads are final, and which operations share a session.
         let affects_verdict = |it: &&NonClientEvent| {
-            it.is_phase_or_end() || [SESSION_EVENT, CHECKPOINT_EVENT].contains(&&*it.event.f)
+            use HarnessEvent::{Checkpoint, End, Phase, Session};
+            matches!(
+                it.harness_event(),
+                Some(Phase { .. } | End { .. } | Session { .. } | Checkpoint(_))
+            )
         };
         if let Some(header) = &mut header {
             header.workload.clone_from(&self.workload);

@@ -121,7 +121,7 @@ impl LineConsumer for HistoryReader {
             let line = row.to_borrowed_event(chunk, chunk_text);
             if line.kind == EventType::Info && self.pairing.is_idle(row.process) {
                 let event = line.to_non_client_event(row.process);
-                self.history.marks.push(NonClientEvent { line: number, event });
+                self.history.marks.push(NonClientEvent::new(number, event));
                 continue;
             }
             self.pairing
@@ -282,7 +282,7 @@ impl HistoryReader {
             None => {
                 let event: HistoryEvent = serde_json::from_slice(text)
                     .map_err(|error| LineParseError::from_json_error(&error, text))?;
-                self.history.marks.push(NonClientEvent { line: number, event });
+                self.history.marks.push(NonClientEvent::new(number, event));
                 Ok(())
             }
         }

@@ -7,18 +7,15 @@
 use std::collections::BTreeMap;
 
 use super::History;
+use super::mark::HarnessEvent;
 use super::operation::Operation;
-
-/// The `f` of the harness event `{"process": 13, "continues": 3}`: from now on, process 13 is in the
-/// session of process 3. If `continues` is null, it is in a new session.
-pub const SESSION_EVENT: &str = "session";
 
 /// Identifies a session within one history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum SessionId<'a> {
     Process(u64),
     Name(&'a str),
-    /// The session that began with the n-th [`SESSION_EVENT`].
+    /// The session that began with the n-th event of the harness.
     Recorded(usize),
 }
 
@@ -32,11 +29,10 @@ pub(crate) struct Sessions<'a> {
 impl<'a> Sessions<'a> {
     pub(crate) fn from_history(history: &'a History) -> Sessions<'a> {
         let mut sessions = Sessions::from_names(history);
-        for (n, event) in history.harness_events(SESSION_EVENT).enumerate() {
-            let earlier = event.value["continues"].as_u64();
-            let session = earlier.map_or(SessionId::Recorded(n), |it| sessions.at(it, event.time));
-            let process = event.value["process"].as_u64();
-            sessions.changes.extend(process.map(|process| ((process, event.time), session)));
+        for (n, (time_ns, event)) in history.events().enumerate() {
+            let HarnessEvent::Session { process, continues } = event else { continue };
+            let session = continues.map_or(SessionId::Recorded(n), |it| sessions.at(it, time_ns));
+            sessions.changes.insert((*process, time_ns), session);
         }
         sessions
     }

@@ -17,8 +17,8 @@ use super::violation::{OperationFormatter, display_value, pluralise};
 use super::{
     InvariantResult, InvariantRule, InvariantViolation, WitnessOperation, first_violation,
 };
-use crate::history::checkpoints::CHECKPOINT_EVENT;
 use crate::history::final_reads::{FinalReadBasis, FinalReads, RunExtent};
+use crate::history::mark::HarnessEvent;
 use crate::history::operation::OpFunction;
 use crate::history::values::ValueId;
 use crate::model::ModelValue;
@@ -258,7 +258,7 @@ fn check_final_read(
     let lost: Vec<TimedOperation<'_>> =
         adds().filter(|add| is_acknowledged(add) && !members.contains(&add.argument())).collect();
     // A run with checkpoints repeats a final read that misses something, unless it is stopped first.
-    let was_cut_short = object.history.harness_events(CHECKPOINT_EVENT).next().is_some()
+    let was_cut_short = object.history.has_event(|it| matches!(it, HarnessEvent::Checkpoint(_)))
         && RunExtent::from_history(object.history).is_some_and(|run| !run.is_complete);
     let may_be_stale =
         !lost.is_empty() && (was_cut_short || object.precedes_unfinished_final_reads(read.index));

@@ -10,10 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use squall_checker::check::timeline::{self, Timeline};
 use squall_checker::check::upgrade::UpgradeRecord;
 use squall_checker::history::History;
+use squall_checker::history::mark::HarnessEvent;
 use squall_checker::sorting::{self, LightSort as _};
 use squall_nemeses::{FaultReceipt, RecordedTargets};
 
-use super::schedule::episode::EPISODE_STEP_EVENT;
 use super::{FaultInjection, RunPlan};
 use crate::codec;
 
@@ -71,7 +71,7 @@ impl RunPlan {
         let mut plan = self.clone();
         plan.timing.storm_ms += EPISODE_REPLAY_SLACK_MS;
         let (mut start_times_ms, mut steps) = (BTreeMap::new(), Vec::new());
-        for (time_ns, mut injection) in recorded_episode_steps(history) {
+        for (time_ns, mut injection) in recorded_episode_steps(history)? {
             let at_ms = self.timing.warm_up_ms + time_ns.saturating_sub(began_ns) / NS_PER_MS;
             let at_ms = *start_times_ms.entry(injection.episode.as_ref()?.number).or_insert(at_ms);
             let end_ms = plan.timing.warm_up_ms + plan.timing.storm_ms;
@@ -148,9 +148,15 @@ fn faults_began_ns(history: &History, timeline: &Timeline) -> Option<u64> {
 }
 
 /// Returns the steps of episodes that became due, as they were planned, each with that time in ns.
-pub(crate) fn recorded_episode_steps(history: &History) -> Vec<(u64, FaultInjection)> {
-    let events = history.harness_events(EPISODE_STEP_EVENT);
-    events.filter_map(|event| Some((event.time, codec::from_value(&event.value).ok()?))).collect()
+/// Returns `None` if one of them cannot be read, as the others would be a different episode.
+pub(crate) fn recorded_episode_steps(history: &History) -> Option<Vec<(u64, FaultInjection)>> {
+    let mut steps = Vec::new();
+    for (time_ns, event) in history.events() {
+        if let HarnessEvent::EpisodeStep(step) = event {
+            steps.push((time_ns, codec::from_value(step).ok()?));
+        }
+    }
+    Some(steps)
 }
 
 /// Converts a step of an episode into an ordinary fault, with the links that it cut and the duration

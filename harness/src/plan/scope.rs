@@ -6,9 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::{Deserialize, Serialize};
-use squall_checker::check::roles::FAULT_SCOPE;
 use squall_checker::history::History;
+use squall_checker::history::mark::{FaultScope, HarnessEvent};
 use squall_nemeses::fault::partition::{PartitionFault, PartitionShape};
 use squall_nemeses::{
     ClusterLayout, DesiredState, Fault, FaultInfo, FaultMechanism, FaultSkipReason, ObservedRoles,
@@ -23,37 +22,13 @@ use crate::systems::roles::NodeRole;
 /// Separates the node from the program in a name such as `n1/etcd`.
 pub(crate) const PROGRAM_SEPARATOR: char = '/';
 
-/// The fields of a [`FaultInjection`] that limit it to a part of the cluster.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct FaultScope {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) role: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) program: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) group: Option<String>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) cut_from: Vec<String>,
-}
-
-impl FaultScope {
-    /// Returns the name of the first field that is set, or `None` for the whole cluster.
-    pub(crate) fn first_field(&self) -> Option<&'static str> {
-        let fields = [
-            ("role", self.role.is_some()),
-            ("program", self.program.is_some()),
-            ("group", self.group.is_some()),
-            ("cut_from", !self.cut_from.is_empty()),
-        ];
-        fields.into_iter().find_map(|(name, is_set)| is_set.then_some(name))
-    }
-
-    /// Returns the scopes that `history` records, by the id of their fault.
-    pub(crate) fn from_history(history: &History) -> BTreeMap<u64, FaultScope> {
-        let events = history.harness_events(FAULT_SCOPE).map(|event| &event.value);
-        events.filter_map(|it| Some((it["id"].as_u64()?, codec::from_value(it).ok()?))).collect()
-    }
+/// Returns the scopes that `history` records, by the id of their fault.
+pub(crate) fn recorded_scopes(history: &History) -> BTreeMap<u64, FaultScope> {
+    let scopes = history.events().filter_map(|(_, event)| match event {
+        HarnessEvent::FaultScope { id, scope } => Some((*id, scope.clone())),
+        _ => None,
+    });
+    scopes.collect()
 }
 
 /// Returns the name of a node's program in the desired state of a fault.

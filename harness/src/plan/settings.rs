@@ -1,10 +1,13 @@
 //! Embeds a plan in its run's history, and reads it back.
 
+use std::fmt::Display;
+
 use anyhow::Result;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use squall_checker::history::History;
-use squall_checker::history::mark::{PLANNED_FAULTS, PLANNED_OPERATIONS};
+use squall_checker::history::mark::HarnessEvent;
 
 use super::RunPlan;
 use crate::codec;
@@ -21,35 +24,44 @@ const PLAN_FORMAT_FIELD: &str = "squall_plan";
 
 const ENTRIES_PER_EVENT: usize = 200;
 
-fn read_entries<T: DeserializeOwned>(history: &History, event: &str) -> Vec<T> {
-    let parts =
-        history.harness_events(event).filter_map(|it| codec::from_value::<Vec<T>>(&it.value).ok());
-    parts.flatten().collect()
+fn write_entries<T: Serialize>(entries: &[T]) -> impl Iterator<Item = Vec<Value>> {
+    entries.chunks(ENTRIES_PER_EVENT).map(|part| part.iter().map(codec::to_value).collect())
+}
+
+fn read_entries<T: DeserializeOwned>(entries: &[Value]) -> Result<Vec<T>> {
+    entries.iter().map(|entry| codec::from_value(entry).map_err(unreadable_plan)).collect()
+}
+
+fn unreadable_plan(error: impl Display) -> anyhow::Error {
+    usage(format!("cannot read the plan stored in this history: {error}"), "")
 }
 
 impl RunPlan {
     /// Returns the harness events that hold the lists which are too long for the header.
-    pub(crate) fn history_events(&self) -> impl Iterator<Item = (&'static str, Value)> {
-        let faults = self
-            .schedule
-            .chunks(ENTRIES_PER_EVENT)
-            .map(|it| (PLANNED_FAULTS, codec::to_value(&it)));
-        let operations = self
-            .script
-            .chunks(ENTRIES_PER_EVENT)
-            .map(|it| (PLANNED_OPERATIONS, codec::to_value(&it)));
-        faults.chain(operations)
+    pub(crate) fn history_events(&self) -> impl Iterator<Item = HarnessEvent> {
+        let faults = write_entries(&self.schedule).map(HarnessEvent::PlannedFaults);
+        faults.chain(write_entries(&self.script).map(HarnessEvent::PlannedOperations))
     }
 
     /// Returns the plan that a run executed, if its history holds one.
     pub(crate) fn recorded_in(history: &History) -> Option<Result<RunPlan>> {
         let settings = history.header.as_ref()?.extra.get(PLAN_FIELD)?;
-        Some(RunPlan::from_header_settings(settings.clone()).map(|mut plan| {
-            plan.schedule = read_entries(history, PLANNED_FAULTS);
-            plan.script = read_entries(history, PLANNED_OPERATIONS);
-            plan.require_operations_tested_in(history);
-            plan
-        }))
+        Some(
+            RunPlan::from_header_settings(settings.clone())
+                .and_then(|plan| plan.with_entries_of(history)),
+        )
+    }
+
+    fn with_entries_of(mut self, history: &History) -> Result<RunPlan> {
+        for (_, event) in history.events() {
+            match event {
+                HarnessEvent::PlannedFaults(part) => self.schedule.extend(read_entries(part)?),
+                HarnessEvent::PlannedOperations(part) => self.script.extend(read_entries(part)?),
+                _ => {}
+            }
+        }
+        self.require_operations_tested_in(history);
+        Ok(self)
     }
 
     /// Returns the plan without its schedule and its script.
@@ -72,8 +84,6 @@ impl RunPlan {
         {
             fields.insert(PLAN_FORMAT_FIELD.into(), format);
         }
-        RunPlan::from_json(&settings.to_string()).map_err(|error| {
-            usage(format!("cannot read the plan stored in this history: {error}"), "")
-        })
+        RunPlan::from_json(&settings.to_string()).map_err(unreadable_plan)
     }
 }

@@ -4,7 +4,7 @@
 //! server could seem fixed because it no longer has the operation that was broken.
 
 use squall_checker::history::History;
-use squall_checker::history::parts::LEFT_OUT_WORKLOAD;
+use squall_checker::history::parts::skipped_workloads;
 
 use super::RunPlan;
 use crate::systems::SystemPlan;
@@ -26,8 +26,7 @@ impl RunPlan {
         let SystemPlan::ClusterFile(file) = &mut self.system else { return };
         file.cluster.set_skippable_operations(|operation| {
             let suffix = skipped_operation_suffix(operation.name());
-            let skipped = history.harness_events(LEFT_OUT_WORKLOAD);
-            skipped.filter_map(|it| it.value["workload"].as_str()).any(|it| it.ends_with(&suffix))
+            skipped_workloads(history).iter().any(|it| it.workload.ends_with(&suffix))
         });
     }
 }

@@ -12,18 +12,17 @@ use squall_checker::check::timeline::Timeline;
 use squall_checker::check::upgrade::UpgradeRecord;
 use squall_checker::history::History;
 use squall_checker::history::driver_events::DriverCommand;
-use squall_checker::history::mark::EndReason;
+use squall_checker::history::mark::{EndReason, HarnessEvent, PowerLoss};
 
 use super::cause::ViolationDiagnosis;
 use super::client_limits::client_limit_hints;
-use super::losses::{self, PowerLoss};
+use super::losses::{self};
 use super::outages::Outages;
 use super::quotes::NodeQuotation;
 use super::summary::setting::ConfigurationAdvice;
 use super::{Report, ReportSections};
 use crate::codec;
 use crate::plan::upgrade::versions::{RollingUpgrade, UPGRADE_FIELD};
-use crate::results::run_outcome::DISK_FULL_EVENT;
 
 /// Additional facts for a report, such as outages and power losses.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -83,7 +82,7 @@ impl ReportEvidence {
         ReportEvidence {
             run_evidence: account,
             untested: None,
-            was_disk_full: history.harness_events(DISK_FULL_EVENT).next().is_some(),
+            was_disk_full: history.has_event(|it| *it == HarnessEvent::ResultsDiskFull),
             was_not_serving: timeline
                 .injections
                 .iter()

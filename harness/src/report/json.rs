@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use squall_checker::check::evidence::RunEvidence;
 use squall_checker::check::{RuleFinding, ViolationClass};
+use squall_checker::history::mark::PowerLoss;
 use squall_checker::verdict::Verdict;
 
 use super::cause::{HistoryDamage, ViolationDiagnosis};
-use super::losses::PowerLoss;
 use super::objects::CheckedObjects;
 use super::outages::Outages;
 use super::stats::RunStats;

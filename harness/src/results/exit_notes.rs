@@ -6,11 +6,8 @@ use squall_checker::check::kinds::crash_notes;
 use squall_checker::check::timeline::Timeline;
 use squall_checker::escape::printable;
 use squall_checker::history::History;
+use squall_checker::history::mark::HarnessEvent;
 use squall_checker::seconds::seconds;
-
-/// The `f` of the harness event that records a restart after a node or service has exited by
-/// itself. It has a `name` only after the set-up.
-pub(crate) const SERVICE_RESTART_EVENT: &str = "service-restart";
 
 const QUOTE_CHARS_MAX: usize = 200;
 
@@ -36,11 +33,14 @@ impl Restarts {
 
 fn restarts_by_name(history: &History) -> BTreeMap<String, Restarts> {
     let mut by_name = BTreeMap::new();
-    for event in history.harness_events(SERVICE_RESTART_EVENT) {
-        let text = |field: &str| Some(printable(event.value[field].as_str()?, QUOTE_CHARS_MAX));
-        let Some((name, reason)) = text("name").zip(text("why")) else { continue };
-        let first = Restarts { count: 0, first_ns: event.time, reason, log_line: text("said") };
-        by_name.entry(name).or_insert(first).count += 1;
+    let quote = |text: &str| printable(text, QUOTE_CHARS_MAX);
+    for (first_ns, event) in history.events() {
+        let HarnessEvent::ServiceRestart { name: Some(name), why, said, .. } = event else {
+            continue;
+        };
+        let log_line = said.as_deref().map(quote);
+        let first = Restarts { count: 0, first_ns, reason: quote(why), log_line };
+        by_name.entry(quote(name)).or_insert(first).count += 1;
     }
     by_name
 }

@@ -9,9 +9,6 @@ use squall_checker::verdict::Verdict;
 use super::failure_key::FailureKey;
 use super::saved_verdict::{SavedVerdict, read_last_error_line};
 
-/// The harness event of a run that ended because the disk with its directory was full.
-pub(crate) const DISK_FULL_EVENT: &str = "results-disk-full";
-
 /// How a run ended. A run that ended badly may have found violations too.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]

@@ -1,6 +1,6 @@
 //! Stops a run at a violation that a node or a driver reports itself, for `--stop-on-violation`.
 
-use squall_checker::history::mark::HarnessObservation;
+use squall_checker::history::mark::HarnessEvent;
 
 use super::lifeline::{RunStopReason, StopSignal};
 use super::record::RecorderHandle;
@@ -17,7 +17,7 @@ impl ViolationAlarm {
         if self.stop_signal.reason().is_some() {
             return;
         }
-        self.history.record_finding(HarnessObservation::Violation {
+        self.history.record(HarnessEvent::Violation {
             key: None,
             operations: Vec::new(),
             completed_ns: self.history.clock().now_ns(),

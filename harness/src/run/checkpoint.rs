@@ -15,7 +15,8 @@ use squall_checker::check::final_state::{
     end_at_checkpoint, lost_keys, may_have_unsettled_keys, unsettled_keys,
 };
 use squall_checker::history::History;
-use squall_checker::history::checkpoints::{CHECKPOINT_EVENT, CheckpointRecord};
+use squall_checker::history::checkpoints::CheckpointRecord;
+use squall_checker::history::mark::HarnessEvent;
 use squall_workloads::{StoreRequest, TransactionWorkloadKind};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -23,7 +24,7 @@ use super::final_reads::ReadRound;
 use super::phases::ClusterRun;
 use crate::client::final_reads::NodeFinalReads;
 use crate::plan::FinalReadGenerator;
-use crate::{codec, tasks};
+use crate::tasks;
 
 /// The pause between two rounds of reads doubles from the first of these to the second.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
@@ -108,7 +109,7 @@ impl ClusterRun {
         if let CheckpointPurpose::Stage { paused_ns } = purpose {
             record.paused_ns = Some(paused_ns);
         }
-        pool.history.record_info(CHECKPOINT_EVENT.into(), codec::to_value(&record));
+        pool.history.record(HarnessEvent::Checkpoint(record.clone()));
         let is_in_time = limits.is_in_time && !has_waited && began.elapsed() < limits.timeout;
         Ok(CheckpointOutcome { record, is_in_time })
     }

@@ -5,10 +5,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use anyhow::Context;
-use serde_json::json;
-use squall_checker::history::checkpoints::READS_SINCE_FIELD;
-use squall_checker::history::parts::{LEFT_OUT_WORKLOAD, SkippedWorkload};
-use squall_checker::history::responses::CLIENT_NOTE_EVENT;
+use squall_checker::history::mark::{HarnessEvent, SkippedWorkload};
 use squall_nemeses::Capability;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -27,7 +24,6 @@ use super::lifeline::{RunStopReason, StopSignal};
 use super::metrics;
 use super::stall::StallMeter;
 use crate::client::NodeSelector;
-use crate::codec;
 use crate::plan::FinalReadGenerator;
 use crate::plan::listings::ListingGenerator;
 use crate::plan::skippable::skipped_operation_suffix;
@@ -86,7 +82,9 @@ impl ClientPool {
         (switch, alarm): (StopSignal, Option<ViolationAlarm>),
     ) -> anyhow::Result<ClientPool> {
         let (history, failure) = (recorder.handle(), recorder.subscribe_to_failure());
-        plan.history_events().for_each(|(name, part)| history.record_info(name.into(), part));
+        for event in plan.history_events() {
+            history.record(event);
+        }
         plan.upgrade.iter().for_each(|_| history.track_written_keys());
         if plan.system.settings().is_from_cluster_file() {
             history.track_responses();
@@ -126,11 +124,11 @@ impl ClientPool {
         info!(phase = name, "phase");
         self.phase.send_replace(name);
         self.stall.record_longest_stall_of_phase();
-        let mut phase = json!({ "name": name });
-        if let (FINAL_PHASE, Some(since_ns)) = (name, self.lossy_checkpoint_ns.get()) {
-            phase[READS_SINCE_FIELD] = json!(since_ns);
-        }
-        self.history.record_info("phase".into(), phase);
+        let reads_since_ns = match name {
+            FINAL_PHASE => self.lossy_checkpoint_ns.get().copied(),
+            _ => None,
+        };
+        self.history.record(HarnessEvent::Phase { name: name.into(), reads_since_ns });
     }
 
     /// Prepares the system for each of the run's workloads. `n_clients` is the number of clients
@@ -158,7 +156,7 @@ impl ClientPool {
         begun.await.unwrap_or_else(|panic| Err(panic.into()))?;
         if let Some(note) = system.probe_for_surprises(members).await {
             stdout::print_note(&format!("warning: {note}"));
-            self.history.record_info(CLIENT_NOTE_EVENT.into(), note.into());
+            self.history.record(HarnessEvent::ClientNote(note));
         }
         // The client self-test runs without load and does not need the other workloads.
         if n_clients > 0 {
@@ -206,7 +204,7 @@ impl ClientPool {
     fn record_skipped_workloads(&self, mut skipped: Vec<SkippedWorkload>) {
         for record in &mut skipped {
             record.reason = Vec::from_iter(record.reason.split_whitespace()).join(" ");
-            self.history.record_info(LEFT_OUT_WORKLOAD.into(), codec::to_value(record));
+            self.history.record(HarnessEvent::LeftOutWorkload(record.clone()));
         }
         let Some(SkippedWorkload { workload, reason }) = skipped.first() else { return };
         let others = Vec::from_iter(skipped[1..].iter().map(|it| &*it.workload)).join(", ");

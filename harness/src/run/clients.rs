@@ -7,8 +7,7 @@ mod listing;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde_json::json;
-use squall_checker::history::sessions::SESSION_EVENT;
+use squall_checker::history::mark::HarnessEvent;
 use squall_workloads::{
     ClientOutcome, OperationError, RequestGenerator, RequestResult, RequestStep, RetryPolicy,
     StoreRequest, TransactionPurpose,
@@ -21,13 +20,10 @@ pub(crate) use crate::client::fail_indeterminate_read;
 use crate::client::raw_exchange::{RawExchange, cut_body_outcome};
 use crate::client::{AttemptDecision, ClientOperationTracker};
 pub use crate::client::{ClientIndex, ClientStats};
-use crate::report::cause::REDIRECT_EVENT;
 use crate::run::load_gate::LoadGate;
 use crate::run::record::line::fits_in_line;
 use crate::run::record::{RecorderGone, RecorderHandle};
-use crate::systems::cluster_file::{
-    CLIENT_CRASH_EVENT, CLIENT_ENDED, CLIENT_SHORTAGE_EVENT, NO_PROCESS_READY,
-};
+use crate::systems::cluster_file::{CLIENT_ENDED, NO_PROCESS_READY};
 
 /// How long an operation may be retried, as a multiple of the operation timeout.
 const RETRY_WINDOW_TIMEOUTS: u64 = 3;
@@ -139,7 +135,7 @@ impl ClientDriver {
         });
         if prepared.as_ref().is_err_and(is_shortage) {
             let process = self.retry_state.process();
-            self.history.record_info(CLIENT_SHORTAGE_EVENT.into(), json!({ "process": process }));
+            self.history.record(HarnessEvent::ClientShortage { process });
         }
         if prepared.is_err() {
             self.client.abandon();
@@ -161,8 +157,7 @@ impl ClientDriver {
             && (serial == last_serial) != (process == last_process)
         {
             let continues = (serial == last_serial).then_some(last_process);
-            let event = json!({ "process": process, "continues": continues });
-            self.history.record_info(SESSION_EVENT.into(), event);
+            self.history.record(HarnessEvent::Session { process, continues });
         }
     }
 
@@ -195,14 +190,17 @@ impl ClientDriver {
                 pending.set_answering_node(self.client.node());
             }
             if let Some((from, to)) = self.last_redirect() {
-                let redirect = json!({ "operation": operation, "from": from, "to": to });
-                history.record_info(REDIRECT_EVENT.into(), redirect);
+                history.record(HarnessEvent::Redirect {
+                    operation,
+                    from: from.to_string(),
+                    to: to.to_string(),
+                });
             }
             if let ClientOutcome::Unknown(error) | ClientOutcome::Failed(error) = &outcome
                 && error.message.starts_with(CLIENT_ENDED)
             {
                 let process = self.retry_state.process();
-                history.record_info(CLIENT_CRASH_EVENT.into(), json!({ "process": process }));
+                history.record(HarnessEvent::ClientCrash { process });
             }
             let elapsed_ns = returned_ns.saturating_sub(first_ns);
             match self.retry_state.record_attempt(request, outcome, was_prepared, elapsed_ns) {

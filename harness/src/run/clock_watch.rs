@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use squall_checker::history::mark::HarnessObservation;
+use squall_checker::history::mark::HarnessEvent;
 use squall_nemeses::clock::{ClockBypasses, count_bypasses};
 
 use crate::run::cluster::NodeCluster;
@@ -31,7 +31,7 @@ pub(super) async fn check_clock_faults_reach_nodes(
         .collect();
     for watch in watches {
         if let Ok(Some(finding)) = watch.await {
-            history.record_finding(finding);
+            history.record(finding);
         }
     }
 }
@@ -39,7 +39,7 @@ pub(super) async fn check_clock_faults_reach_nodes(
 async fn check_clock_faults_reach_node(
     cluster: Arc<NodeCluster>,
     member: Member,
-) -> Option<HarnessObservation> {
+) -> Option<HarnessEvent> {
     let clocks = cluster.clocks()?;
     let init_pid = cluster.target(&member.id).init_pid?;
     let page = clocks.path(&member.id);
@@ -58,7 +58,7 @@ async fn check_clock_faults_reach_node(
         Err(panic) => (ClockBypasses::default(), Some(panic.to_string())),
     };
     clocks.record_host_clock_reads(&member.id, bypass.clone());
-    Some(HarnessObservation::ClockWatch {
+    Some(HarnessEvent::ClockWatch {
         monotonic_offset_s: clocks.monotonic_offset_s(&member.id),
         node: member.id,
         n_past: bypass.n_reads,

@@ -4,8 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde_json::json;
-use squall_checker::check::DROPPED_KEYS;
+use squall_checker::history::mark::HarnessEvent;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -45,12 +44,14 @@ impl DroppedKeyWatch {
                     let dropped = match (&count, &last) {
                         (Some(now), last) => now.dropped_since(last.as_ref()).zip(Some(now.cause)),
                         // The server has taken its last evictions with it.
-                        (None, Some(last)) if is_last && last.is_nearly_full => Some((0, last.cause)),
+                        (None, Some(last)) if is_last && last.is_nearly_full => {
+                            Some((0, last.cause))
+                        }
                         (None, _) => None,
                     };
                     if let Some((keys, cause)) = dropped {
-                        let event = json!({ "node": node.id, "cause": cause, "keys": keys, "since_ns": since_ns });
-                        history.record_info(DROPPED_KEYS.into(), event);
+                        let node = node.id.clone();
+                        history.record(HarnessEvent::DroppedKeys { node, cause, keys, since_ns });
                     }
                     if let Some(count) = count {
                         is_last |= count.total.is_none();

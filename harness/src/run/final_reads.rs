@@ -6,10 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use litemap::LiteMap;
-use serde_json::json;
-use squall_checker::check::evidence::REDIRECTED_READ;
-use squall_checker::history::mark::REFUSED;
-use squall_checker::history::sessions::SESSION_EVENT;
+use squall_checker::history::mark::{HarnessEvent, REFUSED};
 use squall_workloads::{ClientOutcome, OperationError, RetryPolicy, StoreRequest};
 use tokio::task::JoinSet;
 
@@ -146,8 +143,7 @@ impl ReadRound<'_> {
         let index = pool.plan.workload.clients() + row * pool.plan.system.nodes() + position;
         let is_new = pool.used_readers.lock().expect("no holder of this lock panics").insert(index);
         if !is_new {
-            pool.history
-                .record_info(SESSION_EVENT.into(), json!({ "process": index, "continues": null }));
+            pool.history.record(HarnessEvent::Session { process: index.into(), continues: None });
         }
         let client = cluster.system().client(cluster.member(node), &format!("final-{index}"));
         let settings = DriverSettings {
@@ -181,7 +177,10 @@ impl FinalReader {
             && !self.has_recorded_redirect
         {
             self.has_recorded_redirect = true;
-            self.history.record_info(REDIRECTED_READ.into(), json!({ "node": node, "to": to }));
+            self.history.record(HarnessEvent::RedirectedRead {
+                node: node.to_string(),
+                to: to.to_string(),
+            });
         }
         Ok(outcome)
     }

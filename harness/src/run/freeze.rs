@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use squall_checker::history::mark::HarnessObservation;
+use squall_checker::history::mark::HarnessEvent;
 use squall_checker::sorting::LightSort as _;
 use squall_nemeses::process;
 use tokio::task::JoinSet;
@@ -104,7 +104,7 @@ pub(super) async fn freeze_all(
         let Ok((node, paused)) = stopped else { continue };
         match paused {
             Ok(paused) => {
-                history.record_finding(HarnessObservation::Frozen {
+                history.record(HarnessEvent::Frozen {
                     node: node.node.clone(),
                     ok: paused.ok,
                     init_pid: node.init_pid,

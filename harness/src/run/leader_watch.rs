@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde_json::json;
-use squall_checker::check::evidence::{LEADER_CLAIM, LEADER_WATCH};
+use squall_checker::history::mark::HarnessEvent;
 use squall_nemeses::Capability;
 use tokio::task::JoinSet;
 
@@ -35,9 +34,8 @@ impl LeaderWatch {
         }
         let settings = plan.system.settings();
         let takes_over_ms = settings.recovery_times().map(|it| it.failover_ms).filter(|ms| *ms > 0);
-        let watch =
-            json!({ "takes_over_ms": takes_over_ms, "described": settings.is_from_cluster_file() });
-        history.record_info(LEADER_WATCH.into(), watch);
+        let described = settings.is_from_cluster_file();
+        history.record(HarnessEvent::LeaderWatch { takes_over_ms, described });
         let mut tasks = JoinSet::new();
         let roles = plan.system.roles();
         for node in nodes {
@@ -63,7 +61,7 @@ async fn watch_node(
     loop {
         let leads = is_running(&node.id) && matches!(system.is_leader(&node).await, Ok(Some(true)));
         if recorded.replace(leads) != Some(leads) {
-            history.record_info(LEADER_CLAIM.into(), json!({ "node": node.id, "leads": leads }));
+            history.record(HarnessEvent::LeaderClaim { node: node.id.clone(), leads, group: None });
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -82,8 +80,11 @@ async fn watch_groups(
             groups.extend(system.led_groups(&node).await);
         }
         for group in groups.symmetric_difference(&recorded) {
-            let claim = json!({ "node": node.id, "leads": groups.contains(group), "group": group });
-            history.record_info(LEADER_CLAIM.into(), claim);
+            history.record(HarnessEvent::LeaderClaim {
+                node: node.id.clone(),
+                leads: groups.contains(group),
+                group: Some(group.clone()),
+            });
         }
         recorded = groups;
         tokio::time::sleep(POLL_INTERVAL).await;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use squall_checker::history::mark::HarnessObservation;
+use squall_checker::history::mark::HarnessEvent;
 use squall_checker::sorting;
 use tokio::task::JoinHandle;
 
@@ -62,7 +62,7 @@ impl MetricsCollector {
             all.entry(node).or_default().extend(counters);
         }
         for (node, counters) in all {
-            history.record_finding(HarnessObservation::Counters { node, counters });
+            history.record(HarnessEvent::Counters { node, counters });
         }
     }
 }
@@ -73,7 +73,7 @@ pub(super) fn record_client_counters(
     reconnections: u64,
     succeeded_after_retry: u64,
 ) {
-    history.record_finding(HarnessObservation::Counters {
+    history.record(HarnessEvent::Counters {
         node: "clients".into(),
         counters: sorting::collect_map([
             // Stored histories have this name.

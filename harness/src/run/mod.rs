@@ -51,7 +51,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
-use squall_checker::history::mark::{EndReason, HarnessObservation};
+use squall_checker::history::mark::{EndReason, HarnessEvent};
 use tokio::sync::watch;
 use tracing::info;
 
@@ -69,7 +69,6 @@ use self::trace_watch::RaftTraceMonitor;
 use crate::codec;
 use crate::plan::RunPlan;
 use crate::plan::upgrade::versions::RollingUpgrade;
-use crate::results::run_outcome::DISK_FULL_EVENT;
 use crate::results::{RunDirectory, versioned_json};
 use crate::run::clocks::NodeClocks;
 use crate::run::cluster::NodeCluster;
@@ -387,7 +386,7 @@ async fn close_history(
     if ended == Err(RunStopReason::DiskFull)
         || (ended.is_err() && cluster::is_disk_full(run_dir.root()))
     {
-        recorder.handle().record_info(DISK_FULL_EVENT.into(), true.into());
+        recorder.handle().record(HarnessEvent::ResultsDiskFull);
     }
     let (reason, detail) = match ended {
         Ok(()) => (EndReason::Complete, None),
@@ -405,7 +404,7 @@ async fn close_history(
     };
     recorder.handle().record_response_forms();
     info!(?reason, ?detail, "end");
-    recorder.handle().record_finding(HarnessObservation::End { reason, detail });
+    recorder.handle().record(HarnessEvent::End { reason, detail });
     let recorded = tasks::run_blocking(move || recorder.close())
         .await
         .context("cannot close the history file")?;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use squall_checker::escape::printable;
-use squall_checker::history::mark::HarnessObservation;
+use squall_checker::history::mark::HarnessEvent;
 use squall_checker::online::{OnlineRegisterChecker, OnlineViolation};
 use squall_checker::transactions::online::OnlineTxnChecker;
 use squall_checker::transactions::{IsolationLevel, IsolationViolation};
@@ -179,7 +179,7 @@ impl OnlineCheckWorker {
                 }
             }
             for left in online.take_abandoned_keys() {
-                self.record_finding(HarnessObservation::NotCheckedOnline {
+                self.record(HarnessEvent::NotCheckedOnline {
                     key: left.key.map(|key| key.to_string()),
                     reason: left.reason,
                 });
@@ -192,7 +192,7 @@ impl OnlineCheckWorker {
 
     fn report_register_violation(&self, violation: &OnlineViolation) {
         let operations = violation.certificate.operations();
-        let reported_ns = self.record_finding(HarnessObservation::Violation {
+        let reported_ns = self.record(HarnessEvent::Violation {
             key: violation.key.as_deref().map(str::to_owned),
             operations: operations.into_iter().map(|index| index as u64).collect(),
             completed_ns: violation.completed_ns,
@@ -214,7 +214,7 @@ impl OnlineCheckWorker {
     }
 
     fn report_isolation_violation(&self, violation: &IsolationViolation, time_ns: u64) {
-        let reported_ns = self.record_finding(HarnessObservation::Violation {
+        let reported_ns = self.record(HarnessEvent::Violation {
             key: None,
             operations: Vec::new(),
             completed_ns: time_ns,
@@ -235,15 +235,12 @@ impl OnlineCheckWorker {
             "the online checker stopped: {why}; the full history will be checked at the end of \
              the run"
         ));
-        self.record_finding(HarnessObservation::NotCheckedOnline {
-            key: None,
-            reason: why.to_owned(),
-        });
+        self.record(HarnessEvent::NotCheckedOnline { key: None, reason: why.to_owned() });
     }
 
     /// Records a finding and returns its timestamp, or `None` if the history has already ended.
-    fn record_finding(&self, finding: HarnessObservation) -> Option<u64> {
+    fn record(&self, finding: HarnessEvent) -> Option<u64> {
         let is_finished = self.is_finished.lock().expect("no holder of this lock panics");
-        (!*is_finished).then(|| self.history.record_finding(finding))
+        (!*is_finished).then(|| self.history.record(finding))
     }
 }

@@ -4,9 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use squall_checker::check::evidence::WITHOUT_CLIENTS;
-use squall_checker::check::serving::NEED_NOT_SERVE;
-use squall_checker::history::mark::UNFINISHED_SCRIPT;
+use squall_checker::history::mark::HarnessEvent;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::info;
@@ -165,7 +163,7 @@ impl ClusterRun {
             .service
             .start_recovery(&|node| cluster.is_running(node) && exempt.iter().all(|it| it != node));
         if !exempt.is_empty() {
-            pool.history.record_info(NEED_NOT_SERVE.into(), exempt.into());
+            pool.history.record(HarnessEvent::NodesThatNeedNotServe(exempt));
         }
         self.wait_for_services().await;
         let mut limits = self.record_readiness("recovery").await;
@@ -185,7 +183,7 @@ impl ClusterRun {
         if !is_load_paused && let Err(unmet) = evidence.wait_until(deadline).await {
             info!(%unmet, "the store has not recovered");
             if unmet == UnmetNeed::Script {
-                pool.history.record_info(UNFINISHED_SCRIPT.into(), true.into());
+                pool.history.record(HarnessEvent::UnfinishedScript);
             }
         }
         probes_succeed.await;
@@ -206,7 +204,7 @@ impl ClusterRun {
         let serving = self.members_serving_clients();
         without_clients.retain(|node| serving.iter().all(|it| it.id != *node));
         if !without_clients.is_empty() {
-            self.pool.history.record_info(WITHOUT_CLIENTS.into(), without_clients.into());
+            self.pool.history.record(HarnessEvent::NodesWithoutClients(without_clients));
         }
         load.feeds.start_draining();
         let reads = self.read_everything(

@@ -1,9 +1,10 @@
 //! Acts on what the relay of a run without the sandbox observes.
 
+use std::collections::HashSet;
+use std::mem::discriminant;
 use std::time::Duration;
 
-use serde_json::json;
-use squall_checker::history::mark::{DISTORTION, OUTSIDE_WRITE};
+use squall_checker::history::mark::HarnessEvent;
 use squall_nemeses::relay::LoopbackRelay;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -29,14 +30,13 @@ impl RelayWatch {
     ) -> RelayWatch {
         let (end, mut ended) = oneshot::channel();
         let task = tasks::spawn(async move {
-            let mut recorded: Vec<&str> = Vec::new();
+            let mut recorded = HashSet::new();
             let mut is_last = false;
             while !is_last {
                 is_last = tokio::time::timeout(POLL_INTERVAL, &mut ended).await.is_ok();
-                for (name, event) in describe_observations(relay) {
-                    if !recorded.contains(&name) {
-                        recorded.push(name);
-                        history.record_info(name.into(), event);
+                for event in describe_observations(relay) {
+                    if recorded.insert(discriminant(&event)) {
+                        history.record(event);
                     }
                 }
                 if let Some(failure) = relay.observations().failure {
@@ -54,15 +54,13 @@ impl RelayWatch {
     }
 }
 
-fn describe_observations(relay: &LoopbackRelay) -> Vec<(&'static str, serde_json::Value)> {
+fn describe_observations(relay: &LoopbackRelay) -> Vec<HarnessEvent> {
     let seen = relay.observations();
     let mut events = Vec::new();
     let mut distortion = seen.failure;
     if let Some((node, path)) = seen.outside_writes.first_key_value() {
-        events.push((
-            OUTSIDE_WRITE,
-            json!({"node": node, "path": hide_in_file(&path.to_string_lossy())}),
-        ));
+        let path = hide_in_file(&path.to_string_lossy()).to_string();
+        events.push(HarnessEvent::OutsideWrite { node: node.to_string(), path });
         if let Some((node, path)) = seen.foreign_file {
             distortion.get_or_insert(format!(
                 "without the sandbox, {node} found data of another node or run in {}; keep the \
@@ -71,8 +69,11 @@ fn describe_observations(relay: &LoopbackRelay) -> Vec<(&'static str, serde_json
             ));
         }
     }
-    events.extend(
-        distortion.map(|it| (DISTORTION, json!({"since_ns": 0, "reason": hide_in_file(&it)}))),
-    );
+    if let Some(reason) = distortion {
+        events.push(HarnessEvent::Distortion {
+            since_ns: 0,
+            reason: hide_in_file(&reason).to_string(),
+        });
+    }
     events
 }

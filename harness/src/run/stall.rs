@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use squall_checker::history::mark::HarnessObservation;
+use squall_checker::history::mark::HarnessEvent;
 
 use crate::run::record::RecorderHandle;
 
@@ -39,7 +39,7 @@ struct StallMeterState {
 impl StallMeterState {
     fn record_worst_stall(&self, history: &RecorderHandle) {
         let worst_ms = self.worst_ns.swap(0, Ordering::Relaxed) / NS_PER_MS;
-        history.record_finding(HarnessObservation::Stall { worst_ms });
+        history.record(HarnessEvent::Stall { worst_ms });
     }
 }
 

@@ -9,7 +9,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use squall_checker::history::mark::{HarnessObservation, OUT_OF_REACH, SHARED_OUT_OF_REACH};
+use squall_checker::history::mark::{HarnessEvent, OUT_OF_REACH, SHARED_OUT_OF_REACH};
 
 use crate::hash::sha256;
 use crate::results::RunDirectory;
@@ -90,7 +90,7 @@ impl FileBaseline {
         });
         for (node, counters) in found.await.unwrap_or_default() {
             if !counters.is_empty() {
-                history.record_finding(HarnessObservation::Counters { node, counters });
+                history.record(HarnessEvent::Counters { node, counters });
             }
         }
     }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use litemap::LiteMap;
 use serde_json::{Value, json};
-use squall_checker::history::mark::{FaultStageEvent, HarnessObservation, InjectionStage};
+use squall_checker::history::mark::{FaultStageEvent, HarnessEvent, InjectionStage};
 use squall_checker::sorting;
 use squall_nemeses::clock::ClockTrajectory;
 use squall_nemeses::{
@@ -305,7 +305,7 @@ impl<S: SimStore> SimRun<'_, S> {
             if self.cluster.is_up(at) {
                 self.cluster.kill(at);
                 self.reset_connections(at);
-                self.record_finding(&HarnessObservation::Exit {
+                self.record(&HarnessEvent::Exit {
                     node: name.clone(),
                     expected: true,
                     status: "killed by a simulated power loss".into(),

@@ -3,12 +3,12 @@
 use squall_checker::history::History;
 use squall_checker::history::build::HistoryBuilder;
 use squall_checker::history::event::HistoryEvent;
-use squall_checker::history::mark::{FaultStageEvent, HarnessObservation, HistoryHeader};
+use squall_checker::history::mark::{FaultStageEvent, HarnessEvent, HistoryHeader};
 use squall_checker::history::write::{OperationLine, write_event, write_header, write_operation};
 use squall_node::sim::RunDigest;
 use squall_workloads::{ClientOutcome, ObservedValue, StoreRequest};
 
-use crate::run::record::line::{non_client_event, operation_line, split_name_and_value, to_json};
+use crate::run::record::line::operation_line;
 use crate::run::record::transaction;
 
 /// Builds the history of a simulated run.
@@ -144,21 +144,14 @@ impl SimRecorder {
         }
     }
 
-    pub(super) fn record_finding(&mut self, time_ns: u64, finding: &HarnessObservation) {
+    pub(super) fn record(&mut self, time_ns: u64, event: &HarnessEvent) {
         let index = self.next_index();
-        let (f, value) = split_name_and_value(finding);
-        self.push_event(non_client_event(index, time_ns, "harness", f, value));
+        self.push_event(HistoryEvent::from_harness(index, time_ns, event));
     }
 
     pub(super) fn record_fault_stage(&mut self, time_ns: u64, kind: &str, stage: &FaultStageEvent) {
         let index = self.next_index();
-        self.push_event(non_client_event(
-            index,
-            time_ns,
-            "nemesis",
-            kind.to_owned(),
-            to_json(stage),
-        ));
+        self.push_event(HistoryEvent::from_nemesis(index, time_ns, kind, stage));
     }
 
     pub(super) fn finish(self) -> SimRecording {

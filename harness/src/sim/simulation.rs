@@ -6,7 +6,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use squall_checker::history::History;
-use squall_checker::history::mark::{EndReason, HarnessObservation};
+use squall_checker::history::mark::{EndReason, HarnessEvent};
 use squall_checker::sorting;
 use squall_node::members::{NodeIndex, SharedStr};
 use squall_node::sim::{
@@ -175,8 +175,8 @@ impl<S: SimStore> SimRun<'_, S> {
         self.cluster.schedule_timer(at_ns, self.timers.len() as u64 - 1);
     }
 
-    pub(super) fn record_finding(&mut self, finding: &HarnessObservation) {
-        self.recorder.record_finding(self.cluster.now_ns(), finding);
+    pub(super) fn record(&mut self, event: &HarnessEvent) {
+        self.recorder.record(self.cluster.now_ns(), event);
     }
 
     fn node_name(&self, at: NodeIndex) -> String {
@@ -184,7 +184,7 @@ impl<S: SimStore> SimRun<'_, S> {
     }
 
     fn record_phase_start(&mut self, name: &str) {
-        self.record_finding(&HarnessObservation::Phase { name: name.into() });
+        self.record(&HarnessEvent::phase(name));
     }
 
     fn start(&mut self) {
@@ -296,7 +296,7 @@ impl<S: SimStore> SimRun<'_, S> {
     }
 
     fn on_node_exit(&mut self, node: NodeIndex, reason: &str) {
-        self.record_finding(&HarnessObservation::Exit {
+        self.record(&HarnessEvent::Exit {
             node: self.node_name(node),
             expected: false,
             status: format!("exit status {}", exit::HARNESS_ERROR),
@@ -308,7 +308,7 @@ impl<S: SimStore> SimRun<'_, S> {
     /// Records whether a node is ready. A simulated node is ready whenever it is running.
     fn record_node_readiness(&mut self, node: NodeIndex, phase: &str) {
         let ok = self.cluster.is_up(node) && !self.cluster.is_paused(node);
-        self.record_finding(&HarnessObservation::Ready {
+        self.record(&HarnessEvent::Ready {
             node: self.node_name(node),
             at: phase.into(),
             ok,
@@ -377,11 +377,11 @@ impl<S: SimStore> SimRun<'_, S> {
 
     fn finish(mut self) -> SimOutput {
         let succeeded = self.clients.iter().map(|client| client.n_succeeded_after_retry()).sum();
-        self.record_finding(&HarnessObservation::Counters {
+        self.record(&HarnessEvent::Counters {
             node: "clients".into(),
             counters: sorting::collect_map([("retried_ok".into(), succeeded)]),
         });
-        self.record_finding(&HarnessObservation::End { reason: EndReason::Complete, detail: None });
+        self.record(&HarnessEvent::End { reason: EndReason::Complete, detail: None });
         let mut digest: RunDigest = self.cluster.digest();
         let recording = self.recorder.finish();
         digest.update(&recording.digest);

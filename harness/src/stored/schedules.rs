@@ -7,7 +7,7 @@ use squall_nemeses::FaultReceipt;
 
 use crate::codec;
 use crate::plan::replay::{NS_PER_MS, recorded_episode_steps};
-use crate::plan::scope::FaultScope;
+use crate::plan::scope::recorded_scopes;
 use crate::plan::{FaultInjection, RunPlan};
 
 impl RunPlan {
@@ -15,12 +15,16 @@ impl RunPlan {
     /// faults that cannot be read.
     pub(crate) fn infer_schedule(&mut self, history: &History, timeline: &Timeline) -> Vec<String> {
         let restart_ns = timeline.last_restart_ns();
-        let mut scopes = FaultScope::from_history(history);
+        let mut scopes = recorded_scopes(history);
+        let mut unread = Vec::new();
         let steps = recorded_episode_steps(history);
+        if steps.is_none() {
+            unread.push("a step of an episode".to_owned());
+        }
+        let steps = steps.unwrap_or_default();
         // The plan's stages repeat the faults that belong to them.
         let upgrade = UpgradeRecord::from_history(history).filter(|_| self.upgrade.is_some());
         let ids = ..upgrade.map_or(u64::MAX, |it| it.first_fault);
-        let mut unread = Vec::new();
         for injected in timeline.injected().filter(|it| ids.contains(&it.id)) {
             let fault = injected.asked.as_ref().and_then(|it| codec::from_value(it).ok());
             let receipt: Option<FaultReceipt> =

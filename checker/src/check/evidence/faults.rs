@@ -6,10 +6,10 @@ use std::collections::BTreeSet;
 
 use super::{EvidenceCheckInputs, NAME_CHARS_MAX, NAMES_MAX, RunEvidence};
 use crate::check::fault_remarks::{FaultRemark, NEEDS_FUSE};
-use crate::check::roles::{RecordedFaultScope, RecordedRole, timeline_with_scopes};
+use crate::check::roles::{RecordedRole, timeline_with_scopes};
 use crate::check::timeline::{InjectionRecord, Timeline};
 use crate::check::{fault_notes, idle, rare_states};
-use crate::history::mark::TRANSLATED_FAULTS;
+use crate::history::mark::{FaultScope, TRANSLATED_FAULTS};
 use crate::history::mark::{OUT_OF_REACH, SHARED_OUT_OF_REACH};
 
 /// Reports user-defined faults whose command (from the cluster file) failed or hung. Such a fault
@@ -141,7 +141,7 @@ pub(super) fn check_faults_reach_roles(
 ) {
     let reaches = |fault: &InjectionRecord, role: &RecordedRole| {
         let Some(receipt) = &fault.resolved else { return false };
-        let scope = RecordedFaultScope::from_receipt(receipt);
+        let scope = FaultScope::from_receipt(receipt);
         if let Some(aimed_at) = scope.role {
             return aimed_at == role.name || scope.cut_from.contains(&role.name);
         }

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use super::{EvidenceCheckInputs, RunEvidence};
 use crate::check::upgrade::{
-    FORCED_STOP_REMEDY, UpgradeOutage, UpgradeRecord, describe_stage_limit,
+    FORCED_STOP_REMEDY, UpgradeRecord, describe_outage_limits, describe_stage_limit,
 };
+use crate::history::mark::UpgradeOutage;
 
 const REMEDY: &str = "look for the cause in the node logs";
 
@@ -44,7 +45,7 @@ pub(super) fn check_upgrade(context: &EvidenceCheckInputs<'_>, evidence: &mut Ru
         match is_dispensable(outage) {
             true => evidence.record_missing_essential_evidence(
                 message,
-                format!("{REMEDY}; {}", outage.describe_limits()),
+                format!("{REMEDY}; {}", describe_outage_limits(outage)),
             ),
             false => evidence.record_untested(
                 format!("writes while {nodes} was down (none was acknowledged)"),

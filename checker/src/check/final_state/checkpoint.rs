@@ -6,30 +6,28 @@
 use std::collections::BTreeSet;
 use std::iter::once;
 
-use serde_json::json;
-
 use super::{
     DURABLE, FinalStateDuty, WorkloadAudit, audited_workloads, flag, forbids_lost_updates,
 };
 use crate::check::DroppedKeys;
-use crate::history::History;
-use crate::history::checkpoints::READS_SINCE_FIELD;
+use crate::history::event::HistoryEvent;
+use crate::history::mark::{EndReason, HarnessEvent};
+use crate::history::{History, NonClientEvent};
 use crate::invariants;
 
 /// Makes the `history` of an unfinished run end as if the reads since `began_ns` were its final reads.
 pub fn end_at_checkpoint(history: &mut History, began_ns: u64) {
-    let Some(phase) = history.marks.iter().rfind(|it| it.is_phase_or_end()).cloned() else {
-        return;
+    let is_phase_or_end = |mark: &&NonClientEvent| {
+        matches!(mark.harness_event(), Some(HarnessEvent::Phase { .. } | HarnessEvent::End { .. }))
     };
+    let Some(last) = history.marks.iter().rfind(is_phase_or_end).cloned() else { return };
     let events = [
-        ("phase", json!({ "name": "final", READS_SINCE_FIELD: began_ns })),
-        ("end", json!({ "reason": "complete" })),
+        HarnessEvent::Phase { name: "final".into(), reads_since_ns: Some(began_ns) },
+        HarnessEvent::End { reason: EndReason::Complete, detail: None },
     ];
-    for (f, value) in events {
-        let mut mark = phase.clone();
-        mark.event.f = f.into();
-        mark.event.value = value;
-        history.marks.push(mark);
+    for event in &events {
+        let event = HistoryEvent::from_harness(last.event.index, last.event.time, event);
+        history.marks.push(NonClientEvent::new(last.line, event));
     }
 }
 

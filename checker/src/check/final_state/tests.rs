@@ -6,6 +6,9 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::check::{CheckResult, NodeTraceAvailability, check_history};
+use crate::history::event::HistoryEvent;
+use crate::history::mark::{EndReason, HarnessEvent};
+use crate::history::{Marks, NonClientEvent};
 
 /// An operation: its start and end in seconds, its node, function, argument and outcome.
 type Row = (u64, u64, &'static str, &'static str, Value, &'static str);
@@ -280,11 +283,14 @@ fn many_unknown_transfers_of_round_amounts_hide_no_lost_odd_one() {
     }
 }
 
+fn with_event(mark: &NonClientEvent, event: HarnessEvent) -> NonClientEvent {
+    NonClientEvent::new(mark.line, HistoryEvent::from_harness(0, mark.event.time, &event))
+}
+
 /// Returns a run that is still in its fault phase.
 fn unfinished(fields: Value, rows: &[Row]) -> History {
     let mut history = run(fields, rows);
-    history.marks.pop();
-    history.marks[0].event.value = json!({"name": "storm"});
+    history.marks = Marks::from_iter([with_event(&history.marks[0], HarnessEvent::phase("storm"))]);
     history
 }
 
@@ -319,8 +325,13 @@ fn a_set_that_lags_when_the_run_is_interrupted_has_lost_nothing() {
     let rows = [(1, 1, "n1", "add", json!(1), "ok"), (51, 51, "n2", "read", json!([]), "ok")];
     let mut history = run(json!({"workload": "tolerant-set", "run": "a"}), &rows);
     assert_eq!(check_history(&history, NodeTraceAvailability::Missing).verdict, Verdict::Invalid);
-    history.marks[1].event.value = json!({"reason": "interrupted"});
-    history.marks.insert(0, history.marks[0].clone());
-    history.marks[0].event.f = "checkpoint".into();
+    history.marks = Marks::from_iter([
+        with_event(&history.marks[0], HarnessEvent::Checkpoint(Default::default())),
+        history.marks[0].clone(),
+        with_event(
+            &history.marks[1],
+            HarnessEvent::End { reason: EndReason::Interrupted, detail: None },
+        ),
+    ]);
     assert_eq!(check_history(&history, NodeTraceAvailability::Missing).verdict, Verdict::Unknown);
 }

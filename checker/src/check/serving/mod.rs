@@ -12,7 +12,7 @@ mod writes;
 use serde_json::Value;
 
 use self::requests::RequestToNode;
-pub use self::requests::{ReplyClass, SERVICE_PROBE, ServiceProbe, WRITE_PROBE};
+pub use self::requests::{SERVICE_PROBE, WRITE_PROBE};
 use self::window::RecoveryWindow;
 use super::ending;
 use super::evidence::{WITHOUT_CLIENTS, final_reads_start_ns, redirecting_nodes};
@@ -23,7 +23,7 @@ use super::timeline::{InjectionRecord, ReadinessWaitReason, Timeline};
 use crate::escape::printable;
 use crate::finding::{RuleFinding, ViolationClass, vacuous_finding};
 use crate::history::History;
-use crate::history::mark::{HistoryHeader, REPLICAS_REFUSE};
+use crate::history::mark::{HistoryHeader, REPLICAS_REFUSE, ReplyClass};
 use crate::seconds::seconds;
 use crate::verdict::Verdict;
 

@@ -379,5 +379,5 @@ fn to_non_client_event(
         error: None,
         extra: serde_json::Map::new(),
     };
-    NonClientEvent { line: record.line, event }
+    NonClientEvent::new(record.line, event)
 }

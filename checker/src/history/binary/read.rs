@@ -188,7 +188,7 @@ impl<'a> ByteDecoder<'a> {
             }
             let event = serde_json::from_str(text)
                 .map_err(|_| invalid_format_error("a nemesis or harness event is invalid"))?;
-            history.marks.push(NonClientEvent { line, event });
+            history.marks.push(NonClientEvent::new(line, event));
         }
         for table in [
             &mut history.keys,

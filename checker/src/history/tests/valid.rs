@@ -1,7 +1,7 @@
 //! Tests the reader on valid and truncated history files.
 
 use crate::history::event::EventType;
-use crate::history::mark::{EndReason, HarnessObservation, InjectionStage};
+use crate::history::mark::{EndReason, HarnessEvent, InjectionStage};
 use crate::history::operation::{OpFunction, Outcome};
 use crate::history::values::ValueId;
 use crate::history::{History, TruncatedLine};
@@ -77,10 +77,10 @@ fn keeps_all_fields_of_non_client_events_and_parses_them() {
     assert_eq!(fault.event.extra["more"], serde_json::json!([1]));
     let stage = fault.fault_stage().unwrap();
     assert_eq!((stage.id, stage.stage), (4, InjectionStage::Applied));
-    assert_eq!(fault.finding(), None);
+    assert_eq!(fault.harness_event(), None);
     assert_eq!(
-        end.finding(),
-        Some(HarnessObservation::End { reason: EndReason::Complete, detail: None })
+        end.harness_event(),
+        Some(&HarnessEvent::End { reason: EndReason::Complete, detail: None })
     );
     assert_eq!(end.fault_stage(), None);
 }

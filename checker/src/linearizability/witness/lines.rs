@@ -6,9 +6,8 @@ use serde_json::value::RawValue;
 
 use super::{LinearizabilityWitness, Outcome, WitnessRow};
 use crate::history::event::EventType;
-use crate::history::mark::HistoryClock;
+use crate::history::mark::{HarnessEvent, HistoryClock};
 use crate::history::read::FORMAT_VERSION;
-use crate::history::sessions::SESSION_EVENT;
 use crate::model::RegisterGuarantees;
 use crate::sorting::LightSort as _;
 
@@ -77,9 +76,10 @@ impl LinearizabilityWitness {
             );
         }
         for (process, earlier) in &self.context.continued_sessions {
-            let value = json!({"process": process, "continues": earlier});
-            let (f, by) = (SESSION_EVENT, "harness");
-            let event = json!({"time": 0, "type": "info", "process": by, "f": f, "value": value});
+            let session = HarnessEvent::Session { process: *process, continues: Some(*earlier) };
+            let (f, value) = session.to_name_and_value();
+            let event =
+                json!({"time": 0, "type": "info", "process": "harness", "f": f, "value": value});
             push_json_line(&mut out, &event);
         }
         let mut events: Vec<(u64, usize, bool, u64, EventType)> = Vec::new();

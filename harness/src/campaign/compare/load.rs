@@ -145,7 +145,7 @@ impl<'a> WeightedOperations<'a> {
             (phase_start("storm").unwrap_or(0), phase_start("recovery").unwrap_or(end_ns));
         let has_faults = timeline.injections.iter().any(|fault| fault.applied_ns.is_some());
         let due_every_ns = interval_ns.filter(|_| has_faults);
-        let checkpoints = CheckpointRecord::all_in(history);
+        let checkpoints = history.checkpoints();
         let mut operations = Vec::new();
         for mut client_ops in by_client.into_values() {
             client_ops.light_sort_by_key(|operation| operation.invoked_ns);

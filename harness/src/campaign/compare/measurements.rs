@@ -13,7 +13,6 @@ use squall_checker::check::timeline::Timeline;
 use squall_checker::check::upgrade::UpgradeRecord;
 use squall_checker::check::{GUESS_RULE, summarize_guess};
 use squall_checker::history::History;
-use squall_checker::history::crashes::NodeCrashEvent;
 use squall_checker::history::operation::OpFunction;
 use squall_checker::history::parts::skipped_workloads;
 use squall_checker::staleness::{
@@ -396,7 +395,7 @@ fn measure_run_dir(dir: &RunDirectory) -> Option<RunMeasurements> {
     let violations = SavedVerdict::from_run_dir(dir).map(|it| it.into_outcome().violations);
     measured.failures = violations.into_iter().flatten().map(|it| it.key.without_needs()).collect();
     if unstarted.is_some() {
-        let exits = NodeCrashEvent::all_in(&history).into_iter().filter(|it| it.1.is_of_exit());
+        let exits = history.crash_reports().into_iter().filter(|it| it.1.is_of_exit());
         measured.start_failures = exits.map(|(_, event)| event.crash.key).collect();
     }
     measured.details.program = TestedProgram::from_run_directory(dir);

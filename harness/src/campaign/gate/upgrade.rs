@@ -2,7 +2,8 @@
 //! control is the same run with only the old version.
 
 use clap::ValueEnum;
-use squall_checker::check::upgrade::{UpgradeOutage, UpgradeRecord};
+use squall_checker::check::upgrade::{UpgradeRecord, describe_outage_limits};
+use squall_checker::history::mark::UpgradeOutage;
 
 use super::evaluate::{GateCheckMeasurements, GateOutcome, RequirementResult};
 use super::file::{ExpectedVerdict, GateCheck};
@@ -151,7 +152,9 @@ fn check_calm_writes(runs: &GateCheckMeasurements) -> Option<RequirementResult> 
             let found = format!("none in the {} s for which {node} was down", limit_ms / 1_000);
             match run.stalled {
                 true => (GateOutcome::Unknown, format!("{found}, but the machine stalled")),
-                false => (GateOutcome::Failed, format!("{found}; {}", outage.describe_limits())),
+                false => {
+                    (GateOutcome::Failed, format!("{found}; {}", describe_outage_limits(outage)))
+                }
             }
         }
     };

@@ -444,7 +444,9 @@ mod tests {
             let Ok(plan) = crate::options::plan::plan_from_args(&args) else { continue };
             let event = |ms: u64, process: &str, f: &str, value| json!({"time": ms * NS_PER_MS, "type": "info", "process": process, "f": f, "value": value});
             let mut lines = vec![json!({"squall_history": 1, "plan": plan.header_settings()})];
-            lines.extend(plan.history_events().map(|(name, part)| event(0, "harness", name, part)));
+            for (name, part) in plan.history_events().map(|it| it.to_name_and_value()) {
+                lines.push(event(0, "harness", &name, part));
+            }
             for it in plan.schedule.iter().step_by(2) {
                 let receipt = json!({"resolved": {"nodes": ["n2"], "state": {}}});
                 for stage in [

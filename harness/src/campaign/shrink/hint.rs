@@ -61,8 +61,7 @@ impl ShrinkHint {
         let transactions = || Some(result.levels.as_ref()?.primary_violation()?.history.clone());
         let last_ns = operations.or_else(transactions).and_then(|it| last_operation_ns(&it));
         let proved_ms = last_ns.and_then(|last_ns| schedule_time_ms(last_ns, history, plan));
-        let first_fault =
-            history.marks.iter().find(|mark| mark.event.process.to_string() == "nemesis");
+        let first_fault = history.marks.iter().find(|mark| mark.is_of_nemesis());
         let is_before_faults =
             last_ns.zip(first_fault).is_some_and(|(last_ns, it)| last_ns < it.event.time);
         ShrinkHint { proved_ms, key: None, is_before_faults }

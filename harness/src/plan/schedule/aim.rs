@@ -2,13 +2,12 @@
 
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
+use squall_checker::history::mark::FaultScope;
 use squall_nemeses::fault::partition::{PartitionFault, PartitionShape};
 use squall_nemeses::{Capability, Fault, FaultInfo, TargetChoice};
 
 use super::TargetPolicy;
-use crate::plan::scope::{
-    FaultScope, PROGRAM_SEPARATOR, can_hit_a_program, can_hit_a_role, check_name,
-};
+use crate::plan::scope::{PROGRAM_SEPARATOR, can_hit_a_program, can_hit_a_role, check_name};
 use crate::plan::{FaultInjection, fault_info, is_wipe};
 use crate::systems::SystemPlan;
 use crate::systems::roles::NodeRole;

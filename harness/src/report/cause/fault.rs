@@ -14,7 +14,6 @@ use squall_checker::check::timeline::{InjectionRecord, Timeline};
 use squall_checker::check::upgrade::UpgradeRecord;
 use squall_checker::escape::printable;
 use squall_checker::history::History;
-use squall_checker::history::event::EventProcess;
 use squall_checker::history::operation::Outcome;
 use squall_checker::seconds::seconds;
 
@@ -645,10 +644,7 @@ impl FaultAttribution {
 /// Quotes the last nemesis event before `line` in another tool's history, whose meaning Squall does
 /// not know.
 pub(super) fn describe_foreign_nemesis_event(history: &History, line: u64) -> Option<String> {
-    let mark = history.marks.iter().rev().find(|mark| {
-        let is_nemesis = matches!(&mark.event.process, EventProcess::Named(it) if it == "nemesis");
-        is_nemesis && mark.line < line
-    })?;
+    let mark = history.marks.iter().rev().find(|mark| mark.is_of_nemesis() && mark.line < line)?;
     let f = printable(&mark.event.f, NAME_CHARS_MAX);
     Some(format!("last nemesis event before it: {f}, on line {}", mark.line))
 }

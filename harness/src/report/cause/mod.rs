@@ -31,7 +31,6 @@ pub(super) use self::damage::{DamageTotal, HistoryDamage};
 use self::fault::{FaultAttribution, RunFaults, ViolationSite};
 pub(crate) use self::keys::name_violations;
 pub(super) use self::requests::note_on_listings;
-pub(crate) use self::requests::{LISTING_EVENT, REDIRECT_EVENT};
 use super::violation_time::violation_span_ns;
 use super::witness::files::decisive_transactions;
 use crate::results::DiagramFiles;

@@ -3,37 +3,23 @@
 
 use std::collections::BTreeSet;
 
-use serde::Deserialize;
 use squall_checker::check::{NodeTraceAvailability, check_history};
 use squall_checker::history::History;
+use squall_checker::history::mark::HarnessEvent;
 use squall_checker::history::operation::Operation;
 use squall_checker::linearizability::ObjectResult;
 use squall_checker::verdict::Verdict;
 
 use crate::report::formatting::escape_text;
 
-/// The `f` of the event that lists the reads of one listing: `{"reads": [[process, time], …]}`.
-pub(crate) const LISTING_EVENT: &str = "listing";
-
-/// The `f` of the event that records a [`RecordedRedirect`].
-pub(crate) const REDIRECT_EVENT: &str = "redirect";
-
 const REMARKS_MAX: usize = 4;
 
-/// An operation, by its process and invocation time, that was sent to one node and then to another.
-#[derive(Deserialize)]
-struct RecordedRedirect<'a> {
-    operation: (u64, u64),
-    from: &'a str,
-    to: &'a str,
-}
-
 fn listed_reads(history: &History) -> BTreeSet<(u64, u64)> {
-    let listings = history.harness_events(LISTING_EVENT);
-    listings
-        .filter_map(|it| Vec::<(u64, u64)>::deserialize(&it.value["reads"]).ok())
-        .flatten()
-        .collect()
+    let listings = history.events().filter_map(|(_, event)| match event {
+        HarnessEvent::Listing { reads } => Some(reads),
+        _ => None,
+    });
+    listings.flatten().copied().collect()
 }
 
 /// Describes the listings and redirects among the `cited` operations.
@@ -43,10 +29,9 @@ pub(super) fn describe_requests(history: &History, cited: &[&Operation]) -> Opti
     let listings = cited.iter().filter(|it| listed.contains(&(it.process, it.invoked_ns)));
     let listings =
         listings.map(|it| format!("the read by process {} was part of a listing", it.process));
-    let redirects = history.harness_events(REDIRECT_EVENT).filter_map(|event| {
-        let RecordedRedirect { operation, from, to } =
-            Deserialize::deserialize(&event.value).ok()?;
-        let (f, process) = (history.function(find(&operation)?), operation.0);
+    let redirects = history.events().filter_map(|(_, event)| {
+        let HarnessEvent::Redirect { operation, from, to } = event else { return None };
+        let (f, process) = (history.function(find(operation)?), operation.0);
         Some(escape_text(&format!(
             "the {f} by process {process} was redirected from {from} to {to}"
         )))

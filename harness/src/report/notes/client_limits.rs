@@ -2,6 +2,7 @@
 
 use squall_checker::check::timeline::{InjectionRecord, Timeline};
 use squall_checker::history::History;
+use squall_checker::history::mark::HarnessEvent;
 use squall_checker::history::parts::skipped_workloads;
 
 use crate::parse::duration::format_time_ms;
@@ -9,14 +10,16 @@ use crate::plan::PLAN_FIELD;
 use crate::report::formatting::{format_count, plural};
 use crate::report::rerun::cluster_file_settings;
 use crate::systems::UNKNOWN_ROWS;
-use crate::systems::cluster_file::{CLIENT_CRASH_EVENT, CLIENT_SHORTAGE_EVENT};
 
 /// Timeouts without a fault get a hint from this number, if they are also one operation in 100.
 const TIMEOUTS_MIN: u64 = 5;
 
 /// Returns hints on operations that timed out without a fault, and on clients without a process.
 pub(in crate::report) fn client_limit_hints(history: &History, timeline: &Timeline) -> Vec<String> {
-    let n_waits = history.harness_events(CLIENT_SHORTAGE_EVENT).count() as u64;
+    let n_waits = history
+        .events()
+        .filter(|(_, it)| matches!(it, HarnessEvent::ClientShortage { .. }))
+        .count() as u64;
     let settings = history.header.as_ref().and_then(cluster_file_settings);
     let runs_commands = settings.is_some_and(|it| it.cluster.command.is_some());
     let (what, remedy) = match runs_commands {
@@ -40,7 +43,9 @@ pub(in crate::report) fn client_limit_hints(history: &History, timeline: &Timeli
 
 /// Returns a warning if the client program ended in the middle of an operation.
 pub(in crate::report) fn describe_client_crashes(history: &History) -> Option<String> {
-    let n_crashes = history.harness_events(CLIENT_CRASH_EVENT).count() as u64;
+    let n_crashes =
+        history.events().filter(|(_, it)| matches!(it, HarnessEvent::ClientCrash { .. })).count()
+            as u64;
     (n_crashes > 0).then(|| {
         format!(
             "the client program crashed {}; its output is in clients.log",

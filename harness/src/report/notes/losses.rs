@@ -1,18 +1,13 @@
-//! Defines the history record of files that power failures damaged or removed, and describes these
-//! losses in the report.
+//! Describes the files that power failures damaged or removed.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
 use squall_checker::history::History;
+use squall_checker::history::mark::{FileLoss, HarnessEvent, PowerLoss};
 use squall_checker::sorting::LightSort as _;
 
-use crate::codec;
 use crate::report::formatting::{escape_text, format_ms_as_seconds, plural};
-
-/// The `f` field of the history line that holds a [`PowerLoss`].
-pub(crate) const POWER_LOSS: &str = "power-loss";
 
 /// Maximum number of files that one power-loss record lists. The limit applies separately to files
 /// on disk and to temporary files.
@@ -21,35 +16,13 @@ pub(crate) const FILES_MAX: usize = 20;
 /// Maximum number of files in `/tmp` and `/dev/shm` that a message names.
 const SCRATCH_NAMED_MAX: usize = 5;
 
-/// The data that one node lost in one power failure.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct PowerLoss {
-    pub(crate) node: String,
-    /// The files on the node's disk that lost data, sorted by the age of the lost change, oldest
-    /// first.
-    pub(crate) files: Vec<FileLoss>,
-    /// Paths and sizes of the files in the node's `/tmp` and `/dev/shm`.
-    pub(crate) scratch: Vec<(String, u64)>,
-}
-
-/// The data that one file on disk lost in a power failure.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct FileLoss {
-    pub(crate) path: String,
-    pub(crate) bytes: u64,
-    /// Age of the file's oldest change that was not durable.
-    pub(crate) age_ms: u64,
-    /// Whether the file lost its directory entry, not only data.
-    pub(crate) lost_name: bool,
-    /// Whether the node had asked for a sync of the change, which Squall blocked, failed or ignored.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) sync_thwarted: bool,
-}
-
 /// Returns the power losses recorded in `history`, in chronological order.
 pub(in crate::report) fn read_power_losses(history: &History) -> Vec<PowerLoss> {
-    let lines = history.marks.iter().filter(|mark| mark.event.f == POWER_LOSS);
-    lines.filter_map(|mark| codec::from_value(&mark.event.value).ok()).collect()
+    let losses = history.events().filter_map(|(_, event)| match event {
+        HarnessEvent::PowerLoss(loss) => Some(loss.clone()),
+        _ => None,
+    });
+    losses.collect()
 }
 
 /// Returns a message for each of up to `max_files` files that lost data in a power failure. Files

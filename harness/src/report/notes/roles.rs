@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use squall_checker::check::evidence::leader_claims;
 use squall_checker::check::fault_effect::FaultEffect;
-use squall_checker::check::roles::{RecordedFaultScope, RecordedRole, timeline_with_scopes};
+use squall_checker::check::roles::{RecordedRole, timeline_with_scopes};
 use squall_checker::check::timeline::Timeline;
 use squall_checker::history::History;
-use squall_checker::history::mark::HistoryHeader;
+use squall_checker::history::mark::{FaultScope, HistoryHeader};
 
 /// Builds a timeline whose faults have their scopes. A fault that was not aimed at a group gets the
 /// groups that its targets led when it began.
@@ -28,7 +28,7 @@ pub(in crate::report) fn report_timeline(history: &History) -> Timeline {
         }
         let mut groups: Vec<&str> = led.iter().take(LISTED_MAX).map(|it| it.0).collect();
         groups.extend((led.len() > LISTED_MAX).then_some("…"));
-        let mut scope = RecordedFaultScope::from_receipt(receipt);
+        let mut scope = FaultScope::from_receipt(receipt);
         if scope.group.is_none() && !groups.is_empty() {
             scope.group = Some(groups.join(", "));
             receipt["scope"] = crate::codec::to_value(&scope);
@@ -63,7 +63,7 @@ pub(crate) fn node_with_role(header: Option<&HistoryHeader>, node: &str) -> Stri
 }
 
 /// Adds a fault's scope to the description of its `targets`: `db n1/etcd, group 3`.
-pub(in crate::report) fn targets_with_scope(targets: &str, scope: &RecordedFaultScope) -> String {
+pub(in crate::report) fn targets_with_scope(targets: &str, scope: &FaultScope) -> String {
     let targets = match &scope.program {
         Some(program) if !targets.contains('/') => {
             format!("{}/{program}", targets.replace(", ", &format!("/{program}, ")))
@@ -92,7 +92,7 @@ mod tests {
             (json!({"group": "7"}), "n1, n2, group 7"),
             (json!({"role": "filer", "cut_from": ["master"]}), "filer n1, n2 from master"),
         ] {
-            let scope = RecordedFaultScope::from_receipt(&json!({ "scope": scope }));
+            let scope = FaultScope::from_receipt(&json!({ "scope": scope }));
             assert_eq!(targets_with_scope("n1, n2", &scope), expected);
         }
     }

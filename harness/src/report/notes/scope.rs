@@ -4,13 +4,12 @@ use squall_checker::check::evidence::RunEvidence;
 use squall_checker::check::fault_effect::FaultEffect;
 use squall_checker::check::timeline::Timeline;
 use squall_checker::history::History;
-use squall_checker::history::mark::LEFT_OUT;
+use squall_checker::history::mark::{HarnessEvent, LEFT_OUT};
 use squall_checker::history::operation::{OpFunction, Operation, Outcome};
 use squall_checker::history::values::ValueId;
 use squall_checker::verdict::Verdict;
 
 use crate::report::Report;
-use crate::report::cause::LISTING_EVENT;
 use crate::report::rerun::cluster_file_settings;
 use crate::report::stats::FaultStats;
 use crate::results::fault_family::{
@@ -149,12 +148,13 @@ fn describe_hidden_transfers(history: &History) -> Option<String> {
 }
 
 fn have_all_listings_failed(history: &History) -> bool {
-    let first_reads = history.harness_events(LISTING_EVENT).map(|it| &it.value["reads"][0]);
-    let first_reads = std::collections::BTreeSet::from_iter(
-        first_reads.map(|it| (it[0].as_u64(), it[1].as_u64())),
-    );
+    let first_reads = history.events().filter_map(|(_, event)| match event {
+        HarnessEvent::Listing { reads } => Some(reads.first().copied()),
+        _ => None,
+    });
+    let first_reads = std::collections::BTreeSet::from_iter(first_reads);
     let is_served = |it: &Operation| {
-        it.outcome == Outcome::Ok && first_reads.contains(&(Some(it.process), Some(it.invoked_ns)))
+        it.outcome == Outcome::Ok && first_reads.contains(&Some((it.process, it.invoked_ns)))
     };
     !first_reads.is_empty() && !history.operations.iter().any(is_served)
 }

@@ -2,17 +2,16 @@
 
 use squall_checker::escape::printable;
 use squall_checker::history::History;
-use squall_checker::history::driver_events::DriverEvent;
+use squall_checker::history::mark::HarnessEvent;
 
 const STACK_TRACES_MAX: usize = 2;
 const QUOTE_CHARS_MAX: usize = 200;
 
 pub(in crate::report) fn describe_stack_traces(history: &History) -> Vec<String> {
-    let mut all =
-        Vec::from_iter(history.marks.iter().filter_map(|mark| match mark.driver_event()? {
-            DriverEvent::StackTrace { source, error } => Some((source, error)),
-            _ => None,
-        }));
+    let mut all = Vec::from_iter(history.events().filter_map(|(_, event)| match event {
+        HarnessEvent::StackTrace { source, error } => Some((source.clone(), error.clone())),
+        _ => None,
+    }));
     // Faults cause many errors, but no failed assertion.
     all.sort_by_key(|(_, error)| !error.to_lowercase().contains("assert"));
     let describe = |(source, error): (String, String)| {

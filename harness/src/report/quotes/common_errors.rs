@@ -43,7 +43,7 @@ pub(super) fn rank_errors(forms: impl IntoIterator<Item = ResponseForm>) -> Vec<
 
 /// The summary gets `n_brief` of the errors.
 pub(super) fn quote(history: &History, logs: &RunLogs, n_brief: usize) -> Option<NodeQuotation> {
-    let errors = rank_errors(ResponseForm::all_in(history).into_values());
+    let errors = rank_errors(history.response_forms().into_values());
     errors.first()?;
     let describe = |it: &ResponseForm| {
         logs.quote(&format!(

@@ -20,7 +20,6 @@ use squall_checker::check::serving::SERVING_RULE;
 use squall_checker::check::timeline::Timeline;
 use squall_checker::escape::printable;
 use squall_checker::history::History;
-use squall_checker::history::crashes::NodeCrashEvent;
 use squall_checker::seconds::seconds;
 use squall_checker::verdict::Verdict;
 
@@ -176,7 +175,7 @@ impl Report {
         let instant_ns =
             evidence.reported_violations.first().map(|it| it.1).or(outage.map(|it| it.0));
         let criteria = stack_trace::TraceCriteria {
-            events: NodeCrashEvent::all_in(history),
+            events: history.crash_reports(),
             crash_key: crash.and_then(|it| it.key.kind.clone()),
             span_ns: violation_span_ns(&self.judgement)
                 .or(instant_ns.zip(instant_ns))

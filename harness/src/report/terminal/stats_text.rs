@@ -1,7 +1,7 @@
 //! Formats the statistics of a run as a compact block of text.
 
 use serde_json::Value;
-use squall_checker::check::roles::RecordedFaultScope;
+use squall_checker::history::mark::FaultScope;
 use squall_checker::sorting::LightSort as _;
 
 use super::table::TextTable;
@@ -196,7 +196,7 @@ pub(in crate::report) fn describe_fault_target(
     if let Some(version_change) = resolved.and_then(|receipt| receipt["says"].as_str()) {
         return version_change.to_owned();
     }
-    let scope = resolved.map(RecordedFaultScope::from_receipt).unwrap_or_default();
+    let scope = resolved.map(FaultScope::from_receipt).unwrap_or_default();
     // A partition between roles has no shape of its own.
     let request = request.filter(|_| scope.cut_from.is_empty());
     roles::targets_with_scope(&describe_nodes_and_shape(kind, request, resolved), &scope)

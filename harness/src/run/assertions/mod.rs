@@ -21,7 +21,8 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use squall_checker::check::assertions::{assertion_rule, quote_message};
-use squall_checker::history::driver_events::{AssertionKind, AssertionReport, DriverEvent};
+use squall_checker::history::driver_events::{AssertionKind, AssertionReport};
+use squall_checker::history::mark::HarnessEvent;
 use tokio::sync::watch;
 
 pub(super) use self::channel::{AssertionChannel, AssertionFileKind};
@@ -108,14 +109,14 @@ impl AssertionLog {
         }
         if !is_failure && !is_awaited && state.recorded.len() >= REPORTS_MAX {
             if !std::mem::replace(&mut state.has_omitted, true) {
-                self.history.record_event(&DriverEvent::AssertionsOmitted { limit: REPORTS_MAX });
+                self.history.record(HarnessEvent::AssertionsOmitted { limit: REPORTS_MAX });
             }
             return;
         }
         state.recorded.insert(key);
         state.n_failures += usize::from(is_failure);
         let message = report.message.clone();
-        self.history.record_event(&DriverEvent::Assertion(report));
+        self.history.record(HarnessEvent::Assertion(report));
         if is_failure {
             let what = format!("assertion failed: {}", quote_message(&message));
             self.raise_alarm(&assertion_rule(&message), &what);
@@ -131,7 +132,7 @@ impl AssertionLog {
     pub(super) fn record_loss(&self, source: &str, reason: String) {
         if self.state().sources_with_losses.insert(source.to_owned()) {
             let source = source.to_owned();
-            self.history.record_event(&DriverEvent::AssertionsLost { source, reason });
+            self.history.record(HarnessEvent::AssertionsLost { source, reason });
         }
     }
 
@@ -152,7 +153,7 @@ impl AssertionLog {
     /// Records that the drivers begin. What nodes evaluate from now on is recorded again.
     pub(super) fn begin_workload(&self) {
         let mut state = self.state();
-        self.history.record_event(&DriverEvent::DriversBegin {});
+        self.history.record(HarnessEvent::DriversBegin {});
         (state.node_checks, state.ever, state.recent) =
             (Some(HashMap::new()), Default::default(), Default::default());
     }

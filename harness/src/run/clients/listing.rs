@@ -3,12 +3,12 @@
 //! The pages of a listing are not one snapshot. All that is known is that each key had its listed
 //! value at some time between the first request and the last answer, which is what a read says.
 
+use squall_checker::history::mark::HarnessEvent;
 use squall_workloads::{
     ClientOperation, ClientOutcome, ClientTransaction, ObservedValue, OperationError, StoreRequest,
 };
 
 use super::{ClientDriver, fail_indeterminate_read};
-use crate::report::cause::LISTING_EVENT;
 use crate::run::record::RecorderGone;
 
 impl ClientDriver {
@@ -26,7 +26,7 @@ impl ClientDriver {
             ids.push((process, read.invoked_ns()));
             reads.push(read);
         }
-        history.record_info(LISTING_EVENT.into(), serde_json::json!({ "reads": ids }));
+        history.record(HarnessEvent::Listing { reads: ids });
         let was_prepared = prepared.is_ok();
         let ((outcome, values), returned_ns) = self.send_once(request, prepared).await;
         let outcome = fail_indeterminate_read(request, outcome);

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use squall_checker::history::crashes::{CRASH_REPORT, CrashContext, CrashIdentity, NodeCrashEvent};
+use squall_checker::history::crashes::{CrashContext, CrashIdentity, NodeCrashEvent};
+use squall_checker::history::mark::HarnessEvent;
 
 use super::NodeCluster;
-use crate::codec;
 use crate::crashes::{CrashReport, CrashScanner, CrashSeverity, ExitCause, prepare_scanning};
 use crate::secrets::hide;
 
@@ -107,6 +107,6 @@ impl NodeCrashWatch {
     }
 
     fn record(&self, event: NodeCrashEvent) {
-        self.cluster.history.record_info(CRASH_REPORT.into(), codec::to_value(&event));
+        self.cluster.history.record(HarnessEvent::CrashReport(event));
     }
 }

@@ -4,11 +4,9 @@
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 
-use serde_json::json;
 use squall_checker::check::LOG_RULE;
 use squall_checker::escape::printable;
-use squall_checker::history::logged::MatchedLogLine;
-use squall_checker::history::mark::UNMOVED_DEADLINE;
+use squall_checker::history::mark::HarnessEvent;
 use squall_nemeses::syscalls::UNMOVED_WAIT;
 
 use super::NodeCluster;
@@ -97,10 +95,9 @@ impl NodeCluster {
     /// Matches one line of a node's log against the rules, and records any match in the history.
     pub(super) fn scan_log_line(&self, node: &str, program: &str, line: &[u8]) {
         if let Some(call) = line.strip_prefix(UNMOVED_WAIT.as_bytes()) {
-            let call = String::from_utf8_lossy(call);
-            return self
-                .history
-                .record_info(UNMOVED_DEADLINE.into(), json!({ "node": node, "call": call }));
+            let call = String::from_utf8_lossy(call).into_owned();
+            self.history.record(HarnessEvent::UnmovedDeadline { node: node.to_owned(), call });
+            return;
         }
         let Some(LogScanner { rules, alarm, state }) = self.log_scanner.get() else { return };
         let (forbidden, leads) = (rules.find_forbidden(line), rules.parse_leader_claim(line));
@@ -141,7 +138,7 @@ impl NodeCluster {
                     let shown = printable(&line, ALARM_CHARS_MAX);
                     alarm.raise(LOG_RULE, &format!("node {node} logged: {shown}"));
                 }
-                self.history.record_event(&MatchedLogLine::LoggedNever {
+                self.history.record(HarnessEvent::LoggedNever {
                     node,
                     expression,
                     line,
@@ -156,7 +153,7 @@ impl NodeCluster {
             && state.leaders.insert((node.to_owned(), group.clone(), term))
         {
             let (node, decides) = (node.to_owned(), rules.leader_decides);
-            self.history.record_event(&MatchedLogLine::LoggedLeader { node, group, term, decides });
+            self.history.record(HarnessEvent::LoggedLeader { node, group, term, decides });
         }
     }
 }

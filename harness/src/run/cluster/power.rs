@@ -5,14 +5,13 @@ use std::fs;
 use std::time::Instant;
 
 use anyhow::{Context, Result};
-use squall_checker::history::mark::DISTORTION;
+use squall_checker::history::mark::{FileLoss, HarnessEvent, PowerLoss};
 use squall_nemeses::disk::LostFile;
 use squall_nemeses::disk::probe::DiskProbe;
 use squall_nemeses::{AdminRequestResult, ProbeEvidence};
 
 use super::NodeCluster;
-use crate::codec;
-use crate::report::losses::{FILES_MAX, FileLoss, POWER_LOSS, PowerLoss};
+use crate::report::losses::FILES_MAX;
 use crate::sandbox::{scratch, user};
 
 impl NodeCluster {
@@ -47,11 +46,10 @@ impl NodeCluster {
                 "a power failure dropped data that {node} may have saved with `sync` or `syncfs`, \
                  which Squall cannot intercept on this machine"
             );
-            let event = serde_json::json!({"since_ns": self.clock.now_ns(), "reason": reason});
-            self.history.record_info(DISTORTION.into(), event);
+            self.history.record(HarnessEvent::Distortion { since_ns: self.clock.now_ns(), reason });
         }
         if !loss.files.is_empty() || !loss.scratch.is_empty() {
-            self.history.record_info(POWER_LOSS.into(), codec::to_value(&loss));
+            self.history.record(HarnessEvent::PowerLoss(loss));
         }
         Ok(())
     }

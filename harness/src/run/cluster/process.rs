@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use squall_checker::history::crashes::CrashContext;
-use squall_checker::history::mark::HarnessObservation;
+use squall_checker::history::mark::HarnessEvent;
 use squall_nemeses::deadline::AdaptiveDeadline;
 use squall_nemeses::disk::SimulatedDisk;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
@@ -335,7 +335,7 @@ impl NodeCluster {
             } else {
                 ""
             };
-        self.history.record_finding(HarnessObservation::Exit {
+        self.history.record(HarnessEvent::Exit {
             log_tail: if expected { Vec::new() } else { self.log_tail(&node) },
             node,
             expected,

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use squall_checker::history::mark::HarnessObservation;
+use squall_checker::history::mark::HarnessEvent;
 use squall_nemeses::deadline::AdaptiveDeadline;
 
 use super::NodeCluster;
@@ -91,7 +91,7 @@ impl NodeCluster {
             self.print_start_advice(node);
         }
         let reason = result.as_ref().err().cloned();
-        self.history.record_finding(HarnessObservation::Ready {
+        self.history.record(HarnessEvent::Ready {
             node: node.to_owned(),
             at: phase.to_owned(),
             ok: result.is_ok(),

@@ -7,8 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, bail};
-use serde_json::json;
-use squall_checker::history::mark::HarnessObservation;
+use squall_checker::history::mark::HarnessEvent;
 use squall_nemeses::deadline::AdaptiveDeadline;
 use squall_nemeses::process::{Signal, signal};
 use tokio::time::sleep;
@@ -16,7 +15,6 @@ use tokio::time::sleep;
 use super::NodeCluster;
 use super::node_state::NodeProcess;
 use crate::report::stdout::print_note;
-use crate::results::exit_notes::SERVICE_RESTART_EVENT;
 use crate::systems::Member;
 use crate::systems::cluster_file::ClusterService;
 use crate::systems::cluster_file::service_table::RestartPolicy;
@@ -243,9 +241,13 @@ impl NodeCluster {
             backoff = (2 * backoff).min(BACKOFF_MAX);
             let _turn = self.node_resources(id).starting.lock().await;
             if state().is_restart_due {
-                let name = (!is_in_setup).then_some(name);
-                let event = json!({ "service": id, "why": why, "name": name, "said": said });
-                self.history.record_info(SERVICE_RESTART_EVENT.into(), event);
+                let name = (!is_in_setup).then(|| name.to_owned());
+                self.history.record(HarnessEvent::ServiceRestart {
+                    service: id.to_owned(),
+                    why,
+                    name,
+                    said,
+                });
                 if let Err(error) = self.launch(id, true).await {
                     return drop(self.failure.send_replace(Some(format!("{error:#}"))));
                 }
@@ -270,7 +272,7 @@ impl NodeCluster {
                 // Only a failure after the limit proves that the service has not recovered.
                 if limit.is_over() && state().is_restart_due {
                     self.with_state(id, |node| node.service.has_given_up = true);
-                    self.history.record_finding(HarnessObservation::Ready {
+                    self.history.record(HarnessEvent::Ready {
                         node: id.clone(),
                         at: "recovery".into(),
                         ok: false,

@@ -4,7 +4,8 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use squall_checker::history::driver_events::{DriverCommand, DriverEvent};
+use squall_checker::history::driver_events::DriverCommand;
+use squall_checker::history::mark::HarnessEvent;
 use tokio::time::{Instant, sleep};
 
 use super::RunDrivers;
@@ -85,7 +86,7 @@ impl RunDrivers<'_> {
     pub(super) fn record_activity(&self, last: NodeReaction) {
         if let Some(context) = self.context.as_ref().filter(|_| self.responses().is_some()) {
             let reactions = [self.first_reaction.get().copied().unwrap_or_default(), last];
-            context.history.record_event(&DriverEvent::DriverActivity {
+            context.history.record(HarnessEvent::DriverActivity {
                 has_printed: context.has_printed.load(Ordering::Relaxed),
                 has_heard: reactions.contains(&NodeReaction::Data),
                 is_refused: reactions == [NodeReaction::Refusal; 2],

@@ -9,10 +9,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use rand::RngExt;
+use squall_checker::check::describe_identity;
 use squall_checker::history::crashes::CrashIdentity;
 use squall_checker::history::driver_events::{
-    DRIVER_SOURCE_PREFIX, DriverCommand, DriverEnding, DriverEvent, DriverExit, TEST_SOURCE_SUFFIX,
+    DRIVER_SOURCE_PREFIX, DriverCommand, DriverEnding, DriverExit, TEST_SOURCE_SUFFIX,
 };
+use squall_checker::history::mark::HarnessEvent;
 use tokio::time::Instant;
 
 use super::output::DriverOutput;
@@ -93,10 +95,10 @@ impl DriverContext {
     pub(super) fn record_stack_traces(&self, source: &str, found: Vec<CrashIdentity>) {
         let mut known = self.traced_errors.lock().expect("no holder of this lock panics");
         for crash in found {
-            let error = crash.describe();
+            let error = describe_identity(&crash);
             if known.len() < STACK_TRACES_MAX && known.insert(crash.key) {
                 let source = source.to_owned();
-                self.history.record_event(&DriverEvent::StackTrace { source, error });
+                self.history.record(HarnessEvent::StackTrace { source, error });
             }
         }
     }
@@ -213,7 +215,7 @@ impl DriverSlot {
             None if is_quiet && *command != DriverCommand::Check => Vec::new(),
             None => output.tail(),
         };
-        context.history.record_event(&DriverEvent::DriverExit(exit.clone()));
+        context.history.record(HarnessEvent::DriverExit(exit.clone()));
         Ok(exit)
     }
 }

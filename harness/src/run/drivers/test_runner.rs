@@ -8,9 +8,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand_chacha::ChaCha8Rng;
-use squall_checker::history::driver_events::{
-    DriverCommand, DriverEnding, DriverEvent, DriverExit,
-};
+use squall_checker::history::driver_events::{DriverCommand, DriverEnding, DriverExit};
+use squall_checker::history::mark::HarnessEvent;
 use tokio::sync::RwLock;
 use tokio::time::Instant;
 
@@ -153,7 +152,7 @@ impl TestRunner {
             })?;
         let [commands, ignored] =
             [commands, others].map(|files| files.iter().map(TestTemplateFile::path).collect());
-        context.history.record_event(&DriverEvent::TestCommands { commands, ignored });
+        context.history.record(HarnessEvent::TestCommands { commands, ignored });
         let (rounds, started, unfinished) = Default::default();
         Ok(TestRunner {
             cluster: Arc::clone(cluster),
@@ -239,9 +238,7 @@ impl TestRunner {
         {
             Some(unfinished) => {
                 let reason = format!("`{unfinished}` did not finish by itself");
-                context
-                    .history
-                    .record_event(&DriverEvent::TestSkipped { test: last.path(), reason });
+                context.history.record(HarnessEvent::TestSkipped { test: last.path(), reason });
                 self.selection.fallback.as_ref()
             }
             None => Some(last),

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use squall_checker::history::driver_events::{
-    DRIVER_SOURCE_PREFIX, DriverCommand, DriverEnding, DriverEvent, DriverExit,
+    DRIVER_SOURCE_PREFIX, DriverCommand, DriverEnding, DriverExit,
 };
+use squall_checker::history::mark::HarnessEvent;
 
 use super::execution::{DriverContext, NOT_EXECUTABLE_CODES};
 use super::process::STOP_GRACE;
@@ -52,6 +53,6 @@ pub(super) async fn supervise_workload(
         exit.crash = Some(scanner.explain_exit(code, 0).identity);
     }
     exit.service = Some(name);
-    context.history.record_event(&DriverEvent::DriverExit(exit.clone()));
+    context.history.record(HarnessEvent::DriverExit(exit.clone()));
     exit
 }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use squall_checker::history::mark::NOT_REJOINED;
+use squall_checker::history::mark::HarnessEvent;
 use squall_nemeses::switch::ReleaseReport;
 use squall_nemeses::{FaultMechanism, ResolvedFault};
 use tokio::time::Instant;
@@ -148,7 +148,7 @@ impl FaultEngine {
         let mut outsiders = self.cluster.member_names();
         outsiders.retain(|node| self.cluster.is_out_of_service(node));
         if !outsiders.is_empty() {
-            self.history.record_info(NOT_REJOINED.into(), outsiders.into());
+            self.history.record(HarnessEvent::NotRejoined(outsiders));
         }
         self.record_faults_healed_together(lingering, probe);
         Ok(())

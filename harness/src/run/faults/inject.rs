@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use squall_checker::check::roles::FAULT_SCOPE;
+use squall_checker::history::mark::HarnessEvent;
 use squall_nemeses::{Fault, FaultMechanism, FaultReceipt, ResolvedFault, StateTransition};
 use tokio::time::Instant;
 use tracing::info;
@@ -54,9 +54,7 @@ impl FaultEngine {
         let mechanism = self.injector_for(&injection.fault)?;
         record_stage(&self.history, id, kind, StageEvent::Asked(&injection.fault));
         if injection.scope().first_field().is_some() {
-            let mut scope = to_json(injection.scope());
-            scope["id"] = id.into();
-            self.history.record_info(FAULT_SCOPE.into(), scope);
+            self.history.record(HarnessEvent::FaultScope { id, scope: injection.scope() });
         }
         let requested_at = Instant::now();
         let (mut active_faults, resolved) =

@@ -8,15 +8,13 @@ use std::time::Duration;
 
 use anyhow::Result;
 use serde::Serialize;
-use serde_json::json;
+use squall_checker::history::mark::HarnessEvent;
 use squall_nemeses::{DesiredState, DutyCycle};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::engine::FaultEngine;
+use crate::codec;
 use crate::systems::cluster_file::CustomFaultStep;
-
-/// Function name (`f`) of the history event that records a repetition of a custom fault.
-const FAULT_REPEAT_EVENT: &str = "fault-repeat";
 
 /// Statistics of an intermittent fault. `came` is the number of times it was switched on, and `bit`
 /// is the number of times a probe confirmed its effect.
@@ -80,8 +78,9 @@ impl FaultEngine {
                         commands.run_fault_commands(fault, CustomFaultStep::Start).await?.pop()
                 {
                     (pulses.came, pulses.bit) = (pulses.came + 1, pulses.bit + u64::from(probe.ok));
-                    let repeat = json!({"fault": name, "probe": probe});
-                    self.history.record_info(FAULT_REPEAT_EVENT.into(), repeat);
+                    let probe = codec::to_value(&probe);
+                    self.history
+                        .record(HarnessEvent::FaultRepeat { fault: name.to_string(), probe });
                 }
             }
         }

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use squall_checker::check::fault_remarks::NOT_SERVING;
-use squall_checker::history::mark::HarnessObservation;
+use squall_checker::history::mark::HarnessEvent;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -293,7 +293,7 @@ impl ClusterRun {
             });
             let log =
                 host_message.unwrap_or("Squall cannot read the log of a running cluster".into());
-            history.record_finding(HarnessObservation::Ready {
+            history.record(HarnessEvent::Ready {
                 node,
                 at: event.to_owned(),
                 ok: reason.is_none(),

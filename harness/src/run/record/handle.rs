@@ -9,13 +9,11 @@ use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::thread::Thread;
 
-use serde_json::Value;
-use squall_checker::history::mark::{FaultStageEvent, HarnessObservation, InjectionStage};
+use squall_checker::history::mark::{FaultStageEvent, HarnessEvent, InjectionStage};
 use squall_workloads::{ClientOutcome, ObservedValue, StoreRequest};
 use tokio::sync::{Semaphore, oneshot};
 
 use super::RunClock;
-use super::line::split_name_and_value;
 use super::response_forms::ResponseTally;
 use crate::client::raw_exchange::SavedResponse;
 
@@ -44,16 +42,10 @@ pub(super) enum RecorderEntry {
         /// The values that a transaction's micro-operations observed.
         observed: Vec<ObservedValue>,
     },
-    /// A finding reported by the harness.
-    Finding {
+    /// An event of the harness.
+    Event {
         time_ns: u64,
-        finding: Box<HarnessObservation>,
-    },
-    /// Any other harness event.
-    Info {
-        time_ns: u64,
-        f: String,
-        value: Box<Value>,
+        event: Box<HarnessEvent>,
     },
     /// A step in the life of a fault, such as its injection or its healing.
     Fault {
@@ -155,23 +147,12 @@ impl RecorderHandle {
         let _ = confirmed.await;
     }
 
-    /// Records a finding and returns its timestamp. Never blocks: findings are rare and do not
-    /// count against the queue's capacity.
-    pub(crate) fn record_finding(&self, finding: HarnessObservation) -> u64 {
+    /// Records an event and returns its timestamp. Never blocks: events do not count against the
+    /// queue's capacity.
+    pub(crate) fn record(&self, event: HarnessEvent) -> u64 {
         let time_ns = self.clock.now_ns();
-        self.push(RecorderEntry::Finding { time_ns, finding: Box::new(finding) });
+        self.push(RecorderEntry::Event { time_ns, event: Box::new(event) });
         time_ns
-    }
-
-    /// Records an event that is serialized as its `f` and `value`. Never blocks.
-    pub(crate) fn record_event(&self, event: &impl serde::Serialize) {
-        let (f, value) = split_name_and_value(event);
-        self.record_info(f, value);
-    }
-
-    /// Records a harness event other than a finding, with the current time. Never blocks.
-    pub(crate) fn record_info(&self, f: String, value: Value) {
-        self.push(RecorderEntry::Info { time_ns: self.clock.now_ns(), f, value: Box::new(value) });
     }
 
     /// Records that a fault of `kind` entered a stage, and returns the timestamp. Never blocks.

@@ -1,8 +1,6 @@
 //! Converts recorder entries to history lines. The checker crate defines the line format.
 
-use serde::Serialize;
-use serde_json::Value;
-use squall_checker::history::event::{EventProcess, EventType, HistoryEvent};
+use squall_checker::history::event::{EventType, HistoryEvent};
 use squall_checker::history::read::LINE_BYTES_MAX;
 use squall_checker::history::write::{
     LineError, OperationLine, OperationLineValue, write_event, write_feed, write_operation,
@@ -13,7 +11,6 @@ use squall_workloads::{
 
 use super::handle::RecorderEntry;
 use super::transaction;
-use crate::codec;
 
 /// Appends the history line of `entry` to `out`. Writes nothing for a request to the writer.
 pub(super) fn append_entry(out: &mut Vec<u8>, index: u64, entry: &RecorderEntry) {
@@ -54,20 +51,12 @@ pub(super) fn append_entry(out: &mut Vec<u8>, index: u64, entry: &RecorderEntry)
                 }
             }
         }
-        RecorderEntry::Finding { time_ns, finding } => {
-            let (f, value) = split_name_and_value(&**finding);
-            write_event(out, &non_client_event(index, *time_ns, "harness", f, value));
+        RecorderEntry::Event { time_ns, event } => {
+            write_event(out, &HistoryEvent::from_harness(index, *time_ns, event));
         }
-        RecorderEntry::Info { time_ns, f, value } => {
-            write_event(
-                out,
-                &non_client_event(index, *time_ns, "harness", f.clone(), (**value).clone()),
-            );
+        RecorderEntry::Fault { time_ns, kind, stage } => {
+            write_event(out, &HistoryEvent::from_nemesis(index, *time_ns, kind, stage));
         }
-        RecorderEntry::Fault { time_ns, kind, stage } => write_event(
-            out,
-            &non_client_event(index, *time_ns, "nemesis", kind.clone(), to_json(&**stage)),
-        ),
         RecorderEntry::Feed { time_ns, process, body } => {
             write_feed(out, (index, *time_ns), process, body);
         }
@@ -151,39 +140,4 @@ fn to_line_value(observed: &ObservedValue) -> OperationLineValue<'_> {
         ObservedValue::List(items) => OperationLineValue::List(items),
         ObservedValue::Foreign(text) => OperationLineValue::Text(text),
     }
-}
-
-/// Splits a serialised finding or log line into its `f` and `value` fields.
-pub(crate) fn split_name_and_value(finding: &impl Serialize) -> (String, Value) {
-    let mut tagged = to_json(finding);
-    let name = tagged["f"].as_str().expect("a finding is tagged with its name").to_owned();
-    (name, tagged["value"].take())
-}
-
-/// Builds a non-client event for a named process such as `harness` or `nemesis`.
-pub(crate) fn non_client_event(
-    index: u64,
-    time: u64,
-    process: &str,
-    f: String,
-    value: Value,
-) -> HistoryEvent {
-    let process = EventProcess::Named(process.into());
-    HistoryEvent {
-        index,
-        time,
-        kind: EventType::Info,
-        process,
-        f,
-        key: None,
-        value,
-        node: None,
-        error: None,
-        extra: Default::default(),
-    }
-}
-
-/// Serialises the payload of a non-client event.
-pub(crate) fn to_json(payload: &impl Serialize) -> Value {
-    codec::to_value(payload)
 }

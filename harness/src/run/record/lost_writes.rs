@@ -11,7 +11,7 @@ use serde_json::json;
 use squall_checker::check::evidence::{OBJECTS_FIELD, ObjectKind};
 use squall_checker::check::{NodeTraceAvailability, check_history};
 use squall_checker::history::History;
-use squall_checker::history::mark::{EndReason, HarnessObservation};
+use squall_checker::history::mark::{EndReason, HarnessEvent};
 use squall_checker::verdict::Verdict;
 use squall_workloads::{
     ClientFunction, ClientMicroOp, ClientOutcome, OVERDRAWN, ObservedValue, OperationArgument,
@@ -163,8 +163,8 @@ impl SequentialHistoryBuilder {
         });
     }
 
-    fn record_finding(&mut self, finding: HarnessObservation) {
-        self.push(|time_ns| RecorderEntry::Finding { time_ns, finding: Box::new(finding) });
+    fn record(&mut self, event: HarnessEvent) {
+        self.push(|time_ns| RecorderEntry::Event { time_ns, event: Box::new(event) });
     }
 }
 
@@ -216,7 +216,7 @@ fn simulate_and_check(
             break;
         }
     }
-    recording.record_finding(HarnessObservation::Phase { name: FINAL_PHASE.into() });
+    recording.record(HarnessEvent::phase(FINAL_PHASE));
     for read in
         open.plan_final_reads(&written, &["n1".to_owned()]).iter().flat_map(|share| &share.required)
     {
@@ -232,7 +232,7 @@ fn simulate_and_check(
         };
         recording.record_operation(CLIENTS.into(), read, ended);
     }
-    recording.record_finding(HarnessObservation::End { reason: EndReason::Complete, detail: None });
+    recording.record(HarnessEvent::End { reason: EndReason::Complete, detail: None });
     let result = check_history(
         &History::read(&recording.text[..]).expect("a history"),
         NodeTraceAvailability::Missing,

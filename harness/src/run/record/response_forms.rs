@@ -3,18 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::MutexGuard;
 
-use serde_json::json;
-use squall_checker::history::mark::{FaultStageEvent, InjectionStage};
-use squall_checker::history::responses::{
-    GUESS_EVENT, MeaningBasis, RESPONSE_FORM_EVENT, ResponseForm, ResponseMeaning,
-};
+use squall_checker::history::mark::{FaultStageEvent, HarnessEvent, InjectionStage};
+use squall_checker::history::responses::{MeaningBasis, ResponseForm, ResponseMeaning};
 use squall_workloads::{ClientOutcome, StoreRequest};
 
 use super::RecorderHandle;
 use crate::client::raw_exchange::{
     RawExchange, may_be_guess, meaning_of, quote_line, request_kind,
 };
-use crate::codec;
 use crate::text_form::form_of;
 
 /// Further forms share one entry for each meaning, and are guesses unless the exchange confirmed them.
@@ -143,15 +139,15 @@ impl RecorderHandle {
         let Some(mut tally) = self.response_tally() else { return };
         let Some(form) = tally.add(request, outcome, raw) else { return };
         if form.count == 1 {
-            self.record_info(RESPONSE_FORM_EVENT.into(), codec::to_value(form));
+            self.record(HarnessEvent::ResponseForm(form.clone()));
         }
-        self.record_info(GUESS_EVENT.into(), json!({ "operation": operation, "form": form.id }));
+        self.record(HarnessEvent::Guess { operation, form: form.id });
     }
 
     /// Records every form with its final count.
     pub(crate) fn record_response_forms(&self) {
         for form in self.response_tally().iter().flat_map(|it| it.forms.values()) {
-            self.record_info(RESPONSE_FORM_EVENT.into(), codec::to_value(form));
+            self.record(HarnessEvent::ResponseForm(form.clone()));
         }
     }
 }

@@ -8,8 +8,10 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::Path;
 
-use serde_json::{Value, json};
-use squall_checker::history::mark::EndReason;
+use serde_json::Value;
+use squall_checker::history::event::HistoryEvent;
+use squall_checker::history::mark::{EndReason, HarnessEvent};
+use squall_checker::history::write::write_event;
 
 /// Number of bytes read from the end of the history file to find its last line. It exceeds the
 /// longest possible line, which is a finding that quotes a node's log.
@@ -60,15 +62,14 @@ fn truncate_and_append_end(
     let last: Value = serde_json::from_slice(last_line(kept)).unwrap_or_default();
     // If only the header is left, the end event gets index 0.
     let index = last["index"].as_u64().map_or(0, |index| index + 1);
-    let mark = json!({
-        "index": index, "time": last["time"].as_u64().unwrap_or(0), "type": "info",
-        "process": "harness",
-        "f": "end", "value": {"reason": reason, "detail": detail},
-    });
+    let time_ns = last["time"].as_u64().unwrap_or(0);
+    let event = HarnessEvent::End { reason, detail: Some(detail.to_owned()) };
+    let mut line = Vec::new();
+    write_event(&mut line, &HistoryEvent::from_harness(index, time_ns, &event));
     let end = start + kept.len() as u64;
     file.set_len(end)?;
     file.seek(SeekFrom::Start(end))?;
-    file.write_all(format!("{mark}\n").as_bytes())?;
+    file.write_all(&line)?;
     file.sync_all()
 }
 
@@ -89,6 +90,8 @@ fn is_end_event(line: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     const HEADER: &str = "{\"squall_history\":1}\n";

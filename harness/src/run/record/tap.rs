@@ -169,8 +169,7 @@ fn to_tapped_line(index: u64, entry: &RecorderEntry, line: &[u8]) -> Option<Tapp
         | RecorderEntry::Complete { time_ns, request: StoreRequest::Transaction(_), .. } => {
             Some(TappedLine::Transaction { line: line.into(), time_ns: *time_ns })
         }
-        RecorderEntry::Finding { .. }
-        | RecorderEntry::Info { .. }
+        RecorderEntry::Event { .. }
         | RecorderEntry::Fault { .. }
         | RecorderEntry::Feed { .. }
         | RecorderEntry::Response(_)

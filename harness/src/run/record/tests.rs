@@ -6,9 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use squall_checker::history::event::{EventType, HistoryEvent};
-use squall_checker::history::mark::{
-    EndReason, FaultStageEvent, HarnessObservation, InjectionStage,
-};
+use squall_checker::history::mark::{EndReason, FaultStageEvent, HarnessEvent, InjectionStage};
 use squall_workloads::{
     ClientOperation, ClientOutcome, ObservedValue, OperationArgument, OperationError,
 };
@@ -96,8 +94,8 @@ fn writes_human_readable_lines() {
         reason: Some("n2 is down".into()),
     };
     handle.record_fault("kill", skipped);
-    handle.record_finding(HarnessObservation::Stall { worst_ms: 3 });
-    handle.record_finding(HarnessObservation::End { reason: EndReason::Complete, detail: None });
+    handle.record(HarnessEvent::Stall { worst_ms: 3 });
+    handle.record(HarnessEvent::End { reason: EndReason::Complete, detail: None });
     let recorded = recorder.close().expect("the file can be written");
 
     let text = std::fs::read_to_string(dir.path().join("history.jsonl")).expect("it was closed");
@@ -330,9 +328,9 @@ fn a_full_disk_ends_the_recording_with_a_usable_prefix() {
 fn handles_that_outlive_the_recorder_write_nothing() {
     let (dir, recorder) = temp_recorder();
     let handle = recorder.handle();
-    handle.record_finding(HarnessObservation::Phase { name: "storm".into() });
+    handle.record(HarnessEvent::phase("storm"));
     recorder.close().expect("the file can be written");
-    handle.record_finding(HarnessObservation::Phase { name: "late".into() });
+    handle.record(HarnessEvent::phase("late"));
     let late = runtime().block_on(record_operation(
         &handle,
         0,
@@ -346,7 +344,7 @@ fn handles_that_outlive_the_recorder_write_nothing() {
 #[test]
 fn a_recorder_that_is_dropped_still_writes_what_it_has() {
     let (dir, recorder) = temp_recorder();
-    recorder.handle().record_finding(HarnessObservation::Phase { name: "storm".into() });
+    recorder.handle().record(HarnessEvent::phase("storm"));
     drop(recorder);
     assert_eq!(read_events(&dir).len(), 1);
 }

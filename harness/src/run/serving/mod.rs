@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use squall_checker::check::serving::ReplyClass;
+use squall_checker::history::mark::ReplyClass;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 

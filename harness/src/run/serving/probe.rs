@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use squall_checker::check::serving::{ReplyClass, SERVICE_PROBE, ServiceProbe, WRITE_PROBE};
+use squall_checker::history::mark::{HarnessEvent, ReplyClass, ServiceProbe};
 use squall_workloads::{
     ClientMicroOp, ClientOutcome, ClientTransaction, IdempotencyKey, OperationArgument, SqlColumn,
     SqlStatement, SqlStatementKind, StoreRequest, TransactionPurpose, TransactionWorkloadKind,
@@ -14,7 +14,6 @@ use tokio::time::timeout;
 
 use super::replies::classify_outcome;
 use crate::client::StoreClient;
-use crate::codec;
 use crate::plan::WorkloadInstance;
 use crate::run::client_pool::ClientPool;
 use crate::run::record::RecorderHandle;
@@ -64,9 +63,10 @@ impl ServiceProber {
         (number, is_write): (u64, bool),
         give_up: impl Future<Output = ()>,
     ) -> ReplyClass {
-        let (request, event) = match is_write {
-            true => (write_request(&self.workload, number), WRITE_PROBE),
-            false => (probe_request(&self.workload, number), SERVICE_PROBE),
+        let request = if is_write {
+            write_request(&self.workload, number)
+        } else {
+            probe_request(&self.workload, number)
         };
         let Some(request) = request else { return ReplyClass::Unsent };
         let mut client = self.system.client(node, name);
@@ -98,7 +98,8 @@ impl ServiceProber {
             }
         };
         let probe = ServiceProbe::new(&node.id, began_ns, reply, error);
-        self.history.record_info(event.into(), codec::to_value(&probe));
+        let event = if is_write { HarnessEvent::WriteProbe } else { HarnessEvent::ServiceProbe };
+        self.history.record(event(probe));
         reply
     }
 

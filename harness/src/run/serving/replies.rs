@@ -3,7 +3,7 @@
 use std::sync::{Mutex, MutexGuard};
 
 use litemap::LiteMap;
-use squall_checker::check::serving::ReplyClass;
+use squall_checker::history::mark::ReplyClass;
 use squall_workloads::ClientOutcome;
 use tokio::time::Instant;
 

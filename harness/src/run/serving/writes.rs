@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use squall_checker::check::serving::ReplyClass;
+use squall_checker::history::mark::ReplyClass;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use litemap::LiteMap;
 use squall_checker::escape::printable;
-use squall_checker::history::mark::HarnessObservation;
+use squall_checker::history::mark::HarnessEvent;
 use squall_checker::trace::TraceCheckRunInfo;
 use squall_checker::trace::raft::{LiveRaftViolation, RaftRules};
 
@@ -118,7 +118,7 @@ impl TraceWatchWorker {
 
     fn report_violation(&self, alarm: &LiveRaftViolation, clock: &RunClock) {
         let completed_ns = alarm.mono_ns.saturating_sub(clock.origin_ns());
-        let reported_ns = self.history.record_finding(HarnessObservation::Violation {
+        let reported_ns = self.history.record(HarnessEvent::Violation {
             key: None,
             operations: Vec::new(),
             completed_ns,
@@ -143,7 +143,7 @@ impl TraceWatchWorker {
     }
 
     fn record_not_checked(&self, reason: String) {
-        self.history.record_finding(HarnessObservation::NotCheckedOnline { key: None, reason });
+        self.history.record(HarnessEvent::NotCheckedOnline { key: None, reason });
     }
 }
 

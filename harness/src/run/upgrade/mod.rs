@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use rand::seq::SliceRandom;
-use squall_checker::check::upgrade::{UPGRADE_EVENT, UpgradeEvent, UpgradeOutage};
+use squall_checker::history::mark::{HarnessEvent, UpgradeEvent, UpgradeOutage};
 use squall_workloads::TransactionWorkloadKind;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -16,7 +16,6 @@ use super::checkpoint::{CheckpointPurpose, ReadLimits};
 use super::lifeline::RunStopReason;
 use super::phases::ClusterRun;
 use super::recovery::{RecoveryNeeds, wait_while};
-use crate::codec;
 use crate::plan::upgrade::generate::UpgradedStore;
 use crate::plan::upgrade::versions::NodeVersions;
 use crate::plan::upgrade::{NodeVersion, StageName, UpgradePlan, UpgradeStage, UpgradeStep};
@@ -125,7 +124,7 @@ impl ClusterRun {
 
 impl UpgradeRunner<'_> {
     fn record(&self, event: &UpgradeEvent) {
-        self.run.pool.history.record_info(UPGRADE_EVENT.into(), codec::to_value(event));
+        self.run.pool.history.record(HarnessEvent::Upgrade(event.clone()));
     }
 
     fn has_client(&self) -> bool {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use squall_checker::check::upgrade::{UpgradeEvent, UpgradeOutage};
+use squall_checker::history::mark::{UpgradeEvent, UpgradeOutage};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{StageError, StageResult, UpgradeRunner, WRITES_FOR_SNAPSHOT};

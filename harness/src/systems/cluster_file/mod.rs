@@ -63,9 +63,7 @@ use self::nodes::{
 };
 use self::prefixed::KeyPrefixingClient;
 use self::probe::NodeProber;
-pub(crate) use self::program_client::{
-    CLIENT_CRASH_EVENT, CLIENT_ENDED, CLIENT_SHORTAGE_EVENT, NO_PROCESS_READY, OPERATION_TIMED_OUT,
-};
+pub(crate) use self::program_client::{CLIENT_ENDED, NO_PROCESS_READY, OPERATION_TIMED_OUT};
 pub(crate) use self::protocol::SQL_ISOLATION_VALUES;
 use self::readiness::ClientPortTracker;
 use self::redirect_targets::RedirectTargets;

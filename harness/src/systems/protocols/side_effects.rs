@@ -1,6 +1,7 @@
 //! The ways in which a live run can harm the other users of a server.
 
 use serde::{Deserialize, Serialize};
+use squall_checker::history::mark::KeyDropCause;
 
 use super::error::ProtocolError;
 
@@ -80,8 +81,8 @@ impl ConnectionLimit {
 /// A server's count of the keys that it has dropped by design, such as by eviction.
 #[derive(Debug, Clone)]
 pub struct DroppedKeyCount {
-    /// The cause, as the history names it.
-    pub(crate) cause: &'static str,
+    /// Why the server drops keys.
+    pub(crate) cause: KeyDropCause,
     /// The count since the server started, or `None` if the server does not tell.
     pub(crate) total: Option<u64>,
     /// Whether the server may evict, and has used at least half of its memory.
@@ -91,7 +92,7 @@ pub struct DroppedKeyCount {
 }
 
 impl DroppedKeyCount {
-    pub(super) fn new(cause: &'static str, total: Option<u64>) -> DroppedKeyCount {
+    pub(super) fn new(cause: KeyDropCause, total: Option<u64>) -> DroppedKeyCount {
         DroppedKeyCount { cause, total, is_nearly_full: false, statistics: None }
     }
 
@@ -118,7 +119,12 @@ mod tests {
     fn a_reset_hides_evictions_only_on_a_nearly_full_server() {
         let count = |(total, process, n_connections): (u64, &str, u64), is_nearly_full| {
             let statistics = Some((process.into(), n_connections));
-            DroppedKeyCount { cause: "eviction", total: Some(total), is_nearly_full, statistics }
+            DroppedKeyCount {
+                cause: KeyDropCause::Eviction,
+                total: Some(total),
+                is_nearly_full,
+                statistics,
+            }
         };
         for (now, if_empty, if_full) in [
             ((5, "a", 10), None, None),

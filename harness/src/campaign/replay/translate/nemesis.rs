@@ -45,9 +45,10 @@ pub(in crate::campaign::replay) struct NemesisLog {
 impl NemesisLog {
     pub(in crate::campaign::replay) fn read(history: &History) -> NemesisLog {
         let is_export = NemesisLog::is_exported_by_squall(history);
-        let entries = history.marks.iter().filter(|it| {
-            it.event.process.to_string() == "nemesis" && (is_export || it.fault_stage().is_none())
-        });
+        let entries = history
+            .marks
+            .iter()
+            .filter(|it| it.is_of_nemesis() && (is_export || it.fault_stage().is_none()));
         let mut entries = entries.peekable();
         let mut log = NemesisLog::default();
         while let Some(first) = entries.next() {

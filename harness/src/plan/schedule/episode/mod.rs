@@ -32,9 +32,6 @@ use crate::plan::{FaultInjection, RunPlan};
 /// Name of the fault profile that generates episodes.
 pub(crate) const EPISODES: &str = "episodes";
 
-/// Function name (`f`) of the history event that holds a step of an episode as it was planned.
-pub(crate) const EPISODE_STEP_EVENT: &str = "episode-step";
-
 /// Longest delay after a milestone: one day, like the longest run.
 const DELAY_MS_MAX: u64 = 24 * 3_600 * 1_000;
 

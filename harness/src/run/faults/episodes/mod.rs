@@ -16,6 +16,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::Result;
+use squall_checker::history::mark::HarnessEvent;
 use squall_nemeses::Fault;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
@@ -32,7 +33,7 @@ use crate::plan::schedule::episode::FaultMilestone::{
 };
 use crate::plan::schedule::episode::mix::survives_concurrent_kills;
 use crate::plan::schedule::episode::pace::StorePace;
-use crate::plan::schedule::episode::{EPISODE_STEP_EVENT, EpisodeStep, StepTarget};
+use crate::plan::schedule::episode::{EpisodeStep, StepTarget};
 use crate::plan::{FaultInjection, RunPlan};
 use crate::run::recovery::RecoveryNeeds;
 
@@ -173,7 +174,7 @@ impl EpisodeRunner {
         let (id, end, progress) = (planned.id, self.window.end, &self.engine.progress);
         let due = timeout_at(end, self.wait_until_due(&planned, &step)).await.ok();
         if let Some(victim) = due.filter(|_| self.has_time_left()) {
-            self.engine.history.record_info(EPISODE_STEP_EVENT.into(), to_json(&planned));
+            self.engine.history.record(HarnessEvent::EpisodeStep(to_json(&planned)));
             match victim {
                 Err(why) => {
                     self.engine.record_skipped_fault(&planned, why, InjectionOutcome::Skipped);

@@ -38,14 +38,8 @@ pub(crate) const OPERATION_TIMED_OUT: &str = "the client program did not answer 
 /// Error message for an operation that was not sent, because its client had no process.
 pub(crate) const NO_PROCESS_READY: &str = "Squall had no process of the client program ready";
 
-/// Function name (`f`) of the history event that records such an operation.
-pub(crate) const CLIENT_SHORTAGE_EVENT: &str = "client-shortage";
-
 /// The start of the error message for a process of the client program that ended by itself.
 pub(crate) const CLIENT_ENDED: &str = "it ended";
-
-/// Function name (`f`) of the history event that records such an end.
-pub(crate) const CLIENT_CRASH_EVENT: &str = "client-crash";
 
 /// Extra time allowed for a response after the operation's deadline.
 const GRACE_PERIOD: Duration = Duration::from_millis(100);

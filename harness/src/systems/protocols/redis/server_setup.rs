@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use squall_checker::history::mark::KeyDropCause;
 use tokio::time::Instant;
 
 use super::super::error::ProtocolError;
@@ -137,10 +138,14 @@ impl RedisSession {
     ) -> Result<Option<DroppedKeyCount>, ProtocolError> {
         let info = RedisInfo(self.ask(&["INFO"]).await?);
         if info.0.is_empty() && self.settings.live.is_some() {
-            return Ok(Some(DroppedKeyCount::new("unobserved", None)));
+            return Ok(Some(DroppedKeyCount::new(KeyDropCause::Unobserved, None)));
         }
         let policy = info.field("maxmemory_policy").unwrap_or("noeviction");
-        let cause = if policy.starts_with("volatile") { "volatile-eviction" } else { "eviction" };
+        let cause = if policy.starts_with("volatile") {
+            KeyDropCause::VolatileEviction
+        } else {
+            KeyDropCause::Eviction
+        };
         let limit = info.number("maxmemory").filter(|limit| *limit > 0 && policy != "noeviction");
         Ok(info.number("evicted_keys").map(|total| DroppedKeyCount {
             is_nearly_full: limit.is_some_and(|it| info.number("used_memory_peak") >= Some(it / 2)),

@@ -2,6 +2,8 @@
 
 use std::sync::atomic::Ordering;
 
+use squall_checker::history::mark::KeyDropCause;
+
 use super::super::error::ProtocolError;
 use super::super::{ConnectionLimit, DroppedKeyCount, LiveTerms, SideEffect};
 use super::{DEFAULT_DATABASE, SqlSession, table_names};
@@ -139,7 +141,7 @@ impl SqlSession {
         let [_, counters, ..] = self.tables();
         let reply = self.try_query(&format!("select 1 from {counters} where k = {CANARY}")).await?;
         let total = |reply: super::SqlReply| Some(reply.rows.is_empty().into());
-        Ok(reply.map(|it| DroppedKeyCount::new("unlogged-tables", total(it))))
+        Ok(reply.map(|it| DroppedKeyCount::new(KeyDropCause::UnloggedTables, total(it))))
     }
 
     pub(super) async fn query_connection_limits(

@@ -2,14 +2,6 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::History;
-
-/// The `f` of the harness events that hold a [`CheckpointRecord`].
-pub const CHECKPOINT_EVENT: &str = "checkpoint";
-
-/// The field of the final phase's event that dates its reads back to a checkpoint with losses.
-pub const READS_SINCE_FIELD: &str = "reads_since_ns";
-
 /// One pass over all data while no client wrote, with the reads that had to be repeated.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -28,12 +20,4 @@ pub struct CheckpointRecord {
     /// At a stage of an upgrade, the number of keys for which every node lacked a write that the store
     /// promised to keep. If there are any, the load stays paused, and these reads count as final.
     pub lost: u64,
-}
-
-impl CheckpointRecord {
-    /// Returns the checkpoints of a run, in order. Releases up to 0.2.2 recorded none.
-    pub fn all_in(history: &History) -> Vec<CheckpointRecord> {
-        let events = history.harness_events(CHECKPOINT_EVENT);
-        events.filter_map(|it| CheckpointRecord::deserialize(&it.value).ok()).collect()
-    }
 }

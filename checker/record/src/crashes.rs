@@ -2,11 +2,6 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::History;
-
-/// The `f` of the harness event whose value is a [`NodeCrashEvent`].
-pub const CRASH_REPORT: &str = "crash-report";
-
 /// The facts that tell one crash from others.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -22,18 +17,6 @@ pub struct CrashIdentity {
     /// Whether it is a memory error or a failed assertion, with which no program ends on purpose.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_defect: bool,
-}
-
-impl CrashIdentity {
-    /// Returns the error and its frame, or else the exit status.
-    pub fn describe(&self) -> String {
-        let shorten = |text: &str| crate::escape::printable(text, 160);
-        match &self.frame {
-            _ if self.error.is_empty() => shorten(&self.key),
-            Some(frame) => format!("{} ({})", shorten(&self.error), shorten(frame)),
-            None => shorten(&self.error),
-        }
-    }
 }
 
 /// The circumstances of a crash report.
@@ -68,12 +51,6 @@ pub struct NodeCrashEvent {
 }
 
 impl NodeCrashEvent {
-    /// Returns the events of a history, each with its time.
-    pub fn all_in(history: &History) -> Vec<(u64, NodeCrashEvent)> {
-        let events = history.harness_events(CRASH_REPORT);
-        events.filter_map(|it| Some((it.time, Self::deserialize(&it.value).ok()?))).collect()
-    }
-
     /// Returns whether the report explains an exit.
     pub fn is_of_exit(&self) -> bool {
         matches!(self.context, CrashContext::Exit | CrashContext::Removal)

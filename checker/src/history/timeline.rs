@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use crate::history::History;
-use crate::history::mark::{EndReason, FaultStageEvent, HarnessObservation, InjectionStage};
+use super::mark::{EndReason, FaultStageEvent, HarnessEvent, InjectionStage};
+use super::{History, NonClientEvent};
 
 /// The non-client events of one history, grouped by kind and in history order.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -149,7 +149,7 @@ fn did_probe_succeed(probe: Option<&Value>) -> bool {
     probe.and_then(|probe| probe.get("ok")).and_then(Value::as_bool).unwrap_or(false)
 }
 
-/// One wait for a node to become ready: a [`HarnessObservation::Ready`] with its time.
+/// One wait for a node to become ready: a [`HarnessEvent::Ready`] with its time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeReadinessWait {
     /// When the wait ended, in nanoseconds.
@@ -179,7 +179,7 @@ pub enum ReadinessWaitReason {
     Recovery,
 }
 
-/// The exit of a node process: a [`HarnessObservation::Exit`] with its time.
+/// The exit of a node process: a [`HarnessEvent::Exit`] with its time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeExit {
     /// When the exit was noticed, in nanoseconds.
@@ -194,7 +194,7 @@ pub struct NodeExit {
     pub log_tail: Vec<String>,
 }
 
-/// A violation that the online checker reported: a [`HarnessObservation::Violation`] with its time.
+/// A violation that the online checker reported: a [`HarnessEvent::Violation`] with its time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OnlineViolationRecord {
     /// When the violation was reported, in nanoseconds.
@@ -208,7 +208,7 @@ pub struct OnlineViolationRecord {
 }
 
 /// A report on whether a node reads its wall clock in ways that bypass clock faults, from a
-/// [`HarnessObservation::ClockWatch`].
+/// [`HarnessEvent::ClockWatch`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClockFaultBypassReport {
     /// Name of the node.
@@ -226,7 +226,7 @@ pub struct ClockFaultBypassReport {
     pub reason: Option<String>,
 }
 
-/// The end of the recording: a [`HarnessObservation::End`] with its time.
+/// The end of the recording: a [`HarnessEvent::End`] with its time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HistoryEndRecord {
     /// When the recording ended, in nanoseconds.
@@ -241,11 +241,15 @@ pub struct HistoryEndRecord {
 const HEAL_ALL: &str = "heal-all";
 
 impl Timeline {
-    /// Builds the timeline from the non-client events of `history`.
+    /// Returns a copy of [`History::timeline`].
     pub fn from_history(history: &History) -> Timeline {
+        history.timeline().clone()
+    }
+
+    pub(super) fn from_marks(marks: &[NonClientEvent]) -> Timeline {
         let mut timeline = Timeline::default();
         let mut index_by_id = BTreeMap::new();
-        for mark in &history.marks {
+        for mark in marks {
             let time_ns = mark.event.time;
             if let Some(stage) = mark.fault_stage() {
                 let index = *index_by_id.entry(stage.id).or_insert(timeline.injections.len());
@@ -253,22 +257,22 @@ impl Timeline {
                     timeline.injections.push(InjectionRecord::new(stage.id, &mark.event.f));
                 }
                 let injection = &mut timeline.injections[index];
-                injection.record_stage(time_ns, stage);
+                injection.record_stage(time_ns, stage.clone());
                 if mark.event.f == HEAL_ALL {
                     // `heal-all` records no separate heal request for each fault.
                     injection.heal_asked_ns = injection.heal_asked_ns.or(Some(time_ns));
                 }
-            } else if let Some(finding) = mark.finding() {
-                timeline.record_finding(time_ns, finding);
+            } else if let Some(event) = mark.harness_event() {
+                timeline.record_event(time_ns, event);
             }
         }
         timeline
     }
 
-    fn record_finding(&mut self, time_ns: u64, finding: HarnessObservation) {
-        match finding {
-            HarnessObservation::Phase { name } => self.phases.push((time_ns, name)),
-            HarnessObservation::Ready { node, at, ok, after_ms: waited_ms, reason, log_tail } => {
+    fn record_event(&mut self, time_ns: u64, event: &HarnessEvent) {
+        match event {
+            HarnessEvent::Phase { name, .. } => self.phases.push((time_ns, name.clone())),
+            HarnessEvent::Ready { node, at, ok, after_ms, reason, log_tail } => {
                 let after = match at.as_str() {
                     "start" => ReadinessWaitReason::Start,
                     "restart" => ReadinessWaitReason::Restart,
@@ -276,32 +280,38 @@ impl Timeline {
                 };
                 self.readiness.push(NodeReadinessWait {
                     time_ns,
-                    node,
+                    node: node.clone(),
                     after,
-                    ok,
-                    waited_ms,
-                    reason,
-                    log_tail,
+                    ok: *ok,
+                    waited_ms: *after_ms,
+                    reason: reason.clone(),
+                    log_tail: log_tail.clone(),
                 });
             }
-            HarnessObservation::Exit { node, expected, status, log_tail } => {
-                self.exits.push(NodeExit { time_ns, node, expected, status, log_tail });
+            HarnessEvent::Exit { node, expected, status, log_tail } => {
+                self.exits.push(NodeExit {
+                    time_ns,
+                    node: node.clone(),
+                    expected: *expected,
+                    status: status.clone(),
+                    log_tail: log_tail.clone(),
+                });
             }
-            HarnessObservation::Stall { worst_ms } => {
-                self.worst_stall_ms = self.worst_stall_ms.max(worst_ms)
+            HarnessEvent::Stall { worst_ms } => {
+                self.worst_stall_ms = self.worst_stall_ms.max(*worst_ms);
             }
-            HarnessObservation::Counters { node, counters } => {
-                self.counters.entry(node).or_default().extend(counters)
+            HarnessEvent::Counters { node, counters } => {
+                self.counters.entry(node.clone()).or_default().extend(counters.clone());
             }
-            HarnessObservation::Violation { key, completed_ns, rule, .. } => {
+            HarnessEvent::Violation { key, completed_ns, rule, .. } => {
                 self.seen_online.get_or_insert(OnlineViolationRecord {
                     time_ns,
-                    key,
-                    completed_ns,
-                    rule,
+                    key: key.clone(),
+                    completed_ns: *completed_ns,
+                    rule: rule.clone(),
                 });
             }
-            HarnessObservation::ClockWatch {
+            HarnessEvent::ClockWatch {
                 node,
                 n_past,
                 n_calls,
@@ -309,19 +319,21 @@ impl Timeline {
                 program,
                 reason,
                 ..
-            } => self.clock_watches.push(ClockFaultBypassReport {
-                node,
-                n_past,
-                n_calls,
-                n_unreached,
-                program,
-                reason,
-            }),
-            // Informational events that no rule uses.
-            HarnessObservation::NotCheckedOnline { .. } | HarnessObservation::Frozen { .. } => {}
-            HarnessObservation::End { reason, detail } => {
-                self.end = Some(HistoryEndRecord { time_ns, reason, detail })
+            } => {
+                self.clock_watches.push(ClockFaultBypassReport {
+                    node: node.clone(),
+                    n_past: *n_past,
+                    n_calls: *n_calls,
+                    n_unreached: *n_unreached,
+                    program: program.clone(),
+                    reason: reason.clone(),
+                });
             }
+            HarnessEvent::End { reason, detail } => {
+                self.end =
+                    Some(HistoryEndRecord { time_ns, reason: *reason, detail: detail.clone() });
+            }
+            _ => {}
         }
     }
 

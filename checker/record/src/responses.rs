@@ -1,13 +1,6 @@
 //! The record of the responses that a store gave, and of what their meanings rest on.
 
-use std::collections::BTreeMap;
-
 use serde::{Deserialize, Serialize};
-
-use super::History;
-
-/// The `f` of the harness events that hold a [`ResponseForm`]. A later one with the same `id` replaces it.
-pub const RESPONSE_FORM_EVENT: &str = "response-form";
 
 /// The `f` of the harness events that mark an outcome as a guess: `{"operation": [PROCESS, INVOKED_NS],
 /// "form": ID}`.
@@ -107,14 +100,4 @@ pub struct ResponseDeclarations {
     pub definite: String,
     /// Declares the outcome unknown.
     pub unknown: String,
-}
-
-impl ResponseForm {
-    /// Returns the forms of a run by their numbers. Releases up to 0.2.2 recorded none.
-    pub fn all_in(history: &History) -> BTreeMap<u64, ResponseForm> {
-        let forms = history
-            .harness_events(RESPONSE_FORM_EVENT)
-            .filter_map(|it| ResponseForm::deserialize(&it.value).ok());
-        forms.map(|form| (form.id, form)).collect()
-    }
 }

@@ -1,12 +1,12 @@
 //! Events for the assertions that drivers and nodes report, and for the exits of the commands in a
 //! cluster file's `[driver]` table.
 //!
-//! They appear in the history under process `harness`, like the findings in [`mark`](super::mark).
+//! They are the contents of some variants of [`HarnessEvent`](crate::mark::HarnessEvent).
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-pub use super::mark::DRIVER_WORKLOAD;
+pub use crate::mark::{DRIVER_WORKLOAD, HarnessEvent as DriverEvent};
 
 /// The header field that lists each [`DriverCommand`] that the run was to execute.
 pub const DRIVER_FIELD: &str = "driver";
@@ -38,68 +38,6 @@ pub enum DriverCommand {
     Anytime,
     /// A test command that runs after the recovery, once the drivers were killed.
     Eventually,
-}
-
-/// An event of a driver or an assertion, stored as the `f` and `value` of a `harness` event.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, strum::VariantNames)]
-#[serde(tag = "f", content = "value", rename_all = "kebab-case")]
-#[strum(serialize_all = "kebab-case")]
-pub enum DriverEvent {
-    /// A program declared or evaluated an assertion. Repetitions are not recorded.
-    Assertion(AssertionReport),
-    /// Some assertion lines were, or may have been, lost.
-    AssertionsLost {
-        /// The program that wrote them.
-        source: String,
-        /// A clause that says what happened to them.
-        reason: String,
-    },
-    /// There were too many distinct assertions to record those that did not fail.
-    AssertionsOmitted {
-        /// How many reports were recorded.
-        limit: usize,
-    },
-    /// Squall began to start the drivers.
-    DriversBegin {},
-    /// A command ended.
-    DriverExit(DriverExit),
-    /// What the copies of `run` were seen to do. It is missing if Squall could not watch the network.
-    DriverActivity {
-        /// Whether a copy printed anything.
-        has_printed: bool,
-        /// Whether a node sent data while only the drivers could have asked for it.
-        has_heard: bool,
-        /// Whether connections or look-ups only failed, both at the start and after the recovery.
-        #[serde(default)]
-        is_refused: bool,
-    },
-    /// A command that did not fail printed a stack trace.
-    StackTrace {
-        /// The execution, such as `driver 2`.
-        source: String,
-        /// The error and its innermost frame.
-        error: String,
-    },
-    /// The services hold these files in their test templates, each named as `TEMPLATE/NAME`.
-    TestCommands {
-        /// The commands, whether or not the run chose them.
-        commands: Vec<String>,
-        /// The files whose names have no known prefix.
-        #[serde(default, skip_serializing_if = "Vec::is_empty")]
-        ignored: Vec<String>,
-    },
-    /// The rules did not allow a chosen test command to run.
-    TestSkipped {
-        /// The command, as `TEMPLATE/NAME`.
-        test: String,
-        /// A clause that says why.
-        reason: String,
-    },
-}
-
-impl DriverEvent {
-    /// The `f` value of each variant.
-    pub const NAMES: &'static [&'static str] = <DriverEvent as strum::VariantNames>::VARIANTS;
 }
 
 /// The kind of an assertion, which decides when it fails.

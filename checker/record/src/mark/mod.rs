@@ -1,0 +1,21 @@
+//! The header and the non-client events ("marks") of a history: the nemesis's actions and the
+//! harness's findings.
+//!
+//! Every finding that affects a verdict is recorded as a mark, so a history file and its run
+//! directory get the same verdict. Marks have type `info` and process `nemesis`
+//! ([`FaultStageEvent`]) or `harness` ([`HarnessEvent`]). Other marks, such as those of other
+//! tools, are kept but ignored.
+
+mod event;
+mod fault;
+mod header;
+mod losses;
+mod probe;
+mod upgrade;
+
+pub use self::event::*;
+pub use self::fault::*;
+pub use self::header::*;
+pub use self::losses::*;
+pub use self::probe::*;
+pub use self::upgrade::*;
