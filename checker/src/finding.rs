@@ -1,8 +1,13 @@
 //! Defines the result that a single rule reports for a history.
 
+use std::collections::BTreeSet;
+use std::fmt;
+
 use serde::{Deserialize, Serialize};
 
+use crate::escape::printable;
 use crate::history::crashes::CrashIdentity;
+use crate::history::responses::ResponseDeclarations;
 use crate::trace::neighbourhood::SpaceTimeDiagram;
 use crate::verdict::Verdict;
 
@@ -54,6 +59,11 @@ impl ViolationKind {
         ViolationKind { name: name.map(str::to_owned), example, crash: None }
     }
 
+    /// Cuts off an aside such as `(G2-item)`, which varies for one anomaly.
+    pub fn without_aside(name: &str) -> &str {
+        name.split_once(" (").map_or(name, |(name, _)| name)
+    }
+
     /// A history of an earlier release has no `crash`, and keeps its kind.
     pub(crate) fn from_crash(
         crash: Option<&CrashIdentity>,
@@ -84,9 +94,18 @@ pub struct RuleFinding {
     /// The surrounding events, for a diagram; only set for a violation in Raft traces.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub neighbourhood: Option<SpaceTimeDiagram>,
-    /// Tells this violation from others of the rule; see [`crate::check::kinds`].
+    /// Tells this violation from others of the rule. Corpora and triage files store the names.
     #[serde(skip)]
     pub kinds: Vec<ViolationKind>,
+    /// The workload that the finding is about, if several ran.
+    #[serde(skip)]
+    pub workload: Option<String>,
+    /// The step that would give a verdict. The evidence has it in words.
+    #[serde(skip)]
+    pub remedy: Option<Remedy>,
+    /// The facts behind the message that reports need.
+    #[serde(skip)]
+    pub detail: Option<FindingDetail>,
 }
 
 impl RuleFinding {
@@ -100,12 +119,81 @@ impl RuleFinding {
             evidence: Vec::new(),
             neighbourhood: None,
             kinds: Vec::new(),
+            workload: None,
+            remedy: None,
+            detail: None,
         }
     }
 
     /// Creates a [`Verdict::Invalid`] finding of the given class.
     pub fn violation(rule: &str, class: ViolationClass, message: impl Into<String>) -> RuleFinding {
         RuleFinding { class: Some(class), ..RuleFinding::new(rule, Verdict::Invalid, message) }
+    }
+
+    /// Creates a [`Verdict::Unknown`] finding.
+    pub(crate) fn unknown(rule: &str, message: impl Into<String>) -> RuleFinding {
+        RuleFinding::new(rule, Verdict::Unknown, message)
+    }
+
+    /// Turns a violation into a suspicion, which lacks proof because of `obstacle`.
+    pub(crate) fn unproved(self, obstacle: impl fmt::Display) -> RuleFinding {
+        let message = format!("{}, but {obstacle}", self.message);
+        RuleFinding { verdict: Verdict::Unknown, class: None, message, ..self }
+    }
+
+    /// Returns whether the verdict is unknown or vacuous.
+    pub fn is_inconclusive(&self) -> bool {
+        matches!(self.verdict, Verdict::Unknown | Verdict::Vacuous)
+    }
+
+    /// Says which of several workloads the finding is about.
+    pub(crate) fn in_workload(self, workload: &str) -> RuleFinding {
+        let message = format!("{workload}: {}", self.message);
+        RuleFinding { message, workload: Some(workload.to_owned()), ..self }
+    }
+
+    pub(crate) fn with_detail(self, detail: FindingDetail) -> RuleFinding {
+        RuleFinding { detail: Some(detail), ..self }
+    }
+
+    /// Sets the remedy, and appends its lines to the evidence.
+    pub(crate) fn with_remedy(mut self, remedy: Remedy) -> RuleFinding {
+        self.evidence.extend(remedy.lines());
+        self.remedy = Some(remedy);
+        self
+    }
+
+    /// Sets a remedy that consists of one sentence.
+    pub(crate) fn with_advice(self, advice: impl Into<String>) -> RuleFinding {
+        self.with_remedy(Remedy::Advice(advice.into()))
+    }
+
+    pub(crate) fn remove_remedy(&mut self) {
+        let lines = self.remedy.take().map(|it| it.lines()).unwrap_or_default();
+        self.evidence.retain(|line| !lines.contains(line));
+    }
+
+    /// Returns the message, with the lines of a cluster file that would settle it.
+    pub fn message_with_choices(&self) -> String {
+        let Some(Remedy::DeclareResponse(lines)) = &self.remedy else {
+            return self.message.clone();
+        };
+        let [table, definite, unknown] =
+            [&lines.table, &lines.definite, &lines.unknown].map(|it| printable(it, LINE_CHARS_MAX));
+        format!(
+            "{}; set one of these lines in `[{table}]`: `{definite}` if that guess is always right, \
+             or `{unknown}` otherwise",
+            self.message
+        )
+    }
+
+    /// Sets the kinds to the first of each name in `kinds`, unless there are none.
+    pub(crate) fn name_kinds(&mut self, mut kinds: Vec<ViolationKind>) {
+        let mut seen = BTreeSet::new();
+        kinds.retain(|it| seen.insert(it.name.clone()));
+        if !kinds.is_empty() {
+            self.kinds = kinds;
+        }
     }
 
     /// Adds a kind of violation.
@@ -121,13 +209,64 @@ impl RuleFinding {
     }
 }
 
-/// Prefix of the evidence line that tells the user how to fix a vacuous run, in which a rule had
-/// nothing to check.
-pub const REMEDY_PREFIX: &str = "remedy: ";
+const LINE_CHARS_MAX: usize = 2_000;
+
+/// The step with which the user can get a verdict.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Remedy {
+    /// One sentence of advice.
+    Advice(String),
+    /// Pass `--model`. The message lists the candidates.
+    ChooseModel,
+    /// Say in the cluster file what a response means.
+    DeclareResponse(ResponseDeclarations),
+}
+
+impl Remedy {
+    fn lines(&self) -> Vec<String> {
+        match self {
+            Remedy::Advice(advice) => vec![format!("remedy: {advice}")],
+            Remedy::ChooseModel => Vec::new(),
+            Remedy::DeclareResponse(ResponseDeclarations { table, definite, unknown }) => {
+                let lines = [
+                    format!("set one of these lines in `[{table}]`:"),
+                    format!("  {definite}  # if that guess is always right"),
+                    format!("  {unknown}  # otherwise"),
+                ];
+                lines.iter().map(|line| printable(line, LINE_CHARS_MAX)).collect()
+            }
+        }
+    }
+}
+
+/// A fact behind the message of a finding.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum FindingDetail {
+    /// A guarantee held. It is given in a few words, such as `linearizable`.
+    Held(String),
+    /// Each of several workloads kept its guarantee.
+    WorkloadsHeld(Vec<WorkloadGuarantee>),
+    /// The name of the anomaly that violates an isolation level.
+    Anomaly(String),
+    /// Why an isolation level could not be decided.
+    Undecided(String),
+    /// No write was acknowledged after the last heal.
+    NoLateWrites,
+    /// A node did not become ready, and this was its last output or response.
+    LastWords(String),
+}
+
+/// The guarantee that one of several workloads kept.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WorkloadGuarantee {
+    /// The workload's name.
+    pub workload: String,
+    /// The guarantee in a few words.
+    pub guarantee: String,
+}
 
 /// Creates a `VACUOUS` finding, which says that the rule had nothing to check. `remedy` tells the
 /// user how to change that.
 pub(crate) fn vacuous_finding(rule: &str, message: &str, remedy: &str) -> RuleFinding {
-    RuleFinding::new(rule, Verdict::Vacuous, message)
-        .with_evidence([format!("{REMEDY_PREFIX}{remedy}")])
+    RuleFinding::new(rule, Verdict::Vacuous, message).with_advice(remedy)
 }

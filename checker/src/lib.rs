@@ -117,6 +117,7 @@ pub mod invariants;
 pub mod linearizability;
 pub mod model;
 mod model_detection;
+pub mod note;
 pub mod online;
 pub mod parallel;
 mod scanner;

@@ -8,12 +8,13 @@ use std::time::Instant;
 use anyhow::Result;
 
 use squall_checker::check::damage::explain_violation;
-use squall_checker::check::kinds::violation_kinds;
+use squall_checker::check::name_violation_kinds;
 use squall_checker::check::{
     CheckOptions, CheckResult, NodeTraceAvailability, check_and_choose_interpretation,
 };
 use squall_checker::formats::interpret::HistoryInterpretations;
 use squall_checker::history::History;
+use squall_checker::note::Note;
 use squall_checker::parallel;
 use squall_checker::trace::NodeTraces;
 use squall_checker::transactions::IsolationLevel;
@@ -114,8 +115,8 @@ impl Report {
             cause.try_weaker_check(hinted, &result, options);
             // `find_violations` names those of another tool's history, if a job needs them.
             if chosen.header.is_some() {
-                let kinds = violation_kinds(&chosen, (&result, &account), (options, level));
-                cause.violations = name_violations((&chosen, &result), &kinds, &cause);
+                let damage = account.damage_by_finding(&chosen, &result, options);
+                cause.violations = name_violations(&chosen, &result, &damage, &cause);
             }
             ((result, cause), chosen)
         };
@@ -132,10 +133,13 @@ pub(crate) fn find_violations(file: &HistoryInterpretations) -> Vec<RunViolation
     let options = &CheckOptions::default();
     let (mut result, history) =
         check_and_choose_interpretation(file, NodeTraceAvailability::Missing, options, None);
+    if history.header.is_none() {
+        name_violation_kinds(&history, &mut result, options);
+    }
     let account = explain_violation(&history, &mut result, (options, None), !file.initial_is_known);
     let cause = ViolationDiagnosis::find(&history, &result, &account);
-    let kinds = violation_kinds(&history, (&result, &account), (options, None));
-    name_violations((&history, &result), &kinds, &cause)
+    let damage = account.damage_by_finding(&history, &result, options);
+    name_violations(&history, &result, &damage, &cause)
 }
 
 /// Checks a run's history and writes the result files, without printing the report.
@@ -169,17 +173,17 @@ fn write_results(
 
 /// Returns a note for the report if the tested program did not serve the clients itself. An example
 /// is a start-up script that launches the real server.
-pub(crate) fn note_if_server_is_child_process(run_dir: &RunDirectory) -> Option<String> {
+pub(crate) fn note_if_server_is_child_process(run_dir: &RunDirectory) -> Option<Note> {
     let program = TestedProgram::from_run_directory(run_dir)?;
     // A node with several programs says itself which of them it starts.
     let plan = RunPlan::from_json(&codec::read_file(run_dir.plan()).ok()?).ok();
     let has_programs =
         plan.is_some_and(|it| it.system.roles().iter().any(|role| !role.programs.is_empty()));
     let started = program.starts.as_ref().filter(|_| !has_programs)?.describe();
-    Some(format!(
+    Some(Note::Layout(format!(
         "clients were not served by {}, but by another program on the node: {started}",
         program.code_path().display()
-    ))
+    )))
 }
 
 /// Runs and checks a simulation, writing a run directory under `out` like that of a real run.

@@ -15,6 +15,7 @@ use crate::history::History;
 use crate::history::ties::ClientTies;
 use crate::linearizability::{ObjectResult, finds_order_of_all_clients};
 use crate::model::RegisterGuarantees;
+use crate::note::Note;
 use crate::transactions::{
     IsolationLevel, IsolationReport, Options, OrderConstraint, convert_operations,
 };
@@ -33,8 +34,6 @@ const ORDERED_PAIRS_MAX: usize = 10_000_000;
 /// So many simultaneous rows get a note. Fewer suffice if no other operation has completed.
 const MANY_SIMULTANEOUS_ROWS: usize = 50;
 const FEW_SIMULTANEOUS_ROWS: usize = 3;
-
-const TIE_NOTE: &str = "at equal times, a client's operations were kept in their own order";
 
 /// Returns the result for `history`, which `check` found to be `result`. If that is about separated
 /// ties, also returns the history that has them.
@@ -61,7 +60,7 @@ pub(super) fn check_client_order(
     for separated in ties.proved_orders() {
         let mut checked = check(&separated);
         if checked.verdict != result.verdict {
-            checked.notes.push(TIE_NOTE.into());
+            checked.notes.push(Note::ClientOrderKept);
             return (checked, Some(separated));
         }
     }
@@ -79,15 +78,11 @@ pub(super) fn check_client_order(
         .map(|it| check(&it).verdict)
         .find(|it| *it != Verdict::Invalid);
     if other.is_none() && orders.next().is_none() {
-        result.verdict = Verdict::Invalid;
-        result.findings = vec![describe_joint_violation(history, &ties, &result)];
+        let violation = describe_joint_violation(history, &ties, &result);
+        result = result.with_findings(vec![violation]);
         result.examination.objects.clear();
     } else if other != Some(result.verdict) {
-        result.notes.push(
-            "at equal times, each client's own order was checked, but not those of several clients \
-             together; record finer times to check that too"
-                .into(),
-        );
+        result.notes.push(Note::JointTiesUnchecked);
     }
     (result, None)
 }
@@ -154,23 +149,22 @@ fn describe_joint_violation(
 }
 
 /// Qualifies a valid result if many rows have one and the same time, as after a spreadsheet's rounding.
-pub(super) fn doubt_simultaneous_rows(history: &History, result: &mut CheckResult) {
+pub(super) fn doubt_simultaneous_rows(history: &History, mut result: CheckResult) -> CheckResult {
     let n_rows = history.annotations().map_or(0, |it| it.n_simultaneous_rows);
-    if n_rows < FEW_SIMULTANEOUS_ROWS || result.verdict != Verdict::Valid || !orders_by_time(result)
+    if n_rows < FEW_SIMULTANEOUS_ROWS
+        || result.verdict != Verdict::Valid
+        || !orders_by_time(&result)
     {
-        return;
+        return result;
     }
-    let message = format!(
-        "{n_rows} operations have one and the same time, which shows no real-time order among them"
-    );
+    let note = Note::SimultaneousRows(n_rows);
     if n_rows == history.operations.iter().filter_map(|it| it.returned_ns()).count() {
         let remedy = "export the times with all their digits; to accept them as concurrent, type `--order time`";
-        result.verdict = Verdict::Unknown;
-        result.findings = vec![
-            RuleFinding::new("interpretation", Verdict::Unknown, message)
-                .with_evidence([remedy.to_owned()]),
-        ];
-    } else if n_rows >= MANY_SIMULTANEOUS_ROWS {
-        result.notes.push(message);
+        let finding = RuleFinding::unknown("interpretation", note.to_string());
+        return result.withdrawn(finding.with_evidence([remedy.to_owned()]));
     }
+    if n_rows >= MANY_SIMULTANEOUS_ROWS {
+        result.notes.push(note);
+    }
+    result
 }

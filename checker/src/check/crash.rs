@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use super::timeline::{NodeExit, NodeReadinessWait, ReadinessWaitReason, Timeline};
 use crate::escape::printable;
+use crate::finding::FindingDetail;
 use crate::finding::ViolationKind;
 use crate::finding::{RuleFinding, ViolationClass};
 use crate::history::History;
@@ -70,7 +71,9 @@ fn describe_crash(exit: &NodeExit, event: Option<&NodeCrashEvent>, has_begun: bo
         RuleFinding::violation(RULE, ViolationClass::Crash, message)
     } else {
         let message = format!("node {node} exited before the first operation: {status}");
+        let last_words = exit.log_tail.last().unwrap_or(status).clone();
         RuleFinding::new(super::readiness::RULE, Verdict::HarnessError, message)
+            .with_detail(FindingDetail::LastWords(last_words))
     };
     let kind = ViolationKind::from_crash(crash, Some(crash_kinds::kind_of(exit)));
     finding.with_evidence(log_evidence(node, &exit.log_tail)).with_kind(kind)

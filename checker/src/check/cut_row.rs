@@ -4,8 +4,11 @@
 
 use rustc_hash::FxHashSet;
 
-use super::recording_doubts::RecordingDoubt;
+use super::doubt::{Doubt, Recheck};
+use super::recording_doubts::describe_flaw;
+use crate::finding::RuleFinding;
 use crate::history::History;
+use crate::history::annotations::DoubtfulRow;
 use crate::history::operation::{OpFunction, Operation, Outcome};
 use crate::history::pairing::TIME_NS_MAX;
 use crate::history::register_effect::{RegisterEffect, attempted_value};
@@ -14,59 +17,77 @@ use crate::history::values::ValueId;
 /// How many of the last reads without a value are tried as the effect of a cut delete.
 const DELETES_TRIED_MAX: usize = 8;
 
-/// Returns a doubt if the violation in `history` may be due to a cut last row.
-pub(super) fn doubt_last_row(
-    history: &History,
-    is_invalid: &mut dyn FnMut(&History) -> bool,
-) -> Option<RecordingDoubt> {
-    let doubtful = history.annotations().and_then(|it| it.doubtful_row);
-    let line = doubtful.map(|it| it.line).or(history.cut_line.map(|it| it.line))?;
-    let has_rows = history.operations.iter().any(|it| it.complete_line == it.invoke_line)
-        && history.operations.iter().all(|it| it.complete_line <= it.invoke_line);
-    if doubtful.is_none() && !has_rows {
-        return None;
+/// The last row of a file, which is or may be truncated.
+pub(super) struct CutRow {
+    line: u64,
+    /// Set if the row could be read, and only lacks its line break.
+    doubtful: Option<DoubtfulRow>,
+    /// Whether each operation of the file is one row.
+    has_rows: bool,
+}
+
+impl CutRow {
+    pub(super) fn from_history(history: &History) -> Option<CutRow> {
+        let doubtful = history.annotations().and_then(|it| it.doubtful_row);
+        let line = doubtful.map(|it| it.line).or(history.cut_line.map(|it| it.line))?;
+        let has_rows = history.operations.iter().any(|it| it.complete_line == it.invoke_line)
+            && history.operations.iter().all(|it| it.complete_line <= it.invoke_line);
+        if doubtful.is_none() && !has_rows {
+            return None;
+        }
+        Some(CutRow { line, doubtful, has_rows })
     }
-    let mut rest = history.clone();
-    let mut function = history.annotations().and_then(|it| it.cut_function);
-    let mut may_be_write = has_rows && !matches!(function, Some("read" | "get"));
-    for it in rest.operations.iter_mut().filter(|it| it.complete_line() == Some(line)) {
-        let is_time = doubtful.is_some_and(|row| row.is_time);
-        function = Some(history.function(it));
-        may_be_write &= !is_time && it.f != OpFunction::Read;
-        *it = if is_time {
-            Operation { returned_ns: it.returned_ns.max(TIME_NS_MAX), ..*it }
-        } else {
-            it.with_unknown_outcome()
-        };
+}
+
+impl Doubt for CutRow {
+    const KEEPS_PROOF: bool = true;
+
+    fn weaken(&self, history: &History) -> impl Iterator<Item = History> {
+        let mut rest = history.clone();
+        let mut function = history.annotations().and_then(|it| it.cut_function);
+        let mut may_be_write = self.has_rows && !matches!(function, Some("read" | "get"));
+        for it in rest.operations.iter_mut().filter(|it| it.complete_line() == Some(self.line)) {
+            let is_time = self.doubtful.is_some_and(|row| row.is_time);
+            function = Some(history.function(it));
+            may_be_write &= !is_time && it.f != OpFunction::Read;
+            *it = if is_time {
+                Operation { returned_ns: it.returned_ns.max(TIME_NS_MAX), ..*it }
+            } else {
+                it.with_unknown_outcome()
+            };
+        }
+        let mut writes = Vec::from_iter(self.doubtful.map(|_| None));
+        if may_be_write && has_only_registers(history) {
+            writes.extend(possible_writes(&rest, function).into_iter().map(Some));
+        } else if may_be_write {
+            forget_last_results(&mut rest, self.line);
+            writes = vec![None];
+        }
+        writes.into_iter().map(move |write| {
+            let mut whole = rest.clone();
+            whole.operations.extend(write);
+            whole
+        })
     }
-    let mut writes = Vec::from_iter(doubtful.map(|_| None));
-    if may_be_write && has_only_registers(history) {
-        writes.extend(possible_writes(&rest, function).into_iter().map(Some));
-    } else if may_be_write {
-        forget_last_results(&mut rest, line);
-        writes = vec![None];
-    }
-    let explains = |write: Option<Operation>| {
-        let mut whole = rest.clone();
-        whole.operations.extend(write);
-        !is_invalid(&whole)
-    };
-    if !writes.into_iter().any(explains) {
-        return None;
-    }
-    let (message, remedy) = match doubtful {
-        Some(_) => (
-            format!(
-                "line {line} has no line break and may be truncated, which would explain a violation"
+
+    fn explain(&self, withdrawn: &[&RuleFinding], _: &History, _: Recheck<'_>) -> RuleFinding {
+        let line = self.line;
+        match self.doubtful {
+            Some(_) => describe_flaw(
+                format!(
+                    "line {line} has no line break and may be truncated, which would explain a \
+                     violation"
+                ),
+                withdrawn,
+                "if that line is whole, end it with a line break; otherwise, remove it",
             ),
-            "if that line is whole, end it with a line break; otherwise, remove it",
-        ),
-        None => (
-            format!("the truncated line {line} may be a write that explains a violation"),
-            "if it had no effect, remove that line",
-        ),
-    };
-    Some(RecordingDoubt { message, remedy })
+            None => describe_flaw(
+                format!("the truncated line {line} may be a write that explains a violation"),
+                withdrawn,
+                "if it had no effect, remove that line",
+            ),
+        }
+    }
 }
 
 fn has_only_registers(history: &History) -> bool {

@@ -3,11 +3,13 @@
 
 use serde::Deserialize;
 
-use super::CheckResult;
+use super::doubt::{Doubt, Recheck};
 use crate::escape::printable;
 use crate::finding::RuleFinding;
 use crate::history::History;
 use crate::history::mark::DISTORTION;
+use crate::note::{Excuse, Note};
+use crate::seconds::seconds;
 use crate::verdict::Verdict;
 
 const REASON_CHARS_MAX: usize = 500;
@@ -26,37 +28,7 @@ impl RunDistortion {
             .min_by_key(|it| it.since_ns)
     }
 
-    /// Returns the result for a history in which `checked` has found a violation.
-    pub(super) fn reconsider(
-        &self,
-        history: &History,
-        mut checked: CheckResult,
-        check: impl FnOnce(&History) -> CheckResult,
-    ) -> CheckResult {
-        let reason = printable(&self.reason, REASON_CHARS_MAX);
-        let is_violation = |finding: &RuleFinding| finding.verdict == Verdict::Invalid;
-        let mut earlier = check(&self.undistorted_prefix(history));
-        earlier.findings.retain(is_violation);
-        if !earlier.findings.is_empty() {
-            checked.notes.push(format!("later damage proves nothing: {reason}"));
-            return CheckResult {
-                notes: checked.notes,
-                interrupted: checked.interrupted,
-                ..earlier
-            };
-        }
-        let withdrawn = checked.findings.iter().filter(|it| is_violation(it));
-        let message = format!("Squall may have caused what it found: {reason}");
-        let finding = RuleFinding::new(DISTORTION, Verdict::Unknown, message)
-            .with_evidence(withdrawn.map(|it| format!("found: {}", it.message)));
-        checked.findings.retain(|it| it.verdict == Verdict::HarnessError);
-        checked.findings.push(finding);
-        checked.examination.objects.clear();
-        let verdict = Verdict::merge(checked.findings.iter().map(|it| it.verdict));
-        CheckResult { verdict, witness: None, levels: None, ..checked }
-    }
-
-    pub(super) fn undistorted_prefix(&self, history: &History) -> History {
+    fn undistorted_prefix(&self, history: &History) -> History {
         let mut prefix = history.clone();
         prefix.marks.retain(|mark| mark.event.time < self.since_ns);
         prefix.feeds = Default::default();
@@ -68,6 +40,26 @@ impl RunDistortion {
         let last = prefix.operations.iter().rposition(|it| it.invoked_ns < self.since_ns);
         prefix.operations.truncate(last.map_or(0, |index| index + 1));
         prefix
+    }
+}
+
+impl Doubt for RunDistortion {
+    fn weaken(&self, history: &History) -> impl Iterator<Item = History> {
+        std::iter::once(self.undistorted_prefix(history))
+    }
+
+    fn explain(&self, withdrawn: &[&RuleFinding], _: &History, _: Recheck<'_>) -> RuleFinding {
+        let reason = printable(&self.reason, REASON_CHARS_MAX);
+        RuleFinding::unknown(DISTORTION, format!("Squall may have caused what it found: {reason}"))
+            .with_evidence(withdrawn.iter().map(|it| format!("found: {}", it.message)))
+    }
+
+    fn revise_notes(&self, notes: &mut Vec<Note>, verdict: Verdict) {
+        if verdict == Verdict::Invalid {
+            let observation = format!("there may be more damage after {}", seconds(self.since_ns));
+            let reason = printable(&self.reason, REASON_CHARS_MAX);
+            notes.push(Note::excused(observation, Excuse::Distorted(reason)));
+        }
     }
 }
 

@@ -36,6 +36,13 @@ pub fn command_rule(command: DriverCommand) -> &'static str {
     }
 }
 
+/// Returns whether `rule` checks the exit of a command of the table `[driver]`.
+pub fn is_command_rule(rule: &str) -> bool {
+    [DriverCommand::Run, DriverCommand::Finally, DriverCommand::Check]
+        .map(command_rule)
+        .contains(&rule)
+}
+
 /// Returns the name of the rule that checks `exit`. Each test command is a rule of its own, so that
 /// campaigns tell their failures apart.
 pub fn exit_rule(exit: &DriverExit) -> String {

@@ -1,14 +1,11 @@
 //! Separates the violations of a store from keys that it dropped by design, as a full cache does.
-//!
-//! The history is checked a second time without the observations that a dropped key could have
-//! changed. A violation that remains is real. Otherwise the verdict is unknown.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use super::{ClientCheckResult, ModelCheckReport};
+use super::doubt::{Doubt, Recheck};
 use crate::finding::RuleFinding;
 use crate::history::History;
 use crate::history::mark::KeyDropCause;
@@ -18,7 +15,6 @@ use crate::history::operation::{
 };
 use crate::history::values::ValueId;
 use crate::seconds::seconds;
-use crate::verdict::Verdict;
 
 /// The name of the harness event that reports dropped keys, and of this rule.
 pub const DROPPED_KEYS: &str = "dropped-keys";
@@ -58,26 +54,6 @@ impl DroppedKeys {
         }
     }
 
-    /// Returns the result for one workload, in which `checked` has found a violation.
-    pub(super) fn reconsider(
-        self,
-        history: &History,
-        checked: ClientCheckResult,
-        check: impl FnOnce(&History) -> ClientCheckResult,
-    ) -> ClientCheckResult {
-        let rest = check(&self.without_affected_observations(history));
-        if rest.verdict() == Verdict::Invalid {
-            return rest;
-        }
-        let message = format!("{}, so a missing key proves nothing", self.describe());
-        let violations = checked.findings.iter().filter(|it| it.verdict == Verdict::Invalid);
-        let evidence = violations.map(|it| format!("if no key was dropped: {}", it.message));
-        let finding =
-            RuleFinding::new(DROPPED_KEYS, Verdict::Unknown, message).with_evidence(evidence);
-        let report = ModelCheckReport { objects: Vec::new(), ..checked.report };
-        ClientCheckResult { report, findings: vec![finding], witness: None, levels: None }
-    }
-
     /// Returns a history that is valid if the store's only deviation was to drop whole keys.
     fn without_affected_observations(self, history: &History) -> History {
         let (mut rest, additions) = (history.clone(), Additions::from_history(history));
@@ -106,6 +82,18 @@ impl DroppedKeys {
             }
         }
         rest
+    }
+}
+
+impl Doubt for DroppedKeys {
+    fn weaken(&self, history: &History) -> impl Iterator<Item = History> {
+        std::iter::once(self.without_affected_observations(history))
+    }
+
+    fn explain(&self, withdrawn: &[&RuleFinding], _: &History, _: Recheck<'_>) -> RuleFinding {
+        let message = format!("{}, so a missing key proves nothing", self.describe());
+        let evidence = withdrawn.iter().map(|it| format!("if no key was dropped: {}", it.message));
+        RuleFinding::unknown(DROPPED_KEYS, message).with_evidence(evidence)
     }
 }
 

@@ -8,6 +8,7 @@ use super::timeline::{OnlineViolationRecord, Timeline};
 use crate::escape::printable;
 use crate::finding::RuleFinding;
 use crate::history::mark::EndReason;
+use crate::note::Note;
 use crate::seconds::seconds;
 use crate::verdict::Verdict;
 
@@ -90,14 +91,13 @@ fn unconfirmed_violation_finding(
     RuleFinding::new(RULE, Verdict::Unknown, message).with_evidence([evidence.to_owned()])
 }
 
-/// The start of the note of [`describe_stop_at_violation`].
-pub(super) const STOPPED_AT_VIOLATION: &str = "the run stopped at the first violation";
-
 /// Returns a note if the online checker stopped the run at a violation. The note says how many
 /// milliseconds the detection took.
-pub(super) fn describe_stop_at_violation(timeline: &Timeline) -> Option<String> {
+pub(super) fn stop_at_violation_note(timeline: &Timeline) -> Option<Note> {
     let violation = timeline.seen_online.as_ref()?;
-    let stopped = timeline.end.as_ref().is_some_and(|end| end.reason == EndReason::Violation);
+    if timeline.end.as_ref()?.reason != EndReason::Violation {
+        return None;
+    }
     let after_ms = violation.time_ns.saturating_sub(violation.completed_ns).div_ceil(1_000_000);
     let after = match &violation.rule {
         Some(rule) => format!(
@@ -106,13 +106,7 @@ pub(super) fn describe_stop_at_violation(timeline: &Timeline) -> Option<String> 
         ),
         None => format!("{after_ms} ms after the response that proved the violation"),
     };
-    stopped.then(|| {
-        format!(
-            "{STOPPED_AT_VIOLATION}, which the online checker detected {after} at \
-             {}",
-            seconds(violation.completed_ns)
-        )
-    })
+    Some(Note::StoppedAtViolation(format!("{after} at {}", seconds(violation.completed_ns))))
 }
 
 /// Returns whether the user interrupted the run.

@@ -11,9 +11,7 @@ use super::linearizable::{
 };
 use super::recording_doubts::doubt_recording;
 use super::timeline::Timeline;
-use super::{
-    CheckResult, ClientCheckResult, NodeTraceAvailability, check_remaining_rules, vacuity,
-};
+use super::{CheckResult, NodeTraceAvailability, check_remaining_rules, vacuity};
 use crate::escape::printable;
 use crate::finding::vacuous_finding;
 use crate::formats::interpret::HistoryInterpretations;
@@ -22,6 +20,7 @@ use crate::history::operation::Outcome;
 use crate::linearizability::general::{EXTERNAL_ALGORITHM, check_external};
 use crate::linearizability::{LinearizabilityWitness, ObjectResult, Options};
 use crate::model::{ExternalModel, ModelChoice};
+use crate::note::Note;
 use crate::verdict::Verdict;
 
 /// Checks a history file against a user-supplied model.
@@ -42,7 +41,7 @@ pub fn check_with_external_model(
             let config = &CheckOptions { model: None, options: *options };
             let mut check = |it: &History| check_interpretation(it, traces, model, options);
             let (result, _) = check_client_order(history, check(history), config, &mut check);
-            doubt_recording(history, &result, check).unwrap_or(result)
+            doubt_recording(history, result, &mut check)
         })
         .1
     })
@@ -64,17 +63,13 @@ fn check_interpretation(
         .counterexample
         .map(|found| LinearizabilityWitness::from_external(history, &found).worded_for(history));
     let findings = findings_for_witness(history, &report, witness.as_ref(), "linearizable");
-    let checked = ClientCheckResult { report, findings, witness, levels: None };
+    let checked = CheckResult::new(report, findings).with_witness(witness);
     let mut result =
         check_remaining_rules(history, &Timeline::from_history(history), traces, checked);
-    recheck_vacuity(history, &mut result);
-    result.notes.extend(check.failed_op_with_effect.map(|index| {
-        let line = history.operations[index].invoke_line();
-        format!(
-            "the model lets a failed operation change the state; one example is the operation on \
-             line {line}"
-        )
-    }));
+    result = recheck_vacuity(history, result);
+    if let Some(index) = check.failed_op_with_effect {
+        result.notes.push(Note::FailedOperationHasEffect(history.operations[index].invoke_line()));
+    }
     if result.verdict == Verdict::Valid {
         result.notes.extend(indeterminate_errors_note(history));
     }
@@ -88,38 +83,29 @@ const ERROR_CHARS_MAX: usize = 40;
 /// Returns a note that lists the errors which were treated as unknown outcomes, for operations that
 /// the file records on a single line. The user may have meant them as definite failures. The
 /// checker instead may assume that such an operation never took effect, whatever the model says.
-fn indeterminate_errors_note(history: &History) -> Option<String> {
+fn indeterminate_errors_note(history: &History) -> Option<Note> {
     let unknown = history.operations.iter().filter(|operation| {
         operation.outcome == Outcome::Unknown
             && operation.complete_line() == Some(operation.invoke_line())
     });
     let errors: BTreeSet<&str> = unknown.filter_map(|it| history.error_kind(it)).collect();
-    let quoted = |error: &&str| format!("`{}`", printable(error, ERROR_CHARS_MAX));
-    let errors: Vec<String> = errors.iter().take(LISTED_ERRORS_MAX).map(quoted).collect();
-    (!errors.is_empty()).then(|| {
-        format!(
-            "errors such as {} were treated as unknown outcomes, so the checker may assume that \
-             those operations never took effect; if an error means a definite failure, pass \
-             `--fields fail=ERROR`",
-            errors.join(", ")
-        )
-    })
+    let listed = errors.iter().take(LISTED_ERRORS_MAX).map(|it| printable(it, ERROR_CHARS_MAX));
+    let listed = Vec::from_iter(listed);
+    if listed.is_empty() { None } else { Some(Note::IndeterminateErrors(listed)) }
 }
 
 /// Decides again whether the history is vacuous, without relying on function names. The default
 /// check finds reads by name, but an external model may use any names. Here a history is vacuous
 /// only if no operation succeeded.
-fn recheck_vacuity(history: &History, result: &mut CheckResult) {
-    let (default_findings, unobserved) =
-        (vacuity::check_has_observations(history), vacuity::unobserved_keys_note(history));
-    result.findings.retain(|finding| !default_findings.contains(finding));
-    result.notes.retain(|note| Some(note) != unobserved.as_ref());
-    if history.operations.iter().all(|operation| operation.outcome != Outcome::Ok) {
-        let remedy = "the history needs operations that complete with `ok`";
-        let finding =
-            vacuous_finding(vacuity::RULE, "no operation in this history succeeded", remedy);
-        let index = result.findings.partition_point(|it| it.verdict >= Verdict::Vacuous);
-        result.findings.insert(index, finding);
-    }
-    result.verdict = Verdict::merge(result.findings.iter().map(|finding| finding.verdict));
+fn recheck_vacuity(history: &History, mut result: CheckResult) -> CheckResult {
+    result.notes.retain(|note| !matches!(note, Note::UnobservedKeys { .. }));
+    let default_findings = vacuity::check_has_observations(history);
+    result.revised(|findings| {
+        findings.retain(|finding| !default_findings.contains(finding));
+        if history.operations.iter().all(|operation| operation.outcome != Outcome::Ok) {
+            let message = "no operation in this history succeeded";
+            let remedy = "the history needs operations that complete with `ok`";
+            findings.push(vacuous_finding(vacuity::RULE, message, remedy));
+        }
+    })
 }

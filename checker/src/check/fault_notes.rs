@@ -7,7 +7,7 @@ use super::timeline::{InjectionRecord, Timeline};
 use crate::escape::printable;
 use crate::history::History;
 use crate::history::mark::{LEFT_OUT, OUTSIDE_THE_FAULT_MODEL, OUTSIDE_WRITE, UNMOVED_DEADLINE};
-use crate::seconds::seconds;
+use crate::note::Note;
 
 /// Maximum length of a name in a note, in characters.
 const NAME_CHARS_MAX: usize = 40;
@@ -16,19 +16,17 @@ const REASON_CHARS_MAX: usize = 300;
 
 /// Returns a note if the run requested faults that the system does not claim to tolerate, so that
 /// violations are to be expected.
-pub(super) fn untolerated_faults_note(history: &History) -> Option<String> {
+pub(super) fn untolerated_faults_note(history: &History) -> Option<Note> {
     let header = history.header.as_ref()?;
     let listed = header.extra.get(OUTSIDE_THE_FAULT_MODEL)?.as_array()?;
     let kinds: Vec<String> =
         listed.iter().filter_map(|kind| Some(printable(kind.as_str()?, NAME_CHARS_MAX))).collect();
-    (!kinds.is_empty()).then(|| {
-        format!("the system does not claim to tolerate these faults: {}", kinds.join(", "))
-    })
+    if kinds.is_empty() { None } else { Some(Note::UntoleratedFaults(kinds)) }
 }
 
 /// Returns notes on the requested faults that this machine could not inject, grouped by reason. The
 /// verdict does not cover those faults.
-pub(super) fn skipped_fault_notes(history: &History) -> Vec<String> {
+pub(super) fn skipped_fault_notes(history: &History) -> Vec<Note> {
     let Some(header) = history.header.as_ref() else {
         return Vec::new();
     };
@@ -39,28 +37,22 @@ pub(super) fn skipped_fault_notes(history: &History) -> Vec<String> {
         let why = printable(why.as_str().unwrap_or("no reason given"), REASON_CHARS_MAX);
         by_reason.entry(why).or_default().push(printable(kind, NAME_CHARS_MAX));
     }
-    let sentence = |(why, kinds): (String, Vec<String>)| {
-        format!("faults not tested: {}: {why}", kinds.join(", "))
-    };
-    by_reason.into_iter().map(sentence).collect()
+    by_reason.into_iter().map(|(reason, kinds)| Note::FaultsNotTested { kinds, reason }).collect()
 }
 
 /// Returns a note if a node without a sandbox wrote outside its directory.
-pub(super) fn outside_write_note(history: &History) -> Option<String> {
+pub(super) fn outside_write_note(history: &History) -> Option<Note> {
     let event = history.harness_events(OUTSIDE_WRITE).next()?;
     let node = printable(event.value["node"].as_str()?, NAME_CHARS_MAX);
     let path = printable(event.value["path"].as_str()?, REASON_CHARS_MAX);
-    Some(format!(
-        "{node} opened {path} for writing, which all nodes and runs share without the sandbox, and \
-         which Squall never erases"
-    ))
+    Some(Note::OutsideWrite { node, path })
 }
 
 /// Duration above which a heal is reported as unusually slow.
 const SLOW_HEAL_NS: u64 = 10_000_000_000;
 
 /// Returns a note if a heal took so long that the run lasted longer than planned.
-pub(super) fn slow_heal_note(timeline: &Timeline) -> Option<String> {
+pub(super) fn slow_heal_note(timeline: &Timeline) -> Option<Note> {
     let took_ns = |injection: &InjectionRecord| {
         injection
             .healed_ns
@@ -69,30 +61,22 @@ pub(super) fn slow_heal_note(timeline: &Timeline) -> Option<String> {
     };
     let slowest = timeline.injected().max_by_key(|injection| took_ns(injection))?;
     let took_ns = took_ns(slowest).filter(|took_ns| *took_ns > SLOW_HEAL_NS)?;
-    Some(format!(
-        "healing {} took {}, so the run lasted longer than planned",
-        slowest.name(),
-        seconds(took_ns)
-    ))
+    Some(Note::SlowHeal { fault: slowest.name(), took_ns })
 }
 
 /// Returns a note if a node waited for an absolute deadline that clock faults cannot shift. The
 /// node computes the deadline from its skewed clock, but the kernel compares it with the real
 /// clock, so the wait is wrong by the skew.
-pub(super) fn clock_fault_limitation_note(history: &History) -> Option<String> {
+pub(super) fn clock_fault_limitation_note(history: &History) -> Option<Note> {
     let line = history.harness_events(UNMOVED_DEADLINE).next()?;
     let [node, call] = ["node", "call"]
         .map(|field| printable(line.value[field].as_str().unwrap_or_default(), NAME_CHARS_MAX));
-    Some(format!(
-        "clock faults do not shift the wall-clock deadlines of {call}, which {node} uses; such \
-         waits can last too long, so if the node stalls, the cause could be Squall rather than \
-         the store"
-    ))
+    Some(Note::UnmovedDeadline { node, call })
 }
 
 /// Returns a note for each node on which clock faults may have had no effect. Either the node read
 /// the time without going through Squall's interception, or Squall could not tell whether it did.
-pub(super) fn unaffected_by_clock_faults_notes(timeline: &Timeline) -> Vec<String> {
+pub(super) fn unaffected_by_clock_faults_notes(timeline: &Timeline) -> Vec<Note> {
     let sentence = |watch: &super::timeline::ClockFaultBypassReport| {
         let node = printable(&watch.node, NAME_CHARS_MAX);
         if let Some(reason) = &watch.reason {
@@ -123,5 +107,5 @@ pub(super) fn unaffected_by_clock_faults_notes(timeline: &Timeline) -> Vec<Strin
             )),
         }
     };
-    timeline.clock_watches.iter().filter_map(sentence).collect()
+    timeline.clock_watches.iter().filter_map(sentence).map(Note::ClockBypassed).collect()
 }

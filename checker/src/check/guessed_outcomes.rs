@@ -1,19 +1,19 @@
 //! Withdraws the violations that rest on a guess about what a response means.
 //!
-//! The history is checked a second time, with the guessed outcomes as unknown. A violation that remains
-//! is real. Otherwise the verdict is unknown, until the cluster file says what the response means.
+//! The verdict is then unknown, until the cluster file says what the response means.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
-use super::CheckResult;
-use super::ending::STOPPED_AT_VIOLATION;
+use super::doubt::{Doubt, Recheck};
 use crate::escape::printable;
+use crate::finding::Remedy;
 use crate::finding::RuleFinding;
 use crate::history::History;
 use crate::history::responses::{CLIENT_NOTE_EVENT, GUESS_EVENT, ResponseForm, ResponseMeaning};
+use crate::note::{Excuse, Note};
 use crate::verdict::Verdict;
 
 /// The rule of the finding that replaces such violations.
@@ -57,55 +57,44 @@ impl GuessedOutcomes {
         }
         rest
     }
+}
 
-    /// Returns the result that replaces the invalid result `checked`.
-    pub(super) fn reconsider(
+impl Doubt for GuessedOutcomes {
+    fn weaken(&self, history: &History) -> impl Iterator<Item = History> {
+        std::iter::once(self.withdraw(history, &[]))
+    }
+
+    /// Names the first form of response whose guess brings a `withdrawn` violation back.
+    fn explain(
         &self,
+        withdrawn: &[&RuleFinding],
         history: &History,
-        mut checked: CheckResult,
-        check: impl Fn(&History) -> CheckResult,
-    ) -> CheckResult {
-        let violations =
-            Vec::from_iter(checked.findings.iter().filter(|it| it.verdict == Verdict::Invalid));
-        // Without its acknowledgements, a store may seem to break other rules, such as to serve again.
-        let stands = |finding: &RuleFinding| {
-            finding.verdict == Verdict::Invalid
-                && violations.iter().any(|it| it.rule == finding.rule)
-        };
-        let mut rest = check(&self.withdraw(history, &[]));
-        if rest.findings.iter().any(stands) {
-            rest.findings.retain(|it| stands(it) || checked.findings.contains(it));
-            // Jobs must not accept the remaining violations, and overlook the others.
-            if let Some(gone) =
-                violations.iter().find(|it| rest.findings.iter().all(|kept| kept.rule != it.rule))
-            {
-                let message = format!("this rests on a guess about a response: {}", gone.message);
-                rest.findings.push(RuleFinding::new(GUESS_RULE, Verdict::Unknown, message));
-                rest.findings.sort_by_key(|it| Reverse(it.verdict));
-            }
-            return rest;
-        }
+        check: Recheck<'_>,
+    ) -> RuleFinding {
         let mut forms = Vec::from_iter(history.response_forms().into_values());
         forms.retain(|form| self.0.values().any(|id| *id == form.id));
         forms.sort_by_key(|form| Reverse(form.count));
-        // The first form whose guess brings a violation back is one that matters.
+        forms.truncate(FORMS_TRIED_MAX);
+        let mut decisive = forms.pop().unwrap_or_default();
         let mut trusted = Vec::new();
-        let decisive = forms.iter().find(|form| {
+        for form in forms {
             trusted.push(form.id);
-            let is_last = trusted.len() == forms.len().min(FORMS_TRIED_MAX);
-            is_last || check(&self.withdraw(history, &trusted)).findings.iter().any(stands)
-        });
-        let finding = describe_guess(&decisive.cloned().unwrap_or_default());
-        let finding = finding
-            .with_evidence(violations.iter().map(|it| format!("with that guess: {}", it.message)));
-        checked.findings.retain(|it| it.verdict == Verdict::HarnessError);
-        checked.findings.push(finding);
-        checked.examination.objects.clear();
-        for note in checked.notes.iter_mut().filter(|it| it.starts_with(STOPPED_AT_VIOLATION)) {
-            *note = "the run stopped early, because the online checker trusts every guess".into();
+            let result = check(&self.withdraw(history, &trusted));
+            if result.violations().any(|it| withdrawn.iter().any(|gone| gone.rule == it.rule)) {
+                decisive = form;
+                break;
+            }
         }
-        let verdict = Verdict::merge(checked.findings.iter().map(|it| it.verdict));
-        CheckResult { verdict, witness: None, levels: None, ..checked }
+        describe_guess(&decisive)
+            .with_evidence(withdrawn.iter().map(|it| format!("with that guess: {}", it.message)))
+    }
+
+    fn revise_notes(&self, notes: &mut Vec<Note>, verdict: Verdict) {
+        for note in notes {
+            if verdict != Verdict::Invalid && matches!(note, Note::StoppedAtViolation(_)) {
+                *note = Note::StoppedOnGuess;
+            }
+        }
     }
 }
 
@@ -121,31 +110,18 @@ fn describe_guess(form: &ResponseForm) -> RuleFinding {
         printable(form.example.trim_end_matches([':', ' ']), RESPONSE_CHARS_MAX),
         printable(&form.request, RESPONSE_CHARS_MAX)
     );
-    let lines = form.declarations.iter().flat_map(|it| {
-        [
-            format!("set one of these lines in `[{}]`:", it.table),
-            format!("  {}  # if that guess is always right", it.definite),
-            format!("  {}  # otherwise", it.unknown),
-        ]
-    });
-    RuleFinding::new(GUESS_RULE, Verdict::Unknown, message)
-        .with_evidence(lines.map(|it| printable(&it, LINE_CHARS_MAX)))
-}
-
-/// Joins the message and the evidence of a finding about a guess into one sentence, with both lines.
-pub fn summarize_guess(message: &str, evidence: &[String]) -> String {
-    let lines = evidence.iter().filter_map(|it| it.strip_prefix("  ")?.rsplit_once("  # "));
-    let choices = Vec::from_iter(lines.map(|(line, condition)| format!("`{line}` {condition}")));
-    if choices.is_empty() {
-        return message.to_owned();
+    let finding = RuleFinding::unknown(GUESS_RULE, message);
+    match form.declarations.clone() {
+        Some(lines) => finding.with_remedy(Remedy::DeclareResponse(lines)),
+        None => finding,
     }
-    format!("{message}; {} {}", evidence[0], choices.join(", or "))
 }
 
 /// Returns what the clients found out, and a note on replies that cannot belong to their requests.
-pub(super) fn response_notes(history: &History) -> Vec<String> {
+pub(super) fn response_notes(history: &History) -> Vec<Note> {
     let said = history.harness_events(CLIENT_NOTE_EVENT).filter_map(|it| it.value.as_str());
-    let mut notes = Vec::from_iter(said.map(|it| printable(it, LINE_CHARS_MAX)));
+    let mut notes =
+        Vec::from_iter(said.map(|it| Note::ClientDiscovery(printable(it, LINE_CHARS_MAX))));
     let mut impossible = Vec::from_iter(history.response_forms().into_values());
     impossible.retain(|it| it.error.as_deref() == Some("malformed-reply"));
     if let Some(commonest) = impossible.iter().max_by_key(|it| it.count) {
@@ -157,7 +133,7 @@ pub(super) fn response_notes(history: &History) -> Vec<String> {
             &format!("a {} got: {}", commonest.request, commonest.example),
             RESPONSE_CHARS_MAX,
         );
-        notes.push(format!("{subject}, which may be a bug of the store; {example}"));
+        notes.push(Note::excused(format!("{subject} ({example})"), Excuse::ReplyNotUnderstood));
     }
     notes
 }

@@ -6,7 +6,7 @@ use serde_json::Value;
 use super::evidence::failed_fault_command_output;
 use super::timeline::Timeline;
 use crate::escape::printable;
-use crate::finding::{REMEDY_PREFIX, RuleFinding};
+use crate::finding::RuleFinding;
 use crate::seconds::seconds;
 use crate::verdict::Verdict;
 
@@ -23,11 +23,8 @@ pub(super) fn check_faults_were_healed(timeline: &Timeline) -> Vec<RuleFinding> 
             let (name, probe) = (injection.name(), injection.probe.as_ref());
             if let Some(output) = probe.and_then(failed_fault_command_output) {
                 let message = format!("{name} could not be healed: {output}");
-                let remedy = format!(
-                    "{REMEDY_PREFIX}fix the fault's command in the cluster file, or what it calls"
-                );
                 return RuleFinding::new(RULE, Verdict::HarnessError, message)
-                    .with_evidence([remedy]);
+                    .with_advice("fix the fault's command in the cluster file, or what it calls");
             }
             let mut proofs = probe.and_then(|it| it["proofs"].as_array()).into_iter().flatten();
             if let Some(request) = proofs.find(|it| it["answered"]["ok"] == false) {

@@ -16,6 +16,7 @@ use super::{
     CheckAssumptions, CheckResult, NodeTraceAvailability, check_history_with,
     check_with_assumptions, key_value, model_fit, unknown_functions,
 };
+use crate::finding::Remedy;
 use crate::finding::RuleFinding;
 use crate::formats::EventOrder;
 use crate::formats::interpret::{
@@ -31,6 +32,7 @@ use crate::invariants::{
     results_look_unrelated_to_counter,
 };
 use crate::model::ModelChoice;
+use crate::note::Note;
 use crate::transactions::{IsolationLevel, IsolationReport};
 use crate::verdict::Verdict;
 
@@ -132,7 +134,7 @@ fn check_all_interpretations<'a>(
     let (index, result) = check_each_interpretation(&flags, breaks_ties, |index| {
         let history = &candidates[index].history;
         let result = check(history, &mut rewritten[index]);
-        doubt_recording(history, &result, |it| check(it, &mut None)).unwrap_or(result)
+        doubt_recording(history, result, &mut |it| check(it, &mut None))
     });
     let chosen = rewritten.swap_remove(index);
     let chosen = chosen.map_or(Cow::Borrowed(&candidates[index].history), Cow::Owned);
@@ -218,6 +220,10 @@ pub(super) fn conflicting_verdicts_result(
     alternatives: &[(String, &CheckResult)],
     result: CheckResult,
 ) -> CheckResult {
+    result.withdrawn(describe_conflict(reason, alternatives))
+}
+
+fn describe_conflict(reason: &str, alternatives: &[(String, &CheckResult)]) -> RuleFinding {
     let verdicts: Vec<String> = alternatives
         .iter()
         .map(|(flag, alternative)| format!("{} with {flag}", alternative.verdict))
@@ -233,13 +239,8 @@ pub(super) fn conflicting_verdicts_result(
                 format!("with {flag}: {}{evidence}", finding.message)
             })
         });
-    let finding = RuleFinding::new(
-        RULE,
-        Verdict::Unknown,
-        format!("{reason}; the verdict is {}", verdicts.join(", ")),
-    )
-    .with_evidence(reasons);
-    CheckResult { verdict: Verdict::Unknown, findings: vec![finding], witness: None, ..result }
+    RuleFinding::unknown(RULE, format!("{reason}; the verdict is {}", verdicts.join(", ")))
+        .with_evidence(reasons)
 }
 
 /// Checks one interpretation of a history file. Where the checker must guess the model, the initial
@@ -279,11 +280,7 @@ fn check_interpretation(
         None | Some((SetElementOrigin::Argument, _)) => check(history),
         Some((SetElementOrigin::Returned, returned)) => {
             let mut result = check(&returned);
-            result.notes.push(
-                "the value returned by each add or enqueue was treated as the added element, \
-                 because later reads or dequeues returned those values"
-                    .to_owned(),
-            );
+            result.notes.push(Note::ResultsAsElements);
             rewritten.get_or_insert(returned);
             result
         }
@@ -330,7 +327,7 @@ fn check_trying_alternative_guesses(
             unknown_functions::unknown_functions_finding(history, &file.0.fields)
     {
         let line = result.most_severe_finding().map(|finding| finding.message.clone());
-        return CheckResult { findings: vec![question.with_evidence(line)], ..result };
+        return result.with_findings(vec![question.with_evidence(line)]);
     }
     if result.verdict == Verdict::Unknown {
         return unknown_functions::add_custom_model_hint(result);
@@ -358,12 +355,8 @@ fn check_trying_alternative_guesses(
              {}",
             suggest_model_flag(history)
         );
-        return CheckResult {
-            verdict: Verdict::Unknown,
-            findings: vec![RuleFinding::new(RULE, Verdict::Unknown, message)],
-            witness: None,
-            ..result
-        };
+        return result
+            .withdrawn(RuleFinding::unknown(RULE, message).with_remedy(Remedy::ChooseModel));
     }
     let mut weaker = if is_guessed { weaker_models(history, model) } else { Vec::new() };
     if file.0.ledger.lacks_clients {
@@ -405,11 +398,9 @@ fn cross_check_with_other_models(
     let flag = |model: ModelChoice| format!("`--model {}`", model.name());
     let mut alternatives = vec![(flag(result.examination.model), &result)];
     alternatives.extend(differ.iter().map(|(model, other)| (flag(*model), other)));
-    conflicting_verdicts_result(
-        "the model cannot be inferred from the operations",
-        &alternatives,
-        result.clone(),
-    )
+    let finding =
+        describe_conflict("the model cannot be inferred from the operations", &alternatives);
+    result.withdrawn(finding.with_remedy(Remedy::ChooseModel))
 }
 
 /// Returns the more lenient models that the user may have meant instead of the guessed `model`. For
@@ -529,7 +520,7 @@ fn recheck_registers_with_inferred_start(
         (String::new(), with_initial_writes(history, &unwritten))
     };
     let Some(other) = other else { return result };
-    let rechecked = check_history_with(&other, traces, config);
+    let mut rechecked = check_history_with(&other, traces, config);
     let named = |f: OpFunction| history.operations.iter().filter(move |it| it.f == f);
     let finds_null = named(OpFunction::Read).any(|it| it.observed() == Some(ValueId::NULL));
     let has_delete = named(OpFunction::Write).any(|it| it.argument == ValueId::NULL);
@@ -539,12 +530,9 @@ fn recheck_registers_with_inferred_start(
         // With an initial value, only a delete would explain a key without a value.
         Verdict::Invalid if finds_null && !has_delete => result,
         Verdict::Invalid => {
-            let note = format!(
-                "checked with `{flag}`, because a read returned this initial value before any \
-                 write of the value was invoked; the history is also invalid without the flag"
-            );
             *rewritten = Some(other);
-            CheckResult { notes: rechecked.notes.into_iter().chain([note]).collect(), ..rechecked }
+            rechecked.notes.push(Note::InferredInitialValue(flag));
+            rechecked
         }
         _ if flag.is_empty() => {
             let reason = "some reads returned a value before any write of that value was invoked (if the \

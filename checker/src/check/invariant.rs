@@ -3,8 +3,10 @@
 
 use super::linearizable::{ModelCheckReport, undecided_objects_finding};
 use super::vacuity::RECORD_READS_REMEDY;
+use crate::finding::{FindingDetail, ViolationKind};
 use crate::finding::{RuleFinding, ViolationClass, vacuous_finding};
 use crate::history::History;
+use crate::invariants::SESSION_VIOLATIONS;
 use crate::invariants::object::ObjectHistory;
 use crate::invariants::{
     InvariantRule, count_unpolled_messages, describe_reliance_on_unknown_write, untested_guarantees,
@@ -50,6 +52,34 @@ pub(super) fn invariant_findings(
         .chain(finding_if_all_valid(history, report, rule))
         .collect();
     (findings, witness)
+}
+
+/// The most invalid objects of one workload whose violations are named.
+const NAMED_OBJECTS_MAX: usize = 200;
+
+/// Returns the kind of each invalid object's violation, the earliest first.
+pub(super) fn invariant_kinds(history: &History, report: &ModelCheckReport) -> Vec<ViolationKind> {
+    let mut invalid: Vec<_> = report.objects_with_verdict(Verdict::Invalid).collect();
+    invalid.sort_by_key(|it| it.violation_time_ns());
+    let witnesses = invalid.iter().filter_map(|it| it.witness(history, report.model));
+    let kinds = witnesses.take(NAMED_OBJECTS_MAX).map(|it| {
+        let example = format!("in {}, {}", it.key_name(), it.sentence);
+        ViolationKind::new(invariant_kind(report.model, it.violation_phrase()), Some(example))
+    });
+    kinds.collect()
+}
+
+/// Returns the kind of a violation of `model` that is summarized as `phrase`. The damage tells apart
+/// the violations of registers and sets, except those of sessions.
+pub fn invariant_kind(model: ModelChoice, phrase: &str) -> Option<&str> {
+    let has_damage = matches!(
+        model,
+        ModelChoice::WeakRegister(_) | ModelChoice::SetFull | ModelChoice::TolerantSet
+    );
+    if has_damage && !SESSION_VIOLATIONS.contains(&phrase) {
+        return None;
+    }
+    Some(ViolationKind::without_aside(phrase))
 }
 
 /// `untested` is the model, or those of its guarantees that nothing could have violated.
@@ -111,16 +141,14 @@ fn finding_if_all_valid(
     let unobserved = (n_unobserved > 0).then(|| {
         format!("{n_unobserved} of these objects were never observed, so they were not tested")
     });
-    let message = format!(
-        "{subject} {}{}",
-        rule.valid_message,
-        message_suffix(history, report.model, report)
-    );
+    let held = format!("{}{}", rule.valid_message, message_suffix(history, report.model, report));
+    let message = format!("{subject} {held}");
     let evidence = unobserved
         .into_iter()
         .chain(describe_duplicates(history, report, rule))
         .chain(reliance.flatten());
-    Some(RuleFinding::new(name, Verdict::Valid, message).with_evidence(evidence))
+    let finding = RuleFinding::new(name, Verdict::Valid, message);
+    Some(finding.with_detail(FindingDetail::Held(held)).with_evidence(evidence))
 }
 
 /// Returns the name of a register's guarantees, or the number of a log's acknowledged messages that

@@ -7,7 +7,8 @@
 use super::linearizable::{CheckOptions, ModelCheckReport};
 use super::timeline::{InjectionRecord, Timeline};
 use super::vacuity::RECORD_READS_REMEDY;
-use super::{CheckAssumptions, CheckResult, ClientCheckResult, operations};
+use super::{CheckAssumptions, CheckResult, operations};
+use crate::finding::{FindingDetail, ViolationKind};
 use crate::finding::{RuleFinding, ViolationClass, vacuous_finding};
 use crate::formats::interpret::format_init_option;
 use crate::history::History;
@@ -40,13 +41,25 @@ pub(super) fn result_from_levels(
     config: &CheckOptions<'_>,
     levels: IsolationReport,
     timeline: &Timeline,
-) -> ClientCheckResult {
-    ClientCheckResult {
-        report: ModelCheckReport::empty_for_isolation_check(config),
-        findings: isolation_findings(&levels, timeline),
-        witness: None,
-        levels: Some(levels),
-    }
+) -> CheckResult {
+    let report = ModelCheckReport::empty_for_isolation_check(config);
+    let mut result = CheckResult::new(report, isolation_findings(&levels, timeline));
+    result.levels = Some(levels);
+    result
+}
+
+/// Returns a kind for each anomaly that violates the required level.
+pub(super) fn anomaly_kinds(
+    history: &History,
+    levels: &IsolationReport,
+    config: &CheckOptions<'_>,
+) -> Vec<ViolationKind> {
+    let anomalies = levels.anomalies(history, &config.options).into_iter();
+    anomalies
+        .map(|(name, example)| {
+            ViolationKind::new(Some(ViolationKind::without_aside(name)), example)
+        })
+        .collect()
 }
 
 /// Checks isolation levels, if the history consists of transactions or the user specified a level.
@@ -59,7 +72,7 @@ pub(super) fn check_isolation(
     config: &CheckOptions<'_>,
     assumptions: CheckAssumptions,
     timeline: &Timeline,
-) -> Option<ClientCheckResult> {
+) -> Option<CheckResult> {
     let level = match config.model {
         None | Some(ModelChoice::Counter | ModelChoice::PlainCounter) => {
             assumptions.level.or_else(|| declared_level(history))
@@ -104,15 +117,14 @@ pub(super) fn check_isolation(
     let mut levels = IsolationReport::check(&transactions, &options).ok()?;
     levels.promised = level;
     levels.set_time_source(history, !assumptions.lacks_real_time);
-    let mut checked = result_from_levels(config, levels, timeline);
+    let checked = result_from_levels(config, levels, timeline);
     // No level can be confirmed if the result of some transaction could not be interpreted.
-    if let Some(doubt) = history.doubts.first() {
-        let may_hold = |finding: &&mut RuleFinding| finding.verdict != Verdict::Invalid;
-        for finding in checked.findings.iter_mut().filter(may_hold) {
-            *finding = RuleFinding::new(RULE, Verdict::Unknown, doubt.reason.clone());
+    match history.doubts.first() {
+        Some(doubt) if checked.verdict != Verdict::Invalid => {
+            Some(checked.with_findings(vec![RuleFinding::unknown(RULE, doubt.reason.clone())]))
         }
+        _ => Some(checked),
     }
-    Some(checked)
 }
 
 /// Checks the isolation levels of SQL transactions.
@@ -121,7 +133,7 @@ pub(super) fn check_sql(
     config: &CheckOptions<'_>,
     assumptions: CheckAssumptions,
     timeline: &Timeline,
-) -> ClientCheckResult {
+) -> CheckResult {
     if let Some(model) = config.model {
         let message = format!(
             "the model {} does not apply to SQL transactions; remove `--model`",
@@ -172,35 +184,20 @@ pub(super) fn may_promise_weaker_isolation(
         && history.operations.iter().all(is_txn)
 }
 
-/// Downgrades violations to unknown, since the store may still satisfy a weaker isolation level.
-pub(super) fn downgrade_violations_to_unknown(findings: Vec<RuleFinding>) -> Vec<RuleFinding> {
-    let downgrade = |finding: RuleFinding| {
-        if finding.verdict != Verdict::Invalid {
-            return finding;
-        }
-        let message = "the isolation levels could not be checked, because it is ambiguous which write a \
-             read observed; make every written value unique";
-        RuleFinding::new(RULE, Verdict::Unknown, message)
-            .with_evidence([finding.message])
-            .with_evidence(finding.evidence)
-    };
-    findings.into_iter().map(downgrade).collect()
+/// Withdraws a violation of strict serializability, since a weaker level may still hold.
+pub(super) fn withdraw_for_weaker_levels(result: CheckResult) -> CheckResult {
+    let Some(violation) = result.violations().next().cloned() else { return result };
+    let message = "the isolation levels could not be checked, because it is ambiguous which write a \
+         read observed; make every written value unique";
+    let finding = RuleFinding::unknown(RULE, message).with_evidence([violation.message]);
+    result.withdrawn(finding.with_evidence(violation.evidence))
 }
 
 /// Builds a check result from an isolation report alone, for callers that have no [`History`].
 /// `level` is the isolation level that the store guarantees.
 pub fn check_levels(mut levels: IsolationReport, level: Option<IsolationLevel>) -> CheckResult {
     levels.promised = level;
-    let findings = isolation_findings(&levels, &Timeline::default());
-    CheckResult {
-        verdict: Verdict::merge(findings.iter().map(|finding| finding.verdict)),
-        interrupted: false,
-        findings,
-        examination: ModelCheckReport::empty_for_isolation_check(&CheckOptions::default()),
-        witness: None,
-        levels: Some(levels),
-        notes: Vec::new(),
-    }
+    result_from_levels(&CheckOptions::default(), levels, &Timeline::default())
 }
 
 /// Summarises the isolation report as a finding. For a violation, the finding also lists the faults
@@ -232,9 +229,12 @@ fn isolation_findings(levels: &IsolationReport, timeline: &Timeline) -> Vec<Rule
     let active_faults = (found.verdict == Verdict::Invalid)
         .then(|| describe_active_faults(levels, timeline))
         .flatten();
-    let why = if found.verdict == Verdict::Invalid { &[] } else { &levels.open_because[..] };
-    // Skip reasons that the message already contains.
-    let why = why.iter().filter(|why| !found.message.contains(*why)).cloned().collect::<Vec<_>>();
+    let mut why = levels.open_because.clone();
+    match &found.detail {
+        _ if found.verdict == Verdict::Invalid => why.clear(),
+        Some(FindingDetail::Undecided(stated)) => why.retain(|it| it != stated),
+        _ => {}
+    }
     vec![
         found
             .with_evidence(active_faults)
@@ -296,13 +296,15 @@ fn finding_for_level(levels: &IsolationReport, level: IsolationLevel) -> RuleFin
                 if is_strongest { "other levels that hold" } else { "strongest levels that hold" };
             let more = (!stronger.is_empty()).then(|| format!("{what}: {}", stronger.join(", ")));
             RuleFinding::new(RULE, Verdict::Valid, format!("{} holds", level_name(level)))
+                .with_detail(FindingDetail::Held(level.title().to_string()))
                 .with_evidence(more)
         }
         Some(false) => violation_finding(levels, level),
         None => {
             let why = why_undecided(levels, level);
             let message = format!("{} could not be decided: {why}", level_name(level));
-            RuleFinding::new(RULE, Verdict::Unknown, message)
+            RuleFinding::unknown(RULE, message)
+                .with_detail(FindingDetail::Undecided(why.to_owned()))
                 .with_evidence(describe_satisfied_levels(levels))
         }
     }
@@ -327,11 +329,8 @@ fn finding_when_no_level_is_given(levels: &IsolationReport) -> RuleFinding {
         && levels.violations.is_empty()
         && levels.strongest.is_empty()
     {
-        return RuleFinding::new(
-            RULE,
-            Verdict::Unknown,
-            format!("no isolation level could be decided: {why}"),
-        );
+        return RuleFinding::unknown(RULE, format!("no isolation level could be decided: {why}"))
+            .with_detail(FindingDetail::Undecided(why.clone()));
     }
     let message =
         "the isolation level that the store guarantees is unknown: specify it with `--level`";
@@ -359,6 +358,7 @@ fn violation_finding(levels: &IsolationReport, level: IsolationLevel) -> RuleFin
         message += &format!(", which even {} forbids", level_name(violation.level));
     }
     RuleFinding::violation(RULE, ViolationClass::Safety, message)
+        .with_detail(FindingDetail::Anomaly(violation.anomaly.to_string()))
         .with_evidence(violation_evidence(violation))
         .with_evidence(describe_satisfied_levels(levels))
 }

@@ -4,7 +4,7 @@
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::linearizable::{self, CheckOptions, ModelCheckReport};
-use super::{CheckAssumptions, CheckResult, ClientCheckResult, isolation};
+use super::{CheckAssumptions, CheckResult, isolation};
 use crate::finding::RuleFinding;
 use crate::formats::FieldMapping;
 use crate::history::History;
@@ -25,7 +25,7 @@ pub(super) fn check_advanced_kv_operations(
     history: &History,
     config: &CheckOptions<'_>,
     assumptions: CheckAssumptions,
-) -> Option<ClientCheckResult> {
+) -> Option<CheckResult> {
     let annotations = history.annotations()?;
     let (model, source) = linearizable::select_model(history, config.model);
     let level = assumptions.level.or_else(|| isolation::declared_level(history));
@@ -48,9 +48,10 @@ pub(super) fn check_advanced_kv_operations(
     let is_searched = objects.iter().any(|object| matches!(object, ObjectResult::Other(_)));
     let model = if is_searched { ModelChoice::Kv } else { model };
     let report = ModelCheckReport::from_objects(history, model, source, objects);
-    let (mut findings, mut witness) = linearizable::model_findings(history, &report);
+    let (findings, witness) = linearizable::model_findings(history, &report);
+    let result = CheckResult::new(report, findings).with_witness(witness);
     if let Some(level) = level.filter(|level| *level != IsolationLevel::STRICT_SERIALIZABLE)
-        && witness.take().is_some()
+        && result.witness.is_some()
     {
         let field = history.unexportable_field().unwrap_or_default();
         let message = format!(
@@ -58,10 +59,10 @@ pub(super) fn check_advanced_kv_operations(
              field `{field}`",
             isolation::level_name(level)
         );
-        let evidence = findings.into_iter().next().into_iter().flat_map(|finding| finding.evidence);
-        findings = vec![RuleFinding::new(RULE, Verdict::Unknown, message).with_evidence(evidence)];
+        let evidence = result.findings[0].evidence.clone();
+        return Some(result.withdrawn(RuleFinding::unknown(RULE, message).with_evidence(evidence)));
     }
-    Some(ClientCheckResult { report, findings, witness, levels: None })
+    Some(result)
 }
 
 /// Checks each key, using the fast register checker where that is enough.
@@ -160,6 +161,5 @@ pub(super) fn downgrade_if_ignored_fields_matter(
             field_names.to_fields_option([format!("ignore={name}")])
         ),
     ];
-    let findings = vec![RuleFinding::new(RULE, Verdict::Unknown, reason).with_evidence(evidence)];
-    CheckResult { verdict: Verdict::Unknown, findings, witness: None, ..result }
+    result.withdrawn(RuleFinding::unknown(RULE, reason).with_evidence(evidence))
 }

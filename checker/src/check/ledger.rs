@@ -11,11 +11,8 @@ use crate::formats::ledger::{CandidateEffect, QUEUE_FUNCTIONS, RoleCandidate};
 use crate::formats::{format_name_list, is_known_function};
 use crate::history::History;
 use crate::history::operation::NEVER_NS;
+use crate::note::Note;
 use crate::verdict::Verdict;
-
-/// The note on a history that lacks invocation or completion times.
-pub const NO_REAL_TIME_NOTE: &str =
-    "real-time order was not checked, because the history lacks invocation or completion times";
 
 /// Checks a file with `check`, and again with each role that an ignored field could have. A role can
 /// raise doubts of its own, as when a field of results has words that may be no values.
@@ -35,11 +32,13 @@ pub(super) fn check_accounting_for_input(
     if let Some(unknown) = find_doubt(file, &mut result, &mut check_role) {
         result = unknown;
     } else if matches!(result.verdict, Verdict::Unknown | Verdict::Vacuous) {
-        result.notes.extend(find_deciding_role(file, &mut check));
+        result.notes.extend(find_deciding_role(file, &mut check).into_iter().map(Note::FieldRole));
     }
-    doubt_simultaneous_rows(&file.main.history, &mut result);
-    result.notes.extend((!file.main.history.has_real_time()).then(|| NO_REAL_TIME_NOTE.to_owned()));
-    result.notes.extend(file.ledger.notes());
+    result = doubt_simultaneous_rows(&file.main.history, result);
+    if !file.main.history.has_real_time() {
+        result.notes.push(Note::NoRealTime);
+    }
+    result.notes.extend(file.ledger.notes().into_iter().map(Note::Import));
     result
 }
 
@@ -135,16 +134,14 @@ fn find_doubt(
         }
     }
     let Some((first, _)) = doubts.first() else {
-        result.notes.extend(notes);
+        result.notes.extend(notes.into_iter().map(Note::FieldRole));
         let (candidate, error) = untried?;
         let [used, ignored] = [candidate.items.clone(), candidate.ignoring_items()].map(option);
         let doubt = describe_doubt(&[candidate]);
         let message = format!("{doubt}; to say whether it is, type {used} or {ignored}");
         let evidence = error.map(|error| format!("with {used}, the file is refused: {error}"));
-        let verdict = Verdict::Unknown;
-        let findings =
-            vec![RuleFinding::new("interpretation", verdict, message).with_evidence(evidence)];
-        return Some(CheckResult { verdict, findings, witness: None, ..result.clone() });
+        let finding = RuleFinding::unknown("interpretation", message).with_evidence(evidence);
+        return Some(result.clone().withdrawn(finding));
     };
     // The field's true role may be one that leaves the verdict as it is.
     harmless_roles.retain(|(it, _)| it.fields == first.fields);

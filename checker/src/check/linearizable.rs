@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::invariant;
+use crate::finding::FindingDetail;
 use crate::finding::{RuleFinding, ViolationClass};
 use crate::formats::json_to_edn_text;
 use crate::history::History;
@@ -257,5 +258,6 @@ fn all_objects_valid_finding(report: &ModelCheckReport, guarantee: &str) -> Opti
         }
         _ => format!("all {} are {guarantee}", report.describe_object_count()),
     };
-    Some(RuleFinding::new(RULE, Verdict::Valid, message))
+    let held = FindingDetail::Held(guarantee.to_owned());
+    Some(RuleFinding::new(RULE, Verdict::Valid, message).with_detail(held))
 }

@@ -14,6 +14,7 @@ use crate::finding::ViolationKind;
 use crate::finding::{RuleFinding, ViolationClass};
 use crate::history::History;
 use crate::history::mark::HarnessEvent;
+use crate::note::{Excuse, Note};
 use crate::seconds::seconds;
 
 /// Name of the rule that forbids certain log messages.
@@ -46,7 +47,7 @@ pub(super) fn check_logs(history: &History, timeline: &Timeline) -> Vec<RuleFind
 
 /// Returns a note if the logs show two leaders in one term, but the run is configured not to count
 /// that as a violation.
-pub(super) fn leader_conflict_note(history: &History) -> Option<String> {
+pub(super) fn leader_conflict_note(history: &History) -> Option<Note> {
     let conflicts = find_leader_conflicts(history);
     let mut advisory = conflicts.iter().filter(|conflict| !conflict.affects_verdict);
     let first = advisory.next()?;
@@ -55,10 +56,8 @@ pub(super) fn leader_conflict_note(history: &History) -> Option<String> {
         1 => " (and the same happened in 1 other term)".into(),
         others => format!(" (and the same happened in {others} other terms)"),
     };
-    Some(format!(
-        "{}, according to their logs{others}; this does not affect the verdict",
-        first.describe()
-    ))
+    let observation = format!("{}, according to their logs{others}", first.describe());
+    Some(Note::excused(observation, Excuse::LeadersDoNotDecide))
 }
 
 /// A line that matches a forbidden pattern.

@@ -1,20 +1,17 @@
 //! Checks that every harness event can be parsed, because an unreadable exit, fault stage or end
 //! event might have decided the verdict.
 
+use super::timeline::Timeline;
 use crate::finding::RuleFinding;
 use crate::history::History;
-use crate::history::mark::HistoryHeader;
-use crate::verdict::Verdict;
 
 const RULE: &str = "marks";
 
 /// Returns a finding for the first nemesis or harness event that cannot be parsed, if any.
-pub(super) fn check_for_unreadable_events(
-    header: &HistoryHeader,
-    history: &History,
-) -> Option<RuleFinding> {
+pub(super) fn check_for_unreadable_events(history: &History, _: &Timeline) -> Vec<RuleFinding> {
+    let Some(header) = &history.header else { return Vec::new() };
     let mut unreadable = history.marks.iter().filter(|mark| mark.is_unreadable(&header.requested));
-    let first = unreadable.next()?;
+    let Some(first) = unreadable.next() else { return Vec::new() };
     let message = format!(
         "cannot parse line {} (event `{}` from the {}), so the checker may be missing information \
          about the run",
@@ -22,5 +19,5 @@ pub(super) fn check_for_unreadable_events(
     );
     let others = unreadable.count();
     let others = (others > 0).then(|| format!("{others} more such lines"));
-    Some(RuleFinding::new(RULE, Verdict::Unknown, message).with_evidence(others))
+    vec![RuleFinding::unknown(RULE, message).with_evidence(others)]
 }

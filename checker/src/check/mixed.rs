@@ -5,15 +5,18 @@ use std::borrow::Cow;
 
 use super::linearizable::{CheckOptions, ModelCheckReport, ModelChoiceSource, select_model};
 use super::timeline::Timeline;
-use super::{CheckAssumptions, CheckResult, ClientCheckResult, check_client_operations};
+use super::{CheckAssumptions, CheckResult, check_client_operations};
 use crate::escape::printable;
 use crate::finding::RuleFinding;
+use crate::finding::{FindingDetail, WorkloadGuarantee};
 use crate::history::History;
 use crate::history::operation::Operation;
 use crate::history::parts::{
     ConcurrentWorkload, PARTS, SEATS, covers_all_operations, skipped_workloads, workload_parts,
 };
 use crate::model::ModelChoice;
+use crate::note::{Excuse, Note};
+use crate::transactions::IsolationLevel;
 use crate::verdict::Verdict;
 
 const RULE: &str = "workloads";
@@ -30,7 +33,7 @@ pub(super) fn check_mixed_workloads(
     config: &CheckOptions<'_>,
     assumptions: CheckAssumptions,
     timeline: &Timeline,
-) -> Option<ClientCheckResult> {
+) -> Option<CheckResult> {
     let header = history.header.as_ref().filter(|header| header.extra.contains_key(PARTS))?;
     let Some(parts) = workload_parts(header).filter(|parts| covers_all_operations(parts, history))
     else {
@@ -38,15 +41,13 @@ pub(super) fn check_mixed_workloads(
             "the header fields `{PARTS}` and `{SEATS}` do not assign exactly one workload to each \
              client, so the model is unknown"
         );
-        return Some(ClientCheckResult {
-            report: ModelCheckReport::empty_for_isolation_check(config),
-            findings: vec![RuleFinding::new(RULE, Verdict::Unknown, message)],
-            witness: None,
-            levels: None,
-        });
+        return Some(CheckResult::new(
+            ModelCheckReport::empty_for_isolation_check(config),
+            vec![RuleFinding::new(RULE, Verdict::Unknown, message)],
+        ));
     };
     let target = workload_for_model(&parts, config.model);
-    let mut results: Vec<(ConcurrentWorkload, ClientCheckResult)> = Vec::new();
+    let mut results: Vec<(ConcurrentWorkload, CheckResult)> = Vec::new();
     for (index, part) in parts.into_iter().enumerate() {
         let sub_history = part.extract_history(history);
         if !sub_history.operations.is_empty() {
@@ -58,12 +59,16 @@ pub(super) fn check_mixed_workloads(
             ));
         }
     }
-    let findings = merge_workload_findings(&mut results);
-    // Pick the first workload with the worst verdict; its witness is the one shown.
-    let index =
-        (0..results.len()).max_by_key(|index| (results[*index].1.verdict(), usize::MAX - index))?;
-    let (_, main) = results.swap_remove(index);
-    Some(ClientCheckResult { findings, ..main })
+    let mut merged = MergedWorkloads::default();
+    let mut main: Option<CheckResult> = None;
+    for (part, checked) in results {
+        let checked = merged.add(&part, checked);
+        // The first workload with the worst verdict has the witness that is shown.
+        if main.as_ref().is_none_or(|it| checked.verdict > it.verdict) {
+            main = Some(checked);
+        }
+    }
+    Some(merged.into_result(main?))
 }
 
 /// A workload of a history, with the model against which it was checked.
@@ -114,9 +119,8 @@ impl WorkloadScope<'_> {
 
     /// Returns the position of the workload's violation among the findings of `result`.
     pub(super) fn violation(&self, result: &CheckResult) -> Option<usize> {
-        let prefix = self.part.as_ref().map(|(it, _)| format!("{}: ", it.workload));
-        let is_own = |it: &RuleFinding| it.message.starts_with(prefix.as_deref().unwrap_or(""));
-        result.findings.iter().position(|it| it.verdict == Verdict::Invalid && is_own(it))
+        let name = self.part.as_ref().map(|(it, _)| &it.workload);
+        result.violations().position(|it| it.workload.as_ref() == name)
     }
 
     /// Makes `result` show the violation of this workload first. Returns false if it has none.
@@ -131,10 +135,10 @@ impl WorkloadScope<'_> {
         };
         let (own, timeline) = (self.own_history(history), Timeline::from_history(history));
         let own = check_client_operations(&own, &self.options, assumptions, &timeline);
-        let is_confirmed = own.verdict() == Verdict::Invalid;
+        let is_confirmed = own.verdict == Verdict::Invalid;
         if is_confirmed {
             (result.examination, result.witness, result.levels) =
-                (own.report, own.witness, own.levels);
+                (own.examination, own.witness, own.levels);
             result.findings[..=at].rotate_right(1);
         }
         is_confirmed
@@ -157,63 +161,99 @@ pub(super) fn has_multiple_workloads(history: &History) -> bool {
     history.header.as_ref().is_some_and(|header| header.extra.contains_key(PARTS))
 }
 
-/// Combines the findings of all workloads into one list, prefixing each with its workload's name.
-/// All valid workloads share a single finding.
-fn merge_workload_findings(
-    results: &mut [(ConcurrentWorkload, ClientCheckResult)],
-) -> Vec<RuleFinding> {
-    let mut findings = Vec::new();
-    let mut valid = Vec::new();
-    for (ConcurrentWorkload { workload, unpromised, .. }, checked) in results {
-        let has_violation =
-            checked.findings.iter().any(|finding| finding.verdict == Verdict::Invalid);
-        if *unpromised && has_violation {
-            // The store makes no guarantee for this workload, so there is no violation to show.
-            (checked.witness, checked.levels) = (None, None);
+/// The findings and notes of several workloads.
+#[derive(Default)]
+struct MergedWorkloads {
+    findings: Vec<RuleFinding>,
+    /// The findings of the valid workloads, which become one.
+    valid: Vec<RuleFinding>,
+    /// The workloads for which the store promises nothing, and which were not valid.
+    unchecked: Vec<String>,
+    notes: Vec<Note>,
+}
+
+impl MergedWorkloads {
+    /// Adds the result of one workload, and returns it as far as the store promises it.
+    fn add(&mut self, part: &ConcurrentWorkload, mut checked: CheckResult) -> CheckResult {
+        let name = &part.workload;
+        self.notes.append(&mut checked.notes);
+        if checked.verdict == Verdict::Valid {
+            self.valid.extend(checked.findings.iter().map(|it| it.clone().in_workload(name)));
+            return checked;
         }
-        let is_valid = checked.findings.iter().all(|finding| finding.verdict == Verdict::Valid);
-        for finding in &mut checked.findings {
-            let message = format!("{workload}: {}", finding.message);
-            if is_valid {
-                valid.push((workload.clone(), message));
-                continue;
+        if part.unlisted && checked.verdict == Verdict::Invalid {
+            let doubt = describe_unlisted(name, &checked);
+            checked = checked.withdrawn(doubt);
+        } else if part.unpromised && !part.unlisted {
+            for finding in checked.findings.iter().filter(|it| it.verdict != Verdict::Valid) {
+                let observation = format!("{name}: {}", finding.message);
+                self.notes.push(Note::excused(observation, Excuse::NothingPromised));
             }
-            if *unpromised {
-                let verdict = Verdict::Valid;
-                finding.message =
-                    format!("{message}; the store makes no guarantee for this workload");
-                findings.push(RuleFinding { verdict, class: None, ..finding.clone() });
-                finding.verdict = verdict;
-                continue;
-            }
-            findings.push(RuleFinding { message, ..finding.clone() });
+            self.unchecked.push(name.clone());
+            let examination = ModelCheckReport { objects: Vec::new(), ..checked.examination };
+            return CheckResult::new(examination, Vec::new());
         }
+        self.findings.extend(checked.findings.iter().map(|it| it.clone().in_workload(name)));
+        checked
     }
-    if !valid.is_empty() {
-        let mut names: Vec<&str> = valid.iter().map(|(name, _)| name.as_str()).collect();
-        names.dedup();
-        let message = match &names[..] {
-            [only] => format!("the workload {only} satisfies its consistency model"),
-            names => format!(
-                "{} workloads satisfy their consistency models: {}",
-                names.len(),
-                names.join(", ")
-            ),
+
+    /// Returns the result of all workloads, with the details of `main`.
+    fn into_result(mut self, mut main: CheckResult) -> CheckResult {
+        self.findings.extend(describe_valid_workloads(&self.valid));
+        if !self.unchecked.is_empty() {
+            let message = format!("no guarantee was checked for {}", self.unchecked.join(", "));
+            self.findings.push(RuleFinding::new(RULE, Verdict::Valid, message));
+        }
+        main.notes = self.notes;
+        main.with_findings(self.findings)
+    }
+}
+
+/// Returns the finding for an anomaly in a workload about which the cluster file says nothing.
+fn describe_unlisted(workload: &str, checked: &CheckResult) -> RuleFinding {
+    let guarantee = match &checked.levels {
+        Some(levels) => levels.promised.unwrap_or(IsolationLevel::STRICT_SERIALIZABLE).to_string(),
+        None if workload == "queue" => "exactly-once".to_owned(),
+        None if workload == "bank" => "si".to_owned(),
+        None => "linearizable".to_owned(),
+    };
+    let advice = format!(
+        "add `{workload} = \"{guarantee}\"` to the table `promises` of the cluster file, or \
+         `\"nothing\"` if the store allows this"
+    );
+    let anomaly = checked.findings[0].clone();
+    anomaly.unproved("the cluster file has no promise for this workload").with_advice(advice)
+}
+
+fn describe_valid_workloads(findings: &[RuleFinding]) -> Option<RuleFinding> {
+    let mut held = Vec::new();
+    for finding in findings {
+        let guarantee = match &finding.detail {
+            Some(FindingDetail::Held(guarantee)) => guarantee.clone(),
+            _ => "consistent".to_owned(),
         };
-        let evidence = valid.into_iter().map(|(_, message)| message);
-        findings.push(RuleFinding::new(RULE, Verdict::Valid, message).with_evidence(evidence));
+        held.push(WorkloadGuarantee { workload: finding.workload.clone()?, guarantee });
     }
-    findings
+    let mut names = Vec::from_iter(held.iter().map(|it| it.workload.as_str()));
+    names.dedup();
+    let message = match &names[..] {
+        [] => return None,
+        [only] => format!("the workload {only} satisfies its consistency model"),
+        names => {
+            let listed = names.join(", ");
+            format!("{} workloads satisfy their consistency models: {listed}", names.len())
+        }
+    };
+    let finding = RuleFinding::new(RULE, Verdict::Valid, message)
+        .with_evidence(findings.iter().map(|it| it.message.clone()));
+    Some(finding.with_detail(FindingDetail::WorkloadsHeld(held)))
 }
 
 /// Returns a note for each workload that was skipped.
-pub(super) fn skipped_workload_notes(history: &History) -> impl Iterator<Item = String> {
+pub(super) fn skipped_workload_notes(history: &History) -> impl Iterator<Item = Note> {
     skipped_workloads(history).into_iter().map(|skipped| {
         let reason = printable(&skipped.reason, REASON_CHARS_MAX);
-        format!(
-            "the workload {} was skipped because the store did not serve it: {reason}",
-            skipped.workload
-        )
+        Note::SkippedWorkload { workload: skipped.workload, reason }
     })
 }
 

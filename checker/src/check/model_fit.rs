@@ -6,16 +6,17 @@
 use rustc_hash::FxHashSet;
 
 use super::CheckResult;
+use super::doubt::{Doubt, Recheck, reconsider};
 use super::unknown_functions::CUSTOM_MODEL_HINT;
 use crate::escape::printable;
 use crate::finding::RuleFinding;
+use crate::formats::FieldMapping;
 use crate::formats::interpret::{HistoryInterpretations, Interpretation, ValueEquality};
 use crate::history::History;
 use crate::history::operation::{OpFunction, Operation, Outcome};
 use crate::history::value_text::REAL_NULL;
 use crate::history::values::ValueId;
 use crate::model::{ModelChoice, ModelValue};
-use crate::verdict::Verdict;
 
 const RULE: &str = "interpretation";
 
@@ -129,7 +130,7 @@ impl ReadValueTypeStats {
 pub(super) fn downgrade_if_model_guess_is_doubtful(
     interpretations: &HistoryInterpretations,
     result: CheckResult,
-    check: impl Fn(&History) -> CheckResult,
+    mut check: impl Fn(&History) -> CheckResult,
 ) -> CheckResult {
     let model = result.examination.model;
     let is_known = model.is_register()
@@ -144,7 +145,7 @@ pub(super) fn downgrade_if_model_guess_is_doubtful(
             "the history does not look like operations on a register: the read on line {line} \
              asks for parts of a map"
         );
-        return with_doubtful_model(message, None, result);
+        return result.withdrawn(describe_doubtful_model(model, message, None));
     }
     let candidates = || std::iter::once(&interpretations.main).chain(&interpretations.others);
     let is_unwrapped = |interpretation: &&Interpretation| {
@@ -165,48 +166,63 @@ pub(super) fn downgrade_if_model_guess_is_doubtful(
         .find(|interpretation| !is_unwrapped(interpretation))
         .unwrap_or(&interpretations.main)
         .history;
-    let ReadValueTypeStats { misfits, empty_lists, .. } = ReadValueTypeStats::new(history, model);
-    let Some(first) = misfits.first().map(|&index| history.operations[index]) else {
+    let reads = ReadValueTypeStats::new(history, model);
+    if reads.misfits.is_empty() {
         return result;
-    };
-    let mut without = history.clone();
-    for &index in misfits.iter().chain(&empty_lists) {
-        without.operations[index] = history.operations[index].with_unknown_outcome();
     }
-    let rest = check(&without);
-    if rest.verdict == Verdict::Invalid {
-        return rest;
-    }
-    let message = format!(
-        "the history does not look like operations on a {}: no read returns anything resembling a \
-         written value; for example, line {} returns {}",
-        model.object_noun(),
-        first.complete_line().unwrap_or_default(),
-        printable(
-            &history.display_value(first.observed().unwrap_or(ValueId::NULL)),
-            SHOWN_CHARS_MAX
-        ),
-    );
-    let as_set = reads_return_lists_of_written_values(history, &misfits).then(|| {
-        format!(
-            "if writes insert elements and reads list them, type `{}`",
-            interpretations.fields.to_fields_option(["add=write".to_owned()])
-        )
-    });
-    with_doubtful_model(message, as_set, CheckResult { notes: rest.notes, ..result })
+    let doubt = MisfitReads { model, reads, fields: &interpretations.fields };
+    reconsider(history, result, &doubt, &mut check)
 }
 
-/// Returns an unknown result that says how to choose a model. `hint` comes first.
-fn with_doubtful_model(message: String, hint: Option<String>, result: CheckResult) -> CheckResult {
-    let model = result.examination.model;
+/// The doubt that reads which resemble no written value belong to another model.
+struct MisfitReads<'a> {
+    model: ModelChoice,
+    /// Has at least one misfit.
+    reads: ReadValueTypeStats,
+    fields: &'a FieldMapping,
+}
+
+impl Doubt for MisfitReads<'_> {
+    fn weaken(&self, history: &History) -> impl Iterator<Item = History> {
+        let mut without = history.clone();
+        for &index in self.reads.misfits.iter().chain(&self.reads.empty_lists) {
+            without.operations[index] = history.operations[index].with_unknown_outcome();
+        }
+        std::iter::once(without)
+    }
+
+    fn explain(&self, _: &[&RuleFinding], history: &History, _: Recheck<'_>) -> RuleFinding {
+        let first = history.operations[self.reads.misfits[0]];
+        let returned = history.display_value(first.observed().unwrap_or(ValueId::NULL));
+        let message = format!(
+            "the history does not look like operations on a {}: no read returns anything \
+             resembling a written value; for example, line {} returns {}",
+            self.model.object_noun(),
+            first.complete_line().unwrap_or_default(),
+            printable(&returned, SHOWN_CHARS_MAX),
+        );
+        let mut hint = None;
+        if reads_return_lists_of_written_values(history, &self.reads.misfits) {
+            let option = self.fields.to_fields_option(["add=write".to_owned()]);
+            hint = Some(format!("if writes insert elements and reads list them, type `{option}`"));
+        }
+        describe_doubtful_model(self.model, message, hint)
+    }
+}
+
+/// Returns an unknown finding that says how to choose a model. `hint` comes first.
+fn describe_doubtful_model(
+    model: ModelChoice,
+    message: String,
+    hint: Option<String>,
+) -> RuleFinding {
     let named = format!(
         "if the object really is a {}, pass `--model {}` to see the violation",
         model.object_noun(),
         model.name()
     );
     let evidence = hint.into_iter().chain([CUSTOM_MODEL_HINT.to_owned(), named]);
-    let findings = vec![RuleFinding::new(RULE, Verdict::Unknown, message).with_evidence(evidence)];
-    CheckResult { verdict: Verdict::Unknown, findings, witness: None, ..result }
+    RuleFinding::unknown(RULE, message).with_evidence(evidence)
 }
 
 /// Returns whether every read in `read_indices` returned a list whose elements were all written by

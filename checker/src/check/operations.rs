@@ -10,7 +10,8 @@ use rustc_hash::FxHashSet;
 use super::isolation::{RULE, level_name, result_from_levels, why_undecided};
 use super::linearizable::{CheckOptions, ModelCheckReport, select_model};
 use super::timeline::Timeline;
-use super::{CheckAssumptions, ClientCheckResult};
+use super::{CheckAssumptions, CheckResult};
+use crate::finding::FindingDetail;
 use crate::finding::RuleFinding;
 use crate::history::History;
 use crate::history::operation::{OpFunction, Operation};
@@ -30,7 +31,7 @@ pub(super) fn check_operations_at_level(
     assumptions: CheckAssumptions,
     level: IsolationLevel,
     timeline: &Timeline,
-) -> Option<ClientCheckResult> {
+) -> Option<CheckResult> {
     let (model, _) = select_model(history, config.model);
     if !matches!(model, ModelChoice::Register | ModelChoice::CasRegister | ModelChoice::Kv) {
         let noun = model.object_noun();
@@ -81,7 +82,7 @@ fn check_as_transactions(
     assumptions: CheckAssumptions,
     level: IsolationLevel,
     timeline: &Timeline,
-) -> Result<ClientCheckResult, String> {
+) -> Result<CheckResult, String> {
     let converted = convert_operations(history, !assumptions.initial_state_unknown)
         .map_err(|why| why.to_string())?;
     let options = Options::default().with_stop(config.options.stop);
@@ -95,18 +96,14 @@ fn check_as_transactions(
         _ => {}
     }
     let mut checked = result_from_levels(config, levels, timeline);
-    for finding in &mut checked.findings {
-        if finding.verdict != Verdict::Valid {
-            continue;
-        }
-        // The history cannot be valid if some operation could not be interpreted.
-        match history.doubts.first() {
-            Some(doubt) => {
-                *finding = RuleFinding::new(RULE, Verdict::Unknown, doubt.reason.clone());
-            }
-            None => finding.evidence.extend(unchecked_cas_note(converted.n_silent)),
-        }
+    if checked.verdict != Verdict::Valid {
+        return Ok(checked);
     }
+    // The history cannot be valid if some operation could not be interpreted.
+    if let Some(doubt) = history.doubts.first() {
+        return Ok(checked.with_findings(vec![RuleFinding::unknown(RULE, doubt.reason.clone())]));
+    }
+    checked.findings[0].evidence.extend(unchecked_cas_note(converted.n_silent));
     Ok(checked)
 }
 
@@ -126,13 +123,11 @@ fn unchecked_cas_note(n_unchecked: usize) -> Option<String> {
 pub(super) fn result_with_unknown_verdict(
     config: &CheckOptions<'_>,
     message: String,
-) -> ClientCheckResult {
-    ClientCheckResult {
-        report: ModelCheckReport::empty_for_isolation_check(config),
-        findings: vec![RuleFinding::new(RULE, Verdict::Unknown, message)],
-        witness: None,
-        levels: None,
-    }
+) -> CheckResult {
+    CheckResult::new(
+        ModelCheckReport::empty_for_isolation_check(config),
+        vec![RuleFinding::new(RULE, Verdict::Unknown, message)],
+    )
 }
 
 /// Tries to show that the history satisfies `level` by showing that it is linearizable, which is
@@ -141,7 +136,7 @@ fn prove_level_via_linearizability(
     history: &History,
     config: &CheckOptions<'_>,
     level: IsolationLevel,
-) -> Option<ClientCheckResult> {
+) -> Option<CheckResult> {
     if !real_time_implies_session_order(history) {
         return None;
     }
@@ -149,8 +144,11 @@ fn prove_level_via_linearizability(
     let is_valid = report.objects.iter().all(|object| object.verdict() == Verdict::Valid);
     let why = if history.has_real_time() { ": the history is linearizable" } else { "" };
     let message = format!("{} holds{why}", level_name(level));
-    let findings = vec![RuleFinding::new(RULE, Verdict::Valid, message)];
-    is_valid.then_some(ClientCheckResult { report, findings, witness: None, levels: None })
+    let findings = vec![
+        RuleFinding::new(RULE, Verdict::Valid, message)
+            .with_detail(FindingDetail::Held(level.title().to_string())),
+    ];
+    is_valid.then_some(CheckResult::new(report, findings))
 }
 
 /// Returns whether real-time order alone keeps each client's operations in order. It does not if

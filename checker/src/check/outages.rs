@@ -5,6 +5,7 @@ use crate::escape::printable;
 use crate::history::History;
 use crate::history::event::{EventProcess, EventType};
 use crate::history::operation::Outcome;
+use crate::note::Note;
 
 /// Maximum length of a fault name in a note, in characters.
 const NAME_CHARS_MAX: usize = 40;
@@ -21,8 +22,8 @@ struct NemesisInterval<'a> {
 }
 
 /// Returns a note for each kind of fault during which operations were tried and none succeeded.
-pub(super) fn outage_notes(history: &History) -> Vec<String> {
-    let mut notes: Vec<(&str, String)> = Vec::new();
+pub(super) fn outage_notes(history: &History) -> Vec<Note> {
+    let mut notes: Vec<(&str, Note)> = Vec::new();
     for fault in nemesis_intervals(history).into_iter().take(FAULTS_MAX) {
         let is_during = |began_ns: u64| (fault.from_ns..=fault.until_ns).contains(&began_ns);
         let mut tried = 0_usize;
@@ -38,12 +39,7 @@ pub(super) fn outage_notes(history: &History) -> Vec<String> {
             continue;
         }
         let name = printable(fault.name, NAME_CHARS_MAX);
-        let note = format!(
-            "no operation succeeded during the fault `{name}` (line {}), so the history does not \
-             show how the store behaves under that fault",
-            fault.line
-        );
-        notes.push((fault.name, note));
+        notes.push((fault.name, Note::UnservedFault { name, line: fault.line }));
     }
     notes.into_iter().map(|(_, note)| note).collect()
 }

@@ -7,6 +7,7 @@
 
 use super::crash::log_evidence;
 use super::timeline::{InjectionRecord, NodeReadinessWait, ReadinessWaitReason, Timeline};
+use crate::finding::FindingDetail;
 use crate::finding::{RuleFinding, ViolationClass};
 use crate::history::History;
 use crate::history::mark::NOT_REJOINED;
@@ -29,9 +30,15 @@ pub(super) fn excuse_for_slow_recovery(
     timeline: &Timeline,
     recovery_findings: &[RuleFinding],
 ) -> Option<String> {
-    let stalled = (timeline.worst_stall_ms >= STALL_MS)
-        .then(|| format!("the harness itself stalled for {} ms", timeline.worst_stall_ms));
-    stalled.or_else(|| recovery_findings.first().map(|finding| finding.message.clone()))
+    describe_stall(timeline).or_else(|| recovery_findings.first().map(|it| it.message.clone()))
+}
+
+/// Describes the harness's longest stall, if that could make any store look dead.
+pub(super) fn describe_stall(timeline: &Timeline) -> Option<String> {
+    match timeline.worst_stall_ms {
+        ..STALL_MS => None,
+        stall_ms => Some(format!("the harness itself stalled for {stall_ms} ms")),
+    }
 }
 
 /// Returns a finding for each node that was not ready in time, in history order.
@@ -65,12 +72,6 @@ fn not_ready_finding(
                     readiness,
                     &format!("Squall could not confirm that {name} was healed"),
                 ),
-                HealStatus::Verified if timeline.worst_stall_ms >= STALL_MS => {
-                    inconclusive_finding(
-                        readiness,
-                        &format!("the harness itself stalled for {} ms", timeline.worst_stall_ms),
-                    )
-                }
                 HealStatus::Verified if lacks_members => {
                     inconclusive_finding(readiness, "a member that Squall removed has not rejoined")
                 }
@@ -87,14 +88,19 @@ fn not_ready_finding(
         }
     };
     let node = &readiness.node;
-    let last_check = readiness.reason.as_ref().filter(|_| !has_exited(readiness)).map(|reason| {
+    let last_check = readiness.reason.as_ref().filter(|_| !readiness.has_exited()).map(|reason| {
         format!("last readiness check of {node} at {}: {reason}", seconds(readiness.time_ns))
     });
     let mut evidence = log_evidence(node, &readiness.log_tail);
+    let last_words = match (readiness.log_tail.last(), &readiness.reason) {
+        (Some(line), _) => line.clone(),
+        (None, Some(response)) if last_check.is_some() => response.clone(),
+        (None, _) => evidence.concat(),
+    };
     // Summaries quote the last line, so it must be the one that names the cause.
     let at = if readiness.log_tail.is_empty() { evidence.len() } else { 0 };
     evidence.splice(at..at, last_check);
-    Some(found.with_evidence(evidence))
+    Some(found.with_detail(FindingDetail::LastWords(last_words)).with_evidence(evidence))
 }
 
 fn inconclusive_finding(readiness: &NodeReadinessWait, why: &str) -> RuleFinding {
@@ -106,15 +112,18 @@ fn inconclusive_finding(readiness: &NodeReadinessWait, why: &str) -> RuleFinding
     )
 }
 
-/// Returns whether the wait ended because the node's process was gone, rather than by a timeout.
-fn has_exited(readiness: &NodeReadinessWait) -> bool {
-    readiness.reason.as_ref().is_some_and(|reason| reason.starts_with("its process "))
+impl NodeReadinessWait {
+    /// Returns whether the wait ended because the node's process was gone, rather than by a timeout.
+    /// Format 1 of histories says so with a fixed phrase.
+    pub fn has_exited(&self) -> bool {
+        self.reason.as_ref().is_some_and(|reason| reason.starts_with("its process "))
+    }
 }
 
 /// Says how the node failed to become ready. `event` names what the wait followed.
 fn describe_failure(readiness: &NodeReadinessWait, event: Option<&str>) -> String {
     let node = &readiness.node;
-    if let Some(reason) = readiness.reason.as_ref().filter(|_| has_exited(readiness)) {
+    if let Some(reason) = readiness.reason.as_ref().filter(|_| readiness.has_exited()) {
         let after = event.map(|event| format!(" after {event}")).unwrap_or_default();
         return format!("node {node} did not become ready{after}: {reason}");
     }

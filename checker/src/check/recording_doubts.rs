@@ -1,50 +1,60 @@
 //! Withdraws a violation that the way in which the history was recorded could explain.
 
 use super::CheckResult;
-use super::cut_row::doubt_last_row;
+use super::cut_row::CutRow;
+use super::doubt::{Doubt, Recheck, reconsider};
 use crate::finding::RuleFinding;
 use crate::history::History;
 use crate::history::annotations::RoundingError;
 use crate::history::operation::{NEVER_NS, Operation};
 use crate::verdict::Verdict;
 
-/// A flaw of a file that would explain a violation.
-pub(super) struct RecordingDoubt {
-    pub(super) message: String,
-    pub(super) remedy: &'static str,
-}
-
-/// Returns an unknown result if a cut last row or rounded times explain the violation of `result`.
+/// Returns what remains of `result` if rounded times or a cut last row may explain its violation.
 pub(super) fn doubt_recording(
     history: &History,
-    result: &CheckResult,
-    mut check: impl FnMut(&History) -> CheckResult,
-) -> Option<CheckResult> {
-    if result.verdict != Verdict::Invalid {
-        return None;
-    }
-    let mut is_invalid = |history: &History| check(history).verdict == Verdict::Invalid;
-    let widened = with_widest_intervals(history);
-    let doubt = if widened.as_ref().is_some_and(|it| !is_invalid(it)) {
-        RecordingDoubt {
-            message: "the rounding of times and durations would explain a violation".to_owned(),
-            remedy: "record each operation's start and end; if neither the times nor the \
-                     durations are rounded, type `--order time`",
+    result: CheckResult,
+    check: Recheck<'_>,
+) -> CheckResult {
+    let result = reconsider(history, result, &RoundedTimes, check);
+    match CutRow::from_history(history) {
+        Some(row) if result.verdict == Verdict::Invalid => {
+            let widened = with_widest_intervals(history);
+            reconsider(widened.as_ref().unwrap_or(history), result, &row, check)
         }
-    } else {
-        doubt_last_row(widened.as_ref().unwrap_or(history), &mut is_invalid)?
-    };
-    let violation = result.most_severe_finding().map(|it| format!("the violation: {}", it.message));
-    let finding = RuleFinding::new("interpretation", Verdict::Unknown, doubt.message)
+        _ => result,
+    }
+}
+
+/// Returns the finding for a flaw of the file that would explain the `withdrawn` violations.
+pub(super) fn describe_flaw(
+    message: String,
+    withdrawn: &[&RuleFinding],
+    remedy: &str,
+) -> RuleFinding {
+    let violation = withdrawn.first().map(|it| format!("the violation: {}", it.message));
+    RuleFinding::unknown("interpretation", message)
         .with_evidence(violation)
-        .with_evidence([doubt.remedy.to_owned()]);
-    Some(CheckResult {
-        verdict: Verdict::Unknown,
-        findings: vec![finding],
-        witness: None,
-        levels: None,
-        ..result.clone()
-    })
+        .with_evidence([remedy.to_owned()])
+}
+
+/// The doubt that operations lasted longer than their rounded times say.
+struct RoundedTimes;
+
+impl Doubt for RoundedTimes {
+    const KEEPS_PROOF: bool = true;
+
+    fn weaken(&self, history: &History) -> impl Iterator<Item = History> {
+        with_widest_intervals(history).into_iter()
+    }
+
+    fn explain(&self, withdrawn: &[&RuleFinding], _: &History, _: Recheck<'_>) -> RuleFinding {
+        describe_flaw(
+            "the rounding of times and durations would explain a violation".to_owned(),
+            withdrawn,
+            "record each operation's start and end; if neither the times nor the durations are \
+             rounded, type `--order time`",
+        )
+    }
 }
 
 /// Lets each operation last as long as rounding and the other operations of its client allow.

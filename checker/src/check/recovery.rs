@@ -3,10 +3,9 @@
 //! That is a liveness violation if the store promises to recover, and nothing but the store can have
 //! kept it from doing so.
 
-use super::readiness::STALL_MS;
 use super::serving::{NEED_NOT_SERVE, RECOVERY_BOUND_MS};
 use super::timeline::{InjectionRecord, Timeline};
-use crate::finding::{REMEDY_PREFIX, RuleFinding, ViolationClass};
+use crate::finding::{RuleFinding, ViolationClass};
 use crate::history::History;
 use crate::history::mark::OUTSIDE_THE_FAULT_MODEL;
 use crate::seconds::seconds;
@@ -26,45 +25,50 @@ pub(super) fn recovery_bound_ns(history: &History) -> Option<u64> {
 pub(super) struct RecoveryPromise {
     pub(super) field: &'static str,
     pub(super) rule: &'static str,
+    /// The verdict if the store did not recover, but that is not proved to be a violation.
+    pub(super) unproved: Verdict,
 }
 
 impl RecoveryPromise {
-    /// Returns the finding for a store that did not recover, as `what` describes. It has the verdict
-    /// `otherwise` unless the promise was made, and `is_proved` that the store was asked throughout.
+    pub(super) fn is_made(&self, history: &History) -> bool {
+        history
+            .header
+            .as_ref()
+            .and_then(|it| it.extra.get(self.field))
+            .is_some_and(|it| *it == true)
+    }
+
+    /// Returns the finding for a store that did not recover, as `what` describes. It is a violation
+    /// if the promise was made, and it `is_proved` that the store was asked throughout.
     pub(super) fn check(
         &self,
-        (history, timeline): (&History, &Timeline),
+        history: &History,
+        timeline: &Timeline,
         what: &str,
-        (is_proved, otherwise): (bool, Verdict),
+        is_proved: bool,
     ) -> RuleFinding {
         let message = format!("the store never recovered: {what}");
-        let field = |name: &str| history.header.as_ref()?.extra.get(name);
+        if !self.is_made(history) {
+            let field = self.field;
+            let advice =
+                format!("to make this a violation, add `{field} = true` to the cluster file");
+            return RuleFinding::new(self.rule, self.unproved, message).with_advice(advice);
+        }
+        let untolerated =
+            history.header.as_ref().and_then(|it| it.extra.get(OUTSIDE_THE_FAULT_MODEL));
         let is_healed = |it: &InjectionRecord| it.healed == Some(true) || !it.was_applied();
-        let obstacle = match () {
-            () if field(self.field).is_none_or(|it| *it != true) => {
-                let remedy = format!(
-                    "{REMEDY_PREFIX}to make this a violation, add `{} = true` to the cluster file",
-                    self.field
-                );
-                return RuleFinding::new(self.rule, otherwise, message).with_evidence([remedy]);
-            }
-            () if field(OUTSIDE_THE_FAULT_MODEL).is_some_and(|it| it.get(0).is_some()) => {
-                "the store does not claim to survive these faults".to_owned()
-            }
-            () if !timeline.injected().all(is_healed) => {
-                "a fault was not verified as healed".to_owned()
-            }
-            () if history.harness_events(NEED_NOT_SERVE).next().is_some() => {
-                "a fault may have damaged or removed a node for good".to_owned()
-            }
-            () if !is_proved => "fresh clients could not ask every node throughout".to_owned(),
-            () if timeline.worst_stall_ms >= STALL_MS => {
-                format!("the harness itself stalled for {} ms", timeline.worst_stall_ms)
-            }
-            () => return RuleFinding::violation(self.rule, ViolationClass::Liveness, message),
+        let obstacle = if untolerated.is_some_and(|it| it.get(0).is_some()) {
+            "the store does not claim to survive these faults"
+        } else if !timeline.injected().all(is_healed) {
+            "a fault was not verified as healed"
+        } else if history.harness_events(NEED_NOT_SERVE).next().is_some() {
+            "a fault may have damaged or removed a node for good"
+        } else if !is_proved {
+            "fresh clients could not ask every node throughout"
+        } else {
+            return RuleFinding::violation(self.rule, ViolationClass::Liveness, message);
         };
-        let verdict = if otherwise == Verdict::Valid { Verdict::Unknown } else { otherwise };
-        RuleFinding::new(self.rule, verdict, message)
+        RuleFinding::new(self.rule, self.unproved, message)
             .with_evidence([format!("liveness cannot be checked: {obstacle}")])
     }
 }

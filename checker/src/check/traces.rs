@@ -6,7 +6,6 @@
 
 use std::collections::BTreeSet;
 
-use super::readiness::STALL_MS;
 use super::timeline::{InjectionRecord, Timeline};
 use super::vacuity::is_conclusive;
 use crate::finding::{RuleFinding, ViolationClass};
@@ -43,15 +42,12 @@ pub(super) fn check_traces(
         settled: timeline.end.is_some(),
         calm: final_quiet_period(header, timeline),
     };
-    let stall_ms = timeline.worst_stall_ms;
-    let violations = traces
-        .check(&conditions)
-        .into_iter()
-        .map(|violation| violation_finding(violation, stall_ms));
+
+    let violations = traces.check(&conditions).into_iter().map(violation_finding);
     let no_progress = conditions
         .calm
         .as_ref()
-        .and_then(|quiet_period| check_client_progress(history, traces, quiet_period, stall_ms));
+        .and_then(|quiet_period| check_client_progress(history, traces, quiet_period));
     violations
         .chain(no_progress)
         .chain(report_unusable_traces(header, timeline, traces, &conditions))
@@ -63,25 +59,15 @@ pub(super) fn header_if_traced(history: &History) -> Option<&HistoryHeader> {
     history.header.as_ref().filter(|header| header.traces)
 }
 
-fn violation_finding(violation: TraceViolation, stall_ms: u64) -> RuleFinding {
+fn violation_finding(violation: TraceViolation) -> RuleFinding {
     let TraceViolation { rule, promise: guarantee, message, evidence, neighbourhood } = violation;
     let finding = match guarantee {
         SafetyOrLiveness::Safety => RuleFinding::violation(rule, ViolationClass::Safety, message),
-        SafetyOrLiveness::Liveness => liveness_finding(rule, message, stall_ms),
+        SafetyOrLiveness::Liveness => {
+            RuleFinding::violation(rule, ViolationClass::Liveness, message)
+        }
     };
     RuleFinding { neighbourhood, ..finding.with_evidence(evidence) }
-}
-
-/// Reports a liveness violation. If the harness itself was starved of CPU for too long
-/// (`harness_stall_ms`), the system cannot be blamed, and the verdict is unknown instead.
-fn liveness_finding(rule: &str, message: String, harness_stall_ms: u64) -> RuleFinding {
-    if harness_stall_ms < STALL_MS {
-        return RuleFinding::violation(rule, ViolationClass::Liveness, message);
-    }
-    let message = format!(
-        "{message}; this is inconclusive, because the harness itself stalled for {harness_stall_ms} ms"
-    );
-    RuleFinding::new(rule, Verdict::Unknown, message)
 }
 
 /// Returns the fault-free period at the end of the run. It begins when the last fault is healed or,
@@ -125,7 +111,6 @@ fn check_client_progress(
     history: &History,
     traces: &NodeTraces,
     quiet_period: &FaultFreePeriod,
-    harness_stall_ms: u64,
 ) -> Option<RuleFinding> {
     traces.raft()?;
     let header = history.header.as_ref()?;
@@ -156,7 +141,7 @@ fn check_client_progress(
         quiet_period.live.len(),
         header.nodes.len()
     );
-    Some(liveness_finding("trace T15", message, harness_stall_ms))
+    Some(RuleFinding::violation("trace T15", ViolationClass::Liveness, message))
 }
 
 /// Returns one finding for all missing or damaged traces. A node that never became ready needs no

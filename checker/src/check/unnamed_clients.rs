@@ -36,7 +36,5 @@ pub(super) fn doubt_unnamed_clients(result: CheckResult) -> CheckResult {
     if result.levels.is_none() {
         remedy.push_str("; `--model mutex` checks a lock that never expires without clients");
     }
-    let verdict = Verdict::Unknown;
-    let finding = RuleFinding::new("interpretation", verdict, message).with_evidence([remedy]);
-    CheckResult { verdict, findings: vec![finding], witness: None, levels: None, ..result }
+    result.withdrawn(RuleFinding::unknown("interpretation", message).with_evidence([remedy]))
 }

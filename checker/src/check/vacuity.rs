@@ -10,6 +10,7 @@ use crate::history::micro_operations::contains_read;
 use crate::history::operation::{Operation, Outcome};
 use crate::history::values::ValueId;
 use crate::model::ModelValue;
+use crate::note::Note;
 use crate::verdict::Verdict;
 
 pub(super) const RULE: &str = "vacuity";
@@ -66,7 +67,7 @@ fn is_withdrawal(transfer: &ModelValue) -> bool {
 }
 
 /// Returns notes on what an external history leaves untested, even if it is valid.
-pub(super) fn notes_on_coverage_gaps(history: &History) -> Vec<String> {
+pub(super) fn notes_on_coverage_gaps(history: &History) -> Vec<Note> {
     if history.is_recorded_by_squall() {
         return Vec::new();
     }
@@ -74,7 +75,7 @@ pub(super) fn notes_on_coverage_gaps(history: &History) -> Vec<String> {
 }
 
 /// Returns a note that counts the keys whose operations never observed their state.
-pub(super) fn unobserved_keys_note(history: &History) -> Option<String> {
+fn unobserved_keys_note(history: &History) -> Option<Note> {
     if history.keys.len() < 2 || has_multi_key_operations(history) {
         return None;
     }
@@ -90,12 +91,10 @@ pub(super) fn unobserved_keys_note(history: &History) -> Option<String> {
         used.iter().filter(|used| **used).count(),
         used.iter().zip(&observed).filter(|(used, observed)| **used && !**observed).count(),
     );
-    (n_unobserved > 0 && n_unobserved < n_used).then(|| {
-        format!(
-            "{n_unobserved} of {n_used} keys were never observed: no operation on them returned a result \
-             that can be checked"
-        )
-    })
+    if n_unobserved == 0 || n_unobserved == n_used {
+        return None;
+    }
+    Some(Note::UnobservedKeys { n_unobserved, n_used })
 }
 
 /// Advice for a history in which nothing was observed.

@@ -50,6 +50,7 @@ use crate::history::History;
 use crate::history::feeds::FeedFilter;
 use crate::history::mark::FEED_FILTERS;
 use crate::history::operation::{KeyId, OpFunction, Outcome};
+use crate::note::{Excuse, Note};
 use crate::sorting::LightSort as _;
 use crate::verdict::Verdict;
 
@@ -122,7 +123,7 @@ pub(crate) struct FeedCheckResult {
     /// to call the feeds valid.
     pub(crate) findings: Vec<RuleFinding>,
     /// One-sentence notes on which events were checked and which were not.
-    pub(crate) notes: Vec<String>,
+    pub(crate) notes: Vec<Note>,
 }
 
 /// Checks that the change feeds (watches) in a history delivered the clients' writes correctly.
@@ -160,12 +161,12 @@ pub(crate) fn check_feeds(
     if findings.iter().all(|finding| finding.verdict != Verdict::Invalid) {
         findings.extend(coverage.inconclusive_finding(&context));
     }
-    let mut notes = coverage.report_notes(&context, n_unsearched);
-    notes.extend(ignores_prefix.then(|| {
-        "the client program or the store ignores `prefix`, so filtering by key was not checked; \
-         if the client passes it on, add `feed_filters = true` to the cluster file"
-            .into()
-    }));
+    let covered = coverage.report_notes(&context, n_unsearched);
+    let mut notes = Vec::from_iter(covered.into_iter().map(Note::FeedCoverage));
+    if ignores_prefix {
+        let observation = "change feeds delivered keys outside their prefix";
+        notes.push(Note::excused(observation, Excuse::PrefixNotDeclared));
+    }
     FeedCheckResult { findings, notes }
 }
 

@@ -29,6 +29,10 @@ pub struct ConcurrentWorkload {
     /// as violations.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unpromised: bool,
+    /// Whether it is unpromised only because the cluster file does not mention it. An anomaly in it
+    /// then makes the verdict unknown.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unlisted: bool,
     /// The workload's own header fields, which it would have put into the history's header if it
     /// had run alone.
     #[serde(flatten)]

@@ -1,7 +1,7 @@
 //! Names a crash from the last lines of its log, as releases up to 0.2.2 did. Their histories keep
 //! these names, and their corpora and triage files match by them, so this must not change.
 
-use crate::check::kinds::normalize_message;
+use crate::check::normalize_message;
 use crate::check::timeline::NodeExit;
 use crate::escape::printable;
 

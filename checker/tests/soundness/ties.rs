@@ -55,7 +55,7 @@ fn check_rows(
         &CheckOptions { model: Some(model), ..CheckOptions::default() },
         None,
     );
-    (result.verdict, result.notes)
+    (result.verdict, result.note_texts())
 }
 
 fn compare_with_brute_force(n_seeds: u64) {

@@ -15,6 +15,7 @@ use clap::builder::{
 use squall_checker::check::CheckOptions;
 use squall_checker::linearizability::{Budget, Options};
 use squall_checker::model::{ModelChoice, RegisterGuarantees};
+use squall_checker::note::Note;
 use squall_checker::transactions::IsolationLevel;
 
 use crate::exit::usage;
@@ -213,15 +214,11 @@ impl CheckDeadline {
     }
 
     /// Returns a note for the report if the deadline cut the check short.
-    pub(crate) fn timeout_note(&self) -> Option<String> {
-        let fired = self.fired.load(Ordering::Relaxed);
-        fired.then(|| {
-            format!(
-                "the checker reached its time budget of {} before it finished; raise the limit \
-                 with `--budget TIME`, or use a faster machine",
-                format_time_ms(self.time_ms)
-            )
-        })
+    pub(crate) fn timeout_note(&self) -> Option<Note> {
+        if !self.fired.load(Ordering::Relaxed) {
+            return None;
+        }
+        Some(Note::BudgetReached(format_time_ms(self.time_ms)))
     }
 
     /// Returns the time since the check started.

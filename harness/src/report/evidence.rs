@@ -53,8 +53,6 @@ pub(super) struct ReportEvidence {
     pub(super) further_diagrams: Vec<(usize, String)>,
     /// Names the variant, the versions and the verified stages of an upgrade.
     pub(super) upgrade: Option<String>,
-    /// The notes that even the shortest report shows.
-    pub(super) warnings: Vec<String>,
     pub(super) quotations: Vec<NodeQuotation>,
     pub(super) assertions: Vec<AssertionOutcome>,
     /// The rule and the time of each violation that a driver or a node reported itself.
@@ -102,7 +100,7 @@ impl ReportEvidence {
             setting: None,
             further_diagrams: Vec::new(),
             upgrade: describe_upgrade(history),
-            warnings: Vec::new(),
+
             quotations: Vec::new(),
             assertions: AssertionOutcome::from_history(history),
             // `check` runs after the damage, whose time it does not tell.

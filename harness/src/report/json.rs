@@ -6,6 +6,7 @@ use serde::Serialize;
 use squall_checker::check::evidence::RunEvidence;
 use squall_checker::check::{RuleFinding, ViolationClass};
 use squall_checker::history::mark::PowerLoss;
+use squall_checker::note::Note;
 use squall_checker::verdict::Verdict;
 
 use super::cause::{HistoryDamage, ViolationDiagnosis};
@@ -48,7 +49,7 @@ struct VerdictJson<'a> {
     #[serde(skip_serializing_if = "<[RunSymptom]>::is_empty")]
     symptoms: &'a [RunSymptom],
     outcome: RunOutcome,
-    notes: &'a [String],
+    notes: &'a [Note],
     /// What a valid run did not test.
     #[serde(skip_serializing_if = "Option::is_none")]
     not_tested: Option<&'a [String]>,

@@ -38,6 +38,7 @@ use squall_checker::check::evidence::RunEvidence;
 use squall_checker::history::History;
 use squall_checker::history::mark::HistoryHeader;
 use squall_checker::history::operation::Operation;
+use squall_checker::note::Note;
 use squall_checker::trace::NodeTraces;
 use squall_checker::transactions::IsolationReport;
 use squall_checker::verdict::Verdict;
@@ -216,15 +217,14 @@ impl Report {
         if sections.pictures {
             evidence.further_diagrams = evidence.cause.draw_further_violations(history);
         }
-        let listings =
-            (result.verdict == Verdict::Invalid).then(|| cause::note_on_listings(history));
-        evidence.warnings.extend(listings.flatten().map(str::to_owned));
-        evidence.warnings.extend(client_limits::describe_client_crashes(history));
-        evidence.warnings.extend(client_limits::describe_unknown_rows(history));
-        evidence.warnings.extend(client_limits::describe_skipped_workloads(history));
-        evidence.warnings.extend(notes::stack_traces::describe_stack_traces(history));
-        evidence.warnings.extend(describe_restarts(history));
-        result.notes.extend(evidence.warnings.iter().cloned());
+        if result.verdict == Verdict::Invalid {
+            result.notes.extend(cause::note_on_listings(history));
+        }
+        result.notes.extend(client_limits::describe_client_crashes(history));
+        result.notes.extend(client_limits::describe_unknown_rows(history));
+        result.notes.extend(client_limits::describe_skipped_workloads(history));
+        result.notes.extend(notes::stack_traces::describe_stack_traces(history));
+        result.notes.extend(describe_restarts(history).into_iter().map(Note::Exit));
         result.notes.extend(sandbox_notes::notes_for_verdict(history, &evidence, result.verdict));
         result.notes.extend(strict_disk_rules::note_for_verdict(
             history.header.as_ref(),

@@ -3,12 +3,13 @@
 use squall_checker::check::fault_remarks::NOT_SERVING;
 use squall_checker::check::serving::SERVING_RULE;
 use squall_checker::check::{CheckResult, RuleFinding};
-use squall_checker::check::{GUESS_RULE, summarize_guess};
+use squall_checker::check::{FindingDetail, GUESS_RULE};
+use squall_checker::note::Note;
 use squall_checker::verdict::Verdict;
 
 use super::Report;
 use super::page::to_sentence;
-use super::strict_disk_rules::STRICT_DISK_RULES_NOTE;
+
 use crate::results::run_outcome::{RunEnding, RunOutcome, RunViolation};
 
 impl Report {
@@ -21,10 +22,10 @@ impl Report {
         if self.evidence.was_disk_full && outcome.ending == RunEnding::HarnessFailed {
             outcome.ending = RunEnding::DiskFull;
         }
-        let caveat = self.judgement.notes.iter().find(|it| *it == STRICT_DISK_RULES_NOTE);
+        let caveat = self.judgement.notes.iter().find(|it| **it == Note::StrictDiskRules);
         RunOutcome {
             causes: self.describe_causes(),
-            caveat: caveat.map(|it| to_sentence(&it.replace('`', ""))),
+            caveat: caveat.map(|it| to_sentence(&it.to_string().replace('`', ""))),
             ..outcome
         }
     }
@@ -51,7 +52,7 @@ pub(crate) fn outcome_of(
     };
     let (ending, message) = match result.findings.iter().find(|it| it.rule == GUESS_RULE) {
         Some(guess) if error.is_none() && violations.is_empty() => {
-            (RunEnding::RestsOnGuess, summarize_guess(&guess.message, &guess.evidence))
+            (RunEnding::RestsOnGuess, guess.message_with_choices())
         }
         _ => (ending, message),
     };
@@ -65,9 +66,7 @@ pub(crate) fn outcome_of(
 }
 
 fn describe_harness_error(error: &RuleFinding) -> (RunEnding, String) {
-    if let Some(line) = error.evidence.last().filter(|_| error.rule == "readiness") {
-        // The node's last line follows its name.
-        let output = line.split_once(": ").map_or(&**line, |(_, output)| output);
+    if let Some(FindingDetail::LastWords(output)) = &error.detail {
         return (RunEnding::NotStarted, format!("the program did not start: {output}"));
     }
     let detail = String::from_iter(error.evidence.first().map(|it| format!(": {it}")));

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use squall_checker::check::kinds::crash_notes;
+use squall_checker::check::crash_notes;
 use squall_checker::check::timeline::Timeline;
 use squall_checker::escape::printable;
 use squall_checker::history::History;

@@ -8,7 +8,7 @@ use std::thread;
 
 use serde::{Deserialize, Serialize};
 use squall_checker::check::damage::ViolationAccount;
-use squall_checker::check::kinds::violation_kinds;
+
 use squall_checker::check::{CheckOptions, CheckResult};
 use squall_checker::verdict::Verdict;
 
@@ -58,13 +58,8 @@ pub(crate) fn simulate_to_outcome(plan: &RunPlan) -> RunOutcome {
 /// Simulations are too many to explain their violations, so these have no symptoms.
 fn outcome_of_simulation(report: &SimReport, result: &CheckResult) -> RunOutcome {
     let account = ViolationAccount::default();
-    let kinds =
-        violation_kinds(&report.history, (result, &account), (&CheckOptions::default(), None));
-    outcome_of(
-        result,
-        name_violations((&report.history, result), &kinds, &Default::default()),
-        true,
-    )
+    let damage = account.damage_by_finding(&report.history, result, &CheckOptions::default());
+    outcome_of(result, name_violations(&report.history, result, &damage, &Default::default()), true)
 }
 
 /// Simulates and checks a plan, and summarises the result.

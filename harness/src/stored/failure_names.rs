@@ -1,7 +1,7 @@
 //! Reads the names of failures as releases up to 0.2.1 stored them, `system: rule: message [symptom]`.
 //! This is the only code that takes a message apart.
 
-use squall_checker::check::kinds::{invariant_kind, normalize_message, without_aside};
+use squall_checker::check::{ViolationKind, invariant_kind, normalize_message};
 use squall_checker::model::ModelChoice;
 use squall_checker::stored::crash_signature;
 
@@ -88,7 +88,9 @@ fn kind_in<'a>(rule: &str, text: &'a str) -> Option<&'a str> {
         "log" if text.contains(LOGGED) => Some(text),
         "check" => after(" says invalid: "),
         "isolation" => match after(" is violated").or(after(" is broken")) {
-            Some(rest) => without_aside(rest.strip_prefix(": ")?).split([',', ';']).next(),
+            Some(rest) => {
+                ViolationKind::without_aside(rest.strip_prefix(": ")?).split([',', ';']).next()
+            }
             None => Some(text),
         },
         "feeds" | "siblings" => Some(text),

@@ -81,6 +81,11 @@ pub(crate) trait SystemSettings {
         true
     }
 
+    /// Returns whether the cluster file says nothing about `workload`, not even `nothing`.
+    fn omits_promise_for_workload(&self, _workload: &str) -> bool {
+        false
+    }
+
     /// Returns the workloads that the system's cluster file lists. `None` means that there is no
     /// such list, and any workload whose operations the clients support can run.
     fn declared_workloads(&self) -> Option<Vec<&str>> {

@@ -2,11 +2,14 @@
 //!
 //! A check stops at its earliest violation, which is often a harmless stale read.
 
+use std::collections::BTreeMap;
+
 use rustc_hash::FxHashSet;
 
 use super::fate::FollowedWrite;
 use super::objects::{DataObject, DataObjects, Effect, ObjectAccess};
 use super::{Damage, DamageExample, DamageKind, MissOutcome, shows_all_changes, written_value};
+use crate::check::isolation;
 use crate::check::linearizable::CheckOptions;
 use crate::check::mixed::{WorkloadScope, checked_workloads};
 use crate::check::{CheckAssumptions, CheckResult};
@@ -59,7 +62,38 @@ pub struct ViolationAccount<'a> {
     /// If registers are not linearizable, the weaker guarantees that they kept, if any.
     pub weaker_guarantees: Option<Option<RegisterGuarantees>>,
     /// The kinds of damage to the objects of each workload.
-    pub(crate) damage_by_workload: Vec<Vec<DamageKind>>,
+    damage_by_workload: Vec<Vec<DamageKind>>,
+}
+
+impl ViolationAccount<'_> {
+    /// Returns the damage behind each violation of client operations in `result`, by the position of
+    /// its finding. `result` is that of a check of `history` with `config`.
+    pub fn damage_by_finding(
+        &self,
+        history: &History,
+        result: &CheckResult,
+        config: &CheckOptions<'_>,
+    ) -> BTreeMap<usize, Vec<DamageKind>> {
+        let mut all = BTreeMap::new();
+        if result.verdict != Verdict::Invalid {
+            return all;
+        }
+        let workloads = checked_workloads(history, config, result.examination.model);
+        for (index, workload) in workloads.iter().enumerate() {
+            let Some(position) = workload.violation(result) else { continue };
+            let is_isolation = result.findings[position].rule == isolation::RULE;
+            if workload.is_alone() && !is_isolation && result.witness.is_none() {
+                continue;
+            }
+            let mut damage = self.damage_by_workload.get(index).cloned().unwrap_or_default();
+            let guarantees = workload.model.register_guarantees();
+            if guarantees.is_some_and(|it| !it.implies(RegisterGuarantees::DURABLE)) {
+                damage.retain(|it| *it != DamageKind::LostWrite);
+            }
+            all.insert(position, damage);
+        }
+        all
+    }
 }
 
 /// Counts and proves the damage in `history`, which a check with `config` and `level` found to be
@@ -340,9 +374,8 @@ impl<'a> Explainer<'_, 'a> {
             found.witness.set_violation_phrase(old.violation_phrase());
         }
         let (finding, new) = (&mut result.findings[at], &found.witness);
-        let title =
-            |it: &LinearizabilityWitness| format!("{} {}", it.key_name(), it.violation_phrase());
-        finding.message = finding.message.replacen(&title(old), &title(new), 1);
+        let prefix = finding.workload.as_ref().map(|name| format!("{name}: ")).unwrap_or_default();
+        finding.message = format!("{prefix}{} {}", new.key_name(), new.violation_phrase());
         let n_old = finding.evidence.len().min(1 + old.because.len());
         finding.evidence.splice(..n_old, [&new.sentence].into_iter().chain(&new.because).cloned());
         result.witness = Some(new.clone());

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 use serde_json::Value as Json;
 
-use super::{EvidenceCheckInputs, ObjectKind, RunEvidence, SLOW_RECOVERY_REMEDY, format_name_list};
+use super::{EvidenceCheckInputs, ObjectKind, RunEvidence, format_name_list};
 use crate::check::roles::nodes_with_clients;
 use crate::check::timeline::Timeline;
 use crate::check::vacuity::observes_state;
@@ -109,7 +109,7 @@ pub(super) fn check_final_reads_cover_writes(
         let unread: Vec<&str> = in_order.into_iter().map(|(_, object)| object).collect();
         if let Some(message) = describe_missing_final_reads(*kind, &unread) {
             let message = message + restart_ns.map_or("", |_| AFTER_RESTART);
-            evidence.record_missing_essential_evidence(message, SLOW_RECOVERY_REMEDY);
+            evidence.record_missing_essential_evidence(message, context.slow_recovery_remedy());
         }
         if any_writes && tally.attempted_writes > 0 && tally.acknowledged_writes == 0 {
             evidence.record_untested(
@@ -215,7 +215,8 @@ pub(super) fn check_final_reads_cover_nodes(
     {
         let remedy = format!(
             "if only the leader serves requests, add `leader` to the cluster file; otherwise \
-             {SLOW_RECOVERY_REMEDY}"
+             {}",
+            context.slow_recovery_remedy()
         );
         let message = message + restart_ns.map_or("", |_| AFTER_RESTART);
         evidence.record_missing_essential_evidence(message, remedy);

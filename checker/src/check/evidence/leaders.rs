@@ -137,6 +137,7 @@ fn report_missed_failover(
         let remedy = "check that the group has another replica, or increase `takes_over`";
         evidence.record_missing_minor_evidence(message, remedy);
     } else {
+        evidence.needs_self_test = true;
         evidence.record_missing_essential_evidence(
             message,
             "measure the failover time with the client self-test and set `takes_over` to it; \

@@ -1,9 +1,11 @@
 //! Checks that clients ran enough operations before and after the faults, and ran them
 //! concurrently.
 
-use super::{EvidenceCheckInputs, RunEvidence, SLOW_RECOVERY_REMEDY, final_reads_start_ns};
+use super::EvidenceGap;
+use super::{EvidenceCheckInputs, RunEvidence, final_reads_start_ns};
 use crate::check::timeline::{InjectionRecord, Timeline};
 use crate::check::vacuity::is_conclusive;
+use crate::finding::FindingDetail;
 use crate::history::mark::{HistoryHeader, LATENCY_US, SCRIPTED_REQUESTS, UNFINISHED_SCRIPT};
 use crate::history::operation::{Operation, Outcome};
 use crate::sorting::LightSort as _;
@@ -43,6 +45,7 @@ pub(super) fn check_writes_acknowledged(
         return;
     }
     if acknowledged.count() == 0 {
+        evidence.needs_self_test = true;
         evidence.record_missing_essential_evidence(
             format!("the store accepts no writes: {}", unacknowledged(n_attempts, "")),
             "see the clients' errors in the report, and run the client self-test",
@@ -59,13 +62,14 @@ pub(super) fn check_writes_acknowledged(
                  still accepts writes",
                 "use a higher `--rate` or a lower `--reads`",
             ),
-            n_late => evidence.record_missing_essential_evidence(
-                format!(
-                    "the store no longer accepts writes: {}",
-                    unacknowledged(n_late, " after the last heal")
-                ),
-                SLOW_RECOVERY_REMEDY,
-            ),
+            n_late => {
+                let unacknowledged = unacknowledged(n_late, " after the last heal");
+                let message = format!("the store no longer accepts writes: {unacknowledged}");
+                let gap = EvidenceGap::essential(message, context.slow_recovery_remedy());
+                evidence
+                    .gaps
+                    .push(EvidenceGap { detail: Some(FindingDetail::NoLateWrites), ..gap });
+            }
         }
     }
 }
@@ -81,28 +85,33 @@ pub(super) fn check_operation_counts(
         return check_script(context, n_scripted, evidence);
     }
     let required = min_conclusive_operations(context.header);
-    let mut require = |when: &str, if_unanswered: &str, is_in_time: &dyn Fn(&Operation) -> bool| {
-        let attempts = context.history.operations.iter().filter(|it| is_in_time(it));
-        let count = attempts.clone().filter(|it| is_conclusive(it)).count();
-        if count < required {
-            // More load does not help if most operations fail.
-            let is_unanswered = count * 2 < attempts.count();
-            evidence.record_missing_essential_evidence(
-                format!(
-                    "too few operations returned a conclusive result {when}: {count}, but at \
+    let mut require =
+        |when: &str, if_unanswered: Option<&str>, is_in_time: &dyn Fn(&Operation) -> bool| {
+            let attempts = context.history.operations.iter().filter(|it| is_in_time(it));
+            let count = attempts.clone().filter(|it| is_conclusive(it)).count();
+            if count < required {
+                // More load does not help if most operations fail.
+                let is_unanswered = count * 2 < attempts.count();
+                evidence.needs_self_test |= is_unanswered && if_unanswered.is_none();
+                let if_unanswered = if_unanswered.unwrap_or(FAILING_STORE_REMEDY);
+                evidence.record_missing_essential_evidence(
+                    format!(
+                        "too few operations returned a conclusive result {when}: {count}, but at \
                      least {required} are needed"
-                ),
-                if is_unanswered { if_unanswered } else { MORE_LOAD_REMEDY },
-            );
-        }
-    };
+                    ),
+                    if is_unanswered { if_unanswered } else { MORE_LOAD_REMEDY },
+                );
+            }
+        };
     let Some(first_fault_ns) = first_fault_ns(context.timeline) else {
-        return require("in the whole run", FAILING_STORE_REMEDY, &|_| true);
+        return require("in the whole run", None, &|_| true);
     };
     let is_before = |it: &Operation| it.returned_ns().unwrap_or(it.invoked_ns) <= first_fault_ns;
-    require("before the first fault", FAILING_STORE_REMEDY, &is_before);
+    require("before the first fault", None, &is_before);
     if let Ok(healed_ns) = last_heal_ns(context.timeline) {
-        require("after the last heal", SLOW_RECOVERY_REMEDY, &|it| it.invoked_ns >= healed_ns);
+        require("after the last heal", Some(context.slow_recovery_remedy()), &|it| {
+            it.invoked_ns >= healed_ns
+        });
     }
     verified_last_heal_ns(context.timeline, evidence);
 }

@@ -32,7 +32,9 @@ pub use self::load::OPERATIONS_MIN;
 use super::fault_notes;
 use super::timeline::Timeline;
 use super::vacuity::RULE;
-pub use crate::finding::REMEDY_PREFIX;
+use crate::finding::FindingDetail;
+use crate::note::Note;
+
 use crate::finding::{RuleFinding, vacuous_finding};
 use crate::history::History;
 use crate::history::mark::HistoryHeader;
@@ -75,6 +77,9 @@ pub struct RunEvidence {
     /// The nodes that no effective fault hit, if there was any such fault.
     #[serde(skip)]
     pub spared_nodes: Vec<String>,
+    /// Whether the remedy of some gap is the client self-test.
+    #[serde(skip)]
+    pub needs_self_test: bool,
 }
 
 /// A piece of evidence that a run lacks.
@@ -91,6 +96,8 @@ pub struct EvidenceGap {
     /// the note.
     #[serde(skip)]
     pub untested: Option<String>,
+    #[serde(skip)]
+    detail: Option<FindingDetail>,
 }
 
 /// The inputs shared by all evidence checks.
@@ -101,6 +108,35 @@ struct EvidenceCheckInputs<'a> {
     /// The objects that each operation reads and changes, in history order.
     accesses: Vec<ReadWriteSet<'a>>,
     workloads: WorkloadTable<'a>,
+}
+
+impl EvidenceCheckInputs<'_> {
+    /// Returns the advice for a store that did not recover in time.
+    fn slow_recovery_remedy(&self) -> &'static str {
+        match fault_notes::clock_fault_limitation_note(self.history) {
+            Some(_) => {
+                "remove the clock faults from `--faults`: they do not shift this store's \
+                 wall-clock deadlines, which can stall the store"
+            }
+            None => SLOW_RECOVERY_REMEDY,
+        }
+    }
+}
+
+impl EvidenceGap {
+    fn minor(message: impl Into<String>, remedy: impl Into<String>) -> EvidenceGap {
+        EvidenceGap {
+            message: message.into(),
+            remedy: remedy.into(),
+            withholds_valid: false,
+            untested: None,
+            detail: None,
+        }
+    }
+
+    fn essential(message: impl Into<String>, remedy: impl Into<String>) -> EvidenceGap {
+        EvidenceGap { withholds_valid: true, ..EvidenceGap::minor(message, remedy) }
+    }
 }
 
 impl RunEvidence {
@@ -129,16 +165,6 @@ impl RunEvidence {
         faults::check_faults_reach_roles(&context, &mut evidence);
         faults::find_spared_nodes(&context, &mut evidence);
         load::check_concurrency(&context, &mut evidence);
-        if fault_notes::clock_fault_limitation_note(history).is_some() {
-            for gap in
-                evidence.gaps.iter_mut().filter(|gap| gap.remedy.ends_with(SLOW_RECOVERY_REMEDY))
-            {
-                gap.remedy =
-                    "remove the clock faults from `--faults`: they do not shift this store's \
-                     wall-clock deadlines, which can stall the store"
-                        .into();
-            }
-        }
         Some(evidence)
     }
 
@@ -146,14 +172,17 @@ impl RunEvidence {
     /// verdict.
     pub(super) fn findings(&self) -> impl Iterator<Item = RuleFinding> {
         let withholding = self.gaps.iter().filter(|gap| gap.withholds_valid);
-        withholding.map(|gap| vacuous_finding(RULE, &gap.message, &gap.remedy))
+        withholding.map(|gap| RuleFinding {
+            detail: gap.detail.clone(),
+            ..vacuous_finding(RULE, &gap.message, &gap.remedy)
+        })
     }
 
     /// Returns notes about missing evidence that is minor: the user is told, but the verdict is
     /// unaffected.
-    pub(super) fn missing_evidence_notes(&self) -> impl Iterator<Item = String> {
+    pub(super) fn missing_evidence_notes(&self) -> impl Iterator<Item = Note> {
         let limiting = self.gaps.iter().filter(|gap| !gap.withholds_valid);
-        limiting.map(|gap| format!("{}; {}", gap.message, gap.remedy))
+        limiting.cloned().map(Note::Gap)
     }
 
     /// Records missing evidence that makes the verdict `VACUOUS` instead of `VALID`.
@@ -162,8 +191,7 @@ impl RunEvidence {
         message: impl Into<String>,
         remedy: impl Into<String>,
     ) {
-        let (message, remedy) = (message.into(), remedy.into());
-        self.gaps.push(EvidenceGap { message, remedy, withholds_valid: true, untested: None });
+        self.gaps.push(EvidenceGap::essential(message, remedy));
     }
 
     /// Records something that the run did not test. It is reported as a note, and the verdict can
@@ -173,8 +201,7 @@ impl RunEvidence {
         message: impl Into<String>,
         remedy: impl Into<String>,
     ) {
-        let (message, remedy) = (message.into(), remedy.into());
-        self.gaps.push(EvidenceGap { message, remedy, withholds_valid: false, untested: None });
+        self.gaps.push(EvidenceGap::minor(message, remedy));
     }
 
     /// Records minor evidence whose absence leaves `what` untested.
@@ -184,13 +211,7 @@ impl RunEvidence {
         message: impl Into<String>,
         remedy: impl Into<String>,
     ) {
-        let (message, remedy) = (message.into(), remedy.into());
-        self.gaps.push(EvidenceGap {
-            message,
-            remedy,
-            withholds_valid: false,
-            untested: Some(what),
-        });
+        self.gaps.push(EvidenceGap { untested: Some(what), ..EvidenceGap::minor(message, remedy) });
     }
 }
 

@@ -6,9 +6,8 @@
 use std::collections::BTreeSet;
 use std::iter::once;
 
-use super::{
-    DURABLE, FinalStateDuty, WorkloadAudit, audited_workloads, flag, forbids_lost_updates,
-};
+use super::commits::LostUpdates;
+use super::{DURABLE, FinalStateDuty, WorkloadAudit, audited_workloads, flag};
 use crate::check::DroppedKeys;
 use crate::history::event::HistoryEvent;
 use crate::history::mark::{EndReason, HarnessEvent};
@@ -41,15 +40,15 @@ pub fn lost_keys(history: &History, with_current: bool) -> BTreeSet<String> {
     for (_, own, duty) in audited_workloads(history, None, with_current) {
         match duty {
             FinalStateDuty::Agreement => {}
-            FinalStateDuty::Commits(level)
-                if !forbids_lost_updates(level) || flag(history, DURABLE) == Some(false) => {}
+            FinalStateDuty::Commits(_) if flag(history, DURABLE) == Some(false) => {}
+            FinalStateDuty::Commits(level) => {
+                lost.extend(WorkloadAudit::new(&own).lost_keys(LostUpdates::at_level(level)));
+            }
             FinalStateDuty::RegisterWrites | FinalStateDuty::Current { is_set: false } => {
                 lost.extend(invariants::lost_keys(&own).into_iter().map(str::to_owned));
             }
-            FinalStateDuty::Commits(_)
-            | FinalStateDuty::SetElements
-            | FinalStateDuty::Current { is_set: true } => {
-                lost.extend(WorkloadAudit::new(&own).lost_keys());
+            FinalStateDuty::SetElements | FinalStateDuty::Current { is_set: true } => {
+                lost.extend(WorkloadAudit::new(&own).lost_keys(LostUpdates::Count));
             }
         }
     }
@@ -57,13 +56,15 @@ pub fn lost_keys(history: &History, with_current: bool) -> BTreeSet<String> {
 }
 
 impl WorkloadAudit<'_> {
-    fn lost_keys(&self) -> Vec<String> {
+    fn lost_keys(&self, lost_updates: LostUpdates) -> Vec<String> {
         match &self.ledger {
-            Some(_) if self.find_losses(0).is_empty() => Vec::new(),
+            Some(_) if self.find_losses(0, lost_updates).is_empty() => Vec::new(),
             Some(ledger) => ledger.accounts().map(str::to_owned).collect(),
             None => {
-                let lost =
-                    self.keys.iter().filter(|key| !self.writes.find_losses(once(*key)).is_empty());
+                let lost = self
+                    .keys
+                    .iter()
+                    .filter(|key| !self.writes.find_losses(once(*key), lost_updates).is_empty());
                 lost.map(|key| key.name.clone()).collect()
             }
         }

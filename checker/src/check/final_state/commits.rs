@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::forbids_lost_updates;
 use super::readings::{KeyReadings, VALUE_CHARS_MAX, elements};
 use super::{ATOMICITY_RULE, DURABILITY_RULE};
 use crate::escape::printable;
@@ -10,6 +11,7 @@ use crate::history::History;
 use crate::history::micro_operations::{MicroOpKind, parse_known_micro_ops};
 use crate::history::operation::Outcome;
 use crate::seconds::seconds;
+use crate::transactions::IsolationLevel;
 
 /// A write of a transaction that did not fail, or an addition to a set.
 pub(super) struct KeyWrite {
@@ -17,6 +19,19 @@ pub(super) struct KeyWrite {
     index: usize,
     kind: MicroOpKind,
     value: String,
+}
+
+/// Whether a write that another one may have replaced is a loss.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum LostUpdates {
+    Count,
+    Allow,
+}
+
+impl LostUpdates {
+    pub(super) fn at_level(level: IsolationLevel) -> LostUpdates {
+        if forbids_lost_updates(level) { LostUpdates::Count } else { LostUpdates::Allow }
+    }
 }
 
 /// The writes of one workload by key.
@@ -100,20 +115,37 @@ impl<'a> CommittedWrites<'a> {
         committed.filter(|it| Some(operation(it).invoked_ns) > ended_ns).collect()
     }
 
+    /// Returns those of the missing writes that no lost update explains: `value` was in place before
+    /// they began, or is null.
+    fn missing_without_replacement(&self, key: &str, value: &str) -> Vec<&KeyWrite> {
+        let writes = self.by_key.get(key).map_or(&[][..], Vec::as_slice);
+        let present = BTreeSet::from_iter(elements(value).unwrap_or_default());
+        let operation = |write: &KeyWrite| &self.history.operations[write.index];
+        let appends = writes.iter().filter(|it| present.contains(&*it.value));
+        let ended_ns = appends.map(|it| operation(it).returned_ns().unwrap_or(u64::MAX)).max();
+        let ended_ns = ended_ns.map(|it| it.saturating_add(self.history.clock_error_ns()));
+        let mut missing = self.missing_from(key, value);
+        missing.retain(|it| Some(operation(it).invoked_ns) > ended_ns);
+        missing
+    }
+
     /// Reports the transactions that the last readings of `keys` lack on every node, entirely or in part.
     pub(super) fn find_losses<'k>(
         &self,
         keys: impl Iterator<Item = &'k KeyReadings<'k>>,
+        lost_updates: LostUpdates,
     ) -> Vec<RuleFinding> {
         let mut lost: BTreeMap<usize, (&KeyWrite, &KeyReadings<'_>)> = BTreeMap::new();
         for key in keys {
-            let common = key.last().map(|it| self.missing_from(&key.name, &it.value)).reduce(
-                |mut all, own| {
-                    let own = BTreeSet::from_iter(own.iter().map(|it| it.index));
-                    all.retain(|it| own.contains(&it.index));
-                    all
-                },
-            );
+            let missing = key.last().map(|it| match lost_updates {
+                LostUpdates::Count => self.missing_from(&key.name, &it.value),
+                LostUpdates::Allow => self.missing_without_replacement(&key.name, &it.value),
+            });
+            let common = missing.reduce(|mut all, own| {
+                let own = BTreeSet::from_iter(own.iter().map(|it| it.index));
+                all.retain(|it| own.contains(&it.index));
+                all
+            });
             lost.extend(common.into_iter().flatten().map(|it| (it.index, (it, key))));
         }
         let (partial, whole): (Vec<_>, Vec<_>) =

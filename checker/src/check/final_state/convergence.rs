@@ -13,6 +13,9 @@ use crate::verdict::Verdict;
 
 pub(super) const RULE: &str = "convergence";
 
+pub(super) const PROMISE: RecoveryPromise =
+    RecoveryPromise { field: REPLICAS_CONVERGE, rule: RULE, unproved: Verdict::Unknown };
+
 /// Two nodes that kept returning different values for a key.
 pub(super) struct Divergence {
     key: String,
@@ -60,29 +63,26 @@ fn unchanged<'r, 'a>(all: &'r [Reading<'a>]) -> &'r [Reading<'a>] {
 }
 
 impl Divergence {
-    /// Returns a violation if the store promises to converge, and otherwise a finding that leaves the
-    /// `verdict` as it is.
-    pub(super) fn into_finding(
-        self,
-        (history, timeline): (&History, &Timeline),
-        verdict: Verdict,
-    ) -> RuleFinding {
-        let Divergence { key, nodes: [stuck, other], since_ns, bound_ns, n_keys, evidence } = self;
-        let object = match &*key {
-            "" => "the balances".to_owned(),
-            _ => format!("key `{}`", printable(&key, VALUE_CHARS_MAX)),
-        };
-        let more = if n_keys > 1 { format!(" (one of {n_keys} such keys)") } else { String::new() };
-        let message = format!(
-            "node {stuck} has disagreed with {other} on {object}{more} since {}, and did not catch up in {} without writes; {}",
-            seconds(since_ns),
-            seconds(bound_ns),
-            describe_last_fault(timeline, &stuck, since_ns)
-        );
-        let unproved = if verdict == Verdict::Invalid { Verdict::Valid } else { verdict };
-        let promise = RecoveryPromise { field: REPLICAS_CONVERGE, rule: RULE };
-        let mut finding = promise.check((history, timeline), &message, (true, unproved));
-        finding.evidence.splice(..0, evidence);
+    /// Returns the finding for a store that promises to converge.
+    pub(super) fn into_finding(self, history: &History, timeline: &Timeline) -> RuleFinding {
+        let mut finding = PROMISE.check(history, timeline, &self.describe(timeline), true);
+        finding.evidence.splice(..0, self.evidence);
         finding
+    }
+
+    pub(super) fn describe(&self, timeline: &Timeline) -> String {
+        let Divergence { key, nodes: [stuck, other], since_ns, bound_ns, n_keys, .. } = self;
+        let object = match key.as_str() {
+            "" => "the balances".to_owned(),
+            _ => format!("key `{}`", printable(key, VALUE_CHARS_MAX)),
+        };
+        let more =
+            if *n_keys > 1 { format!(" (one of {n_keys} such keys)") } else { String::new() };
+        format!(
+            "node {stuck} has disagreed with {other} on {object}{more} since {}, and did not catch up in {} without writes; {}",
+            seconds(*since_ns),
+            seconds(*bound_ns),
+            describe_last_fault(timeline, stuck, *since_ns)
+        )
     }
 }

@@ -18,11 +18,12 @@ use std::collections::BTreeSet;
 use self::balances::TransferLedger;
 pub(super) use self::balances::check_final_balances;
 pub use self::checkpoint::{end_at_checkpoint, lost_keys};
-use self::commits::CommittedWrites;
+use self::commits::{CommittedWrites, LostUpdates};
 use self::readings::{KeyReadings, Reading};
+use super::dropped_keys::DroppedKeys;
 use super::recovery::{REPLICAS_CONVERGE, recovery_bound_ns};
 use super::timeline::Timeline;
-use super::{CheckAssumptions, ClientCheckResult, isolation};
+use super::{CheckAssumptions, CheckResult, isolation};
 use crate::finding::{RuleFinding, ViolationClass};
 use crate::history::History;
 use crate::history::final_reads::{FINAL_FIELD, RunExtent};
@@ -30,6 +31,7 @@ use crate::history::mark::HistoryHeader;
 use crate::history::parts::workload_parts;
 use crate::invariants;
 use crate::model::ModelChoice;
+use crate::note::{Excuse, Note};
 use crate::seconds::seconds;
 use crate::transactions::{Isolation, IsolationLevel, OrderConstraint};
 use crate::verdict::Verdict;
@@ -92,25 +94,25 @@ struct WorkloadAudit<'a> {
     ledger: Option<TransferLedger>,
 }
 
-/// Returns the workloads that have a duty, each with the prefix of its messages. Those whose reads
-/// must be up to date are left out unless `with_current`.
+/// Returns the workloads that have a duty, each with its name if several ran. Those whose reads must
+/// be up to date are left out unless `with_current`.
 fn audited_workloads(
     history: &History,
     level: Option<IsolationLevel>,
     with_current: bool,
-) -> Vec<(String, Cow<'_, History>, FinalStateDuty)> {
+) -> Vec<(Option<String>, Cow<'_, History>, FinalStateDuty)> {
     let duty_of = |it: &History| {
         FinalStateDuty::from_history(it, level)
             .filter(|it| with_current || !matches!(it, FinalStateDuty::Current { .. }))
     };
     let Some(parts) = history.header.as_ref().and_then(workload_parts) else {
         let duty = duty_of(history);
-        return Vec::from_iter(duty.map(|duty| (String::new(), Cow::Borrowed(history), duty)));
+        return Vec::from_iter(duty.map(|duty| (None, Cow::Borrowed(history), duty)));
     };
     let bare = History { header: history.header.clone(), ..History::default() };
     let audited = parts.iter().filter(|it| !it.unpromised).filter_map(|part| {
         let duty = duty_of(&part.extract_history(&bare))?;
-        Some((format!("{}: ", part.workload), Cow::Owned(part.extract_history(history)), duty))
+        Some((Some(part.workload.clone()), Cow::Owned(part.extract_history(history)), duty))
     });
     audited.collect()
 }
@@ -168,68 +170,61 @@ fn flag(history: &History, field: &str) -> Option<bool> {
     history.header.as_ref()?.extra.get(field)?.as_bool()
 }
 
-/// Adds the findings on the final state to `checked`, and returns notes on what is not proved.
+/// Adds the findings and notes on the final state to `checked`.
 pub(super) fn audit_final_state(
-    (history, timeline): (&History, &Timeline),
+    history: &History,
+    timeline: &Timeline,
     assumptions: CheckAssumptions,
-    checked: &mut ClientCheckResult,
-) -> Vec<String> {
-    let mut notes = Vec::new();
+    mut checked: CheckResult,
+) -> CheckResult {
     let has_marks = history.extra_field_names().any(|name| name.starts_with(FINAL_FIELD));
     if !RunExtent::from_history(history).map_or(has_marks, |run| run.is_complete) {
-        return notes;
+        return checked;
     }
     for (workload, own, duty) in audited_workloads(history, assumptions.level, false) {
         let audit = WorkloadAudit::new(&own);
-        let named =
-            |it: RuleFinding| RuleFinding { message: format!("{workload}{}", it.message), ..it };
+        let mut found = AuditOutcome::default();
         if let FinalStateDuty::Commits(level) = duty {
-            let excuse = match () {
-                () if !forbids_lost_updates(level) => {
-                    Some(format!("`{level}` allows lost updates"))
-                }
-                () if flag(history, DURABLE) == Some(false) => {
-                    Some("the store disclaims durability".into())
-                }
-                () => assumptions.dropped_keys.map(super::DroppedKeys::describe),
-            };
-            let bound_ns = recovery_bound_ns(history).filter(|_| excuse.is_none());
-            let proved = bound_ns.map(|it| audit.find_losses(it)).unwrap_or_default();
-            let why =
-                excuse.unwrap_or_else(|| "they were not repeated for the recovery bound".into());
-            if proved.is_empty() {
-                let seen = audit.find_losses(0).into_iter();
-                notes.extend(
-                    seen.map(|it| {
-                        format!("{workload}{}; this is no violation, as {why}", it.message)
-                    }),
-                );
-            } else {
+            found = audit.check_commits(level, assumptions.dropped_keys);
+        }
+        let has_loss = found.findings.iter().any(|it| it.verdict == Verdict::Invalid);
+        match convergence::find_divergence(audit.history, &audit.keys) {
+            Some(diverged) if convergence::PROMISE.is_made(history) => {
+                found.findings.push(diverged.into_finding(history, timeline));
+            }
+            Some(diverged) => {
+                found.excused.push((diverged.describe(timeline), Excuse::StaleReplicasAllowed));
+            }
+            None => {}
+        }
+        let prefix = workload.as_ref().map(|name| format!("{name}: ")).unwrap_or_default();
+        for (observation, excuse) in found.excused {
+            checked.notes.push(Note::excused(format!("{prefix}{observation}"), excuse));
+        }
+        checked = checked.revised(|findings| {
+            if has_loss {
                 // The levels hold only because they let a read miss a commit for any time.
-                checked.findings.retain(|it| {
-                    it.rule != "isolation"
+                findings.retain(|it| {
+                    it.rule != isolation::RULE
                         || it.verdict != Verdict::Valid
-                        || !it.message.starts_with(&workload)
+                        || it.workload != workload
                 });
             }
-            let waited = bound_ns.map(seconds).unwrap_or_default();
-            checked.findings.extend(proved.into_iter().map(|it| {
-                named(RuleFinding {
-                    message: format!("{}, even after {waited} of retries", it.message),
-                    ..it
-                })
+            findings.extend(found.findings.into_iter().map(|it| match &workload {
+                Some(name) => it.in_workload(name),
+                None => it,
             }));
-            checked.findings.extend(
-                audit.ledger.as_ref().and_then(|it| it.doubt_about_total(audit.history)).map(named),
-            );
-        }
-        if let Some(diverged) = convergence::find_divergence(audit.history, &audit.keys) {
-            let finding = named(diverged.into_finding((history, timeline), checked.verdict()));
-            let at = if checked.verdict() == Verdict::Invalid { checked.findings.len() } else { 0 };
-            checked.findings.insert(at, finding);
-        }
+        });
     }
-    notes
+    checked
+}
+
+/// The results of auditing one workload.
+#[derive(Default)]
+struct AuditOutcome {
+    findings: Vec<RuleFinding>,
+    /// The bad observations that are no violation.
+    excused: Vec<(String, Excuse)>,
 }
 
 impl<'a> WorkloadAudit<'a> {
@@ -247,10 +242,47 @@ impl<'a> WorkloadAudit<'a> {
         }
     }
 
+    /// Checks that the commits show in the end, at a `level` that allows old snapshots.
+    fn check_commits(&self, level: IsolationLevel, dropped: Option<DroppedKeys>) -> AuditOutcome {
+        let mut outcome = AuditOutcome::default();
+        let lost_updates = LostUpdates::at_level(level);
+        let mut excuse = dropped.map(|it| Excuse::KeysDropped(it.describe()));
+        if flag(self.history, DURABLE) == Some(false) {
+            excuse = Some(Excuse::DurabilityDisclaimed);
+        }
+        if excuse.is_none()
+            && let Some(bound_ns) = recovery_bound_ns(self.history)
+        {
+            outcome.findings = self.find_losses(bound_ns, lost_updates);
+            for finding in &mut outcome.findings {
+                finding.message += &format!(", even after {} of retries", seconds(bound_ns));
+            }
+        }
+        if outcome.findings.is_empty() {
+            let excuse = excuse.unwrap_or_else(|| {
+                if self.find_losses(0, lost_updates).is_empty() {
+                    Excuse::LostUpdatesAllowed(level)
+                } else {
+                    Excuse::ReadsNotRepeated
+                }
+            });
+            let seen = self.find_losses(0, LostUpdates::Count).into_iter();
+            outcome.excused.extend(seen.map(|it| (it.message, excuse.clone())));
+        }
+        if let Some(ledger) = &self.ledger {
+            outcome.findings.extend(ledger.doubt_about_total(self.history));
+        }
+        outcome
+    }
+
     /// Reports what the last reads of all nodes lack, in keys that were read for `bound_ns`.
-    fn find_losses(&self, bound_ns: u64) -> Vec<RuleFinding> {
+    fn find_losses(&self, bound_ns: u64, lost_updates: LostUpdates) -> Vec<RuleFinding> {
         let mut keys = self.keys.iter().filter(|it| it.was_read_for(bound_ns));
-        let Some(ledger) = &self.ledger else { return self.writes.find_losses(keys) };
+        let Some(ledger) = &self.ledger else { return self.writes.find_losses(keys, lost_updates) };
+        // Balances do not show which transfer replaced another.
+        if lost_updates == LostUpdates::Allow {
+            return Vec::new();
+        }
         let found = keys.find_map(|key| {
             let each = key.last().map(|it| Some((it, ledger.contradiction(&it.value)?)));
             each.collect::<Option<Vec<_>>>()?.pop()

@@ -90,9 +90,9 @@ fn a_commit_is_lost_only_if_every_node_lacks_it_for_the_bound_and_the_store_must
         let result = check(fields, rows);
         assert_eq!(violated(&result), [""; 0]);
         assert!(
-            result.notes[0].contains("the writes of 1 acknowledged transaction;"),
+            result.note_texts()[0].contains("the writes of 1 acknowledged transaction;"),
             "{:?}",
-            result.notes
+            result.note_texts()
         );
     }
     assert_eq!(

@@ -16,7 +16,6 @@ pub use self::requests::{SERVICE_PROBE, WRITE_PROBE};
 use self::window::RecoveryWindow;
 use super::ending;
 use super::evidence::{WITHOUT_CLIENTS, final_reads_start_ns, redirecting_nodes};
-use super::readiness::STALL_MS;
 use super::recovery::describe_last_fault;
 use super::roles::nodes_with_clients;
 use super::timeline::{InjectionRecord, ReadinessWaitReason, Timeline};
@@ -24,8 +23,8 @@ use crate::escape::printable;
 use crate::finding::{RuleFinding, ViolationClass, vacuous_finding};
 use crate::history::History;
 use crate::history::mark::{HistoryHeader, REPLICAS_REFUSE, ReplyClass};
+use crate::note::{Excuse, Note};
 use crate::seconds::seconds;
-use crate::verdict::Verdict;
 
 /// The rule of every finding that says that a node stopped serving clients.
 pub const SERVING_RULE: &str = "serving";
@@ -43,21 +42,26 @@ pub const NEED_NOT_SERVE: &str = "nodes-that-need-not-serve";
 /// Maximum length of a client's error message in the evidence, in characters.
 const ERROR_CHARS_MAX: usize = 200;
 
-/// Returns a finding for each node that stopped serving, and notes on the declaration.
-pub(super) fn check_nodes_serve(
-    history: &History,
-    timeline: &Timeline,
-) -> (Vec<RuleFinding>, Vec<String>) {
-    let Some(run) = ServiceHistory::new(history, timeline) else { return Default::default() };
+/// Returns a finding for each node that stopped serving.
+pub(super) fn check_nodes_serve(history: &History, timeline: &Timeline) -> Vec<RuleFinding> {
+    let Some(run) = ServiceHistory::new(history, timeline) else { return Vec::new() };
     let obliged = (0..run.nodes.len()).filter(|node| run.must_serve(*node));
     let findings = obliged.filter_map(|node| run.violation(node).or_else(|| run.suspicion(node)));
-    let note = run.first_refusing_node().filter(|_| run.window.is_some()).map(|node| {
-        format!(
-            "the cluster file sets `{EVERY_NODE_SERVES}`, but node {node} refused all requests \
-             before the faults, so refusals do not count against any node"
-        )
-    });
-    (run.check_writes_resume().into_iter().chain(findings).collect(), note.into_iter().collect())
+    run.check_writes_resume().into_iter().chain(findings).collect()
+}
+
+/// Returns a note if a node contradicted `every_node_serves` before the faults.
+pub(super) fn refusal_note(history: &History, timeline: &Timeline) -> Option<Note> {
+    if !is_set(history.header.as_ref()?, EVERY_NODE_SERVES) {
+        return None;
+    }
+    let run = ServiceHistory::new(history, timeline)?;
+    let node = run.first_refusing_node()?;
+    let observation = format!(
+        "the cluster file sets `{EVERY_NODE_SERVES}`, but node {node} refused all requests before \
+         the faults"
+    );
+    Some(Note::excused(observation, Excuse::RefusedBeforeFaults))
 }
 
 /// The requests to each node of a complete run whose faults were all healed. Nodes are identified
@@ -191,14 +195,7 @@ impl<'a> ServiceHistory<'a> {
         let n_requests = window
             .prove_outage(&self.requests[node], Some(self.requests_to_others(node).collect()))?;
         let message = self.describe_outage(node, self.recovery_ns);
-        let finding = match self.timeline.worst_stall_ms {
-            ..STALL_MS => RuleFinding::violation(SERVING_RULE, ViolationClass::Liveness, message),
-            stall_ms => {
-                let excuse = format!("the harness itself stalled for {stall_ms} ms");
-                let message = format!("{message}, but liveness cannot be checked: {excuse}");
-                RuleFinding::new(SERVING_RULE, Verdict::Unknown, message)
-            }
-        };
+        let finding = RuleFinding::violation(SERVING_RULE, ViolationClass::Liveness, message);
         let name = &self.nodes[node];
         let proof = format!(
             "{name} said that it was ready, but served none of {n_requests} requests in the {} \

@@ -13,7 +13,8 @@ use crate::history::operation::{Operation, Outcome};
 use crate::seconds::seconds;
 use crate::verdict::Verdict;
 
-const PROMISE: RecoveryPromise = RecoveryPromise { field: ACCEPTS_WRITES_AGAIN, rule: "recovery" };
+const PROMISE: RecoveryPromise =
+    RecoveryPromise { field: ACCEPTS_WRITES_AGAIN, rule: "recovery", unproved: Verdict::Vacuous };
 
 impl ServiceHistory<'_> {
     pub(super) fn check_writes_resume(&self) -> Option<RuleFinding> {
@@ -90,7 +91,7 @@ impl ServiceHistory<'_> {
         });
         Some(
             PROMISE
-                .check((self.history, self.timeline), &what, (is_proved, Verdict::Vacuous))
+                .check(self.history, self.timeline, &what, is_proved)
                 .with_evidence(gap.into_iter().chain(errors)),
         )
     }

@@ -195,7 +195,7 @@ fn a_violation_that_eviction_cannot_explain_still_counts() {
     ] {
         let result = check(workload, in_sequence(operations), Some(("eviction", 0)));
         assert_eq!(result.verdict, expected, "{operations}: {:?}", result.findings);
-        assert!(result.notes[0].contains("eviction"), "{:?}", result.notes);
+        assert!(result.note_texts()[0].contains("eviction"), "{:?}", result.note_texts());
     }
 }
 

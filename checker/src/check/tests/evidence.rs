@@ -4,9 +4,7 @@
 use serde_json::{Value, json};
 
 use super::{RunHistoryFixture, check_run, valid_run_with};
-use crate::check::evidence::{
-    LEADER_CLAIM, LEADER_WATCH, REMEDY_PREFIX, RunEvidence, WITHOUT_CLIENTS,
-};
+use crate::check::evidence::{LEADER_CLAIM, LEADER_WATCH, RunEvidence, WITHOUT_CLIENTS};
 use crate::check::timeline::Timeline;
 use crate::history::History;
 use crate::verdict::Verdict;
@@ -21,7 +19,7 @@ pub(super) fn vacuous_message(run: &RunHistoryFixture) -> String {
     let result = check_run(run);
     assert_eq!(result.verdict, Verdict::Vacuous, "{:?}", result.findings);
     let first = result.most_severe_finding().unwrap();
-    assert!(first.evidence[0].starts_with(REMEDY_PREFIX), "{first:?}");
+    assert!(first.evidence[0].starts_with("remedy: "), "{first:?}");
     first.message.clone()
 }
 
@@ -29,7 +27,7 @@ pub(super) fn vacuous_message(run: &RunHistoryFixture) -> String {
 pub(super) fn valid_notes(run: &RunHistoryFixture) -> String {
     let result = check_run(run);
     assert_eq!(result.verdict, Verdict::Valid, "{:?}", result.findings);
-    result.notes.join("\n")
+    result.note_texts().join("\n")
 }
 
 /// Adds an operation that lasts half a millisecond and has its own process.

@@ -117,7 +117,11 @@ fn what_additions_return_may_be_their_elements() {
     let reads = |seen| [made[0], made[1], (1, "read", "nil", "ok", seen)];
     let result = check_text(&sequential_edn(&reads(&both)), None, None, None);
     assert_eq!(result.verdict, Valid, "{:#?}", result.findings);
-    assert!(result.notes.iter().any(|note| note.contains("returned")), "{:?}", result.notes);
+    assert!(
+        result.note_texts().iter().any(|note| note.contains("returned")),
+        "{:?}",
+        result.note_texts()
+    );
     assert_verdict(&reads(&read(&one)), Invalid);
     // The result is the number of added elements, not an element.
     let counted = [add("5", "1"), add("6", "1"), (1, "read", "nil", "ok", "[5 6]")];
@@ -225,7 +229,7 @@ fn a_fault_during_which_nothing_succeeded_is_reported() {
     let notes = |during| {
         let result = check_text(&fault(during), None, None, None);
         assert_eq!(result.verdict, Valid, "{:#?}", result.findings);
-        result.notes
+        result.note_texts()
     };
     let mentions_fault =
         |notes: &[String]| notes.iter().any(|note| note.contains("`start-partition`"));

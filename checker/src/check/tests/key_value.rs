@@ -26,7 +26,7 @@ fn check_text(text: &str, fields: &str) -> CheckResult {
 fn all_messages(result: &CheckResult) -> String {
     let findings = result.findings.iter();
     let lines = findings.flat_map(|it| std::iter::once(&it.message).chain(&it.evidence));
-    lines.chain(&result.notes).cloned().collect::<Vec<_>>().join("\n")
+    lines.chain(&result.note_texts()).cloned().collect::<Vec<_>>().join("\n")
 }
 
 const PUT: &str = r#"put "value":"a""#;
@@ -252,7 +252,7 @@ fn a_field_counts_wherever_in_the_file_it_first_appears() {
     for text in long_files(r#""value":2,"nx":true,"zone":3"#, r#""value":2"#) {
         let result = check_text(&text, "");
         assert_eq!(result.verdict, Invalid, "{}", &text[..200]);
-        assert_eq!(result.notes, ["unrecognized fields were ignored: `zone`"]);
+        assert_eq!(result.note_texts(), ["unrecognized fields were ignored: `zone`"]);
     }
     let [.., rows] = long_files(r#""value":2,"error":"timeout""#, r#""value":1"#);
     assert_eq!(check_text(&rows, "").verdict, Valid);
@@ -277,7 +277,10 @@ fn strict_refuses_what_is_neither_understood_nor_ignored() {
         assert_eq!(strictly(operations, item), Ok(Valid), "{item}");
     }
     let ignored = check_text(&sequential_file(&[PUT, r#"debug "value":1"#, GET]), "ignore=debug");
-    assert_eq!(ignored.notes, ["1 `debug` operation was skipped, as specified by `--fields`"]);
+    assert_eq!(
+        ignored.note_texts(),
+        ["1 `debug` operation was skipped, as specified by `--fields`"]
+    );
     assert!(
         check_file(sequential_file(&[PUT]).as_bytes(), "ignore=debgu")
             .unwrap_err()

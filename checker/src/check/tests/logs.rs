@@ -62,7 +62,7 @@ fn two_leaders_in_one_term_are_noted_once_and_invalid_only_if_configured() {
         });
         let result = check_run(&run);
         assert_eq!(result.verdict, Valid);
-        result.notes
+        result.note_texts()
     };
     let one = notes_for(&[("n1", None, 7), ("n1", None, 7), ("n2", None, 8), ("n1", None, 9)]);
     assert_eq!(one, Vec::<String>::new(), "a leader may say so again");

@@ -105,7 +105,7 @@ fn a_broken_rule_that_was_seen_online_is_confirmed_by_the_traces() {
     assert_eq!(result.verdict, Invalid);
     assert!(result.findings.iter().all(|finding| finding.rule != "ending"), "{result:#?}");
     assert_eq!(
-        result.notes,
+        result.note_texts(),
         ["the run stopped at the first violation, which the online checker detected (rule: \
              trace T1) 11 ms after the event that proved the violation at 2.605 s"]
     );

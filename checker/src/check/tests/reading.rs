@@ -154,7 +154,7 @@ fn a_truncated_header_alone_is_reported() {
     let result = check_history(&history, NodeTraceAvailability::Missing);
     assert_eq!(result.verdict, Vacuous);
     assert_eq!(
-        result.notes,
+        result.note_texts(),
         ["line 1 (the only line) is truncated after 28 bytes and was ignored"]
     );
 }
@@ -167,11 +167,11 @@ fn a_truncated_last_line_is_reported_with_its_length() {
         NodeTraceAvailability::AtHand(&NodeTraces::default()),
     );
     assert_eq!(result.verdict, Valid);
-    assert_eq!(result.notes.len(), 1);
+    assert_eq!(result.note_texts().len(), 1);
     assert!(
-        result.notes[0].ends_with("is truncated after 17 bytes and was ignored"),
+        result.note_texts()[0].ends_with("is truncated after 17 bytes and was ignored"),
         "{:?}",
-        result.notes
+        result.note_texts()
     );
 }
 

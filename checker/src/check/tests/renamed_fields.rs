@@ -171,7 +171,9 @@ fn a_file_without_real_time_is_never_called_linearizable() {
         result.findings.iter().map(|it| (&it.message, &it.evidence)).collect::<Vec<_>>()
     );
     assert!(result.verdict == Verdict::Valid && !text.contains("linearizable"), "{text}");
-    assert!(result.notes.iter().any(|note| note.starts_with("real-time order was not checked")));
+    assert!(
+        result.note_texts().iter().any(|note| note.starts_with("real-time order was not checked"))
+    );
 }
 
 #[test]

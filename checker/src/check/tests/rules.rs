@@ -24,7 +24,7 @@ pub(super) fn assert_finding(
 #[test]
 fn a_good_run_is_valid_and_reports_what_was_proved() {
     assert_finding(&RunHistoryFixture::valid(), Valid, None, "the only key is linearizable");
-    assert_eq!(check_run(&RunHistoryFixture::valid()).notes, Vec::<String>::new());
+    assert_eq!(check_run(&RunHistoryFixture::valid()).note_texts(), Vec::<String>::new());
 }
 
 #[test]
@@ -268,7 +268,7 @@ fn a_run_stopped_at_a_violation_is_checked_as_a_prefix_and_notes_the_delay() {
     let result = check_run(&stopped);
     assert_eq!((result.verdict, result.interrupted), (Invalid, false));
     assert_eq!(
-        result.notes,
+        result.note_texts(),
         ["the run stopped at the first violation, which the online checker detected 11 ms \
              after the response that proved the violation at 2.605 s"]
     );
@@ -294,8 +294,11 @@ fn a_fault_outside_the_declared_model_is_reported() {
     let header = run.header.as_mut().expect("a good story has one");
     header["outside_the_fault_model"] = json!(["clock", "torn"]);
     let result = check_run(&run);
-    assert_eq!(result.notes, ["the system does not claim to tolerate these faults: clock, torn"]);
-    assert_eq!(check_run(&RunHistoryFixture::valid()).notes, Vec::<String>::new());
+    assert_eq!(
+        result.note_texts(),
+        ["the system does not claim to tolerate these faults: clock, torn"]
+    );
+    assert_eq!(check_run(&RunHistoryFixture::valid()).note_texts(), Vec::<String>::new());
 }
 
 #[test]
@@ -304,7 +307,7 @@ fn faults_that_the_host_does_not_support_are_grouped_by_reason() {
     let header = run.header.as_mut().expect("a good story has one");
     header["left_out"] = json!({"cpu": "no group", "eio": "no disk", "fsync": "no disk"});
     assert_eq!(
-        check_run(&run).notes,
+        check_run(&run).note_texts(),
         ["faults not tested: eio, fsync: no disk", "faults not tested: cpu: no group",]
     );
 }
@@ -326,7 +329,7 @@ fn a_node_whose_clock_no_fault_reaches_is_named_and_others_are_not() {
         json!({"node": "n4", "monotonic_offset_s": 0, "n_past": 0, "n_calls": 9, "n_unreached": 2, "program": "jvm"}),
     );
     assert_eq!(
-        check_run(&run).notes,
+        check_run(&run).note_texts(),
         [
             "clock faults do not affect n2 (`past`): the program reads the clock through direct \
              system calls, which Squall does not intercept (12 of the 300 system calls observed \

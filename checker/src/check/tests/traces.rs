@@ -130,7 +130,7 @@ fn a_history_checked_without_its_traces_notes_the_skipped_rules() {
     let history = History::read(traced_run(|_| ()).to_json_lines().as_bytes()).unwrap();
     let result = check_history(&history, NodeTraceAvailability::Missing);
     assert_eq!(
-        result.notes,
+        result.note_texts(),
         ["the trace rules were not checked, because the node traces are missing"]
     );
 }
@@ -146,7 +146,7 @@ fn traces_of_an_unfinished_run_are_not_checked_for_missing_events() {
     let result = check_with_traces(&traced_run(|run| run.end = None), &traces);
     assert_eq!(result.verdict, Unknown);
     assert_eq!(
-        result.notes,
+        result.note_texts(),
         ["the history has no end marker, so nodes may still have been writing their traces; \
              rules about missing events were not checked"]
     );

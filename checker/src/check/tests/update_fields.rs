@@ -37,7 +37,7 @@ fn verdict(text: &str, fields: &str) -> Verdict {
 #[track_caller]
 fn assert_decided_by(text: &str, fields: &str, expected: Verdict) {
     let result = check_file(text.as_bytes(), "").unwrap_or_else(|error| panic!("{error}\n{text}"));
-    let messages = format!("{} {:?}", result.findings[0].message, result.notes);
+    let messages = format!("{} {:?}", result.findings[0].message, result.note_texts());
     assert_eq!(result.verdict, Unknown, "{messages}\n{text}");
     assert!(messages.contains(&format!("`--fields {fields}`")), "{messages}\n{text}");
     assert_eq!(verdict(text, fields), expected, "{fields}\n{text}");
@@ -237,7 +237,9 @@ fn a_tag_that_is_not_checked_stays_listed_and_may_not_have_two_values() {
     };
     assert_eq!(verdict(&file(1), "tag=version"), Unknown);
     let result = check_file(file(2).as_bytes(), "tag=version").unwrap();
-    assert!(result.verdict == Valid && result.notes.iter().any(|it| it.contains("`version`")));
+    assert!(
+        result.verdict == Valid && result.note_texts().iter().any(|it| it.contains("`version`"))
+    );
 }
 
 #[test]

@@ -19,7 +19,7 @@ fn check_text(text: &str, options: &ReadOptions) -> CheckResult {
 #[track_caller]
 fn assert_verdict_with(options: &ReadOptions, text: &str, verdict: Verdict, expected: &str) {
     let result = check_text(text, options);
-    let messages = format!("{:?} {:?}", result.findings, result.notes);
+    let messages = format!("{:?} {:?}", result.findings, result.note_texts());
     assert!(result.verdict == verdict && messages.contains(expected), "{messages}\n{text:.3000}");
 }
 

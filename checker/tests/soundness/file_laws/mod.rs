@@ -69,7 +69,7 @@ fn check(file: &HistoryInterpretations, guarantee: &str) -> CheckResult {
 fn output_of(result: &CheckResult) -> String {
     let findings =
         result.findings.iter().flat_map(|it| [&it.message].into_iter().chain(&it.evidence));
-    Vec::from_iter(findings.chain(&result.notes).cloned()).join("\n")
+    Vec::from_iter(findings.chain(&result.note_texts()).cloned()).join("\n")
 }
 
 fn require(holds: bool, law: &str) -> Result<(), String> {
@@ -146,7 +146,8 @@ fn account_for_rows(
     (read, result): (&HistoryInterpretations, &CheckResult),
 ) -> Result<(), String> {
     let history = &read.main.history;
-    let is_named = |line: u64| result.notes.iter().any(|it| it.contains(&format!("line {line}")));
+    let is_named =
+        |line: u64| result.note_texts().iter().any(|it| it.contains(&format!("line {line}")));
     let is_used = |line: u64| history.operations.iter().any(|it| it.invoke_line() == line);
     let is_counted = |line: u64| {
         file.commented_line.is_some() && file.is_cut && Some(&line) == file.lines.last()

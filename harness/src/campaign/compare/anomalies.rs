@@ -36,6 +36,7 @@ pub(super) fn find_allowed_anomaly(mut history: History) -> Option<String> {
 fn strengthen_guarantee(workload: &str, fields: &mut Map<String, Value>) {
     const SERIALIZABLE: &str = "ser";
     fields.remove("unpromised");
+    fields.remove("unlisted");
     for (weak, strong) in [
         (ModelChoice::TolerantSet, ModelChoice::Set),
         (ModelChoice::TotalQueue, ModelChoice::UnorderedQueue),

@@ -11,7 +11,6 @@ use squall_checker::check::damage::{Damage, MissOutcome};
 use squall_checker::check::evidence::RunEvidence;
 use squall_checker::check::timeline::Timeline;
 use squall_checker::check::upgrade::UpgradeRecord;
-use squall_checker::check::{GUESS_RULE, summarize_guess};
 use squall_checker::history::History;
 use squall_checker::history::operation::OpFunction;
 use squall_checker::history::parts::skipped_workloads;
@@ -34,6 +33,7 @@ use crate::report::stats::{RunStats, TimeToFirstSuccess};
 use crate::results::exit_notes::exit_notes;
 use crate::results::failure_key::FailureKey;
 use crate::results::fault_family::had_concurrent_kills;
+use crate::results::run_outcome::RunEnding;
 use crate::results::saved_verdict::{SavedFinding, SavedVerdict, read_last_error_line};
 use crate::results::system_identity::SystemIdentity;
 use crate::results::unverified::{count_effective_faults, is_unverified};
@@ -365,6 +365,12 @@ fn read_run(dir: &RunDirectory) -> Option<(SavedVerdict, History)> {
     Some((file, History::read(history).ok()?))
 }
 
+/// Returns the last response of the first node that kept running without becoming ready.
+fn last_readiness_response(history: &History) -> Option<String> {
+    let failed = Timeline::from_history(history).readiness.into_iter().find(|it| !it.ok)?;
+    if failed.has_exited() { None } else { failed.reason }
+}
+
 fn measure_run_dir(dir: &RunDirectory) -> Option<RunMeasurements> {
     let (file, history) = read_run(dir)?;
     let is_sql = history.header.as_ref().is_some_and(|it| it.workload == "sql");
@@ -376,14 +382,19 @@ fn measure_run_dir(dir: &RunDirectory) -> Option<RunMeasurements> {
     let trace_metrics = TraceMetrics::from_run(dir, &history);
     let startup = file.findings.iter().find(|it| it.startup_failure().is_some());
     let unstarted = startup.and_then(SavedFinding::startup_failure).map(str::to_owned);
-    let guess = file.findings.iter().find(|it| it.rule == GUESS_RULE && violated.is_none());
+    let outcome = file.clone().into_outcome();
+    let guess = match outcome.ending {
+        RunEnding::RestsOnGuess => Some(outcome.message),
+        _ => None,
+    };
     let decisive = file.findings.iter().find(|it| it.verdict == file.verdict);
     let reason = startup.or(decisive).filter(|_| violated.is_none()).map(|finding| {
         // A node that never listens often logs nothing, so the last probe is all there is to say.
-        let probe = finding.evidence.first().filter(|it| it.starts_with("last readiness check"));
-        match probe.and_then(|line| line.split_once(": ")) {
-            Some((_, response)) => format!("{} ({response})", finding.message),
-            None => finding.message.clone(),
+        match last_readiness_response(&history) {
+            Some(response) if finding.rule == "readiness" => {
+                format!("{} ({response})", finding.message)
+            }
+            _ => finding.message.clone(),
         }
     });
     let lost_without_fault = file.lost_without_fault();
@@ -392,8 +403,7 @@ fn measure_run_dir(dir: &RunDirectory) -> Option<RunMeasurements> {
         .clone()
         .map(|it| SavedWitnessSummary { operations: it.n_operations, sentence: it.sentence });
     let mut measured = measure_history(&history, trace_metrics);
-    let violations = SavedVerdict::from_run_dir(dir).map(|it| it.into_outcome().violations);
-    measured.failures = violations.into_iter().flatten().map(|it| it.key.without_needs()).collect();
+    measured.failures = outcome.violations.into_iter().map(|it| it.key.without_needs()).collect();
     if unstarted.is_some() {
         let exits = history.crash_reports().into_iter().filter(|it| it.1.is_of_exit());
         measured.start_failures = exits.map(|(_, event)| event.crash.key).collect();
@@ -401,7 +411,7 @@ fn measure_run_dir(dir: &RunDirectory) -> Option<RunMeasurements> {
     measured.details.program = TestedProgram::from_run_directory(dir);
     Some(RunMeasurements {
         sql: (is_sql && violated.is_some()).then(|| IsolationTallies::from_history(&history)),
-        guess: guess.map(|it| summarize_guess(&it.message, &it.evidence)),
+        guess,
         violated,
         reason,
         unstarted,

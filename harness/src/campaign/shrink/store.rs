@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow};
 use serde::{Deserialize, Serialize};
-use squall_checker::check::kinds::normalize_message;
+use squall_checker::check::normalize_message;
 use squall_checker::escape::printable;
 
 use super::{PlanReduction, ShrinkHint};

@@ -12,6 +12,7 @@ use squall_checker::check::{
     check_with_external_model, uses_isolation_checker,
 };
 use squall_checker::history::History;
+use squall_checker::note::Note;
 use squall_checker::trace::NodeTraces;
 use squall_checker::transactions::IsolationLevel;
 use squall_checker::verdict::Verdict;
@@ -364,9 +365,7 @@ fn note_undecided_keys(report: &mut Report) -> bool {
     let has_any = judgement.examination.objects.iter().any(|it| it.verdict() == Verdict::Unknown);
     if has_any {
         judgement.interrupted |= judgement.verdict == Verdict::Unknown;
-        let note =
-            "the check was interrupted; keys that were still undecided are reported as unknown";
-        judgement.notes.push(note.into());
+        judgement.notes.push(Note::CheckInterrupted);
     }
     has_any
 }

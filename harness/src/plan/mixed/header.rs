@@ -49,6 +49,7 @@ impl RunPlan {
                     workload: name.into(),
                     seats: n_client_indices.into(),
                     unpromised: !self.system.settings().claims_guarantee_for_workload(name),
+                    unlisted: self.system.settings().omits_promise_for_workload(name),
                     says: self.checker_settings_for_header(workload),
                 }),
             }

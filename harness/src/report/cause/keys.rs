@@ -1,8 +1,10 @@
 //! Gives each violation of a run its key, from the kinds of its rule and the symptoms of its history.
 
+use std::collections::BTreeMap;
+
 use squall_checker::check::CheckResult;
+use squall_checker::check::ViolationKind;
 use squall_checker::check::damage::DamageKind;
-use squall_checker::check::kinds::FindingKinds;
 use squall_checker::history::History;
 
 use super::damage::{DamageTotal, HistoryDamage};
@@ -16,16 +18,32 @@ use crate::results::symptom::{RunSymptom, Symptom};
 use crate::results::system_identity::SystemIdentity;
 use crate::systems::identity::DEFAULT_FILE;
 
-/// Returns the distinct violations in `result`, whose findings have these `kinds`.
+/// The kinds of one violated finding.
+struct FindingKinds<'a> {
+    /// The position of the finding in its result.
+    finding: usize,
+    /// Never empty.
+    kinds: &'a [ViolationKind],
+    /// If the finding is about the operations of a workload, the damage to its objects.
+    damage: Option<&'a [DamageKind]>,
+}
+
+/// Returns the distinct violations in `result`. `damage` is by the position of the finding.
 pub(crate) fn name_violations(
-    (history, result): (&History, &CheckResult),
-    kinds: &[FindingKinds],
+    history: &History,
+    result: &CheckResult,
+    damage: &BTreeMap<usize, Vec<DamageKind>>,
     cause: &super::ViolationDiagnosis,
 ) -> Vec<RunViolation> {
     let needs = cause.symptoms.first().map(|it| it.symptom.needs.clone()).unwrap_or_default();
     let mut all: Vec<RunViolation> = Vec::new();
-    for own in kinds {
-        let finding = &result.findings[own.finding];
+    let unnamed = [ViolationKind::default()];
+    for (position, finding) in result.violations().enumerate() {
+        let own = &FindingKinds {
+            finding: position,
+            kinds: if finding.kinds.is_empty() { &unnamed } else { &finding.kinds },
+            damage: damage.get(&position).map(Vec::as_slice),
+        };
         let key = FailureKey {
             system: system_of(history),
             rule: finding.rule.clone(),
@@ -78,8 +96,8 @@ pub(crate) fn name_violations(
 }
 
 /// Returns what the damage in another tool's history tells, unless a kind names the anomaly.
-fn shapes_without_final_reads(own: &FindingKinds) -> Vec<AnomalyShape> {
-    match own.damage.as_deref().unwrap_or_default() {
+fn shapes_without_final_reads(own: &FindingKinds<'_>) -> Vec<AnomalyShape> {
+    match own.damage.unwrap_or_default() {
         _ if own.kinds.iter().any(|it| it.name.is_some()) => Vec::new(),
         [DamageKind::UnwrittenValue] => vec![UnwrittenValue, AbortedRead],
         kinds if kinds.is_empty() || kinds.contains(&DamageKind::UnwrittenValue) => Vec::new(),
@@ -88,7 +106,7 @@ fn shapes_without_final_reads(own: &FindingKinds) -> Vec<AnomalyShape> {
 }
 
 /// Returns those of the history's `symptoms` that belong to the workload of one finding.
-fn own_symptoms(own: &FindingKinds, symptoms: &[RunSymptom]) -> Vec<RunSymptom> {
+fn own_symptoms(own: &FindingKinds<'_>, symptoms: &[RunSymptom]) -> Vec<RunSymptom> {
     let (Some(damage), Some(first)) = (&own.damage, symptoms.first()) else { return Vec::new() };
     let is_unnamed = own.kinds.iter().any(|it| it.name.is_none());
     let is_own = |shape: &AnomalyShape| match shape {

@@ -8,6 +8,7 @@ use squall_checker::history::History;
 use squall_checker::history::mark::HarnessEvent;
 use squall_checker::history::operation::Operation;
 use squall_checker::linearizability::ObjectResult;
+use squall_checker::note::Note;
 use squall_checker::verdict::Verdict;
 
 use crate::report::formatting::escape_text;
@@ -49,7 +50,7 @@ pub(super) fn describe_requests(history: &History, cited: &[&Operation]) -> Opti
 }
 
 /// Checks an invalid history again without its listings, and returns a note if that clears it.
-pub(in crate::report) fn note_on_listings(history: &History) -> Option<&'static str> {
+pub(in crate::report) fn note_on_listings(history: &History) -> Option<Note> {
     let listed = Some(listed_reads(history)).filter(|reads| !reads.is_empty())?;
     let mut rest = history.clone();
     rest.operations.retain(|it| !listed.contains(&(it.process, it.invoked_ns)));
@@ -58,7 +59,7 @@ pub(in crate::report) fn note_on_listings(history: &History) -> Option<&'static 
     let is_clear = |it: &ObjectResult| it.verdict() == Verdict::Valid;
     let objects = &result.examination.objects;
     (result.verdict != Verdict::Invalid && !objects.is_empty() && objects.iter().all(is_clear))
-        .then_some("only the listings are wrong: without them, the history has no violation")
+        .then_some(Note::OnlyListingsAreWrong)
 }
 
 #[cfg(test)]

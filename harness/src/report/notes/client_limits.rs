@@ -4,6 +4,7 @@ use squall_checker::check::timeline::{InjectionRecord, Timeline};
 use squall_checker::history::History;
 use squall_checker::history::mark::HarnessEvent;
 use squall_checker::history::parts::skipped_workloads;
+use squall_checker::note::{Excuse, Note};
 
 use crate::parse::duration::format_time_ms;
 use crate::plan::PLAN_FIELD;
@@ -42,36 +43,33 @@ pub(in crate::report) fn client_limit_hints(history: &History, timeline: &Timeli
 }
 
 /// Returns a warning if the client program ended in the middle of an operation.
-pub(in crate::report) fn describe_client_crashes(history: &History) -> Option<String> {
+pub(in crate::report) fn describe_client_crashes(history: &History) -> Option<Note> {
     let n_crashes =
         history.events().filter(|(_, it)| matches!(it, HarnessEvent::ClientCrash { .. })).count()
             as u64;
-    (n_crashes > 0).then(|| {
-        format!(
-            "the client program crashed {}; its output is in clients.log",
-            plural(n_crashes, "time")
-        )
-    })
+    if n_crashes == 0 { None } else { Some(Note::ClientCrashes(plural(n_crashes, "time"))) }
 }
 
 /// Returns a warning if SQL writes were rolled back because the rows that they changed are unclear.
-pub(in crate::report) fn describe_unknown_rows(history: &History) -> Option<String> {
+pub(in crate::report) fn describe_unknown_rows(history: &History) -> Option<Note> {
     let n_writes =
         history.operations.iter().filter(|it| history.error_kind(it) == Some(UNKNOWN_ROWS)).count()
             as u64;
-    (n_writes > 0).then(|| {
-        format!(
-            "in {}, MySQL affected other rows than the statement found, which may be an anomaly; Squall rolled back, so see the errors `{UNKNOWN_ROWS}`",
-            plural(n_writes, "transaction")
-        )
-    })
+    if n_writes == 0 {
+        return None;
+    }
+    let observation = format!(
+        "Squall rolled back {} with the error `{UNKNOWN_ROWS}`, because MySQL affected other rows \
+         than the statement found",
+        plural(n_writes, "transaction")
+    );
+    Some(Note::excused(observation, Excuse::RowsMayHaveChanged))
 }
 
 /// Returns a warning that names the workloads that the opening exchange left out.
-pub(in crate::report) fn describe_skipped_workloads(history: &History) -> Option<String> {
+pub(in crate::report) fn describe_skipped_workloads(history: &History) -> Option<Note> {
     let names = Vec::from_iter(skipped_workloads(history).into_iter().map(|it| it.workload));
-    (!names.is_empty())
-        .then(|| format!("not tested, as the store did not serve them: {}", names.join(", ")))
+    if names.is_empty() { None } else { Some(Note::SkippedWorkloads(names)) }
 }
 
 fn timeout_hint(history: &History, timeline: &Timeline) -> Option<String> {

@@ -1,6 +1,7 @@
 //! Produces notes on properties of the sandbox that may explain a verdict.
 
 use squall_checker::history::History;
+use squall_checker::note::Note;
 use squall_checker::verdict::Verdict;
 
 use crate::report::evidence::ReportEvidence;
@@ -13,13 +14,14 @@ pub(in crate::report) fn notes_for_verdict(
     history: &History,
     evidence: &ReportEvidence,
     verdict: Verdict,
-) -> Vec<String> {
-    let header = history.header.as_ref();
-    let settings = header.and_then(cluster_file_settings);
-    let mut notes = match verdict {
-        Verdict::Invalid => losses::describe_lost_temporary_files(&evidence.losses),
-        _ => Vec::new(),
-    };
-    notes.extend(settings.iter().flat_map(service_notes::describe_services));
+) -> Vec<Note> {
+    let mut notes = Vec::new();
+    if verdict == Verdict::Invalid {
+        let lost = losses::describe_lost_temporary_files(&evidence.losses);
+        notes.extend(lost.into_iter().map(Note::LostTemporaryFiles));
+    }
+    if let Some(settings) = history.header.as_ref().and_then(cluster_file_settings) {
+        notes.extend(service_notes::describe_services(&settings).into_iter().map(Note::Layout));
+    }
     notes
 }

@@ -7,6 +7,7 @@ use squall_checker::history::History;
 use squall_checker::history::mark::{HarnessEvent, LEFT_OUT};
 use squall_checker::history::operation::{OpFunction, Operation, Outcome};
 use squall_checker::history::values::ValueId;
+use squall_checker::note::Note;
 use squall_checker::verdict::Verdict;
 
 use crate::report::Report;
@@ -177,11 +178,11 @@ impl Report {
     }
 
     /// Returns the notes that the line about the scope does not replace.
-    pub(in crate::report) fn notes_beyond_scope(&self) -> impl Iterator<Item = &String> {
-        let gaps =
-            self.untested().and(self.evidence.run_evidence.as_ref()).map_or(&[][..], |it| &it.gaps);
-        let is_replaced = move |note: &str| {
-            gaps.iter().any(|it| it.untested.is_some() && note.starts_with(&it.message))
+    pub(in crate::report) fn notes_beyond_scope(&self) -> impl Iterator<Item = &Note> {
+        let has_scope = self.untested().is_some();
+        let is_replaced = move |note: &Note| match note {
+            Note::Gap(gap) => has_scope && gap.untested.is_some(),
+            _ => false,
         };
         self.judgement.notes.iter().filter(move |note| !is_replaced(note))
     }

@@ -2,17 +2,13 @@
 //! and may not occur on a journalling file system.
 
 use squall_checker::history::mark::HistoryHeader;
+use squall_checker::note::Note;
 use squall_checker::verdict::Verdict;
 use squall_nemeses::disk::DurabilityRules;
 
 use crate::codec;
 use crate::plan::PLAN_FIELD;
 use crate::report::stats::FaultStats;
-
-/// The note on such a violation.
-pub(crate) const STRICT_DISK_RULES_NOTE: &str = "this violation was found with `--disk-rules \
-    posix-strict` and may need those rules: they lose a new or renamed file whose directory was \
-    not synced, and data that was not synced before a rename, which ext4 usually keeps";
 
 /// The fault kinds that cut the power.
 const POWER_FAILURES: [&str; 3] = ["power", "torn", "lying-fsync"];
@@ -23,7 +19,7 @@ pub(in crate::report) fn note_for_verdict(
     header: Option<&HistoryHeader>,
     faults: &[FaultStats],
     verdict: Verdict,
-) -> Option<String> {
+) -> Option<Note> {
     let plan = header.filter(|_| verdict == Verdict::Invalid)?.extra.get(PLAN_FIELD)?;
     let is_strict = |rules| codec::from_value(rules).ok() == Some(DurabilityRules::PosixStrict);
     // Squall's own stores are written for the strict rules.
@@ -33,7 +29,7 @@ pub(in crate::report) fn note_for_verdict(
     };
     let cuts_power = |it: &FaultStats| it.skipped.is_none() && POWER_FAILURES.contains(&&*it.kind);
     (is_strict(&plan["disk_rules"]) && expects_ext4 && faults.iter().any(cuts_power))
-        .then(|| STRICT_DISK_RULES_NOTE.to_owned())
+        .then_some(Note::StrictDiskRules)
 }
 
 #[cfg(test)]

@@ -162,7 +162,7 @@ pub(super) fn latency_table(summary: &ReportSummary<'_>) -> Markup {
 pub(super) fn files_section(report: &Report, inputs: &HtmlReportInputs<'_>) -> Markup {
     let header = inputs.history.header.as_ref();
     html! {
-        @for note in report.notes_beyond_scope() { p.note { "Note: " (note) "." } }
+        @for note in report.notes_beyond_scope() { p.note { "Note: " (note.to_string()) "." } }
         @if let Some(line) = report.objects.summary_line() { p.note { (line) } }
         @if let Some(run_dir) = inputs.folder {
             @let mask = page_mask(run_dir);

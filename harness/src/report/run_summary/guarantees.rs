@@ -1,5 +1,6 @@
 //! Says what held in a valid run, and what the run did not test.
 
+use squall_checker::check::{FindingDetail, WorkloadGuarantee};
 use squall_checker::verdict::Verdict;
 
 use super::{LIMITS, evidence_lines};
@@ -13,10 +14,10 @@ use crate::systems::SystemPlan;
 pub(super) fn explain(report: &Report, summary: &mut ResultSummary) {
     let result = &report.judgement;
     let is_mixed = report.header.as_ref().is_some_and(|it| it.workload == "mixed");
-    let evidence = result.most_severe_finding().map_or(&[][..], |it| &it.evidence);
-    let workloads = summary.headline.rsplit_once(": ").map(|it| it.1).unwrap_or_default();
-    match group_by_guarantee(workloads, evidence) {
-        Some(groups) if is_mixed => summary.headline = escape_text(&groups),
+    match result.most_severe_finding().and_then(|it| it.detail.as_ref()) {
+        Some(FindingDetail::WorkloadsHeld(held)) if is_mixed => {
+            summary.headline = escape_text(&group_by_guarantee(held));
+        }
         _ => summary.explanation = evidence_lines(proof_and_other_evidence(result, &LIMITS).1),
     }
     let others = result.findings.iter().skip(1).map(|it| format_finding(it, &LIMITS));
@@ -26,21 +27,11 @@ pub(super) fn explain(report: &Report, summary: &mut ResultSummary) {
         .extend(others.chain(report.describe_invariants()).chain(scope).map(SummaryLine::new));
 }
 
-/// Names each guarantee once, with its workloads. Returns `None` unless each line of `evidence` is
-/// the result of one of the `workloads`.
-fn group_by_guarantee(workloads: &str, evidence: &[String]) -> Option<String> {
+/// Names each guarantee once, with its workloads.
+fn group_by_guarantee(held: &[WorkloadGuarantee]) -> String {
     let mut groups: Vec<(&str, Vec<&str>)> = Vec::new();
-    for line in evidence {
-        let (workload, result) = line.split_once(": ")?;
-        workloads.split(", ").find(|it| *it == workload)?;
-        let guarantee = match result.strip_suffix(") holds").and_then(|it| it.rsplit_once(" (")) {
-            Some((level, _abbreviation)) => level,
-            None if result.ends_with("are linearizable") || result.ends_with("is linearizable") => {
-                "linearizable"
-            }
-            None => result.strip_prefix(&format!("the {workload} ")).unwrap_or(result),
-        };
-        match groups.iter_mut().find(|(known, _)| *known == guarantee) {
+    for WorkloadGuarantee { workload, guarantee } in held {
+        match groups.iter_mut().find(|(known, _)| known == guarantee) {
             Some((_, workloads)) => workloads.push(workload),
             None => groups.push((guarantee, vec![workload])),
         }
@@ -48,7 +39,7 @@ fn group_by_guarantee(workloads: &str, evidence: &[String]) -> Option<String> {
     let parts = groups
         .iter()
         .map(|(guarantee, workloads)| format!("{}: {guarantee}", workloads.join(", ")));
-    (!groups.is_empty()).then(|| Vec::from_iter(parts).join("; "))
+    Vec::from_iter(parts).join("; ")
 }
 
 impl Report {

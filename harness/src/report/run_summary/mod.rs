@@ -7,6 +7,8 @@ mod violation;
 
 use std::path::Path;
 
+use squall_checker::check::{FindingDetail, Remedy};
+use squall_checker::note::Note;
 use squall_checker::verdict::Verdict;
 
 use super::follow_up::FollowUpCommands;
@@ -39,7 +41,8 @@ impl Report {
             summary.word = "INTERRUPTED".into();
             summary.headline = format!("{} so far: {}", result.verdict, summary.headline);
         }
-        let notes = self.notes_for_summary().map(|it| format!("note: {}", escape_text(it)));
+        let notes =
+            self.notes_for_summary().map(|it| format!("note: {}", escape_text(&it.to_string())));
         summary.explanation.extend(notes.map(SummaryLine::new));
         let input = run_dir.map_or_else(|| input.to_owned(), RunDirectory::display_path);
         let next = self.next_steps(&FollowUpCommands::new(self, &input, run_dir));
@@ -63,32 +66,20 @@ impl Report {
     }
 
     /// A violation is a proof by itself, so what the run failed to test is beside the point.
-    fn notes_for_summary(&self) -> impl Iterator<Item = &String> {
+    fn notes_for_summary(&self) -> impl Iterator<Item = &Note> {
         let is_invalid = self.judgement.verdict == Verdict::Invalid;
-        self.notes_beyond_scope().filter(move |note| {
-            let mut gaps = self.evidence.run_evidence.iter().flat_map(|it| &it.gaps);
-            if note.starts_with("faults not tested: ") {
-                return !is_invalid && self.untested().is_none();
-            }
+        self.notes_beyond_scope().filter(move |note| match note {
+            Note::FaultsNotTested { .. } => !is_invalid && self.untested().is_none(),
             // One note names all such workloads.
-            if note.contains(" was skipped because the store did not serve it") {
-                return !self
-                    .judgement
-                    .notes
-                    .iter()
-                    .any(|it| it.starts_with("not tested, as the store"));
-            }
-            !(is_invalid && gaps.any(|gap| note.starts_with(&gap.message)))
+            Note::SkippedWorkload { .. } => false,
+            Note::Gap(_) => !is_invalid,
+            _ => true,
         })
     }
 
     fn explain_inconclusive_verdict(&self) -> Vec<SummaryLine> {
         let result = &self.judgement;
-        let (proof, mut rest) = proof_and_other_evidence(result, &LIMITS);
-        // The run lacks evidence because it was stopped.
-        if result.interrupted && result.verdict == Verdict::Vacuous {
-            rest.retain(|line| !line.trim_start().starts_with("remedy: "));
-        }
+        let (proof, rest) = proof_and_other_evidence(result, &LIMITS);
         let mut lines = evidence_lines([proof, rest].concat());
         lines.extend(self.quotations_beyond(&lines));
         let first_rule = result.findings.first().map_or("", |it| &it.rule);
@@ -96,7 +87,7 @@ impl Report {
         for finding in others {
             let is_implied = match first_rule {
                 "readiness" => finding.rule == "ending",
-                "recovery" => finding.message.starts_with("the store no longer accepts writes"),
+                "recovery" => finding.detail == Some(FindingDetail::NoLateWrites),
                 _ => false,
             };
             if !is_implied {
@@ -118,7 +109,7 @@ impl Report {
     pub(crate) fn asks_for_model(&self) -> bool {
         let finding = self.judgement.most_severe_finding();
         self.judgement.verdict == Verdict::Unknown
-            && finding.is_some_and(|it| it.message.contains("model cannot be inferred"))
+            && finding.is_some_and(|it| it.remedy == Some(Remedy::ChooseModel))
     }
 
     fn next_steps(&self, commands: &FollowUpCommands<'_>) -> Vec<String> {

@@ -1,5 +1,7 @@
 //! Explains an invalid run: the damage, the counterexample, the other violations and the cause.
 
+use squall_checker::check::FindingDetail;
+use squall_checker::check::assertions::is_assertion_rule;
 use squall_checker::check::{CheckResult, RuleFinding};
 use squall_checker::escape::printable;
 use squall_checker::linearizability::LinearizabilityWitness;
@@ -29,10 +31,7 @@ pub(super) fn explain(report: &Report, has_line_numbers: bool, summary: &mut Res
     if let Some(total) = cause.damage.lead() {
         // The finding now introduces its counterexample.
         let finding = std::mem::replace(&mut summary.headline, total.describe_extent());
-        if summary.headline.contains(" read")
-            && !cause.damage.has_lost_writes()
-            && report.numbers.kinds.iter().any(|it| it == "cas")
-        {
+        if !cause.damage.has_lost_writes() && report.numbers.kinds.iter().any(|it| it == "cas") {
             summary.headline += " (a cas counts as a read)";
         }
         lines.push(SummaryLine::evidence(finding + ":"));
@@ -138,12 +137,12 @@ fn describe_other_violations(report: &Report) -> Option<String> {
 
 /// Returns the message of `finding`. Of an isolation anomaly, it keeps the workload and the name.
 fn name_finding(finding: &RuleFinding) -> String {
-    let message = format_finding(finding, &TextReportLimits::COMPACT);
-    let shortened = message.split_once(" is violated: ").and_then(|(level, anomaly)| {
-        let (workload, _) = level.split_once(": ")?;
-        Some(format!("{workload}: {}", anomaly.split(", which even").next()?))
-    });
-    shortened.unwrap_or(message)
+    match (&finding.workload, &finding.detail) {
+        (Some(workload), Some(FindingDetail::Anomaly(anomaly))) => {
+            escape_text(&format!("{workload}: {anomaly}"))
+        }
+        _ => format_finding(finding, &TextReportLimits::COMPACT),
+    }
 }
 
 impl Report {
@@ -159,7 +158,7 @@ impl Report {
             lines.push(sentence.to_owned());
         }
         let assertion =
-            self.judgement.most_severe_finding().filter(|it| it.message.starts_with("assertion"));
+            self.judgement.most_severe_finding().filter(|it| is_assertion_rule(&it.rule));
         let evidence = assertion.into_iter().flat_map(|it| &it.evidence).take(LIMITS.evidence);
         lines.extend(evidence.map(|it| printable(it, LIMITS.line_chars)));
         lines.extend(describe_other_violations(self));

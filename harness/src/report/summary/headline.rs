@@ -1,12 +1,12 @@
 //! Writes a report's opening sentence in plain language, for database operators who do not know the
 //! names of the rules.
 
-use squall_checker::check::NO_REAL_TIME_NOTE;
 use squall_checker::check::timeline::Timeline;
 use squall_checker::history::History;
 use squall_checker::history::operation::{OpFunction, Operation, Outcome};
 use squall_checker::history::register_effect::attempted_value;
 use squall_checker::linearizability::LinearizabilityWitness;
+use squall_checker::note::Note;
 use squall_checker::verdict::Verdict;
 
 use crate::report::Report;
@@ -111,11 +111,15 @@ pub(super) fn describe_verdict(report: &Report, timeline: &Timeline) -> String {
         0 => "no faults".to_owned(),
         count => plural(count, "fault"),
     };
-    let limit = result.notes.iter().find(|note| *note == NO_REAL_TIME_NOTE);
-    let limit = limit.map(|note| format!(" {}", to_sentence(note))).unwrap_or_default();
+    let limit = result.notes.iter().find(|note| **note == Note::NoRealTime);
+    let limit =
+        limit.map(|note| format!(" {}", to_sentence(&note.to_string()))).unwrap_or_default();
     if report.has_only_drivers() {
         format!("{message} The run had {faults}.{limit}")
-    } else if result.examination.model.is_register() && message.contains("linearizable") {
+    } else if result.examination.model.is_register()
+        && finding.rule == "linearizability"
+        && !result.notes.contains(&Note::NoRealTime)
+    {
         format!(
             "The history is linearizable: every operation appears to take effect at one instant \
              between its invocation and its response. The run had {operations} and \

@@ -14,6 +14,7 @@ use squall_checker::check::timeline::{InjectionRecord, Timeline};
 use squall_checker::check::{CheckResult, ViolationClass, checked_history};
 use squall_checker::history::History;
 use squall_checker::linearizability::LinearizabilityWitness;
+use squall_checker::note::Note;
 use squall_checker::seconds::seconds;
 use squall_checker::transactions::IsolationReport;
 use squall_checker::verdict::Verdict;
@@ -81,7 +82,7 @@ pub(super) struct ReportSummary<'a> {
     pub(super) assertions: &'a [AssertionOutcome],
     /// Suggested follow-up commands.
     pub(super) next: Vec<SuggestedCommand>,
-    notes: &'a [String],
+    notes: &'a [Note],
     /// What a valid run did not test.
     #[serde(skip_serializing_if = "Option::is_none")]
     not_tested: Option<&'a [String]>,

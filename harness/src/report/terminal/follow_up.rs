@@ -5,6 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use serde_json::Value;
+use squall_checker::check::drivers::is_command_rule;
 use squall_checker::verdict::Verdict;
 use squall_workloads::MISMATCH;
 
@@ -21,9 +22,6 @@ const REPLAY_RUNS: u32 = 10;
 /// The options of `squall check` that say how to check a history, rather than how to read it.
 const CHECKER_OPTIONS: [&str; 5] =
     ["--model", "--model-program", "--model-timeout", "--level", "--budget"];
-
-/// The words with which a remedy of the checker refers to `squall doctor`.
-const SELF_TEST: &str = "client self-test";
 
 /// The commands that work on one checked run or history. Each method returns `None` if its command
 /// would fail or mislead.
@@ -136,8 +134,7 @@ impl<'a> FollowUpCommands<'a> {
         let why = if has_failed_write(self.report) {
             "a read returned a value whose write was reported as failed; see whether the store or \
              its client is at fault"
-        } else if account.is_some_and(|it| it.gaps.iter().any(|gap| gap.remedy.contains(SELF_TEST)))
-        {
+        } else if account.is_some_and(|it| it.needs_self_test) {
             "run the client self-test"
         } else {
             return None;
@@ -167,7 +164,7 @@ impl<'a> FollowUpCommands<'a> {
         let mut nodes = fs::read_dir(run_dir.nodes()).into_iter().flatten().flatten();
         let dir = shell_quote_path(self.input);
         let mut errors = result.findings.iter().filter(|it| it.verdict == result.verdict);
-        if errors.any(|it| it.message.contains("of `[driver]`")) {
+        if errors.any(|it| is_command_rule(&it.rule)) {
             return Some(("read the drivers' logs", format!("tail {dir}/drivers/*.log")));
         }
         if nodes.any(|node| has_content(&node.path().join("log.txt"))) {

@@ -7,10 +7,11 @@
 use std::collections::BTreeMap;
 
 use anstyle::{AnsiColor, Style};
-use squall_checker::check::{CheckResult, NO_REAL_TIME_NOTE, RuleFinding, ViolationClass};
+use squall_checker::check::{CheckResult, RuleFinding, ViolationClass};
 use squall_checker::escape::printable;
 use squall_checker::history::mark::HistoryHeader;
 use squall_checker::linearizability::LinearizabilityWitness;
+use squall_checker::note::Note;
 use squall_checker::verdict::Verdict;
 
 use crate::report::cause::DamageTotal;
@@ -70,7 +71,11 @@ pub(in crate::report) fn format_verdict(
     if let Some(observed) = &facts.run_evidence {
         lines.push(format!("  observed: {}", account::summarize_run_evidence(observed)));
     }
-    lines.extend(report.notes_beyond_scope().map(|note| format!("  note: {}", escape_text(note))));
+    lines.extend(
+        report
+            .notes_beyond_scope()
+            .map(|note| format!("  note: {}", escape_text(&note.to_string()))),
+    );
     lines.iter().map(wrap_unless_table_row).collect()
 }
 
@@ -278,7 +283,7 @@ fn linearizability_explanation(report: &Report) -> Option<&'static str> {
     let result = &report.judgement;
     let is_linearizable = result.verdict == Verdict::Valid
         && !result.interrupted
-        && !result.notes.iter().any(|note| note == NO_REAL_TIME_NOTE)
+        && !result.notes.contains(&Note::NoRealTime)
         && result.most_severe_finding().is_some_and(|finding| finding.rule == "linearizability");
     (is_linearizable && result.examination.model.is_register())
         .then_some("  every operation appears to take effect atomically, in real-time order")

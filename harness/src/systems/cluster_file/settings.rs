@@ -242,6 +242,10 @@ impl SystemSettings for ClusterFileSettings {
         self.cluster.current_guarantee(workload).has_guarantee_for(workload)
     }
 
+    fn omits_promise_for_workload(&self, workload: &str) -> bool {
+        self.cluster.current_guarantee(workload).guarantee_for(workload).is_none()
+    }
+
     fn declared_workloads(&self) -> Option<Vec<&str>> {
         if self.cluster.protocol().is_some() {
             return Some(self.cluster.protocol_workloads());

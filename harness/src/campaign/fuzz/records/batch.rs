@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use squall_checker::check::kinds::normalize_message;
+use squall_checker::check::normalize_message;
 use squall_checker::verdict::Verdict;
 
 use crate::results::failure_key::{self, FailureKey};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use serde::Serialize;
-use squall_checker::check::kinds::normalize_message;
+use squall_checker::check::normalize_message;
 use squall_checker::sorting::{self, LightSort as _};
 use squall_checker::verdict::Verdict;
 

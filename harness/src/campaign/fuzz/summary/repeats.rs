@@ -8,7 +8,7 @@ use squall_checker::sorting::LightSort as _;
 
 use crate::campaign::fuzz::{RunPurpose, RunRecord};
 use crate::report::formatting::{escape_text, plural};
-use squall_checker::check::kinds::normalize_message;
+use squall_checker::check::normalize_message;
 
 /// A campaign is not valid if a node stopped serving in this many runs without overload.
 const STOPPED_SERVING_RUNS_MIN: usize = 2;
