@@ -423,20 +423,7 @@ mod tests {
 
     #[test]
     fn applies_only_if_header_declares_set_reads() {
-        let mut header = HistoryHeader {
-            squall_history: 1,
-            run: String::new(),
-            seed: 0,
-            clock: Default::default(),
-            requested: Vec::new(),
-            system: String::new(),
-            nodes: Vec::new(),
-            spares: Vec::new(),
-            workload: String::new(),
-            clients: 0,
-            traces: false,
-            extra: Default::default(),
-        };
+        let mut header = HistoryHeader::default();
         assert!(!has_sibling_reads(None) && !has_sibling_reads(Some(&header)));
         header.extra.insert(READS.into(), READS_ARE_SETS.into());
         assert!(has_sibling_reads(Some(&header)));

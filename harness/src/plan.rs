@@ -15,6 +15,7 @@ mod last_restart;
 pub(crate) mod listings;
 mod mixed;
 mod node_order;
+pub(crate) mod recorded;
 pub(crate) mod replay;
 pub(crate) mod schedule;
 pub(crate) mod scope;
@@ -60,7 +61,7 @@ use self::schedule::ScheduleRecipe;
 use self::schedule::episode::EpisodeStep;
 pub(crate) use self::script::{BANK_ACCOUNTS, BANK_OPENING_BALANCE};
 pub(crate) use self::script::{ScriptedFunction, ScriptedOperation};
-pub(crate) use self::settings::PLAN_FIELD;
+
 pub(crate) use self::site::why_links_cannot_degrade;
 pub(crate) use self::timing::FINAL_PHASE;
 pub(crate) use self::timing::RunTiming;

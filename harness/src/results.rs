@@ -61,7 +61,6 @@ pub(crate) mod saved_verdict;
 mod sparse;
 mod store;
 pub(crate) mod symptom;
-pub(crate) mod system_identity;
 #[cfg(test)]
 mod tests;
 pub(crate) mod typed_failure_name;

@@ -8,4 +8,5 @@ pub mod crashes;
 pub mod driver_events;
 pub mod mark;
 pub mod responses;
+mod stored;
 pub mod verdict;

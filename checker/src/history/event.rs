@@ -103,6 +103,16 @@ impl HistoryEvent {
         HistoryEvent::from_actor(index, time, "nemesis", kind.to_owned(), value)
     }
 
+    /// Returns the kind of the error, such as `timeout`.
+    pub fn error_kind(&self) -> Option<&str> {
+        self.error.as_ref()?["kind"].as_str()
+    }
+
+    /// Returns the message of the error.
+    pub fn error_message(&self) -> Option<&str> {
+        self.error.as_ref()?["message"].as_str()
+    }
+
     fn from_actor(index: u64, time: u64, actor: &str, f: String, value: Value) -> HistoryEvent {
         HistoryEvent {
             index,

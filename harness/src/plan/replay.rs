@@ -27,10 +27,10 @@ impl RunPlan {
     /// Returns a plan that repeats the faults recorded in `history`: on the same nodes, at the same
     /// times or triggers, and in the same order. Faults that were never injected are omitted.
     pub fn replay(&self, history: &History) -> RunPlan {
-        let timeline = Timeline::from_history(history);
+        let timeline = history.timeline();
         let first_request_ns = || history.operations.iter().map(|it| it.invoked_ns).min();
         let began_ns =
-            self.schedule_origin_ns(history, &timeline).or_else(first_request_ns).unwrap_or(0);
+            self.schedule_origin_ns(history, timeline).or_else(first_request_ns).unwrap_or(0);
         let by_id: BTreeMap<u64, &FaultInjection> =
             sorting::collect_map(self.schedule.iter().map(|planned| (planned.id, planned)));
         let to_replayed = |injected: &timeline::InjectionRecord| {
@@ -66,8 +66,8 @@ impl RunPlan {
     /// their targets again. After a few elections, a replay has different leaders than the original
     /// run, so the recorded nodes and times would miss them.
     pub(crate) fn with_recorded_episodes(&self, history: &History) -> Option<RunPlan> {
-        let timeline = Timeline::from_history(history);
-        let began_ns = faults_began_ns(history, &timeline)?;
+        let timeline = history.timeline();
+        let began_ns = faults_began_ns(history, timeline)?;
         let mut plan = self.clone();
         plan.timing.storm_ms += EPISODE_REPLAY_SLACK_MS;
         let (mut start_times_ms, mut steps) = (BTreeMap::new(), Vec::new());

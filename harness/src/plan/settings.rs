@@ -10,12 +10,9 @@ use squall_checker::history::History;
 use squall_checker::history::mark::HarnessEvent;
 
 use super::RunPlan;
+use super::recorded::RecordedPlan;
 use crate::codec;
 use crate::exit::usage;
-
-/// History header field that holds the run's plan, without the schedule; the history itself records
-/// the faults.
-pub(crate) const PLAN_FIELD: &str = "plan";
 
 /// Field that holds the plan's format version inside a history header. A plan file calls this field
 /// `squall_plan`, but a history that contained that name would be mistaken for a plan file.
@@ -45,11 +42,8 @@ impl RunPlan {
 
     /// Returns the plan that a run executed, if its history holds one.
     pub(crate) fn recorded_in(history: &History) -> Option<Result<RunPlan>> {
-        let settings = history.header.as_ref()?.extra.get(PLAN_FIELD)?;
-        Some(
-            RunPlan::from_header_settings(settings.clone())
-                .and_then(|plan| plan.with_entries_of(history)),
-        )
+        let plan = RecordedPlan::from_header(history.header.as_ref()?)?.whole();
+        Some(plan.map_err(unreadable_plan).and_then(|plan| plan.clone().with_entries_of(history)))
     }
 
     fn with_entries_of(mut self, history: &History) -> Result<RunPlan> {
@@ -77,13 +71,13 @@ impl RunPlan {
     /// Parses the plan that [`RunPlan::header_settings`] stored in a history header.
     ///
     /// # Errors
-    /// A usage error if the stored plan is invalid.
-    pub(crate) fn from_header_settings(mut settings: Value) -> Result<RunPlan> {
+    /// A message that says why the stored plan is invalid.
+    pub(super) fn from_header_settings(mut settings: Value) -> Result<RunPlan, String> {
         if let Some(fields) = settings.as_object_mut()
             && let Some(format) = fields.remove(HEADER_FORMAT_FIELD)
         {
             fields.insert(PLAN_FORMAT_FIELD.into(), format);
         }
-        RunPlan::from_json(&settings.to_string()).map_err(unreadable_plan)
+        RunPlan::from_json(&settings.to_string())
     }
 }

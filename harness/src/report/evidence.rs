@@ -21,8 +21,7 @@ use super::outages::Outages;
 use super::quotes::NodeQuotation;
 use super::summary::setting::ConfigurationAdvice;
 use super::{Report, ReportSections};
-use crate::codec;
-use crate::plan::upgrade::versions::{RollingUpgrade, UPGRADE_FIELD};
+use crate::plan::upgrade::versions::RollingUpgrade;
 
 /// Additional facts for a report, such as outages and power losses.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -63,20 +62,17 @@ impl ReportEvidence {
     /// Collects outages, power losses and refused faults from `history`. If another tool recorded
     /// the history, outages are measured only when `sections.latencies` is set.
     pub(super) fn from_history(history: &History, sections: ReportSections) -> ReportEvidence {
-        let timeline = Timeline::from_history(history);
-        let account = RunEvidence::from_history(history, &timeline);
+        let timeline = history.timeline();
+        let account = RunEvidence::from_history(history, timeline);
         let has_client = !history.header.as_ref().is_some_and(|it| it.has_only_drivers());
         let is_measured = has_client && (account.is_some() || sections.latencies);
-        let reported = timed_violations(history, &timeline).into_iter();
-        let outages = if is_measured {
-            Outages::from_history(history, &timeline)
-        } else {
-            Outages::default()
-        };
+        let reported = timed_violations(history, timeline).into_iter();
+        let outages =
+            if is_measured { Outages::from_history(history, timeline) } else { Outages::default() };
         // Without operations the cluster never started, so there is nothing to summarise.
         let account = account.filter(|_| !history.operations.is_empty());
         let (losses, refusals) =
-            (losses::read_power_losses(history), collect_fault_rejection_messages(&timeline));
+            (losses::read_power_losses(history), collect_fault_rejection_messages(timeline));
         ReportEvidence {
             run_evidence: account,
             untested: None,
@@ -94,7 +90,7 @@ impl ReportEvidence {
             losses,
             refusals,
             ignored_fields: Vec::new(),
-            client_hints: client_limit_hints(history, &timeline),
+            client_hints: client_limit_hints(history, timeline),
             cause: ViolationDiagnosis::default(),
             has_traces: false,
             setting: None,
@@ -128,8 +124,8 @@ impl Report {
 
 fn describe_upgrade(history: &History) -> Option<String> {
     let UpgradeRecord { variant, stages, .. } = UpgradeRecord::from_history(history)?;
-    let settings = history.header.as_ref()?.extra.get(UPGRADE_FIELD)?;
-    let versions = match codec::from_value::<RollingUpgrade>(settings).ok()?.names {
+
+    let versions = match RollingUpgrade::from_header(history.header.as_ref()?)?.names {
         [old, new] if old == new => "with the same program".to_owned(),
         [old, new] => format!("from {old} to {new}"),
     };

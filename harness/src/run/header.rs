@@ -7,17 +7,14 @@ use squall_checker::check::final_state::DURABLE;
 use squall_checker::check::recovery::{ACCEPTS_WRITES_AGAIN, REPLICAS_CONVERGE};
 use squall_checker::check::roles::ROLES_FIELD;
 use squall_checker::check::serving::{EVERY_NODE_SERVES, RECOVERY_BOUND_MS};
-use squall_checker::history::mark::{FEED_FILTERS, HistoryHeader, LEFT_OUT};
+use squall_checker::history::mark::{FEED_FILTERS, HistoryHeader, LEFT_OUT, SystemIdentity};
 
 use crate::codec;
-use crate::plan::upgrade::versions::{RollingUpgrade, UPGRADE_FIELD};
-use crate::plan::{PLAN_FIELD, RunPlan, node_names};
-use crate::report::debug_build;
+use crate::plan::upgrade::versions::RollingUpgrade;
+use crate::plan::{RunPlan, node_names};
 use crate::report::formatting::inflect;
 use crate::results::RunDirectory;
-use crate::results::system_identity::{IDENTITY_FIELD, SystemIdentity};
 use crate::run::faults::network::RunNetwork;
-use crate::systems::program::PROGRAM_FIELD;
 use crate::systems::roles::NodeRole;
 use crate::systems::{System, SystemPlan};
 
@@ -30,16 +27,10 @@ pub(super) fn build_header(
     unsupported_faults: &BTreeMap<String, String>,
 ) -> HistoryHeader {
     let mut extra = plan.extra_header_fields(total_client_count(plan));
-    extra.extend(plan.header_settings().map(|settings| (PLAN_FIELD.to_owned(), settings)));
     let identity =
         SystemIdentity { name: plan.system.name().into(), version: system.reported_version() };
-    extra.insert(IDENTITY_FIELD.into(), codec::to_value(&identity));
-    if let Ok(Some(program)) = super::read_tested_program_info(run_dir) {
-        extra.insert(PROGRAM_FIELD.into(), codec::to_value(&program));
-    }
-    if let Ok(Some(upgrade)) = RollingUpgrade::from_run_dir(run_dir) {
-        extra.insert(UPGRADE_FIELD.into(), codec::to_value(&upgrade));
-    }
+    let program = super::read_tested_program_info(run_dir).ok().flatten();
+    let upgrade = RollingUpgrade::from_run_dir(run_dir).ok().flatten();
     extra.insert(RECOVERY_BOUND_MS.into(), plan.timing.recovery_bound_ms.into());
     if let SystemPlan::ClusterFile(file) = &plan.system {
         let file = &file.cluster;
@@ -58,9 +49,7 @@ pub(super) fn build_header(
     if !unsupported_faults.is_empty() {
         extra.insert(LEFT_OUT.into(), codec::to_value(unsupported_faults));
     }
-    if cfg!(debug_assertions) {
-        extra.insert(debug_build::HEADER_FIELD.into(), true.into());
-    }
+
     HistoryHeader {
         squall_history: 1,
         run: run_dir.name(),
@@ -73,6 +62,11 @@ pub(super) fn build_header(
         workload: plan.workload.name().into(),
         clients: plan.workload.clients(),
         traces: system.traces(),
+        identity: Some(identity),
+        debug_build: cfg!(debug_assertions),
+        program: program.as_ref().map(codec::to_value),
+        upgrade: upgrade.as_ref().map(codec::to_value),
+        plan: plan.header_settings().map(Into::into),
         extra,
     }
 }

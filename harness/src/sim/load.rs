@@ -27,6 +27,7 @@ pub(super) fn build_header(plan: &RunPlan, system: &str) -> HistoryHeader {
         clients: plan.workload.clients(),
         traces: true,
         extra: plan.extra_header_fields(n_client_indices(plan)),
+        ..HistoryHeader::default()
     }
 }
 

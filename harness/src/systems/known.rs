@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use squall_checker::history::mark::SystemIdentity;
 
 use crate::parse::fault::fault_info;
-use crate::results::system_identity::SystemIdentity;
 use crate::stored::known_bugs::message_contains_phrase;
 
 /// Pseudo fault kind in a known bug's `after` list. It matches any abrupt termination of a node.

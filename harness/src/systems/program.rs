@@ -19,9 +19,6 @@ use crate::hash::sha256;
 use crate::image::{self, CachedImage};
 use crate::results::{RunDirectory, versioned_json};
 
-/// The history header field that holds the [`TestedProgram`] which the user specified.
-pub(crate) const PROGRAM_FIELD: &str = "program";
-
 /// Name of the format version field in `program.json`.
 pub(crate) const PROGRAM_FORMAT: &str = "squall_program";
 
@@ -150,7 +147,7 @@ impl TestedProgram {
 
     /// Reads the program recorded in a history's header, if any.
     pub(crate) fn from_header(header: &HistoryHeader) -> Option<TestedProgram> {
-        codec::from_value(header.extra.get(PROGRAM_FIELD)?).ok()
+        codec::from_value(header.program.as_ref()?).ok()
     }
 
     /// Formats the path, version and a hash prefix, which is enough to tell two builds apart.

@@ -3,8 +3,11 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::{EmbeddedPlan, SystemIdentity};
+use crate::stored::{is_default, lenient};
+
 /// The first line of a history that Squall recorded. Files from other tools need none.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct HistoryHeader {
     /// Format version, 1.
     pub squall_history: u32,
@@ -40,6 +43,22 @@ pub struct HistoryHeader {
     /// Whether the nodes wrote traces, which are stored next to the history in the run directory.
     #[serde(default)]
     pub traces: bool,
+
+    /// The name and the version of the system under test. Read it with [`SystemIdentity::from_header`].
+    #[serde(default, deserialize_with = "lenient", skip_serializing_if = "Option::is_none")]
+    pub identity: Option<SystemIdentity>,
+    /// Whether an unoptimized build of Squall ran the test.
+    #[serde(default, deserialize_with = "lenient", skip_serializing_if = "is_default")]
+    pub debug_build: bool,
+    /// The program that the user named, in the format of `program.json`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub program: Option<Value>,
+    /// The versions of an upgrade, in the format of `upgrade.json`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub upgrade: Option<Value>,
+    /// The run's plan, without its schedule and its script.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub plan: Option<EmbeddedPlan>,
     /// All other header fields, unchanged.
     #[serde(flatten)]
     pub extra: serde_json::Map<String, Value>,

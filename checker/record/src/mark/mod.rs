@@ -9,13 +9,17 @@
 mod event;
 mod fault;
 mod header;
+mod identity;
 mod losses;
+mod plan;
 mod probe;
 mod upgrade;
 
 pub use self::event::*;
 pub use self::fault::*;
 pub use self::header::*;
+pub use self::identity::*;
 pub use self::losses::*;
+pub use self::plan::*;
 pub use self::probe::*;
 pub use self::upgrade::*;

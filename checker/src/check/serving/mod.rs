@@ -255,8 +255,7 @@ impl<'a> ServiceHistory<'a> {
     }
 
     fn remedy(&self) -> String {
-        let system = self.header.extra.get("plan").and_then(|plan| plan.get("system"));
-        let is_built_in = system.is_some_and(|system| system.get("cluster-file").is_none());
+        let is_built_in = self.header.plan.as_ref().is_some_and(|it| it.has_built_in_system());
         if self.window.is_none() && !is_built_in && self.did_every_node_serve() {
             return format!(
                 "every node served before the faults; to make this a violation, add \

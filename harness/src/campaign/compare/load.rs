@@ -21,6 +21,7 @@ use squall_checker::history::operation::{Operation, Outcome};
 use squall_checker::sorting::LightSort as _;
 
 use super::measurements::ns_to_ms;
+use crate::plan::recorded::RecordedPlan;
 use crate::report::outages::AnswerRule;
 use crate::report::refusals::ExpectedRefusals;
 
@@ -88,7 +89,7 @@ pub(super) struct WeightedOperations<'a> {
     history: &'a History,
     /// Tells reads from writes if no operation named `write` succeeded, as with sets.
     other_workloads: Option<WorkloadTable<'a>>,
-    timeline: Timeline,
+    timeline: &'a Timeline,
     nodes: Vec<String>,
     /// Scheduled interval between one client's operations; `None` if the rate is unlimited.
     interval_ns: Option<u64>,
@@ -119,14 +120,12 @@ fn time_under_load_ns(checkpoints: &[CheckpointRecord], from_ns: u64, to_ns: u64
 
 impl<'a> WeightedOperations<'a> {
     pub(super) fn from_history(history: &'a History) -> WeightedOperations<'a> {
-        let timeline = Timeline::from_history(history);
+        let timeline = history.timeline();
         let header = history.header.as_ref();
         let nodes = header.map(|header| header.nodes.clone()).unwrap_or_default();
         let clients = header.map_or(u64::MAX, |header| header.clients.into());
         let n_slots = header.and_then(|it| it.extra.get("seats")?.as_u64()).filter(|it| *it > 0);
-        let workload = header
-            .and_then(|it| it.extra.get("plan")?.get("workload")?.as_object()?.values().next());
-        let rate = workload.and_then(|it| it.get("rate")?.as_u64()).filter(|rate| *rate > 0);
+        let rate = header.and_then(RecordedPlan::from_header).and_then(|plan| plan.rate);
         let interval_ns = rate.map(|rate| clients.saturating_mul(1_000_000_000) / rate);
         let mut by_client: BTreeMap<u64, Vec<&Operation>> = BTreeMap::new();
         for operation in &history.operations {
@@ -245,7 +244,7 @@ impl<'a> WeightedOperations<'a> {
     /// compare-and-set is too. Requests that a replica refused by design are left out.
     pub(super) fn answered_ratio(&self) -> Option<f64> {
         let (answers, refusals) =
-            (AnswerRule::new(self.history), ExpectedRefusals::new(self.history, &self.timeline));
+            (AnswerRule::new(self.history), ExpectedRefusals::new(self.history, self.timeline));
         let counted = self
             .fault_phase_operations()
             .filter(|(it, _)| answers.is_answered(it) || !refusals.contains(it));
@@ -357,7 +356,7 @@ impl<'a> WeightedOperations<'a> {
     }
 
     fn fault_timeline(&self) -> FaultTimeline<'_> {
-        FaultTimeline(&self.timeline)
+        FaultTimeline(self.timeline)
     }
 }
 

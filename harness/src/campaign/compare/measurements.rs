@@ -9,9 +9,9 @@ use squall_checker::check::STALL_MS;
 use squall_checker::check::assertions::AssertionOutcome;
 use squall_checker::check::damage::{Damage, MissOutcome};
 use squall_checker::check::evidence::RunEvidence;
-use squall_checker::check::timeline::Timeline;
 use squall_checker::check::upgrade::UpgradeRecord;
 use squall_checker::history::History;
+use squall_checker::history::mark::SystemIdentity;
 use squall_checker::history::operation::OpFunction;
 use squall_checker::history::parts::skipped_workloads;
 use squall_checker::staleness::{
@@ -35,7 +35,6 @@ use crate::results::failure_key::FailureKey;
 use crate::results::fault_family::had_concurrent_kills;
 use crate::results::run_outcome::RunEnding;
 use crate::results::saved_verdict::{SavedFinding, SavedVerdict, read_last_error_line};
-use crate::results::system_identity::SystemIdentity;
 use crate::results::unverified::{count_effective_faults, is_unverified};
 use crate::results::{self, LATEST, RunDirectory};
 use crate::systems::program::TestedProgram;
@@ -367,8 +366,8 @@ fn read_run(dir: &RunDirectory) -> Option<(SavedVerdict, History)> {
 
 /// Returns the last response of the first node that kept running without becoming ready.
 fn last_readiness_response(history: &History) -> Option<String> {
-    let failed = Timeline::from_history(history).readiness.into_iter().find(|it| !it.ok)?;
-    if failed.has_exited() { None } else { failed.reason }
+    let failed = history.timeline().readiness.iter().find(|it| !it.ok)?;
+    if failed.has_exited() { None } else { failed.reason.clone() }
 }
 
 fn measure_run_dir(dir: &RunDirectory) -> Option<RunMeasurements> {
@@ -425,23 +424,23 @@ fn measure_run_dir(dir: &RunDirectory) -> Option<RunMeasurements> {
 fn measure_history(history: &History, trace_metrics: TraceMetrics) -> RunMeasurements {
     let numbers = RunStats::from_history(history, false);
     let load = WeightedOperations::from_history(history);
-    let timeline = Timeline::from_history(history);
-    let Outages { reads, writes } = Outages::from_history(history, &timeline);
+    let timeline = history.timeline();
+    let Outages { reads, writes } = Outages::from_history(history, timeline);
     let operations = numbers.outcomes.total();
     let impacts = || numbers.faults.iter().filter_map(|fault| fault.felt.as_ref());
     let per_operation = |count: Option<f64>| count.map(|count| count / operations.max(1) as f64);
-    let evidence = RunEvidence::from_history(history, &timeline).unwrap_or_default();
+    let evidence = RunEvidence::from_history(history, timeline).unwrap_or_default();
     RunMeasurements {
         had_concurrent_kills: had_concurrent_kills(
-            &timeline,
+            timeline,
             history.header.as_ref().map_or(0, |it| it.nodes.len()),
         ),
         leader_changes: evidence.leader_changes,
         writes_during_faults: evidence.writes_during_faults,
         upgrade: UpgradeRecord::from_history(history),
         stalled: timeline.worst_stall_ms >= STALL_MS,
-        effective_faults: count_effective_faults(&timeline),
-        crash_notes: exit_notes(history, &timeline),
+        effective_faults: count_effective_faults(timeline),
+        crash_notes: exit_notes(history, timeline),
         skipped_workloads: skipped_workloads(history).into_iter().map(|it| it.workload).collect(),
         assertions: AssertionOutcome::from_history(history),
         operations,

@@ -8,12 +8,11 @@ use std::fs;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use squall_checker::check::timeline::Timeline;
 use squall_checker::history::History;
 use squall_checker::sorting::LightSort as _;
 
 use super::measurements::ns_to_ms;
-use crate::codec;
+use crate::plan::recorded::RecordedPlan;
 use crate::results::RunDirectory;
 
 /// Maximum number of write timings, and of message delays, kept per run.
@@ -91,12 +90,10 @@ impl TraceMetrics {
         let read = |node: &String| fs::read_to_string(dir.node(node).trace()).ok();
         let files: Vec<String> = header.nodes.iter().filter_map(read).collect();
         let events = parse_events(&files, header.clock.origin_ns);
-        let healed =
-            Timeline::from_history(history).injections.iter().filter_map(|it| it.healed_ns).max();
+        let healed = history.timeline().injections.iter().filter_map(|it| it.healed_ns).max();
         let is_quorum = events.iter().any(|event| event.line.kind == "start");
-        let system =
-            header.extra.get("plan").and_then(|plan| codec::from_value(&plan["system"]).ok());
-        let reads_versions = system.is_none_or(|system| super::predict(&system).waits.versions > 0);
+        let system = RecordedPlan::from_header(header).and_then(|plan| plan.system.as_ref());
+        let reads_versions = system.is_none_or(|system| super::predict(system).waits.versions > 0);
         let metrics =
             if is_quorum { quorum_metrics(&events, reads_versions) } else { raft_metrics(&events) };
         let converged_ms = healed.and_then(|healed_ns| match is_quorum {

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use serde::Serialize;
 use serde_json::Value;
+use squall_checker::history::mark::SystemIdentity;
 
 use super::evaluate::{GateCheckMeasurements, GateOutcome, RequirementResult, evaluate_check};
 use super::file::{ExpectedVerdict, GateCheck, TestedVersion};
@@ -13,7 +14,6 @@ use crate::campaign::compare::RunMeasurements;
 use crate::codec;
 use crate::report::RunListEntry;
 use crate::results::RunDirectory;
-use crate::results::system_identity::SystemIdentity;
 use crate::systems::program::TestedProgram;
 
 /// The result of one gate check, with the measurements of its runs.

@@ -42,7 +42,7 @@ pub(crate) struct ReconstructedPlan {
 /// # Errors
 /// Returns a usage error if neither the history nor `args` names a system that can replay it.
 pub(crate) fn reconstruct_plan(history: &History, args: &[String]) -> Result<ReconstructedPlan> {
-    let mut timeline = Timeline::from_history(history);
+    let mut timeline = history.timeline().clone();
     if NemesisLog::is_exported_by_squall(history) {
         timeline.injections.clear();
     }

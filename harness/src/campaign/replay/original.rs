@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use serde::de::IgnoredAny;
+use squall_checker::history::mark::SystemIdentity;
 
 use crate::campaign::replay::from_history::reconstruct_plan;
 use crate::campaign::replay::location::{ClusterDirArgs, ClusterDirNeeds, current_command_with};
@@ -22,11 +23,10 @@ use crate::options::run_options::RunOptions;
 use crate::options::upgrade::upgrade_args_for_replay;
 use crate::pack::{self, HostMachineInfo};
 use crate::plan::RunPlan;
-use crate::plan::upgrade::versions::{RollingUpgrade, UPGRADE_FIELD};
+use crate::plan::upgrade::versions::RollingUpgrade;
 use crate::report::stdout;
 use crate::results::run_outcome::RunViolation;
 use crate::results::saved_verdict::SavedVerdict;
-use crate::results::system_identity::SystemIdentity;
 use crate::results::{CheckInput, RunDirectory};
 use crate::sim;
 use crate::systems::SystemPlan;
@@ -96,7 +96,7 @@ impl RunToReplay {
             header.filter(|_| is_same_system).and_then(TestedProgram::from_header);
         let program = given.program.program_from_flag(system)?.or(recorded_program);
         let upgrade = if reconstructed.is_original {
-            header.and_then(|it| codec::from_value(it.extra.get(UPGRADE_FIELD)?).ok())
+            header.and_then(RollingUpgrade::from_header)
         } else {
             given.upgrade.resolve_upgrade(system, program.as_ref())?
         };

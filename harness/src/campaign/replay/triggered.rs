@@ -8,7 +8,6 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
-use squall_checker::check::timeline::Timeline;
 use squall_checker::history::History;
 use squall_checker::history::operation::Operation;
 use squall_checker::sorting;
@@ -51,7 +50,7 @@ impl RunPlan {
         recorded_events: &RecordedEvents,
         trigger: LogAppendTrigger,
     ) -> Option<RunPlan> {
-        let timeline = Timeline::from_history(history);
+        let timeline = history.timeline();
         let began_ns = timeline.phase_began_ns("warm-up").filter(|_| self.upgrade.is_none())?;
         let mut plan = self.clone();
         for index in 0..plan.schedule.len() {

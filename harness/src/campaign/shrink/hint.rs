@@ -4,10 +4,9 @@ use std::fs;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
-use squall_checker::check::timeline::Timeline;
 use squall_checker::check::{NodeTraceAvailability, check_history};
 use squall_checker::history::History;
+use squall_checker::history::event::{EventProcess, HistoryEvent};
 
 use crate::codec;
 use crate::plan::RunPlan;
@@ -70,13 +69,13 @@ impl ShrinkHint {
 
 /// Returns the latest time of a client's event in the lines of a witness.
 fn last_operation_ns(witness: &str) -> Option<u64> {
-    let events = witness.lines().filter_map(|line| codec::from_json::<Value>(line).ok());
-    events.filter(|it| it["process"].is_number()).filter_map(|it| it["time"].as_u64()).max()
+    let events = witness.lines().filter_map(|line| codec::from_json::<HistoryEvent>(line).ok());
+    events.filter(|it| matches!(it.process, EventProcess::Client(_))).map(|it| it.time).max()
 }
 
 /// Converts a time in `history` to the schedule's clock, which omits any extension of the warm-up.
 fn schedule_time_ms(time_ns: u64, history: &History, plan: &RunPlan) -> Option<u64> {
-    let origin_ns = plan.schedule_origin_ns(history, &Timeline::from_history(history))?;
+    let origin_ns = plan.schedule_origin_ns(history, history.timeline())?;
     Some(time_ns.saturating_sub(origin_ns).div_ceil(NS_PER_MS))
 }
 

@@ -4,7 +4,6 @@
 use std::path::PathBuf;
 
 use anyhow::Result;
-use squall_checker::check::timeline::Timeline;
 use squall_checker::history::History;
 use squall_checker::history::operation::{Operation, Outcome};
 
@@ -73,7 +72,7 @@ pub(in crate::cli) fn run_show(args: &ShowArgs) -> Result<u8> {
 pub(in crate::cli) fn ensure_time_is_within_run(dir: &RunDirectory, at_ms: u64) -> Result<()> {
     let history = history_file::read_history(&dir.history(), &HistoryArgs::default())?;
     // A run without an end record was cut off, and its recording may go on after the last event.
-    let Some(end) = Timeline::from_history(&history).end else { return Ok(()) };
+    let Some(end) = &history.timeline().end else { return Ok(()) };
     if at_ms <= end.time_ns / 1_000_000 {
         return Ok(());
     }

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
+use squall_checker::history::mark::HistoryHeader;
 use squall_nemeses::fault::process::KillFault;
 use squall_nemeses::{Fault, TargetChoice};
 
@@ -15,9 +16,6 @@ use crate::plan::RunPlan;
 use crate::results::{RunDirectory, versioned_json};
 use crate::systems::program::TestedProgram;
 use crate::systems::{System, SystemPlan};
-
-/// History header field that holds the run's [`RollingUpgrade`].
-pub(crate) const UPGRADE_FIELD: &str = "upgrade";
 
 /// Name of the format version field in `upgrade.json`.
 pub(crate) const UPGRADE_FORMAT: &str = "squall_upgrade";
@@ -40,6 +38,11 @@ pub(crate) struct RollingUpgrade {
 }
 
 impl RollingUpgrade {
+    /// Reads the upgrade settings in a history's header, if it has any.
+    pub(crate) fn from_header(header: &HistoryHeader) -> Option<RollingUpgrade> {
+        crate::codec::from_value(header.upgrade.as_ref()?).ok()
+    }
+
     /// Reads the upgrade settings of a run, or returns `None` if it has none.
     ///
     /// # Errors

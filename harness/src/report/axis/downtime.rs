@@ -94,8 +94,8 @@ mod tests {
     fn back_ns(events: &[Value]) -> Vec<Option<u64>> {
         let text: String = events.iter().map(|event| format!("{event}\n")).collect();
         let history = History::read(text.as_bytes()).unwrap();
-        let timeline = Timeline::from_history(&history);
-        node_downtimes(&history, &timeline).into_iter().map(|(_, back_ns)| back_ns).collect()
+        let timeline = history.timeline();
+        node_downtimes(&history, timeline).into_iter().map(|(_, back_ns)| back_ns).collect()
     }
 
     #[test]

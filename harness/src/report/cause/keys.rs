@@ -6,16 +6,16 @@ use squall_checker::check::CheckResult;
 use squall_checker::check::ViolationKind;
 use squall_checker::check::damage::DamageKind;
 use squall_checker::history::History;
+use squall_checker::history::mark::SystemIdentity;
 
 use super::damage::{DamageTotal, HistoryDamage};
-use crate::plan::PLAN_FIELD;
+use crate::plan::recorded::RecordedPlan;
 use crate::results::failure_key::{CrashAlias, FOREIGN_SYSTEM, FailureKey};
 use crate::results::run_outcome::{RunViolation, put_root_cause_first};
 use crate::results::symptom::AnomalyShape::{
     self, AbortedRead, LostUpdate, LostWrite, StaleRead, UnwrittenValue, WrongResult,
 };
 use crate::results::symptom::{RunSymptom, Symptom};
-use crate::results::system_identity::SystemIdentity;
 use crate::systems::identity::DEFAULT_FILE;
 
 /// The kinds of one violated finding.
@@ -139,11 +139,9 @@ fn own_symptoms(own: &FindingKinds<'_>, symptoms: &[RunSymptom]) -> Vec<RunSympt
 /// after its directory is taken for the default file; a campaign knows better.
 fn system_of(history: &History) -> String {
     let Some(header) = &history.header else { return FOREIGN_SYSTEM.into() };
-    let file = header.extra.get(PLAN_FIELD).and_then(|it| it.pointer("/system/cluster-file"));
-    let field = |name: &str| file?.get(name)?.as_str();
-    match field("name").zip(field("files")) {
-        Some((name, dir)) if std::path::Path::new(dir).ends_with(name) => DEFAULT_FILE.to_owned(),
-        Some((name, _)) => name.to_owned(),
+    match RecordedPlan::from_header(header).and_then(RecordedPlan::cluster_file) {
+        Some(file) if file.files.ends_with(&file.name) => DEFAULT_FILE.to_owned(),
+        Some(file) => file.name.clone(),
         None => SystemIdentity::from_header(header).name,
     }
 }

@@ -15,7 +15,6 @@ use crate::report::run_page::verdict_badge;
 use crate::report::stats::RunStats;
 use crate::report::summary::RunListEntry;
 use crate::report::text;
-use squall_checker::check::timeline::Timeline;
 
 /// The data for one page of the run list.
 #[derive(Debug)]
@@ -130,11 +129,11 @@ impl RunListing<'_> {
 
 /// Renders a self-reloading page with the history recorded so far by a run in progress.
 pub(crate) fn render_live_page(name: &str, history: &History) -> String {
-    let timeline = Timeline::from_history(history);
+    let timeline = history.timeline();
     let stats = RunStats::from_history(history, false);
     let sources = AxisSources {
         history,
-        timeline: &timeline,
+        timeline,
         traces: None,
         run_dir: None,
         violations: &[],
@@ -152,7 +151,7 @@ pub(crate) fn render_live_page(name: &str, history: &History) -> String {
                 (
                     text::describe_faults(
                         &stats.faults,
-                        &collect_fault_rejection_messages(&Timeline::from_history(history))
+                        &collect_fault_rejection_messages(history.timeline())
                     )
                 )
             }

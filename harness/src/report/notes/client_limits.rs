@@ -7,7 +7,7 @@ use squall_checker::history::parts::skipped_workloads;
 use squall_checker::note::{Excuse, Note};
 
 use crate::parse::duration::format_time_ms;
-use crate::plan::PLAN_FIELD;
+use crate::plan::recorded::RecordedPlan;
 use crate::report::formatting::{format_count, plural};
 use crate::report::rerun::cluster_file_settings;
 use crate::systems::UNKNOWN_ROWS;
@@ -73,8 +73,7 @@ pub(in crate::report) fn describe_skipped_workloads(history: &History) -> Option
 }
 
 fn timeout_hint(history: &History, timeline: &Timeline) -> Option<String> {
-    let plan = history.header.as_ref()?.extra.get(PLAN_FIELD)?;
-    let timeout_ms = plan["timing"]["operation_timeout_ms"].as_u64()?;
+    let timeout_ms = RecordedPlan::from_header(history.header.as_ref()?)?.operation_timeout_ms?;
     let first_fault_ns = timeline.injected().filter_map(InjectionRecord::began_ns).min();
     // An operation that had used up half of its time before the first fault was slow without it.
     let until_ns =

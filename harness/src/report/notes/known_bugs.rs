@@ -1,14 +1,12 @@
 //! Finds known bugs of the system under test that could explain a safety violation.
 
 use squall_checker::check::ViolationClass;
-use squall_checker::history::mark::HistoryHeader;
+use squall_checker::history::mark::{HistoryHeader, SystemIdentity};
 use squall_checker::verdict::Verdict;
 
-use crate::codec;
-use crate::plan::PLAN_FIELD;
+use crate::plan::recorded::RecordedPlan;
 use crate::report::Report;
 use crate::report::formatting::wrap_text;
-use crate::results::system_identity::SystemIdentity;
 use crate::systems::cluster_file::ClusterFile;
 use crate::systems::etcd;
 use crate::systems::known::{FailedRunSummary, KnownBug, KnownBugMatch, find_matching_known_bugs};
@@ -39,11 +37,9 @@ pub(in crate::report) fn matching_known_bugs(report: &Report) -> Vec<KnownBugMat
 /// Returns the known bugs listed in the run's cluster file, or else those of the template for the
 /// server that answered.
 fn known_bugs_of_tested_system(header: &HistoryHeader) -> Vec<KnownBug> {
-    let plan = header.extra.get(PLAN_FIELD);
-    let listed = plan.and_then(|plan| plan.pointer("/system/cluster-file/cluster/known"));
-    match listed {
-        Some(listed) => codec::from_value(listed).unwrap_or_default(),
-        None => {
+    match RecordedPlan::from_header(header).and_then(RecordedPlan::cluster_file) {
+        Some(file) if !file.cluster.known.is_empty() => file.cluster.known.clone(),
+        _ => {
             let version = SystemIdentity::from_header(header).version.unwrap_or_default();
             let template = match ["PostgreSQL", "MariaDB"].map(|it| version.contains(it)) {
                 [true, _] => include_str!("../../systems/templates/postgres.toml"),

@@ -13,8 +13,8 @@ use squall_checker::history::operation::{Operation, Outcome};
 use squall_checker::history::parts::SEATS;
 
 use crate::client::stays_on_its_node;
-use crate::codec;
-use crate::plan::{NodeBinding, PINNED_CLIENTS_FIELD, PLAN_FIELD};
+use crate::plan::recorded::RecordedPlan;
+use crate::plan::{NodeBinding, PINNED_CLIENTS_FIELD};
 
 /// The refusals that a healthy cluster would have given in one run.
 pub(crate) struct ExpectedRefusals<'a> {
@@ -31,19 +31,14 @@ impl<'a> ExpectedRefusals<'a> {
     pub(crate) fn new(history: &'a History, timeline: &Timeline) -> ExpectedRefusals<'a> {
         let field = |name: &str| history.header.as_ref()?.extra.get(name);
         let may_refuse = field(REPLICAS_REFUSE).is_some() && field(EVERY_NODE_SERVES).is_none();
-        let bind = field(PLAN_FIELD).filter(|_| may_refuse).and_then(|plan| plan.get("bind"));
+        let plan = history.header.as_ref().and_then(RecordedPlan::from_header);
+        let bind = if may_refuse { plan.and_then(|plan| plan.bind) } else { None };
         let workloads = WorkloadTable::from_history(history);
         let served = history.operations.iter().filter(|it| it.outcome == Outcome::Ok);
         let served = served
             .filter_map(|it| Some((history.node(it)?, workloads.object_access(it).is_write())));
         let (served, has_faults) = (served.collect(), timeline.injected().next().is_some());
-        ExpectedRefusals {
-            history,
-            workloads,
-            bind: bind.and_then(|bind| codec::from_value(bind).ok()),
-            served,
-            has_faults,
-        }
+        ExpectedRefusals { history, workloads, bind, served, has_faults }
     }
 
     /// Returns whether `operation` is such a refusal. Its client must be one that cannot leave its

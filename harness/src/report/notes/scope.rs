@@ -2,7 +2,6 @@
 
 use squall_checker::check::evidence::RunEvidence;
 use squall_checker::check::fault_effect::FaultEffect;
-use squall_checker::check::timeline::Timeline;
 use squall_checker::history::History;
 use squall_checker::history::mark::{HarnessEvent, LEFT_OUT};
 use squall_checker::history::operation::{OpFunction, Operation, Outcome};
@@ -110,7 +109,7 @@ pub(in crate::report) fn find_untested(
     }
     for kind in &claimed {
         let has_run = match kind.as_str() {
-            CONCURRENT_KILLS => had_concurrent_kills(&Timeline::from_history(history), n_nodes),
+            CONCURRENT_KILLS => had_concurrent_kills(history.timeline(), n_nodes),
             REMOVED_NODES => has_removed,
             "disk" => !lacks(DISK_FAULTS),
             kind => faults.iter().any(|it| it.bit && it.kind == kind),

@@ -6,8 +6,7 @@ use squall_checker::note::Note;
 use squall_checker::verdict::Verdict;
 use squall_nemeses::disk::DurabilityRules;
 
-use crate::codec;
-use crate::plan::PLAN_FIELD;
+use crate::plan::recorded::RecordedPlan;
 use crate::report::stats::FaultStats;
 
 /// The fault kinds that cut the power.
@@ -20,15 +19,18 @@ pub(in crate::report) fn note_for_verdict(
     faults: &[FaultStats],
     verdict: Verdict,
 ) -> Option<Note> {
-    let plan = header.filter(|_| verdict == Verdict::Invalid)?.extra.get(PLAN_FIELD)?;
-    let is_strict = |rules| codec::from_value(rules).ok() == Some(DurabilityRules::PosixStrict);
+    if verdict != Verdict::Invalid {
+        return None;
+    }
+    let plan = RecordedPlan::from_header(header?)?;
+    let is_strict = |rules| rules == Some(DurabilityRules::PosixStrict);
     // Squall's own stores are written for the strict rules.
-    let expects_ext4 = match plan["system"].get("cluster-file") {
-        Some(settings) => !is_strict(&settings["cluster"]["disk_rules"]),
-        None => plan["system"].get("etcd").is_some(),
+    let expects_ext4 = match plan.cluster_file() {
+        Some(file) => !is_strict(file.cluster.disk_rules),
+        None => plan.has_built_in_etcd(),
     };
     let cuts_power = |it: &FaultStats| it.skipped.is_none() && POWER_FAILURES.contains(&&*it.kind);
-    (is_strict(&plan["disk_rules"]) && expects_ext4 && faults.iter().any(cuts_power))
+    (is_strict(plan.disk_rules) && expects_ext4 && faults.iter().any(cuts_power))
         .then_some(Note::StrictDiskRules)
 }
 
@@ -39,7 +41,6 @@ mod tests {
     use squall_checker::history::History;
     use squall_checker::trace::NodeTraces;
 
-    use super::*;
     use crate::report::tests::fixture::RunFixture;
     use crate::report::{Report, WitnessLocation};
 
@@ -59,8 +60,10 @@ mod tests {
             if is_invalid {
                 run.add_stale_read("k3");
             }
-            let system = json!({ "cluster-file": { "cluster": { "disk_rules": declared } } });
-            run.header[PLAN_FIELD] = json!({ "system": system, "disk_rules": rules });
+            let cluster = json!({ "run": "store", "disk_rules": declared });
+            let file = json!({ "name": "store", "nodes": 3, "files": "/", "cluster": cluster });
+            let system = json!({ "cluster-file": file });
+            run.header["plan"] = json!({ "system": system, "disk_rules": rules });
             let history = History::read(run.to_jsonl().as_bytes()).unwrap();
             let traces = NodeTraces::default();
             let report = Report::from_history(&history, NodeTraceAvailability::AtHand(&traces));

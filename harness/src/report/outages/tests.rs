@@ -31,7 +31,7 @@ fn find_outages_after(header: Option<serde_json::Value>, rows: &[OutageTestOpera
     lines.sort_by_key(|(ms, _)| *ms);
     let text: Vec<String> = lines.iter().map(|(_, line)| line.to_string()).collect();
     let history = History::read(text.join("\n").as_bytes()).expect("a history");
-    Outages::from_history(&history, &Timeline::from_history(&history))
+    Outages::from_history(&history, history.timeline())
 }
 
 fn longest_outages_ms(rows: &[OutageTestOperation]) -> [Option<u64>; 2] {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufRead, BufReader};
 
-use serde_json::Value;
+use squall_checker::history::event::HistoryEvent;
 use squall_checker::history::operation::Outcome;
 use squall_checker::linearizability::WitnessRow;
 use squall_checker::seconds::seconds_with_digits;
@@ -78,22 +78,23 @@ fn written_values(report: &Report) -> Option<BTreeMap<String, (String, u64)>> {
     // The amounts of a counter or a bank are not unique.
     let is_counter = report.objects.model.contains("counter");
     let mut values = BTreeMap::new();
-    for event in history.lines().filter_map(|line| codec::from_json::<Value>(line).ok()) {
-        let (key, value) = (&event["key"], &event["value"]);
-        let writes = match event["f"].as_str().unwrap_or_default() {
+    for event in history.lines().filter_map(|line| codec::from_json::<HistoryEvent>(line).ok()) {
+        let key = event.key.as_deref();
+        let value = &event.value;
+        let writes = match event.f.as_str() {
             "add" if !is_counter => vec![(key, value)],
             "write" | "enqueue" | "append" => vec![(key, value)],
             "cas" => vec![(key, &value[1])],
             "txn" => {
                 let steps = value.as_array().into_iter().flatten().filter(|it| it[0] != "r");
-                steps.map(|step| (&step[1], &step[2])).collect()
+                steps.map(|step| (step[1].as_str(), &step[2])).collect()
             }
             _ => Vec::new(),
         };
         for (key, value) in writes.into_iter().filter(|it| it.1.is_u64()) {
-            let time_ns = event["time"].as_u64().filter(|_| !earlier.contains(&&value.to_string()));
-            let key = key.as_str().unwrap_or_default().to_owned();
-            values.entry(value.to_string()).or_insert((key, time_ns.unwrap_or(0)));
+            let time_ns = if earlier.contains(&&value.to_string()) { 0 } else { event.time };
+            let key = key.unwrap_or_default().to_owned();
+            values.entry(value.to_string()).or_insert((key, time_ns));
         }
     }
     Some(values).filter(|it| !it.is_empty())

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufRead, BufReader};
 
-use serde_json::Value;
 use squall_checker::history::History;
+use squall_checker::history::event::HistoryEvent;
 use squall_checker::history::operation::Operation;
 use squall_checker::seconds::seconds;
 
@@ -35,12 +35,12 @@ pub(super) fn quote(
     let last = operations.last()?;
 
     let event = read_completion(run_dir, last)?;
-    let message = event["error"]["message"].as_str()?;
+    let message = event.error_message()?;
 
     // The error may be older than the outage, and than the faults.
     let alike = history.operations.iter().filter(|it| history.error_kind(it) == Some(kind));
     let first = read_completion(run_dir, alike.min_by_key(|it| it.complete_line())?)?;
-    let (since, first_seen) = (seconds(since_ns), seconds(first["time"].as_u64()?));
+    let (since, first_seen) = (seconds(since_ns), seconds(first.time));
     let count = plural(operations.len() as u64, "request");
     let title = logs.quote(&format!(
         "{count} after {since} ended with `{kind}`, a kind of error first seen at {first_seen}; the last one"
@@ -50,7 +50,7 @@ pub(super) fn quote(
 }
 
 /// Only the file has the message and the time of an unknown outcome.
-fn read_completion(run_dir: &RunDirectory, operation: &Operation) -> Option<Value> {
+fn read_completion(run_dir: &RunDirectory, operation: &Operation) -> Option<HistoryEvent> {
     let index = usize::try_from(operation.complete_line()?).ok()?.checked_sub(1)?;
     let line = BufReader::new(File::open(run_dir.history()).ok()?).lines().nth(index)?.ok()?;
     codec::from_json(&line).ok()

@@ -17,7 +17,6 @@ use std::path::PathBuf;
 use maud::{Markup, html};
 use squall_checker::check::evidence::WorkloadTable;
 use squall_checker::check::serving::SERVING_RULE;
-use squall_checker::check::timeline::Timeline;
 use squall_checker::escape::printable;
 use squall_checker::history::History;
 use squall_checker::seconds::seconds;
@@ -142,7 +141,7 @@ impl RunLogs {
 
 /// Returns since when the store has not recovered, and what happened then.
 fn find_lasting_outage(history: &History, report: &Report) -> Option<(u64, &'static str)> {
-    let healed_ns = Timeline::from_history(history).phase_began_ns("recovery")?;
+    let healed_ns = history.timeline().phase_began_ns("recovery")?;
     let (workloads, answers) = (WorkloadTable::from_history(history), AnswerRule::new(history));
     let kinds = [(true, "the last successful write"), (false, "the last successful read")];
     let outage = kinds.into_iter().find_map(|(is_write, last)| {

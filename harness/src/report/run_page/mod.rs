@@ -11,6 +11,7 @@ mod tests;
 use std::path::Path;
 
 use maud::{Markup, html};
+use squall_checker::history::mark::SystemIdentity;
 use squall_checker::verdict::Verdict;
 
 use super::axis::{AxisSources, TimeAxis};
@@ -22,7 +23,6 @@ use super::summary::ReportSummary;
 use super::{HtmlReportInputs, Report, account, known_bugs, losses, spacetime, stats_text, text};
 use crate::report::roles::report_timeline;
 use crate::results::RenderedReport;
-use crate::results::system_identity::SystemIdentity;
 
 /// JavaScript for the interactive time-axis chart.
 const SCRIPT: &str = include_str!("../assets/axis.js");

@@ -6,13 +6,13 @@ use std::fs;
 use std::path::Path;
 
 use serde_json::Value;
+use squall_checker::history::mark::SystemIdentity;
 use squall_checker::verdict::Verdict;
 
 use super::runs::{RunIndexEntry, empty_list_entry};
 use crate::codec;
 use crate::report::RunListEntry;
 use crate::report::formatting::{COLUMNS, truncate_chars};
-use crate::results::system_identity::SystemIdentity;
 
 /// A kind of job that consists of many runs, such as a fuzzing campaign, and the names of its
 /// output files.

@@ -7,8 +7,7 @@ use squall_checker::history::mark::HistoryHeader;
 use squall_checker::history::operation::OpFunction;
 use squall_checker::verdict::Verdict;
 
-use crate::codec;
-use crate::plan::PLAN_FIELD;
+use crate::plan::recorded::RecordedPlan;
 use crate::report::cause::ViolationDiagnosis;
 use crate::report::stats::FaultStats;
 use crate::report::witness::files::decisive_transactions;
@@ -49,7 +48,7 @@ struct ObservedAnomaly {
 
 /// Returns the system that a history records in its header.
 pub(in crate::report) fn recorded_system(header: &HistoryHeader) -> Option<SystemPlan> {
-    codec::from_value(header.extra.get(PLAN_FIELD)?.get("system")?).ok()
+    RecordedPlan::from_header(header)?.system.clone()
 }
 
 /// Returns the setting that allows the violation in `result`, if the store is known to have one.

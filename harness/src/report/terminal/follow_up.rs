@@ -4,8 +4,8 @@
 use std::fs;
 use std::path::Path;
 
-use serde_json::Value;
 use squall_checker::check::drivers::is_command_rule;
+use squall_checker::history::event::{EventType, HistoryEvent};
 use squall_checker::verdict::Verdict;
 use squall_workloads::MISMATCH;
 
@@ -179,7 +179,7 @@ impl<'a> FollowUpCommands<'a> {
 fn has_failed_write(report: &Report) -> bool {
     let lines = report.judgement.witness.as_ref().map(|witness| witness.history_lines());
     let lines = String::from_utf8_lossy(lines.as_deref().unwrap_or_default()).into_owned();
-    lines.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok()).any(|event| {
-        event["type"] == "fail" && event["f"] != "read" && event["error"]["kind"] != MISMATCH
+    lines.lines().filter_map(|line| serde_json::from_str::<HistoryEvent>(line).ok()).any(|event| {
+        event.kind == EventType::Fail && event.f != "read" && event.error_kind() != Some(MISMATCH)
     })
 }

@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 
 use squall_checker::history::mark::HistoryHeader;
 
-use crate::codec;
 use crate::command_line::{SquallCommand, TypedArguments};
-use crate::plan::{PLAN_FIELD, RunPlan};
+use crate::plan::RunPlan;
+use crate::plan::recorded::RecordedPlan;
 use crate::results::RunDirectory;
 use crate::systems::SystemPlan;
 use crate::systems::cluster_file::ClusterFileSettings;
@@ -65,7 +65,7 @@ impl ClusterFileRun {
 pub(in crate::report) fn cluster_file_settings(
     header: &HistoryHeader,
 ) -> Option<ClusterFileSettings> {
-    codec::from_value(header.extra.get(PLAN_FIELD)?["system"].get("cluster-file")?).ok()
+    RecordedPlan::from_header(header)?.cluster_file().cloned()
 }
 
 /// Reconstructs the main options of a run that was given a plan, or that did not save its options.

@@ -8,7 +8,7 @@ use squall_checker::transactions::IsolationViolation;
 use squall_workloads::{SqlAnswer, SqlShape, SqlStatement};
 
 use crate::codec;
-use crate::plan::{PLAN_FIELD, RunPlan};
+use crate::plan::recorded::RecordedPlan;
 use crate::report::formatting::escape_text;
 use crate::server_url::WireProtocol;
 use crate::systems::{RowStatements, SystemPlan};
@@ -40,11 +40,10 @@ pub(in crate::report) fn sql_script(
     violation: &IsolationViolation,
 ) -> Option<String> {
     violation.is_sql().then_some(())?;
-    let settings = header.and_then(|header| header.extra.get(PLAN_FIELD));
-    let plan = settings.and_then(|it| RunPlan::from_header_settings(it.clone()).ok());
+    let plan = header.and_then(RecordedPlan::from_header).and_then(|it| it.whole().ok());
     let standard = SqlShape::default();
-    let shape = plan.as_ref().and_then(|it| it.workload.sql_shape()).unwrap_or(&standard);
-    let cluster = plan.as_ref().and_then(|plan| match &plan.system {
+    let shape = plan.and_then(|it| it.workload.sql_shape()).unwrap_or(&standard);
+    let cluster = plan.and_then(|plan| match &plan.system {
         SystemPlan::ClusterFile(file) => Some(&file.cluster),
         _ => None,
     });

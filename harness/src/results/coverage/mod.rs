@@ -21,7 +21,6 @@ use std::io::BufReader;
 
 use serde::{Deserialize, Serialize};
 use squall_checker::check::assertions::AssertionOutcome;
-use squall_checker::check::timeline::Timeline;
 use squall_checker::history::History;
 use squall_checker::history::parts::skipped_workloads;
 use squall_node::sim::SimTraceLog;
@@ -102,14 +101,14 @@ impl RunCoverage {
                 events.extend(events::parse_trace(number, BufReader::new(file), origin_ns));
             }
         }
-        let pairs = RunFaultLog::new(&Timeline::from_history(history), None).overlapping_pairs();
+        let pairs = RunFaultLog::new(history.timeline(), None).overlapping_pairs();
         let mut coverage = compute_coverage(history, &nodes, events, violation_ns);
         let assertions = AssertionOutcome::from_history(history);
         let reached = assertions.iter().filter(|it| it.is_coverage_goal() && it.satisfied);
         coverage.sights.extend(reached.map(|it| format!("{} {}", it.kind, it.message)));
         let skipped_workloads =
             skipped_workloads(history).into_iter().map(|it| it.workload).collect();
-        let crash_notes = exit_notes(history, &Timeline::from_history(history));
+        let crash_notes = exit_notes(history, history.timeline());
         RunCoverage { pairs, crash_notes, skipped_workloads, assertions, ..coverage }
     }
 }
@@ -120,8 +119,8 @@ fn compute_coverage(
     mut events: Vec<TimedCoverageEvent>,
     violation_ns: Option<(u64, u64)>,
 ) -> RunCoverage {
-    let timeline = Timeline::from_history(history);
-    let faults = RunFaultLog::new(&timeline, violation_ns);
+    let timeline = history.timeline();
+    let faults = RunFaultLog::new(timeline, violation_ns);
     for exit in &timeline.exits {
         if let Some(node) = nodes.iter().position(|name| **name == *exit.node) {
             events.push(TimedCoverageEvent {
@@ -134,7 +133,7 @@ fn compute_coverage(
     // The sort is stable, so events with equal times stay in node order.
     events.sort_by_key(|timed| timed.at_ns);
     let mut coverage =
-        RunCoverage { faults: count_effective_faults(&timeline), ..RunCoverage::default() };
+        RunCoverage { faults: count_effective_faults(timeline), ..RunCoverage::default() };
     if events.iter().any(|timed| matches!(timed.event, CoverageEvent::Role { .. })) {
         raft::record_state_coverage(&events, nodes, &faults, &mut coverage);
     } else {

@@ -32,7 +32,7 @@ fn faults_lead_to_states_that_fault_free_runs_do_not_reach() {
 fn a_violations_context_has_the_active_faults_or_the_most_recent_one() {
     let report =
         run_simulation("raft --seed 7 --time 9s --faults pause --fault-every 3s --fault-for 1s");
-    let timeline = Timeline::from_history(&report.history);
+    let timeline = report.history.timeline();
     let pauses: Vec<_> = timeline.injected().filter(|fault| fault.bit == Some(true)).collect();
     let (first, second) = (pauses[0], pauses[1]);
     let context_at = |at_ns| {

@@ -4,10 +4,10 @@ use squall_checker::check::{
     CheckOptions, NodeTraceAvailability, ViolationClass, check_interpretations,
 };
 use squall_checker::formats::{ReadOptions, read_interpretations};
+use squall_checker::history::mark::SystemIdentity;
 use squall_checker::verdict::Verdict;
 
 use super::{FailedRunSummary, KnownBug, find_matching_known_bugs};
-use crate::results::system_identity::SystemIdentity;
 use crate::systems::cluster_file::ClusterFile;
 
 const DUPLICATE: &str = "etcd-io/etcd#15271";

@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde::Serialize;
-use squall_checker::check::timeline::Timeline;
 use squall_checker::history::History;
 use squall_checker::sorting::LightSort as _;
 use squall_checker::verdict::Verdict;
@@ -72,7 +71,8 @@ fn read_history(out: &Path) -> Option<History> {
 /// Returns the time in which at least one fault was active. A fault counts from when it was applied
 /// until its heal began, and not at all if a probe showed that it had no effect.
 fn fault_time(history: &History) -> Duration {
-    let mut intervals: Vec<(u64, u64)> = Timeline::from_history(history)
+    let mut intervals: Vec<(u64, u64)> = history
+        .timeline()
         .injected()
         .filter(|fault| fault.bit != Some(false))
         .filter_map(|fault| fault.applied_ns.zip(fault.heal_asked_ns.or(fault.healed_ns)))

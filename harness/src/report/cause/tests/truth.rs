@@ -26,7 +26,7 @@ fn check(text: &str, model: Option<&str>) -> (Report, String) {
         Report::from_file(&file, NodeTraceAvailability::Missing, (&options, None), sections);
     let inputs =
         HtmlReportInputs { history: &file.main.history, traces: None, folder: None, named: "h" };
-    let timeline = squall_checker::check::timeline::Timeline::from_history(inputs.history);
+    let timeline = inputs.history.timeline();
     let summary = crate::report::summary::ReportSummary::new(&report, &inputs, &timeline).to_json();
     let sentence = serde_json::from_str::<Value>(&summary).unwrap()["sentence"].to_string();
     (report, sentence)

@@ -1,30 +1,29 @@
 //! The name and the version of the system that a run tested.
 
 use serde::{Deserialize, Serialize};
-use squall_checker::history::mark::HistoryHeader;
 
-use crate::codec;
+use super::HistoryHeader;
 
-/// The field of a history's header.
-pub(crate) const IDENTITY_FIELD: &str = "identity";
-
+/// The system that a run tested.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct SystemIdentity {
-    pub(crate) name: String,
+pub struct SystemIdentity {
+    /// The name of the system.
+    pub name: String,
     /// What the store says about itself. Built-in stores have Squall's version instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) version: Option<String>,
+    pub version: Option<String>,
 }
 
 impl SystemIdentity {
-    pub(crate) fn from_header(header: &HistoryHeader) -> SystemIdentity {
-        let recorded = header.extra.get(IDENTITY_FIELD).and_then(|it| codec::from_value(it).ok());
+    /// Returns the identity in `header`, or else the one that its description gives.
+    pub fn from_header(header: &HistoryHeader) -> SystemIdentity {
+        let recorded = header.identity.clone();
         recorded.unwrap_or_else(|| SystemIdentity::from_description(&header.system))
     }
 
     /// Reads a record that has only a description, such as `etcd 3.5.0, 3 nodes` or `store (Store 1.2)
     /// with sync=on, 3 nodes`.
-    pub(crate) fn from_description(description: &str) -> SystemIdentity {
+    pub fn from_description(description: &str) -> SystemIdentity {
         if let Some((name, rest)) = description.split_once(" (")
             && !name.contains(", ")
             && !name.contains(" with ")
