@@ -250,6 +250,8 @@ pub enum FindingDetail {
     Anomaly(String),
     /// Why an isolation level could not be decided.
     Undecided(String),
+    /// The model cannot interpret an operation.
+    UnsupportedOperation,
     /// No write was acknowledged after the last heal.
     NoLateWrites,
     /// A node did not become ready, and this was its last output or response.

@@ -3,6 +3,8 @@
 
 #[path = "tidy/commands.rs"]
 mod commands;
+#[path = "tidy/excuses.rs"]
+mod excuses;
 #[path = "tidy/imports.rs"]
 mod imports;
 #[path = "tidy/layers.rs"]

@@ -229,14 +229,18 @@ pub(super) fn undecided_objects_finding(
         format!("{} could not be checked: {reason}", report.name(history, object))
     };
     let mut undecided = report.objects_with_verdict(Verdict::Unknown);
-    let first = message(undecided.next()?);
+    let first = undecided.next()?;
+    let mut finding = RuleFinding::unknown(rule, message(first));
+    if first.cutoff().is_none() && history.doubts.is_empty() {
+        finding = finding.with_detail(FindingDetail::UnsupportedOperation);
+    }
     let mut evidence: Vec<String> =
         undecided.by_ref().take(UNDECIDED_SHOWN_MAX - 1).map(message).collect();
     let others = undecided.count();
     evidence.extend((others > 0).then(|| {
         format!("{others} more of the {} could not be checked", report.describe_object_count())
     }));
-    Some(RuleFinding::new(rule, Verdict::Unknown, first).with_evidence(evidence))
+    Some(finding.with_evidence(evidence))
 }
 
 /// Returns the finding for a history in which every object is valid, and otherwise `None`.

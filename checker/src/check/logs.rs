@@ -1,64 +1,31 @@
-//! Checks the node logs for forbidden messages and for two leaders in one term.
+//! Checks the node logs for forbidden messages .
 //!
 //! Only log patterns that the user configured are considered, so a store is held only to what it
 //! reports about itself.
 
-use std::collections::BTreeMap;
-
 use super::crash::node_never_became_ready;
 use super::ending;
-use super::roles::RecordedRole;
+
 use super::timeline::Timeline;
 use crate::escape::printable;
 use crate::finding::ViolationKind;
 use crate::finding::{RuleFinding, ViolationClass};
 use crate::history::History;
 use crate::history::mark::HarnessEvent;
-use crate::note::{Excuse, Note};
+
 use crate::seconds::seconds;
 
 /// Name of the rule that forbids certain log messages.
 pub const RULE: &str = "log";
-const LEADERS_RULE: &str = "leaders";
 
 /// Maximum length of a log line in a message, in characters. The evidence shows more.
 const LINE_CHARS_MAX: usize = 120;
 const EVIDENCE_CHARS_MAX: usize = 1_000;
 
-/// Maximum length of a replication group's name, in characters.
-const GROUP_CHARS_MAX: usize = 40;
+/// Maximum length of a node's name, in characters.
+const NAME_CHARS_MAX: usize = 40;
 
 const EVIDENCE_LINES_MAX: usize = 10;
-
-/// Returns a finding for each forbidden pattern that a log matched, and one for conflicting leaders.
-pub(super) fn check_logs(history: &History, timeline: &Timeline) -> Vec<RuleFinding> {
-    let forbidden = check_forbidden_messages(history, timeline);
-    let conflicts = find_leader_conflicts(history);
-    let deciding: Vec<&LoggedLeaderConflict> =
-        conflicts.iter().filter(|conflict| conflict.affects_verdict).collect();
-    let conflicts = deciding.first().map(|first| {
-        let evidence = deciding.iter().take(EVIDENCE_LINES_MAX).map(|conflict| conflict.describe());
-        let message = format!("{}, according to their logs", first.describe());
-        RuleFinding::violation(LEADERS_RULE, ViolationClass::Safety, message)
-            .with_evidence(evidence)
-    });
-    forbidden.into_iter().chain(conflicts).collect()
-}
-
-/// Returns a note if the logs show two leaders in one term, but the run is configured not to count
-/// that as a violation.
-pub(super) fn leader_conflict_note(history: &History) -> Option<Note> {
-    let conflicts = find_leader_conflicts(history);
-    let mut advisory = conflicts.iter().filter(|conflict| !conflict.affects_verdict);
-    let first = advisory.next()?;
-    let others = match advisory.count() {
-        0 => String::new(),
-        1 => " (and the same happened in 1 other term)".into(),
-        others => format!(" (and the same happened in {others} other terms)"),
-    };
-    let observation = format!("{}, according to their logs{others}", first.describe());
-    Some(Note::excused(observation, Excuse::LeadersDoNotDecide))
-}
 
 /// A line that matches a forbidden pattern.
 pub(super) struct ForbiddenLine {
@@ -75,7 +42,7 @@ impl ForbiddenLine {
         self.is_excused.then(|| {
             format!(
                 "{} logged a line of `log.never` at {}, which is no violation, as a fault allowed the node to exit: {}",
-                printable(&self.node, GROUP_CHARS_MAX),
+                printable(&self.node, NAME_CHARS_MAX),
                 seconds(self.at_ns),
                 printable(self.line.trim(), LINE_CHARS_MAX)
             )
@@ -115,7 +82,7 @@ pub(super) fn find_forbidden_lines(history: &History, timeline: &Timeline) -> Ve
 }
 
 /// Reports the forbidden messages that nodes logged, once for each pattern.
-fn check_forbidden_messages(history: &History, timeline: &Timeline) -> Vec<RuleFinding> {
+pub(super) fn check_logs(history: &History, timeline: &Timeline) -> Vec<RuleFinding> {
     let mut by_pattern: Vec<(String, Vec<_>)> = Vec::new();
     let counted = find_forbidden_lines(history, timeline).into_iter().filter(|it| !it.is_excused);
     for ForbiddenLine { node, at_ns, pattern, line, .. } in counted {
@@ -150,53 +117,4 @@ fn became_ready_between(timeline: &Timeline, node: &str, (from_ns, to_ns): (u64,
     timeline.readiness.iter().any(|readiness| {
         readiness.node == node && readiness.ok && (from_ns..to_ns).contains(&readiness.time_ns)
     })
-}
-
-/// Two nodes that led the same group in the same term.
-struct LoggedLeaderConflict {
-    group: Option<String>,
-    term: u64,
-    nodes: [(String, u64); 2],
-    affects_verdict: bool,
-}
-
-impl LoggedLeaderConflict {
-    fn describe(&self) -> String {
-        let [(one, one_ns), (other, other_ns)] = &self.nodes;
-        let group = self.group.as_ref();
-        let group = group.map(|group| format!(" of group {}", printable(group, GROUP_CHARS_MAX)));
-        format!(
-            "two nodes were leader{} in term {}: {one} at {} and {other} at {}",
-            group.unwrap_or_default(),
-            self.term,
-            seconds(*one_ns),
-            seconds(*other_ns)
-        )
-    }
-}
-
-/// Returns each term with two leaders, once. A node that repeats its claim, after a restart or
-/// because its log was rewritten, is not a conflict. Each role has its own terms.
-fn find_leader_conflicts(history: &History) -> Vec<LoggedLeaderConflict> {
-    let roles = history.header.as_ref().map(RecordedRole::from_header).unwrap_or_default();
-    let mut first: BTreeMap<_, (String, u64, bool)> = BTreeMap::new();
-    let mut found = Vec::new();
-    for mark in &history.marks {
-        let Some(HarnessEvent::LoggedLeader { node, group, term, decides }) = mark.driver_event()
-        else {
-            continue;
-        };
-        let at_ns = mark.event.time;
-        let role = roles.iter().position(|role| role.contains(&node));
-        let (before, before_ns, is_reported) = first
-            .entry((role, group.clone(), term))
-            .or_insert_with(|| (node.clone(), at_ns, false));
-        if *before == node || *is_reported {
-            continue;
-        }
-        *is_reported = true;
-        let nodes = [(before.clone(), *before_ns), (node, at_ns)];
-        found.push(LoggedLeaderConflict { group, term, nodes, affects_verdict: decides });
-    }
-    found
 }

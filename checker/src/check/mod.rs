@@ -34,6 +34,7 @@ mod key_value;
 
 mod ledger;
 mod linearizable;
+mod logged_leaders;
 mod logs;
 mod marks;
 mod mixed;

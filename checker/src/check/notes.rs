@@ -3,8 +3,8 @@
 use super::dropped_keys::DroppedKeys;
 use super::timeline::Timeline;
 use super::{
-    NodeTraceAvailability, assertions, crash, ending, fault_notes, guessed_outcomes, logs, mixed,
-    serving, traces, vacuity,
+    NodeTraceAvailability, assertions, crash, ending, fault_notes, guessed_outcomes,
+    logged_leaders, mixed, serving, traces, vacuity,
 };
 use crate::history::History;
 use crate::note::Note;
@@ -26,7 +26,7 @@ pub(super) fn collect_notes(
     notes.extend(fault_notes::outside_write_note(history));
     notes.extend(crash::crash_notes(history, timeline).into_values().map(Note::Exit));
     notes.extend(guessed_outcomes::response_notes(history));
-    notes.extend(logs::leader_conflict_note(history));
+    notes.extend(logged_leaders::leader_conflict_note(history));
     notes.extend(assertions::assertion_notes(history).into_iter().map(Note::AssertionCoverage));
     notes.extend(mixed::skipped_workload_notes(history));
     notes.extend(ignored_line_notes(history));

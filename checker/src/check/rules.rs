@@ -3,6 +3,7 @@
 
 use super::ending::OnlineViolationConfirmation;
 use super::evidence::RunEvidence;
+use super::logged_leaders;
 use super::timeline::Timeline;
 use super::{
     CheckResult, DROPPED_KEYS, NodeTraceAvailability, crash, drivers, ending, fault_notes, heal,
@@ -20,6 +21,7 @@ const RULES: &[fn(&History, &Timeline) -> Vec<RuleFinding>] = &[
     crash::check_crashes,
     drivers::check_drivers,
     logs::check_logs,
+    logged_leaders::check_logged_leaders,
     check_recovery,
     serving::check_nodes_serve,
     marks::check_for_unreadable_events,

@@ -3,6 +3,7 @@
 
 use super::CheckResult;
 use crate::escape::printable;
+use crate::finding::FindingDetail;
 use crate::finding::RuleFinding;
 use crate::formats::{FieldMapping, guess_function, is_known_function, is_transaction_control};
 use crate::history::History;
@@ -156,7 +157,9 @@ pub(super) fn unknown_functions_finding(
 /// Adds a hint about `--model-program` to each finding about an unsupported operation.
 pub(super) fn add_custom_model_hint(mut result: CheckResult) -> CheckResult {
     let findings = result.findings.iter_mut();
-    for finding in findings.filter(|finding| finding.message.contains("is not an operation of")) {
+    for finding in
+        findings.filter(|finding| finding.detail == Some(FindingDetail::UnsupportedOperation))
+    {
         finding.evidence.push(CUSTOM_MODEL_HINT.to_owned());
     }
     result

@@ -43,6 +43,7 @@ use self::coverage::FeedCoverage;
 use self::delivery::DeliveryLog;
 use self::missing::MissingEventCheck;
 use self::revisions::RevisionLog;
+use self::search::FeedSearchResult;
 use self::sequence::LastDeliveryTable;
 use crate::finding::ViolationKind;
 use crate::finding::{RuleFinding, ViolationClass};
@@ -147,27 +148,45 @@ pub(crate) fn check_feeds(
     if coverage.all_events_are_on_unused_keys() || ignores_prefix {
         violations.retain(|it| !matches!(it.rule, FeedRule::Unwatched | FeedRule::UnderWatchedKey));
     }
-    let mut n_unsearched = 0;
+    let mut searched = FeedSearchResult::default();
     // Liveness may turn out to be unknown, so the search still looks for a violation of safety.
     let is_decided = |violations: &FeedViolation| {
         !violations.rule.assumes_timely_delivery() || slowness_reason.is_none()
     };
     if !violations.iter().any(is_decided) && !coverage.all_events_are_on_unused_keys() {
-        let searched = search::search_feeds(&context, &logs, violations.is_empty());
-        violations.extend(searched.violation);
-        n_unsearched = searched.n_unsearched;
+        searched = search::search_feeds(&context, &logs, violations.is_empty());
+        violations.extend(searched.violation.take());
     }
     let mut findings = one_finding_per_rule(violations, slowness_reason);
     if findings.iter().all(|finding| finding.verdict != Verdict::Invalid) {
-        findings.extend(coverage.inconclusive_finding(&context));
+        let gave_up = || describe_unfinished_search(history, &searched);
+        findings.extend(coverage.inconclusive_finding(&context).or_else(gave_up));
     }
-    let covered = coverage.report_notes(&context, n_unsearched);
+    let covered = coverage.report_notes(&context, searched.n_unsearched);
     let mut notes = Vec::from_iter(covered.into_iter().map(Note::FeedCoverage));
     if ignores_prefix {
         let observation = "change feeds delivered keys outside their prefix";
         notes.push(Note::excused(observation, Excuse::PrefixNotDeclared));
     }
     FeedCheckResult { findings, notes }
+}
+
+/// Returns a finding if the search gave up on a file's events with repeated values, or without any.
+/// Squall's own workloads write each value once, so in a run this only limits the coverage.
+fn describe_unfinished_search(
+    history: &History,
+    searched: &FeedSearchResult,
+) -> Option<RuleFinding> {
+    if searched.n_undecided == 0 || history.is_recorded_by_squall() {
+        return None;
+    }
+    let message = format!(
+        "the change feeds could not be decided: {} could match several writes, and the history is \
+         too large to try every order",
+        explain::format_count(searched.n_undecided, "event")
+    );
+    let advice = "write each value once, and record the value of each event";
+    Some(RuleFinding::unknown(FEEDS, message).with_advice(advice))
 }
 
 /// Returns whether, in a run of Squall, the feeds that asked for a prefix got the other keys as a

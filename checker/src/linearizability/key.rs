@@ -1,6 +1,7 @@
 //! Checks one register key, choosing between the zones and frontier algorithms.
 
 use super::Options;
+use super::SearchCutoff;
 use super::budget::BudgetMeter;
 use super::certificate::Certificate;
 use super::effect::RegisterHistory;
@@ -21,7 +22,11 @@ pub(super) enum KeyVerdict {
     /// Linearizable. Holds the linearization if the check had to compute one.
     Valid(Option<Vec<u32>>),
     Invalid(Certificate),
-    Unknown(String),
+    Unknown {
+        reason: String,
+        /// Set if a search gave up.
+        cutoff: Option<SearchCutoff>,
+    },
 }
 
 /// Name that results give for the zones algorithm of Gibbons and Korach.
@@ -44,7 +49,7 @@ pub(super) fn check_register(
     );
     let zones = match zones {
         Ok(zones) => zones,
-        Err(reason) => return (ZONES, KeyVerdict::Unknown(reason)),
+        Err(reason) => return (ZONES, KeyVerdict::Unknown { reason, cutoff: None }),
     };
     // A conflict makes the order useless, but only invalid keys pay for computing both.
     let reads = reads.filter(|_| !zones.is_incomplete && !zones.failed_cas.is_empty());
@@ -119,7 +124,8 @@ fn search_whole_key(history: &History, indices: &[u32], meter: &BudgetMeter<'_>)
             )))
         }
         FrontierResult::Unknown(progress) => {
-            KeyVerdict::Unknown(explain_why_search_stopped(history, &register, &progress))
+            let reason = explain_why_search_stopped(history, &register, &progress);
+            KeyVerdict::Unknown { reason, cutoff: Some(progress.cutoff) }
         }
     }
 }

@@ -129,6 +129,8 @@ pub struct KeyResult {
     pub verdict: Verdict,
     /// Reason for an unknown verdict, in lower case, without a full stop.
     pub reason: Option<String>,
+    /// The limit at which the search gave up, if that is why the verdict is unknown.
+    pub cutoff: Option<SearchCutoff>,
     /// Proof of the violation, if the verdict is invalid.
     pub certificate: Option<Certificate>,
     /// For a violation, the time at which the last operation of its proof returned.
@@ -168,9 +170,13 @@ fn check_key(
 ) -> KeyResult {
     let history = registers.history();
     let (algorithm, outcome) = key::check_register(registers, op_indices, options);
+    let cutoff = match outcome {
+        KeyVerdict::Unknown { cutoff, .. } => cutoff,
+        _ => None,
+    };
     let (verdict, reason, certificate) = match outcome {
         KeyVerdict::Valid(_) => (Verdict::Valid, None, None),
-        KeyVerdict::Unknown(reason) => (Verdict::Unknown, Some(reason), None),
+        KeyVerdict::Unknown { reason, .. } => (Verdict::Unknown, Some(reason), None),
         KeyVerdict::Invalid(certificate) => (Verdict::Invalid, None, Some(certificate)),
     };
     let certain_ns =
@@ -181,6 +187,7 @@ fn check_key(
         algorithm,
         verdict,
         reason,
+        cutoff,
         certificate,
         certain_ns,
     };

@@ -5,9 +5,7 @@ use std::borrow::Cow;
 
 use super::general::{self, ModelResult, ModelVerdict};
 use super::scheduler::check_with_growing_budgets;
-use super::{
-    Budget, KeyResult, LinearizabilityWitness, Options, SearchCutoff, check_key, index_history,
-};
+use super::{KeyResult, LinearizabilityWitness, Options, SearchCutoff, check_key, index_history};
 use crate::escape::printable;
 use crate::history::operation::{KeyId, OpFunction, Operation, Outcome};
 use crate::history::{AmbiguousOperation, History};
@@ -76,9 +74,8 @@ fn check_registers(history: &History, options: &Options<'_>) -> Vec<ObjectResult
         check_key(&facts, *key, by_key.indices(*key), options)
     };
     let weight = |key: &Option<KeyId>| by_key.indices(*key).len() as u64;
-    let results =
-        check_with_growing_budgets(&keys, options, weight, check_one, exceeded_search_limit)
-            .into_iter();
+    let results = check_with_growing_budgets(&keys, options, weight, check_one, |it, _| it.cutoff)
+        .into_iter();
     let results = results.map(|result| match unsupported {
         Some(operation) if result.key.is_some() => mark_unknown(result, reason_for(operation)),
         _ => result,
@@ -89,19 +86,11 @@ fn check_registers(history: &History, options: &Options<'_>) -> Vec<ObjectResult
 /// Maximum characters of a function name quoted in an unknown verdict's reason.
 const FUNCTION_CHARS_MAX: usize = 40;
 
-/// Returns which limit of `budget` (search states or memory) stopped the search on this key, if any
-/// did.
-pub(super) fn exceeded_search_limit(result: &KeyResult, budget: &Budget) -> Option<SearchCutoff> {
-    let reason = result.reason.as_ref()?;
-    let limits =
-        [SearchCutoff::Configurations(budget.configurations), SearchCutoff::Bytes(budget.bytes)];
-    limits.into_iter().find(|cutoff| reason.starts_with(&cutoff.to_string()))
-}
-
 fn mark_unknown(result: KeyResult, reason: String) -> KeyResult {
     KeyResult {
         verdict: Verdict::Unknown,
         reason: Some(reason),
+        cutoff: None,
         certificate: None,
         certain_ns: None,
         ..result
@@ -138,6 +127,17 @@ pub fn first_object_violation(results: &[ObjectResult]) -> Option<&ObjectResult>
 }
 
 impl ObjectResult {
+    /// Returns the limit at which the search gave up, if it did.
+    pub(crate) fn cutoff(&self) -> Option<SearchCutoff> {
+        match self {
+            ObjectResult::Register(result) => result.cutoff,
+            ObjectResult::Other(result) => match &result.answer {
+                ModelVerdict::Unknown(search) => search.end,
+                _ => None,
+            },
+        }
+    }
+
     /// Changes a valid verdict to unknown if this object is affected by `ambiguous`, an operation
     /// that the file describes in a way that has two meanings. An invalid verdict is kept: the
     /// check treated the operation as indeterminate.

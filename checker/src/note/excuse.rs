@@ -56,6 +56,9 @@ pub enum Excuse {
 }
 
 impl ExcuseKind {
+    /// All kinds of excuse.
+    pub const ALL: &'static [ExcuseKind] = <ExcuseKind as strum::VariantArray>::VARIANTS;
+
     /// Returns which of the three reasons the excuse has.
     pub fn reason(self) -> ExcuseReason {
         match self {

@@ -83,7 +83,8 @@ async fn find_leader(system: &dyn System, members: &[Member]) -> Option<usize> {
 }
 
 /// Returns whether the checker counts `request` as a write. A dequeue counts as a read.
-fn is_write(request: &StoreRequest) -> bool {
+
+pub(super) fn is_write(request: &StoreRequest) -> bool {
     let is_dequeue = |step: &ClientMicroOp| {
         matches!(step, ClientMicroOp::Dequeue { .. } | ClientMicroOp::Drain { .. })
     };
@@ -131,7 +132,7 @@ impl StoreClient for NodeSelectingClient {
             let ended = self.current.perform(request, deadline).await;
             self.choice.record_outcome(&ended.0, true);
             self.activity.record_completion(&ended.0);
-            self.activity.replies.record_outcome(self.current.node(), &ended.0);
+            self.activity.replies.record_outcome(self.current.node(), request, &ended.0);
             if is_write(request) {
                 self.activity.record_write(self.current_operation.1, &ended.0);
                 if matches!(ended.0, ClientOutcome::Ok(_)) {

@@ -21,6 +21,8 @@ reset        A damaged log is discarded.
 retry-sync   A failed fsync is retried.
 amnesia      A node ignores its data when it starts.
 read-only    A node that has restarted refuses all writes.
+limp-F       A node but the first refuses the function F once it has restarted.
+replicas     Only the first node accepts writes, which is no flaw.
 
 Flaws that need none:
 drop         Some writes are acknowledged, and not applied.
@@ -321,7 +323,13 @@ class Server(socketserver.ThreadingTCPServer):
 
 class Handler(socketserver.StreamRequestHandler):
     def handle(self):
-        response = node.answer(json.loads(self.rfile.readline()))
+        request = json.loads(self.rfile.readline())
+        limps = f"limp-{request['f']}" in switches and node.has_restarted
+        is_replica = "replicas" in switches and request["f"] != "read"
+        if (limps or is_replica) and node.address != sys.argv[3].split(",")[0]:
+            response = {"failed": "not at this node"}
+        else:
+            response = node.answer(request)
         self.wfile.write(json.dumps(response).encode() + b"\n")
 
 

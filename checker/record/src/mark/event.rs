@@ -257,10 +257,9 @@ pub enum HarnessEvent {
         group: Option<String>,
         /// The term in which the node leads.
         term: u64,
-        /// Whether it is a violation if another node also logs that it leads this term. If false,
-        /// the report only mentions the conflict.
-        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-        decides: bool,
+        /// The cluster file's `leader_decides`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        decides: Option<bool>,
     },
     /// A node without a sandbox opened a file of the host for writing.
     OutsideWrite {

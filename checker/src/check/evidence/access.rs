@@ -159,12 +159,12 @@ impl<'a> WorkloadTable<'a> {
     }
 
     /// Returns the name and object kind of each workload.
-    pub(super) fn entries(&self) -> &[(String, ObjectKind)] {
+    pub(in crate::check) fn entries(&self) -> &[(String, ObjectKind)] {
         &self.entries
     }
 
     /// Returns the index of the operation's workload in [`WorkloadTable::entries`].
-    pub(super) fn workload_index(&self, operation: &Operation) -> usize {
+    pub(in crate::check) fn workload_index(&self, operation: &Operation) -> usize {
         self.parts
             .iter()
             .position(|part| part.is_run_by_process(operation.process, self.n_clients))

@@ -19,7 +19,7 @@ use crate::verdict::Verdict;
 const RULE: &str = "bank";
 
 /// Limit on the outcomes of indeterminate transfers that are enumerated. Each transfer can double
-/// their number. Accounts that exceed the limit are not checked.
+/// their number. An account that exceeds the limit makes the verdict unknown.
 const OUTCOMES_MAX: usize = 20_000;
 
 /// Most amounts of the workload are multiples of this, so the remainders of the balances depend on
@@ -33,6 +33,14 @@ struct TransferArgument {
     from: String,
     to: String,
     amount: i32,
+}
+
+/// The outcome of a search for the indeterminate transfers that took effect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum SubsetSearch {
+    Found,
+    Impossible,
+    GaveUp,
 }
 
 /// The transfers of a bank workload that Squall recorded.
@@ -96,8 +104,29 @@ impl TransferLedger {
         self.acknowledged.keys().map(String::as_str)
     }
 
+    /// Returns a finding if the balances could not be checked against the transfers.
+    pub(super) fn doubt(&self, history: &History) -> Option<RuleFinding> {
+        self.doubt_about_total(history).or_else(|| self.doubt_about_accounts(history))
+    }
+
+    /// Returns a finding if the search gave up on an account of the last read.
+    fn doubt_about_accounts(&self, history: &History) -> Option<RuleFinding> {
+        let (read, balances) = balance_reads(history).last()?;
+        let surplus = self.surplus(&balances)?;
+        let alone = surplus.chunks(1).find(|it| self.search(it) == SubsetSearch::GaveUp)?;
+        let message = format!(
+            "the final balance of account `{}` on line {} could not be checked: too many of the {} \
+             transfers with an unknown outcome could explain it",
+            alone[0].0,
+            read.invoke_line(),
+            self.unknown.len()
+        );
+        let advice = "use a shorter `--time`, or `--workload list-append`";
+        Some(RuleFinding::unknown(RULE, message).with_advice(advice))
+    }
+
     /// Returns a finding if the reads agree on an unexpected total, and none saw the opening one.
-    pub(super) fn doubt_about_total(&self, history: &History) -> Option<RuleFinding> {
+    fn doubt_about_total(&self, history: &History) -> Option<RuleFinding> {
         let (read, balances) = balance_reads(history).next().filter(|_| self.opening.is_none())?;
         let total = balances.values().fold(0, |sum: i64, it| sum.saturating_add(*it));
         let message = format!(
@@ -108,20 +137,25 @@ impl TransferLedger {
         (total != self.total).then(|| RuleFinding::new(RULE, Verdict::Unknown, message))
     }
 
-    /// Returns a message and evidence if the transfers cannot have led to the balances in `json`.
-    pub(super) fn contradiction(&self, json: &str) -> Option<(String, Vec<String>)> {
-        let balances: Balances = serde_json::from_str(json).ok()?;
+    /// Returns how much more each account has than the acknowledged transfers leave it.
+    fn surplus<'b>(&self, balances: &'b Balances) -> Option<Vec<(&'b str, i64)>> {
         // All accounts of the workload open with the same balance.
         let usual = self.total.checked_div(i64::try_from(balances.len()).ok()?)?;
         let expected = |account: &str| {
             let opening = self.opening.as_ref().and_then(|it| it.get(account)).unwrap_or(&usual);
             opening.saturating_add(*self.acknowledged.get(account).unwrap_or(&0))
         };
-        let surplus = Vec::from_iter(
-            balances.iter().map(|(it, balance)| (&**it, balance.saturating_sub(expected(it)))),
-        );
-        let alone = surplus.chunks(1).find(|it| !self.can_explain(it));
-        let wrong = alone.or_else(|| (!self.can_explain(&surplus)).then_some(&surplus))?;
+        let each =
+            balances.iter().map(|(it, balance)| (&**it, balance.saturating_sub(expected(it))));
+        Some(each.collect())
+    }
+
+    /// Returns a message and evidence if the transfers cannot have led to the balances in `json`.
+    pub(super) fn contradiction(&self, json: &str) -> Option<(String, Vec<String>)> {
+        let balances: Balances = serde_json::from_str(json).ok()?;
+        let surplus = self.surplus(&balances)?;
+        let mut candidates = surplus.chunks(1).chain([&surplus[..]]);
+        let wrong = candidates.find(|it| self.search(it) == SubsetSearch::Impossible)?;
         let message = match wrong {
             [(account, _)] => format!(
                 "the final balance of account `{account}` contradicts the acknowledged transfers"
@@ -147,14 +181,17 @@ impl TransferLedger {
         ))
     }
 
-    /// Returns whether some subset of the indeterminate transfers may add the `surplus` to its accounts.
-    fn can_explain(&self, surplus: &[(&str, i64)]) -> bool {
-        self.can_explain_reduced(surplus, |it| it.rem_euclid(AMOUNT_STEP))
-            && self.can_explain_reduced(surplus, |it| it)
+    /// Searches for a subset of the indeterminate transfers that adds the `surplus` to its accounts.
+    fn search(&self, surplus: &[(&str, i64)]) -> SubsetSearch {
+        match self.search_reduced(surplus, |it| it.rem_euclid(AMOUNT_STEP)) {
+            SubsetSearch::Impossible => SubsetSearch::Impossible,
+            _ => self.search_reduced(surplus, |it| it),
+        }
     }
 
-    /// Like [`TransferLedger::can_explain`], but compares only what `reduce` keeps of each sum.
-    fn can_explain_reduced(&self, surplus: &[(&str, i64)], reduce: fn(i64) -> i64) -> bool {
+    /// Like [`TransferLedger::search`], but compares only what `reduce` keeps of each sum.
+    fn search_reduced(&self, surplus: &[(&str, i64)], reduce: fn(i64) -> i64) -> SubsetSearch {
+        let explained = vec![0; surplus.len()];
         let effect = |transfer: &TransferArgument| {
             let sign = |account: &str| {
                 i64::from(account == transfer.to) - i64::from(account == transfer.from)
@@ -172,11 +209,14 @@ impl TransferLedger {
                 Vec::from_iter(rest.iter().zip(effect).map(|(a, b)| reduce(a.saturating_sub(*b))))
             });
             rests.extend(Vec::from_iter(applied));
+            if rests.contains(&explained) {
+                return SubsetSearch::Found;
+            }
             if rests.len() > OUTCOMES_MAX {
-                return true;
+                return SubsetSearch::GaveUp;
             }
         }
-        rests.contains(&vec![0; surplus.len()])
+        if rests.contains(&explained) { SubsetSearch::Found } else { SubsetSearch::Impossible }
     }
 }
 
@@ -202,5 +242,5 @@ pub(in crate::check) fn check_final_balances(
                 .with_evidence(line),
         )
     });
-    found.or_else(|| ledger.doubt_about_total(history))
+    found.or_else(|| ledger.doubt(history))
 }

@@ -187,9 +187,10 @@ pub(super) fn audit_final_state(
         if let FinalStateDuty::Commits(level) = duty {
             found = audit.check_commits(level, assumptions.dropped_keys);
         }
+        let is_undecided = checked.verdict == Verdict::Unknown;
         let has_loss = found.findings.iter().any(|it| it.verdict == Verdict::Invalid);
         match convergence::find_divergence(audit.history, &audit.keys) {
-            Some(diverged) if convergence::PROMISE.is_made(history) => {
+            Some(diverged) if convergence::PROMISE.is_made(history) || is_undecided => {
                 found.findings.push(diverged.into_finding(history, timeline));
             }
             Some(diverged) => {
@@ -210,10 +211,13 @@ pub(super) fn audit_final_state(
                         || it.workload != workload
                 });
             }
-            findings.extend(found.findings.into_iter().map(|it| match &workload {
+            let named = found.findings.into_iter().map(|it| match &workload {
                 Some(name) => it.in_workload(name),
                 None => it,
-            }));
+            });
+            // A replica that is stuck explains why the reads decide nothing.
+            let at = if is_undecided { 0 } else { findings.len() };
+            findings.splice(at..at, named);
         });
     }
     checked
@@ -270,7 +274,7 @@ impl<'a> WorkloadAudit<'a> {
             outcome.excused.extend(seen.map(|it| (it.message, excuse.clone())));
         }
         if let Some(ledger) = &self.ledger {
-            outcome.findings.extend(ledger.doubt_about_total(self.history));
+            outcome.findings.extend(ledger.doubt(self.history));
         }
         outcome
     }

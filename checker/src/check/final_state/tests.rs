@@ -15,6 +15,10 @@ type Row = (u64, u64, &'static str, &'static str, Value, &'static str);
 
 /// Builds a complete run whose final phase begins at 50 s, with a recovery bound of 20 s.
 fn run(fields: Value, rows: &[Row]) -> History {
+    run_with_events(fields, rows, &[])
+}
+
+fn run_with_events(fields: Value, rows: &[Row], events: &[(&str, Value)]) -> History {
     let mut header =
         json!({"squall_history": 1, "nodes": ["n1", "n2"], "recovery_bound_ms": 20_000});
     header.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
@@ -23,6 +27,7 @@ fn run(fields: Value, rows: &[Row]) -> History {
         info(50, "phase", json!({"name": "final"})),
         info(99, "end", json!({"reason": "complete"})),
     ];
+    lines.extend(events.iter().map(|(f, value)| info(98, f, value.clone())));
     for (process, (start, end, node, f, value, outcome)) in rows.iter().enumerate() {
         let mut asked = if *f == "read" { Value::Null } else { value.clone() };
         asked
@@ -77,13 +82,12 @@ fn a_commit_is_lost_only_if_every_node_lacks_it_for_the_bound_and_the_store_must
     let writes = [txn(1, "n1", json!([["append", "x", 1]]), "ok")];
     let (empty, full) = ([json!(null), json!([])], [json!([1]), json!(null)]);
     let lost = endings(&writes, [empty.clone(), empty.clone()], 72);
-    for level in ["si", "rr", "ser"] {
+    for level in ["rc", "prefix", "si", "rr", "ser"] {
         assert_eq!(violated(&check(json!({"promises": level}), &lost)), ["durability"], "{level}");
     }
     let hasty = endings(&writes, [empty.clone(), empty.clone()], 70);
     for (fields, rows) in [
-        (json!({"promises": "rc"}), &lost),
-        (json!({"promises": "prefix"}), &lost),
+        (json!({"promises": "rc", "durable": false}), &lost),
         (json!({"promises": "si", "durable": false}), &lost),
         (json!({"promises": "si"}), &hasty),
     ] {
@@ -108,6 +112,70 @@ fn a_commit_is_lost_only_if_every_node_lacks_it_for_the_bound_and_the_store_must
     let settled = endings(&writes, [full.clone(), full], 72);
     assert_eq!(violated(&check(promised.clone(), &settled)), [""; 0]);
     assert!(unsettled_keys(&run(promised, &settled), false).is_empty());
+}
+
+#[test]
+fn a_weak_level_excuses_only_a_commit_that_another_write_may_have_replaced() {
+    for (f, first) in [("append", json!([1])), ("w", json!(1))] {
+        let result_if_first_ends_at = |end: u64| {
+            let writes = [
+                (1, end, "n1", "txn", json!([[f, "x", 1]]), "ok"),
+                txn(5, "n1", json!([[f, "x", 2]]), "ok"),
+            ];
+            let values = [first.clone(), json!(null)];
+            check(json!({"promises": "rc"}), &endings(&writes, [values.clone(), values], 72))
+        };
+        assert_eq!(violated(&result_if_first_ends_at(2)), ["durability"], "{f}");
+        let replaced = result_if_first_ends_at(6);
+        assert_eq!(violated(&replaced), [""; 0], "{f}");
+        let is_excused =
+            |it: &Note| matches!(it, Note::Excused { excuse: Excuse::LostUpdatesAllowed(_), .. });
+        assert_eq!(replaced.notes.iter().any(is_excused), f == "append");
+    }
+}
+
+#[test]
+fn replicas_may_differ_for_ever_unless_they_promise_to_converge() {
+    let writes = [txn(1, "n1", json!([["append", "x", 1]]), "ok")];
+    let behind = endings(&writes, [[json!([1]), json!(null)], Default::default()], 72);
+    let result = check(json!({"promises": "si"}), &behind);
+    assert!(result.findings.iter().all(|it| it.rule != "convergence"), "{:?}", result.findings);
+    assert!(
+        matches!(
+            &result.notes[..],
+            [Note::Excused { excuse: Excuse::StaleReplicasAllowed, .. }, ..]
+        ),
+        "{:?}",
+        result.notes
+    );
+}
+
+#[test]
+fn an_account_on_which_the_search_gives_up_is_unknown() {
+    let bank_verdicts = |moved: i64| {
+        let transfers = (0..20).map(|bit| {
+            let transfer = json!({"from": "b", "to": "a", "amount": 2 << bit});
+            (1, 2, "n1", "transfer", transfer, "info")
+        });
+        let balances = json!({"a": 5_000_000 + moved, "b": 5_000_000 - moved});
+        let reads = [51, 72].map(|at| (at, at, "n1", "read", balances.clone(), "ok"));
+        let fields = json!({"workload": "bank", "total": 10_000_000, "promises": "si"});
+        let findings = check(fields, &Vec::from_iter(transfers.chain(reads))).findings;
+        Vec::from_iter(findings.iter().filter(|it| it.rule == "bank").map(|it| it.verdict))
+    };
+    assert_eq!(bank_verdicts(6), [Verdict::Valid]);
+    assert_eq!(bank_verdicts(7), [Verdict::Unknown, Verdict::Valid], "no subset is odd");
+}
+
+#[test]
+fn lost_commits_are_excused_after_an_eviction() {
+    let writes = [txn(1, "n1", json!([["append", "x", 1]]), "ok")];
+    let dropped = json!({"cause": "eviction", "keys": 1, "since_ns": 0});
+    let rows = endings(&writes, Default::default(), 72);
+    let history = run_with_events(json!({"promises": "si"}), &rows, &[("dropped-keys", dropped)]);
+    let result = check_history(&history, NodeTraceAvailability::Missing);
+    assert_eq!(violated(&result), [""; 0]);
+    assert!(matches!(result.notes[0], Note::Excused { excuse: Excuse::KeysDropped(_), .. }));
 }
 
 #[test]
@@ -162,10 +230,12 @@ fn a_register_lacks_a_commit_exactly_if_no_order_of_its_writes_ends_with_its_val
         let last = Some(rng.random_range(0..5))
             .filter(|it| writes.get(*it).is_some_and(|write| write.5 != "fail"));
         let values = [json!(last), json!(null)];
-        let result =
-            check(json!({"promises": "si"}), &endings(&writes, [values.clone(), values], 72));
-        let is_lost = violated(&result).contains(&"durability");
-        assert_eq!(is_lost, !can_end_with(&writes, last), "{writes:?} {last:?}");
+        let rows = endings(&writes, [values.clone(), values], 72);
+        let is_lost = !can_end_with(&writes, last);
+        for level in ["rc", "si"] {
+            let result = check(json!({"promises": level}), &rows);
+            assert_eq!(violated(&result).contains(&"durability"), is_lost, "{writes:?} {last:?}");
+        }
         n_lost += u32::from(is_lost);
     }
     assert!((100..300).contains(&n_lost), "{n_lost}");
@@ -317,7 +387,7 @@ fn a_checkpoint_has_lost_keys_exactly_if_it_would_be_an_invalid_final_state() {
             n_lossy += lost.len();
         }
     }
-    assert_eq!(n_lossy, 1);
+    assert_eq!(n_lossy, 2, "an absent key, at both levels");
 }
 
 #[test]

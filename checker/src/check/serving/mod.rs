@@ -5,12 +5,14 @@
 //! proves the outage ([`window`]). Otherwise the run is vacuous. Both findings have the rule
 //! [`SERVING_RULE`], by which campaigns recognise them.
 
+mod kinds;
 mod requests;
 mod window;
 mod writes;
 
 use serde_json::Value;
 
+use self::kinds::RequestsByKind;
 use self::requests::RequestToNode;
 pub use self::requests::{SERVICE_PROBE, WRITE_PROBE};
 use self::window::RecoveryWindow;
@@ -46,7 +48,11 @@ const ERROR_CHARS_MAX: usize = 200;
 pub(super) fn check_nodes_serve(history: &History, timeline: &Timeline) -> Vec<RuleFinding> {
     let Some(run) = ServiceHistory::new(history, timeline) else { return Vec::new() };
     let obliged = (0..run.nodes.len()).filter(|node| run.must_serve(*node));
-    let findings = obliged.filter_map(|node| run.violation(node).or_else(|| run.suspicion(node)));
+    let by_kind = RequestsByKind::new(&run);
+    let findings = obliged.filter_map(|node| {
+        let partial = || by_kind.as_ref()?.check_node(node);
+        run.violation(node).or_else(partial).or_else(|| run.suspicion(node))
+    });
     run.check_writes_resume().into_iter().chain(findings).collect()
 }
 
@@ -73,6 +79,8 @@ struct ServiceHistory<'a> {
     /// The nodes of the roles that serve clients.
     nodes: Vec<String>,
     requests: Vec<Vec<RequestToNode>>,
+    /// Earlier operations may have tried other nodes than the one that they name.
+    attributed_from_ns: u64,
     /// The start of the first fault or, in a run without faults, of the recovery phase.
     faults_ns: u64,
     recovery_ns: u64,
@@ -108,6 +116,7 @@ impl<'a> ServiceHistory<'a> {
             timeline,
             requests: requests::requests_by_node(history, &nodes, from_ns),
             nodes,
+            attributed_from_ns: from_ns,
             faults_ns: first_fault_ns.unwrap_or(recovery_ns),
             recovery_ns,
             final_ns,

@@ -24,6 +24,11 @@ pub(super) struct RequestToNode {
 }
 
 impl RequestToNode {
+    pub(super) fn probe(probe: &ServiceProbe, ended_ns: u64) -> RequestToNode {
+        let ServiceProbe { began_ns, reply, .. } = *probe;
+        RequestToNode { began_ns, ended_ns, reply, is_follower_refusal: false }
+    }
+
     pub(super) fn was_served(&self) -> bool {
         self.reply == ReplyClass::Served
     }
@@ -54,9 +59,8 @@ pub(super) fn requests_by_node(
     }
     // A probe that no node ever serves may be a request that the store does not support.
     if probes(history, SERVICE_PROBE).any(|(probe, _)| probe.reply == ReplyClass::Served) {
-        for (ServiceProbe { node, began_ns, reply, .. }, ended_ns) in probes(history, SERVICE_PROBE)
-        {
-            add(&node, RequestToNode { began_ns, ended_ns, reply, is_follower_refusal: false });
+        for (probe, ended_ns) in probes(history, SERVICE_PROBE) {
+            add(&probe.node, RequestToNode::probe(&probe, ended_ns));
         }
     }
     requests
@@ -71,7 +75,7 @@ pub(super) fn probes<'a>(
     events.filter_map(|event| Some((ServiceProbe::deserialize(&event.value).ok()?, event.time)))
 }
 
-fn from_operation(history: &History, operation: &Operation) -> RequestToNode {
+pub(super) fn from_operation(history: &History, operation: &Operation) -> RequestToNode {
     let kind = history.error_kind(operation);
     let reply = match operation.outcome {
         Outcome::Ok => ReplyClass::Served,

@@ -49,14 +49,8 @@ impl ServiceHistory<'_> {
             return None;
         }
         let was_asked = |node: usize| {
-            let own = probes.iter().filter(|it| it.0.node == self.nodes[node]).map(
-                |(probe, ended_ns)| RequestToNode {
-                    began_ns: probe.began_ns,
-                    ended_ns: *ended_ns,
-                    reply: probe.reply,
-                    is_follower_refusal: false,
-                },
-            );
+            let own = probes.iter().filter(|it| it.0.node == self.nodes[node]);
+            let own = own.map(|(probe, ended_ns)| RequestToNode::probe(probe, *ended_ns));
             self.must_serve(node)
                 && self.ready_ns(node) <= Some(window.end_ns())
                 && window.prove_outage(&Vec::from_iter(own), None).is_some()

@@ -18,7 +18,7 @@ fn log_leadership(
     time_ms: u64,
     (node, group, term): (&str, Option<&str>, u64),
 ) {
-    let value = json!({"node": node, "group": group, "term": term});
+    let value = json!({"node": node, "group": group, "term": term, "decides": false});
     run.add_harness_event("logged-leader", time_ms, value);
 }
 
@@ -53,7 +53,7 @@ fn a_line_that_no_node_may_log_is_invalid_with_node_time_and_line() {
 }
 
 #[test]
-fn two_leaders_in_one_term_are_noted_once_and_invalid_only_if_configured() {
+fn two_leaders_in_one_term_are_noted_once_if_the_file_allows_them() {
     let notes_for = |claims: &[(&str, Option<&str>, u64)]| {
         let run = valid_run_with(|run| {
             for (index, line) in claims.iter().enumerate() {
@@ -86,6 +86,30 @@ fn two_leaders_in_one_term_are_noted_once_and_invalid_only_if_configured() {
         Some(ViolationClass::Safety),
         "two nodes were leader in term 7: n1 at 1.100 s",
     );
+}
+
+#[test]
+fn two_leaders_in_one_term_are_invalid_unless_a_group_or_an_erased_vote_may_explain_them() {
+    let run_with = |group: Option<&str>, fault: &'static str| {
+        valid_run_with(|run| {
+            run.add_fault(
+                9,
+                fault,
+                &[(1_000, "applied"), (1_010, "probed"), (1_040, "heal-asked"), (1_050, "healed")],
+            );
+            for (node, time_ms) in [("n1", 1_100), ("n3", 1_200)] {
+                let value = json!({"node": node, "group": group, "term": 7});
+                run.add_harness_event("logged-leader", time_ms, value);
+            }
+        })
+    };
+    let safety = Some(ViolationClass::Safety);
+    assert_finding(&run_with(Some("a"), "kill"), Invalid, safety, "leader of group a in term 7");
+    assert_finding(&run_with(Some("a"), "wipe"), Unknown, None, "(wipe) may have erased a vote");
+    let ungrouped = run_with(None, "kill");
+    assert_finding(&ungrouped, Unknown, None, "may have led different groups");
+    let remedy = check_run(&ungrouped).findings[0].evidence.concat();
+    assert!(remedy.contains("`log.leader_decides = true`"), "{remedy}");
 }
 
 #[test]

@@ -73,9 +73,26 @@ fn each_workload_is_checked_by_its_own_model_and_named() {
 }
 
 #[test]
+fn an_anomaly_in_a_workload_that_the_file_does_not_mention_is_unknown() {
+    let parts = json!([
+        {"workload": "register", "seats": [[0, 1]]},
+        {"workload": "counter", "seats": [[1, 2]], "unpromised": true, "unlisted": true},
+        {"workload": "set", "seats": [[2, 3]]},
+    ]);
+    let header = json!({"squall_history": 1, "workload": "mixed", "seats": 3, "parts": parts});
+    let wrong = check_with_header(header.clone(), 2, &[5]);
+    assert_finding(&wrong, Unknown, "the cluster file has no promise for this workload");
+    let remedy = wrong.findings[0].evidence.last().unwrap();
+    assert!(remedy.contains(r#"`counter = "linearizable"`"#), "{remedy}");
+    assert_finding(&check_with_header(header, 1, &[5]), Valid, "3 workloads satisfy");
+}
+
+#[test]
 fn a_workload_without_a_guarantee_cannot_be_violated() {
     let counter = check_mixed(2, &[5], true);
-    assert_finding(&counter, Valid, "the store makes no guarantee for this workload");
+    assert_finding(&counter, Valid, "no guarantee was checked for counter");
+    assert!(counter.findings.iter().all(|it| !it.message.contains("not linearizable")));
+    assert!(counter.note_texts()[0].ends_with("the store promises nothing for this workload"));
     assert!(counter.witness.is_none());
     assert_finding(&check_mixed(2, &[], true), Invalid, "set: ");
 }

@@ -4,6 +4,7 @@
 mod drivers;
 mod dropped_keys;
 mod evidence;
+mod excuses;
 mod field_names;
 mod fixture;
 mod format_invariance;

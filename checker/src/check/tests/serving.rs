@@ -2,10 +2,12 @@
 
 use serde_json::{Value, json};
 
+use crate::check::CheckResult;
 use crate::check::evidence::WITHOUT_CLIENTS;
 use crate::check::serving::{NEED_NOT_SERVE, SERVICE_PROBE, SERVING_RULE};
 use crate::check::{NodeTraceAvailability, RuleFinding, ViolationClass, check_history};
 use crate::history::History;
+use crate::note::{Excuse, Note};
 use crate::verdict::Verdict;
 
 /// A run with a kill at 2 s, a recovery phase from 4 s to 25 s, and final reads. By default, it has
@@ -22,9 +24,42 @@ struct RestartStory {
     /// Further events, as `(second, f, value)`.
     events: Vec<(u64, &'static str, Value)>,
     is_healed: bool,
+    /// A second request that each node gets beside each read.
+    other: Option<OtherRequest>,
+}
+
+#[derive(Debug, Clone)]
+struct OtherRequest {
+    f: &'static str,
+    value: Value,
+    before: [&'static str; 3],
+    after: [&'static str; 3],
+}
+
+/// Returns the lines of an operation that fails with the error `kind`, unless that is empty. Each
+/// function has a key of its own.
+fn request(second: u64, process: u64, f: &str, value: Value, kind: &str) -> [Value; 2] {
+    let time = second * 1_000_000_000 + 1;
+    let invocation = json!({
+        "time": time, "type": "invoke", "process": process, "f": f, "key": f, "value": value,
+        "node": format!("n{}", (process - 1) % 3 + 1),
+    });
+    let mut completion = invocation.clone();
+    completion["time"] = json!(time + 1_000_000);
+    completion["type"] = json!(if kind.is_empty() { "ok" } else { "fail" });
+    if !kind.is_empty() {
+        completion["error"] = json!({"kind": kind});
+    }
+    [invocation, completion]
 }
 
 impl RestartStory {
+    /// Every node serves reads throughout, and writes as `before` and `after` say.
+    fn with_writes(before: [&'static str; 3], after: [&'static str; 3]) -> RestartStory {
+        let other = Some(OtherRequest { f: "write", value: json!(1), before, after });
+        RestartStory { after: [""; 3], other, ..RestartStory::new() }
+    }
+
     fn new() -> RestartStory {
         RestartStory {
             header: json!({"every_node_serves": true, "recovery_bound_ms": 20_000}),
@@ -33,6 +68,7 @@ impl RestartStory {
             unasked: 0..0,
             events: Vec::new(),
             is_healed: true,
+            other: None,
         }
     }
 
@@ -70,19 +106,12 @@ impl RestartStory {
                 if process == 2 && self.unasked.contains(&second) {
                     continue;
                 }
-                let time = second * 1_000_000_000 + 1;
-                let mut line = json!({
-                    "time": time, "type": "invoke", "process": process, "f": "read", "key": "k",
-                    "node": format!("n{process}"),
-                });
-                lines.push(line.clone());
-                line["time"] = json!(time + 1_000_000);
-                line["type"] = json!(if kind.is_empty() { "ok" } else { "fail" });
-                line["value"] = Value::Null;
-                if !kind.is_empty() {
-                    line["error"] = json!({"kind": kind});
+                lines.extend(request(second, process, "read", Value::Null, kind));
+                if let Some(other) = &self.other {
+                    let kinds = if second == 1 { other.before } else { other.after };
+                    let kind = kinds[process as usize - 1];
+                    lines.extend(request(second, process + 3, other.f, other.value.clone(), kind));
                 }
-                lines.push(line);
             }
         }
         lines.sort_by_key(|line| line["time"].as_u64());
@@ -90,6 +119,10 @@ impl RestartStory {
     }
 
     fn findings(&self, lines: impl IntoIterator<Item = Value>) -> Vec<RuleFinding> {
+        self.check(lines).findings
+    }
+
+    fn check(&self, lines: impl IntoIterator<Item = Value>) -> CheckResult {
         let fields = self.header.to_string();
         let mut text = format!(r#"{{"squall_history":1,"nodes":["n1","n2","n3"],{}"#, &fields[1..]);
         for (index, mut line) in lines.into_iter().enumerate() {
@@ -97,7 +130,7 @@ impl RestartStory {
             text += &format!("\n{line}");
         }
         let history = History::read((text + "\n").as_bytes()).expect("a well-formed history");
-        check_history(&history, NodeTraceAvailability::Missing).findings
+        check_history(&history, NodeTraceAvailability::Missing)
     }
 
     /// Returns the finding about n2, if there is one.
@@ -127,6 +160,32 @@ fn a_violation_names_the_node_the_time_and_the_fault() {
         "node n2 stopped serving clients after 1.001 s; the last fault on n2 was fault 7 (`kill`) \
          at 2.000 s"
     );
+}
+
+#[test]
+fn a_node_must_serve_each_kind_of_request_again() {
+    let read_only = RestartStory::with_writes([""; 3], ["", "refused", ""]);
+    let finding = read_only.finding().unwrap();
+    assert_eq!(finding.verdict, Verdict::Invalid);
+    assert!(finding.message.starts_with("node n2 stopped serving writes after 1.001 s"));
+
+    let write_only =
+        RestartStory { after: ["", "timeout", ""], ..RestartStory::with_writes([""; 3], [""; 3]) };
+    let finding = write_only.finding().unwrap();
+    assert_eq!(finding.verdict, Verdict::Invalid);
+    assert!(finding.message.contains("stopped serving `read` requests"), "{}", finding.message);
+
+    assert_eq!(RestartStory { unasked: 8..14, ..read_only }.verdict(), Some(Verdict::Unknown));
+    assert_eq!(RestartStory::with_writes([""; 3], [""; 3]).verdict(), None);
+}
+
+#[test]
+fn a_kind_that_some_node_refused_before_the_faults_may_be_refused_afterwards() {
+    let failover =
+        RestartStory::with_writes(["refused", "", "refused"], ["", "refused", "refused"]);
+    assert_eq!(failover.verdict(), None);
+    let never_asked = RestartStory::with_writes(["client", "", ""], ["", "refused", ""]);
+    assert_eq!(never_asked.verdict(), None, "n1 may be a replica");
 }
 
 #[test]
@@ -182,6 +241,20 @@ fn refusals_violate_liveness_unless_a_node_refused_before_the_faults() {
 }
 
 #[test]
+fn a_node_that_only_refused_before_the_faults_excuses_later_refusals_in_a_note() {
+    let story = RestartStory {
+        before: ["", "", "refused"],
+        after: ["", "refused", ""],
+        ..RestartStory::new()
+    };
+    let result = story.check(story.lines());
+    assert!(result.findings.iter().all(|it| it.rule != SERVING_RULE), "{:?}", result.findings);
+    let is_excuse =
+        |it: &Note| matches!(it, Note::Excused { excuse: Excuse::RefusedBeforeFaults, .. });
+    assert!(result.notes.iter().any(is_excuse), "{:?}", result.notes);
+}
+
+#[test]
 fn the_declaration_is_proposed_only_if_every_node_served() {
     let mut run = RestartStory::undeclared();
     let finding = run.finding().unwrap();
@@ -231,15 +304,16 @@ fn finding_on_writes(changes: &[fn(&mut RestartStory)]) -> Option<RuleFinding> {
 #[test]
 fn a_store_that_accepts_no_writes_again_is_invalid_only_with_the_promise_and_the_whole_proof() {
     assert_eq!(verdict_on_writes(&[]), Some(Verdict::Invalid));
-    let doubts: [fn(&mut RestartStory); 7] = [
+    let doubts: [fn(&mut RestartStory); 6] = [
         |run| run.header["accepts_writes_again"] = false.into(),
         |run| run.header[crate::history::mark::OUTSIDE_THE_FAULT_MODEL] = json!(["kill"]),
         |run| run.events.retain(|it| it.0 > 1),
         |run| run.events.retain(|it| it.2["node"] != "n3" || !(10..17).contains(&it.0)),
         |run| run.events.retain(|it| it.0 < 24),
-        |run| run.events.push((1, "stall", json!({"worst_ms": 200}))),
         |run| run.events.push((4, NEED_NOT_SERVE, json!(["n2"]))),
     ];
+    let stall = |run: &mut RestartStory| run.events.push((1, "stall", json!({"worst_ms": 200})));
+    assert_eq!(verdict_on_writes(&[stall]), Some(Verdict::Unknown));
     for (index, doubt) in doubts.into_iter().enumerate() {
         assert_eq!(verdict_on_writes(&[doubt]), Some(Verdict::Vacuous), "{index}");
     }

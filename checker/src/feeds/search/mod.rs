@@ -22,9 +22,9 @@ use self::orders::{SolverOutcome, SolverSettings, solve};
 use self::problem::{FeedSearchInput, FeedSearchProblem, SIZE_MAX};
 use super::context::FeedContext;
 use super::delivery::DeliveryLog;
-use super::writes::CandidateWrites;
+use super::writes::{CandidateWrites, ClientWrite};
 use super::{FeedRule, FeedViolation, explain};
-use crate::history::feeds::FeedPayload;
+use crate::history::feeds::{FeedPayload, FeedValue};
 
 /// Step budget for searching a whole history, which takes a few tenths of a second.
 const HISTORY_STEPS_MAX: u64 = 30_000_000;
@@ -36,11 +36,35 @@ const ALL_KEYS_STEPS_MAX: u64 = 5_000_000;
 /// Maximum number of events, and separately of operations, listed as evidence.
 const EVIDENCE_LINES_MAX: usize = 12;
 
+#[derive(Default)]
 pub(super) struct FeedSearchResult {
     pub(super) violation: Option<FeedViolation>,
     /// Number of events left unchecked because the search skipped them or gave up. Only events that
     /// match more than one write are counted.
     pub(super) n_unsearched: usize,
+    /// Those of them that are not deletes. The unique values around a delete pin it down.
+    pub(super) n_undecided: usize,
+}
+
+impl FeedSearchResult {
+    fn finished(violation: Option<FeedViolation>) -> FeedSearchResult {
+        FeedSearchResult { violation, ..FeedSearchResult::default() }
+    }
+
+    fn unfinished(by_key: &BTreeMap<u32, AmbiguousEvents>) -> FeedSearchResult {
+        FeedSearchResult {
+            violation: None,
+            n_unsearched: by_key.values().map(|it| it.n_deletes + it.n_others).sum(),
+            n_undecided: by_key.values().map(|it| it.n_others).sum(),
+        }
+    }
+}
+
+/// The events of one key that match several writes.
+#[derive(Default)]
+struct AmbiguousEvents {
+    n_deletes: usize,
+    n_others: usize,
 }
 
 /// Searches for an order of the operations that would produce the events of all change feeds.
@@ -57,7 +81,7 @@ pub(super) fn search_feeds(
     let mut search =
         FeedSearchDriver { context, logs, checks_liveness, steps_left: HISTORY_STEPS_MAX };
     if context.has_retries {
-        return FeedSearchResult { violation: None, n_unsearched: ambiguous.values().sum() };
+        return FeedSearchResult::unfinished(&ambiguous);
     }
     if context.table.writes.len() <= SIZE_MAX {
         let mut whole = FeedSearchInput::default();
@@ -68,7 +92,7 @@ pub(super) fn search_feeds(
             whole.extend(selection);
         }
         if let Some(violation) = search.try_find_violation(whole, HISTORY_STEPS_MAX) {
-            return FeedSearchResult { violation, n_unsearched: 0 };
+            return FeedSearchResult::finished(violation);
         }
     }
     search.steps_left = ALL_KEYS_STEPS_MAX;
@@ -82,15 +106,45 @@ pub(super) fn search_feeds(
     for (key, selection) in keys {
         match search.try_find_violation(selection, KEY_STEPS_MAX) {
             Some(None) => drop(ambiguous.remove(&key)),
-            Some(violation) => return FeedSearchResult { violation, n_unsearched: 0 },
+            Some(violation) => return FeedSearchResult::finished(violation),
             None => {}
         }
     }
-    FeedSearchResult { violation: None, n_unsearched: ambiguous.values().sum() }
+    if !ambiguous.is_empty() {
+        for (key, input) in search_inputs_by_key(context, |key| ambiguous.contains_key(&key)) {
+            if follows_the_only_order(context, &input) {
+                ambiguous.remove(&key);
+            }
+        }
+    }
+    FeedSearchResult::unfinished(&ambiguous)
+}
+
+/// Returns whether the writes of a key never overlap, and each feed delivered the first or the last
+/// of them one by one. That needs no search.
+fn follows_the_only_order(context: &FeedContext<'_>, input: &FeedSearchInput) -> bool {
+    let writes = Vec::from_iter(input.writes.iter().map(|it| context.client_write(*it)));
+    let is_sequential = writes.windows(2).all(|pair| pair[0].deadline_ns < pair[1].earliest_ns);
+    let is_delivered = |write: &ClientWrite, (subscription, index): (usize, usize)| {
+        let item = &context.subscription(subscription).items[index];
+        let FeedPayload::Event { value, .. } = item.what else { return false };
+        [write.value, FeedValue::UNSPECIFIED].contains(&value)
+            && write.earliest_ns <= context.clock.arrived_ns(item)
+    };
+    let mut feeds = input.events.chunk_by(|one, next| one.0 == next.0);
+    is_sequential
+        && feeds.all(|events| {
+            let Some(n_missed) = writes.len().checked_sub(events.len()) else { return false };
+            [0, n_missed].into_iter().any(|first| {
+                writes[first..].iter().zip(events).all(|(write, event)| is_delivered(write, *event))
+            })
+        })
 }
 
 /// Counts, per key, the events that match several writes. Keys without any are omitted.
-fn count_events_matching_several_writes(context: &FeedContext<'_>) -> BTreeMap<u32, usize> {
+fn count_events_matching_several_writes(
+    context: &FeedContext<'_>,
+) -> BTreeMap<u32, AmbiguousEvents> {
     let table = &context.table;
     let mut by_group = vec![0; table.groups.len()];
     for matched in table.matches.iter().flatten() {
@@ -101,7 +155,13 @@ fn count_events_matching_several_writes(context: &FeedContext<'_>) -> BTreeMap<u
     let mut by_key = BTreeMap::new();
     for (group, count) in table.groups.iter().zip(by_group) {
         if group.writes.len() > 1 && count > 0 {
-            *by_key.entry(context.client_write(group.writes[0]).key).or_default() += count;
+            let key = context.client_write(group.writes[0]).key;
+            let events: &mut AmbiguousEvents = by_key.entry(key).or_default();
+            if group.writes.iter().all(|it| context.client_write(*it).value == FeedValue::Null) {
+                events.n_deletes += count;
+            } else {
+                events.n_others += count;
+            }
         }
     }
     by_key

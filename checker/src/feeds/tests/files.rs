@@ -171,11 +171,7 @@ fn deletes_and_repeated_values_are_counted_in_a_history_too_large_to_search() {
     let mut steps: Vec<_> = (0..200).map(|n| write_with_event(value(n), value(n))).collect();
     steps.push(write_with_event("9", "9"));
     for guarantees in ["", "at-least-once per-key"] {
-        assert_verdict(
-            &sequential_history(guarantees, &steps),
-            Valid,
-            "only the number and timing",
-        );
+        assert_verdict(&sequential_history(guarantees, &steps), Valid, "201 events");
     }
     for (index, delivered, expected) in [
         (100, None, "lost `k` = 2"),
@@ -198,4 +194,32 @@ fn feeds_of_a_recorded_run_need_not_cover_transaction_keys() {
     let recorded = text.replacen(r#""feeds":"""#, r#""run":"r","nodes":["n1"]"#, 1);
     let findings = check_text(&recorded, &ReadOptions::default()).findings;
     assert!(findings.iter().all(|finding| finding.rule != "feeds"), "{findings:?}");
+}
+
+#[test]
+fn a_search_that_gives_up_on_overlapping_writes_of_repeated_values_is_unknown() {
+    let file = |value_of: fn(u64) -> String| {
+        let mut text = String::new();
+        writeln!(text, r#"{{"time":0,"type":"feed","process":"w","f":"watch"}}"#).unwrap();
+        writeln!(text, r#"{{"time":1,"type":"feed","process":"w","opened":{{}}}}"#).unwrap();
+        for number in 1..=100 {
+            let time = 10 * number;
+            let value = value_of(number);
+            let process = number % 2;
+            for (offset, kind) in [(0, "invoke"), (15, "ok")] {
+                let fields =
+                    format!(r#""process":{process},"f":"write","key":"k","value":{value}"#);
+                writeln!(text, r#"{{"time":{},"type":"{kind}",{fields}}}"#, time + offset).unwrap();
+            }
+            let fields = format!(r#""process":"w","event":{{"key":"k","value":{value}}}"#);
+            writeln!(text, r#"{{"time":{},"type":"feed",{fields}}}"#, time + 2).unwrap();
+        }
+        let mut lines = Vec::from_iter(text.lines());
+        lines.sort_by_key(|line| line[8..line.find(',').unwrap()].parse::<u64>().unwrap());
+        lines.join("\n") + "\n"
+    };
+    let repeated = file(|it| if it == 1 { "9".into() } else { (it % 3).to_string() });
+    assert_verdict(&repeated, Unknown, "too large to try every order");
+    let deletes = file(|it| if it % 3 == 0 { "null".into() } else { it.to_string() });
+    assert_verdict(&deletes, Valid, "only the number and timing");
 }

@@ -17,7 +17,7 @@ use crate::history::operation::{KeyId, OpFunction, Operation};
 use crate::history::values::ValueId;
 use crate::linearizability::effect::RegisterHistory;
 use crate::linearizability::scheduler::check_with_growing_budgets;
-use crate::linearizability::{Budget, ObjectResult, Options, check_key, objects};
+use crate::linearizability::{Budget, ObjectResult, Options, check_key};
 use crate::model::{KvModel, KvOp};
 
 /// The unit that is checked independently: one key, or a group of keys joined by transactions.
@@ -76,7 +76,7 @@ pub(in crate::linearizability) fn check_kv(
         }
     };
     let cutoff = |result: &ObjectResult, budget: &Budget| match result {
-        ObjectResult::Register(result) => objects::exceeded_search_limit(result, budget),
+        ObjectResult::Register(result) => result.cutoff,
         ObjectResult::Other(result) => super::search_cutoff(result, budget),
     };
     check_with_growing_budgets(

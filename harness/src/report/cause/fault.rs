@@ -618,26 +618,37 @@ impl FaultAttribution {
     }
 
     pub(super) fn describe(&self) -> String {
-        let faults: Vec<String> = self.suspects().map(SuspectFault::describe).collect();
-        if let ([deposer, holder], Some(change), Some(_)) =
-            (&faults[..], &self.leader_change, &self.held_back_by)
+        let has_two = self.held_back_by.is_some() && self.leader_change.is_some();
+        if let Some(cause) =
+            self.describe_as(if has_two { "likely causes" } else { "likely cause" })
         {
-            let to = printable(&change.to, NAME_CHARS_MAX);
-            return format!(
-                "likely causes: {holder} held {to} back, and {deposer} promoted it; {}",
-                change.describe()
-            );
+            return cause;
         }
-        let text = match (&self.likely_fault, faults.join(", ")) {
-            (Some(_), fault) => format!("likely cause: {fault}"),
-            (None, none) if none.is_empty() => "it began before any fault".to_owned(),
-            (None, fault) if faults.len() == 1 => {
-                format!("no fault fits well; the only candidate: {fault}")
-            }
-            (None, faults) => format!("the evidence singles out no fault; candidates: {faults}"),
+        let faults = Vec::from_iter(self.suspects().map(SuspectFault::describe));
+        let text = match &faults[..] {
+            [] => "it began before any fault".to_owned(),
+            [only] => format!("no fault fits well; the only candidate: {only}"),
+            _ => format!("the evidence singles out no fault; candidates: {}", faults.join(", ")),
         };
-        let change = self.leader_change.as_ref().map(|it| format!("; {}", it.describe()));
-        text + &change.unwrap_or_default()
+        text + &self.describe_leader_change()
+    }
+
+    /// Names the likely fault after `label`. Returns `None` if there is none.
+    pub(super) fn describe_as(&self, label: &str) -> Option<String> {
+        self.likely_fault.as_ref()?;
+        let faults = Vec::from_iter(self.suspects().map(SuspectFault::describe));
+        let cause = match (&faults[..], &self.leader_change, &self.held_back_by) {
+            ([deposer, holder], Some(change), Some(_)) => {
+                let to = printable(&change.to, NAME_CHARS_MAX);
+                format!("{holder} held {to} back, and {deposer} promoted it")
+            }
+            _ => faults.join(", "),
+        };
+        Some(format!("{label}: {cause}{}", self.describe_leader_change()))
+    }
+
+    fn describe_leader_change(&self) -> String {
+        self.leader_change.as_ref().map(|it| format!("; {}", it.describe())).unwrap_or_default()
     }
 }
 

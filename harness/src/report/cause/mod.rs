@@ -167,13 +167,11 @@ impl ViolationDiagnosis {
         {
             attribution.doubt_fault_after(onset_ns);
         }
-        let describe_fault = |attribution: &FaultAttribution| {
-            if attribution.rests_on_timing(&damage) {
-                onset::relabel_cause(&attribution.describe(), onset::POSSIBLE_CAUSE)
-            } else {
-                attribution.describe()
-            }
-        };
+        let describe_fault =
+            |attribution: &FaultAttribution| match attribution.describe_as(onset::POSSIBLE_CAUSE) {
+                Some(possible) if attribution.rests_on_timing(&damage) => possible,
+                _ => attribution.describe(),
+            };
         ViolationDiagnosis {
             nodes: match missed.as_ref().filter(|it| !it.is_ambiguous) {
                 Some(missed) => wording::describe_missed_write(history, missed),

@@ -9,15 +9,6 @@ use crate::results::fault_family::{POWER_FAILURES, families_of};
 
 pub(super) const POSSIBLE_CAUSE: &str = "possible cause (only the timing suggests it)";
 
-/// Returns the `sentence` about the fault with another `label`, if it names a cause.
-pub(super) fn relabel_cause(sentence: &str, label: &str) -> String {
-    let names_cause = sentence.starts_with("likely cause") || sentence.starts_with(POSSIBLE_CAUSE);
-    match sentence.split_once(": ") {
-        Some((_, faults)) if names_cause => format!("{label}: {faults}"),
-        _ => sentence.to_owned(),
-    }
-}
-
 /// Returns the earliest time at which the damage behind the `cited` operations may have been
 /// complete. The operation that reveals it can come much later.
 pub(super) fn earliest_onset_ns(
@@ -92,7 +83,7 @@ impl ViolationDiagnosis {
             (false, true) if self.describe_onset_before_faults().is_none() => "likely cause",
             (false, _) => "likely cause of this example",
         };
-        Some(relabel_cause(fault, label))
+        Some(self.attribution.describe_as(label).unwrap_or_else(|| fault.clone()))
     }
 
     /// Returns false if the records point to other faults than those that lose unsynced data.

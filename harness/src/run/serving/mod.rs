@@ -5,6 +5,7 @@
 //! balancer or wait for a client program to start. A node that the workload does not show to be
 //! serving therefore gets probes, in the warm-up and again in the recovery phase.
 
+mod kinds;
 mod probe;
 mod replies;
 mod writes;
@@ -129,7 +130,10 @@ impl ServiceWatch {
         let Some(shared) = &self.shared else { return false };
         let is_undecided = |node: &Member| {
             let latest = shared.replies.latest(&node.id);
-            latest.served.is_none() && latest.n_refusals < WARM_UP_REFUSALS_MAX
+            match latest.served {
+                Some(_) => shared.is_write_undecided(node),
+                None => latest.n_refusals < WARM_UP_REFUSALS_MAX,
+            }
         };
         let must_read = shared.must_all_serve && shared.prober.can_read();
         shared.owes_write.load(Ordering::Relaxed)
@@ -143,6 +147,9 @@ impl ServiceWatch {
         let only_refused = latest.any(|it| it.served.is_none() && it.refused.is_some());
         shared.are_refusals_normal.store(only_refused, Ordering::Relaxed);
         shared.is_warm_up_over.store(true, Ordering::Relaxed);
+        if shared.must_all_serve {
+            shared.replies.expect_served_kinds();
+        }
     }
 
     /// Starts to probe the nodes that have ever served and satisfy `must_serve`. Call it at the
@@ -163,18 +170,26 @@ impl ServiceWatch {
             };
             for node in shared.nodes.iter().filter(|it| has_served(it) && must_serve(&it.id)) {
                 tasks.spawn(Arc::clone(shared).probe_in_recovery(node.clone(), began, self.timing));
-                awaited.push((Arc::clone(shared), node.clone()));
+                awaited.push(node.clone());
             }
         }
+        let shared = self.shared.clone();
+        let timing = self.timing;
         async move {
+            let Some(shared) = shared else { return };
+            let has_recovered =
+                |node: &Member| shared.is_back(node, began) && !shared.owes_write_at(node, began);
             // The workload may reach a node while a probe still waits for its client to start.
-            while !tasks.is_empty() && !awaited.iter().all(|(it, node)| it.is_back(node, began)) {
+            while !tasks.is_empty() && !awaited.iter().all(has_recovered) {
                 sleep(POLL_INTERVAL).await;
                 while tasks.try_join_next().is_some() {}
             }
             if let Some(writes) = writes {
                 writes.await;
             }
+            // The rule for whole nodes covers one that serves nothing.
+            awaited.retain(|node| shared.is_back(node, began));
+            shared.await_all_kinds(&awaited, began, timing).await;
         }
     }
 }
@@ -194,6 +209,7 @@ impl ServiceWatchState {
             pause = (pause + POLL_INTERVAL).min(PROBE_INTERVAL);
             sleep(pause).await;
         }
+        self.write_at_node_in_warm_up(&node).await;
     }
 
     /// Probes `node` until it serves, or until a probe that began after the recovery bound fails.
@@ -220,6 +236,9 @@ impl ServiceWatchState {
             is_last = began.elapsed() >= Duration::from_millis(timing.recovery_bound_ms);
             self.probe(&node, &node, better_start).await;
             sleep(PROBE_INTERVAL).await;
+        }
+        if self.is_back(&node, began) {
+            self.write_at_node_in_recovery(&node, began, timing).await;
         }
     }
 

@@ -1,11 +1,16 @@
-//! Remembers when each node last served and last refused a client.
+//! Remembers when each node last served and last refused a client, in all and by kind of request.
 
+use std::mem::{Discriminant, discriminant};
 use std::sync::{Mutex, MutexGuard};
 
 use litemap::LiteMap;
 use squall_checker::history::mark::ReplyClass;
-use squall_workloads::ClientOutcome;
+use squall_workloads::{
+    ClientFunction, ClientMicroOp, ClientOutcome, OperationArgument, StoreRequest,
+};
 use tokio::time::Instant;
+
+use crate::run::binding::is_write;
 
 /// When a node last served a request, and when it last refused one.
 #[derive(Debug, Clone, Copy, Default)]
@@ -13,31 +18,193 @@ pub(super) struct LatestReplies {
     pub(super) served: Option<Instant>,
     pub(super) refused: Option<Instant>,
     pub(super) n_refusals: u64,
+    pub(super) n_silences: u64,
+    /// When a request was last refused, or got no response.
+    failed: Option<Instant>,
+}
+
+impl LatestReplies {
+    fn record(&mut self, reply: ReplyClass) {
+        let now = Some(Instant::now());
+        match reply {
+            ReplyClass::Served => self.served = now,
+            ReplyClass::Refused => {
+                self.refused = now;
+                self.failed = now;
+                self.n_refusals += 1;
+            }
+            ReplyClass::Silent => {
+                self.failed = now;
+                self.n_silences += 1;
+            }
+            ReplyClass::Unreachable | ReplyClass::Unsent => {}
+        }
+    }
+}
+
+/// Requests that a healthy node treats alike. The checker has the same kinds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum RequestKind {
+    /// All writes. Only an acknowledged one counts as served.
+    AnyWrite,
+    Operation(ClientFunction),
+    Delete,
+    /// A transaction, by its first write or else its first step.
+    Transaction {
+        step: Discriminant<ClientMicroOp>,
+        is_write: bool,
+    },
+}
+
+impl RequestKind {
+    /// Returns `None` for the operations of locks, which a correct store may refuse for ever.
+    fn from_request(request: &StoreRequest) -> Option<RequestKind> {
+        match request {
+            StoreRequest::Operation(it) => match (it.f, it.argument) {
+                (ClientFunction::Write, OperationArgument::None) => Some(RequestKind::Delete),
+                (function, _) => Some(RequestKind::Operation(function)),
+            },
+            StoreRequest::Transaction(it) => {
+                let steps = it.micro_ops();
+                match steps.iter().find(|step| !step.is_read()).or(steps.first())? {
+                    ClientMicroOp::Acquire { .. } | ClientMicroOp::Release { .. } => None,
+                    step => Some(RequestKind::Transaction {
+                        step: discriminant(step),
+                        is_write: !it.is_read_only(),
+                    }),
+                }
+            }
+        }
+    }
+
+    fn is_write(self) -> bool {
+        match self {
+            RequestKind::AnyWrite | RequestKind::Delete => true,
+            RequestKind::Operation(function) => !function.is_read_only(),
+            RequestKind::Transaction { is_write, .. } => is_write,
+        }
+    }
+}
+
+/// The replies of one node to one kind of request.
+#[derive(Debug)]
+struct KindReplies {
+    kind: RequestKind,
+    latest: LatestReplies,
+    /// Whether the node refused such a request after it had served one.
+    has_relapsed: bool,
+    /// Whether the node must serve such requests after the faults.
+    is_expected: bool,
+}
+
+#[derive(Debug, Default)]
+struct NodeReplies {
+    all: LatestReplies,
+    by_kind: Vec<KindReplies>,
+}
+
+impl NodeReplies {
+    fn of_kind(&self, kind: RequestKind) -> Option<&KindReplies> {
+        self.by_kind.iter().find(|it| it.kind == kind)
+    }
+
+    fn record_kind(&mut self, kind: RequestKind, reply: ReplyClass) {
+        let index = self.by_kind.iter().position(|it| it.kind == kind).unwrap_or_else(|| {
+            let latest = LatestReplies::default();
+            self.by_kind.push(KindReplies {
+                kind,
+                latest,
+                has_relapsed: false,
+                is_expected: false,
+            });
+            self.by_kind.len() - 1
+        });
+        let replies = &mut self.by_kind[index];
+        replies.has_relapsed |= reply == ReplyClass::Refused && replies.latest.served.is_some();
+        replies.latest.record(reply);
+    }
 }
 
 /// The latest replies of each node.
 #[derive(Debug, Default)]
-pub(crate) struct NodeReplyLog(Mutex<LiteMap<String, LatestReplies>>);
+pub(crate) struct NodeReplyLog(Mutex<LiteMap<String, NodeReplies>>);
 
 impl NodeReplyLog {
-    /// Records the outcome of a request to `node` that has just completed.
-    pub(crate) fn record_outcome(&self, node: &str, outcome: &ClientOutcome) {
-        self.record(node, classify_outcome(outcome));
+    /// Records the outcome of a `request` to `node` that has just completed.
+    pub(crate) fn record_outcome(
+        &self,
+        node: &str,
+        request: &StoreRequest,
+        outcome: &ClientOutcome,
+    ) {
+        let reply = classify_outcome(outcome);
+        let has_no_effect = reply == ReplyClass::Served && !matches!(outcome, ClientOutcome::Ok(_));
+        self.update(node, |replies| {
+            replies.all.record(reply);
+            if let Some(kind) = RequestKind::from_request(request) {
+                replies.record_kind(kind, reply);
+            }
+            if is_write(request) && !has_no_effect {
+                replies.record_kind(RequestKind::AnyWrite, reply);
+            }
+        });
     }
 
     pub(super) fn record(&self, node: &str, reply: ReplyClass) {
+        self.update(node, |replies| replies.all.record(reply));
+    }
+
+    pub(super) fn record_kind(&self, node: &str, kind: RequestKind, reply: ReplyClass) {
+        self.update(node, |replies| replies.record_kind(kind, reply));
+    }
+
+    fn update(&self, node: &str, change: impl FnOnce(&mut NodeReplies)) {
         let mut nodes = self.lock();
         if !nodes.contains_key(node) {
-            nodes.insert(node.to_owned(), LatestReplies::default());
+            nodes.insert(node.to_owned(), NodeReplies::default());
         }
-        match (nodes.get_mut(node), reply) {
-            (Some(latest), ReplyClass::Served) => latest.served = Some(Instant::now()),
-            (Some(latest), ReplyClass::Refused) => {
-                latest.refused = Some(Instant::now());
-                latest.n_refusals += 1;
-            }
-            _ => {}
+        if let Some(replies) = nodes.get_mut(node) {
+            change(replies);
         }
+    }
+
+    /// Expects each node to serve again what it has served so far, unless some node has refused that
+    /// kind. Writes are expected only if every node has acknowledged one.
+    pub(super) fn expect_served_kinds(&self) {
+        let mut nodes = self.lock();
+        let all = nodes.values().flat_map(|node| &node.by_kind);
+        let refused = all.filter(|it| {
+            it.has_relapsed || it.latest.served.is_none() && it.latest.refused.is_some()
+        });
+        let refused = Vec::from_iter(refused.map(|it| it.kind));
+        let all_write = nodes.values().filter(|node| node.all.served.is_some()).all(|node| {
+            node.of_kind(RequestKind::AnyWrite).is_some_and(|it| it.latest.served.is_some())
+        });
+        for replies in nodes.iter_mut().flat_map(|(_, node)| &mut node.by_kind) {
+            replies.is_expected = replies.latest.served.is_some()
+                && !refused.contains(&replies.kind)
+                && (all_write || !replies.kind.is_write());
+        }
+    }
+
+    pub(super) fn is_expected(&self, node: &str, kind: RequestKind) -> bool {
+        self.lock().get(node).and_then(|it| it.of_kind(kind)).is_some_and(|it| it.is_expected)
+    }
+
+    /// Returns the time of the last failure of each expected kind that `node` has not served after it,
+    /// nor `since` that time.
+    pub(super) fn failures_since(&self, node: &str, since: Instant) -> Vec<Instant> {
+        let nodes = self.lock();
+        let kinds = nodes.get(node).into_iter().flat_map(|it| &it.by_kind);
+        let unserved = kinds.filter(|it| {
+            it.is_expected && it.latest.served < Some(since) && it.latest.served < it.latest.failed
+        });
+        unserved.filter_map(|it| it.latest.failed).collect()
+    }
+
+    pub(super) fn latest_of_kind(&self, node: &str, kind: RequestKind) -> LatestReplies {
+        let nodes = self.lock();
+        nodes.get(node).and_then(|it| it.of_kind(kind)).map(|it| it.latest).unwrap_or_default()
     }
 
     /// Returns when `node` last served a request.
@@ -46,10 +213,10 @@ impl NodeReplyLog {
     }
 
     pub(super) fn latest(&self, node: &str) -> LatestReplies {
-        self.lock().get(node).copied().unwrap_or_default()
+        self.lock().get(node).map(|it| it.all).unwrap_or_default()
     }
 
-    fn lock(&self) -> MutexGuard<'_, LiteMap<String, LatestReplies>> {
+    fn lock(&self) -> MutexGuard<'_, LiteMap<String, NodeReplies>> {
         self.0.lock().expect("no holder of this lock panics")
     }
 }

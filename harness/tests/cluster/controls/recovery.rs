@@ -6,21 +6,21 @@ use crate::common::{Squall, cluster_or_skip};
 const APPENDS: &str = "--workload list-append --faults none --nodes 1";
 const KILLS: &str = "--faults kill --nodes 1";
 
+const MANY_KILLS: &str = "--faults kill --fault-every 400ms --fault-for 100ms";
+
 /// The switches of a store, fields of its cluster file, options, the exit code, and a part of the output.
-const CONTROLS: [(&str, &str, &str, i32, &str); 12] = [
+const CONTROLS: [(&str, &str, &str, i32, &str); 16] = [
     ("drop frozen", "", "--faults none --nodes 1", 1, "acknowledged writes were lost"),
     ("drop blind", "promises = 'si'", APPENDS, 1, "of retries"),
     ("drop blind", "promises = 'si'\ndurable = false", APPENDS, 0, "disclaims durability"),
-    (
-        "drop blind",
-        "promises = 'rc'",
-        APPENDS,
-        0,
-        "acknowledged transactions; this is no violation",
-    ),
+    ("drop blind", "promises = 'rc'", APPENDS, 1, "of retries"),
     ("lag", "promises = 'si'\nreplicas_converge = true", APPENDS, 0, "not tested: kills, pauses"),
     ("read-only", "accepts_writes_again = true", KILLS, 1, "liveness: the store never recovered"),
     ("read-only", "every_node_serves = true", KILLS, 1, "closest to that write was fault"),
+    ("limp-write", "every_node_serves = true", MANY_KILLS, 1, "stopped serving writes"),
+    ("limp-cas", "every_node_serves = true\noperations = ['cas']", MANY_KILLS, 1, "`cas` requests"),
+    ("replicas", "every_node_serves = true", MANY_KILLS, 0, "VALID"),
+    ("", "every_node_serves = true\noperations = ['cas']", MANY_KILLS, 0, "VALID"),
     ("read-only", "", KILLS, 3, "add `accepts_writes_again = true`"),
     ("", "accepts_writes_again = true\nreplicas_converge = true", "--faults kill", 0, "VALID"),
     (
@@ -41,7 +41,7 @@ const CONTROLS: [(&str, &str, &str, i32, &str); 12] = [
 ];
 
 #[test]
-#[ignore = "nightly: runs 12 clusters"]
+#[ignore = "nightly: runs 16 clusters"]
 fn a_store_that_never_recovers_breaks_only_what_it_promised() {
     if cluster_or_skip().is_none() {
         return;

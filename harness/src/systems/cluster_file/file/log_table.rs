@@ -28,16 +28,16 @@ pub(crate) struct LogSection {
     /// capture `(?<group>…)`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<LeaderLogPattern>,
-    /// Whether two leaders in the same term count as a violation. Otherwise, the report only
-    /// mentions them.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub leader_decides: bool,
+    /// Whether two leaders in the same term count as a violation. By default they do, and the
+    /// verdict is unknown if `leader` captures no group or a fault may have erased a vote.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub leader_decides: Option<bool>,
 }
 
 impl LogSection {
     /// Checks that `leader_decides` is set only together with `leader`.
     pub(in crate::systems::cluster_file) fn validate(&self) -> Result<(), String> {
-        if self.leader_decides && self.leader.is_none() {
+        if self.leader_decides == Some(true) && self.leader.is_none() {
             return Err(
                 "`log.leader_decides` requires `log.leader`, the pattern of the line that a node \
                  logs when it becomes leader"
@@ -160,7 +160,7 @@ pub(crate) struct LogRules {
     leader: Option<Regex>,
     pre_vote: Regex,
     /// Whether two leaders in one term count as a violation.
-    pub(crate) leader_decides: bool,
+    pub(crate) leader_decides: Option<bool>,
 }
 
 impl LogRules {

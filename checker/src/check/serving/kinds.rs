@@ -1,0 +1,229 @@
+//! Reports a node that serves again after the faults, but not every kind of request that it served
+//! before them.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use super::requests::{RequestToNode, WRITE_PROBE, from_operation, probes};
+use super::window::RecoveryWindow;
+use super::{EVERY_NODE_SERVES, SERVING_RULE, ServiceHistory};
+use crate::check::evidence::{ObjectKind, WorkloadTable};
+use crate::check::recovery::describe_last_fault;
+use crate::finding::{RuleFinding, ViolationClass, ViolationKind};
+use crate::history::mark::ReplyClass;
+use crate::history::operation::{OpFunction, Outcome};
+use crate::history::values::ValueId;
+use crate::seconds::seconds;
+
+/// Fewer unserved requests raise no suspicion.
+const SUSPECT_REQUESTS_MIN: usize = 5;
+
+/// Requests that a healthy node treats alike.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum RequestKind<'a> {
+    /// All writes of the clients and the probes. Only an acknowledged one counts as served.
+    AnyWrite,
+    Function {
+        workload: usize,
+        name: &'a str,
+        is_write: bool,
+    },
+}
+
+impl RequestKind<'_> {
+    fn is_write(&self) -> bool {
+        match self {
+            RequestKind::AnyWrite => true,
+            RequestKind::Function { is_write, .. } => *is_write,
+        }
+    }
+}
+
+impl fmt::Display for RequestKind<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            RequestKind::AnyWrite => f.write_str("writes"),
+            RequestKind::Function { name, .. } => write!(f, "`{name}` requests"),
+        }
+    }
+}
+
+/// The requests of each kind, with one list for each node.
+pub(super) struct RequestsByKind<'a> {
+    run: &'a ServiceHistory<'a>,
+    window: RecoveryWindow,
+    by_kind: BTreeMap<RequestKind<'a>, Vec<Vec<RequestToNode>>>,
+}
+
+impl<'a> RequestsByKind<'a> {
+    /// Returns `None` unless the store declares that every node serves.
+    pub(super) fn new(run: &'a ServiceHistory<'a>) -> Option<RequestsByKind<'a>> {
+        let mut all = RequestsByKind { run, window: run.window?, by_kind: BTreeMap::new() };
+        let history = run.history;
+        let workloads = WorkloadTable::from_history(history);
+        for operation in &history.operations {
+            let Some(node) = history.node(operation) else { continue };
+            if !(run.attributed_from_ns..run.final_ns).contains(&operation.invoked_ns) {
+                continue;
+            }
+            let request = from_operation(history, operation);
+            let is_write = workloads.object_access(operation).is_write();
+            if is_write && (operation.outcome == Outcome::Ok || !request.was_served()) {
+                all.add(RequestKind::AnyWrite, node, request);
+            }
+            let workload = workloads.workload_index(operation);
+            // A lock that is never released keeps a correct store from granting it.
+            if workloads.entries()[workload].1 == ObjectKind::Unreadable {
+                continue;
+            }
+            let is_delete = operation.f == OpFunction::Write && operation.argument == ValueId::NULL;
+            let name = if is_delete { "delete" } else { history.function(operation) };
+            all.add(RequestKind::Function { workload, name, is_write }, node, request);
+        }
+        for (probe, ended_ns) in probes(history, WRITE_PROBE) {
+            if probe.began_ns < run.final_ns {
+                all.add(RequestKind::AnyWrite, &probe.node, RequestToNode::probe(&probe, ended_ns));
+            }
+        }
+        let is_served_everywhere = all.is_write_served_everywhere();
+        all.by_kind.retain(|kind, by_node| {
+            (is_served_everywhere || !kind.is_write())
+                && by_node.iter().all(|requests| !refuses_when_healthy(requests, run.faults_ns))
+        });
+        Some(all)
+    }
+
+    fn add(&mut self, kind: RequestKind<'a>, node: &str, request: RequestToNode) {
+        let nodes = &self.run.nodes;
+        if let Some(index) = nodes.iter().position(|name| name == node) {
+            let by_node = self.by_kind.entry(kind).or_insert_with(|| vec![Vec::new(); nodes.len()]);
+            by_node[index].push(request);
+        }
+    }
+
+    /// Returns whether every node that served before the faults also acknowledged a write. A node
+    /// that was never asked to may be a replica, and any node may become one.
+    fn is_write_served_everywhere(&self) -> bool {
+        let Some(by_node) = self.by_kind.get(&RequestKind::AnyWrite) else { return false };
+        by_node.iter().enumerate().all(|(node, requests)| {
+            served_by(requests, self.run.faults_ns)
+                || !self.run.replied_before_faults(node, ReplyClass::Served)
+        })
+    }
+
+    /// Returns the gravest finding about a kind of request that `node` no longer serves.
+    pub(super) fn check_node(&self, node: usize) -> Option<RuleFinding> {
+        let serves_others = |it: &RequestToNode| it.was_served() && self.is_in_recovery(it);
+        if self.run.ready_ns(node)? > self.window.end_ns()
+            || !self.run.requests[node].iter().any(serves_others)
+        {
+            return None;
+        }
+        let mut kinds = Vec::from_iter(&self.by_kind);
+        kinds.retain(|(_, by_node)| served_by(&by_node[node], self.run.faults_ns));
+        // Another rule reports a store that accepts no writes at all.
+        if !self.has_written_again() {
+            kinds.retain(|(kind, _)| !kind.is_write());
+        }
+        let proved = kinds.iter().find_map(|(kind, by_node)| self.violation(kind, by_node, node));
+        proved.or_else(|| {
+            kinds.iter().find_map(|(kind, by_node)| self.suspicion(kind, by_node, node))
+        })
+    }
+
+    fn is_in_recovery(&self, request: &RequestToNode) -> bool {
+        (self.window.start_ns..self.run.final_ns).contains(&request.began_ns)
+    }
+
+    fn has_written_again(&self) -> bool {
+        let mut writes = self.by_kind.get(&RequestKind::AnyWrite).into_iter().flatten().flatten();
+        writes.any(|it| it.was_served() && self.is_in_recovery(it))
+            || !self.by_kind.contains_key(&RequestKind::AnyWrite)
+    }
+
+    fn violation(
+        &self,
+        kind: &RequestKind<'_>,
+        by_node: &[Vec<RequestToNode>],
+        node: usize,
+    ) -> Option<RuleFinding> {
+        let others = by_node.iter().enumerate().filter(|(other, _)| *other != node);
+        let others = others.flat_map(|(_, requests)| requests).collect();
+        let n_requests = self.window.prove_outage(&by_node[node], Some(others))?;
+        let proof = format!(
+            "{} served other requests, but none of {n_requests} {kind} in the {} after the last \
+             heal, while other nodes served them",
+            self.run.nodes[node],
+            seconds(self.window.bound_ns)
+        );
+        let message = self.describe_outage(kind, &by_node[node], node);
+        let finding = RuleFinding::violation(SERVING_RULE, ViolationClass::Liveness, message);
+        Some(
+            finding
+                .with_kind(ViolationKind::new(Some(&kind.to_string()), None))
+                .with_evidence([proof]),
+        )
+    }
+
+    /// Returns a finding if the node failed such requests for half of the recovery bound.
+    fn suspicion(
+        &self,
+        kind: &RequestKind<'_>,
+        by_node: &[Vec<RequestToNode>],
+        node: usize,
+    ) -> Option<RuleFinding> {
+        let mut late = Vec::from_iter(by_node[node].iter().filter(|it| self.is_in_recovery(it)));
+        if late.iter().any(|it| it.was_served()) {
+            return None;
+        }
+        late.retain(|it| it.was_in_vain());
+        let mut all = by_node.iter().flatten();
+        if !all.any(|it| it.was_served() && self.is_in_recovery(it)) {
+            // The requests may all wait for keys that a lost client has locked.
+            late.retain(|it| it.reply == ReplyClass::Refused);
+        }
+        let last_ns = late.iter().map(|it| it.began_ns).max()?;
+        let waited_ns = last_ns - self.window.start_ns;
+        if late.len() < SUSPECT_REQUESTS_MIN || waited_ns < self.window.bound_ns / 2 {
+            return None;
+        }
+        let message = self.describe_outage(kind, &by_node[node], node);
+        let doubt = format!(
+            "it failed all {} of them in the {} after the last heal, but was not asked throughout \
+             the recovery bound while other nodes served them",
+            late.len(),
+            seconds(waited_ns)
+        );
+        let advice = format!(
+            "look for the cause in the node's log; if a healthy node may do this, set \
+             `{EVERY_NODE_SERVES} = false`"
+        );
+        Some(RuleFinding::unknown(SERVING_RULE, message).with_evidence([doubt]).with_advice(advice))
+    }
+
+    fn describe_outage(
+        &self,
+        kind: &RequestKind<'_>,
+        requests: &[RequestToNode],
+        node: usize,
+    ) -> String {
+        let name = &self.run.nodes[node];
+        let served = requests.iter().filter(|it| it.was_served());
+        let served_ns = served.map(|it| it.ended_ns).filter(|ns| *ns <= self.window.start_ns);
+        let since_ns = served_ns.max().unwrap_or_default();
+        let fault = describe_last_fault(self.run.timeline, name, since_ns);
+        format!("node {name} stopped serving {kind} after {}; {fault}", seconds(since_ns))
+    }
+}
+
+fn served_by(requests: &[RequestToNode], time_ns: u64) -> bool {
+    requests.iter().any(|it| it.was_served() && it.ended_ns <= time_ns)
+}
+
+/// Returns whether a node refused one of its `requests` before the faults, other than while it was
+/// starting to serve.
+fn refuses_when_healthy(requests: &[RequestToNode], faults_ns: u64) -> bool {
+    let mut early = requests.iter().filter(|it| it.ended_ns <= faults_ns);
+    let served_ns = early.clone().filter(|it| it.was_served()).map(|it| it.ended_ns).min();
+    early.any(|it| it.reply == ReplyClass::Refused && Some(it.began_ns) > served_ns)
+}

@@ -1,0 +1,49 @@
+//! Tests the excuses that no test of a single rule covers.
+
+use serde_json::json;
+
+use super::{RunHistoryFixture, check_run, valid_run_with};
+use crate::check::CheckResult;
+use crate::note::{ExcuseKind, Note};
+use crate::verdict::Verdict;
+
+fn excuses(result: &CheckResult) -> Vec<ExcuseKind> {
+    let kinds = result.notes.iter().filter_map(|note| match note {
+        Note::Excused { excuse, .. } => Some(ExcuseKind::from(excuse)),
+        _ => None,
+    });
+    kinds.collect()
+}
+
+fn distorted_from(since_ns: u64) -> RunHistoryFixture {
+    valid_run_with(|run| {
+        run.add_stale_read();
+        let distortion = json!({"since_ns": since_ns, "reason": "the disk was not faithful"});
+        run.add_harness_event("distortion", 3_900, distortion);
+    })
+}
+
+#[test]
+fn a_distortion_withdraws_only_the_violations_that_follow_it() {
+    let before = check_run(&distorted_from(u64::MAX - 1));
+    assert_eq!(before.verdict, Verdict::Invalid);
+    assert_eq!(excuses(&before), [ExcuseKind::Distorted]);
+
+    let after = check_run(&distorted_from(1));
+    assert_eq!(after.verdict, Verdict::Unknown);
+    assert!(after.witness.is_none() && after.examination.objects.is_empty());
+}
+
+#[test]
+fn a_reply_that_the_client_cannot_interpret_is_excused() {
+    let run = valid_run_with(|run| {
+        let form = json!({
+            "id": 1, "request": "read", "meaning": "unknown", "error": "malformed-reply",
+            "example": "+PONG", "count": 2,
+        });
+        run.add_harness_event("response-form", 1_500, form);
+    });
+    let result = check_run(&run);
+    assert_eq!(result.verdict, Verdict::Valid, "{:?}", result.findings);
+    assert_eq!(excuses(&result), [ExcuseKind::ReplyNotUnderstood]);
+}
