@@ -67,7 +67,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
     ),
     (
         "node",
-        &[],
+        &["squall-record"],
         &[
             "anyhow",
             "clap",

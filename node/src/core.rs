@@ -17,10 +17,11 @@
 //! 5. `CoreEvent::Wake` arrives at or soon after `wake_at_ns`. Early and spurious wakes are
 //!    allowed.
 
+use squall_record::trace::NodeTraceEvent;
+
 use crate::members::{NodeIndex, SharedStr};
 use crate::message::{PeerMessage, ReplyBody, RequestBody, RequestFrameHeader};
 use crate::status::RaftStatus;
-use crate::trace::NodeTraceEvent;
 
 /// The current time on the monotonic clock and the wall clock, as passed to [`StoreCore::step`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

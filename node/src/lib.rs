@@ -31,7 +31,7 @@
 //! | [`sim`] | the simulator: network, disks, clocks and crashes for many cores in one thread |
 //! | [`frame`], [`message`] | the wire protocol; `PROTOCOL.md` specifies it for other languages |
 //! | [`wal`], [`incarnation`], [`disk`] | durable state |
-//! | [`ring`], [`members`], [`version`], [`vector`] | key placement, membership, versions, version vectors |
+//! | [`ring`], [`members`] | key placement, membership |
 //! | [`trace`], [`lamport`], [`status`] | the event trace and status reports |
 //!
 //! This crate does not depend on the harness. The trace is its only concession to being tested.
@@ -55,6 +55,4 @@ pub mod ring;
 pub mod sim;
 pub mod status;
 pub mod trace;
-pub mod vector;
-pub mod version;
 pub mod wal;

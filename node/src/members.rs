@@ -2,10 +2,7 @@
 //!
 //! A core refers to a node by its index in this table. Messages and the trace always use the name.
 
-use std::sync::Arc;
-
-/// A cheaply cloned, reference-counted string for keys, values and node names.
-pub type SharedStr = Arc<str>;
+pub use squall_record::trace::SharedStr;
 
 /// Maximum length of a node name, in bytes. Names must be short, because the version of every
 /// stored value includes one.

@@ -9,9 +9,8 @@ use squall_node::message::{ReplyBody, RequestBody, RequestFrameHeader};
 use squall_node::quorum::{
     MaintenanceConfig, OpId, QuorumConfig, QuorumCore, QuorumMessage, TombstonePolicy,
 };
-use squall_node::trace::NodeTraceEvent;
-use squall_node::vector::VersionVector;
-use squall_node::version::ValueVersion;
+use squall_record::trace::quorum::{QuorumEvent, QuorumStartEvent};
+use squall_record::trace::{NodeTraceEvent, ValueVersion, VersionVector};
 
 const CLIENT: ClientRequestId = ClientRequestId { connection: 1, request: 7 };
 const MS: u64 = 1_000_000;
@@ -346,10 +345,12 @@ fn two_holders_of_four_replies_are_too_few_among_five_replicas() {
     let (sent, reply) = script.deliver_read_reply(3, 1, Some(7));
     assert_eq!(reply, None);
     assert_eq!(sent_writes(&sent), [(3, version(8)), (4, version(8))]);
-    let needed = script
-        .traces
-        .iter()
-        .any(|event| matches!(event, NodeTraceEvent::WriteBack { needed: true, holders: 2, .. }));
+    let needed = script.traces.iter().any(|event| {
+        matches!(
+            event,
+            NodeTraceEvent::Quorum(QuorumEvent::WriteBack { needed: true, holders: 2, .. })
+        )
+    });
     assert!(needed, "{:?}", script.traces);
     assert!(script.deliver_write_ack(4, 1).1.is_some());
 }
@@ -415,9 +416,9 @@ fn events_are_traced_before_what_depends_on_them() {
             CoreEffect::Append { .. } => "append",
             CoreEffect::Send { .. } => "send",
             CoreEffect::Reply { .. } => "reply",
-            CoreEffect::Trace(NodeTraceEvent::Assign { .. }) => "assign",
-            CoreEffect::Trace(NodeTraceEvent::Put { .. }) => "put",
-            CoreEffect::Trace(NodeTraceEvent::Done { .. }) => "done",
+            CoreEffect::Trace(NodeTraceEvent::Quorum(QuorumEvent::Assign { .. })) => "assign",
+            CoreEffect::Trace(NodeTraceEvent::Quorum(QuorumEvent::Put { .. })) => "put",
+            CoreEffect::Trace(NodeTraceEvent::Quorum(QuorumEvent::Done(_))) => "done",
             CoreEffect::Trace(_) | CoreEffect::Compact { .. } | CoreEffect::Stop { .. } => "other",
         })
         .collect();
@@ -442,8 +443,11 @@ fn a_restarted_replica_traces_its_recovered_versions() {
     let mut second = QuorumScript::new(1, 1, 1);
     second.core.load(&record.unwrap()).unwrap();
     second.step(CoreEvent::Start { mono_offset_ns: 0 });
-    assert!(matches!(&second.traces[0], NodeTraceEvent::Start { n: 1, .. }));
+    assert!(matches!(
+        &second.traces[0],
+        NodeTraceEvent::Quorum(QuorumEvent::Start(QuorumStartEvent { n: 1, .. }))
+    ));
     assert!(
-        matches!(&second.traces[1], NodeTraceEvent::Put { replayed: true, version, .. } if *version == local_version(1, 1))
+        matches!(&second.traces[1], NodeTraceEvent::Quorum(QuorumEvent::Put { replayed: true, version, .. }) if *version == local_version(1, 1))
     );
 }

@@ -7,9 +7,8 @@ use squall_node::core::{ClientRequestId, CoreEffect, CoreEvent, NodeClockTimes, 
 use squall_node::members::{MemberTable, NodeIndex, SharedStr};
 use squall_node::message::{ReplyBody, RequestBody, RequestFrameHeader};
 use squall_node::quorum::{MaintenanceConfig, OpId, QuorumConfig, QuorumCore, QuorumMessage};
-use squall_node::trace::NodeTraceEvent;
-use squall_node::vector::VersionVector;
-use squall_node::version::ValueVersion;
+use squall_record::trace::quorum::QuorumEvent;
+use squall_record::trace::{NodeTraceEvent, ValueVersion, VersionVector};
 
 const MS: u64 = 1_000_000;
 
@@ -83,7 +82,9 @@ impl ReapingScript {
             match effect {
                 CoreEffect::Append { .. } => self.appended += 1,
                 CoreEffect::Send { to, message } => sent.push((to.0, message)),
-                CoreEffect::Trace(NodeTraceEvent::Reap { .. }) => self.reaped = true,
+                CoreEffect::Trace(NodeTraceEvent::Quorum(QuorumEvent::Reap { .. })) => {
+                    self.reaped = true
+                }
                 _ => {}
             }
         }

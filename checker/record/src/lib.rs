@@ -9,4 +9,5 @@ pub mod driver_events;
 pub mod mark;
 pub mod responses;
 mod stored;
+pub mod trace;
 pub mod verdict;

@@ -14,18 +14,17 @@
 use std::collections::BTreeMap;
 
 use rustc_hash::FxHashMap;
+use squall_record::trace::quorum::{QuorumEvent, QuorumStartEvent};
+use squall_record::trace::{SharedStr, ValueVersion};
 
 use super::context::{QuorumEventRef, QuorumTraceContext};
-use super::event::{
-    InternedName, QuorumEventKind, QuorumFunction, QuorumOperationOutcome, QuorumTraceSettings,
-    TraceVersion,
-};
+use super::event::{has_monotonic_versions, is_acknowledged_write};
 use super::violations::QuorumViolations;
 use crate::sorting::LightSort as _;
 
 /// The highest version of a key acknowledged so far, as (time, version, event that acknowledged
 /// it).
-type VersionHighWaterMark<'a> = (u64, &'a TraceVersion, QuorumEventRef<'a>);
+type VersionHighWaterMark<'a> = (u64, &'a ValueVersion, QuorumEventRef<'a>);
 
 pub(super) fn check<'a>(context: &'a QuorumTraceContext<'a>) -> QuorumViolations<'a> {
     let mut violations = QuorumViolations::default();
@@ -34,7 +33,7 @@ pub(super) fn check<'a>(context: &'a QuorumTraceContext<'a>) -> QuorumViolations
     }
     let acknowledged = high_water_marks_by_key(context);
     for event_ref in context.events() {
-        let QuorumEventKind::Assign { key, version, begun_ns: Some(begun_ns), .. } =
+        let QuorumEvent::Assign { key, version, begun_ns: Some(begun_ns), .. } =
             &event_ref.event.kind
         else {
             continue;
@@ -66,22 +65,22 @@ pub(super) fn check<'a>(context: &'a QuorumTraceContext<'a>) -> QuorumViolations
 /// Returns whether, under these settings, every put gets a higher version than the puts
 /// acknowledged before it. That holds if a put first asks a majority for their versions, and W is
 /// large enough to overlap every majority.
-fn guarantees_increasing_versions(settings: &QuorumTraceSettings) -> bool {
-    settings.counts_on && settings.w.saturating_add(settings.n / 2 + 1) > settings.n
+fn guarantees_increasing_versions(settings: &QuorumStartEvent) -> bool {
+    has_monotonic_versions(settings) && settings.w.saturating_add(settings.n / 2 + 1) > settings.n
 }
 
 /// Returns, for each key, how its highest acknowledged version grew over time. There is one entry
 /// per successful put, in time order.
 fn high_water_marks_by_key<'a>(
     context: &QuorumTraceContext<'a>,
-) -> BTreeMap<&'a InternedName, Vec<VersionHighWaterMark<'a>>> {
-    let mut puts: BTreeMap<&InternedName, Vec<VersionHighWaterMark<'a>>> = BTreeMap::new();
+) -> BTreeMap<&'a SharedStr, Vec<VersionHighWaterMark<'a>>> {
+    let mut puts: BTreeMap<&SharedStr, Vec<VersionHighWaterMark<'a>>> = BTreeMap::new();
     for event_ref in context
         .events()
         .filter(|event_ref| guarantees_increasing_versions(event_ref.node_settings()))
     {
-        if let QuorumEventKind::Done(done) = &event_ref.event.kind
-            && (done.f, done.outcome) == (QuorumFunction::Put, QuorumOperationOutcome::Ok)
+        if let QuorumEvent::Done(done) = &event_ref.event.kind
+            && is_acknowledged_write(done)
             && let Some(version) = &done.version
         {
             puts.entry(&done.key).or_default().push((event_ref.event.mono_ns, version, event_ref));
@@ -103,14 +102,14 @@ fn high_water_marks_by_key<'a>(
 /// appears to store a version before the coordinator created it.
 fn are_timestamps_causal(context: &QuorumTraceContext<'_>) -> bool {
     // Never iterated, so the hash order cannot affect the result.
-    let mut made_ns: FxHashMap<(&InternedName, &TraceVersion), u64> = FxHashMap::default();
+    let mut made_ns: FxHashMap<(&SharedStr, &ValueVersion), u64> = FxHashMap::default();
     for event_ref in context.events() {
-        if let QuorumEventKind::Assign { key, version, .. } = &event_ref.event.kind {
+        if let QuorumEvent::Assign { key, version, .. } = &event_ref.event.kind {
             made_ns.entry((key, version)).or_insert(event_ref.event.mono_ns);
         }
     }
     context.events().all(|event_ref| match &event_ref.event.kind {
-        QuorumEventKind::Put { key, version, .. } => {
+        QuorumEvent::Put { key, version, .. } => {
             made_ns.get(&(key, version)).is_none_or(|made_ns| *made_ns <= event_ref.event.mono_ns)
         }
         _ => true,

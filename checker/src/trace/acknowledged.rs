@@ -6,18 +6,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use squall_record::trace::quorum::{QuorumCompletion, QuorumEvent, QuorumStartEvent};
+use squall_record::trace::{SharedStr, ValueVersion};
+
 use super::context::{QuorumEventRef, QuorumTraceContext};
-use super::event::{
-    InternedName, QuorumCompletion, QuorumEventKind, QuorumFunction, QuorumOperationOutcome,
-    QuorumTraceEvent, QuorumTraceSettings, TraceVersion,
-};
+use super::event::{QuorumTraceEvent, is_acknowledged_write};
 use super::violations::QuorumViolations;
 
 pub(super) fn check<'a>(context: &'a QuorumTraceContext<'a>) -> QuorumViolations<'a> {
     let mut violations = QuorumViolations::default();
     for event_ref in context.events() {
-        if let QuorumEventKind::Done(done) = &event_ref.event.kind
-            && (done.f, done.outcome) == (QuorumFunction::Put, QuorumOperationOutcome::Ok)
+        if let QuorumEvent::Done(done) = &event_ref.event.kind
+            && is_acknowledged_write(done)
         {
             check_put_is_durable(context, event_ref, done, &mut violations);
         }
@@ -59,10 +59,10 @@ pub(super) fn replicas_with_durable_ack<'a>(
     context: &QuorumTraceContext<'_>,
     response: QuorumEventRef<'a>,
     completion: &'a QuorumCompletion,
-    version: &TraceVersion,
-) -> BTreeSet<&'a InternedName> {
-    let QuorumTraceSettings { members, .. } = response.node_settings();
-    let is_backed = |node: &InternedName| {
+    version: &ValueVersion,
+) -> BTreeSet<&'a SharedStr> {
+    let QuorumStartEvent { members, .. } = response.node_settings();
+    let is_backed = |node: &SharedStr| {
         members.contains(node)
             && context.holdings.may_have_held_version_or_newer(
                 node,
@@ -79,7 +79,7 @@ pub(super) fn describe_non_durable_acks(
     context: &QuorumTraceContext<'_>,
     response: QuorumEventRef<'_>,
     done: &QuorumCompletion,
-    version: &TraceVersion,
+    version: &ValueVersion,
 ) -> Vec<String> {
     let backed = replicas_with_durable_ack(context, response, done, version);
     let without = done.acks.iter().filter(|node| !backed.contains(node)).collect::<BTreeSet<_>>();
@@ -89,7 +89,7 @@ pub(super) fn describe_non_durable_acks(
         let is_late = |event: &&QuorumTraceEvent| {
             matches!(
                 &event.kind,
-                QuorumEventKind::Put { key, version: held, .. }
+                QuorumEvent::Put { key, version: held, .. }
                     if *key == done.key && held >= version
             )
         };
@@ -119,7 +119,7 @@ fn check_at_most_n_replicas<'a>(
         .unwrap_or(0);
     let mut holders: BTreeMap<&str, Vec<QuorumEventRef<'a>>> = BTreeMap::new();
     for event_ref in context.events() {
-        let QuorumEventKind::Put { key, .. } = &event_ref.event.kind else { continue };
+        let QuorumEvent::Put { key, .. } = &event_ref.event.kind else { continue };
         let holders = holders.entry(key).or_default();
         // Events are grouped by node, so only the last holder can be a duplicate.
         if holders.last().is_none_or(|last| last.trace.node != event_ref.trace.node) {

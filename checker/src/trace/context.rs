@@ -1,10 +1,9 @@
 //! The context that all quorum rules share, and the formatting of events as evidence lines.
 
+use squall_record::trace::quorum::{QuorumCompletion, QuorumEvent, QuorumStartEvent};
+
 use super::NodeTraces;
-use super::event::{
-    QuorumCompletion, QuorumEventKind, QuorumFunction, QuorumOperationOutcome, QuorumTraceEvent,
-    QuorumTraceSettings,
-};
+use super::event::QuorumTraceEvent;
 use super::holdings::DurableVersions;
 use super::read::NodeTrace;
 
@@ -26,7 +25,7 @@ pub(super) struct QuorumEventRef<'a> {
 
 impl<'a> QuorumEventRef<'a> {
     /// Returns the startup settings of the incarnation that emitted the event.
-    pub(super) fn node_settings(self) -> &'a QuorumTraceSettings {
+    pub(super) fn node_settings(self) -> &'a QuorumStartEvent {
         &self.trace.incarnation_of(self.event).settings
     }
 }
@@ -70,23 +69,23 @@ impl<'a> QuorumTraceContext<'a> {
 
 fn describe_event(event_ref: QuorumEventRef<'_>) -> String {
     match &event_ref.event.kind {
-        QuorumEventKind::Start => {
+        QuorumEvent::Start(_) => {
             format!(
                 "start of incarnation {}",
                 event_ref.trace.incarnation_of(event_ref.event).incarnation
             )
         }
-        QuorumEventKind::Assign { key, version, value, .. } => {
+        QuorumEvent::Assign { key, version, value_id: value, .. } => {
             format!("value `{value}` is assigned version {version} of key `{key}`")
         }
-        QuorumEventKind::Put { key, version, value, replayed, .. } => {
+        QuorumEvent::Put { key, version, value_id: value, replayed, .. } => {
             let found = if *replayed { "recovered from the log" } else { "durable" };
             format!("key `{key}` version {version}, value `{value}`, {found}")
         }
-        QuorumEventKind::Reap { key, version, .. } => {
+        QuorumEvent::Reap { key, version, .. } => {
             format!("the tombstone of key `{key}`, version {version}, is garbage-collected")
         }
-        QuorumEventKind::Get { key, replies, .. } => {
+        QuorumEvent::Get { key, replies, .. } => {
             let replies: Vec<String> = replies
                 .iter()
                 .map(|reply| match &reply.version {
@@ -96,22 +95,18 @@ fn describe_event(event_ref: QuorumEventRef<'_>) -> String {
                 .collect();
             format!("get of key `{key}`: {}", replies.join(", "))
         }
-        QuorumEventKind::WriteBack { needed: true, .. } => "a write-back is needed".into(),
-        QuorumEventKind::WriteBack { needed: false, .. } => "no write-back is needed".into(),
-        QuorumEventKind::Done(done) => describe_completion(done),
+        QuorumEvent::WriteBack { needed: true, .. } => "a write-back is needed".into(),
+        QuorumEvent::WriteBack { needed: false, .. } => "no write-back is needed".into(),
+        QuorumEvent::Done(done) => describe_completion(done),
+        QuorumEvent::HintStore { .. }
+        | QuorumEvent::HintSend { .. }
+        | QuorumEvent::Repair { .. }
+        | QuorumEvent::Other => "an event that no rule uses".into(),
     }
 }
 
 fn describe_completion(done: &QuorumCompletion) -> String {
-    let f = match done.f {
-        QuorumFunction::Put => "put",
-        QuorumFunction::Get => "get",
-    };
-    let outcome = match done.outcome {
-        QuorumOperationOutcome::Ok => "ok",
-        QuorumOperationOutcome::Failed => "failed",
-        QuorumOperationOutcome::Unknown => "unknown",
-    };
+    let QuorumCompletion { f, outcome, .. } = done;
     let version = done
         .version
         .as_ref()

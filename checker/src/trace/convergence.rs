@@ -8,9 +8,11 @@
 
 use std::collections::BTreeMap;
 
+use squall_record::trace::quorum::QuorumEvent;
+use squall_record::trace::{SharedStr, ValueVersion};
+
 use super::TraceCheckRunInfo;
 use super::context::{QuorumEventRef, QuorumTraceContext};
-use super::event::{InternedName, QuorumEventKind, TraceVersion};
 use super::violations::QuorumViolations;
 
 /// Anti-entropy rounds allowed for convergence. An update may need one round per hop, and N is at
@@ -64,17 +66,17 @@ pub(super) fn check<'a>(
 /// The newest version of a key on one replica, and the event that first stored it.
 #[derive(Clone, Copy)]
 struct ReplicaFinalVersion<'a> {
-    newest: &'a TraceVersion,
+    newest: &'a ValueVersion,
     first_put: QuorumEventRef<'a>,
 }
 
 fn final_versions<'a>(
     context: &'a QuorumTraceContext<'a>,
-) -> BTreeMap<&'a InternedName, BTreeMap<&'a InternedName, ReplicaFinalVersion<'a>>> {
-    let mut holders: BTreeMap<&InternedName, BTreeMap<&InternedName, ReplicaFinalVersion<'a>>> =
+) -> BTreeMap<&'a SharedStr, BTreeMap<&'a SharedStr, ReplicaFinalVersion<'a>>> {
+    let mut holders: BTreeMap<&SharedStr, BTreeMap<&SharedStr, ReplicaFinalVersion<'a>>> =
         BTreeMap::new();
     for event_ref in context.events() {
-        let QuorumEventKind::Put { key, version, .. } = &event_ref.event.kind else {
+        let QuorumEvent::Put { key, version, .. } = &event_ref.event.kind else {
             continue;
         };
         let first = ReplicaFinalVersion { newest: version, first_put: event_ref };
@@ -98,7 +100,10 @@ fn convergence_cutoff_ns(
     let period = run_info.calm.as_ref().filter(|_| run_info.settled)?;
     let mut longest_ms = 0;
     for trace in context.traces() {
-        let interval_ms = trace.incarnations.last()?.settings.anti_entropy_ms?;
+        let interval_ms = trace.incarnations.last()?.settings.anti_entropy_ms;
+        if interval_ms == 0 {
+            return None;
+        }
         let is_live = trace.error.is_none() && period.live.contains(trace.node.as_ref());
         longest_ms = longest_ms.max(interval_ms);
         if !is_live {

@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 
 use rustc_hash::FxHashMap;
+use squall_record::trace::quorum::QuorumEvent;
+use squall_record::trace::{SharedStr, TraceOutcome, ValueVersion};
 
 use super::context::{QuorumEventRef, QuorumTraceContext};
-use super::event::{
-    InternedName, QuorumEventKind, QuorumFunction, QuorumOperationOutcome, TraceVersion,
-};
 use super::violations::QuorumViolations;
 
 pub(super) fn check<'a>(context: &'a QuorumTraceContext<'a>) -> QuorumViolations<'a> {
@@ -17,7 +16,7 @@ pub(super) fn check<'a>(context: &'a QuorumTraceContext<'a>) -> QuorumViolations
         return violations;
     }
     for event_ref in context.events() {
-        let QuorumEventKind::Put { key, version, .. } = &event_ref.event.kind else {
+        let QuorumEvent::Put { key, version, .. } = &event_ref.event.kind else {
             continue;
         };
         if let Some(&response) = failed.get(&(key, version)) {
@@ -40,20 +39,20 @@ pub(super) fn check<'a>(context: &'a QuorumTraceContext<'a>) -> QuorumViolations
 /// Maps the version of each failed put to its response event. Callers must not rely on the order.
 fn versions_of_failed_puts<'a>(
     context: &QuorumTraceContext<'a>,
-) -> FxHashMap<(&'a InternedName, &'a TraceVersion), QuorumEventRef<'a>> {
+) -> FxHashMap<(&'a SharedStr, &'a ValueVersion), QuorumEventRef<'a>> {
     let mut failed = FxHashMap::default();
     for trace in context.traces() {
-        let mut assigned: BTreeMap<u64, (&InternedName, &TraceVersion)> = BTreeMap::new();
+        let mut assigned: BTreeMap<u64, (&SharedStr, &ValueVersion)> = BTreeMap::new();
         for event in &trace.events {
             match &event.kind {
-                QuorumEventKind::Start => assigned.clear(),
-                QuorumEventKind::Assign { op, key, version, .. } => {
-                    assigned.insert(*op, (key, version));
+                QuorumEvent::Start(_) => assigned.clear(),
+                QuorumEvent::Assign { op, key, version, .. } => {
+                    assigned.insert(op.number, (key, version));
                 }
-                QuorumEventKind::Done(done) if done.f == QuorumFunction::Put => {
-                    let assigned = assigned.remove(&done.op);
+                QuorumEvent::Done(done) if done.f.is_write() => {
+                    let assigned = assigned.remove(&done.op.number);
                     let reported = done.version.as_ref().map(|version| (&done.key, version));
-                    if done.outcome == QuorumOperationOutcome::Failed {
+                    if done.outcome == TraceOutcome::Failed {
                         failed.extend(
                             assigned
                                 .into_iter()

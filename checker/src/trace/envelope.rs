@@ -8,44 +8,56 @@
 //! depends on that event has left the node. Such a line cannot occur in the middle of a file,
 //! because a node truncates it before the next incarnation appends.
 
+use squall_record::trace::host_time_ns;
+
 use super::error::TraceErrorKind;
 use crate::escape::printable;
 
 /// Longest node name that an error quotes, in characters.
 const NAME_CHARS_MAX: usize = 100;
 
-/// Checks that a node's trace has no missing or reordered events, using their sequence numbers.
+/// Follows a node's trace, to check that it has no missing or reordered events, and to convert its
+/// times.
 #[derive(Debug, Default)]
-pub(super) struct SequenceNumberValidator {
+pub(super) struct TraceEnvelope {
     /// The incarnation and the sequence number of the previous event.
     previous: Option<(u64, u64)>,
+    /// How far the node's monotonic clock is ahead of the host's in the current incarnation.
+    mono_offset_ns: i64,
 }
 
-impl SequenceNumberValidator {
-    /// Checks that the next event's sequence number follows the previous one. Returns true if the
-    /// event is the first after a node start.
-    ///
-    /// Such an event must be a start event. `is_start` is called to verify this, and not otherwise.
+impl TraceEnvelope {
+    /// Checks that an event follows the previous one. `start_offset_ns` is the clock offset if it
+    /// is a start event, as the first event of an incarnation must be.
     #[inline]
-    pub(super) fn check_next_event(
+    pub(super) fn advance(
         &mut self,
-        (event_incarnation, seq): (u64, u64),
-        is_start: impl FnOnce() -> Result<bool, TraceErrorKind>,
-    ) -> Result<bool, TraceErrorKind> {
+        incarnation: u64,
+        seq: u64,
+        start_offset_ns: Option<i64>,
+    ) -> Result<(), TraceErrorKind> {
         match self.previous {
-            Some((incarnation, before)) if event_incarnation == incarnation => {
+            Some((current, before)) if incarnation == current => {
                 if before.checked_add(1) != Some(seq) {
                     return Err(TraceErrorKind::Gap { found: seq, before });
                 }
             }
-            Some((before, _)) if event_incarnation < before => {
-                return Err(TraceErrorKind::OldIncarnation { found: event_incarnation, before });
+            Some((before, _)) if incarnation < before => {
+                return Err(TraceErrorKind::OldIncarnation { found: incarnation, before });
             }
-            _ if seq == 0 && is_start()? => {}
-            _ => return Err(TraceErrorKind::NoStart { incarnation: event_incarnation }),
+            _ => match start_offset_ns {
+                Some(offset_ns) if seq == 0 => self.mono_offset_ns = offset_ns,
+                _ => return Err(TraceErrorKind::NoStart { incarnation }),
+            },
         }
-        self.previous = Some((event_incarnation, seq));
-        Ok(seq == 0)
+        self.previous = Some((incarnation, seq));
+        Ok(())
+    }
+
+    /// Converts a reading of the node's monotonic clock to the host's clock.
+    #[inline]
+    pub(super) fn host_time_ns(&self, mono_ns: u64) -> u64 {
+        host_time_ns(mono_ns, self.mono_offset_ns)
     }
 }
 
@@ -59,10 +71,4 @@ pub(super) fn check_event_node_name(
         return Err(TraceErrorKind::OtherNode { found: printable(event_node, NAME_CHARS_MAX) });
     }
     Ok(())
-}
-
-/// Converts a reading of a node's monotonic clock to the host's clock, by removing the offset.
-#[inline]
-pub(super) fn host_time_ns(mono_ns: u64, mono_offset_ns: i64) -> u64 {
-    mono_ns.saturating_add_signed(mono_offset_ns.saturating_neg())
 }

@@ -3,6 +3,11 @@
 use std::fmt;
 use std::io;
 
+use crate::escape::printable;
+
+/// Maximum number of characters of trace text that an error message quotes.
+pub(super) const ERROR_CHARS_MAX: usize = 200;
+
 /// The first unreadable line of a trace. The events before it are still checked.
 #[derive(Debug, thiserror::Error)]
 pub struct TraceError {
@@ -69,4 +74,11 @@ pub enum TraceErrorKind {
         /// The previous sequence number.
         before: u64,
     },
+}
+
+impl TraceErrorKind {
+    /// Wraps the parser's reason for rejecting a line, which may quote that line.
+    pub(super) fn from_reason(reason: String) -> TraceErrorKind {
+        TraceErrorKind::Json(printable(&reason, ERROR_CHARS_MAX))
+    }
 }

@@ -8,9 +8,10 @@
 use std::collections::BTreeSet;
 
 use rustc_hash::FxHashMap;
+use squall_record::trace::ValueVersion;
+use squall_record::trace::quorum::QuorumEvent;
 
 use super::NodeTraces;
-use super::event::{QuorumEventKind, TraceVersion};
 use crate::sorting::LightSort as _;
 
 /// Nodes ignore Lamport timestamps above this limit (node/src/lamport.rs), so larger ones do not
@@ -30,7 +31,7 @@ pub(super) struct DurableVersions<'a> {
 }
 
 struct DurableVersion<'a> {
-    version: &'a TraceVersion,
+    version: &'a ValueVersion,
     /// Lamport timestamp at which the replica first stored this version.
     first_stored_lamport: u64,
     /// Lamport timestamp at which the replica first stored this version or any newer one.
@@ -59,7 +60,7 @@ impl<'a> DurableVersions<'a> {
                 trace.events.is_sorted_by_key(|event| event.lamport);
             for event in &trace.events {
                 holdings.timestamps_are_reliable &= event.lamport <= STAMP_MAX;
-                if let QuorumEventKind::Put { key, version, .. } = &event.kind {
+                if let QuorumEvent::Put { key, version, .. } = &event.kind {
                     holdings.held.entry((&trace.node, key)).or_default().push(DurableVersion {
                         version,
                         first_stored_lamport: event.lamport,
@@ -78,7 +79,7 @@ impl<'a> DurableVersions<'a> {
         &self,
         node: &str,
         key: &str,
-        version: &TraceVersion,
+        version: &ValueVersion,
         lamport: u64,
     ) -> bool {
         self.may_have_matching_version(node, key, version, |held| {
@@ -92,7 +93,7 @@ impl<'a> DurableVersions<'a> {
         &self,
         node: &str,
         key: &str,
-        version: &TraceVersion,
+        version: &ValueVersion,
         lamport: u64,
     ) -> bool {
         self.may_have_matching_version(node, key, version, |held| {
@@ -107,7 +108,7 @@ impl<'a> DurableVersions<'a> {
         &self,
         node: &str,
         key: &str,
-        version: &TraceVersion,
+        version: &ValueVersion,
         predicate: impl Fn(&DurableVersion<'_>) -> bool,
     ) -> bool {
         if !self.complete_nodes.contains(node) {

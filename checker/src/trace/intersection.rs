@@ -7,10 +7,11 @@
 
 use std::collections::BTreeMap;
 
+use squall_record::trace::quorum::{QuorumCompletion, QuorumEvent, QuorumFunction};
+use squall_record::trace::{SharedStr, TraceOutcome};
+
 use super::context::{QuorumEventRef, QuorumTraceContext};
-use super::event::{
-    InternedName, QuorumCompletion, QuorumEventKind, QuorumFunction, QuorumOperationOutcome,
-};
+use super::event::is_acknowledged_write;
 use super::violations::QuorumViolations;
 use crate::sorting::LightSort as _;
 
@@ -22,13 +23,13 @@ pub(super) fn check<'a>(context: &'a QuorumTraceContext<'a>) -> QuorumViolations
         for event in &trace.events {
             let event_ref = QuorumEventRef { trace, event };
             match &event.kind {
-                QuorumEventKind::Start => pending.clear(),
-                QuorumEventKind::Get { op, .. } => {
-                    pending.insert(*op, event_ref);
+                QuorumEvent::Start(_) => pending.clear(),
+                QuorumEvent::Get { op, .. } => {
+                    pending.insert(op.number, event_ref);
                 }
-                QuorumEventKind::Done(done) if done.f == QuorumFunction::Get => {
-                    let get = pending.remove(&done.op);
-                    if let (Some(get), QuorumOperationOutcome::Ok) = (get, done.outcome) {
+                QuorumEvent::Done(done) if done.f == QuorumFunction::Get => {
+                    let get = pending.remove(&done.op.number);
+                    if let (Some(get), TraceOutcome::Ok) = (get, done.outcome) {
                         check_get_overlaps_last_put(
                             context,
                             get,
@@ -47,12 +48,12 @@ pub(super) fn check<'a>(context: &'a QuorumTraceContext<'a>) -> QuorumViolations
 /// Returns each key's successful puts, sorted by Lamport timestamp.
 fn acknowledged_puts<'a>(
     context: &QuorumTraceContext<'a>,
-) -> BTreeMap<&'a InternedName, Vec<(QuorumEventRef<'a>, &'a QuorumCompletion)>> {
-    let mut puts: BTreeMap<&InternedName, Vec<(QuorumEventRef<'a>, &QuorumCompletion)>> =
+) -> BTreeMap<&'a SharedStr, Vec<(QuorumEventRef<'a>, &'a QuorumCompletion)>> {
+    let mut puts: BTreeMap<&SharedStr, Vec<(QuorumEventRef<'a>, &QuorumCompletion)>> =
         BTreeMap::new();
     for event_ref in context.events() {
-        if let QuorumEventKind::Done(done) = &event_ref.event.kind
-            && (done.f, done.outcome) == (QuorumFunction::Put, QuorumOperationOutcome::Ok)
+        if let QuorumEvent::Done(done) = &event_ref.event.kind
+            && is_acknowledged_write(done)
         {
             puts.entry(&done.key).or_default().push((event_ref, done));
         }
@@ -69,7 +70,7 @@ fn check_get_overlaps_last_put<'a>(
     puts: Option<&Vec<(QuorumEventRef<'a>, &'a QuorumCompletion)>>,
     violations: &mut QuorumViolations<'a>,
 ) {
-    let QuorumEventKind::Get { key, replies, .. } = &get.event.kind else { return };
+    let QuorumEvent::Get { key, replies, .. } = &get.event.kind else { return };
     let settings = get.node_settings();
     if settings.r.saturating_add(settings.w) <= settings.n {
         return;

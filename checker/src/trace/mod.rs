@@ -13,8 +13,7 @@
 //! `one_version` (K8), `above_acknowledged` (K9), `provenance` (K10). A rule only applies if the
 //! node's settings (W, R, write-back, anti-entropy) guarantee it.
 //!
-//! `node/tests/golden/trace.jsonl` and `node/tests/golden/raft_trace.jsonl` keep the trace writer
-//! and this reader in agreement.
+//! [`squall_record::trace`] defines the events, for the nodes and for these rules.
 
 mod above_acknowledged;
 mod acknowledged;
@@ -23,11 +22,11 @@ mod convergence;
 mod definite_failure;
 mod envelope;
 mod error;
-pub mod event;
+mod event;
 mod holdings;
 mod intersection;
-mod line;
 mod monotonicity;
+mod names;
 pub mod neighbourhood;
 mod newest_reply;
 mod one_value;
@@ -45,13 +44,13 @@ mod violations;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead, Read};
 
+use squall_record::trace::{NodeTraceEvent, SharedStr, TraceEntry};
+
 use self::context::QuorumTraceContext;
 pub use self::error::{TraceError, TraceErrorKind};
-use self::event::{InMemoryQuorumEvent, InternedName};
-use self::line::QuorumNameInterner;
+use self::names::QuorumNameInterner;
 use self::neighbourhood::SpaceTimeDiagram;
 use self::raft::RaftRules;
-use self::raft::event::RaftEventHeader;
 use self::read::NodeTrace;
 use crate::history::read::LINE_BYTES_MAX;
 
@@ -59,7 +58,7 @@ use crate::history::read::LINE_BYTES_MAX;
 #[derive(Debug, Default)]
 pub struct NodeTraces {
     names: QuorumNameInterner,
-    nodes: BTreeMap<InternedName, NodeTrace>,
+    nodes: BTreeMap<SharedStr, NodeTrace>,
     raft: Option<RaftRules>,
 }
 
@@ -147,24 +146,32 @@ impl NodeTraces {
 
     /// Adds a quorum node's trace, read to its end or to the first line that cannot be read.
     pub fn add(&mut self, node: &str, source: io::Result<impl BufRead>) {
-        let name = self.names.intern(node);
+        let name = SharedStr::from(node);
         let trace = NodeTrace::read(name.clone(), source, &mut self.names);
         self.nodes.insert(name, trace);
     }
 
-    /// Adds the trace of a quorum store node from events in memory, instead of from a file. Each
-    /// item stands for one line of the file. Its payload may be `None` if no rule looks at that
+    /// Takes the traces of all nodes from memory, instead of from files. Each entry stands for one
     /// line.
-    ///
-    /// # Panics
-    /// If an event precedes the first start event.
-    pub fn add_events(
-        &mut self,
-        node: &str,
-        events: impl IntoIterator<Item = (RaftEventHeader, Option<InMemoryQuorumEvent>)>,
-    ) {
-        let name = self.names.intern(node);
-        self.nodes.insert(name.clone(), NodeTrace::from_events(name, events));
+    pub fn from_entries(sources: &[(&str, &[TraceEntry<NodeTraceEvent>])]) -> NodeTraces {
+        let mut traces = NodeTraces::default();
+        let mut first_entries = sources.iter().filter_map(|(_, entries)| entries.first());
+        if first_entries.any(|entry| matches!(entry.event, NodeTraceEvent::Raft(_))) {
+            let mut rules = RaftRules::new(sources.iter().map(|(node, _)| *node));
+            for (node, entries) in sources {
+                rules.feed_entries(node, entries);
+            }
+            rules.finish();
+            traces.raft = Some(rules);
+            return traces;
+        }
+        for (node, entries) in sources {
+            if !entries.is_empty() {
+                let name = SharedStr::from(*node);
+                traces.nodes.insert(name.clone(), NodeTrace::from_entries(name, entries));
+            }
+        }
+        traces
     }
 
     /// Returns whether the trace of `node` has at least one event or a read error.
@@ -181,13 +188,6 @@ impl NodeTraces {
             .iter()
             .filter_map(|(node, trace)| Some((node.as_ref(), trace.error.as_ref()?)));
         quorum.chain(self.raft.iter().flat_map(RaftRules::errors))
-    }
-
-    /// Wraps a Raft rule checker that has already been fed all events, and lets it finish checking
-    /// them.
-    pub fn from_raft_rules(mut rules: RaftRules) -> NodeTraces {
-        rules.finish();
-        NodeTraces { raft: Some(rules), ..NodeTraces::default() }
     }
 
     /// Returns the Raft rule checker, or `None` for quorum traces.

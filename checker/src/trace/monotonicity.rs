@@ -10,8 +10,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use squall_record::trace::ValueVersion;
+use squall_record::trace::quorum::QuorumEvent;
+
 use super::context::{QuorumEventRef, QuorumTraceContext};
-use super::event::{QuorumEventKind, QuorumTraceEvent, TraceVersion};
+use super::event::QuorumTraceEvent;
 use super::read::NodeTrace;
 use super::violations::QuorumViolations;
 use super::{reaped, replaced, transitivity};
@@ -32,18 +35,18 @@ fn check_node<'a>(
     trace: &'a NodeTrace,
     violations: &mut QuorumViolations<'a>,
 ) {
-    let mut newest: BTreeMap<&str, (&TraceVersion, &QuorumTraceEvent)> = BTreeMap::new();
+    let mut newest: BTreeMap<&str, (&ValueVersion, &QuorumTraceEvent)> = BTreeMap::new();
     // Keys stored in this incarnation, and keys of earlier incarnations that are not recovered yet.
     let mut stored: Vec<&str> = Vec::new();
     let mut unrecovered: BTreeSet<&str> = BTreeSet::new();
     for event in &trace.events {
         let event_ref = QuorumEventRef { trace, event };
         let put = match &event.kind {
-            QuorumEventKind::Start => {
+            QuorumEvent::Start(_) => {
                 unrecovered.extend(stored.drain(..));
                 continue;
             }
-            QuorumEventKind::Reap { key, replayed, .. } => {
+            QuorumEvent::Reap { key, replayed, .. } => {
                 newest.remove(key.as_ref());
                 stored.retain(|stored| *stored != key.as_ref());
                 unrecovered.remove(key.as_ref());
@@ -53,8 +56,8 @@ fn check_node<'a>(
                 None
             }
             // Version vectors are only partially ordered; `replaced` checks those puts.
-            QuorumEventKind::Put { vector, .. } if !vector.is_empty() => continue,
-            QuorumEventKind::Put { key, version, replayed, .. } => Some((key, version, *replayed)),
+            QuorumEvent::Put { vector, .. } if !vector.is_empty() => continue,
+            QuorumEvent::Put { key, version, replayed, .. } => Some((key, version, *replayed)),
             _ => None,
         };
         if !put.is_some_and(|(.., replayed)| replayed) {
@@ -77,7 +80,7 @@ fn report_key_lost_in_restart<'a>(
     context: &'a QuorumTraceContext<'a>,
     event_ref: QuorumEventRef<'a>,
     key: &'a str,
-    last_stored: (&'a TraceVersion, &'a QuorumTraceEvent),
+    last_stored: (&'a ValueVersion, &'a QuorumTraceEvent),
     violations: &mut QuorumViolations<'a>,
 ) {
     let QuorumEventRef { trace, event } = event_ref;
@@ -89,7 +92,7 @@ fn report_key_lost_in_restart<'a>(
         );
         let is_start = |other: &&QuorumTraceEvent| {
             other.incarnation_index == event.incarnation_index
-                && other.kind == QuorumEventKind::Start
+                && matches!(other.kind, QuorumEvent::Start(_))
         };
         let start = trace.events.iter().find(is_start).map(|event| QuorumEventRef { trace, event });
         let start = start.map(|start| {
@@ -103,8 +106,8 @@ fn report_key_lost_in_restart<'a>(
 fn check_put_does_not_regress<'a>(
     context: &'a QuorumTraceContext<'a>,
     event_ref: QuorumEventRef<'a>,
-    (key, version): (&'a str, &'a TraceVersion),
-    latest_by_key: &mut BTreeMap<&'a str, (&'a TraceVersion, &'a QuorumTraceEvent)>,
+    (key, version): (&'a str, &'a ValueVersion),
+    latest_by_key: &mut BTreeMap<&'a str, (&'a ValueVersion, &'a QuorumTraceEvent)>,
     violations: &mut QuorumViolations<'a>,
 ) {
     if let Some((before, held)) = latest_by_key.insert(key, (version, event_ref.event))

@@ -8,12 +8,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use squall_record::trace::quorum::{QuorumCompletion, QuorumEvent, QuorumFunction, TracedReply};
+use squall_record::trace::{SharedStr, TraceOutcome, ValueVersion};
+
 use super::acknowledged::{describe_non_durable_acks, replicas_with_durable_ack};
 use super::context::{QuorumEventRef, QuorumTraceContext};
-use super::event::{
-    InternedName, QuorumCompletion, QuorumEventKind, QuorumFunction, QuorumOperationOutcome,
-    ReplicaReadReply, TraceVersion,
-};
+use super::event::min_replies_to_skip_write_back;
 use super::read::NodeTrace;
 use super::violations::QuorumViolations;
 
@@ -21,7 +21,7 @@ use super::violations::QuorumViolations;
 #[derive(Clone, Copy)]
 struct InFlightQuorumGet<'a> {
     event_ref: QuorumEventRef<'a>,
-    replies: &'a [ReplicaReadReply],
+    replies: &'a [TracedReply],
     write_back: Option<bool>,
 }
 
@@ -44,19 +44,20 @@ fn check_node<'a>(
         let event_ref = QuorumEventRef { trace, event };
         match &event.kind {
             // Gets from an earlier incarnation never complete.
-            QuorumEventKind::Start => pending.clear(),
-            QuorumEventKind::Get { op, key, replies } => {
+            QuorumEvent::Start(_) => pending.clear(),
+            QuorumEvent::Get { op, key, replies } => {
                 check_replies(context, event_ref, key, replies, violations);
-                pending.insert(*op, InFlightQuorumGet { event_ref, replies, write_back: None });
+                pending
+                    .insert(op.number, InFlightQuorumGet { event_ref, replies, write_back: None });
             }
-            QuorumEventKind::WriteBack { op, needed } => {
-                if let Some(get) = pending.get_mut(op) {
+            QuorumEvent::WriteBack { op, needed, .. } => {
+                if let Some(get) = pending.get_mut(&op.number) {
                     get.write_back = Some(*needed);
                 }
             }
-            QuorumEventKind::Done(done) if done.f == QuorumFunction::Get => {
-                let get = pending.remove(&done.op);
-                if done.outcome == QuorumOperationOutcome::Ok {
+            QuorumEvent::Done(done) if done.f == QuorumFunction::Get => {
+                let get = pending.remove(&done.op.number);
+                if done.outcome == TraceOutcome::Ok {
                     check_get_response(context, event_ref, done, get, violations);
                 }
             }
@@ -69,11 +70,11 @@ fn check_node<'a>(
 fn check_replies<'a>(
     context: &'a QuorumTraceContext<'a>,
     event_ref: QuorumEventRef<'a>,
-    key: &'a InternedName,
-    replies: &'a [ReplicaReadReply],
+    key: &'a SharedStr,
+    replies: &'a [TracedReply],
     violations: &mut QuorumViolations<'a>,
 ) {
-    for ReplicaReadReply { node, version } in replies {
+    for TracedReply { node, version, .. } in replies {
         if let Some(version) = version
             && !context.holdings.may_have_held_version(node, key, version, event_ref.event.lamport)
         {
@@ -86,7 +87,7 @@ fn check_replies<'a>(
                     let candidate = (&other.trace.node, &other.event.kind);
                     matches!(
                         candidate,
-                        (at, QuorumEventKind::Put { key: put, version: held, .. })
+                        (at, QuorumEvent::Put { key: put, version: held, .. })
                             if at == node && put == key && held == version
                     )
                 };
@@ -148,7 +149,7 @@ fn check_write_back<'a>(
     context: &'a QuorumTraceContext<'a>,
     response: QuorumEventRef<'a>,
     done: &'a QuorumCompletion,
-    (get, newest): (InFlightQuorumGet<'a>, &'a TraceVersion),
+    (get, newest): (InFlightQuorumGet<'a>, &'a ValueVersion),
     violations: &mut QuorumViolations<'a>,
 ) {
     let settings = response.node_settings();
@@ -156,7 +157,7 @@ fn check_write_back<'a>(
         get.replies.iter().filter(|reply| reply.version.as_ref() == Some(newest)),
     );
     let needs_write_back =
-        settings.write_back && n_holders < settings.min_replies_to_skip_write_back();
+        settings.write_back && n_holders < min_replies_to_skip_write_back(settings);
     if !needs_write_back && get.write_back != Some(true) {
         return;
     }
@@ -183,6 +184,6 @@ fn check_write_back<'a>(
     }
 }
 
-fn count_distinct_nodes<'a>(replies: impl Iterator<Item = &'a ReplicaReadReply>) -> u64 {
+fn count_distinct_nodes<'a>(replies: impl Iterator<Item = &'a TracedReply>) -> u64 {
     replies.map(|reply| &reply.node).collect::<BTreeSet<_>>().len() as u64
 }

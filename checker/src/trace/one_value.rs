@@ -1,19 +1,20 @@
 //! Rule K3: a version of a key has the same value on every node.
 
 use rustc_hash::FxHashMap;
+use squall_record::trace::quorum::QuorumEvent;
+use squall_record::trace::{SharedStr, ValueVersion};
 
 use super::context::{QuorumEventRef, QuorumTraceContext};
-use super::event::{InternedName, QuorumEventKind, TraceVersion};
 use super::violations::QuorumViolations;
 
 pub(super) fn check<'a>(context: &'a QuorumTraceContext<'a>) -> QuorumViolations<'a> {
     let mut violations = QuorumViolations::default();
     // Never iterated, so the hash order cannot affect the result.
-    let mut first: FxHashMap<(&InternedName, &TraceVersion), (&InternedName, QuorumEventRef<'a>)> =
+    let mut first: FxHashMap<(&SharedStr, &ValueVersion), (&SharedStr, QuorumEventRef<'a>)> =
         FxHashMap::default();
     for event_ref in context.events() {
-        let (QuorumEventKind::Assign { key, version, value, .. }
-        | QuorumEventKind::Put { key, version, value, .. }) = &event_ref.event.kind
+        let (QuorumEvent::Assign { key, version, value_id: value, .. }
+        | QuorumEvent::Put { key, version, value_id: value, .. }) = &event_ref.event.kind
         else {
             continue;
         };

@@ -5,8 +5,10 @@
 
 use std::collections::BTreeMap;
 
+use squall_record::trace::quorum::QuorumEvent;
+use squall_record::trace::{SharedStr, ValueVersion};
+
 use super::context::{QuorumEventRef, QuorumTraceContext};
-use super::event::{InternedName, QuorumEventKind, QuorumFunction, TraceVersion};
 use super::read::NodeTrace;
 use super::violations::QuorumViolations;
 
@@ -23,30 +25,30 @@ fn check_node<'a>(
     trace: &'a NodeTrace,
     violations: &mut QuorumViolations<'a>,
 ) {
-    let mut assigned: BTreeMap<u64, (&InternedName, &TraceVersion, QuorumEventRef<'a>)> =
+    let mut assigned: BTreeMap<u64, (&SharedStr, &ValueVersion, QuorumEventRef<'a>)> =
         BTreeMap::new();
     for event in &trace.events {
         let event_ref = QuorumEventRef { trace, event };
         let (op, key, version) = match &event.kind {
             // Operation numbers restart in each incarnation.
-            QuorumEventKind::Start => {
+            QuorumEvent::Start(_) => {
                 assigned.clear();
                 continue;
             }
-            QuorumEventKind::Assign { op, key, version, .. } => {
-                let first = *assigned.entry(*op).or_insert((key, version, event_ref));
+            QuorumEvent::Assign { op, key, version, .. } => {
+                let first = *assigned.entry(op.number).or_insert((key, version, event_ref));
                 if (first.0, first.1) == (key, version) {
                     continue;
                 }
                 (op, key, version)
             }
-            QuorumEventKind::Done(done) if done.f == QuorumFunction::Put => match &done.version {
+            QuorumEvent::Done(done) if done.f.is_write() => match &done.version {
                 Some(version) => (&done.op, &done.key, version),
                 None => continue,
             },
             _ => continue,
         };
-        let Some((first_key, first, at)) = assigned.get(op).copied() else { continue };
+        let Some((first_key, first, at)) = assigned.get(&op.number).copied() else { continue };
         if (first_key, first) != (key, version) {
             violations.add(event_ref, move || {
                 let message = format!(

@@ -6,24 +6,25 @@
 //! be truncated. A version that a coordinator replays from its own log counts as assigned.
 
 use rustc_hash::{FxHashMap, FxHashSet};
+use squall_record::trace::quorum::QuorumEvent;
+use squall_record::trace::{SharedStr, ValueVersion};
 
 use super::context::{QuorumEventRef, QuorumTraceContext};
-use super::event::{InternedName, QuorumEventKind, TraceVersion};
 use super::violations::QuorumViolations;
 
 pub(super) fn check<'a>(context: &'a QuorumTraceContext<'a>) -> QuorumViolations<'a> {
     let mut violations = QuorumViolations::default();
     // Never iterated, so the hash order cannot affect the result.
-    let mut assigned: FxHashSet<(&InternedName, &TraceVersion)> = FxHashSet::default();
-    let mut last: FxHashMap<(&InternedName, u64), u64> = FxHashMap::default();
+    let mut assigned: FxHashSet<(&SharedStr, &ValueVersion)> = FxHashSet::default();
+    let mut last: FxHashMap<(&SharedStr, u64), u64> = FxHashMap::default();
     for event_ref in context.events() {
         match &event_ref.event.kind {
-            QuorumEventKind::Assign { key, version, .. } => {
+            QuorumEvent::Assign { key, version, .. } => {
                 assigned.insert((key, version));
                 let last = last.entry((&version.node, version.incarnation)).or_default();
                 *last = version.sequence.max(*last);
             }
-            QuorumEventKind::Put { key, version, replayed: true, .. }
+            QuorumEvent::Put { key, version, replayed: true, .. }
                 if version.node == event_ref.trace.node =>
             {
                 assigned.insert((key, version));
@@ -32,7 +33,7 @@ pub(super) fn check<'a>(context: &'a QuorumTraceContext<'a>) -> QuorumViolations
         }
     }
     for event_ref in context.events() {
-        let QuorumEventKind::Put { key, version, .. } = &event_ref.event.kind else { continue };
+        let QuorumEvent::Put { key, version, .. } = &event_ref.event.kind else { continue };
         let last_traced = last.get(&(&version.node, version.incarnation));
         if last_traced.is_some_and(|last| version.sequence <= *last)
             && !assigned.contains(&(key, version))
@@ -46,7 +47,7 @@ pub(super) fn check<'a>(context: &'a QuorumTraceContext<'a>) -> QuorumViolations
 fn report_unassigned_version<'a>(
     context: &'a QuorumTraceContext<'a>,
     event_ref: QuorumEventRef<'a>,
-    (key, version): (&'a InternedName, &'a TraceVersion),
+    (key, version): (&'a SharedStr, &'a ValueVersion),
     violations: &mut QuorumViolations<'a>,
 ) {
     violations.add(event_ref, move || {
@@ -57,7 +58,7 @@ fn report_unassigned_version<'a>(
         );
         let same = context.events().find(|other| {
             matches!(
-                &other.event.kind, QuorumEventKind::Assign { version: made, .. } if made == version
+                &other.event.kind, QuorumEvent::Assign { version: made, .. } if made == version
             )
         });
         let same = same.map(|same| context.format_evidence(same));

@@ -1,98 +1,60 @@
-//! Reads one node's trace file, line by line.
+//! Reads one quorum node's trace, from a file or from memory, and keeps the events that rules use.
 
 use std::io::{self, BufRead, Read};
 
-use super::envelope::{SequenceNumberValidator, check_event_node_name, host_time_ns};
-use super::error::{TraceError, TraceErrorKind};
-use super::event::{
-    InMemoryQuorumEvent, InternedName, QuorumEventKind, QuorumIncarnation, QuorumTraceEvent,
+use squall_record::trace::quorum::{QuorumCompletion, QuorumEvent, QuorumFunction};
+use squall_record::trace::{
+    NodeTraceEvent, SharedStr, TraceEntry, TraceId, TraceLine, TraceOutcome,
 };
-use super::line::{self, QuorumNameInterner};
-use super::raft::event::RaftEventHeader;
+
+use super::envelope::{TraceEnvelope, check_event_node_name};
+use super::error::{ERROR_CHARS_MAX, TraceError, TraceErrorKind};
+use super::event::{QuorumIncarnation, QuorumTraceEvent};
+use super::names::QuorumNameInterner;
+use crate::escape::printable;
 use crate::history::read::LINE_BYTES_MAX;
 
 /// The events of one node, up to the first unreadable line.
 #[derive(Debug)]
 pub(super) struct NodeTrace {
-    pub(super) node: InternedName,
+    pub(super) node: SharedStr,
     pub(super) incarnations: Vec<QuorumIncarnation>,
     pub(super) events: Vec<QuorumTraceEvent>,
     /// The error that stopped reading, if any.
     pub(super) error: Option<TraceError>,
 }
 
-/// The parser state for one node's trace file.
+/// The state while one node's trace is read.
 struct NodeTraceReader {
     trace: NodeTrace,
-    sequence: SequenceNumberValidator,
-    /// How far the node's monotonic clock is ahead of the host's, in the node's current
-    /// incarnation.
-    mono_offset_ns: i64,
+    envelope: TraceEnvelope,
+    /// The 1-based number of the line that is being read.
+    line: u64,
 }
 
 impl NodeTrace {
-    fn empty(node: InternedName) -> NodeTrace {
-        NodeTrace { node, incarnations: Vec::new(), events: Vec::new(), error: None }
-    }
-
-    /// Builds a trace from in-memory events, one per line that the node would have written. The
-    /// payload is `None` for a line that no rule uses.
-    pub(super) fn from_events(
-        node: InternedName,
-        events: impl IntoIterator<Item = (RaftEventHeader, Option<InMemoryQuorumEvent>)>,
+    /// Builds a trace from events in memory, one per line that the node would have written.
+    pub(super) fn from_entries(
+        node: SharedStr,
+        entries: &[TraceEntry<NodeTraceEvent>],
     ) -> NodeTrace {
-        let events = events.into_iter();
-        let mut trace = NodeTrace::empty(node);
-        trace.events.reserve(events.size_hint().0);
-        for (line, (events, payload)) in (1..).zip(events) {
-            if let Some(payload) = payload {
-                trace.push(line, events, payload);
-            }
-        }
-        trace
-    }
-
-    /// Appends an event. A start event also begins a new incarnation.
-    #[inline]
-    fn push(&mut self, line: u64, header: RaftEventHeader, input: InMemoryQuorumEvent) {
-        let what = match input {
-            InMemoryQuorumEvent::Start(settings) => {
-                self.incarnations
-                    .push(QuorumIncarnation { incarnation: header.incarnation, settings });
-                QuorumEventKind::Start
-            }
-            InMemoryQuorumEvent::Then(what) => what,
-        };
-        let life = self
-            .incarnations
-            .len()
-            .checked_sub(1)
-            .expect("a start event precedes all other events");
-        let RaftEventHeader { mono_ns, lamport, .. } = header;
-        self.events.push(QuorumTraceEvent {
-            line,
-            incarnation_index: life,
-            mono_ns,
-            lamport,
-            kind: what,
-        });
+        let mut reader = NodeTraceReader::new(node);
+        let read = reader.push_entries(entries);
+        reader.finish(read)
     }
 
     /// Reads a node's trace. An I/O or parse error ends the trace and is stored in `error`.
     pub(super) fn read(
-        node: InternedName,
+        node: SharedStr,
         source: io::Result<impl BufRead>,
         names: &mut QuorumNameInterner,
     ) -> NodeTrace {
-        let sequence = SequenceNumberValidator::default();
-        let mut reader =
-            NodeTraceReader { trace: NodeTrace::empty(node), sequence, mono_offset_ns: 0 };
-        let mut line_number = 1;
-        let read = source
-            .map_err(TraceErrorKind::from)
-            .and_then(|source| reader.parse_lines(source, &mut line_number, names));
-        reader.trace.error = read.err().map(|kind| TraceError { line: line_number, kind });
-        reader.trace
+        let mut reader = NodeTraceReader::new(node);
+        let read = match source {
+            Ok(source) => reader.parse_lines(source, names),
+            Err(error) => Err(error.into()),
+        };
+        reader.finish(read)
     }
 
     /// Returns the incarnation that emitted `event`.
@@ -102,11 +64,34 @@ impl NodeTrace {
 }
 
 impl NodeTraceReader {
-    /// Parses all newline-terminated lines. On error, `line_number` identifies the offending line.
+    fn new(node: SharedStr) -> NodeTraceReader {
+        let trace = NodeTrace { node, incarnations: Vec::new(), events: Vec::new(), error: None };
+        NodeTraceReader { trace, envelope: TraceEnvelope::default(), line: 1 }
+    }
+
+    fn finish(self, read: Result<(), TraceErrorKind>) -> NodeTrace {
+        let error = read.err().map(|kind| TraceError { line: self.line, kind });
+        NodeTrace { error, ..self.trace }
+    }
+
+    fn push_entries(
+        &mut self,
+        entries: &[TraceEntry<NodeTraceEvent>],
+    ) -> Result<(), TraceErrorKind> {
+        self.trace.events.reserve(entries.len());
+        for entry in entries {
+            if let NodeTraceEvent::Quorum(event) = &entry.event {
+                self.push(entry.with_event(event.clone()))?;
+            }
+            self.line += 1;
+        }
+        Ok(())
+    }
+
+    /// Parses all newline-terminated lines.
     fn parse_lines(
         &mut self,
         mut source: impl BufRead,
-        line_number: &mut u64,
         names: &mut QuorumNameInterner,
     ) -> Result<(), TraceErrorKind> {
         let mut line = Vec::new();
@@ -122,38 +107,72 @@ impl NodeTraceReader {
                     Ok(())
                 };
             }
-            self.parse_line(&line, *line_number, names)?;
-            *line_number += 1;
+            self.parse_line(&line, names)?;
+            self.line += 1;
         }
     }
 
     fn parse_line(
         &mut self,
         line: &[u8],
-        line_number: u64,
         names: &mut QuorumNameInterner,
     ) -> Result<(), TraceErrorKind> {
-        let envelope = line::parse_header(line)?;
-        check_event_node_name(&envelope.node, &self.trace.node)?;
-        let line::QuorumLineHeader { incarnation, seq, lamport, .. } = envelope;
-        let heard = if self
-            .sequence
-            .check_next_event((incarnation, seq), || Ok(envelope.kind == "start"))?
-        {
-            let (settings, mono_offset_ns) = line::parse_start(line, names)?;
-            self.mono_offset_ns = mono_offset_ns;
-            Some(InMemoryQuorumEvent::Start(settings))
-        } else {
-            line::parse_event(line, &envelope, self.mono_offset_ns, names)?
-                .map(InMemoryQuorumEvent::Then)
+        let mut line = TraceLine::parse_quorum(line).map_err(TraceErrorKind::from_reason)?;
+        check_event_node_name(&line.node, &self.trace.node)?;
+        names.share_names(&mut line.entry.event);
+        self.push(line.entry)
+    }
+
+    /// Validates the next entry, and keeps its event if a rule uses it.
+    fn push(&mut self, entry: TraceEntry<QuorumEvent>) -> Result<(), TraceErrorKind> {
+        let TraceEntry { incarnation, seq, mono_ns, lamport, mut event } = entry;
+        let start_offset_ns = match &event {
+            QuorumEvent::Start(start) => Some(start.mono_offset_ns),
+            _ => None,
         };
-        if let Some(heard) = heard {
-            let mono_ns = host_time_ns(envelope.mono_ns, self.mono_offset_ns);
-            self.trace.push(
-                line_number,
-                RaftEventHeader { incarnation, seq, mono_ns, lamport },
-                heard,
-            );
+        self.envelope.advance(incarnation, seq, start_offset_ns)?;
+        match &mut event {
+            QuorumEvent::Start(settings) if seq == 0 => {
+                let settings = settings.clone();
+                self.trace.incarnations.push(QuorumIncarnation { incarnation, settings });
+            }
+            QuorumEvent::Start(_)
+            | QuorumEvent::Put { durable: false, .. }
+            | QuorumEvent::HintStore { .. }
+            | QuorumEvent::HintSend { .. }
+            | QuorumEvent::Repair { .. }
+            | QuorumEvent::Done(
+                QuorumCompletion { f: QuorumFunction::Other, .. }
+                | QuorumCompletion { outcome: TraceOutcome::Other, .. },
+            )
+            | QuorumEvent::Other => return Ok(()),
+            QuorumEvent::Assign { op, begun_ns, .. } => {
+                self.check_operation(op, incarnation)?;
+                *begun_ns = begun_ns.map(|begun_ns| self.envelope.host_time_ns(begun_ns));
+            }
+            QuorumEvent::Get { op, .. }
+            | QuorumEvent::WriteBack { op, .. }
+            | QuorumEvent::Done(QuorumCompletion { op, .. }) => {
+                self.check_operation(op, incarnation)?
+            }
+            QuorumEvent::Put { .. } | QuorumEvent::Reap { .. } => {}
+        }
+        self.trace.events.push(QuorumTraceEvent {
+            line: self.line,
+            // The envelope has checked that a start event came first.
+            incarnation_index: self.trace.incarnations.len() - 1,
+            mono_ns: self.envelope.host_time_ns(mono_ns),
+            lamport,
+            kind: event,
+        });
+        Ok(())
+    }
+
+    /// Checks that `op` belongs to this incarnation of the node, so that its number identifies it.
+    fn check_operation(&self, op: &TraceId, incarnation: u64) -> Result<(), TraceErrorKind> {
+        if op.name != self.trace.node || op.incarnation != incarnation {
+            let op = printable(&op.to_string(), ERROR_CHARS_MAX);
+            return Err(TraceErrorKind::OtherOperation { op });
         }
         Ok(())
     }

@@ -9,27 +9,28 @@
 
 use std::collections::BTreeMap;
 
+use squall_record::trace::quorum::QuorumEvent;
+use squall_record::trace::{ValueVersion, VersionVector};
+
 use super::context::{QuorumEventRef, QuorumTraceContext};
-use super::event::{
-    QuorumEventKind, QuorumTraceEvent, TraceVersion, TraceVersionVector, dominates_or_equals,
-};
+use super::event::{QuorumTraceEvent, reaps_safely};
 use super::read::NodeTrace;
 use super::violations::QuorumViolations;
 
 /// The newest garbage-collected tombstone of a key.
 struct ReapedTombstone<'a> {
-    version: &'a TraceVersion,
+    version: &'a ValueVersion,
     /// The version vector of the tombstone, if known.
-    vector: Option<&'a TraceVersionVector>,
+    vector: Option<&'a VersionVector>,
     event: &'a QuorumTraceEvent,
 }
 
 impl ReapedTombstone<'_> {
-    fn supersedes(&self, version: &TraceVersion, vector: &TraceVersionVector) -> bool {
+    fn supersedes(&self, version: &ValueVersion, vector: &VersionVector) -> bool {
         if vector.is_empty() {
             version < self.version
         } else {
-            self.vector.is_some_and(|seen| seen != vector && dominates_or_equals(seen, vector))
+            self.vector.is_some_and(|seen| seen != vector && seen.covers(vector))
         }
     }
 }
@@ -39,21 +40,19 @@ pub(super) fn check_node<'a>(
     trace: &'a NodeTrace,
     violations: &mut QuorumViolations<'a>,
 ) {
-    let mut last_put: BTreeMap<&str, (&TraceVersion, &TraceVersionVector)> = BTreeMap::new();
+    let mut last_put: BTreeMap<&str, (&ValueVersion, &VersionVector)> = BTreeMap::new();
     let mut reaped: BTreeMap<&str, ReapedTombstone<'a>> = BTreeMap::new();
     for event in &trace.events {
         let event_ref = QuorumEventRef { trace, event };
         match &event.kind {
-            QuorumEventKind::Reap { key, version, .. }
-                if event_ref.node_settings().reaps_safely =>
-            {
+            QuorumEvent::Reap { key, version, .. } if reaps_safely(event_ref.node_settings()) => {
                 let last = last_put.get(key.as_ref()).filter(|(last, _)| *last == version);
                 let vector = last.map(|(_, vector)| *vector);
                 if reaped.get(key.as_ref()).is_none_or(|before| before.version < version) {
                     reaped.insert(key, ReapedTombstone { version, vector, event });
                 }
             }
-            QuorumEventKind::Put { key, version, vector, .. } => {
+            QuorumEvent::Put { key, version, vector, .. } => {
                 last_put.insert(key, (version, vector));
                 if let Some(gone) = reaped.get(key.as_ref())
                     && gone.supersedes(version, vector)

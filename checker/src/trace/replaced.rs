@@ -8,15 +8,16 @@
 
 use std::collections::BTreeMap;
 
+use squall_record::trace::quorum::QuorumEvent;
+use squall_record::trace::{ValueVersion, VersionVector};
+
 use super::context::{QuorumEventRef, QuorumTraceContext};
-use super::event::{
-    QuorumEventKind, QuorumTraceEvent, TraceVersion, TraceVersionVector, dominates_or_equals,
-};
+use super::event::QuorumTraceEvent;
 use super::read::NodeTrace;
 use super::violations::QuorumViolations;
 
 /// The concurrent values that a replica holds for one key.
-type TracedSiblings<'a> = Vec<(&'a TraceVersion, &'a TraceVersionVector, &'a QuorumTraceEvent)>;
+type TracedSiblings<'a> = Vec<(&'a ValueVersion, &'a VersionVector, &'a QuorumTraceEvent)>;
 
 pub(super) fn check_node<'a>(
     context: &'a QuorumTraceContext<'a>,
@@ -30,9 +31,9 @@ pub(super) fn check_node<'a>(
         let event_ref = QuorumEventRef { trace, event };
         let is_replay = matches!(
             &event.kind,
-            QuorumEventKind::Start
-                | QuorumEventKind::Put { replayed: true, .. }
-                | QuorumEventKind::Reap { replayed: true, .. }
+            QuorumEvent::Start(_)
+                | QuorumEvent::Put { replayed: true, .. }
+                | QuorumEvent::Reap { replayed: true, .. }
         );
         if !is_replay && !former.is_empty() {
             check_no_value_lost_in_restart(
@@ -45,12 +46,12 @@ pub(super) fn check_node<'a>(
         }
         match &event.kind {
             // An incarnation that was killed during log replay has not lost the unreplayed values.
-            QuorumEventKind::Start => former.extend(std::mem::take(&mut held)),
-            QuorumEventKind::Reap { key, .. } => {
+            QuorumEvent::Start(_) => former.extend(std::mem::take(&mut held)),
+            QuorumEvent::Reap { key, .. } => {
                 held.remove(key.as_ref());
                 former.remove(key.as_ref());
             }
-            QuorumEventKind::Put { key, version, vector, .. } if !vector.is_empty() => {
+            QuorumEvent::Put { key, version, vector, .. } if !vector.is_empty() => {
                 let siblings = held.entry(key).or_default();
                 check_stored_version(context, event_ref, (version, vector), siblings, violations);
             }
@@ -62,14 +63,12 @@ pub(super) fn check_node<'a>(
 fn check_stored_version<'a>(
     context: &'a QuorumTraceContext<'a>,
     event_ref: QuorumEventRef<'a>,
-    (version, vector): (&'a TraceVersion, &'a TraceVersionVector),
+    (version, vector): (&'a ValueVersion, &'a VersionVector),
     siblings: &mut TracedSiblings<'a>,
     violations: &mut QuorumViolations<'a>,
 ) {
-    let replaced_by = siblings
-        .iter()
-        .find(|(_, other, _)| dominates_or_equals(other, vector) && *other != vector)
-        .copied();
+    let replaced_by =
+        siblings.iter().find(|(_, other, _)| other.covers(vector) && *other != vector).copied();
     if let Some((newer, _, event)) = replaced_by {
         violations.add(event_ref, move || {
             let message = format!(
@@ -82,7 +81,7 @@ fn check_stored_version<'a>(
         });
         return;
     }
-    siblings.retain(|(_, other, _)| !dominates_or_equals(vector, other));
+    siblings.retain(|(_, other, _)| !vector.covers(other));
     siblings.push((version, vector, event_ref.event));
 }
 
@@ -95,9 +94,9 @@ fn check_no_value_lost_in_restart<'a>(
 ) {
     for (key, siblings) in before_restart {
         let recovered = recovered.get(key).map_or(&[][..], Vec::as_slice);
-        let lost = siblings.into_iter().find(|(_, vector, _)| {
-            !recovered.iter().any(|(_, other, _)| dominates_or_equals(other, vector))
-        });
+        let lost = siblings
+            .into_iter()
+            .find(|(_, vector, _)| !recovered.iter().any(|(_, other, _)| other.covers(vector)));
         if let Some((version, _, event)) = lost {
             violations.add(event_ref, move || {
                 let node = &event_ref.trace.node;

@@ -5,13 +5,14 @@
 //! correct according to the vectors, so the rule is checked at the coordinator that creates them.
 
 use rustc_hash::FxHashMap;
+use squall_record::trace::quorum::QuorumEvent;
+use squall_record::trace::{SharedStr, VersionVector};
 
 use super::context::{QuorumEventRef, QuorumTraceContext};
-use super::event::{InternedName, QuorumEventKind, TraceVersionVector, dominates_or_equals};
 use super::violations::QuorumViolations;
 
 /// Identifies a write by its key and by the node, incarnation and sequence number of its version.
-type QuorumWriteId<'a> = (&'a InternedName, &'a InternedName, u64, u64);
+type QuorumWriteId<'a> = (&'a SharedStr, &'a SharedStr, u64, u64);
 
 pub(super) fn check<'a>(
     context: &'a QuorumTraceContext<'a>,
@@ -23,18 +24,16 @@ pub(super) fn check<'a>(
             .filter_map(|event_ref| Some((event_ref, write_id_and_version_vector(event_ref)?)))
     };
     // Never iterated, so the hash order cannot affect the result.
-    let known: FxHashMap<QuorumWriteId<'a>, (QuorumEventRef<'a>, &'a TraceVersionVector)> =
+    let known: FxHashMap<QuorumWriteId<'a>, (QuorumEventRef<'a>, &'a VersionVector)> =
         assignments().map(|(event_ref, (write, vector))| (write, (event_ref, vector))).collect();
     for (event_ref, (write, vector)) in assignments() {
         let (key, node, incarnation, _) = write;
-        let others = vector.iter().filter(|((other, other_incarnation), _)| {
-            (other, *other_incarnation) != (node, incarnation)
+        let others = vector.counts().filter(|&(other, other_incarnation, _)| {
+            (other, other_incarnation) != (node, incarnation)
         });
         let forgotten = others
-            .filter_map(|((node, incarnation), count)| {
-                known.get(&(key, node, *incarnation, *count))
-            })
-            .find(|(_, seen)| !dominates_or_equals(vector, seen));
+            .filter_map(|(node, incarnation, count)| known.get(&(key, node, incarnation, count)))
+            .find(|(_, seen)| !vector.covers(seen));
         if let Some((seen, _)) = forgotten.copied() {
             violations.add(event_ref, move || {
                 let message = format!(
@@ -51,9 +50,9 @@ pub(super) fn check<'a>(
 /// vector.
 fn write_id_and_version_vector(
     event_ref: QuorumEventRef<'_>,
-) -> Option<(QuorumWriteId<'_>, &TraceVersionVector)> {
+) -> Option<(QuorumWriteId<'_>, &VersionVector)> {
     match &event_ref.event.kind {
-        QuorumEventKind::Assign { key, version, vector, .. } if !vector.is_empty() => {
+        QuorumEvent::Assign { key, version, vector, .. } if !vector.is_empty() => {
             Some(((key, &version.node, version.incarnation, version.sequence), vector))
         }
         _ => None,

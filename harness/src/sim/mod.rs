@@ -31,7 +31,6 @@ mod simulation;
 mod store;
 #[cfg(test)]
 mod tests;
-mod traces;
 
 use std::collections::BTreeMap;
 
@@ -179,7 +178,9 @@ fn build_report(output: SimOutput, check_mode: SimCheckMode) -> SimReport {
     let (traces, check_result) = match check_mode {
         SimCheckMode::Nothing => (NodeTraces::default(), None),
         SimCheckMode::Full => {
-            let traces = traces::convert_traces(&logs);
+            // Printing and parsing the events would cost more than checking them.
+            let sources: Vec<_> = logs.iter().map(|log| (&**log.node(), log.entries())).collect();
+            let traces = NodeTraces::from_entries(&sources);
             let options = squall_checker::linearizability::Options {
                 budget: SEARCH_BUDGET,
                 ..Default::default()

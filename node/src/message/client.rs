@@ -6,12 +6,11 @@
 //! if it were the same operation, because the value could be written twice.
 
 use serde::{Deserialize, Serialize};
+use squall_record::trace::{ValueVersion, VersionVector};
 
 use super::{EmptyBody, FORMAT_VERSION, TransactionMicroOp};
 use crate::members::SharedStr;
 use crate::status::NodeStatusReport;
-use crate::vector::VersionVector;
-use crate::version::ValueVersion;
 
 /// A request frame from a client to a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -12,11 +12,12 @@
 
 use std::collections::BTreeMap;
 
+use squall_record::trace::ValueVersion;
+
 use super::cell::SiblingSet;
 use super::message::QuorumMessage;
 use super::replica::LocalReplica;
 use crate::members::{NodeIndex, SharedStr};
-use crate::version::ValueVersion;
 
 /// Maximum number of keys scanned for one comparison.
 const KEYS_MAX: usize = 1024;

@@ -5,9 +5,9 @@
 //! is commutative, associative and idempotent, so replicas that received the same writes in any
 //! order hold the same set.
 
+use squall_record::trace::{ValueVersion, VersionVector};
+
 use crate::members::SharedStr;
-use crate::vector::VersionVector;
-use crate::version::ValueVersion;
 
 /// Maximum number of siblings per key. A put supersedes everything that a majority held when it
 /// began, so siblings come only from concurrent puts. At the limit, a replica neither stores nor

@@ -9,6 +9,9 @@ mod completion;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use squall_record::trace::TraceId;
+use squall_record::trace::quorum::{QuorumEvent, TracedReply};
+
 use super::cell::{SiblingSet, VersionedValue};
 use super::config::QuorumConfig;
 use super::get::GetProgress;
@@ -20,7 +23,7 @@ use crate::bugs::Bug;
 use crate::core::{ClientRequestId, NodeClockTimes};
 use crate::members::{NodeIndex, SharedStr};
 use crate::message::{ReplyBody, RequestFrameHeader};
-use crate::trace::{NodeTraceEvent, TracedReply, value_id};
+use crate::trace::value_id;
 
 /// Maximum number of pending operations. A client normally waits for each reply, so reaching this
 /// limit means that operations are not completing.
@@ -68,7 +71,7 @@ struct PendingQuorumOp {
     /// `timers`.
     wake_ns: u64,
     /// The operation's name in the trace.
-    name: SharedStr,
+    name: TraceId,
     work: QuorumOpState,
 }
 
@@ -258,7 +261,7 @@ impl Coordinator {
         match self.versions.next_version(now, &seen) {
             NextVersion::Version(version, vector) => {
                 let (op, key) = (pending.name.clone(), put.key.clone());
-                out.trace(NodeTraceEvent::Assign {
+                out.trace(QuorumEvent::Assign {
                     op,
                     key,
                     version: version.clone(),
@@ -315,7 +318,7 @@ impl Coordinator {
     ) {
         let op = pending.name.clone();
         let QuorumOpState::Get(get) = &mut pending.work else { return };
-        out.trace(NodeTraceEvent::Get {
+        out.trace(QuorumEvent::Get {
             op: op.clone(),
             key: get.key.clone(),
             replies: get
@@ -329,12 +332,12 @@ impl Coordinator {
         };
         let holders = get.up_to_date_replicas().len();
         let needed = holders < self.config.min_replicas_to_skip_write_back();
-        out.trace(NodeTraceEvent::WriteBack {
+        out.trace(QuorumEvent::WriteBack {
             op,
             key: get.key.clone(),
             version: newest.version.clone(),
             needed,
-            holders,
+            holders: holders as u64,
         });
         if !needed {
             return self.finish_get(now, op_number, pending, out);
@@ -471,7 +474,8 @@ impl Coordinator {
         OpId { incarnation: self.incarnation, number }
     }
 
-    fn op_name_for_trace(&self, number: u64) -> SharedStr {
-        format!("{}/{}/{number}", self.config.members.name(self.config.me), self.incarnation).into()
+    fn op_name_for_trace(&self, number: u64) -> TraceId {
+        let name = self.config.members.name(self.config.me).clone();
+        TraceId { name, incarnation: self.incarnation, number }
     }
 }

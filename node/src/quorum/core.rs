@@ -5,6 +5,8 @@ mod maintenance;
 
 use std::collections::VecDeque;
 
+use squall_record::trace::quorum::{QuorumEvent, QuorumStartEvent};
+
 use super::anti_entropy::AntiEntropyScheduler;
 use super::cell::{SiblingSet, VersionedValue};
 use super::config::QuorumConfig;
@@ -27,7 +29,7 @@ use crate::core::{
 use crate::members::{NodeIndex, SharedStr};
 use crate::message::{ReplyBody, RequestBody, RequestFrameHeader};
 use crate::ring::HashRing;
-use crate::trace::{NodeTraceEvent, value_id};
+use crate::trace::value_id;
 
 const NS_PER_MS: u64 = 1_000_000;
 
@@ -199,13 +201,13 @@ impl QuorumCore {
     /// it. The checker would then see acknowledgements for writes that never appear to be durable.
     fn start(&mut self, now: NodeClockTimes, mono_offset_ns: i64, out: &mut StepOutput<'_>) {
         let config = &self.config;
-        out.trace(NodeTraceEvent::Start {
-            n: config.n,
-            r: config.r,
-            w: config.w,
+        out.trace(QuorumEvent::Start(QuorumStartEvent {
+            n: config.n as u64,
+            r: config.r as u64,
+            w: config.w as u64,
             write_back: config.write_back,
-            versions: config.versions.name(),
-            reaping: config.upkeep.reaping.name(),
+            versions: config.versions.name().into(),
+            reaping: config.upkeep.reaping.name().into(),
             // Peers are contacted round-robin, so this is the interval per peer.
             anti_entropy_ms: config
                 .upkeep
@@ -213,12 +215,12 @@ impl QuorumCore {
                 .saturating_mul(config.members.count() as u64 - 1),
             members: config.members.names().to_vec(),
             mono_offset_ns,
-        });
+        }));
         self.coordinator.versions.clock.start(now.mono_ns);
         self.anti_entropy.start(now.mono_ns);
         for (key, version) in self.replica.take_replayed_purges() {
             let replayed = true;
-            out.trace(NodeTraceEvent::Reap { key, version, replayed });
+            out.trace(QuorumEvent::Reap { key, version, replayed });
         }
         let mut tombstones = Vec::new();
         for (key, cell) in self.replica.iter() {
@@ -415,7 +417,7 @@ impl QuorumCore {
             }
             BackgroundWriteCause::Repair => {
                 if let Some(newest) = push.cell.newest() {
-                    out.trace(NodeTraceEvent::Repair {
+                    out.trace(QuorumEvent::Repair {
                         to: self.config.members.name(from).clone(),
                         key: push.key,
                         version: newest.version.clone(),
@@ -441,7 +443,7 @@ impl QuorumCore {
                     self.schedule_tombstone_purge(now, &key);
                 }
                 QuorumRecord::Hint { to, key, stored } => {
-                    out.trace(NodeTraceEvent::HintStore { to, key, version: stored.version })
+                    out.trace(QuorumEvent::HintStore { to, key, version: stored.version })
                 }
                 QuorumRecord::HintEnd { to, key } => {
                     if let Some(to) = self.config.members.index(&to) {
@@ -457,7 +459,7 @@ impl QuorumCore {
                         &self.config.members,
                     ) {
                         let replayed = false;
-                        out.trace(NodeTraceEvent::Reap { key, version, replayed });
+                        out.trace(QuorumEvent::Reap { key, version, replayed });
                     }
                 }
                 QuorumRecord::Clock { ceiling } => {
@@ -472,8 +474,8 @@ impl QuorumCore {
     }
 }
 
-fn put_trace_event(key: &SharedStr, stored: &VersionedValue, replayed: bool) -> NodeTraceEvent {
-    NodeTraceEvent::Put {
+fn put_trace_event(key: &SharedStr, stored: &VersionedValue, replayed: bool) -> QuorumEvent {
+    QuorumEvent::Put {
         key: key.clone(),
         version: stored.version.clone(),
         value_id: value_id(stored.value.as_ref()),

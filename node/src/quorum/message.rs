@@ -5,11 +5,10 @@
 //! `reaper`).
 
 use serde::{Deserialize, Serialize};
+use squall_record::trace::{ValueVersion, VersionVector};
 
 use super::cell::{SiblingSet, VersionedValue};
 use crate::members::SharedStr;
-use crate::vector::VersionVector;
-use crate::version::ValueVersion;
 
 /// Identifies one operation of a coordinator. It includes the incarnation, so that a response to an
 /// earlier incarnation is never counted.

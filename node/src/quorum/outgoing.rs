@@ -2,11 +2,13 @@
 
 use std::collections::VecDeque;
 
+use squall_record::trace::NodeTraceEvent;
+use squall_record::trace::quorum::QuorumEvent;
+
 use super::message::QuorumMessage;
 use crate::core::{ClientRequestId, CoreEffect};
 use crate::members::NodeIndex;
 use crate::message::ReplyBody;
-use crate::trace::NodeTraceEvent;
 
 /// The output of one step: effects for the driver, and messages from this node to itself, which
 /// bypass the driver.
@@ -34,7 +36,7 @@ impl StepOutput<'_> {
         self.effects.push(CoreEffect::Reply { client, outcome });
     }
 
-    pub(super) fn trace(&mut self, event: NodeTraceEvent) {
-        self.effects.push(CoreEffect::Trace(event));
+    pub(super) fn trace(&mut self, event: QuorumEvent) {
+        self.effects.push(CoreEffect::Trace(NodeTraceEvent::Quorum(event)));
     }
 }

@@ -2,12 +2,12 @@
 //! higher one, sends the value to all replicas and counts durable acknowledgements. A delete writes
 //! a tombstone, which is versioned like any value.
 
+use squall_record::trace::{ValueVersion, VersionVector};
+
 use super::cell::{SiblingSet, VersionedValue};
 use super::message::{OpId, QuorumMessage, ReadResponse};
 use super::version_source::ObservedVersions;
 use crate::members::{NodeIndex, SharedStr};
-use crate::vector::VersionVector;
-use crate::version::ValueVersion;
 
 /// The state of a put or delete in progress.
 #[derive(Debug)]

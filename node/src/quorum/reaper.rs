@@ -39,11 +39,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use squall_record::trace::ValueVersion;
+
 use super::cell::SiblingSet;
 use super::message::{OpId, QuorumMessage};
 use super::outgoing::StepOutput;
 use crate::members::{MemberTable, NodeIndex, SharedStr};
-use crate::version::ValueVersion;
 
 /// Maximum number of concurrent purges. While a node is unreachable, each purge resends its
 /// requests every call timeout.

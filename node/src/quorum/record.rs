@@ -5,13 +5,12 @@
 //! purged tombstone, or a ceiling of the hybrid clock.
 
 use serde::{Deserialize, Serialize};
+use squall_record::trace::{ValueVersion, VersionVector};
 
 use super::cell::VersionedValue;
 use super::message::OpId;
 use crate::members::SharedStr;
 use crate::message::{FORMAT_VERSION, is_supported_version};
-use crate::vector::VersionVector;
-use crate::version::ValueVersion;
 
 /// A decoded log record of the quorum store.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -10,13 +10,14 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
+use squall_record::trace::ValueVersion;
+
 use super::cell::{SIBLINGS_MAX, SiblingSet, VersionedValue};
 use super::log::PendingLog;
 use super::message::OpId;
 use super::outgoing::StepOutput;
 use super::record::QuorumRecord;
 use crate::members::{MemberTable, NodeIndex, SharedStr};
-use crate::version::ValueVersion;
 
 /// The node and operation to acknowledge once a write is durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,13 +1,13 @@
 //! Generates versions for writes. The scheme determines the counter, and therefore whether the
 //! store is correct. In every scheme, no version is issued twice.
 
+use squall_record::trace::{ValueVersion, VersionVector};
+
 use super::config::{QuorumConfig, VersioningScheme};
 use super::hybrid_clock::HybridClock;
 use crate::bugs::{Bug, PlantedBug};
 use crate::core::NodeClockTimes;
 use crate::members::SharedStr;
-use crate::vector::VersionVector;
-use crate::version::ValueVersion;
 
 const NS_PER_MS: i64 = 1_000_000;
 

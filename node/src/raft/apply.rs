@@ -1,11 +1,12 @@
 //! Applies committed entries in order, replies to the clients that proposed them, and triggers
 //! snapshots.
 
+use squall_record::trace::raft::{ApplyEvent, CommitSource, RaftEvent};
+
 use super::core::{RaftCore, RaftStepContext};
 use super::describe::client_request_for_trace;
-use super::entry::RaftCommand;
+use super::entry::{CommandOrigin, RaftCommand};
 use crate::bugs::Bug;
-use crate::trace::RaftNodeEvent;
 
 impl RaftCore {
     /// Advances the commit index, applies the newly committed entries, and takes a snapshot if one
@@ -15,10 +16,10 @@ impl RaftCore {
         &mut self,
         step: &mut RaftStepContext<'_>,
         new_commit_index: u64,
-        reason: &'static str,
+        reason: CommitSource,
     ) {
         self.commit = new_commit_index;
-        step.trace(RaftNodeEvent::Commit {
+        step.trace(RaftEvent::Commit {
             to: new_commit_index,
             term_at: self.log.term_at(new_commit_index).unwrap_or(0),
             by: reason,
@@ -43,14 +44,17 @@ impl RaftCore {
             };
             self.applied = entry.index();
             let origin = entry.command().origin();
-            step.trace(RaftNodeEvent::Apply {
+            let CommandOrigin { client, sequence, session } = client_request_for_trace(origin);
+            step.trace(RaftEvent::Apply(ApplyEvent {
                 index: entry.index(),
                 term_at: entry.term(),
                 digest: entry.digest(),
                 state_hash: self.machine.hash(),
-                origin: client_request_for_trace(origin),
+                client,
+                sequence,
+                session,
                 effect: applied.effect,
-            });
+            }));
             match entry.command() {
                 RaftCommand::Noop { births } => self.learn_data_directory_ids(step, births),
                 RaftCommand::Config(membership) => {

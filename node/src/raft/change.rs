@@ -7,6 +7,8 @@
 
 use std::collections::BTreeSet;
 
+use squall_record::trace::raft::{ConfigStage, RaftEvent};
+
 use super::config::node_of_member;
 use super::core::{NS_PER_MS, RaftCore, RaftStepContext};
 use super::entry::RaftCommand;
@@ -15,7 +17,6 @@ use crate::bugs::Bug;
 use crate::core::{ClientRequestId, NodeClockTimes};
 use crate::members::SharedStr;
 use crate::message::{ReplyBody, RequestFrameHeader};
-use crate::trace::RaftNodeEvent;
 
 /// Maximum number of entries by which a learner can lag and be promoted: about one round trip's
 /// worth.
@@ -219,7 +220,7 @@ impl RaftCore {
     /// Writes the latest membership configuration in the log to the trace. In Raft it takes effect
     /// even before it is committed. `stage` says what has just happened, such as `appended` or
     /// `truncated`.
-    pub(super) fn trace_config(&self, step: &mut RaftStepContext<'_>, stage: &'static str) {
+    pub(super) fn trace_config(&self, step: &mut RaftStepContext<'_>, stage: ConfigStage) {
         let (index, membership) = self.configs.latest();
         trace_membership(step, index, membership, stage);
     }
@@ -230,7 +231,7 @@ impl RaftCore {
         index: u64,
         membership: &RaftMembership,
     ) {
-        trace_membership(step, index, membership, "committed");
+        trace_membership(step, index, membership, ConfigStage::Committed);
     }
 }
 
@@ -253,10 +254,10 @@ fn trace_membership(
     step: &mut RaftStepContext<'_>,
     index: u64,
     membership: &RaftMembership,
-    stage: &'static str,
+    stage: ConfigStage,
 ) {
     let list = |members: &BTreeSet<SharedStr>| members.iter().cloned().collect();
-    step.trace(RaftNodeEvent::Config {
+    step.trace(RaftEvent::Config {
         index,
         voters: list(&membership.voters),
         voters_old: membership.voters_old.as_ref().map(list),

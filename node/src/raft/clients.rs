@@ -3,8 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use squall_record::trace::TraceOutcome;
+use squall_record::trace::raft::{AckEvent, Hash64, RaftEvent, RaftRequestKind};
+
 use super::core::{NS_PER_MS, RaftCore, RaftStepContext};
-use super::entry::{RaftCommand, RaftEntry, WriteOperation};
+use super::entry::{CommandOrigin, RaftCommand, RaftEntry, WriteOperation};
 use super::leader::LeaderState;
 use super::machine::{ApplyResult, CommandResult};
 use super::non_atomic::SplitTransaction;
@@ -12,7 +15,6 @@ use super::reads::ReadTarget;
 use crate::bugs::Bug;
 use crate::core::{ClientRequestId, NodeClockTimes};
 use crate::message::{ReplyBody, RequestBody, RequestFrameHeader, TransactionMicroOp};
-use crate::trace::{CommandOrigin, Hash64, RaftNodeEvent};
 
 /// Maximum number of client commands that await a reply. A synchronous client has only one at a
 /// time, so reaching this limit means that commands are stuck.
@@ -36,7 +38,7 @@ struct PendingCommand {
     term: u64,
     digest: Hash64,
     origin: CommandOrigin,
-    request: &'static str,
+    request: RaftRequestKind,
     deadline_ns: u64,
     bytes: usize,
 }
@@ -196,7 +198,7 @@ impl RaftCore {
         }
         let deadline_ns = self.deadline_ns(step.now, header);
         let (term, origin, request) =
-            (self.hard_state.term, command.origin(), command.request_name());
+            (self.hard_state.term, command.origin(), command.request_kind());
         let index = self.log.last_index() + 1;
         let entry = RaftEntry::new(index, term, command);
         let pending = PendingCommand {
@@ -233,8 +235,11 @@ impl RaftCore {
         if let Some(torn) = pending.waiter.split_transaction {
             return self.continue_split_transaction(step, pending.waiter.client, *torn, applied);
         }
-        let outcome =
-            if matches!(applied.answer, CommandResult::Expired {}) { "unknown" } else { "ok" };
+        let outcome = if matches!(applied.answer, CommandResult::Expired {}) {
+            TraceOutcome::Unknown
+        } else {
+            TraceOutcome::Ok
+        };
         trace_ack(step, entry.index(), &pending, outcome);
         step.reply(pending.waiter.client, applied.answer.outcome());
     }
@@ -247,7 +252,7 @@ impl RaftCore {
         pending: &PendingCommand,
         kind: &str,
     ) {
-        trace_ack(step, index, pending, "unknown");
+        trace_ack(step, index, pending, TraceOutcome::Unknown);
         let message = match kind {
             "timeout" => format!(
                 "the command was not committed within {} ms or before the request's deadline",
@@ -274,7 +279,7 @@ impl RaftCore {
         };
         for (index, pending) in abandoned.by_index {
             if self.has_bug(Bug::R28) {
-                trace_ack(step, index, &pending, "failed");
+                trace_ack(step, index, &pending, TraceOutcome::Failed);
                 step.reply(pending.waiter.client, ReplyBody::not_leader(None));
             } else {
                 self.reply_indeterminate(step, index, &pending, "leader-changed");
@@ -306,9 +311,9 @@ fn trace_ack(
     step: &mut RaftStepContext<'_>,
     index: u64,
     pending: &PendingCommand,
-    outcome: &'static str,
+    outcome: TraceOutcome,
 ) {
-    step.trace(RaftNodeEvent::Ack {
+    step.trace(RaftEvent::Ack(AckEvent {
         client: pending.origin.client.clone(),
         sequence: pending.origin.sequence,
         session: pending.origin.session,
@@ -317,5 +322,5 @@ fn trace_ack(
         digest: pending.digest,
         outcome,
         f: pending.request,
-    });
+    }));
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use clap::ValueEnum;
+use squall_record::trace::raft::ReadBasis;
 
 use crate::bugs::PlantedBug;
 use crate::members::{MemberTable, NodeIndex, SharedStr};
@@ -20,12 +21,12 @@ pub enum RaftReadMode {
 }
 
 impl RaftReadMode {
-    /// Returns the mode's name as used on the command line and in the trace.
-    pub fn name(self) -> &'static str {
+    /// Returns the mode as it appears in the trace.
+    pub fn basis(self) -> ReadBasis {
         match self {
-            RaftReadMode::ReadIndex => "read-index",
-            RaftReadMode::Lease => "lease",
-            RaftReadMode::Local => "local",
+            RaftReadMode::ReadIndex => ReadBasis::ReadIndex,
+            RaftReadMode::Lease => ReadBasis::Lease,
+            RaftReadMode::Local => ReadBasis::Local,
         }
     }
 }

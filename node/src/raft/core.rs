@@ -2,6 +2,8 @@
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use squall_record::trace::NodeTraceEvent;
+use squall_record::trace::raft::{RaftEvent, TraceRole};
 
 use super::clients::PendingCommands;
 use super::config::{RaftConfig, node_of_member};
@@ -25,7 +27,6 @@ use crate::core::{
 use crate::members::{NodeIndex, SharedStr};
 use crate::message::ReplyBody;
 use crate::status::RaftStatus;
-use crate::trace::{NodeTraceEvent, RaftNodeEvent};
 
 pub(super) const NS_PER_MS: u64 = 1_000_000;
 
@@ -91,7 +92,7 @@ pub(super) struct RaftStepContext<'a> {
 }
 
 impl RaftStepContext<'_> {
-    pub(super) fn trace(&mut self, event: RaftNodeEvent) {
+    pub(super) fn trace(&mut self, event: RaftEvent) {
         self.effects.push(CoreEffect::Trace(NodeTraceEvent::Raft(event)));
     }
 
@@ -163,7 +164,7 @@ impl StoreCore for RaftCore {
         let (index, membership) = self.configs.latest();
         Some(RaftStatus {
             member: self.member_id().clone(),
-            role: self.role_name().into(),
+            role: self.traced_role().to_string().into(),
             term: self.hard_state.term,
             leader: self.leader_node(),
             commit: self.commit,
@@ -252,15 +253,14 @@ impl RaftCore {
         &self.identities.identity.member
     }
 
-    /// Returns `follower`, `pre-candidate`, `candidate` or `leader`, or `learner` for a non-voting
-    /// follower.
-    pub fn role_name(&self) -> &'static str {
+    /// Returns the node's role, in which a follower that does not vote is a learner.
+    pub fn traced_role(&self) -> TraceRole {
         match self.role {
-            RaftRole::Leader(_) => "leader",
-            RaftRole::Candidate(_) => "candidate",
-            RaftRole::PreCandidate(_) => "pre-candidate",
-            RaftRole::Follower if self.is_voter() => "follower",
-            RaftRole::Follower => "learner",
+            RaftRole::Leader(_) => TraceRole::Leader,
+            RaftRole::Candidate(_) => TraceRole::Candidate,
+            RaftRole::PreCandidate(_) => TraceRole::PreCandidate,
+            RaftRole::Follower if self.is_voter() => TraceRole::Follower,
+            RaftRole::Follower => TraceRole::Learner,
         }
     }
 
@@ -276,8 +276,8 @@ impl RaftCore {
 
     pub(super) fn set_role(&mut self, step: &mut RaftStepContext<'_>, role: RaftRole) {
         self.role = role;
-        step.trace(RaftNodeEvent::Role {
-            role: self.role_name(),
+        step.trace(RaftEvent::Role {
+            role: self.traced_role(),
             term: self.hard_state.term,
             last: self.log.last(),
         });
@@ -326,11 +326,11 @@ impl RaftCore {
         }
         if now_ns >= self.health_at_ns {
             self.health_at_ns = now_ns.saturating_add(HEALTH_INTERVAL_NS);
-            step.trace(RaftNodeEvent::Health {
+            step.trace(RaftEvent::Health {
                 commit: self.commit,
                 applied: self.applied,
                 term: self.hard_state.term,
-                role: self.role_name(),
+                role: self.traced_role(),
                 messages: self.n_messages,
                 appends: self.n_appends,
             });

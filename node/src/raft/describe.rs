@@ -2,14 +2,17 @@
 
 use std::collections::BTreeSet;
 
+use squall_record::trace::TraceId;
+use squall_record::trace::raft::{RaftEvent, RaftStartEvent};
+
 use super::core::{RaftCore, RaftStepContext};
+use super::entry::{CommandOrigin, RaftEntry};
 use super::message::{RaftMessage, RaftMessageBody};
 use crate::core::FrameTimestamp;
 use crate::members::SharedStr;
-use crate::trace::{CommandOrigin, RaftNodeEvent};
 
 /// Builds the trace event for an outgoing message.
-pub(super) fn message_sent_event(message: &RaftMessage, stamp: FrameTimestamp) -> RaftNodeEvent {
+pub(super) fn message_sent_event(message: &RaftMessage, stamp: FrameTimestamp) -> RaftEvent {
     let (mut prev, mut last, mut commit, mut ok) = (None, None, None, None);
     match &message.body {
         RaftMessageBody::PreVote { last: position }
@@ -28,7 +31,7 @@ pub(super) fn message_sent_event(message: &RaftMessage, stamp: FrameTimestamp) -
         RaftMessageBody::SnapshotReply { .. } => ok = Some(true),
         _ => {}
     }
-    RaftNodeEvent::Send {
+    RaftEvent::Send {
         to: message.to.clone(),
         id: frame_id(message, stamp),
         m: message.body.kind(),
@@ -41,8 +44,8 @@ pub(super) fn message_sent_event(message: &RaftMessage, stamp: FrameTimestamp) -
 }
 
 /// Builds the trace event for an incoming message.
-pub(super) fn receive_event(message: &RaftMessage, stamp: FrameTimestamp) -> RaftNodeEvent {
-    RaftNodeEvent::Receive {
+pub(super) fn receive_event(message: &RaftMessage, stamp: FrameTimestamp) -> RaftEvent {
+    RaftEvent::Receive {
         from: message.from.clone(),
         id: frame_id(message, stamp),
         m: message.body.kind(),
@@ -50,8 +53,23 @@ pub(super) fn receive_event(message: &RaftMessage, stamp: FrameTimestamp) -> Raf
     }
 }
 
-fn frame_id(message: &RaftMessage, stamp: FrameTimestamp) -> SharedStr {
-    format!("{}/{}/{}", message.from, stamp.incarnation, stamp.lamport).into()
+fn frame_id(message: &RaftMessage, stamp: FrameTimestamp) -> TraceId {
+    TraceId { name: message.from.clone(), incarnation: stamp.incarnation, number: stamp.lamport }
+}
+
+/// Builds the trace event for an entry that was appended, or `replayed` from disk at start-up.
+pub(super) fn append_event(entry: &RaftEntry, replayed: bool) -> RaftEvent {
+    let CommandOrigin { client, sequence, session } = entry.command().origin();
+    RaftEvent::Append {
+        index: entry.index(),
+        term: entry.term(),
+        digest: entry.digest(),
+        entry: entry.command().kind(),
+        client,
+        sequence,
+        session,
+        replayed,
+    }
 }
 
 /// Returns the client and sequence number to record in the trace for a command. They are omitted
@@ -67,7 +85,7 @@ impl RaftCore {
     pub(super) fn emit_startup_event(&self, step: &mut RaftStepContext<'_>, mono_offset_ns: i64) {
         let (_, membership) = self.configs.latest();
         let list = |members: &BTreeSet<SharedStr>| members.iter().cloned().collect();
-        step.trace(RaftNodeEvent::RaftStart {
+        step.trace(RaftEvent::Start(Box::new(RaftStartEvent {
             member: self.member_id().clone(),
             term: self.hard_state.term,
             vote: self.hard_state.vote.clone(),
@@ -80,24 +98,17 @@ impl RaftCore {
             voters: list(&membership.voters),
             voters_old: membership.voters_old.as_ref().map(list),
             learners: list(&membership.learners),
-            reads: self.config.reads.name(),
+            reads: self.config.reads.basis(),
             sessions: true,
             election_ms: self.config.election_ms,
             heartbeat_ms: self.config.heartbeat_ms,
             snapshot_every: self.config.snapshot_every,
             mono_offset_ns,
-        });
+        })));
         for entry in self.log.entries() {
-            step.trace(RaftNodeEvent::Append {
-                index: entry.index(),
-                term: entry.term(),
-                digest: entry.digest(),
-                entry: entry.command().kind(),
-                origin: entry.command().origin(),
-                replayed: true,
-            });
+            step.trace(append_event(entry, true));
         }
         let (upto, term_at) = self.log.last();
-        step.trace(RaftNodeEvent::Fsync { upto, term_at, replayed: true });
+        step.trace(RaftEvent::Fsync { upto, term_at, replayed: true });
     }
 }

@@ -3,8 +3,11 @@
 
 use std::collections::VecDeque;
 
+use squall_record::trace::raft::{ConfigStage, LogPosition, RaftEvent};
+
 use super::config::node_of_member;
 use super::core::{HardState, RaftCore, RaftRole, RaftStepContext};
+use super::describe::append_event;
 use super::entry::{RaftCommand, RaftEntry};
 use super::message::{RaftMessage, RaftMessageBody};
 use super::record::{self, RaftRecord};
@@ -12,7 +15,6 @@ use super::snapshot::IncomingSnapshot;
 use crate::bugs::Bug;
 use crate::core::CoreEffect;
 use crate::members::SharedStr;
-use crate::trace::{LogPosition, RaftNodeEvent};
 
 /// An action that waits until a log record is durable.
 #[derive(Clone, Debug)]
@@ -122,17 +124,10 @@ impl RaftCore {
         self.append_record(step, &RaftRecord::Entry(entry.clone()));
         self.disk.entries.push_back((self.disk.appended, entry.position()));
         self.n_appends += 1;
-        step.trace(RaftNodeEvent::Append {
-            index: entry.index(),
-            term: entry.term(),
-            digest: entry.digest(),
-            entry: entry.command().kind(),
-            origin: entry.command().origin(),
-            replayed: false,
-        });
+        step.trace(append_event(&entry, false));
         if let RaftCommand::Config(membership) = entry.command() {
             self.configs.push(entry.index(), membership.clone());
-            self.trace_config(step, "appended");
+            self.trace_config(step, ConfigStage::Appended);
         }
         self.log.push(entry);
     }
@@ -143,9 +138,9 @@ impl RaftCore {
         self.log.truncate(from);
         self.disk.entries.retain(|(_, (index, _))| *index < from);
         self.disk.durable_index = self.disk.durable_index.min(from - 1);
-        step.trace(RaftNodeEvent::Truncate { from, term: self.hard_state.term });
+        step.trace(RaftEvent::Truncate { from, term: self.hard_state.term });
         if !self.has_bug(Bug::R32) && self.configs.truncate(from) {
-            self.trace_config(step, "truncated");
+            self.trace_config(step, ConfigStage::Truncated);
         }
     }
 
@@ -161,7 +156,7 @@ impl RaftCore {
         }
         if let Some((upto, term_at)) = newest.filter(|position| self.log.contains(*position)) {
             self.disk.durable_index = upto;
-            step.trace(RaftNodeEvent::Fsync { upto, term_at, replayed: false });
+            step.trace(RaftEvent::Fsync { upto, term_at, replayed: false });
         }
         while let Some(deferred) = pop_if_durable(&mut self.disk.waiting, last_durable_record) {
             self.run_deferred_action(step, deferred);
@@ -174,7 +169,7 @@ impl RaftCore {
     fn run_deferred_action(&mut self, step: &mut RaftStepContext<'_>, deferred: DeferredAction) {
         match deferred {
             DeferredAction::TraceHardState(HardState { term, vote }) => {
-                step.trace(RaftNodeEvent::Hard { term, vote })
+                step.trace(RaftEvent::Hard { term, vote })
             }
             // A deferred message from an earlier term is obsolete.
             DeferredAction::Send(message) if message.term < self.hard_state.term => {}

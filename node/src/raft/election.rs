@@ -4,12 +4,13 @@
 
 use std::collections::BTreeSet;
 
+use squall_record::trace::raft::LogPosition;
+
 use super::core::{RaftCore, RaftRole, RaftStepContext};
 use super::message::RaftMessageBody;
 use crate::bugs::Bug;
 use crate::core::NodeClockTimes;
 use crate::members::SharedStr;
-use crate::trace::LogPosition;
 
 /// The members that have granted their vote or pre-vote so far.
 #[derive(Debug, Default)]

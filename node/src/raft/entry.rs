@@ -10,12 +10,12 @@ use std::sync::Arc;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::{RawValue, to_raw_value};
+use squall_record::trace::raft::{Hash64, LogEntryKind, LogPosition, RaftRequestKind};
 
 use super::hash::fnv1a;
 use super::membership::RaftMembership;
 use crate::members::SharedStr;
 use crate::message::TransactionMicroOp;
-use crate::trace::{CommandOrigin, Hash64, LogPosition};
 
 /// The payload of a log entry. An unknown kind is a decoding error and is never skipped, because
 /// all nodes must apply the same commands.
@@ -99,26 +99,26 @@ pub enum WriteOperation {
 }
 
 impl WriteOperation {
-    /// Returns the name of the corresponding client request, such as `put`.
-    pub fn name(&self) -> &'static str {
+    /// Returns the kind of the corresponding client request.
+    pub fn request_kind(&self) -> RaftRequestKind {
         match self {
-            WriteOperation::Put { .. } => "put",
-            WriteOperation::Cas { .. } => "cas",
-            WriteOperation::Delete { .. } => "delete",
-            WriteOperation::Append { .. } => "append",
-            WriteOperation::Transaction { .. } => "transaction",
+            WriteOperation::Put { .. } => RaftRequestKind::Put,
+            WriteOperation::Cas { .. } => RaftRequestKind::Cas,
+            WriteOperation::Delete { .. } => RaftRequestKind::Delete,
+            WriteOperation::Append { .. } => RaftRequestKind::Append,
+            WriteOperation::Transaction { .. } => RaftRequestKind::Transaction,
         }
     }
 }
 
 impl RaftCommand {
     /// Returns the command's kind as named in the trace.
-    pub fn kind(&self) -> &'static str {
+    pub fn kind(&self) -> LogEntryKind {
         match self {
-            RaftCommand::Noop { .. } => "noop",
-            RaftCommand::Config(_) => "config",
-            RaftCommand::Open { .. } => "session",
-            RaftCommand::Write { .. } => "command",
+            RaftCommand::Noop { .. } => LogEntryKind::Noop,
+            RaftCommand::Config(_) => LogEntryKind::Config,
+            RaftCommand::Open { .. } => LogEntryKind::Session,
+            RaftCommand::Write { .. } => LogEntryKind::Command,
         }
     }
 
@@ -136,15 +136,26 @@ impl RaftCommand {
         }
     }
 
-    /// Returns the name of the client request that produced the command.
-    pub fn request_name(&self) -> &'static str {
+    /// Returns the kind of the client request that produced the command.
+    pub fn request_kind(&self) -> RaftRequestKind {
         match self {
-            RaftCommand::Noop { .. } => "noop",
-            RaftCommand::Config(_) => "change",
-            RaftCommand::Open { .. } => "session",
-            RaftCommand::Write { operation, .. } => operation.name(),
+            RaftCommand::Noop { .. } => RaftRequestKind::Noop,
+            RaftCommand::Config(_) => RaftRequestKind::Change,
+            RaftCommand::Open { .. } => RaftRequestKind::Session,
+            RaftCommand::Write { operation, .. } => operation.request_kind(),
         }
     }
+}
+
+/// The client that submitted a command, to the extent that the request identified it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CommandOrigin {
+    /// The client's name.
+    pub client: Option<SharedStr>,
+    /// The client's sequence number for the command.
+    pub sequence: Option<u64>,
+    /// The command's session ID, if any: the index of the entry that opened the session.
+    pub session: Option<u64>,
 }
 
 /// A Raft log entry; cheap to clone.

@@ -1,12 +1,13 @@
 //! The follower's side of log replication: appends the leader's entries, acknowledges them once
 //! they are durable, and reports where the logs diverge (Ongaro and Ousterhout 2014, §5.3).
 
+use squall_record::trace::raft::{CommitSource, LogPosition};
+
 use super::core::{RaftCore, RaftRole, RaftStepContext};
 use super::entry::RaftEntry;
 use super::message::RaftMessageBody;
 use crate::bugs::Bug;
 use crate::members::SharedStr;
-use crate::trace::LogPosition;
 
 impl RaftCore {
     /// Accepts `leader` as the current term's leader and resets the election timer. Returns false
@@ -100,7 +101,7 @@ impl RaftCore {
         // The check against the last index is redundant: the leader never names an index that this
         // follower is not known to have.
         if to > self.commit && (to <= self.log.last_index() || self.has_bug(Bug::C1)) {
-            self.advance_commit(step, to, "leader");
+            self.advance_commit(step, to, CommitSource::Leader);
         }
     }
 }

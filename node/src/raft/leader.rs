@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use squall_record::trace::raft::CommitSource;
+
 use super::change::PendingMembershipChange;
 use super::core::{RaftCore, RaftRole, RaftStepContext};
 use super::entry::{RaftCommand, RaftEntry};
@@ -330,7 +332,7 @@ impl RaftCore {
             quorums => quorums.quorum_index(reached),
         };
         if self.may_commit_replicated_index(index) {
-            self.advance_commit(step, index, "count");
+            self.advance_commit(step, index, CommitSource::Count);
         }
         self.advance_membership_change(step);
         self.start_read_round(step);

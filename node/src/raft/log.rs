@@ -2,8 +2,9 @@
 
 use std::collections::VecDeque;
 
+use squall_record::trace::raft::LogPosition;
+
 use super::entry::RaftEntry;
-use crate::trace::LogPosition;
 
 /// The Raft log entries that have not been compacted: those from index `base + 1` to the last,
 /// without gaps.

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
+use squall_record::trace::ValueVersion;
+use squall_record::trace::raft::{Hash64, LogPosition};
 
 use super::entry::{RaftCommand, RaftEntry, WriteOperation};
 use super::hash::{fnv1a, fnv1a_extend, mix64};
 use super::session::{SessionLookup, SessionTable};
 use crate::members::SharedStr;
 use crate::message::{FORMAT_VERSION, ReplyBody, is_supported_version};
-use crate::trace::{Hash64, LogPosition};
-use crate::version::ValueVersion;
 
 /// Maximum size of a value after an append, and of all values that one transaction reads. At this
 /// size a reply fits in one network frame even if every byte must be escaped.

@@ -1,11 +1,11 @@
 //! Defines the messages that Raft nodes exchange.
 
 use serde::{Deserialize, Serialize};
+use squall_record::trace::raft::{LogPosition, TraceMessageKind};
 
 use super::entry::RaftEntry;
 use super::membership::RaftMembership;
 use crate::members::SharedStr;
-use crate::trace::LogPosition;
 
 /// A message from one member to another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -141,25 +141,27 @@ pub struct SnapshotChunk {
 }
 
 impl RaftMessageBody {
-    /// Returns the name of the message type, as written in the trace.
-    pub fn kind(&self) -> &'static str {
+    /// Returns the message type, as written in the trace.
+    pub fn kind(&self) -> TraceMessageKind {
         match self {
-            RaftMessageBody::PreVote { .. } => "pre_vote",
-            RaftMessageBody::PreVoteReply { .. } => "pre_vote_reply",
-            RaftMessageBody::Vote { .. } => "vote",
-            RaftMessageBody::VoteReply { .. } => "vote_reply",
-            RaftMessageBody::Append { .. } => "append",
-            RaftMessageBody::Appended { .. } | RaftMessageBody::Rejected { .. } => "append_reply",
-            RaftMessageBody::Heartbeat { .. } => "heartbeat",
-            RaftMessageBody::HeartbeatReply { .. } => "heartbeat_reply",
-            RaftMessageBody::Snapshot(_) => "snapshot",
-            RaftMessageBody::SnapshotReply { .. } => "snapshot_reply",
-            RaftMessageBody::AskIndex { .. } => "ask_index",
-            RaftMessageBody::Index { .. } => "index",
-            RaftMessageBody::TimeoutNow {} => "timeout_now",
-            RaftMessageBody::Introduce {} => "introduce",
-            RaftMessageBody::Known {} => "known",
-            RaftMessageBody::Stranger { .. } => "stranger",
+            RaftMessageBody::PreVote { .. } => TraceMessageKind::PreVote,
+            RaftMessageBody::PreVoteReply { .. } => TraceMessageKind::PreVoteReply,
+            RaftMessageBody::Vote { .. } => TraceMessageKind::Vote,
+            RaftMessageBody::VoteReply { .. } => TraceMessageKind::VoteReply,
+            RaftMessageBody::Append { .. } => TraceMessageKind::Append,
+            RaftMessageBody::Appended { .. } | RaftMessageBody::Rejected { .. } => {
+                TraceMessageKind::AppendReply
+            }
+            RaftMessageBody::Heartbeat { .. } => TraceMessageKind::Heartbeat,
+            RaftMessageBody::HeartbeatReply { .. } => TraceMessageKind::HeartbeatReply,
+            RaftMessageBody::Snapshot(_) => TraceMessageKind::Snapshot,
+            RaftMessageBody::SnapshotReply { .. } => TraceMessageKind::SnapshotReply,
+            RaftMessageBody::AskIndex { .. } => TraceMessageKind::AskIndex,
+            RaftMessageBody::Index { .. } => TraceMessageKind::Index,
+            RaftMessageBody::TimeoutNow {} => TraceMessageKind::TimeoutNow,
+            RaftMessageBody::Introduce {} => TraceMessageKind::Introduce,
+            RaftMessageBody::Known {} => TraceMessageKind::Known,
+            RaftMessageBody::Stranger { .. } => TraceMessageKind::Stranger,
         }
     }
 

@@ -3,6 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use squall_record::trace::raft::RaftEvent;
+
 use super::config::RaftReadMode;
 use super::core::{NS_PER_MS, RaftCore, RaftStepContext};
 use super::forward::FollowerReads;
@@ -12,7 +14,6 @@ use crate::bugs::Bug;
 use crate::core::{ClientRequestId, NodeClockTimes};
 use crate::members::SharedStr;
 use crate::message::{ReplyBody, RequestFrameHeader, TransactionMicroOp};
-use crate::trace::RaftNodeEvent;
 
 /// Maximum number of pending reads.
 const PENDING_READS_MAX: usize = 8192;
@@ -301,13 +302,13 @@ impl RaftCore {
                 (*client, target, name, *sequence)
             }
         };
-        step.trace(RaftNodeEvent::Read {
+        step.trace(RaftEvent::Read {
             client: name.clone(),
             sequence,
             key: target.first_key(),
             index: read_index,
             applied: self.applied,
-            basis: read_mode.name(),
+            basis: read_mode.basis(),
             begun_ns: read.begun_ns,
             term: self.hard_state.term,
         });

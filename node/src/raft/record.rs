@@ -2,12 +2,12 @@
 //! with a format version. Unknown fields from later versions are ignored.
 
 use serde::{Deserialize, Serialize};
+use squall_record::trace::raft::LogPosition;
 
 use super::entry::RaftEntry;
 use super::membership::RaftMembership;
 use crate::members::SharedStr;
 use crate::message::{FORMAT_VERSION, is_supported_version};
-use crate::trace::LogPosition;
 
 /// Maximum snapshot bytes per record, so that a log batch stays well below the reader's size limit.
 const CHUNK_BYTES_MAX: usize = 1 << 20;

@@ -3,6 +3,8 @@
 //! Some entries before the snapshot stay in the log, so that a slightly lagging follower needs no
 //! snapshot.
 
+use squall_record::trace::raft::{CommitSource, ConfigStage, LogPosition, RaftEvent};
+
 use super::core::{RaftCore, RaftStepContext};
 use super::entry::RaftCommand;
 use super::machine::StateMachine;
@@ -12,7 +14,6 @@ use super::record::{self, RaftRecord, encode, truncate_at_char_boundary};
 use crate::bugs::Bug;
 use crate::core::NodeClockTimes;
 use crate::members::SharedStr;
-use crate::trace::{LogPosition, RaftNodeEvent};
 
 /// Maximum snapshot bytes per message. JSON escaping can make them six times larger, which still
 /// fits in a frame.
@@ -114,7 +115,7 @@ impl RaftCore {
             membership: self.configs.effective_at(self.applied).clone(),
             data: self.machine.encode().into(),
         };
-        step.trace(RaftNodeEvent::SnapTake {
+        step.trace(RaftEvent::SnapTake {
             index: self.applied,
             term_at,
             state_hash: self.machine.hash(),
@@ -251,19 +252,19 @@ impl RaftCore {
             self.log.reset(last);
         }
         self.adopt_snapshot(incoming);
-        step.trace(RaftNodeEvent::SnapInstall {
+        step.trace(RaftEvent::SnapInstall {
             index: last.0,
             term_at: last.1,
             state_hash: self.machine.hash(),
             from: from.clone(),
         });
-        step.trace(RaftNodeEvent::Commit {
+        step.trace(RaftEvent::Commit {
             to: self.commit,
             term_at: last.1,
-            by: "snapshot",
+            by: CommitSource::Snapshot,
             term: self.hard_state.term,
         });
-        self.trace_config(step, "committed");
+        self.trace_config(step, ConfigStage::Committed);
         self.compact_wal(step);
         self.disk.on_log_replaced_by_snapshot(self.log.last(), !keeps_suffix);
         self.send_when_durable(step, from, RaftMessageBody::Appended { last });

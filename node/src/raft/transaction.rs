@@ -5,10 +5,11 @@
 
 use std::collections::BTreeMap;
 
+use squall_record::trace::raft::LogPosition;
+
 use super::machine::{APPENDED_BYTES_MAX, CommandResult, StateMachine};
 use crate::members::SharedStr;
 use crate::message::TransactionMicroOp;
-use crate::trace::LogPosition;
 
 /// The reads and writes of an evaluated transaction, before the writes are applied.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

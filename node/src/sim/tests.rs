@@ -2,13 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use squall_record::trace::quorum::QuorumEvent;
+use squall_record::trace::{NodeTraceEvent, TraceId};
+
 use super::{SimCluster, SimEnvironment, SimNotification};
 use crate::core::{
     ClientRequestId, CoreEffect, CoreEvent, NodeClockTimes, StoreCore, StoreStatusCounters,
 };
 use crate::members::{MemberTable, NodeIndex};
 use crate::message::{ReplyBody, RequestBody, RequestFrameHeader};
-use crate::trace::NodeTraceEvent;
 
 const MS: u64 = 1_000_000;
 const N1: NodeIndex = NodeIndex(0);
@@ -58,11 +60,11 @@ impl StoreCore for RecordingCore {
                 self.waiting.push(client);
                 let peers = (0..3).filter(|peer| *peer != self.me).map(NodeIndex);
                 effects.extend(peers.map(|to| CoreEffect::Send { to, message: 1 }));
-                effects.push(CoreEffect::Trace(NodeTraceEvent::Get {
-                    op: format!("{}", now.wall_ns).into(),
+                effects.push(CoreEffect::Trace(NodeTraceEvent::Quorum(QuorumEvent::Get {
+                    op: TraceId { name: "n1".into(), incarnation: 1, number: now.wall_ns as u64 },
                     key,
                     replies: Vec::new(),
-                }));
+                })));
             }
             CoreEvent::Durable { appended } => {
                 let appended = usize::try_from(appended).unwrap();
@@ -288,8 +290,8 @@ fn traces_are_printed_as_real_nodes_print_them_with_skewed_wall_clocks() {
     let mut lines = Vec::new();
     cluster.trace(N2).write_lines(&mut lines).unwrap();
     let line: serde_json::Value = serde_json::from_slice(&lines).unwrap();
-    let (mono_ns, wall_ns) =
-        (line["mono_ns"].as_u64().unwrap(), line["op"].as_str().unwrap().parse::<u64>().unwrap());
+    let mono_ns = line["mono_ns"].as_u64().unwrap();
+    let wall_ns: u64 = line["op"].as_str().unwrap().strip_prefix("n1/1/").unwrap().parse().unwrap();
     assert_eq!(wall_ns, (1 << 60) + mono_ns + 5_000);
     assert_eq!(
         (line["node"].as_str(), line["incarnation"].as_u64(), line["seq"].as_u64()),

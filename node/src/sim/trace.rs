@@ -3,23 +3,13 @@
 
 use std::io;
 
-use crate::members::SharedStr;
-use crate::trace::{NodeTraceEvent, TraceLineWriter};
+use squall_record::trace::{NodeTraceEvent, TraceEntry};
 
-/// A trace event with the fields common to all trace lines.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SimTraceEntry {
-    /// The node's incarnation, from 1.
-    pub incarnation: u64,
-    /// Sequence number within the incarnation, from 0.
-    pub seq: u64,
-    /// Virtual time, in ns.
-    pub mono_ns: u64,
-    /// The node's Lamport timestamp.
-    pub lamport: u64,
-    /// The traced event.
-    pub event: NodeTraceEvent,
-}
+use crate::members::SharedStr;
+use crate::trace::TraceLineWriter;
+
+/// A trace entry of a simulated node, whose monotonic clock shows virtual time.
+pub type SimTraceEntry = TraceEntry<NodeTraceEvent>;
 
 /// The trace of one simulated node across all its incarnations.
 #[derive(Clone, Debug)]

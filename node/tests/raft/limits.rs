@@ -7,6 +7,7 @@ use squall_node::core::{ClientRequestId, CoreEffect, CoreEvent, NodeClockTimes};
 use squall_node::members::{MemberTable, NodeIndex, SharedStr};
 use squall_node::message::{ReplyBody, RequestBody, RequestFrameHeader};
 use squall_node::raft::{RaftConfig, RaftMessage, RaftReadMode};
+use squall_record::trace::raft::TraceRole;
 
 use crate::cluster::{MS, RaftTestCluster};
 
@@ -37,7 +38,7 @@ fn single_node_leader() -> RaftTestCluster {
         let appended = cluster.sync(NODE, count);
         cluster.step(NODE, now_at_ms(ms), CoreEvent::Durable { appended });
     }
-    assert_eq!(cluster.core(NODE).unwrap().role_name(), "leader");
+    assert_eq!(cluster.core(NODE).unwrap().traced_role(), TraceRole::Leader);
     cluster
 }
 

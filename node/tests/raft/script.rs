@@ -26,7 +26,7 @@ use serde_json::{Value, json};
 use squall_node::core::{CoreEffect, CoreEvent, FrameTimestamp, NodeClockTimes, StoreCore};
 use squall_node::members::{MemberTable, NodeIndex, SharedStr};
 use squall_node::raft::{RaftConfig, RaftMessage, RaftReadMode};
-use squall_node::trace::NodeTraceEvent;
+use squall_record::trace::NodeTraceEvent;
 
 use crate::cluster::{MS, RaftTestCluster};
 

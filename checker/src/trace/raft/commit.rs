@@ -5,10 +5,12 @@
 //! In a correct run, the fsync is therefore never later than the commit. If `clocks` finds that the
 //! clocks disagree, only the causal order is checked.
 
+use squall_record::trace::raft::{CommitSource, TraceRole};
+
 use super::clocks::ClockMonitor;
 use super::context::{QuorumShortfall, RaftTraceContext, node_bit};
 use super::describe::format_entry;
-use super::event::{CommitSource, TraceLogIndex, TraceRole, TraceTerm};
+use super::event::{TraceLogIndex, TraceTerm};
 use super::node::TracedNode;
 use super::slots::{CommittedEntry, LogSlots};
 use super::violation::{

@@ -7,11 +7,12 @@
 
 use std::collections::BTreeMap;
 
+use squall_record::trace::SharedStr;
+
 use super::context::RaftTraceContext;
 use super::describe::format_entry;
 use super::event::{TraceLogIndex, TraceTerm};
 use super::log::{LogTermSummary, TermLookup};
-use super::names::NameId;
 use super::violation::{RaftEventRef, RaftTraceRule, RaftViolations};
 
 /// Maximum number of terms kept. The lowest are evicted first.
@@ -27,7 +28,7 @@ pub(super) struct LeaderCompletenessRule {
 
 #[derive(Debug, Clone)]
 struct ElectedLeader {
-    member: NameId,
+    member: SharedStr,
     log: LogTermSummary,
     event_ref: RaftEventRef,
 }
@@ -42,18 +43,15 @@ impl LeaderCompletenessRule {
     ) {
         let state = context.node_state();
         let Some(member) = state.member_name() else { return };
-        let elected =
-            ElectedLeader { member, log: state.log.term_summary(), event_ref: context.event_ref };
+        let elected = ElectedLeader {
+            member: member.clone(),
+            log: state.log.term_summary(),
+            event_ref: context.event_ref,
+        };
         // Each term's highest committed index is enough: by T4, a log with that entry has all
         // earlier ones.
         for (commit_term, (index, at)) in self.committed.range(..term) {
-            check_leader_has_entry(
-                context,
-                term,
-                &elected,
-                (*commit_term, *index, *at),
-                violations,
-            );
+            check_leader_has_entry(term, &elected, (*commit_term, *index, *at), violations);
         }
         self.elected.insert(term, elected);
         if self.elected.len() > TERMS_MAX {
@@ -75,7 +73,6 @@ impl LeaderCompletenessRule {
         }
         for (leader_term, elected) in self.elected.range(term.saturating_add(1)..) {
             check_leader_has_entry(
-                context,
                 *leader_term,
                 elected,
                 (term, index, context.event_ref),
@@ -89,7 +86,6 @@ impl LeaderCompletenessRule {
 }
 
 fn check_leader_has_entry(
-    context: RaftTraceContext<'_>,
     leader_term: TraceTerm,
     elected: &ElectedLeader,
     (commit_term, index, commit_event): (TraceTerm, TraceLogIndex, RaftEventRef),
@@ -103,7 +99,7 @@ fn check_leader_has_entry(
         TermLookup::PastTheEnd => "ends before that index".into(),
     };
     violations.add(RaftTraceRule::LeaderCompleteness, || {
-        let leader = context.member_name(elected.member);
+        let leader = &elected.member;
         let entry_text = format_entry(index, commit_term);
         let message = format!(
             "{leader} is the leader of term {leader_term} but is missing {entry_text}, which was committed in \

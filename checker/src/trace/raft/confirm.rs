@@ -14,8 +14,10 @@
 
 use std::collections::VecDeque;
 
+use squall_record::trace::raft::{ReadBasis, TraceMessageKind, TraceRole};
+
 use super::context::{RaftTraceContext, node_bit};
-use super::event::{ReadBasis, TraceMessageKind, TraceRole, TraceTerm, VoterConfig};
+use super::event::{TraceTerm, VoterConfig};
 use super::send_times::{SendTimes, SentMessageId, push_bounded};
 use super::violation::{
     RaftEventRef, RaftTraceRule, RaftViolations, TraceNodeIndex, ViolationPreconditions,
@@ -188,7 +190,7 @@ impl ReadConfirmationRule {
                 peer.confirmations.iter().find(|confirmation| confirmation.term == read.term);
             let after = confirmation
                 .and_then(|confirmation| confirmation.after)
-                .filter(|(incarnation, _)| *incarnation == start.incarnation);
+                .filter(|(incarnation, _)| *incarnation == context.node_state().incarnation);
             node == context.node
                 || peer.evicted_term >= Some(read.term)
                 || after.is_some_and(|after| node_log.sent_ns(after) >= since_ns)
@@ -201,7 +203,7 @@ impl ReadConfirmationRule {
             voters_old: None,
         };
         let missing = context.find_quorum_shortfall(&deciding, |member, _| {
-            context.member_nodes.get(&member).is_none_or(|home| has_confirmed(*home))
+            context.member_nodes.get(member).is_none_or(|home| has_confirmed(*home))
         });
         let Some(missing) = missing else { return };
         let assumptions = ViolationPreconditions {

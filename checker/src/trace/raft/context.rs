@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use squall_record::trace::SharedStr;
+
 use super::event::VoterConfig;
-use super::names::{NameId, RaftNameInterner};
 use super::node::TracedNode;
 use super::violation::{RaftEventRef, TraceNodeIndex, TraceNodeSet};
 
@@ -12,9 +13,8 @@ use super::violation::{RaftEventRef, TraceNodeIndex, TraceNodeSet};
 #[derive(Clone, Copy)]
 pub(super) struct RaftTraceContext<'a> {
     pub(super) nodes: &'a [TracedNode],
-    pub(super) names: &'a RaftNameInterner,
     /// The node on which each member runs, or last ran.
-    pub(super) member_nodes: &'a BTreeMap<NameId, TraceNodeIndex>,
+    pub(super) member_nodes: &'a BTreeMap<SharedStr, TraceNodeIndex>,
     /// The node that emitted the event.
     pub(super) node: TraceNodeIndex,
     pub(super) event_ref: RaftEventRef,
@@ -42,22 +42,18 @@ impl<'a> RaftTraceContext<'a> {
         &self.node_state().name
     }
 
-    pub(super) fn member_name(&self, member: NameId) -> &'a str {
-        self.names.resolve(member)
-    }
-
     /// Returns whether two names refer to the same member. A message may be addressed by node name
     /// instead of member name.
-    pub(super) fn is_same_member(&self, one: NameId, other: NameId) -> bool {
+    pub(super) fn is_same_member(&self, one: &str, other: &str) -> bool {
         one == other || self.host_name(one) == self.host_name(other)
     }
 
     /// Returns the name of the node that runs `member`. For example, member `n1.2` runs on node
     /// `n1`, whose disk has been replaced twice.
-    fn host_name(&self, member: NameId) -> &'a str {
-        match self.member_nodes.get(&member) {
+    fn host_name(&self, member: &'a str) -> &'a str {
+        match self.member_nodes.get(member) {
             Some(node) => &self.nodes[*node].name,
-            None => self.member_name(member),
+            None => member,
         }
     }
 
@@ -74,7 +70,7 @@ impl<'a> RaftTraceContext<'a> {
     pub(super) fn find_quorum_shortfall(
         &self,
         config: &VoterConfig,
-        condition: impl Fn(NameId, &TracedNode) -> bool,
+        condition: impl Fn(&SharedStr, &TracedNode) -> bool,
     ) -> Option<QuorumShortfall> {
         config.voter_sets().find_map(|voters| {
             let mut missing = QuorumShortfall { n_counted: 0, n_voters: voters.len(), absent: 0 };
@@ -82,9 +78,9 @@ impl<'a> RaftTraceContext<'a> {
                 let node = self
                     .member_nodes
                     .get(voter)
-                    .filter(|node| self.nodes[**node].member_name() == Some(*voter));
+                    .filter(|node| self.nodes[**node].member_name() == Some(voter));
                 match node {
-                    Some(node) if !condition(*voter, &self.nodes[*node]) => {
+                    Some(node) if !condition(voter, &self.nodes[*node]) => {
                         missing.absent |= node_bit(*node)
                     }
                     _ => missing.n_counted += 1,

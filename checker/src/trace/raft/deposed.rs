@@ -3,9 +3,11 @@
 //! Only replies to the leader's own messages count. A leader may ignore vote requests (leader
 //! stickiness), and a pre-vote carries a term that no node has started.
 
+use squall_record::trace::SharedStr;
+use squall_record::trace::raft::{TraceMessageKind, TraceRole};
+
 use super::context::RaftTraceContext;
-use super::event::{TraceMessageKind, TraceRole, TraceTerm};
-use super::names::NameId;
+use super::event::TraceTerm;
 use super::node::TracedNode;
 use super::violation::{RaftEventRef, RaftTraceRule, RaftViolations};
 
@@ -17,7 +19,7 @@ pub(super) type ObservedHigherTerm = (TraceTerm, RaftEventRef);
 pub(super) fn higher_term_in_reply(
     receiver: &TracedNode,
     sender: &TracedNode,
-    (from, message, term): (NameId, TraceMessageKind, TraceTerm),
+    (from, message, term): (&SharedStr, TraceMessageKind, TraceTerm),
 ) -> Option<TraceTerm> {
     let is_reply = matches!(
         message,

@@ -1,150 +1,139 @@
 //! Describes Raft trace events in text, for evidence lines and diagram labels.
 
-use super::event::{AckOutcome, CommitSource, ConfigStage, RaftEventKind, ReadBasis, TraceRole};
-use super::names::RaftNameInterner;
+use squall_record::trace::raft::{
+    CommitSource, ConfigStage, RaftEvent, ReadBasis, TraceMessageKind,
+};
+
+use super::event::{RaftTraceEvent, VoterConfig};
 
 /// Returns the event's kind as one word, which selects its shape in a diagram.
-pub(super) fn kind_name(event: &RaftEventKind) -> &'static str {
+pub(super) fn kind_name(event: &RaftEvent) -> &'static str {
     match event {
-        RaftEventKind::Start(_) => "start",
-        RaftEventKind::Hard { .. } => "vote",
-        RaftEventKind::Role { .. } => "role",
-        RaftEventKind::Append { .. } => "append",
-        RaftEventKind::Truncate { .. } => "truncate",
-        RaftEventKind::Fsync { .. } => "fsync",
-        RaftEventKind::Commit { .. } => "commit",
-        RaftEventKind::Apply(_) => "apply",
-        RaftEventKind::SnapTake { .. } | RaftEventKind::SnapInstall { .. } => "snapshot",
-        RaftEventKind::Config { .. } => "config",
-        RaftEventKind::Ack(_) => "ack",
-        RaftEventKind::Read { .. } => "read",
-        RaftEventKind::Send { .. } => "send",
-        RaftEventKind::Receive { .. } => "receive",
-        RaftEventKind::Health { .. } => "health",
+        RaftEvent::Start(_) => "start",
+        RaftEvent::Hard { .. } => "vote",
+        RaftEvent::Role { .. } => "role",
+        RaftEvent::Append { .. } => "append",
+        RaftEvent::Truncate { .. } => "truncate",
+        RaftEvent::Fsync { .. } => "fsync",
+        RaftEvent::Commit { .. } => "commit",
+        RaftEvent::Apply(_) => "apply",
+        RaftEvent::SnapTake { .. } | RaftEvent::SnapInstall { .. } => "snapshot",
+        RaftEvent::Config { .. } => "config",
+        RaftEvent::Ack(_) => "ack",
+        RaftEvent::Read { .. } => "read",
+        RaftEvent::Send { .. } => "send",
+        RaftEvent::Receive { .. } => "receive",
+        RaftEvent::Health { .. } => "health",
+        RaftEvent::Other => "event",
     }
 }
 
 /// Returns a minimal diagram label: the event's kind, and its index and term if it has them.
-pub(super) fn event_label(event: &RaftEventKind, names: &RaftNameInterner) -> String {
+pub(super) fn event_label(event: &RaftEvent) -> String {
     match event {
-        RaftEventKind::Start(start) => format!("start t{}", start.term),
-        RaftEventKind::Hard { term, vote: None } => format!("no vote t{term}"),
-        RaftEventKind::Hard { term, vote: Some(vote) } => {
-            format!("vote {} t{term}", names.resolve(*vote))
+        RaftEvent::Start(start) => format!("start t{}", start.term),
+        RaftEvent::Hard { term, vote: None } => format!("no vote t{term}"),
+        RaftEvent::Hard { term, vote: Some(vote) } => {
+            format!("vote {vote} t{term}")
         }
-        RaftEventKind::Role { role, term, .. } => format!("{} t{term}", role_name(*role)),
-        RaftEventKind::Append { index, term, .. } => format!("append {index} t{term}"),
-        RaftEventKind::Truncate { from, term } => format!("truncate {from} t{term}"),
-        RaftEventKind::Fsync { upto, term_at, .. } => format!("fsync {upto} t{term_at}"),
-        RaftEventKind::Commit { to, term_at, .. } => format!("commit {to} t{term_at}"),
-        RaftEventKind::Apply(apply) => format!("apply {} t{}", apply.index, apply.term_at),
-        RaftEventKind::SnapTake { index, term_at, .. }
-        | RaftEventKind::SnapInstall { index, term_at, .. } => {
+        RaftEvent::Role { role, term, .. } => format!("{role} t{term}"),
+        RaftEvent::Append { index, term, .. } => format!("append {index} t{term}"),
+        RaftEvent::Truncate { from, term } => format!("truncate {from} t{term}"),
+        RaftEvent::Fsync { upto, term_at, .. } => format!("fsync {upto} t{term_at}"),
+        RaftEvent::Commit { to, term_at, .. } => format!("commit {to} t{term_at}"),
+        RaftEvent::Apply(apply) => format!("apply {} t{}", apply.index, apply.term_at),
+        RaftEvent::SnapTake { index, term_at, .. }
+        | RaftEvent::SnapInstall { index, term_at, .. } => {
             format!("snapshot {index} t{term_at}")
         }
-        RaftEventKind::Config { index, .. } => format!("config {index}"),
-        RaftEventKind::Ack(ack) => format!("ack {} t{}", ack.index, ack.term_at),
-        RaftEventKind::Read { index, .. } => format!("read {index}"),
-        RaftEventKind::Send { message, term, .. }
-        | RaftEventKind::Receive { message, term, .. } => {
-            format!("{} t{term}", message.display_name())
+        RaftEvent::Config { index, .. } => format!("config {index}"),
+        RaftEvent::Ack(ack) => format!("ack {} t{}", ack.index, ack.term_at),
+        RaftEvent::Read { index, .. } => format!("read {index}"),
+        RaftEvent::Send { m: message, term, .. } | RaftEvent::Receive { m: message, term, .. } => {
+            format!("{} t{term}", message_name(*message))
         }
-        RaftEventKind::Health { .. } => "health".to_owned(),
+        RaftEvent::Health { .. } | RaftEvent::Other => kind_name(event).to_owned(),
     }
 }
 
 /// Describes an event in one short line.
-pub(super) fn describe_event(event: &RaftEventKind, names: &RaftNameInterner) -> String {
-    match event {
-        RaftEventKind::Start(start) => format!(
+pub(super) fn describe_event(event: &RaftTraceEvent) -> String {
+    match &event.kind {
+        RaftEvent::Start(start) => format!(
             "start of incarnation {} as {} in term {}, log ends with {}",
-            start.incarnation,
-            names.resolve(start.member),
+            event.incarnation,
+            start.member,
             start.term,
             format_entry(start.last.0, start.last.1)
         ),
-        RaftEventKind::Hard { term, vote: None } => format!("term {term} is durable, no vote"),
-        RaftEventKind::Hard { term, vote: Some(vote) } => {
-            format!("term {term} is durable, vote for {}", names.resolve(*vote))
+        RaftEvent::Hard { term, vote: None } => format!("term {term} is durable, no vote"),
+        RaftEvent::Hard { term, vote: Some(vote) } => {
+            format!("term {term} is durable, vote for {vote}")
         }
-        RaftEventKind::Role { role, term, last } => {
-            format!(
-                "{} in term {term}, log ends with {}",
-                role_name(*role),
-                format_entry(last.0, last.1)
-            )
+        RaftEvent::Role { role, term, last } => {
+            format!("{role} in term {term}, log ends with {}", format_entry(last.0, last.1))
         }
-        RaftEventKind::Append { index, term, replayed, .. } => {
+        RaftEvent::Append { index, term, replayed, .. } => {
             format!(
                 "{} {}",
                 if *replayed { "recovers" } else { "appends" },
                 format_entry(*index, *term)
             )
         }
-        RaftEventKind::Truncate { from, term } => {
+        RaftEvent::Truncate { from, term } => {
             format!("truncates its log from index {from}, in term {term}")
         }
-        RaftEventKind::Fsync { upto, term_at, .. } => {
+        RaftEvent::Fsync { upto, term_at, .. } => {
             format!("durable up to {}", format_entry(*upto, *term_at))
         }
-        RaftEventKind::Commit { to, term_at, by, term } => {
+        RaftEvent::Commit { to, term_at, by, term } => {
             format!(
                 "commits up to {}, {}, in term {term}",
                 format_entry(*to, *term_at),
                 commit_reason_text(*by)
             )
         }
-        RaftEventKind::Apply(apply) => format!(
+        RaftEvent::Apply(apply) => format!(
             "applies {}{}; state hash {:016x}",
             format_entry(apply.index, apply.term_at),
-            if apply.command.is_some() && !apply.effect { " without effect" } else { "" },
-            apply.state_hash
+            if apply.effect == Some(false) { " without effect" } else { "" },
+            apply.state_hash.0
         ),
-        RaftEventKind::SnapTake { index, term_at, .. } => {
+        RaftEvent::SnapTake { index, term_at, .. } => {
             format!("takes a snapshot at {}", format_entry(*index, *term_at))
         }
-        RaftEventKind::SnapInstall { index, term_at, .. } => {
+        RaftEvent::SnapInstall { index, term_at, .. } => {
             format!("installs a snapshot at {}", format_entry(*index, *term_at))
         }
-        RaftEventKind::Config { index, stage, config } => {
-            let set = |members: &[_]| {
-                members.iter().map(|member| names.resolve(*member)).collect::<Vec<_>>().join(" ")
-            };
+        RaftEvent::Config { index, voters, voters_old, stage, .. } => {
+            let config = VoterConfig::new(voters, voters_old.as_deref());
             let old = config
                 .voters_old
                 .as_deref()
-                .map(|old| format!(" jointly with {}", set(old)))
+                .map(|old| format!(" jointly with {}", old.join(" ")))
                 .unwrap_or_default();
             format!(
                 "configuration {} at index {index}: {}{old}",
                 describe_config_stage(*stage),
-                set(&config.voters)
+                config.voters.join(" ")
             )
         }
-        RaftEventKind::Ack(ack) => {
-            format!(
-                "responds {} for {}",
-                outcome_name(ack.outcome),
-                format_entry(ack.index, ack.term_at)
-            )
+        RaftEvent::Ack(ack) => {
+            format!("responds {} for {}", ack.outcome, format_entry(ack.index, ack.term_at))
         }
-        RaftEventKind::Read { index, applied, basis, .. } => {
+        RaftEvent::Read { index, applied, basis, .. } => {
             format!("{} at index {index}, applied index {applied}", describe_read_mode(*basis))
         }
-        RaftEventKind::Send { to, message, term, ok, .. } => {
-            format!(
-                "{}{} to {}, term {term}",
-                message.display_name(),
-                format_yes_or_no(*ok),
-                names.resolve(*to)
-            )
+        RaftEvent::Send { to, m: message, term, ok, .. } => {
+            format!("{}{} to {to}, term {term}", message_name(*message), format_yes_or_no(*ok))
         }
-        RaftEventKind::Receive { from, message, term, .. } => {
-            format!("{} from {}, term {term}", message.display_name(), names.resolve(*from))
+        RaftEvent::Receive { id, m: message, term, .. } => {
+            format!("{} from {}, term {term}", message_name(*message), id.name)
         }
-        RaftEventKind::Health { commit, messages, .. } => {
+        RaftEvent::Health { commit, messages, .. } => {
             format!("health report: committed up to {commit}, {messages} messages sent")
         }
+        RaftEvent::Other => "an event that this version of Squall does not recognize".to_owned(),
     }
 }
 
@@ -153,13 +142,21 @@ pub(super) fn format_entry(index: u64, term: u64) -> String {
     format!("index {index} of term {term}")
 }
 
-fn role_name(role: TraceRole) -> &'static str {
-    match role {
-        TraceRole::Follower => "follower",
-        TraceRole::PreCandidate => "pre-candidate",
-        TraceRole::Candidate => "candidate",
-        TraceRole::Leader => "leader",
-        TraceRole::Learner => "learner",
+/// Returns the human-readable name of the message type.
+pub(super) fn message_name(message: TraceMessageKind) -> &'static str {
+    match message {
+        TraceMessageKind::Vote => "vote request",
+        TraceMessageKind::VoteReply => "vote reply",
+        TraceMessageKind::PreVote => "pre-vote request",
+        TraceMessageKind::PreVoteReply => "pre-vote reply",
+        TraceMessageKind::Append => "append",
+        TraceMessageKind::AppendReply => "append reply",
+        TraceMessageKind::Heartbeat => "heartbeat",
+        TraceMessageKind::HeartbeatReply => "heartbeat reply",
+        TraceMessageKind::Snapshot => "snapshot",
+        TraceMessageKind::SnapshotReply => "snapshot reply",
+        TraceMessageKind::TimeoutNow => "timeout-now",
+        _ => "message",
     }
 }
 
@@ -179,14 +176,6 @@ fn describe_config_stage(stage: ConfigStage) -> &'static str {
         ConfigStage::Committed => "committed",
         ConfigStage::Truncated => "restored after a truncation",
         ConfigStage::Other => "set",
-    }
-}
-
-fn outcome_name(outcome: AckOutcome) -> &'static str {
-    match outcome {
-        AckOutcome::Ok => "ok",
-        AckOutcome::Failed => "failed",
-        AckOutcome::Unknown => "unknown",
     }
 }
 

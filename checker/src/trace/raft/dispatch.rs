@@ -2,6 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use squall_record::trace::raft::{
+    AckEvent, ApplyEvent, CommitSource, ConfigStage, LogEntryKind, RaftEvent, RaftStartEvent,
+    TraceRole,
+};
+use squall_record::trace::{SharedStr, TraceOutcome};
+
 use super::amplification::AmplificationRule;
 use super::clocks::ClockMonitor;
 use super::commit::{self, CommitRules};
@@ -9,14 +15,10 @@ use super::completeness::LeaderCompletenessRule;
 use super::confirm::{self, ReadConfirmationRule, TracedMessage};
 use super::context::RaftTraceContext;
 use super::election::ElectionRules;
-use super::event::{
-    AckEvent, AckOutcome, ApplyEvent, CommitSource, ConfigStage, RaftEventKind, RaftStartEvent,
-    RaftTraceEvent, TraceLogIndex, TraceRole, TraceTerm,
-};
+use super::event::{RaftTraceEvent, TraceLogIndex, TraceTerm, VoterConfig};
 use super::freshness::{ReadFreshnessRule, TracedRaftRead};
 use super::log::{ShadowEntry, ShadowLog};
 use super::membership::{self, MembershipRules};
-use super::names::{NameId, RaftNameInterner};
 use super::neighbours::RecentEvents;
 use super::node::{ConfigChangeCause, LogFsync, StartupLogReplay, TracedNode};
 use super::progress::LivenessRule;
@@ -39,7 +41,7 @@ pub(super) struct RuleDispatcher {
     pub(super) progress: LivenessRule,
     pub(super) slots: LogSlots,
     pub(super) n_events: u64,
-    member_nodes: BTreeMap<NameId, TraceNodeIndex>,
+    member_nodes: BTreeMap<SharedStr, TraceNodeIndex>,
     election: ElectionRules,
     completeness: LeaderCompletenessRule,
     commits: CommitRules,
@@ -82,19 +84,15 @@ impl RuleDispatcher {
     }
 
     /// Checks the next event. All events that happened before it must have been processed.
-    pub(super) fn process_event(
-        &mut self,
-        node: TraceNodeIndex,
-        event: &RaftTraceEvent,
-        names: &RaftNameInterner,
-    ) {
+    pub(super) fn process_event(&mut self, node: TraceNodeIndex, event: &RaftTraceEvent) {
         self.n_events += 1;
         let event_ref = RaftEventRef {
             node: u8::try_from(node).expect("there are at most 64 nodes"),
             line: event.line,
             mono_ns: event.mono_ns,
         };
-        if matches!(event.kind, RaftEventKind::Start(_)) {
+        if matches!(event.kind, RaftEvent::Start(_)) {
+            self.nodes[node].incarnation = event.incarnation;
             self.clocks.on_node_start(node);
         }
         self.clocks.on_event(event_ref);
@@ -106,8 +104,8 @@ impl RuleDispatcher {
             }
         }
         let n_known = self.violations.groups.len();
-        self.check_log_after_replay(node, event_ref, &event.kind, names);
-        self.dispatch(node, event_ref, &event.kind, names);
+        self.check_log_after_replay(node, event_ref, &event.kind);
+        self.dispatch(node, event_ref, &event.kind);
         if self.violations.groups.len() > n_known {
             let nearby = self.recent.capture_around_violation();
             for violation in &mut self.violations.groups[n_known..] {
@@ -117,54 +115,48 @@ impl RuleDispatcher {
         }
     }
 
-    fn dispatch(
-        &mut self,
-        node: TraceNodeIndex,
-        event_ref: RaftEventRef,
-        kind: &RaftEventKind,
-        names: &RaftNameInterner,
-    ) {
+    fn dispatch(&mut self, node: TraceNodeIndex, event_ref: RaftEventRef, kind: &RaftEvent) {
         match kind {
-            RaftEventKind::Start(start) => self.on_start(node, event_ref, start, names),
-            RaftEventKind::Hard { term, vote } => {
-                self.on_hard_state(node, event_ref, *term, *vote, names)
+            RaftEvent::Start(start) => self.on_start(node, event_ref, start),
+            RaftEvent::Hard { term, vote } => {
+                self.on_hard_state(node, event_ref, *term, vote.as_ref())
             }
-            RaftEventKind::Role { role, term, last } => {
-                self.on_role_change(node, event_ref, *role, (*term, *last), names)
+            RaftEvent::Role { role, term, last } => {
+                self.on_role_change(node, event_ref, *role, (*term, *last))
             }
-            RaftEventKind::Append { index, term, digest, is_config, .. } => {
-                self.on_append(node, event_ref, (*index, *term, *digest), *is_config, names)
+            RaftEvent::Append { index, term, digest, entry, .. } => {
+                let is_config = *entry == LogEntryKind::Config;
+                self.on_append(node, event_ref, (*index, *term, digest.0), is_config)
             }
-            RaftEventKind::Truncate { from, term } => {
-                self.on_truncate(node, event_ref, *from, *term, names)
+            RaftEvent::Truncate { from, term } => self.on_truncate(node, event_ref, *from, *term),
+            RaftEvent::Fsync { upto, term_at, .. } => {
+                self.on_fsync(node, event_ref, (*upto, *term_at))
             }
-            RaftEventKind::Fsync { upto, term_at, .. } => {
-                self.on_fsync(node, event_ref, (*upto, *term_at), names)
+            RaftEvent::Commit { to, term_at, by, term } => {
+                self.on_commit(node, event_ref, (*to, *term_at, *term), *by)
             }
-            RaftEventKind::Commit { to, term_at, by, term } => {
-                self.on_commit(node, event_ref, (*to, *term_at, *term), *by, names)
+            RaftEvent::Apply(apply) => self.on_apply(node, event_ref, apply),
+            RaftEvent::SnapTake { index, term_at, state_hash } => {
+                self.on_snapshot_taken(node, event_ref, (*index, *term_at, state_hash.0))
             }
-            RaftEventKind::Apply(apply) => self.on_apply(node, event_ref, apply, names),
-            RaftEventKind::SnapTake { index, term_at, state_hash } => {
-                self.on_snapshot_taken(node, event_ref, (*index, *term_at, *state_hash), names)
+            RaftEvent::SnapInstall { index, term_at, state_hash, .. } => {
+                self.on_snapshot_installed(node, event_ref, (*index, *term_at, state_hash.0))
             }
-            RaftEventKind::SnapInstall { index, term_at, state_hash } => {
-                self.on_snapshot_installed(node, event_ref, (*index, *term_at, *state_hash), names)
-            }
-            RaftEventKind::Config { index, stage, config } => {
-                let (context, rules) = self.borrow_context_and_rules(node, event_ref, names);
-                rules.membership.check_config(context, *index, *stage, config, rules.violations);
+            RaftEvent::Config { index, voters, voters_old, stage, .. } => {
+                let config = VoterConfig::new(voters, voters_old.as_deref());
+                let (context, rules) = self.borrow_context_and_rules(node, event_ref);
+                rules.membership.check_config(context, *index, *stage, &config, rules.violations);
                 let state = &mut self.nodes[node];
                 // The configuration took effect when it was appended, and a later one may have
                 // replaced it.
                 let is_past = *stage == ConfigStage::Committed
                     && state.config_entries.last().is_some_and(|(last, _)| last > index);
                 if !is_past {
-                    state.config = (**config).clone();
+                    state.config = config;
                 }
             }
-            RaftEventKind::Ack(ack) => self.on_ack(node, event_ref, ack, names),
-            RaftEventKind::Read { index, applied, basis, begun_ns, term } => {
+            RaftEvent::Ack(ack) => self.on_ack(node, event_ref, ack),
+            RaftEvent::Read { index, applied, basis, begun_ns, term, .. } => {
                 let confirmed =
                     confirm::ReadToConfirm { basis: *basis, begun_ns: *begun_ns, term: *term };
                 let read = TracedRaftRead {
@@ -174,33 +166,35 @@ impl RuleDispatcher {
                     begun_ns: *begun_ns,
                 };
                 self.amplification.n_responses += 1;
-                let (context, rules) = self.borrow_context_and_rules(node, event_ref, names);
+                let (context, rules) = self.borrow_context_and_rules(node, event_ref);
                 rules.freshness.check_read(context, read, rules.clocks, rules.violations);
                 rules.confirmations.check_read(context, confirmed, rules.violations);
             }
-            RaftEventKind::Send { to, stamp, message, term, ok } => {
-                let incarnation =
-                    self.nodes[node].start.as_ref().map_or(0, |start| start.incarnation);
-                self.truncation.record_send(node, incarnation, *stamp);
-                self.clocks.on_send(event_ref, incarnation, *stamp);
+            RaftEvent::Send { to, id, m: message, term, ok, .. } => {
+                let incarnation = self.nodes[node].incarnation;
+                self.truncation.record_send(node, incarnation, id.number);
+                self.clocks.on_send(event_ref, incarnation, id.number);
                 let traced =
-                    TracedMessage { id: (incarnation, *stamp), message: *message, term: *term };
-                self.confirmations.on_send(event_ref, self.node_hosting_member(*to, names), traced);
-                let (context, rules) = self.borrow_context_and_rules(node, event_ref, names);
-                rules.election.check_send(context, *to, *message, *term, *ok, rules.violations);
+                    TracedMessage { id: (incarnation, id.number), message: *message, term: *term };
+                self.confirmations.on_send(event_ref, self.node_hosting_member(to), traced);
+                let (context, rules) = self.borrow_context_and_rules(node, event_ref);
+                rules.election.check_send(context, to, *message, *term, *ok, rules.violations);
                 deposed::check_deposed_leader_is_silent(context, *message, *term, rules.violations);
                 if let Some(change) = context.node_state().config_switch {
                     rules.membership.check_config_switch(context, change, rules.violations);
                     membership::finish_config_switch(&mut self.nodes[node]);
                 }
             }
-            RaftEventKind::Receive { from, incarnation, stamp, message, term } => {
-                let traced =
-                    TracedMessage { id: (*incarnation, *stamp), message: *message, term: *term };
-                self.on_receive(event_ref, *from, traced, names);
+            RaftEvent::Receive { id, m: message, term, .. } => {
+                let traced = TracedMessage {
+                    id: (id.incarnation, id.number),
+                    message: *message,
+                    term: *term,
+                };
+                self.on_receive(event_ref, &id.name, traced);
             }
-            RaftEventKind::Health { messages, appends, .. } => {
-                let (context, rules) = self.borrow_context_and_rules(node, event_ref, names);
+            RaftEvent::Health { messages, appends, .. } => {
+                let (context, rules) = self.borrow_context_and_rules(node, event_ref);
                 rules.amplification.check_health_report(
                     context,
                     *messages,
@@ -209,41 +203,37 @@ impl RuleDispatcher {
                 );
                 self.sample_commit_and_applied_index(node, event_ref);
             }
+            RaftEvent::Other => {}
         }
     }
 
-    fn on_start(
-        &mut self,
-        node: TraceNodeIndex,
-        event_ref: RaftEventRef,
-        start: &RaftStartEvent,
-        names: &RaftNameInterner,
-    ) {
-        let (context, rules) = self.borrow_context_and_rules(node, event_ref, names);
+    fn on_start(&mut self, node: TraceNodeIndex, event_ref: RaftEventRef, start: &RaftStartEvent) {
+        let (context, rules) = self.borrow_context_and_rules(node, event_ref);
         rules.election.check_start(context, start, rules.violations);
         monotone::check_start(context, start, rules.violations);
         state::check_startup_state_hash(context, start, rules.slots, rules.violations);
         self.commits.on_node_start(start.commit);
         self.amplification.on_node_start(node);
         self.progress.on_role_change(event_ref, TraceRole::Follower, start.term);
-        self.member_nodes.insert(start.member, node);
-        self.truncation.on_start(node, start.incarnation);
+        self.member_nodes.insert(start.member.clone(), node);
+        self.truncation.on_start(node, self.nodes[node].incarnation);
         let seen = self.slots.get(start.base.0).and_then(|slot| slot.entry(start.base.1)?.hash);
         let state = &mut self.nodes[node];
         if state.start.is_none() && start.last.0 > 0 {
             self.membership.has_untraced_prefix = true;
         }
-        if state.member_name() != Some(start.member) {
+        if state.member_name() != Some(&start.member) {
             state.durable.clear();
         }
         let hash = state.prefix_hash_at(start.base.0).or(seen);
         state.replay = Some(StartupLogReplay { event_ref, must_recover: state.durable.last() });
         state.log = ShadowLog::from_base(start.base, hash);
-        (state.hard_state, state.hard_state_at) = ((start.term, start.vote), Some(event_ref));
+        (state.hard_state, state.hard_state_at) =
+            ((start.term, start.vote.clone()), Some(event_ref));
         (state.role, state.role_at, state.higher_term) =
             (TraceRole::Follower, Some(event_ref), None);
         (state.commit, state.applied, state.snapshot) = (start.commit, start.applied, start.base.0);
-        state.config = start.config.clone();
+        state.config = VoterConfig::new(&start.voters, start.voters_old.as_deref());
         state.config_entries.clear();
         (state.base_config, state.config_switch, state.installed) = (None, None, None);
         state.maybe_durable_upto = 0;
@@ -257,19 +247,18 @@ impl RuleDispatcher {
         &mut self,
         node: TraceNodeIndex,
         event_ref: RaftEventRef,
-        kind: &RaftEventKind,
-        names: &RaftNameInterner,
+        kind: &RaftEvent,
     ) {
         let is_replay = matches!(
             kind,
-            RaftEventKind::Start(_)
-                | RaftEventKind::Append { replayed: true, .. }
-                | RaftEventKind::Fsync { replayed: true, .. }
+            RaftEvent::Start(_)
+                | RaftEvent::Append { replayed: true, .. }
+                | RaftEvent::Fsync { replayed: true, .. }
         );
         let Some(replay) = self.nodes[node].replay.filter(|_| !is_replay) else {
             return;
         };
-        let (context, rules) = self.borrow_context_and_rules(node, event_ref, names);
+        let (context, rules) = self.borrow_context_and_rules(node, event_ref);
         commit::check_recovered_log(context, replay.event_ref, rules.violations);
         if let Some(start) = &context.node_state().start {
             let context = RaftTraceContext { event_ref: replay.event_ref, ..context };
@@ -292,14 +281,13 @@ impl RuleDispatcher {
         node: TraceNodeIndex,
         event_ref: RaftEventRef,
         term: TraceTerm,
-        vote: Option<NameId>,
-        names: &RaftNameInterner,
+        vote: Option<&SharedStr>,
     ) {
-        let (context, rules) = self.borrow_context_and_rules(node, event_ref, names);
+        let (context, rules) = self.borrow_context_and_rules(node, event_ref);
         monotone::check_persisted_term(context, term, rules.violations);
         rules.election.check_hard_state(context, term, vote, rules.violations);
         let state = &mut self.nodes[node];
-        (state.hard_state, state.hard_state_at) = ((term, vote), Some(event_ref));
+        (state.hard_state, state.hard_state_at) = ((term, vote.cloned()), Some(event_ref));
     }
 
     fn on_role_change(
@@ -308,9 +296,8 @@ impl RuleDispatcher {
         event_ref: RaftEventRef,
         role: TraceRole,
         (term, last_entry): (TraceTerm, (TraceLogIndex, TraceTerm)),
-        names: &RaftNameInterner,
     ) {
-        let (context, rules) = self.borrow_context_and_rules(node, event_ref, names);
+        let (context, rules) = self.borrow_context_and_rules(node, event_ref);
         monotone::check_role_change(context, role, term, rules.violations);
         matching::check_reported_last_entry(context, last_entry, rules.violations);
         if role == TraceRole::Leader {
@@ -331,11 +318,10 @@ impl RuleDispatcher {
         event_ref: RaftEventRef,
         (index, term, digest): (TraceLogIndex, TraceTerm, u64),
         is_config: bool,
-        names: &RaftNameInterner,
     ) {
         let is_new = self.slots.get(index).is_none_or(|slot| slot.entry(term).is_none());
         self.amplification.n_entries += u64::from(is_new);
-        let (context, rules) = self.borrow_context_and_rules(node, event_ref, names);
+        let (context, rules) = self.borrow_context_and_rules(node, event_ref);
         let hash = matching::check_append_and_hash_log(
             context,
             index,
@@ -366,9 +352,8 @@ impl RuleDispatcher {
         event_ref: RaftEventRef,
         from: TraceLogIndex,
         term: TraceTerm,
-        names: &RaftNameInterner,
     ) {
-        let (context, rules) = self.borrow_context_and_rules(node, event_ref, names);
+        let (context, rules) = self.borrow_context_and_rules(node, event_ref);
         matching::check_truncate(context, from, term, rules.slots, rules.violations);
         let state = &mut self.nodes[node];
         if from <= state.log.base_index() {
@@ -387,9 +372,8 @@ impl RuleDispatcher {
         node: TraceNodeIndex,
         event_ref: RaftEventRef,
         (last_synced_index, entry_term): (TraceLogIndex, TraceTerm),
-        names: &RaftNameInterner,
     ) {
-        let (context, rules) = self.borrow_context_and_rules(node, event_ref, names);
+        let (context, rules) = self.borrow_context_and_rules(node, event_ref);
         term_order::check_synced_entry_term(
             context,
             (last_synced_index, entry_term),
@@ -414,9 +398,8 @@ impl RuleDispatcher {
         event_ref: RaftEventRef,
         (commit_index, entry_term, current_term): (TraceLogIndex, TraceTerm, TraceTerm),
         source: CommitSource,
-        names: &RaftNameInterner,
     ) {
-        let (context, rules) = self.borrow_context_and_rules(node, event_ref, names);
+        let (context, rules) = self.borrow_context_and_rules(node, event_ref);
         monotone::check_commit_index_is_monotonic(context, commit_index, rules.violations);
         // A snapshot's index is known to be committed before the log has it.
         if source != CommitSource::Snapshot {
@@ -453,16 +436,10 @@ impl RuleDispatcher {
         self.sample_commit_and_applied_index(node, event_ref);
     }
 
-    fn on_apply(
-        &mut self,
-        node: TraceNodeIndex,
-        event_ref: RaftEventRef,
-        apply: &ApplyEvent,
-        names: &RaftNameInterner,
-    ) {
+    fn on_apply(&mut self, node: TraceNodeIndex, event_ref: RaftEventRef, apply: &ApplyEvent) {
         let is_first =
             self.slots.get_or_insert(apply.index).is_some_and(|slot| slot.applied.is_none());
-        let (context, rules) = self.borrow_context_and_rules(node, event_ref, names);
+        let (context, rules) = self.borrow_context_and_rules(node, event_ref);
         monotone::check_apply(context, apply.index, rules.violations);
         state::check_applied_entry(context, apply, rules.slots, rules.violations);
         if is_first {
@@ -503,9 +480,8 @@ impl RuleDispatcher {
         node: TraceNodeIndex,
         event_ref: RaftEventRef,
         (index, entry_term, state_hash): (TraceLogIndex, TraceTerm, u64),
-        names: &RaftNameInterner,
     ) {
-        let (context, rules) = self.borrow_context_and_rules(node, event_ref, names);
+        let (context, rules) = self.borrow_context_and_rules(node, event_ref);
         state::check_locally_created_snapshot(
             context,
             index,
@@ -525,9 +501,8 @@ impl RuleDispatcher {
         node: TraceNodeIndex,
         event_ref: RaftEventRef,
         (index, term_at, state_hash): (TraceLogIndex, TraceTerm, u64),
-        names: &RaftNameInterner,
     ) {
-        let (context, rules) = self.borrow_context_and_rules(node, event_ref, names);
+        let (context, rules) = self.borrow_context_and_rules(node, event_ref);
         monotone::check_installed_snapshot_index(context, index, rules.violations);
         state::check_snapshot_installed(
             context,
@@ -558,34 +533,22 @@ impl RuleDispatcher {
         self.sample_commit_and_applied_index(node, event_ref);
     }
 
-    fn on_ack(
-        &mut self,
-        node: TraceNodeIndex,
-        event_ref: RaftEventRef,
-        ack: &AckEvent,
-        names: &RaftNameInterner,
-    ) {
+    fn on_ack(&mut self, node: TraceNodeIndex, event_ref: RaftEventRef, ack: &AckEvent) {
         self.amplification.n_responses += 1;
         if ack.index == 0 {
             return;
         }
-        let (context, rules) = self.borrow_context_and_rules(node, event_ref, names);
+        let (context, rules) = self.borrow_context_and_rules(node, event_ref);
         exactly_once::check_ack(context, ack, rules.slots, rules.violations);
-        if ack.outcome == AckOutcome::Ok {
+        if ack.outcome == TraceOutcome::Ok {
             rules.commits.check_client_ack(context, ack.index, ack.term_at, rules.violations);
             rules.freshness.check_ack(context, ack.index, rules.clocks, rules.violations);
         }
     }
 
-    fn on_receive(
-        &mut self,
-        event_ref: RaftEventRef,
-        from: NameId,
-        traced: TracedMessage,
-        names: &RaftNameInterner,
-    ) {
+    fn on_receive(&mut self, event_ref: RaftEventRef, from: &SharedStr, traced: TracedMessage) {
         let (incarnation, stamp) = traced.id;
-        let Some(sender_node) = self.node_hosting_member(from, names) else { return };
+        let Some(sender_node) = self.node_hosting_member(from) else { return };
         self.truncation.record_receive(sender_node, incarnation, stamp, event_ref);
         let (sender, receiver) =
             (&self.nodes[sender_node].name, &self.nodes[usize::from(event_ref.node)].name);
@@ -604,21 +567,16 @@ impl RuleDispatcher {
     pub(super) fn locate_matching_send(
         &self,
         event: &RaftTraceEvent,
-        names: &RaftNameInterner,
     ) -> Option<(TraceNodeIndex, IncarnationAndLamportTime)> {
-        let RaftEventKind::Receive { from, incarnation, stamp, .. } = &event.kind else {
+        let RaftEvent::Receive { id, .. } = &event.kind else {
             return None;
         };
-        Some((self.node_hosting_member(*from, names)?, (*incarnation, *stamp)))
+        Some((self.node_hosting_member(&id.name)?, (id.incarnation, id.number)))
     }
 
-    fn node_hosting_member(
-        &self,
-        member: NameId,
-        names: &RaftNameInterner,
-    ) -> Option<TraceNodeIndex> {
-        let by_name = || self.nodes.iter().position(|state| state.name == names.resolve(member));
-        self.member_nodes.get(&member).copied().or_else(by_name)
+    fn node_hosting_member(&self, member: &str) -> Option<TraceNodeIndex> {
+        let by_name = || self.nodes.iter().position(|state| state.name == member);
+        self.member_nodes.get(member).copied().or_else(by_name)
     }
 
     fn sample_commit_and_applied_index(&mut self, node: TraceNodeIndex, event_ref: RaftEventRef) {
@@ -631,11 +589,9 @@ impl RuleDispatcher {
         &'a mut self,
         node: TraceNodeIndex,
         event_ref: RaftEventRef,
-        names: &'a RaftNameInterner,
     ) -> (RaftTraceContext<'a>, BorrowedRaftRules<'a>) {
         let context = RaftTraceContext {
             nodes: &self.nodes,
-            names,
             member_nodes: &self.member_nodes,
             node,
             event_ref,

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use squall_record::trace::SharedStr;
+use squall_record::trace::raft::{RaftStartEvent, TraceMessageKind};
+
 use super::context::RaftTraceContext;
-use super::event::{RaftStartEvent, TraceMessageKind, TraceTerm};
-use super::names::NameId;
+use super::event::TraceTerm;
 use super::violation::{RaftEventRef, RaftTraceRule, RaftViolations};
 
 /// Maximum number of votes kept, enough for 13,000 elections among five nodes. The lowest terms are
@@ -15,8 +17,8 @@ const VOTES_MAX: usize = 1 << 16;
 /// T2).
 #[derive(Debug, Clone, Default)]
 pub(super) struct ElectionRules {
-    votes: BTreeMap<(TraceTerm, NameId), (NameId, RaftEventRef)>,
-    leaders: BTreeMap<TraceTerm, (NameId, RaftEventRef)>,
+    votes: BTreeMap<(TraceTerm, SharedStr), (SharedStr, RaftEventRef)>,
+    leaders: BTreeMap<TraceTerm, (SharedStr, RaftEventRef)>,
 }
 
 impl ElectionRules {
@@ -25,13 +27,13 @@ impl ElectionRules {
         &mut self,
         context: RaftTraceContext<'_>,
         term: TraceTerm,
-        vote: Option<NameId>,
+        vote: Option<&SharedStr>,
         violations: &mut RaftViolations,
     ) {
         let state = context.node_state();
         let Some(member) = state.member_name() else { return };
-        let (term_before, vote_before) = state.hard_state;
-        if term == term_before
+        let (term_before, vote_before) = &state.hard_state;
+        if term == *term_before
             && vote.is_none()
             && let Some(before) = vote_before
         {
@@ -48,34 +50,28 @@ impl ElectionRules {
         violations: &mut RaftViolations,
     ) {
         let state = context.node_state();
-        if state.member_name() == Some(start.member)
+        if state.member_name() == Some(&start.member)
             && state.hard_state.0 == start.term
             && start.vote.is_none()
-            && let Some(before) = state.hard_state.1
+            && let Some(before) = &state.hard_state.1
         {
             self.report_forgotten_vote(context, start.term, before, violations);
         }
-        self.record_vote(context, start.term, start.member, start.vote, violations);
+        self.record_vote(context, start.term, &start.member, start.vote.as_ref(), violations);
     }
 
     fn report_forgotten_vote(
         &self,
         context: RaftTraceContext<'_>,
         term: TraceTerm,
-        voted_for: NameId,
+        voted_for: &SharedStr,
         violations: &mut RaftViolations,
     ) {
         violations.add(RaftTraceRule::OneVote, || {
-            let message = format!(
-                "{} forgot its vote for {} in term {term}",
-                context.node_name(),
-                context.member_name(voted_for)
-            );
+            let message =
+                format!("{} forgot its vote for {voted_for} in term {term}", context.node_name());
             let voted = context.node_state().hard_state_at.map(|event_ref| {
-                event_ref.with_text(format!(
-                    "vote for {} in term {term} is durable",
-                    context.member_name(voted_for)
-                ))
+                event_ref.with_text(format!("vote for {voted_for} in term {term} is durable"))
             });
             let now = context.event_ref.with_text(format!("term {term} without a vote"));
             (message, voted.into_iter().chain([now]).collect())
@@ -86,24 +82,19 @@ impl ElectionRules {
         &mut self,
         context: RaftTraceContext<'_>,
         term: TraceTerm,
-        member: NameId,
-        vote: Option<NameId>,
+        member: &SharedStr,
+        vote: Option<&SharedStr>,
         violations: &mut RaftViolations,
     ) {
         let Some(vote) = vote else { return };
-        let (before, at) = *self.votes.entry((term, member)).or_insert((vote, context.event_ref));
+        let votes = self.votes.entry((term, member.clone()));
+        let (before, at) = votes.or_insert_with(|| (vote.clone(), context.event_ref));
         if before != vote {
             violations.add(RaftTraceRule::OneVote, || {
-                let (first, second) = (context.member_name(before), context.member_name(vote));
-                let message = format!(
-                    "{} voted twice in term {term}: for {first} and for {second}",
-                    context.member_name(member)
-                );
-                let vote = |name: &str| format!("vote for {name} in term {term} is durable");
-                (
-                    message,
-                    vec![at.with_text(vote(first)), context.event_ref.with_text(vote(second))],
-                )
+                let message =
+                    format!("{member} voted twice in term {term}: for {before} and for {vote}");
+                let cite = |name: &str| format!("vote for {name} in term {term} is durable");
+                (message, vec![at.with_text(cite(before)), context.event_ref.with_text(cite(vote))])
             });
         }
         if self.votes.len() > VOTES_MAX {
@@ -115,7 +106,7 @@ impl ElectionRules {
     pub(super) fn check_send(
         &self,
         context: RaftTraceContext<'_>,
-        to: NameId,
+        to: &SharedStr,
         message: TraceMessageKind,
         term: TraceTerm,
         ok: Option<bool>,
@@ -125,25 +116,20 @@ impl ElectionRules {
         if (message, ok) != (TraceMessageKind::VoteReply, Some(true)) {
             return;
         }
-        let vote = self.votes.get(&(term, member));
-        if vote.is_some_and(|(vote, _)| context.is_same_member(*vote, to)) {
+        let vote = self.votes.get(&(term, member.clone()));
+        if vote.is_some_and(|(vote, _)| context.is_same_member(vote, to)) {
             return;
         }
         violations.add(RaftTraceRule::OneVote, || {
-            let candidate = context.member_name(to);
             let message = format!(
-                "{} granted {candidate} its vote in term {term} before the vote was durable",
+                "{} granted {to} its vote in term {term} before the vote was durable",
                 context.node_name()
             );
             let other = vote.map(|(vote, at)| {
-                at.with_text(format!(
-                    "vote for {} in term {term} is durable",
-                    context.member_name(*vote)
-                ))
+                at.with_text(format!("vote for {vote} in term {term} is durable"))
             });
-            let grant = context
-                .event_ref
-                .with_text(format!("vote reply (yes) to {candidate}, term {term}"));
+            let grant =
+                context.event_ref.with_text(format!("vote reply (yes) to {to}, term {term}"));
             (message, other.into_iter().chain([grant]).collect())
         });
     }
@@ -156,18 +142,14 @@ impl ElectionRules {
         violations: &mut RaftViolations,
     ) {
         let Some(member) = context.node_state().member_name() else { return };
-        let (first, at) = *self.leaders.entry(term).or_insert((member, context.event_ref));
-        let cite = |event_ref: RaftEventRef, leader: NameId| {
-            event_ref.with_text(format!("{} is leader in term {term}", context.member_name(leader)))
+        let (first, at) = self.leaders.entry(term).or_insert((member.clone(), context.event_ref));
+        let cite = |event_ref: RaftEventRef, leader: &SharedStr| {
+            event_ref.with_text(format!("{leader} is leader in term {term}"))
         };
         if first != member {
             violations.add(RaftTraceRule::ElectionSafety, || {
-                let message = format!(
-                    "term {term} has two leaders, {} and {}",
-                    context.member_name(first),
-                    context.member_name(member)
-                );
-                (message, vec![cite(at, first), cite(context.event_ref, member)])
+                let message = format!("term {term} has two leaders, {first} and {member}");
+                (message, vec![cite(*at, first), cite(context.event_ref, member)])
             });
         }
         self.check_vote_majority(context, term, member, violations);
@@ -180,35 +162,30 @@ impl ElectionRules {
         &self,
         context: RaftTraceContext<'_>,
         term: TraceTerm,
-        member: NameId,
+        member: &SharedStr,
         violations: &mut RaftViolations,
     ) {
-        let vote_of = |voter: NameId| self.votes.get(&(term, voter));
+        let vote_of = |voter: &SharedStr| self.votes.get(&(term, voter.clone()));
         let config = &context.node_state().config;
-        let has_voted = |voter: NameId| vote_of(voter).is_some_and(|(vote, _)| *vote == member);
+        let has_voted = |voter: &SharedStr| vote_of(voter).is_some_and(|(vote, _)| vote == member);
         let Some(missing) = context.find_quorum_shortfall(config, |voter, _| has_voted(voter))
         else {
             return;
         };
         violations.add_assuming_complete_traces(RaftTraceRule::ElectionSafety, missing.absent, || {
             let (n_votes, n_voters) = (missing.n_counted, missing.n_voters);
-            let leader = context.member_name(member);
             let message = format!(
-                "{leader} became leader in term {term} with durable votes from only {n_votes} of \
+                "{member} became leader in term {term} with durable votes from only {n_votes} of \
                  {n_voters} voters"
             );
             let votes = config.voter_sets().flatten().filter_map(|voter| {
-                let (vote, at) = vote_of(*voter)?;
-                Some(at.with_text(format!(
-                    "{} votes for {} in term {term}",
-                    context.member_name(*voter),
-                    context.member_name(*vote)
-                )))
+                let (vote, at) = vote_of(voter)?;
+                Some(at.with_text(format!("{voter} votes for {vote} in term {term}")))
             });
             let mut evidence: Vec<_> = votes.collect();
             evidence.dedup();
             evidence
-                .push(context.event_ref.with_text(format!("{leader} is leader in term {term}")));
+                .push(context.event_ref.with_text(format!("{member} is leader in term {term}")));
             (message, evidence)
         });
     }

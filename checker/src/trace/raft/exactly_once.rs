@@ -1,11 +1,12 @@
 //! Rules T10 and T11: a session's command takes effect once, and a response matches its log entry.
 
 use rustc_hash::FxHashMap;
+use squall_record::trace::raft::{AckEvent, ApplyEvent, RaftRequestKind};
+use squall_record::trace::{SharedStr, TraceOutcome};
 
 use super::context::RaftTraceContext;
 use super::describe::format_entry;
-use super::event::{AckEvent, AckOutcome, ApplyEvent, TraceCommandId};
-use super::names::NameId;
+use super::event::TraceCommandId;
 use super::slots::LogSlots;
 use super::violation::{RaftTraceRule, RaftViolations};
 
@@ -14,7 +15,7 @@ use super::violation::{RaftTraceRule, RaftViolations};
 #[derive(Debug, Clone, Default)]
 pub(super) struct ExactlyOnceRule {
     // Never iterated, so the hash order cannot affect the result.
-    done: FxHashMap<(NameId, u64), SequenceRanges>,
+    done: FxHashMap<(SharedStr, u64), SequenceRanges>,
 }
 
 /// A set of mostly consecutive numbers, stored as sorted inclusive ranges.
@@ -54,22 +55,22 @@ impl ExactlyOnceRule {
         slots: &LogSlots,
         violations: &mut RaftViolations,
     ) {
-        let Some(command) =
-            apply.command.filter(|_| apply.effect && context.node_state().has_sessions())
-        else {
+        if !apply.took_effect() || !context.node_state().has_sessions() {
             return;
-        };
+        }
+        let Some(command) = TraceCommandId::from_apply(apply) else { return };
         let Some(session) = command.session else { return };
-        if !self.done.entry((command.client, session)).or_default().insert(command.sequence) {
+        if !self.done.entry((command.client.clone(), session)).or_default().insert(command.sequence)
+        {
             violations.add(RaftTraceRule::ExactlyOnce, || {
                 let message = format!(
                     "{} took effect a second time, at index {}",
-                    format_command(context, command),
+                    format_command(command),
                     apply.index
                 );
                 let earlier = slots.find_applied_entry(|other| {
-                    other.apply.effect
-                        && other.apply.command == Some(command)
+                    other.apply.took_effect()
+                        && TraceCommandId::from_apply(&other.apply) == Some(command)
                         && other.apply.index != apply.index
                 });
                 let earlier = earlier.map(|earlier| {
@@ -88,8 +89,8 @@ impl ExactlyOnceRule {
     }
 }
 
-fn format_command(context: RaftTraceContext<'_>, command: TraceCommandId) -> String {
-    format!("command {} of client {}", command.sequence, context.member_name(command.client))
+fn format_command(command: TraceCommandId<'_>) -> String {
+    format!("command {} of client {}", command.sequence, command.client)
 }
 
 /// Checks that a response to a client agrees with the command's log entry (rule T11).
@@ -101,12 +102,13 @@ pub(super) fn check_ack(
 ) {
     let Some(slot) = slots.get_or_insert(ack.index) else { return };
     match ack.outcome {
-        AckOutcome::Ok => check_ok_ack(context, ack, slots, violations),
-        AckOutcome::Failed if ack.always_takes_effect => {
+        TraceOutcome::Ok => check_ok_ack(context, ack, slots, violations),
+        // Only these requests change the state whenever they are accepted.
+        TraceOutcome::Failed if matches!(ack.f, RaftRequestKind::Put | RaftRequestKind::Append) => {
             slot.failed.get_or_insert((ack.term_at, context.event_ref));
             check_failed_command_has_no_effect(ack.index, slots, violations);
         }
-        AckOutcome::Failed | AckOutcome::Unknown => {}
+        TraceOutcome::Failed | TraceOutcome::Unknown | TraceOutcome::Other => {}
     }
 }
 
@@ -128,7 +130,7 @@ fn check_ok_ack(
             );
             (message, vec![committed.event_ref.with_text(format!("commits {other}")), response()])
         });
-    } else if let Some(seen) = slot.entry(ack.term_at).filter(|seen| seen.digest != ack.digest) {
+    } else if let Some(seen) = slot.entry(ack.term_at).filter(|seen| seen.digest != ack.digest.0) {
         violations.add(RaftTraceRule::AckMatches, || {
             let message = format!(
                 "{} acknowledged {entry_text} to a client, but that entry contains a different \
@@ -137,14 +139,14 @@ fn check_ok_ack(
             );
             (message, vec![seen.event_ref.with_text(format!("appends {entry_text}")), response()])
         });
-    } else if let (Some(applied), Some(command)) = (slot.applied, ack.command)
-        && applied.apply.command.is_some_and(|applied| applied != command)
+    } else if let (Some(applied), Some(command)) = (&slot.applied, TraceCommandId::from_ack(ack))
+        && TraceCommandId::from_apply(&applied.apply).is_some_and(|applied| applied != command)
     {
         violations.add(RaftTraceRule::AckMatches, || {
             let message = format!(
                 "{} acknowledged {} as {entry_text}, but that entry contains a different command",
                 context.node_name(),
-                format_command(context, command)
+                format_command(command)
             );
             (
                 message,
@@ -162,9 +164,9 @@ pub(super) fn check_failed_command_has_no_effect(
     violations: &mut RaftViolations,
 ) {
     let Some(slot) = slots.get(index) else { return };
-    if let (Some((term_at, response)), Some(applied)) = (slot.failed, slot.applied)
+    if let (Some((term_at, response)), Some(applied)) = (slot.failed, &slot.applied)
         && applied.apply.term_at == term_at
-        && applied.apply.effect
+        && applied.apply.took_effect()
     {
         violations.add(RaftTraceRule::AckMatches, || {
             let entry_text = format_entry(index, term_at);

@@ -8,9 +8,11 @@
 
 use std::collections::BTreeMap;
 
+use squall_record::trace::raft::ReadBasis;
+
 use super::clocks::ClockMonitor;
 use super::context::{RaftTraceContext, node_bit};
-use super::event::{ReadBasis, TraceLogIndex};
+use super::event::TraceLogIndex;
 use super::violation::{RaftEventRef, RaftTraceRule, RaftViolations, ViolationPreconditions};
 
 /// Maximum number of remembered acknowledgements, and likewise of reads: two seconds' worth at

@@ -1,8 +1,10 @@
 //! Rules T4 (log matching) and T5 (leader append-only, and no removal of committed entries).
 
+use squall_record::trace::raft::TraceRole;
+
 use super::context::RaftTraceContext;
 use super::describe::format_entry;
-use super::event::{TraceLogIndex, TraceRole, TraceTerm};
+use super::event::{TraceLogIndex, TraceTerm};
 use super::provenance;
 use super::slots::{LogSlots, TracedLogEntry};
 use super::term_order;

@@ -8,10 +8,12 @@
 
 use std::collections::BTreeMap;
 
+use squall_record::trace::SharedStr;
+use squall_record::trace::raft::{ConfigStage, TraceRole};
+
 use super::context::RaftTraceContext;
 use super::describe::format_entry;
-use super::event::{ConfigStage, TraceLogIndex, TraceRole, TraceTerm, VoterConfig};
-use super::names::NameId;
+use super::event::{TraceLogIndex, TraceTerm, VoterConfig};
 use super::node::{ConfigChangeCause, TracedNode};
 use super::violation::{RaftEventRef, RaftTraceRule, RaftViolations};
 
@@ -65,11 +67,11 @@ impl MembershipRules {
                 let position = format_entry(index, term);
                 let message = format!(
                     "{position} contains two different configurations: {} and {}",
-                    format_config(context, known),
-                    format_config(context, config)
+                    format_config(known),
+                    format_config(config)
                 );
                 let describe = |config: &VoterConfig| {
-                    format!("configuration at {position}: {}", format_config(context, config))
+                    format!("configuration at {position}: {}", format_config(config))
                 };
                 (
                     message,
@@ -128,7 +130,7 @@ impl MembershipRules {
             return;
         };
         let send_evidence = || {
-            let own = format_config(context, &state.config);
+            let own = format_config(&state.config);
             context.event_ref.with_text(format!("sends a message while using configuration {own}"))
         };
         match cause {
@@ -138,8 +140,8 @@ impl MembershipRules {
                     "{} removed a membership change from its log but still uses configuration {}; \
                      it should have reverted to {}",
                     context.node_name(),
-                    format_config(context, &state.config),
-                    format_config(context, expected)
+                    format_config(&state.config),
+                    format_config(expected)
                 );
                 (
                     message,
@@ -158,8 +160,8 @@ impl MembershipRules {
                             "{} installed a snapshot with configuration {}, but still uses \
                          configuration {}",
                             context.node_name(),
-                            format_config(context, expected),
-                            format_config(context, &state.config)
+                            format_config(expected),
+                            format_config(&state.config)
                         );
                         (
                             message,
@@ -189,15 +191,15 @@ impl MembershipRules {
             return;
         }
         violations.add(RaftTraceRule::Membership, || {
-            let own = format_config(context, &state.config);
+            let own = format_config(&state.config);
             let message = format!(
                 "{} {verb} using configuration {own}, but the latest configuration in its log is \
                  {}",
                 context.node_name(),
-                format_config(context, config)
+                format_config(config)
             );
             let evidence = vec![
-                at.with_text(format!("configuration appended: {}", format_config(context, config))),
+                at.with_text(format!("configuration appended: {}", format_config(config))),
                 context.event_ref.with_text(format!("{verb} using configuration {own}")),
             ];
             (message, evidence)
@@ -243,13 +245,12 @@ fn check_majorities_overlap(
     let before = &context.node_state().config;
     let Some(majority) = find_disjoint_majority(before, config) else { return };
     violations.add(RaftTraceRule::Membership, || {
-        let (old, new) = (format_config(context, before), format_config(context, config));
-        let names: Vec<&str> = majority.iter().map(|member| context.member_name(*member)).collect();
+        let (old, new) = (format_config(before), format_config(config));
         let message = format!(
             "at index {index}, {} changed the configuration from {old} to {new}, which allows two \
              disjoint majorities: {} in the old configuration, and the other nodes in the new one",
             context.node_name(),
-            names.join(" and ")
+            majority.join(" and ")
         );
         (
             message,
@@ -261,9 +262,9 @@ fn check_majorities_overlap(
 }
 
 /// Returns a majority of `one` whose complement is a majority of `other`, if there is any.
-fn find_disjoint_majority(one: &VoterConfig, other: &VoterConfig) -> Option<Vec<NameId>> {
-    let mut members: Vec<NameId> =
-        one.voter_sets().chain(other.voter_sets()).flatten().copied().collect();
+fn find_disjoint_majority(one: &VoterConfig, other: &VoterConfig) -> Option<Vec<SharedStr>> {
+    let mut members: Vec<SharedStr> =
+        one.voter_sets().chain(other.voter_sets()).flatten().cloned().collect();
     members.sort_unstable();
     members.dedup();
     if members.len() > MEMBERS_MAX {
@@ -271,7 +272,7 @@ fn find_disjoint_majority(one: &VoterConfig, other: &VoterConfig) -> Option<Vec<
     }
     let has_majority = |config: &VoterConfig, side: u32, chosen: u32| {
         config.voter_sets().all(|set| {
-            let is_chosen = |member: &&NameId| {
+            let is_chosen = |member: &&SharedStr| {
                 members.binary_search(member).is_ok_and(|position| (chosen >> position & 1) == side)
             };
             set.iter().filter(is_chosen).count() > set.len() / 2
@@ -280,16 +281,13 @@ fn find_disjoint_majority(one: &VoterConfig, other: &VoterConfig) -> Option<Vec<
     let chosen = (0..1u32 << members.len())
         .find(|chosen| has_majority(one, 1, *chosen) && has_majority(other, 0, *chosen))?;
     let is_chosen = |position: &usize| chosen >> position & 1 == 1;
-    Some((0..members.len()).filter(is_chosen).map(|position| members[position]).collect())
+    Some((0..members.len()).filter(is_chosen).map(|position| members[position].clone()).collect())
 }
 
-fn format_config(context: RaftTraceContext<'_>, config: &VoterConfig) -> String {
-    let set = |members: &[NameId]| {
-        members.iter().map(|member| context.member_name(*member)).collect::<Vec<_>>().join(" ")
-    };
+fn format_config(config: &VoterConfig) -> String {
     match &config.voters_old {
-        Some(old) => format!("[{}] jointly with [{}]", set(&config.voters), set(old)),
-        None => format!("[{}]", set(&config.voters)),
+        Some(old) => format!("[{}] jointly with [{}]", config.voters.join(" "), old.join(" ")),
+        None => format!("[{}]", config.voters.join(" ")),
     }
 }
 

@@ -10,7 +10,7 @@
 //! clocks: `commit` and `freshness` explain why that is sound, and `clocks` detects when it is not.
 //! A violation inferred from a missing event is reported only if the node's trace is complete.
 //!
-//! `fields`, `line`, `keywords` and `stream` parse events; `node`, `log` and `slots` hold the state;
+//! `stream` validates and queues events; `node`, `log` and `slots` hold the state;
 //! `dispatch` calls the rules: `election` (T1, T2), `monotone` (T3), `matching` (T4, T5), `state`
 //! (T6), `completeness` (T7), `commit` (T8, T9), `exactly_once` (T10, T11), `freshness` (T12),
 //! `membership` (T13, T18), `amplification` (T14), `progress` (T15), `confirm` (T16), `term_order`
@@ -27,17 +27,13 @@ mod deposed;
 mod describe;
 mod dispatch;
 mod election;
-pub mod event;
+mod event;
 mod exactly_once;
-mod fields;
 mod freshness;
-mod keywords;
-mod line;
 mod log;
 mod matching;
 mod membership;
 mod monotone;
-mod names;
 mod neighbours;
 mod node;
 mod progress;
@@ -54,12 +50,10 @@ mod violation;
 
 use std::io;
 
+use squall_record::trace::{NodeTraceEvent, TraceEntry};
+
 pub use self::alarm::LiveRaftViolation;
 use self::dispatch::RuleDispatcher;
-use self::event::{RaftEventHeader, RaftEventKind};
-pub use self::keywords::MessageId;
-pub use self::names::NameId;
-use self::names::RaftNameInterner;
 pub use self::progress::LeadershipPeriod;
 use self::progress::LivenessWindow;
 use self::stream::RaftEventStream;
@@ -78,7 +72,6 @@ const NODES_MAX: usize = 64;
 pub struct RaftRules {
     /// One event stream per node, sorted by node name.
     streams: Vec<RaftEventStream>,
-    names: RaftNameInterner,
     dispatcher: RuleDispatcher,
     /// Whether events may have been checked out of Lamport order, as happens during a live run.
     is_out_of_order: bool,
@@ -102,7 +95,6 @@ impl RaftRules {
         names.truncate(NODES_MAX);
         RaftRules {
             streams: names.iter().map(|_| RaftEventStream::default()).collect(),
-            names: RaftNameInterner::default(),
             dispatcher: RuleDispatcher::new(&names),
             is_out_of_order: false,
         }
@@ -111,19 +103,15 @@ impl RaftRules {
     /// Buffers more bytes of a node's trace, which may end mid-line. Unknown nodes are ignored.
     pub fn feed(&mut self, node: &str, bytes: &[u8]) {
         if let Some(index) = self.node_index(node) {
-            self.streams[index].push_bytes(node, bytes, &mut self.names);
+            self.streams[index].push_bytes(node, bytes);
         }
     }
 
-    /// Interns a member or client name for use in [`RaftRules::feed_event`].
-    pub fn intern_name(&mut self, text: &str) -> NameId {
-        self.names.intern(text)
-    }
-
-    /// Buffers a node's next event, given in memory instead of as bytes. Unknown nodes are ignored.
-    pub fn feed_event(&mut self, node: &str, header: &RaftEventHeader, kind: RaftEventKind) {
+    /// Buffers a node's next events, given in memory instead of as bytes. Unknown nodes are
+    /// ignored.
+    pub(super) fn feed_entries(&mut self, node: &str, entries: &[TraceEntry<NodeTraceEvent>]) {
         if let Some(index) = self.node_index(node) {
-            self.streams[index].push_event(header, kind);
+            self.streams[index].push_entries(entries);
         }
     }
 
@@ -239,7 +227,7 @@ impl RaftRules {
 
     fn check_next_event(&mut self, node: TraceNodeIndex) {
         if let Some(event) = self.streams[node].events.pop_front() {
-            self.dispatcher.process_event(node, &event, &self.names);
+            self.dispatcher.process_event(node, &event);
         }
     }
 
@@ -252,14 +240,11 @@ impl RaftRules {
     ) -> bool {
         let event = self.streams[node].events.front();
         let Some((sender, sent)) =
-            event.and_then(|event| self.dispatcher.locate_matching_send(event, &self.names))
+            event.and_then(|event| self.dispatcher.locate_matching_send(event))
         else {
             return false;
         };
-        let incarnation =
-            self.dispatcher.nodes[sender].start.as_ref().map_or(0, |start| start.incarnation);
-        sender != node
-            && self.streams[sender].may_still_yield_event(sent, incarnation, has_more(sender))
+        sender != node && self.streams[sender].may_still_yield_event(sent, has_more(sender))
     }
 
     fn node_index(&self, node: &str) -> Option<TraceNodeIndex> {
@@ -435,7 +420,6 @@ impl RaftRules {
             neighbourhood: Some(neighbours::build_violation_diagram(
                 &violation.earliest,
                 nodes,
-                &self.names,
                 origin_ns,
             )),
         }
@@ -454,11 +438,8 @@ impl RaftRules {
             live: fault_free.live.iter().filter_map(|node| self.node_index(node)).collect(),
             spares: fault_free.spares.iter().filter_map(|node| self.node_index(node)).collect(),
         };
-        let (message, evidence) = self.dispatcher.progress.find_violation(
-            &self.dispatcher.nodes,
-            &self.names,
-            &period,
-        )?;
+        let (message, evidence) =
+            self.dispatcher.progress.find_violation(&self.dispatcher.nodes, &period)?;
         let rule = "liveness: soon after the last fault is healed, the cluster has a leader and every \
              live voter has all previously committed entries";
         Some(TraceViolation {

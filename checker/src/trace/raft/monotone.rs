@@ -1,8 +1,10 @@
 //! Rule T3: a node's term, commit index and applied index never decrease. The two indexes may reset
 //! on a restart.
 
+use squall_record::trace::raft::{RaftStartEvent, TraceRole};
+
 use super::context::RaftTraceContext;
-use super::event::{RaftStartEvent, TraceLogIndex, TraceRole, TraceTerm};
+use super::event::{TraceLogIndex, TraceTerm};
 use super::violation::{RaftTraceRule, RaftViolations};
 
 /// Checks that a newly persisted term is not below the previous one.
@@ -24,7 +26,7 @@ pub(super) fn check_start(
     violations: &mut RaftViolations,
 ) {
     let state = context.node_state();
-    if state.member_name() == Some(start.member) && start.term < state.hard_state.0 {
+    if state.member_name() == Some(&start.member) && start.term < state.hard_state.0 {
         report_term_regression(
             context,
             state.hard_state.0,

@@ -3,9 +3,10 @@
 
 use std::collections::VecDeque;
 
+use squall_record::trace::raft::RaftEvent;
+
 use super::describe;
-use super::event::{RaftEventKind, RaftTraceEvent};
-use super::names::RaftNameInterner;
+use super::event::RaftTraceEvent;
 use super::node::TracedNode;
 use super::violation::{EventEvidence, RaftEventRef, RaftViolationDetails, TraceNodeIndex};
 use crate::sorting::LightSort as _;
@@ -75,7 +76,6 @@ impl EventsAroundViolation {
 pub(super) fn build_violation_diagram(
     violation: &RaftViolationDetails,
     nodes: &[TracedNode],
-    names: &RaftNameInterner,
     origin_ns: u64,
 ) -> SpaceTimeDiagram {
     let mut events_sorted: Vec<&(TraceNodeIndex, RaftTraceEvent)> =
@@ -89,13 +89,13 @@ pub(super) fn build_violation_diagram(
             time_ns: history_time_ns(event.mono_ns, origin_ns),
             lamport: event.lamport,
             kind: describe::kind_name(&event.kind).to_owned(),
-            label: describe::event_label(&event.kind, names),
-            text: describe::describe_event(&event.kind, names),
+            label: describe::event_label(&event.kind),
+            text: describe::describe_event(event),
             breaks: violation.evidence.iter().any(|evidence| cites_event(evidence, *node, event)),
         })
         .collect();
     SpaceTimeDiagram {
-        lanes: nodes.iter().map(|node| diagram_lane_for_node(node, names)).collect(),
+        lanes: nodes.iter().map(|node| diagram_lane_for_node(node)).collect(),
         events,
         messages: match_sends_and_receives(&events_sorted, nodes),
     }
@@ -106,12 +106,9 @@ fn cites_event(evidence: &EventEvidence, node: TraceNodeIndex, event: &RaftTrace
     (usize::from(at), line) == (node, event.line)
 }
 
-fn diagram_lane_for_node(node: &TracedNode, names: &RaftNameInterner) -> DiagramLane {
-    let member = node
-        .member_name()
-        .map(|member| names.resolve(member))
-        .filter(|member| *member != node.name);
-    DiagramLane { node: node.name.clone(), member: member.map(str::to_owned) }
+fn diagram_lane_for_node(node: &TracedNode) -> DiagramLane {
+    let member = node.member_name().map(ToString::to_string);
+    DiagramLane { node: node.name.clone(), member: member.filter(|member| *member != node.name) }
 }
 
 fn history_time_ns(mono_ns: u64, origin_ns: u64) -> i64 {
@@ -126,42 +123,42 @@ fn match_sends_and_receives(
     let lane_of = |member| nodes.iter().position(|node| node.member_name() == Some(member));
     let mut messages: Vec<(u64, DiagramMessage)> = Vec::new();
     for (index, (node, event)) in events_sorted.iter().enumerate() {
-        if let RaftEventKind::Send { to, stamp, message, term, .. } = &event.kind {
+        if let RaftEvent::Send { to, id, m: message, term, .. } = &event.kind {
             messages.push((
-                *stamp,
+                id.number,
                 DiagramMessage {
                     from: Some(*node),
-                    to: lane_of(*to),
+                    to: lane_of(to),
                     sent: Some(index),
                     received: None,
-                    kind: message.display_name().to_owned(),
+                    kind: describe::message_name(*message).to_owned(),
                     term: *term,
                 },
             ));
         }
     }
     for (index, (node, event)) in events_sorted.iter().enumerate() {
-        let RaftEventKind::Receive { from, stamp, message, term, .. } = &event.kind else {
+        let RaftEvent::Receive { id, m: message, term, .. } = &event.kind else {
             continue;
         };
-        let from = lane_of(*from);
+        let from = lane_of(&id.name);
         let sent = messages.iter_mut().find(|(sent, known)| {
-            *sent == *stamp
+            *sent == id.number
                 && known.from == from
                 && known.to == Some(*node)
                 && known.received.is_none()
-                && known.kind == message.display_name()
+                && known.kind == describe::message_name(*message)
         });
         match sent {
             Some((_, known)) => known.received = Some(index),
             None => messages.push((
-                *stamp,
+                id.number,
                 DiagramMessage {
                     from,
                     to: Some(*node),
                     sent: None,
                     received: Some(index),
-                    kind: message.display_name().to_owned(),
+                    kind: describe::message_name(*message).to_owned(),
                     term: *term,
                 },
             )),

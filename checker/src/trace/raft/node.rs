@@ -2,20 +2,24 @@
 
 use std::collections::VecDeque;
 
+use squall_record::trace::SharedStr;
+use squall_record::trace::raft::{RaftStartEvent, TraceRole};
+
 use super::deposed::ObservedHigherTerm;
-use super::event::{RaftStartEvent, TraceLogIndex, TraceRole, TraceTerm, VoterConfig};
+use super::event::{TraceLogIndex, TraceTerm, VoterConfig};
 use super::log::ShadowLog;
-use super::names::NameId;
 use super::violation::RaftEventRef;
 
 /// The reconstructed state of a Raft node in its current incarnation.
 #[derive(Debug, Clone)]
 pub(super) struct TracedNode {
     pub(super) name: String,
+    /// The current incarnation; 0 before the first start.
+    pub(super) incarnation: u64,
     /// The current incarnation's start event; `None` before the first start.
     pub(super) start: Option<Box<RaftStartEvent>>,
     /// The node's persisted term and vote (Raft's hard state).
-    pub(super) hard_state: (TraceTerm, Option<NameId>),
+    pub(super) hard_state: (TraceTerm, Option<SharedStr>),
     /// The event that reported the persisted term and vote.
     pub(super) hard_state_at: Option<RaftEventRef>,
     pub(super) role: TraceRole,
@@ -75,6 +79,7 @@ impl TracedNode {
     pub(super) fn new(name: &str) -> TracedNode {
         TracedNode {
             name: name.to_owned(),
+            incarnation: 0,
             start: None,
             hard_state: (0, None),
             hard_state_at: None,
@@ -98,8 +103,8 @@ impl TracedNode {
     }
 
     /// Returns the node's current member name, or `None` before its first start.
-    pub(super) fn member_name(&self) -> Option<NameId> {
-        self.start.as_ref().map(|start| start.member)
+    pub(super) fn member_name(&self) -> Option<&SharedStr> {
+        self.start.as_ref().map(|start| &start.member)
     }
 
     /// Returns whether the node uses client sessions to deduplicate retried commands.

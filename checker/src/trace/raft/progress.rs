@@ -6,8 +6,9 @@
 
 use std::collections::VecDeque;
 
-use super::event::{TraceLogIndex, TraceRole, TraceTerm};
-use super::names::RaftNameInterner;
+use squall_record::trace::raft::TraceRole;
+
+use super::event::{TraceLogIndex, TraceTerm};
 use super::node::TracedNode;
 use super::violation::{RaftEventRef, TraceNodeIndex};
 
@@ -133,7 +134,6 @@ impl LivenessRule {
     pub(super) fn find_violation(
         &self,
         nodes: &[TracedNode],
-        names: &RaftNameInterner,
         window: &LivenessWindow,
     ) -> Option<LivenessViolationText> {
         let election_ms =
@@ -144,7 +144,7 @@ impl LivenessRule {
             return None;
         }
         self.check_leader_elected(nodes, window, due_ns)
-            .or_else(|| self.check_voters_caught_up(nodes, names, window, due_ns))
+            .or_else(|| self.check_voters_caught_up(nodes, window, due_ns))
     }
 
     fn check_leader_elected(
@@ -186,7 +186,6 @@ impl LivenessRule {
     fn check_voters_caught_up(
         &self,
         nodes: &[TracedNode],
-        names: &RaftNameInterner,
         window: &LivenessWindow,
         due_ns: u64,
     ) -> Option<LivenessViolationText> {
@@ -200,7 +199,7 @@ impl LivenessRule {
         let is_voter = |node: TraceNodeIndex| {
             nodes[node]
                 .member_name()
-                .is_some_and(|member| config.voter_sets().flatten().any(|voter| *voter == member))
+                .is_some_and(|member| config.voter_sets().flatten().any(|voter| voter == member))
         };
         let mut behind =
             window.live.iter().copied().filter(|node| is_voter(*node)).filter_map(|node| {
@@ -208,8 +207,7 @@ impl LivenessRule {
                 (applied < target).then_some((node, applied))
             });
         let (node, applied) = behind.next()?;
-        let member =
-            nodes[node].member_name().map(|member| names.resolve(member)).unwrap_or_default();
+        let member = nodes[node].member_name().cloned().unwrap_or_default();
         let message = format!(
             "{member} had applied entries only up to index {applied} by {} ms after the last \
              fault was healed, although index {target} was committed before the heal",

@@ -4,9 +4,11 @@
 //! An entry that a restarted node recovers from its log is exempt, because its trace line may have
 //! been lost in the crash.
 
+use squall_record::trace::raft::{ApplyEvent, TraceRole};
+
 use super::context::RaftTraceContext;
 use super::describe::format_entry;
-use super::event::{ApplyEvent, TraceRole, TraceTerm};
+use super::event::TraceTerm;
 use super::node::TracedNode;
 use super::slots::LogSlots;
 use super::violation::{RaftTraceRule, RaftViolations};

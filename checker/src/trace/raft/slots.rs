@@ -6,10 +6,12 @@
 
 use std::collections::VecDeque;
 
-use super::event::{ApplyEvent, TraceLogIndex, TraceTerm};
+use squall_record::trace::raft::ApplyEvent;
+
+use super::event::{TraceLogIndex, TraceTerm};
 use super::violation::RaftEventRef;
 
-/// Maximum number of log indexes kept in memory: about 60 MiB.
+/// Maximum number of log indexes kept in memory: about 80 MiB.
 pub(super) const SLOTS_MAX: usize = 1 << 18;
 
 /// Number of log indexes that are kept after every node has applied them. Client responses and
@@ -53,7 +55,7 @@ pub(super) struct CommittedEntry {
 }
 
 /// A log entry that some node applied to its state machine.
-#[derive(Debug, Clone, Copy, PartialEq)]
+#[derive(Debug, Clone, PartialEq)]
 pub(super) struct AppliedEntry {
     pub(super) apply: ApplyEvent,
     pub(super) event_ref: RaftEventRef,

@@ -1,9 +1,11 @@
 //! Checks rule T6, State Machine Safety: a log index identifies one entry and one state, whichever
 //! node commits it, applies it or gets it from a snapshot.
 
+use squall_record::trace::raft::{ApplyEvent, RaftStartEvent};
+
 use super::context::RaftTraceContext;
 use super::describe::format_entry;
-use super::event::{ApplyEvent, RaftStartEvent, TraceLogIndex, TraceTerm};
+use super::event::{TraceLogIndex, TraceTerm};
 use super::slots::{AppliedEntry, CommittedEntry, LogSlots};
 use super::violation::{RaftTraceRule, RaftViolations};
 
@@ -96,7 +98,7 @@ pub(super) fn check_applied_entry(
         });
     }
     if let Some(own) = node.log.get(apply.index)
-        && (own.term, own.digest) != (apply.term_at, apply.digest)
+        && (own.term, own.digest) != (apply.term_at, apply.digest.0)
     {
         violations.add(RaftTraceRule::StateMachine, || {
             let own = format_entry(apply.index, own.term);
@@ -109,7 +111,8 @@ pub(super) fn check_applied_entry(
     }
     let Some(slot) = slots.get_or_insert(apply.index) else { return };
     let event_ref = context.event_ref;
-    let first = *slot.applied.get_or_insert(AppliedEntry { apply: *apply, event_ref });
+    let first =
+        slot.applied.get_or_insert_with(|| AppliedEntry { apply: apply.clone(), event_ref });
     if let Some(difference_text) = describe_difference(&first.apply, apply) {
         violations.add(RaftTraceRule::StateMachine, || {
             let other = &context.nodes[usize::from(first.event_ref.node)].name;
@@ -122,7 +125,7 @@ pub(super) fn check_applied_entry(
                 format!(
                     "applies {}; state hash {:016x}",
                     format_entry(apply.index, apply.term_at),
-                    apply.state_hash
+                    apply.state_hash.0
                 )
             };
             (
@@ -137,11 +140,11 @@ pub(super) fn check_applied_entry(
 }
 
 fn describe_difference(one: &ApplyEvent, other: &ApplyEvent) -> Option<&'static str> {
-    if (one.term_at, one.digest) != (other.term_at, other.digest) {
+    if (one.term_at, one.digest.0) != (other.term_at, other.digest.0) {
         Some("they applied different entries")
-    } else if one.effect != other.effect {
+    } else if one.took_effect() != other.took_effect() {
         Some("one node executed the entry's command and the other skipped it")
-    } else if one.state_hash != other.state_hash {
+    } else if one.state_hash.0 != other.state_hash.0 {
         Some("they reached different states")
     } else {
         None
@@ -160,7 +163,7 @@ pub(super) fn check_startup_state_hash(
             context,
             "starts with entries applied up to",
             start.applied,
-            start.state_hash,
+            start.state_hash.0,
             slots,
             violations,
         );
@@ -263,8 +266,8 @@ fn check_state_hash_agrees(
     slots: &LogSlots,
     violations: &mut RaftViolations,
 ) {
-    let applied = slots.get(index).and_then(|slot| slot.applied);
-    if let Some(applied) = applied.filter(|applied| applied.apply.state_hash != state_hash) {
+    let applied = slots.get(index).and_then(|slot| slot.applied.as_ref());
+    if let Some(applied) = applied.filter(|applied| applied.apply.state_hash.0 != state_hash) {
         violations.add(RaftTraceRule::StateMachine, || {
             let other = &context.nodes[usize::from(applied.event_ref.node)].name;
             let message = format!(
@@ -273,7 +276,7 @@ fn check_state_hash_agrees(
                 context.node_name()
             );
             let applied_text =
-                format!("applies index {index}; state hash {:016x}", applied.apply.state_hash);
+                format!("applies index {index}; state hash {:016x}", applied.apply.state_hash.0);
             let own = format!("{verb} index {index}; state hash {state_hash:016x}");
             (
                 message,

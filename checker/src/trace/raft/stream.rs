@@ -3,11 +3,12 @@
 use std::collections::VecDeque;
 use std::io;
 
-use super::event::{RaftEventHeader, RaftEventKind, RaftTraceEvent};
-use super::line::{self, RaftTraceLine};
-use super::names::RaftNameInterner;
+use squall_record::trace::raft::{AckEvent, ApplyEvent, RaftEvent, TraceRole};
+use squall_record::trace::{NodeTraceEvent, TraceEntry, TraceLine, TraceOutcome};
+
+use super::event::RaftTraceEvent;
 use crate::history::read::LINE_BYTES_MAX;
-use crate::trace::envelope::{SequenceNumberValidator, check_event_node_name, host_time_ns};
+use crate::trace::envelope::{TraceEnvelope, check_event_node_name};
 use crate::trace::error::{TraceError, TraceErrorKind};
 
 /// The parser state and the unchecked events of one node's trace.
@@ -24,9 +25,7 @@ pub(super) struct RaftEventStream {
     /// The bytes of a line whose newline has not arrived yet.
     partial: Vec<u8>,
     n_lines: u64,
-    sequence: SequenceNumberValidator,
-    /// How far the node's monotonic clock is offset from the host's since the node last started.
-    mono_offset_ns: i64,
+    envelope: TraceEnvelope,
 }
 
 /// A position in a node's trace: the incarnation and the Lamport stamp.
@@ -34,25 +33,20 @@ pub(super) type IncarnationAndLamportTime = (u64, u64);
 
 impl RaftEventStream {
     /// Parses more bytes, which may end mid-line. Does nothing after an error.
-    pub(super) fn push_bytes(
-        &mut self,
-        node: &str,
-        mut bytes: &[u8],
-        names: &mut RaftNameInterner,
-    ) {
+    pub(super) fn push_bytes(&mut self, node: &str, mut bytes: &[u8]) {
         while self.error.is_none() {
-            let Some(end) = bytes.iter().position(|byte| *byte == b'\n') else {
+            let Some(end) = memchr::memchr(b'\n', bytes) else {
                 self.buffer_partial_line(bytes);
                 return;
             };
             let (line, rest) = bytes.split_at(end + 1);
             bytes = rest;
             let parsed = if self.partial.is_empty() {
-                self.parse_line(node, line, names)
+                self.parse_line(node, line)
             } else {
                 self.partial.extend_from_slice(line);
                 let line = std::mem::take(&mut self.partial);
-                self.parse_line(node, &line, names)
+                self.parse_line(node, &line)
             };
             if let Err(kind) = parsed {
                 self.fail(kind);
@@ -60,55 +54,56 @@ impl RaftEventStream {
         }
     }
 
-    /// Adds an already parsed event, for traces that are passed in memory instead of as text. Does
-    /// nothing once the stream has hit an error.
-    pub(super) fn push_event(&mut self, header: &RaftEventHeader, payload: RaftEventKind) {
-        if self.error.is_some() {
-            return;
+    /// Adds events that are passed in memory instead of as text. Stops at an error.
+    pub(super) fn push_entries(&mut self, entries: &[TraceEntry<NodeTraceEvent>]) {
+        self.events.reserve(entries.len());
+        for entry in entries {
+            let NodeTraceEvent::Raft(event) = &entry.event else { continue };
+            self.n_lines += 1;
+            if let Err(kind) = self.enqueue(entry.with_event(event.clone())) {
+                return self.fail(kind);
+            }
         }
-        self.n_lines += 1;
-        let is_start = || Ok(matches!(payload, RaftEventKind::Start(_)));
-        match self.sequence.check_next_event((header.incarnation, header.seq), is_start) {
-            Ok(true) => self.mono_offset_ns = 0,
-            Ok(false) => {}
-            Err(kind) => return self.fail(kind),
-        }
-        self.enqueue_event(header, Some(payload));
     }
 
-    /// Advances the stream's position to `header`, and queues the event for checking. `kind` is
-    /// `None` for an unknown event type, which is not queued.
-    #[inline]
-    fn enqueue_event(&mut self, header: &RaftEventHeader, kind: Option<RaftEventKind>) {
-        self.max_lamport = self.max_lamport.max(header.lamport);
-        self.last_position = (header.incarnation, header.lamport);
-        let Some(kind) = kind else { return };
+    /// Validates the next entry, and queues its event unless this version does not know it.
+    fn enqueue(&mut self, entry: TraceEntry<RaftEvent>) -> Result<(), TraceErrorKind> {
+        let start_offset_ns = match &entry.event {
+            RaftEvent::Start(start) => Some(start.mono_offset_ns),
+            _ => None,
+        };
+        self.envelope.advance(entry.incarnation, entry.seq, start_offset_ns)?;
+        check_log_index(&entry.event)?;
+        self.max_lamport = self.max_lamport.max(entry.lamport);
+        self.last_position = (entry.incarnation, entry.lamport);
+        let mut kind = entry.event;
+        match &mut kind {
+            RaftEvent::Other
+            | RaftEvent::Role { role: TraceRole::Other, .. }
+            | RaftEvent::Ack(AckEvent { outcome: TraceOutcome::Other, .. }) => return Ok(()),
+            RaftEvent::Read { begun_ns, .. } => *begun_ns = self.envelope.host_time_ns(*begun_ns),
+            _ => {}
+        }
         self.events.push_back(RaftTraceEvent {
             line: u32::try_from(self.n_lines).unwrap_or(u32::MAX),
-            mono_ns: header.mono_ns,
-            lamport: header.lamport,
+            incarnation: entry.incarnation,
+            mono_ns: self.envelope.host_time_ns(entry.mono_ns),
+            lamport: entry.lamport,
             kind,
         });
+        Ok(())
     }
 
     /// Returns whether the checker may still receive the event at `position` from this stream. The
     /// event is then either queued or, if `is_trace_growing`, yet to arrive.
-    ///
-    /// Queued events do not store their incarnation, so the caller passes the node's
-    /// `current_incarnation`.
     pub(super) fn may_still_yield_event(
         &self,
         position: IncarnationAndLamportTime,
-        current_incarnation: u64,
         is_trace_growing: bool,
     ) -> bool {
         match self.events.front() {
             Some(front) => {
-                let current_incarnation = match &front.kind {
-                    RaftEventKind::Start(start) => start.incarnation,
-                    _ => current_incarnation,
-                };
-                (current_incarnation, front.lamport) <= position
+                (front.incarnation, front.lamport) <= position
                     && (position <= self.last_position || is_trace_growing)
             }
             None => is_trace_growing && self.error.is_none() && self.last_position < position,
@@ -141,32 +136,27 @@ impl RaftEventStream {
         }
     }
 
-    fn parse_line(
-        &mut self,
-        node: &str,
-        line: &[u8],
-        names: &mut RaftNameInterner,
-    ) -> Result<(), TraceErrorKind> {
+    fn parse_line(&mut self, node: &str, line: &[u8]) -> Result<(), TraceErrorKind> {
         self.n_lines += 1;
         if line.len() > LINE_BYTES_MAX {
             return Err(TraceErrorKind::LineTooLong { limit: LINE_BYTES_MAX });
         }
-        let parsed = RaftTraceLine::parse(line).map_err(json_error)?;
-        check_event_node_name(parsed.node().map_err(json_error)?, node)?;
-        let (incarnation, seq) =
-            (parsed.incarnation().map_err(json_error)?, parsed.seq().map_err(json_error)?);
-        let is_start = || Ok(parsed.kind().map_err(json_error)? == line::START_KIND);
-        if self.sequence.check_next_event((incarnation, seq), is_start)? {
-            self.mono_offset_ns = parsed.mono_offset_ns();
-        }
-        let what = parsed.to_event_kind(names, self.mono_offset_ns).map_err(json_error)?;
-        let lamport = parsed.lamport().map_err(json_error)?;
-        let mono_ns = host_time_ns(parsed.mono_ns().map_err(json_error)?, self.mono_offset_ns);
-        self.enqueue_event(&RaftEventHeader { incarnation, seq, mono_ns, lamport }, what);
-        Ok(())
+        let line = TraceLine::parse_raft(line).map_err(TraceErrorKind::from_reason)?;
+        check_event_node_name(&line.node, node)?;
+        self.enqueue(line.entry)
     }
 }
 
-fn json_error(reason: &'static str) -> TraceErrorKind {
-    TraceErrorKind::Json(reason.into())
+/// Rejects index 0 in an event that is about one log entry.
+fn check_log_index(event: &RaftEvent) -> Result<(), TraceErrorKind> {
+    match event {
+        RaftEvent::Append { index: 0, .. }
+        | RaftEvent::Truncate { from: 0, .. }
+        | RaftEvent::Apply(ApplyEvent { index: 0, .. })
+        | RaftEvent::SnapTake { index: 0, .. }
+        | RaftEvent::SnapInstall { index: 0, .. } => {
+            Err(TraceErrorKind::Json("0 is not a valid log index".into()))
+        }
+        _ => Ok(()),
+    }
 }

@@ -69,11 +69,11 @@ fn a_last_line_truncated_by_a_kill_is_ignored() {
 
 #[test]
 fn kinds_and_fields_of_a_later_version_are_ignored() {
-    let text = sample_trace().replace(r#""kind":"get""#, r#""kind":"hint_store","op":7"#);
+    let text = sample_trace().replace(r#""kind":"get""#, r#""kind":"gossip","op":7"#);
     assert_eq!(
         n_events(&parse_trace(text.as_bytes())),
         4,
-        "with the start of each life, without the hint"
+        "with the start of each life, without the unknown event"
     );
     assert_eq!(parse_trace(text.as_bytes()).errors().count(), 0);
     let text = self::sample_trace().replace(r#""kind""#, r#""zone":{"a":[1]},"kind""#);
@@ -99,7 +99,7 @@ fn garbage_is_rejected_with_its_line_number_and_earlier_events_are_kept() {
         "line 1: the line is not a valid trace event: expected a JSON object",
     );
     assert_parse_error("\n", "line 1: the line is not a valid trace event: expected a JSON object");
-    assert_parse_error("{}\n", "line 1: the line is not a valid trace event: missing field `node`");
+    assert_parse_error("{}\n", "line 1: the line is not a valid trace event: missing field `kind`");
     assert_eq!(parse_trace(b"\xff\xfe\n{\n").errors().count(), 1);
 }
 
@@ -132,11 +132,24 @@ fn lines_and_operations_of_other_nodes_are_rejected() {
     let text = sample_trace();
     let others = text.replace(r#""node":"n1","r""#, r#""node":"n2","r""#);
     assert_parse_error(&others, "line 1: the event belongs to another node, `n2`");
-    for hostile in ["n2/2/1", "n1/1/1", "n1/2", "n1/2/x", "n1/2/1/1", "", "\\u001b[31m"] {
-        let shown = hostile.replace("\\u001b", "\\u{1b}");
+    for (hostile, shown) in [
+        ("n2/2/1", "n2/2/1"),
+        ("n1/1/1", "n1/1/1"),
+        ("n1/2/1/1", "n1/2/1/1"),
+        ("\\u001b[31m/2/1", "\\u{1b}[31m/2/1"),
+    ] {
         assert_parse_error(
             &text.replace("n1/2/1", hostile),
             &format!("line 5: `{shown}` is not an operation of this incarnation of the node"),
+        );
+    }
+    for malformed in ["n1/2", "n1/2/x", ""] {
+        assert_parse_error(
+            &text.replace("n1/2/1", malformed),
+            &format!(
+                "line 5: the line is not a valid trace event: invalid value: string \
+                 \"{malformed}\", expected an ID such as `n1/2/3`"
+            ),
         );
     }
 }

@@ -2,14 +2,15 @@
 //!
 //! Only Squall's built-in stores write traces, so these metrics are unknown for other stores.
 
-use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
 use std::fs;
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use squall_checker::history::History;
 use squall_checker::sorting::LightSort as _;
+use squall_record::trace::quorum::{QuorumEvent, QuorumStartEvent};
+use squall_record::trace::raft::RaftEvent;
+use squall_record::trace::{NodeTraceEvent, TraceId, ValueVersion, read_entries};
 
 use super::measurements::ns_to_ms;
 use crate::plan::recorded::RecordedPlan;
@@ -41,44 +42,34 @@ pub(crate) struct ReplicationDelays {
     pub(crate) acknowledged_ms: f64,
 }
 
-/// A version in a trace line: counter, node, incarnation, sequence.
-type VersionTuple = (u64, String, u64, u64);
+/// The kinds of trace lines that the metrics use, besides start events.
+const RELEVANT_KINDS: &[&str] = &[
+    "assign",
+    "put",
+    "done",
+    "get",
+    "write_back",
+    "hint_send",
+    "repair",
+    "send",
+    "receive",
+    "apply",
+];
 
-#[derive(Deserialize)]
-struct RawTraceEventFields<'a> {
-    #[serde(borrow)]
-    node: Cow<'a, str>,
-    mono_ns: u64,
-    #[serde(borrow)]
-    kind: Cow<'a, str>,
-    #[serde(default)]
-    op: Option<String>,
-    #[serde(default)]
-    key: Option<String>,
-    #[serde(default)]
-    version: Option<VersionTuple>,
-    #[serde(default)]
-    id: Option<String>,
-    #[serde(default)]
-    n: Option<u64>,
-    #[serde(default)]
-    w: Option<usize>,
-    #[serde(default)]
-    needed: bool,
-    #[serde(default)]
-    holders: u64,
-    #[serde(default)]
-    index: Option<u64>,
-    #[serde(default)]
-    to: Option<Value>,
-    #[serde(default)]
-    mono_offset_ns: i64,
+/// A trace event with its time relative to the start of the history.
+struct TimedTraceEvent {
+    at_ns: u64,
+    /// Index of the node's trace.
+    node: usize,
+    event: NodeTraceEvent,
 }
 
-/// A trace line with its time relative to the start of the history.
-struct TimedTraceLine<'a> {
+/// A replica's report that it holds a version of a key. For Raft, the version is the applied index.
+struct HeldVersion<'a, V> {
     at_ns: u64,
-    line: RawTraceEventFields<'a>,
+    node: usize,
+    key: &'a str,
+    version: V,
 }
 
 impl TraceMetrics {
@@ -91,68 +82,86 @@ impl TraceMetrics {
         let files: Vec<String> = header.nodes.iter().filter_map(read).collect();
         let events = parse_events(&files, header.clock.origin_ns);
         let healed = history.timeline().injections.iter().filter_map(|it| it.healed_ns).max();
-        let is_quorum = events.iter().any(|event| event.line.kind == "start");
         let system = RecordedPlan::from_header(header).and_then(|plan| plan.system.as_ref());
         let reads_versions = system.is_none_or(|system| super::predict(system).waits.versions > 0);
-        let metrics =
-            if is_quorum { quorum_metrics(&events, reads_versions) } else { raft_metrics(&events) };
-        let converged_ms = healed.and_then(|healed_ns| match is_quorum {
-            true => convergence_time_ms(&events, healed_ns, "put", &|line| {
-                Some((line.key.clone()?, line.version.clone()?))
-            }),
-            false => convergence_time_ms(&events, healed_ns, "apply", &|line| {
-                Some((String::new(), (line.index?, String::new(), 0, 0)))
-            }),
+        TraceMetrics::from_events(&events, healed, reads_versions)
+    }
+
+    /// `reads_versions_first` says whether a write first asks the replicas for their versions.
+    fn from_events(
+        events: &[TimedTraceEvent],
+        healed_ns: Option<u64>,
+        reads_versions_first: bool,
+    ) -> TraceMetrics {
+        let quorum_settings = events.iter().find_map(|timed| match &timed.event {
+            NodeTraceEvent::Quorum(QuorumEvent::Start(settings)) => Some(settings),
+            _ => None,
         });
-        TraceMetrics { converged_ms, ..metrics }
+        match quorum_settings {
+            Some(settings) => TraceMetrics {
+                converged_ms: healed_ns
+                    .and_then(|it| convergence_time_ms(&stored_versions(events), it)),
+                ..quorum_metrics(events, settings, reads_versions_first)
+            },
+            None => TraceMetrics {
+                converged_ms: healed_ns
+                    .and_then(|it| convergence_time_ms(&applied_indexes(events), it)),
+                ..raft_metrics(events)
+            },
+        }
     }
 }
 
-fn parse_events<'a>(files: &'a [String], origin_ns: u64) -> Vec<TimedTraceLine<'a>> {
+fn parse_events(files: &[String], origin_ns: u64) -> Vec<TimedTraceEvent> {
     let mut events = Vec::new();
-    for file in files {
-        let mut offset_ns = 0;
-        // Skip unparsable lines; the checker reports them.
-        for line in file
-            .lines()
-            .filter_map(|line| serde_json::from_str::<RawTraceEventFields<'a>>(line).ok())
-        {
-            if line.kind == "start" || line.kind == "raft_start" {
-                offset_ns = line.mono_offset_ns;
-            }
-            let mono_ns = line.mono_ns.saturating_add_signed(offset_ns.saturating_neg());
-            events.push(TimedTraceLine { at_ns: mono_ns.saturating_sub(origin_ns), line });
+    for (node, file) in files.iter().enumerate() {
+        for entry in read_entries(file.as_bytes(), |kind| RELEVANT_KINDS.contains(&kind)) {
+            let at_ns = entry.mono_ns.saturating_sub(origin_ns);
+            events.push(TimedTraceEvent { at_ns, node, event: entry.event });
         }
     }
     events.light_sort_by_key(|event| event.at_ns);
     events
 }
 
+fn stored_versions(events: &[TimedTraceEvent]) -> Vec<HeldVersion<'_, &ValueVersion>> {
+    let mut held = Vec::new();
+    for &TimedTraceEvent { at_ns, node, ref event } in events {
+        if let NodeTraceEvent::Quorum(QuorumEvent::Put { key, version, .. }) = event {
+            held.push(HeldVersion { at_ns, node, key, version });
+        }
+    }
+    held
+}
+
+fn applied_indexes(events: &[TimedTraceEvent]) -> Vec<HeldVersion<'_, u64>> {
+    let mut held = Vec::new();
+    for &TimedTraceEvent { at_ns, node, ref event } in events {
+        if let NodeTraceEvent::Raft(RaftEvent::Apply(apply)) = event {
+            held.push(HeldVersion { at_ns, node, key: "", version: apply.index });
+        }
+    }
+    held
+}
+
 /// Returns how long the replicas took to catch up after faults were healed at `healed_ns`. A
 /// replica has caught up on a key once it holds the newest version written before the heal, or a
 /// later one.
-fn convergence_time_ms(
-    events: &[TimedTraceLine<'_>],
-    healed_ns: u64,
-    put_event_kind: &str,
-    key_and_version: &dyn Fn(&RawTraceEventFields<'_>) -> Option<(String, VersionTuple)>,
-) -> Option<f64> {
-    let mut newest: BTreeMap<String, VersionTuple> = BTreeMap::new();
+fn convergence_time_ms<V: Copy + Ord>(held: &[HeldVersion<'_, V>], healed_ns: u64) -> Option<f64> {
+    let mut newest: BTreeMap<&str, V> = BTreeMap::new();
     // The time at which each holder of a key caught up.
-    let mut caught_up: BTreeMap<(String, &str), Option<u64>> = BTreeMap::new();
-    let puts = events.iter().filter(|event| event.line.kind == put_event_kind);
-    let puts: Vec<_> = puts.filter_map(|it| Some((it, key_and_version(&it.line)?))).collect();
-    for (event, (key, version)) in puts.iter().filter(|(event, _)| event.at_ns <= healed_ns) {
-        let known = newest.entry(key.clone()).or_insert_with(|| version.clone());
-        *known = known.clone().max(version.clone());
-        caught_up.entry((key.clone(), &event.line.node)).or_default();
+    let mut caught_up: BTreeMap<(&str, usize), Option<u64>> = BTreeMap::new();
+    for report in held.iter().filter(|report| report.at_ns <= healed_ns) {
+        let known = newest.entry(report.key).or_insert(report.version);
+        *known = report.version.max(*known);
+        caught_up.entry((report.key, report.node)).or_default();
     }
-    for (event, (key, version)) in &puts {
-        if let Some(at) = caught_up.get_mut(&(key.clone(), &*event.line.node))
+    for report in held {
+        if let Some(at) = caught_up.get_mut(&(report.key, report.node))
             && at.is_none()
-            && newest.get(key).is_some_and(|newest| version >= newest)
+            && report.version >= newest[report.key]
         {
-            *at = Some(event.at_ns);
+            *at = Some(report.at_ns);
         }
     }
     let waited =
@@ -160,45 +169,49 @@ fn convergence_time_ms(
     caught_up.values().map(waited).reduce(f64::max)
 }
 
-/// `reads_versions_first` says whether a write first asks the replicas for their versions.
-fn quorum_metrics(events: &[TimedTraceLine<'_>], reads_versions_first: bool) -> TraceMetrics {
-    let start = events.iter().find(|event| event.line.kind == "start").map(|event| &event.line);
-    let n = start.and_then(|line| line.n).unwrap_or(0);
-    let w = start.and_then(|line| line.w).unwrap_or(1);
-    let (mut calls, mut reads, mut write_backs) = (0, 0_u64, 0_u64);
-    let mut sent: BTreeMap<&VersionTuple, ReplicatedWriteTimes> = BTreeMap::new();
-    let mut version_by_op: HashMap<&str, &VersionTuple> = HashMap::new();
-    for TimedTraceLine { at_ns, line } in events {
-        match (&*line.kind, &line.version) {
-            ("assign", Some(version)) => {
+fn quorum_metrics(
+    events: &[TimedTraceEvent],
+    settings: &QuorumStartEvent,
+    reads_versions_first: bool,
+) -> TraceMetrics {
+    let n = settings.n;
+    let w = settings.w as usize;
+    let mut calls = 0;
+    let mut reads = 0_u64;
+    let mut write_backs = 0_u64;
+    let mut sent: BTreeMap<&ValueVersion, ReplicatedWriteTimes> = BTreeMap::new();
+    let mut version_by_op: HashMap<&TraceId, &ValueVersion> = HashMap::new();
+    for &TimedTraceEvent { at_ns, ref event, .. } in events {
+        let NodeTraceEvent::Quorum(event) = event else { continue };
+        match event {
+            QuorumEvent::Assign { op, version, .. } => {
                 calls += if reads_versions_first { 2 * n } else { n };
-                sent.insert(
-                    version,
-                    ReplicatedWriteTimes { at_ns: *at_ns, ..ReplicatedWriteTimes::default() },
-                );
-                version_by_op.extend(line.op.as_deref().map(|op| (op, version)));
+                sent.insert(version, ReplicatedWriteTimes { at_ns, ..Default::default() });
+                version_by_op.insert(op, version);
             }
-            ("put", Some(version)) => {
-                sent.entry(version).and_modify(|write| write.held_ns.push(*at_ns));
-            }
-            ("done", Some(_)) => {
-                let version = line.op.as_deref().and_then(|op| version_by_op.get(op));
-                if let Some(write) = version.and_then(|version| sent.get_mut(version)) {
-                    write.done_ns = Some(*at_ns);
+            QuorumEvent::Put { version, .. } => {
+                if let Some(write) = sent.get_mut(version) {
+                    write.held_ns.push(at_ns);
                 }
             }
-            ("get", _) => (calls, reads) = (calls + n, reads + 1),
-            ("write_back", _) if line.needed => {
-                calls += n.saturating_sub(line.holders);
+            QuorumEvent::Done(done) if done.version.is_some() => {
+                if let Some(write) = version_by_op.get(&done.op).and_then(|it| sent.get_mut(it)) {
+                    write.done_ns = Some(at_ns);
+                }
+            }
+            QuorumEvent::Get { .. } => {
+                calls += n;
+                reads += 1;
+            }
+            QuorumEvent::WriteBack { needed: true, holders, .. } => {
+                calls += n.saturating_sub(*holders);
                 write_backs += 1;
             }
-            ("hint_send" | "repair", version) => {
+            QuorumEvent::HintSend { version, .. } | QuorumEvent::Repair { version, .. } => {
                 calls += 1;
                 // Later copies of this version come from repair, so exclude the write from the
                 // timings.
-                version.iter().for_each(|version| {
-                    sent.remove(version);
-                });
+                sent.remove(version);
             }
             _ => {}
         }
@@ -234,18 +247,22 @@ impl ReplicatedWriteTimes {
     }
 }
 
-fn raft_metrics(events: &[TimedTraceLine<'_>]) -> TraceMetrics {
-    let mut sent: HashMap<&str, u64> = HashMap::new();
-    let (mut messages, mut messages_ms) = (0, Vec::new());
-    for TimedTraceLine { at_ns, line } in events {
-        let Some(id) = line.id.as_deref() else { continue };
-        if line.kind == "send" && line.to.is_some() {
-            messages += 1;
-            sent.insert(id, *at_ns);
-        } else if line.kind == "receive"
-            && let Some(sent_ns) = sent.get(id)
-        {
-            messages_ms.push(ns_to_ms(at_ns.saturating_sub(*sent_ns)));
+fn raft_metrics(events: &[TimedTraceEvent]) -> TraceMetrics {
+    let mut sent: HashMap<&TraceId, u64> = HashMap::new();
+    let mut messages = 0;
+    let mut messages_ms = Vec::new();
+    for TimedTraceEvent { at_ns, event, .. } in events {
+        match event {
+            NodeTraceEvent::Raft(RaftEvent::Send { id, .. }) => {
+                messages += 1;
+                sent.insert(id, *at_ns);
+            }
+            NodeTraceEvent::Raft(RaftEvent::Receive { id, .. }) => {
+                if let Some(sent_ns) = sent.get(id) {
+                    messages_ms.push(ns_to_ms(at_ns.saturating_sub(*sent_ns)));
+                }
+            }
+            _ => {}
         }
     }
     let messages = (messages > 0).then_some(messages);
@@ -262,30 +279,28 @@ fn downsample<T>(samples: Vec<T>) -> Vec<T> {
 mod tests {
     use super::*;
 
+    /// Computes the metrics of traces that are separated by blank lines, with a heal at 10 ms.
     fn metrics_from_lines(lines: &str) -> TraceMetrics {
+        let lines = lines.replace(r#""kind""#, r#""incarnation":1,"seq":0,"lamport":0,"kind""#);
         let files: Vec<String> = lines.split("\n\n").map(str::to_owned).collect();
-        let events = parse_events(&files, 0);
-        let converged_ms = convergence_time_ms(&events, 10_000_000, "put", &|line| {
-            Some((line.key.clone()?, line.version.clone()?))
-        });
-        TraceMetrics { converged_ms, ..quorum_metrics(&events, true) }
+        TraceMetrics::from_events(&parse_events(&files, 0), Some(10_000_000), true)
     }
 
     #[test]
     fn delays_and_messages_follow_from_the_events() {
         let metrics = metrics_from_lines(
-            r#"{"node":"n1","mono_ns":0,"kind":"start","n":3,"w":2,"versions":"quorum"}
-{"node":"n1","mono_ns":1000000,"kind":"assign","op":"n1/1/1","key":"k","version":[1,"n1",1,1]}
-{"node":"n1","mono_ns":2000000,"kind":"put","key":"k","version":[1,"n1",1,1]}
-{"node":"n1","mono_ns":5000000,"kind":"done","op":"n1/1/1","key":"k","version":[1,"n1",1,1]}
-{"node":"n1","mono_ns":6000000,"kind":"get","op":"n1/1/2","key":"k"}
-{"node":"n1","mono_ns":6000000,"kind":"write_back","op":"n1/1/2","needed":true,"holders":1}
+            r#"{"node":"n1","mono_ns":0,"kind":"start","n":3,"w":2,"versions":"quorum","r":2,"write_back":true,"members":[]}
+{"node":"n1","mono_ns":1000000,"kind":"assign","op":"n1/1/1","key":"k","version":[1,"n1",1,1],"value_id":"7"}
+{"node":"n1","mono_ns":2000000,"kind":"put","key":"k","version":[1,"n1",1,1],"value_id":"7","durable":true}
+{"node":"n1","mono_ns":5000000,"kind":"done","op":"n1/1/1","key":"k","version":[1,"n1",1,1],"f":"put","outcome":"ok","acks":[]}
+{"node":"n1","mono_ns":6000000,"kind":"get","op":"n1/1/2","key":"k","replies":[]}
+{"node":"n1","mono_ns":6000000,"kind":"write_back","op":"n1/1/2","needed":true,"holders":1,"key":"k","version":[1,"n1",1,1]}
 
-{"node":"n2","mono_ns":0,"kind":"start","n":3,"w":2,"versions":"quorum","mono_offset_ns":0}
-{"node":"n2","mono_ns":4000000,"kind":"put","key":"k","version":[1,"n1",1,1]}
+{"node":"n2","mono_ns":0,"kind":"start","n":3,"w":2,"versions":"quorum","mono_offset_ns":0,"r":2,"write_back":true,"members":[]}
+{"node":"n2","mono_ns":4000000,"kind":"put","key":"k","version":[1,"n1",1,1],"value_id":"7","durable":true}
 
-{"node":"n3","mono_ns":3000000,"kind":"put","key":"k","version":[0,"n1",1,0]}
-{"node":"n3","mono_ns":17000000,"kind":"put","key":"k","version":[1,"n1",1,1]}"#,
+{"node":"n3","mono_ns":3000000,"kind":"put","key":"k","version":[0,"n1",1,0],"value_id":"7","durable":true}
+{"node":"n3","mono_ns":17000000,"kind":"put","key":"k","version":[1,"n1",1,1],"value_id":"7","durable":true}"#,
         );
         assert_eq!(
             metrics.writes,
@@ -299,10 +314,9 @@ mod tests {
 
     #[test]
     fn one_way_delays_of_raft_are_measured_at_both_ends() {
-        let lines = r#"{"node":"n1","mono_ns":1000000,"kind":"send","to":"n2","id":"n1/1/9"}
-{"node":"n2","mono_ns":1500000,"kind":"receive","from":"n1","id":"n1/1/9"}"#;
-        let files = [lines.to_owned()];
-        let metrics = raft_metrics(&parse_events(&files, 0));
+        let lines = r#"{"node":"n1","mono_ns":1000000,"kind":"send","to":"n2","id":"n1/1/9","m":"append","term":1}
+{"node":"n2","mono_ns":1500000,"kind":"receive","from":"n1","id":"n1/1/9","m":"append","term":1}"#;
+        let metrics = metrics_from_lines(lines);
         assert_eq!((metrics.messages, metrics.messages_ms), (Some(1), vec![0.5]));
     }
 }

@@ -3,26 +3,13 @@
 
 use std::io::BufRead;
 
-use serde::Deserialize;
-use serde::de::IgnoredAny;
-use serde_json::value::RawValue;
-use squall_node::sim::SimTraceEntry;
-use squall_node::trace::{NodeTraceEvent, RaftNodeEvent};
+use squall_record::trace::quorum::{QuorumEvent, TracedReply};
+use squall_record::trace::raft::RaftEvent;
+use squall_record::trace::{NodeTraceEvent, TraceEntry, TraceOutcome, read_entries};
 
-/// The `kind` values of the trace lines that matter for coverage.
-const RELEVANT_KINDS: &[&str] = &[
-    "raft_start",
-    "role",
-    "truncate",
-    "snap_install",
-    "config",
-    "start",
-    "get",
-    "hint_send",
-    "repair",
-    "reap",
-    "done",
-];
+/// The `kind` values of the trace lines that matter for coverage, besides start events.
+const RELEVANT_KINDS: &[&str] =
+    &["role", "truncate", "snap_install", "config", "get", "hint_send", "repair", "reap", "done"];
 
 /// A node's coverage event, with its time on the history's time axis.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -64,103 +51,57 @@ pub(super) enum CoverageEvent {
     NotOk { outcome: String },
 }
 
-/// The fields of a node's trace line that coverage needs. Each kind of line sets only some of them.
-#[derive(Deserialize)]
-struct CoverageTraceLine<'a> {
-    #[serde(default)]
-    mono_ns: u64,
-    #[serde(borrow)]
-    kind: &'a str,
-    #[serde(default)]
-    mono_offset_ns: i64,
-    #[serde(default, borrow)]
-    role: Option<&'a str>,
-    #[serde(default)]
-    term: u64,
-    #[serde(default)]
-    last: Option<(u64, u64)>,
-    #[serde(default)]
-    voters_old: Option<IgnoredAny>,
-    #[serde(default, borrow)]
-    replies: Vec<TracedReplicaReply<'a>>,
-    #[serde(default, borrow)]
-    outcome: Option<&'a str>,
-}
-
-#[derive(Deserialize)]
-struct TracedReplicaReply<'a> {
-    #[serde(default, borrow)]
-    version: Option<&'a RawValue>,
-}
-
-impl CoverageTraceLine<'_> {
-    fn to_event(&self) -> Option<CoverageEvent> {
-        Some(match self.kind {
-            "raft_start" | "start" => CoverageEvent::Start,
-            "role" => CoverageEvent::Role {
-                role: self.role?.to_owned(),
-                term: self.term,
-                last: self.last?,
-            },
-            "truncate" => CoverageEvent::Truncate,
-            "snap_install" => CoverageEvent::Install,
-            "config" => CoverageEvent::Config { is_joint: self.voters_old.is_some() },
-            "get" => self.to_replica_mismatch_event()?,
-            "hint_send" => CoverageEvent::Hint,
-            "repair" => CoverageEvent::Repair,
-            "reap" => CoverageEvent::Reap,
-            "done" => {
-                let outcome = self.outcome.filter(|outcome| *outcome != "ok")?;
-                CoverageEvent::NotOk { outcome: outcome.to_owned() }
-            }
-            _ => return None,
-        })
-    }
-
-    /// Returns a coverage event if the replicas disagreed in the quorum read that this line
-    /// records.
-    fn to_replica_mismatch_event(&self) -> Option<CoverageEvent> {
-        let mut versions: Vec<&str> =
-            self.replies.iter().filter_map(|reply| Some(reply.version?.get())).collect();
-        let silent = self.replies.len() - versions.len();
-        versions.sort_unstable();
-        versions.dedup();
-        let differ = versions.len() > 1 || (silent > 0 && !versions.is_empty());
-        differ.then_some(CoverageEvent::Split { versions: versions.len(), silent })
-    }
-}
-
-/// Converts a simulated node's trace entry into a coverage event, if it is relevant.
-pub(super) fn from_trace_entry(node: usize, entry: &SimTraceEntry) -> Option<TimedCoverageEvent> {
-    let is_relevant = match &entry.event {
-        NodeTraceEvent::Raft(event) => matches!(
-            event,
-            RaftNodeEvent::RaftStart { .. }
-                | RaftNodeEvent::Role { .. }
-                | RaftNodeEvent::Truncate { .. }
-                | RaftNodeEvent::SnapInstall { .. }
-                | RaftNodeEvent::Config { .. }
-        ),
-        NodeTraceEvent::Done { outcome, .. } => *outcome != "ok",
-        // Most reads get identical replies, and this check is cheaper than serialising them.
-        NodeTraceEvent::Get { replies, .. } => {
-            replies.windows(2).any(|pair| pair[0].version != pair[1].version)
-        }
-        event => matches!(
-            event,
-            NodeTraceEvent::Start { .. }
-                | NodeTraceEvent::HintSend { .. }
-                | NodeTraceEvent::Repair { .. }
-                | NodeTraceEvent::Reap { .. }
-        ),
+/// Converts a node's trace entry into a coverage event, if it is relevant.
+pub(super) fn from_trace_entry(
+    node: usize,
+    entry: &TraceEntry<NodeTraceEvent>,
+) -> Option<TimedCoverageEvent> {
+    let event = match &entry.event {
+        NodeTraceEvent::Raft(event) => from_raft_event(event),
+        NodeTraceEvent::Quorum(event) => from_quorum_event(event),
     };
-    if !is_relevant {
+    Some(TimedCoverageEvent { at_ns: entry.mono_ns, node, event: event? })
+}
+
+fn from_raft_event(event: &RaftEvent) -> Option<CoverageEvent> {
+    Some(match event {
+        RaftEvent::Start(_) => CoverageEvent::Start,
+        RaftEvent::Role { role, term, last } => {
+            CoverageEvent::Role { role: role.to_string(), term: *term, last: *last }
+        }
+        RaftEvent::Truncate { .. } => CoverageEvent::Truncate,
+        RaftEvent::SnapInstall { .. } => CoverageEvent::Install,
+        RaftEvent::Config { voters_old, .. } => {
+            CoverageEvent::Config { is_joint: voters_old.is_some() }
+        }
+        _ => return None,
+    })
+}
+
+fn from_quorum_event(event: &QuorumEvent) -> Option<CoverageEvent> {
+    Some(match event {
+        QuorumEvent::Start(_) => CoverageEvent::Start,
+        QuorumEvent::Get { replies, .. } => from_replies(replies)?,
+        QuorumEvent::HintSend { .. } => CoverageEvent::Hint,
+        QuorumEvent::Repair { .. } => CoverageEvent::Repair,
+        QuorumEvent::Reap { .. } => CoverageEvent::Reap,
+        QuorumEvent::Done(done) if done.outcome != TraceOutcome::Ok => {
+            CoverageEvent::NotOk { outcome: done.outcome.to_string() }
+        }
+        _ => return None,
+    })
+}
+
+/// Returns a coverage event if the replicas disagreed in a quorum read.
+fn from_replies(replies: &[TracedReply]) -> Option<CoverageEvent> {
+    if replies.windows(2).all(|pair| pair[0].version == pair[1].version) {
         return None;
     }
-    // This runs for every simulated event, so use the fastest serialiser.
-    let text = serde_json::to_string(&entry.event).ok()?;
-    let event = serde_json::from_str::<CoverageTraceLine<'_>>(&text).ok()?.to_event()?;
-    Some(TimedCoverageEvent { at_ns: entry.mono_ns, node, event })
+    let mut versions: Vec<_> = replies.iter().filter_map(|reply| reply.version.as_ref()).collect();
+    let silent = replies.len() - versions.len();
+    versions.sort_unstable();
+    versions.dedup();
+    Some(CoverageEvent::Split { versions: versions.len(), silent })
 }
 
 /// Parses the coverage events from a real node's trace, ignoring a truncated last line.
@@ -169,24 +110,10 @@ pub(super) fn parse_trace(
     source: impl BufRead,
     origin_ns: u64,
 ) -> Vec<TimedCoverageEvent> {
-    let (mut events, mut offset_ns) = (Vec::new(), 0_i64);
-    for line in source.lines().map_while(Result::ok).filter(|line| is_coverage_event_line(line)) {
-        let Ok(line) = serde_json::from_str::<CoverageTraceLine<'_>>(&line) else { continue };
-        let Some(event) = line.to_event() else { continue };
-        if event == CoverageEvent::Start {
-            offset_ns = line.mono_offset_ns;
-        }
-        let at_ns = line.mono_ns.saturating_add_signed(offset_ns.saturating_neg());
-        events.push(TimedCoverageEvent { at_ns: at_ns.saturating_sub(origin_ns), node, event });
+    let mut events = Vec::new();
+    for mut entry in read_entries(source, |kind| RELEVANT_KINDS.contains(&kind)) {
+        entry.mono_ns = entry.mono_ns.saturating_sub(origin_ns);
+        events.extend(from_trace_entry(node, &entry));
     }
     events
-}
-
-/// Returns whether a trace line matters for coverage. It finds the `kind` field by substring
-/// search, without parsing the JSON.
-fn is_coverage_event_line(line: &str) -> bool {
-    const FIELD: &str = "\"kind\":\"";
-    let kind = line.find(FIELD).map(|index| &line[index + FIELD.len()..]);
-    let kind = kind.and_then(|rest| rest.split('"').next());
-    kind.is_some_and(|kind| RELEVANT_KINDS.contains(&kind))
 }

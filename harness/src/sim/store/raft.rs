@@ -6,6 +6,7 @@ use squall_node::bugs::PlantedBug;
 use squall_node::members::{MemberTable, NodeIndex, SharedStr};
 use squall_node::message::{ReplyBody, RequestBody, TransactionMicroOp};
 use squall_node::raft::{RaftConfig, RaftCore, RaftReadMode};
+use squall_record::trace::raft::TraceRole;
 use squall_workloads::{ClientOutcome, RequestResult, StoreRequest};
 
 use super::SimStore;
@@ -78,7 +79,7 @@ impl SimStore for SimRaftStore {
     }
 
     fn is_leader(&self, core: &RaftCore) -> bool {
-        core.role_name() == "leader"
+        core.traced_role() == TraceRole::Leader
     }
 
     fn has_sessions(&self) -> bool {

@@ -5,7 +5,8 @@ use squall_checker::trace::NodeTraces;
 use squall_nemeses::fault::partition::{PartitionFault, PartitionShape};
 use squall_nemeses::fault::process::{KillFault, PauseFault};
 use squall_nemeses::{Fault, TargetChoice};
-use squall_node::trace::NodeTraceEvent;
+use squall_record::trace::NodeTraceEvent;
+use squall_record::trace::quorum::QuorumEvent;
 
 use super::*;
 use crate::plan::{FaultInjection, RunWorkload};
@@ -65,11 +66,11 @@ fn assert_seeds_valid(
 fn count_maintenance_events(report: &SimReport, counts: &mut BTreeMap<&'static str, usize>) {
     for entry in report.logs.iter().flat_map(|log| log.entries()) {
         let name = match &entry.event {
-            NodeTraceEvent::Reap { .. } => "reap",
-            NodeTraceEvent::HintStore { .. } => "hint stored",
-            NodeTraceEvent::HintSend { .. } => "hint sent",
-            NodeTraceEvent::Repair { .. } => "repair",
-            NodeTraceEvent::Get { replies, .. }
+            NodeTraceEvent::Quorum(QuorumEvent::Reap { .. }) => "reap",
+            NodeTraceEvent::Quorum(QuorumEvent::HintStore { .. }) => "hint stored",
+            NodeTraceEvent::Quorum(QuorumEvent::HintSend { .. }) => "hint sent",
+            NodeTraceEvent::Quorum(QuorumEvent::Repair { .. }) => "repair",
+            NodeTraceEvent::Quorum(QuorumEvent::Get { replies, .. })
                 if replies.iter().any(|reply| !reply.siblings.is_empty()) =>
             {
                 "siblings"

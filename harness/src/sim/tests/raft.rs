@@ -2,7 +2,8 @@
 
 use squall_checker::history::mark::InjectionStage;
 use squall_checker::trace::raft::RaftRules;
-use squall_node::trace::{NodeTraceEvent, RaftNodeEvent};
+use squall_record::trace::NodeTraceEvent;
+use squall_record::trace::raft::{RaftEvent, TraceRole};
 
 use super::*;
 use crate::systems::raft::{RaftSettings, ReadModeOption};
@@ -54,10 +55,10 @@ fn count_rare_events(report: &SimReport, counts: &mut BTreeMap<&'static str, usi
     for entry in report.logs.iter().flat_map(|log| log.entries()) {
         let NodeTraceEvent::Raft(event) = &entry.event else { continue };
         let name = match event {
-            RaftNodeEvent::Role { role: "leader", .. } => "election",
-            RaftNodeEvent::Truncate { .. } => "truncation",
-            RaftNodeEvent::SnapTake { .. } => "snapshot",
-            RaftNodeEvent::SnapInstall { .. } => "installed snapshot",
+            RaftEvent::Role { role: TraceRole::Leader, .. } => "election",
+            RaftEvent::Truncate { .. } => "truncation",
+            RaftEvent::SnapTake { .. } => "snapshot",
+            RaftEvent::SnapInstall { .. } => "installed snapshot",
             _ => continue,
         };
         *counts.entry(name).or_default() += 1;

@@ -1,6 +1,9 @@
 //! Completes coordinated operations: builds the result, writes the final trace event, and follows
 //! up on puts that some home replicas have not acknowledged.
 
+use squall_record::trace::TraceOutcome;
+use squall_record::trace::quorum::{QuorumCompletion, QuorumEvent, QuorumFunction};
+
 use super::{Coordinator, NS_PER_MS, PendingQuorumOp};
 use crate::bugs::Bug;
 use crate::core::NodeClockTimes;
@@ -10,7 +13,6 @@ use crate::quorum::cell::{SiblingSet, VersionedValue};
 use crate::quorum::config::{QuorumConfig, VersioningScheme};
 use crate::quorum::outgoing::StepOutput;
 use crate::quorum::work::{PartiallyAckedPut, QuorumOpState};
-use crate::trace::NodeTraceEvent;
 
 /// Maximum number of completed puts that still wait for acknowledgements from their remaining
 /// replicas.
@@ -100,19 +102,20 @@ impl Coordinator {
         self.timers.remove(&(pending.wake_ns, op_number));
         self.parked.remove(&op_number);
         self.pending_bytes -= pending.work.byte_count();
-        let name = match &outcome {
-            ReplyBody::Failed { .. } => "failed",
-            ReplyBody::Unknown { .. } => "unknown",
-            _ => "ok",
+        let traced = match &outcome {
+            ReplyBody::Failed { .. } => TraceOutcome::Failed,
+            ReplyBody::Unknown { .. } => TraceOutcome::Unknown,
+            _ => TraceOutcome::Ok,
         };
         let (f, key, version) = match &pending.work {
             QuorumOpState::Put(put) => {
-                let f = if put.value.is_some() { "put" } else { "delete" };
+                let f =
+                    if put.value.is_some() { QuorumFunction::Put } else { QuorumFunction::Delete };
                 (f, put.key.clone(), put.version().cloned())
             }
             QuorumOpState::Get(get) => {
                 let newest = get.merged_result().newest();
-                ("get", get.key.clone(), newest.map(|newest| newest.version.clone()))
+                (QuorumFunction::Get, get.key.clone(), newest.map(|newest| newest.version.clone()))
             }
         };
         let acks = pending
@@ -121,16 +124,16 @@ impl Coordinator {
             .iter()
             .map(|node| self.config.members.name(*node).clone())
             .collect();
-        out.trace(NodeTraceEvent::Done {
+        out.trace(QuorumEvent::Done(QuorumCompletion {
             op: pending.name.clone(),
             f,
             key,
-            outcome: name,
+            outcome: traced,
             version,
             acks,
-        });
+        }));
         out.reply(pending.client, outcome);
-        self.follow_up_on_missing_acks(now, op_number, &pending.work, name == "ok");
+        self.follow_up_on_missing_acks(now, op_number, &pending.work, traced == TraceOutcome::Ok);
     }
 
     /// Follows up on the replicas that have not acknowledged a completed put. After a successful

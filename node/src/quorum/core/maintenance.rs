@@ -1,6 +1,9 @@
 //! Background maintenance of a quorum node: hinted handoff, anti-entropy repairs and tombstone
 //! purging.
 
+use squall_record::trace::ValueVersion;
+use squall_record::trace::quorum::QuorumEvent;
+
 use super::QuorumCore;
 use crate::bugs::Bug;
 use crate::core::NodeClockTimes;
@@ -12,8 +15,6 @@ use crate::quorum::message::QuorumMessage;
 use crate::quorum::outgoing::StepOutput;
 use crate::quorum::pushes::{BackgroundWrite, BackgroundWriteCause};
 use crate::ring::HashRing;
-use crate::trace::NodeTraceEvent;
-use crate::version::ValueVersion;
 
 const NS_PER_MS: u64 = 1_000_000;
 
@@ -200,7 +201,7 @@ impl QuorumCore {
         let Some(message) = message else { return };
         if cause == BackgroundWriteCause::Hint {
             let (to, key) = (self.config.members.name(to).clone(), key.clone());
-            out.trace(NodeTraceEvent::HintSend { to, key, version });
+            out.trace(QuorumEvent::HintSend { to, key, version });
         }
         let ends_ns =
             now.mono_ns.saturating_add(self.config.call_timeout_ms.saturating_mul(NS_PER_MS));

@@ -1,10 +1,11 @@
 //! Records the trace events of simulated nodes and feeds them into the run's digest.
 
+use squall_record::trace::NodeTraceEvent;
+
 use super::super::trace::SimTraceEntry;
 use super::SimCluster;
 use crate::core::{CoreEvent, FrameTimestamp, StoreCore};
 use crate::members::NodeIndex;
-use crate::trace::NodeTraceEvent;
 
 impl<C: StoreCore> SimCluster<C> {
     /// Adds an event emitted by a core to the digest and, if traces are kept, to the node's trace.

@@ -5,7 +5,7 @@ use std::fmt::Write;
 use serde_json::Value;
 use squall_node::core::StoreCore;
 use squall_node::members::NodeIndex;
-use squall_node::trace::RaftNodeEvent;
+use squall_record::trace::raft::RaftEvent;
 
 use super::RaftScriptRunner;
 
@@ -23,7 +23,7 @@ const DECISIONS: [&str; 9] = [
 ];
 
 impl RaftScriptRunner {
-    pub(super) fn print_event(&mut self, at: NodeIndex, event: &RaftNodeEvent) {
+    pub(super) fn print_event(&mut self, at: NodeIndex, event: &RaftEvent) {
         self.track_log_terms(at, event);
         let Value::Object(fields) = serde_json::to_value(event).unwrap() else {
             panic!("an event is an object");
@@ -53,17 +53,17 @@ impl RaftScriptRunner {
     }
 
     /// Updates the runner's copy of a node's log terms from a trace event.
-    pub(super) fn track_log_terms(&mut self, at: NodeIndex, event: &RaftNodeEvent) {
+    pub(super) fn track_log_terms(&mut self, at: NodeIndex, event: &RaftEvent) {
         let log = self.logs.entry(at).or_default();
         match event {
-            RaftNodeEvent::RaftStart { .. } => log.clear(),
-            RaftNodeEvent::Append { index, term, .. } => {
+            RaftEvent::Start(_) => log.clear(),
+            RaftEvent::Append { index, term, .. } => {
                 log.insert(*index, *term);
             }
-            RaftNodeEvent::Truncate { from, .. } => {
+            RaftEvent::Truncate { from, .. } => {
                 log.split_off(from);
             }
-            RaftNodeEvent::SnapInstall { .. } => log.clear(),
+            RaftEvent::SnapInstall { .. } => log.clear(),
             _ => {}
         }
     }
@@ -92,7 +92,7 @@ impl RaftScriptRunner {
 }
 
 /// Returns an event's fields in the order in which the trace prints them.
-fn fields_in_order(event: &RaftNodeEvent) -> Vec<(String, Value)> {
+fn fields_in_order(event: &RaftEvent) -> Vec<(String, Value)> {
     let text = serde_json::to_string(event).unwrap();
     let fields: serde_json::Map<String, Value> = serde_json::from_str(&text).unwrap();
     let mut positioned: Vec<(usize, String, Value)> = fields

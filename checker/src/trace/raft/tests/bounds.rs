@@ -4,13 +4,14 @@
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
+use squall_record::trace::raft::TraceRole;
+
 use super::writer::{IncarnationStart, RaftTraceBuilder, TestLogEntry, next_state};
 use super::{
     COMMITTED_PUT, ELECTED, all_nodes_exited, assert_violations, check_traces, find_violations,
     rule_names, scenario_traces,
 };
 use crate::trace::raft::RaftRules;
-use crate::trace::raft::event::TraceRole;
 use crate::trace::raft::slots::SLOTS_MAX;
 use crate::trace::raft::violation::RaftEventRef;
 use crate::trace::{FaultFreePeriod, SafetyOrLiveness, TraceCheckRunInfo};

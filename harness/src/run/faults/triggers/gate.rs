@@ -18,9 +18,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use serde::Deserialize;
 use squall_nemeses::receipt::HeldPacket;
 use squall_nemeses::switch::ReleaseReport;
+use squall_record::trace::quorum::QuorumEvent;
+use squall_record::trace::raft::{RaftEvent, TraceRole};
+use squall_record::trace::{NodeTraceEvent, TraceEntry, sniff_kind};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::oneshot;
@@ -44,10 +46,8 @@ pub(crate) const HOLD_TIMEOUT: Duration = Duration::from_secs(5);
 /// most 64 messages with a few log entries each.
 const BATCH_BYTES_MAX: u32 = 64 << 20;
 
-/// Substrings that occur in the trace lines which can fire a trigger. Other lines need not be
-/// parsed.
-pub(super) const EVENT_MARKERS: [&str; 3] =
-    [r#""kind":"role""#, r#""kind":"append""#, r#""kind":"assign""#];
+/// The kinds of trace lines that can fire a trigger. Other lines need not be parsed.
+pub(super) const TRIGGER_KINDS: [&str; 3] = ["role", "append", "assign"];
 
 /// Matches node, disk and packet events against the triggers that wait for them.
 #[derive(Debug, Default)]
@@ -334,24 +334,21 @@ async fn serve_trace_connection(
 /// being parsed.
 fn parse_events(lines: &[u8]) -> impl Iterator<Item = ObservedNodeEvent> {
     let text = std::str::from_utf8(lines).unwrap_or_default();
-    let may_be_event = |line: &&str| EVENT_MARKERS.iter().any(|kind| line.contains(kind));
-    text.lines().filter(may_be_event).filter_map(|line| parse_event(line.as_bytes()))
+    let may_be_event = |line: &&str| sniff_kind(line).is_some_and(|it| TRIGGER_KINDS.contains(&it));
+    let entries =
+        text.lines().filter(may_be_event).filter_map(|it| TraceEntry::parse(it.as_bytes()));
+    entries.filter_map(|entry| to_trigger_event(&entry.event))
 }
 
-/// Parses a trace line as a trigger event, if it is one.
-pub(super) fn parse_event(line: &[u8]) -> Option<ObservedNodeEvent> {
-    #[derive(Deserialize)]
-    struct TraceEventFields<'a> {
-        kind: &'a str,
-        role: Option<&'a str>,
-        #[serde(default)]
-        replayed: bool,
-    }
-    let line: TraceEventFields<'_> = serde_json::from_slice(line).ok()?;
-    match (line.kind, line.role) {
-        ("role", Some("leader")) => Some(ObservedNodeEvent::Leads),
-        ("role", _) => Some(ObservedNodeEvent::Follows),
-        ("append" | "assign", _) if !line.replayed => Some(ObservedNodeEvent::Appends),
+/// Returns the trigger event that a trace event stands for, if any.
+pub(super) fn to_trigger_event(event: &NodeTraceEvent) -> Option<ObservedNodeEvent> {
+    match event {
+        NodeTraceEvent::Raft(RaftEvent::Role { role: TraceRole::Leader, .. }) => {
+            Some(ObservedNodeEvent::Leads)
+        }
+        NodeTraceEvent::Raft(RaftEvent::Role { .. }) => Some(ObservedNodeEvent::Follows),
+        NodeTraceEvent::Raft(RaftEvent::Append { replayed: false, .. })
+        | NodeTraceEvent::Quorum(QuorumEvent::Assign { .. }) => Some(ObservedNodeEvent::Appends),
         _ => None,
     }
 }
@@ -474,37 +471,19 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_is_read_line_by_line_and_messages_are_passed_over() {
-        let batch = br#"{"kind":"send","m":"append"}
-{"node":"n1","kind":"append","index":3}
-{"kind":"role","role":"leader"}
-"#;
-        assert_eq!(
-            parse_events(batch).collect::<Vec<_>>(),
-            [ObservedNodeEvent::Appends, ObservedNodeEvent::Leads]
-        );
-        assert_eq!(parse_events(b"\xff\n").count(), 0);
-    }
+    fn a_batch_is_read_line_by_line_and_other_events_are_passed_over() {
+        use ObservedNodeEvent::{Appends, Follows, Leads};
 
-    #[test]
-    fn reads_the_lines_that_matter_and_passes_over_the_rest() {
-        let leads = br#"{"node":"n1","seq":1,"kind":"role","role":"leader","term":2,"last":[0,0]}"#;
-        assert_eq!(parse_event(leads), Some(ObservedNodeEvent::Leads));
+        // This trace also has a replayed append, append messages, and a leader's health report.
+        let raft = include_bytes!("../../../../../node/tests/golden/raft_trace.jsonl");
         assert_eq!(
-            parse_event(br#"{"kind":"role","role":"candidate"}"#),
-            Some(ObservedNodeEvent::Follows)
+            parse_events(raft).collect::<Vec<_>>(),
+            [Follows, Follows, Follows, Leads, Follows, Appends, Appends, Appends, Appends]
         );
-        assert_eq!(
-            parse_event(br#"{"kind":"append","index":3}"#),
-            Some(ObservedNodeEvent::Appends)
-        );
-        for other in [
-            &br#"{"kind":"append","replayed":true}"#[..],
-            br#"{"kind":"health","role":"leader"}"#,
-            b"",
-            b"{",
-        ] {
-            assert_eq!(parse_event(other), None);
+        let quorum = include_bytes!("../../../../../node/tests/golden/trace.jsonl");
+        assert_eq!(parse_events(quorum).collect::<Vec<_>>(), [Appends; 3]);
+        for malformed in [&b"\xff\n"[..], b"", b"{", br#"{"kind":"append","#] {
+            assert_eq!(parse_events(malformed).count(), 0);
         }
     }
 }

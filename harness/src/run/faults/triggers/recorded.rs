@@ -3,11 +3,10 @@
 use std::fs;
 
 use litemap::LiteMap;
-use serde::Deserialize;
 use squall_checker::history::History;
+use squall_record::trace::read_entries;
 
-use super::gate::{EVENT_MARKERS, parse_event};
-use crate::codec;
+use super::gate::{TRIGGER_KINDS, to_trigger_event};
 use crate::plan::schedule::trigger::ObservedNodeEvent;
 use crate::results::RunDirectory;
 
@@ -26,21 +25,11 @@ pub(crate) fn read_events(run_dir: &RunDirectory, history: &History) -> Recorded
 }
 
 fn parse_timed_trigger_events(trace: &str, origin_ns: u64) -> Vec<(u64, ObservedNodeEvent)> {
-    #[derive(Deserialize)]
-    struct TraceLineTimestamp {
-        mono_ns: u64,
-        /// Offset of the node's monotonic clock, given in the node's first line.
-        mono_offset_ns: Option<u64>,
-    }
-    let (mut events, mut ahead_ns) = (Vec::new(), 0);
-    let is_relevant = |line: &&str| {
-        line.contains("mono_offset_ns") || EVENT_MARKERS.iter().any(|kind| line.contains(kind))
-    };
-    for text in trace.lines().filter(is_relevant) {
-        let Ok(line) = codec::from_json::<TraceLineTimestamp>(text) else { continue };
-        ahead_ns = line.mono_offset_ns.unwrap_or(ahead_ns);
-        let time_ns = line.mono_ns.saturating_sub(ahead_ns).saturating_sub(origin_ns);
-        events.extend(parse_event(text.as_bytes()).map(|event| (time_ns, event)));
+    let mut events = Vec::new();
+    for entry in read_entries(trace.as_bytes(), |kind| TRIGGER_KINDS.contains(&kind)) {
+        if let Some(event) = to_trigger_event(&entry.event) {
+            events.push((entry.mono_ns.saturating_sub(origin_ns), event));
+        }
     }
     events
 }
@@ -51,15 +40,15 @@ mod tests {
 
     #[test]
     fn event_times_are_converted_to_the_history_clock() {
-        let trace = r#"{"node":"n1","mono_ns":9000,"kind":"raft_start","mono_offset_ns":5000}
-{"node":"n1","mono_ns":9100,"kind":"send","to":"n2"}
-{"node":"n1","mono_ns":9200,"kind":"append","index":4}
-{"node":"n1","mono_ns":9300,"kind":"append","index":4,"replayed":true}
-{"node":"n1","mono_ns":9400,"kind":"role","role":"leader"}
-{"node":"n1","mono_ns":95"#;
-        assert_eq!(
-            parse_timed_trigger_events(trace, 1_000),
-            [(3_200, ObservedNodeEvent::Appends), (3_400, ObservedNodeEvent::Leads)]
-        );
+        // Every line has the time 77, and the second one sets the clock's offset to -5.
+        let golden = include_str!("../../../../../node/tests/golden/raft_trace.jsonl");
+        for (offset, time_ns) in [("-5", 72), ("50", 17)] {
+            let trace =
+                format!("{}{{\"node\":\"n1", golden.replace(":-5}", &format!(":{offset}}}")));
+            let events = parse_timed_trigger_events(&trace, 10);
+            assert_eq!(events.len(), 9);
+            assert_eq!(events[3], (time_ns, ObservedNodeEvent::Leads));
+            assert_eq!(events[8], (time_ns, ObservedNodeEvent::Appends));
+        }
     }
 }

@@ -10,7 +10,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::members::SharedStr;
+use super::SharedStr;
 
 /// A version of a key's value. On the wire: `[counter, "node", incarnation, sequence]`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -6,7 +6,7 @@
 //! (Lamport 1978).
 //!
 //! An actor is one incarnation of a coordinator. Counts restart with each incarnation, and
-//! incarnations never repeat, so no count is reused (`crate::incarnation`). Actors are never
+//! incarnations never repeat, so no count is reused (`node/src/incarnation.rs`). Actors are never
 //! pruned, because pruning would make a superseded write look concurrent again
 //! (basho/riak_core#613).
 
@@ -14,8 +14,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::members::SharedStr;
-use crate::version::ValueVersion;
+use super::{SharedStr, ValueVersion};
 
 /// A version vector: the number of writes seen from each incarnation of each coordinator. It is
 /// serialised in order as `[["n1",incarnation,count],…]`, and is empty if the store's versions are
@@ -26,6 +25,7 @@ pub struct VersionVector(BTreeMap<(SharedStr, u64), u64>);
 
 impl VersionVector {
     /// Returns whether the vector has no actors.
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -33,6 +33,11 @@ impl VersionVector {
     /// Returns the number of actors (coordinator incarnations) in the vector.
     pub fn actor_count(&self) -> usize {
         self.0.len()
+    }
+
+    /// Returns the node, incarnation and count of each actor, in order.
+    pub fn counts(&self) -> impl Iterator<Item = (&SharedStr, u64, u64)> {
+        self.0.iter().map(|((node, incarnation), count)| (node, *incarnation, *count))
     }
 
     /// Returns whether this vector dominates or equals `other`.
