@@ -2,12 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use procfs::FromRead as _;
 use procfs::process::{Process, Stat, Status, Task};
 
 use crate::{Error, Result};
+
+/// How often a running process is inspected before it counts as not handling a signal.
+const INSPECTIONS_MAX: u32 = 50;
+const INSPECTION_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Returns the PIDs, in the caller's namespace, of all live processes in the PID namespace of
 /// `init_pid`, except init itself.
@@ -79,17 +85,69 @@ pub(crate) fn has_stop_pending(pid: u32) -> bool {
     read_status(pid).is_some_and(|it| has_signal(it.shdpnd | it.sigpnd, libc::SIGSTOP))
 }
 
-/// Returns whether a process catches `signal`, or blocks it in order to read it later.
+/// Returns whether a process catches `signal`, waits for it, or blocks it in order to read it later.
 pub(crate) fn handles_signal(pid: u32, signal: i32) -> bool {
-    let Some(status) = read_status(pid) else { return false };
-    // A shell blocks all signals for the moment in which it starts a child.
-    let is_spawning = has_signal(status.sigblk, libc::SIGSEGV) && !status.state.starts_with('S');
     // A shell also catches SIGINT while it waits for a child, which a terminal would interrupt too.
     let is_shell = matches!(program_name(pid).as_deref(), Some("sh" | "dash" | "bash" | "busybox"));
     if is_shell && signal == libc::SIGINT {
         return false;
     }
+    for _ in 0..INSPECTIONS_MAX {
+        let was_running = live_thread_states(pid).contains(&'R');
+        if catches_or_blocks(pid, signal) || reads_with_signalfd(pid, signal) {
+            return true;
+        }
+        if live_threads(pid).iter().any(|thread| is_waiting_for(thread.tid, signal)) {
+            return true;
+        }
+        // A thread that is entering or leaving its wait shows neither the mask nor the system call.
+        if !was_running && !live_thread_states(pid).contains(&'R') {
+            return catches_or_blocks(pid, signal);
+        }
+        std::thread::sleep(INSPECTION_INTERVAL);
+    }
+    false
+}
+
+fn catches_or_blocks(pid: u32, signal: i32) -> bool {
+    let Some(status) = read_status(pid) else { return false };
+    // A shell blocks all signals for the moment in which it starts a child.
+    let is_spawning = has_signal(status.sigblk, libc::SIGSEGV) && !status.state.starts_with('S');
     has_signal(status.sigcgt, signal) || (has_signal(status.sigblk, signal) && !is_spawning)
+}
+
+fn reads_with_signalfd(pid: u32, signal: i32) -> bool {
+    let descriptors = fs::read_dir(format!("/proc/{pid}/fdinfo")).into_iter().flatten().flatten();
+    let mut masks = descriptors.filter_map(|descriptor| {
+        let info = fs::read_to_string(descriptor.path()).ok()?;
+        let mask = info.lines().find_map(|line| line.strip_prefix("sigmask:"))?;
+        u64::from_str_radix(mask.trim(), 16).ok()
+    });
+    masks.any(|mask| has_signal(mask, signal))
+}
+
+/// Returns whether a thread waits for `signal` in sigwait(3), sigwaitinfo(2) or sigtimedwait(2).
+/// Linux unblocks the awaited signals meanwhile, so the thread's status does not show them.
+fn is_waiting_for(tid: u32, signal: i32) -> bool {
+    if let Some(awaited) = read_awaited_signals(tid) {
+        return has_signal(awaited, signal);
+    }
+    // Unlike the system call and its arguments, this needs no permission to trace the thread.
+    let kernel_function = fs::read_to_string(format!("/proc/{tid}/wchan")).unwrap_or_default();
+    kernel_function.contains("sigtimedwait")
+}
+
+/// Returns the first argument of the call to `rt_sigtimedwait` in which a thread sleeps.
+fn read_awaited_signals(tid: u32) -> Option<u64> {
+    let call = fs::read_to_string(format!("/proc/{tid}/syscall")).ok()?;
+    let mut words = call.split_whitespace();
+    if words.next()?.parse() != Ok(libc::SYS_rt_sigtimedwait) {
+        return None;
+    }
+    let address = u64::from_str_radix(words.next()?.strip_prefix("0x")?, 16).ok()?;
+    let mut set = [0; 8];
+    fs::File::open(format!("/proc/{tid}/mem")).ok()?.read_exact_at(&mut set, address).ok()?;
+    Some(u64::from_ne_bytes(set))
 }
 
 fn program_name(pid: u32) -> Option<String> {

@@ -138,4 +138,59 @@ mod tests {
         stop_behind_shell("TERM", Signal::TERM);
         stop_behind_shell("USR1", Signal::USR1);
     }
+
+    /// A master that prints how its worker ended. `WAIT` is its wait for a signal.
+    const MASTER: &str = r#"
+import ctypes, os, signal, threading
+from signal import SIGCHLD, SIGTERM
+worker = os.fork()
+if worker == 0:
+    signal.pause()
+def block(*signals): signal.pthread_sigmask(signal.SIG_BLOCK, signals)
+def finish():
+    os.kill(worker, signal.SIGUSR1)
+    print(signal.Signals(os.wait()[1]).name, flush=True)
+    os._exit(0)
+def ready(): print("ready", flush=True)
+WAIT
+finish()
+"#;
+
+    /// Stops [`MASTER`], and returns the signal of which its worker died.
+    fn signal_of_worker(wait: &str) -> std::io::Result<String> {
+        let mut init = Command::new("sh")
+            .args(["-c", r#"python3 -c "$0"; :"#, &MASTER.replace("WAIT", wait)])
+            .stdout(Stdio::piped())
+            .spawn()?;
+        let mut lines = BufReader::new(init.stdout.take().expect("it is piped")).lines();
+        assert_eq!(lines.next().transpose()?.as_deref(), Some("ready"));
+        let stopped = stop_with_signal(init.id(), Signal::TERM, Duration::from_secs(600));
+        assert!(stopped.is_ok_and(|has_exited| has_exited));
+        init.wait()?;
+        lines.collect()
+    }
+
+    #[test]
+    fn a_master_that_waits_for_the_signal_gets_it_before_its_worker() {
+        let all = "block(*signal.valid_signals())";
+        let signalfd = "ctypes.CDLL(None).signalfd(-1, (ctypes.c_uint64 * 16)(1 << 14), 0)";
+        for wait in [
+            "block(SIGTERM); ready(); signal.sigwait([SIGTERM])".to_owned(),
+            "block(SIGTERM); ready(); signal.sigwaitinfo([SIGTERM, SIGCHLD])".to_owned(),
+            format!("{all}; ready()\nwhile not signal.sigtimedwait([SIGTERM], 0.001): pass"),
+            format!(
+                "{all}; threading.Thread(target=lambda: (ready(), signal.sigwait([SIGTERM]), \
+                 finish())).start()\nwhile True: pass"
+            ),
+            format!("{all}; fd = {signalfd}; ready(); os.read(fd, 128)"),
+        ] {
+            assert_eq!(signal_of_worker(&wait).unwrap(), "SIGUSR1", "{wait}");
+        }
+    }
+
+    #[test]
+    fn a_wrapper_that_waits_only_for_its_children_does_not_get_the_signal_first() {
+        let wait = "block(SIGCHLD); ready(); signal.sigwait([SIGCHLD]); finish()";
+        assert_eq!(signal_of_worker(wait).unwrap(), "SIGTERM");
+    }
 }
