@@ -153,6 +153,31 @@ pub struct DriverExit {
     /// Why the command failed. Earlier releases did not record it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub crash: Option<super::crashes::CrashIdentity>,
+    /// A failure that `code` does not show.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hidden_failure: Option<HiddenFailure>,
+}
+
+/// A failure of a command that did not reach its exit code, and came before any SIGTERM from Squall.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum HiddenFailure {
+    /// The output has a failed assertion, for example of a thread.
+    Assertion {
+        /// When it was printed.
+        at_ns: u64,
+        /// The assertion's message and place.
+        crash: super::crashes::CrashIdentity,
+    },
+    /// A stage of a pipeline failed, but the last stage succeeded.
+    Stage {
+        /// When the pipeline ended.
+        at_ns: u64,
+        /// The stage, as it is written in the command.
+        stage: String,
+        /// Its exit code.
+        code: i32,
+    },
 }
 
 /// Why a command ended.
@@ -183,11 +208,28 @@ impl DriverExit {
         code: i32,
     ) -> Self {
         let (output, said, test, service) = Default::default();
-        DriverExit { crash: None, command, source, seed, ending, code, output, said, test, service }
+        DriverExit {
+            crash: None,
+            hidden_failure: None,
+            command,
+            source,
+            seed,
+            ending,
+            code,
+            output,
+            said,
+            test,
+            service,
+        }
     }
 
-    /// Returns whether the command exited by itself with 0.
+    /// Returns whether the command exited by itself with 0, and printed no failed assertion.
     pub fn is_success(&self) -> bool {
-        self.ending == DriverEnding::Exited && self.code == 0
+        self.ending == DriverEnding::Exited && self.code == 0 && !self.has_failed_assertion()
+    }
+
+    /// Returns whether the output has a failed assertion that the exit code does not show.
+    pub fn has_failed_assertion(&self) -> bool {
+        matches!(self.hidden_failure, Some(HiddenFailure::Assertion { .. }))
     }
 }

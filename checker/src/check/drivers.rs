@@ -14,7 +14,7 @@ use crate::finding::ViolationKind;
 use crate::finding::{RuleFinding, ViolationClass};
 use crate::history::History;
 use crate::history::driver_events::{
-    DRIVER_FIELD, DriverCommand, DriverEnding, DriverEvent, DriverExit,
+    DRIVER_FIELD, DriverCommand, DriverEnding, DriverEvent, DriverExit, HiddenFailure,
 };
 use crate::seconds::seconds;
 use crate::sorting::LightSort as _;
@@ -71,11 +71,20 @@ pub fn timed_violations(history: &History, timeline: &Timeline) -> Vec<(u64, Rul
 fn timed_findings(history: &History, timeline: &Timeline) -> Vec<(u64, RuleFinding)> {
     let mut seen = BTreeSet::new();
     let mut found = assertions::check_assertions(history, timeline);
-    found.extend(exits(history).filter_map(|(at_ns, exit)| {
-        let finding = check_exit(&exit, at_ns, timeline)?.with_kind(kind_of_exit(&exit));
-        let key = exit.crash.map(|crash| crash.key);
-        seen.insert((finding.rule.clone(), finding.verdict, key)).then_some((at_ns, finding))
-    }));
+    for (at_ns, exit) in exits(history) {
+        let of_exit = check_exit(&exit, at_ns, timeline);
+        let of_exit = of_exit.map(|finding| (at_ns, finding.with_kind(kind_of_exit(&exit))));
+        let crash = match &exit.hidden_failure {
+            Some(HiddenFailure::Assertion { crash, .. }) => Some(crash),
+            _ => exit.crash.as_ref(),
+        };
+        for (at_ns, finding) in check_hidden_failure(&exit, timeline).into_iter().chain(of_exit) {
+            if seen.insert((finding.rule.clone(), finding.verdict, crash.map(|it| it.key.clone())))
+            {
+                found.push((at_ns, finding));
+            }
+        }
+    }
     found.light_sort_by_key(|(at_ns, _)| *at_ns);
     found
 }
@@ -99,22 +108,62 @@ pub(super) fn check_drivers(history: &History, timeline: &Timeline) -> Vec<RuleF
     findings
 }
 
+fn name_command(exit: &DriverExit) -> String {
+    match (&exit.test, &exit.service) {
+        (Some(test), _) => format!("the test command {}", quote_message(test)),
+        (None, Some(service)) => format!("the workload service {}", quote_message(service)),
+        (None, None) => format!("the command `{}` of `[driver]`", exit.command),
+    }
+}
+
+/// Returns the finding for a failure that the exit code does not show, with its time.
+fn check_hidden_failure(exit: &DriverExit, timeline: &Timeline) -> Option<(u64, RuleFinding)> {
+    if matches!(exit.ending, DriverEnding::NotStarted | DriverEnding::FailedEarly) {
+        return None;
+    }
+    let rule = &exit_rule(exit);
+    let subject = name_command(exit);
+    let describe_time = |at_ns: u64| {
+        let faults = describe_faults_before(timeline, at_ns);
+        format!("seen in {} at {}; {faults}", exit.source, seconds(at_ns))
+    };
+    match exit.hidden_failure.as_ref()? {
+        HiddenFailure::Assertion { at_ns, crash } => {
+            let message =
+                format!("an assertion failed in {subject}: {}", super::describe_identity(crash));
+            let finding = RuleFinding::violation(rule, ViolationClass::Safety, message)
+                .with_kind(ViolationKind::from_crash(Some(crash), None))
+                .with_evidence([describe_time(*at_ns)]);
+            Some((*at_ns, finding))
+        }
+        HiddenFailure::Stage { at_ns, stage, code } => {
+            let stage = printable(stage, NAME_CHARS_MAX);
+            let message = format!("a pipe in {subject} hides that `{stage}` exited with {code}");
+            let remedy = format!(
+                "if that is no error, write `{{ {stage} || true; }}`; to make it a \
+                 violation, remove the pipe, as Squall keeps the output in `drivers/`"
+            );
+            let finding = RuleFinding::new(rule, Verdict::Unknown, message)
+                .with_evidence([describe_time(*at_ns)])
+                .with_evidence(exit.output.iter().cloned())
+                .with_advice(remedy);
+            Some((*at_ns, finding))
+        }
+    }
+}
+
 fn check_exit(exit: &DriverExit, at_ns: u64, timeline: &Timeline) -> Option<RuleFinding> {
     let DriverExit { command, source, seed, code, .. } = exit;
     let (rule, output) = (&exit_rule(exit), exit.output.iter().cloned());
-    let subject = match (&exit.test, &exit.service) {
-        (Some(test), _) => format!("the test command {}", quote_message(test)),
-        (None, Some(service)) => format!("the workload service {}", quote_message(service)),
-        (None, None) => format!("the command `{command}` of `[driver]`"),
-    };
+    let subject = name_command(exit);
     let finding =
         |verdict, what: &str| RuleFinding::new(rule, verdict, format!("{subject} {what}"));
     let found = match exit.ending {
         DriverEnding::Stopped => return None,
         DriverEnding::NotStarted => finding(Verdict::HarnessError, "cannot start"),
         DriverEnding::FailedEarly => {
-            let what =
-                format!("exited with {code} before any fault, assertion or response from a node");
+            let how = if *code == 0 { "failed".to_owned() } else { format!("exited with {code}") };
+            let what = format!("{how} before any fault, assertion or response from a node");
             let advice = "its directory is read-only, so keep files in `$SHARED`; its environment \
                           has only `PATH` and Squall's variables, so set others in the command";
             // A brief report keeps the first and the last line.

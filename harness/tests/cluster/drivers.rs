@@ -71,6 +71,42 @@ fn a_failed_assertion_is_invalid_and_a_false_sometimes_is_not() {
 }
 
 #[test]
+fn a_pipe_does_not_hide_a_failure() {
+    let Some(squall) = cluster_or_skip() else { return };
+    let audit = "python3 -c 'assert 0, \"lost\"' 2>&1 | tee $SHARED/out";
+    expect_cases(&squall, &[(&[("finally", audit)], 1, "AssertionError: lost")]);
+}
+
+#[test]
+#[ignore = "nightly: takes 20 s"]
+fn an_error_that_misses_the_exit_code_counts_unless_the_user_or_the_test_excuses_it() {
+    let Some(squall) = cluster_or_skip() else { return };
+    let in_thread = |statement: &str| {
+        let program =
+            format!("import threading\ndef f(): {statement}\nthreading.Thread(target=f).start()");
+        format!("tell always a true; python3 -c '{program}'")
+    };
+    let asserts = in_thread("assert 0, \"lost\"");
+    let asserts_and_stays = format!("{asserts}; sleep 99");
+    let disconnects = in_thread("raise ConnectionResetError()");
+    let asserts_at_stop = "exec python3 -c 'import os, signal, time\n\
+        def stop(*_): assert 0\nsignal.signal(signal.SIGTERM, stop)\nprint(1, flush=True); time.sleep(99)'";
+    expect_cases(
+        &squall,
+        &[
+            (&[("run", &asserts)], 1, "AssertionError: lost"),
+            (&[("run", &asserts_and_stays)], 1, "AssertionError: lost"),
+            (&[("run", &disconnects)], 0, "VALID"),
+            (&[("run", asserts_at_stop), ("finally", "true")], 0, "VALID"),
+            (&[("run", "tell always a true; sleep 99 | cat")], 0, "VALID"),
+            (&[("finally", "echo | grep a | wc -l")], 2, "`{ grep a || true; }`"),
+            (&[("finally", "echo | { grep a || true; } | wc -l")], 0, "`finally` passed"),
+            (&[("finally", "yes | head -n 1")], 0, "`finally` passed"),
+        ],
+    );
+}
+
+#[test]
 #[ignore = "nightly: takes 25 s"]
 fn each_way_in_which_a_command_ends_has_its_verdict() {
     let Some(squall) = cluster_or_skip() else { return };

@@ -216,3 +216,28 @@ fn an_early_check_or_one_beside_hung_drivers_is_no_evidence() {
         assert_eq!(check_run(&run).verdict, expected, "{:?}", run.events);
     }
 }
+
+#[test]
+fn a_hidden_assertion_is_invalid_and_a_hidden_exit_code_unknown() {
+    let assertion = json!({"assertion": {"at_ns": 1, "crash": {"key": "AssertionError in f"}}});
+    let stage = json!({"stage": {"at_ns": 1, "stage": "grep lost log", "code": 1}});
+    for (ending, hidden, expected) in [
+        ("exited", &assertion, Verdict::Invalid),
+        ("stopped", &assertion, Verdict::Invalid),
+        ("timed-out", &assertion, Verdict::Invalid),
+        ("failed-early", &assertion, Verdict::HarnessError),
+        ("exited", &stage, Verdict::Unknown),
+        ("exited", &Value::Null, Verdict::Valid),
+    ] {
+        let mut run = valid_run_with(|_| ());
+        let mut exit = exit("finally", ending, 0);
+        exit["hidden_failure"] = hidden.clone();
+        run.add_harness_event("driver-exit", 3_500, exit);
+        run.add_harness_event("stack-trace", 3_500, json!({"source": "finally", "error": "EOF"}));
+        let result = check_run(&run);
+        assert_eq!(result.verdict, expected, "{ending}: {hidden}");
+        let mut evidence = result.findings.iter().flat_map(|finding| &finding.evidence);
+        let has_remedy = evidence.any(|line| line.contains("`{ grep lost log || true; }`"));
+        assert_eq!(has_remedy, *hidden == stage);
+    }
+}

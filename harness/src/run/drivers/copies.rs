@@ -68,7 +68,8 @@ impl DriverCopies {
         if exit.is_success() && exit.command == DriverCommand::Anytime {
             self.progress.send_modify(|it| it.has_passed_check = true);
         }
-        if exit.is_success() || exit.ending == DriverEnding::Stopped {
+        let was_stopped = exit.ending == DriverEnding::Stopped && !exit.has_failed_assertion();
+        if exit.is_success() || was_stopped {
             return true;
         }
         self.progress.send_modify(|it| it.has_failed = true);
@@ -76,7 +77,7 @@ impl DriverCopies {
             DriverEnding::NotStarted | DriverEnding::FailedEarly => {
                 self.stop_signal.stop(RunStopReason::HarnessError("a driver cannot start".into()));
             }
-            DriverEnding::Exited => {
+            DriverEnding::Exited | DriverEnding::Stopped => {
                 self.assertions.raise_alarm(&exit_rule(exit), "a driver failed")
             }
             _ => {}

@@ -10,14 +10,15 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use rand::RngExt;
 use squall_checker::check::describe_identity;
-use squall_checker::history::crashes::CrashIdentity;
 use squall_checker::history::driver_events::{
-    DRIVER_SOURCE_PREFIX, DriverCommand, DriverEnding, DriverExit, TEST_SOURCE_SUFFIX,
+    DRIVER_SOURCE_PREFIX, DriverCommand, DriverEnding, DriverExit, HiddenFailure,
+    TEST_SOURCE_SUFFIX,
 };
 use squall_checker::history::mark::HarnessEvent;
 use tokio::time::Instant;
 
-use super::output::DriverOutput;
+use super::output::{DriverOutput, HiddenErrors};
+use super::pipelines::PipelineWatch;
 use super::process::execute_driver;
 use super::responses::ResponseWatch;
 use super::test_runner::TestExecution;
@@ -54,7 +55,7 @@ pub(super) struct DriverContext {
     pub(super) responses: OnceLock<ResponseWatch>,
     /// Whether a copy of `run` has printed anything.
     pub(super) has_printed: AtomicBool,
-    /// The types of errors whose stack traces have been recorded.
+    /// The stack traces and failed stages that have been recorded.
     pub(super) traced_errors: Mutex<BTreeSet<String>>,
 }
 
@@ -91,15 +92,25 @@ impl DriverContext {
             && self.responses.get().is_some_and(|responses| !responses.has_any())
     }
 
-    /// Records the stack traces of `source` that are new.
-    pub(super) fn record_stack_traces(&self, source: &str, found: Vec<CrashIdentity>) {
+    /// Adds the failure among `errors` to `exit`, and records the stack traces that are new.
+    pub(super) fn record_hidden_errors(&self, errors: HiddenErrors, exit: &mut DriverExit) {
         let mut known = self.traced_errors.lock().expect("no holder of this lock panics");
-        for crash in found {
+        for crash in errors.stack_traces {
             let error = describe_identity(&crash);
             if known.len() < STACK_TRACES_MAX && known.insert(crash.key) {
-                let source = source.to_owned();
+                let source = exit.source.clone();
                 self.history.record(HarnessEvent::StackTrace { source, error });
             }
+        }
+        // A copy of `run` goes on after a failed stage, and may repeat it ten times a second.
+        let is_known = match &errors.failure {
+            Some(HiddenFailure::Stage { stage, .. }) => {
+                !known.insert(format!("{}: {stage}", exit.command))
+            }
+            _ => false,
+        };
+        if !is_known {
+            exit.hidden_failure = errors.failure;
         }
     }
 }
@@ -136,8 +147,8 @@ impl DriverSlot {
         self.command
     }
 
-    /// Returns the process of the slot's field of `[driver]`.
-    fn host_process(&self, seed: u64, extra: Option<(String, String)>) -> Command {
+    /// Returns the process that executes `line`, which is the slot's field of `[driver]`.
+    fn host_process(&self, line: &str, seed: u64, extra: Option<(String, String)>) -> Command {
         let context = &self.context;
         let mut environment = context.environment.clone();
         environment.extend(sdk::variables(self.channel.dir()).into_iter().chain(extra));
@@ -146,7 +157,6 @@ impl DriverSlot {
             ("DRIVER".into(), self.copy.to_string()),
             ("SHARED".into(), context.dir.shared().display().to_string()),
         ]);
-        let line = context.table.line(self.command).unwrap_or_default();
         with_reaper(user::shell_in(line, &environment, &context.files))
     }
 
@@ -162,12 +172,18 @@ impl DriverSlot {
         let seed =
             generator(context.run_seed, &format!("{source}.{start}")).random_range(0..1 << 31);
         channel.begin(seed)?;
-        let output = DriverOutput::new(&self.log, context.history.clock())
+        let (pipelines, line) = match program {
+            DriverProgram::Field(_) => {
+                PipelineWatch::instrument(context.table.line(*command).unwrap_or_default())
+            }
+            DriverProgram::Test(_) => Default::default(),
+        };
+        let output = DriverOutput::new(&self.log, context.history.clock(), pipelines)
             .with_context(|| format!("cannot write {}", self.log.display()))?;
         let (process, test) = match program {
             DriverProgram::Field(extra) => {
                 output.log(&format!("squall: starting {source} with $SEED {seed}"));
-                ((self.host_process(seed, extra), ProcessPolicy::KillGroup), None)
+                ((self.host_process(&line, seed, extra), ProcessPolicy::KillGroup), None)
             }
             DriverProgram::Test(test) => {
                 output.log(&format!("squall: starting {} in {}", test.path, test.service_name()));
@@ -197,22 +213,30 @@ impl DriverSlot {
         if *command == DriverCommand::Run && !output.tail().is_empty() {
             context.has_printed.store(true, Ordering::Relaxed);
         }
-        if is_quiet {
-            context.record_stack_traces(source, output.take_stack_traces());
-        } else if is_own_exit && is_unloadable {
-            ending = DriverEnding::NotStarted;
-        } else if is_own_exit && *command == DriverCommand::Run && context.is_store_untouched() {
-            ending = DriverEnding::FailedEarly;
-        }
         let mut exit = DriverExit::new(*command, source.clone(), seed, ending, code);
+        if is_quiet || !is_own_exit {
+            context.record_hidden_errors(output.take_hidden_errors(), &mut exit);
+        }
+        let is_failed_run =
+            *command == DriverCommand::Run && (!is_quiet || exit.has_failed_assertion());
+        if is_own_exit && is_unloadable {
+            exit.ending = DriverEnding::NotStarted;
+        } else if is_own_exit && is_failed_run && context.is_store_untouched() {
+            exit.ending = DriverEnding::FailedEarly;
+        }
         exit.said = said;
-        if ending == DriverEnding::Exited && code != 0 && *command != DriverCommand::Check {
+        if exit.ending == DriverEnding::Exited && code != 0 && *command != DriverCommand::Check {
             exit.crash = Some(output.explain_exit(code));
         }
         (exit.service, exit.test) = test.map(|it| (it.service_name().to_owned(), it.path)).unzip();
         exit.output = match lines {
             Some(lines) => lines,
-            None if is_quiet && *command != DriverCommand::Check => Vec::new(),
+            None if is_quiet
+                && *command != DriverCommand::Check
+                && exit.hidden_failure.is_none() =>
+            {
+                Vec::new()
+            }
             None => output.tail(),
         };
         context.history.record(HarnessEvent::DriverExit(exit.clone()));

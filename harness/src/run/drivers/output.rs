@@ -9,9 +9,11 @@ use std::time::Duration;
 
 use regex::Regex;
 use squall_checker::history::crashes::CrashIdentity;
+use squall_checker::history::driver_events::HiddenFailure;
 use squall_checker::verdict::Verdict;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
 
+use super::pipelines::PipelineWatch;
 use crate::crashes::{CrashReport, CrashScanner};
 use crate::run::record::RunClock;
 use crate::secrets::{excerpt, hide, hide_in_file};
@@ -53,18 +55,61 @@ struct KeptOutput {
     log_bytes: u64,
     tail: VecDeque<String>,
     crashes: CrashScanner,
-    stack_traces: Vec<CrashIdentity>,
+    stack_traces: Vec<CrashReport>,
+    pipelines: PipelineWatch,
+    /// The first stage of a pipeline whose failure the last stage has hidden.
+    failed_stage: Option<HiddenFailure>,
+    /// When Squall sent SIGTERM, which may cause any error.
+    stopped_ns: Option<u64>,
     /// The most severe verdict on standard output, and the lines from there on.
     verdict: Option<(Verdict, Vec<String>)>,
 }
 
+/// The errors in the output of a command that did not fail by its exit code.
+pub(super) struct HiddenErrors {
+    /// A failed assertion, or else a failed stage of a pipeline.
+    pub(super) failure: Option<HiddenFailure>,
+    /// The other stack traces, which faults may have caused.
+    pub(super) stack_traces: Vec<CrashIdentity>,
+}
+
+impl HiddenErrors {
+    /// A report that began after `stopped_ns` is no failure.
+    pub(super) fn from_reports(reports: &[CrashReport], stopped_ns: Option<u64>) -> HiddenErrors {
+        let mut errors = HiddenErrors { failure: None, stack_traces: Vec::new() };
+        for report in reports {
+            let crash = report.identity();
+            let is_assertion = crash.is_defect && crash.error.to_lowercase().contains("assert");
+            if !is_assertion || stopped_ns.is_some_and(|it| report.began_ns >= it) {
+                errors.stack_traces.push(crash);
+            } else if errors.failure.is_none() {
+                errors.failure = Some(HiddenFailure::Assertion { at_ns: report.began_ns, crash });
+            }
+        }
+        errors
+    }
+}
+
 impl DriverOutput {
     /// Appends to the log at `path`.
-    pub(super) fn new(path: &Path, clock: &RunClock) -> std::io::Result<DriverOutput> {
+    pub(super) fn new(
+        path: &Path,
+        clock: &RunClock,
+        pipelines: PipelineWatch,
+    ) -> std::io::Result<DriverOutput> {
         let log = File::options().create(true).append(true).open(path)?;
         let log_bytes = log.metadata()?.len();
-        let (tail, crashes, stack_traces, verdict) = Default::default();
-        let state = KeptOutput { log, log_bytes, tail, crashes, stack_traces, verdict };
+        let state = KeptOutput {
+            log,
+            log_bytes,
+            tail: VecDeque::new(),
+            crashes: CrashScanner::default(),
+            stack_traces: Vec::new(),
+            pipelines,
+            failed_stage: None,
+            stopped_ns: None,
+            verdict: None,
+        };
         Ok(DriverOutput { clock: clock.clone(), state: Mutex::new(state) })
     }
 
@@ -98,19 +143,43 @@ impl DriverOutput {
                 return;
             }
             let text = String::from_utf8_lossy(&line);
-            self.log(&hide_in_file(text.trim_end()));
-            self.keep(&anstream::adapter::strip_str(text.trim_end()).to_string(), is_stdout);
+            let (text, report) = PipelineWatch::split_report(text.trim_end());
+            if report.is_none() || !text.is_empty() {
+                self.log(&hide_in_file(text));
+                self.keep(&anstream::adapter::strip_str(text).to_string(), is_stdout);
+            }
+            if let Some(report) = report {
+                self.read_stage_report(report);
+            }
             if number % LINES_PER_PAUSE == 0 {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         }
     }
 
+    fn read_stage_report(&self, report: &str) {
+        let mut state = self.state();
+        let Some(stage) = state.pipelines.read_report(report) else { return };
+        if state.stopped_ns.is_none() && state.failed_stage.is_none() {
+            state.failed_stage = Some(HiddenFailure::Stage {
+                at_ns: self.clock.now_ns(),
+                stage: excerpt(&stage.text, KEPT_CHARS_MAX),
+                code: stage.code,
+            });
+        }
+    }
+
+    /// Call this before the command gets SIGTERM.
+    pub(super) fn record_stop(&self) {
+        self.state().stopped_ns = Some(self.clock.now_ns());
+    }
+
     fn keep(&self, line: &str, is_stdout: bool) {
         let mut state = self.state();
         let said = verdict_word(line).filter(|_| is_stdout);
         let finished = state.crashes.read_line(self.clock.now_ns(), &hide(line));
-        state.stack_traces.extend(finished.as_ref().map(CrashReport::identity));
+        state.stack_traces.extend(finished);
+        state.pipelines.read_output(line);
         let line = excerpt(line, KEPT_CHARS_MAX);
         if let Some(said) = said.filter(|_| said > state.verdict.as_ref().map(|it| it.0)) {
             state.verdict = Some((said, Vec::new()));
@@ -128,12 +197,14 @@ impl DriverOutput {
         self.state().tail.iter().cloned().collect()
     }
 
-    /// An error in a thread, in a signal handler or before a pipe does not reach the exit code.
-    pub(super) fn take_stack_traces(&self) -> Vec<CrashIdentity> {
+    /// Returns the errors that the exit code does not show, such as those of threads and pipelines.
+    pub(super) fn take_hidden_errors(&self) -> HiddenErrors {
         let mut state = self.state();
         let last = state.crashes.finish();
-        state.stack_traces.extend(last.as_ref().map(CrashReport::identity));
-        std::mem::take(&mut state.stack_traces)
+        state.stack_traces.extend(last);
+        let mut errors = HiddenErrors::from_reports(&state.stack_traces, state.stopped_ns);
+        errors.failure = errors.failure.or(state.failed_stage.take());
+        errors
     }
 
     pub(super) fn explain_exit(&self, code: i32) -> CrashIdentity {

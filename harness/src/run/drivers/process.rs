@@ -42,6 +42,7 @@ pub(super) async fn execute_driver(
     // A driver that has just failed was not stopped.
     let ending = if child.poll()?.is_some() { DriverEnding::Exited } else { ending };
     if ending != DriverEnding::Exited {
+        output.record_stop();
         child.signal_group(Signal::TERM);
         // The shell ends at once. The pipes stay open while its children clean up.
         let ended = async {

@@ -10,8 +10,9 @@ use squall_checker::history::driver_events::{
 use squall_checker::history::mark::HarnessEvent;
 
 use super::execution::{DriverContext, NOT_EXECUTABLE_CODES};
+use super::output::HiddenErrors;
 use super::process::STOP_GRACE;
-use crate::crashes::{CrashReport, CrashScanner};
+use crate::crashes::CrashScanner;
 use crate::run::cluster::NodeCluster;
 use crate::systems::cluster_file::ClusterService;
 
@@ -31,6 +32,8 @@ pub(super) async fn supervise_workload(
     };
     tokio::select! { () = exited => {}, () = stop => {} }
     let is_stopped = cluster.is_running(&id);
+    let mut n_lines_before_stop = 0;
+    cluster.read_log(&id, |_| n_lines_before_stop += 1);
     cluster.stop_service(&id, STOP_GRACE).await;
     let killed = 128 + Signal::SIGKILL as i32;
     let code = cluster.exit_code(&id).unwrap_or(killed);
@@ -43,14 +46,24 @@ pub(super) async fn supervise_workload(
     let source = format!("{DRIVER_SOURCE_PREFIX}{name}");
     let mut scanner = CrashScanner::default();
     let mut reports = Vec::new();
-    cluster.read_log(&id, |line| reports.extend(scanner.read_line(0, line)));
+    // The scanner takes the lines after the stop for one nanosecond later than the others.
+    let seen_ns = context.history.clock().now_ns();
+    let mut n_lines = 0;
+    cluster.read_log(&id, |line| {
+        let is_after_stop = is_stopped && n_lines >= n_lines_before_stop;
+        reports.extend(scanner.read_line(seen_ns + u64::from(is_after_stop), line));
+        n_lines += 1;
+    });
     reports.extend(scanner.finish());
-    let mut exit = DriverExit::new(DriverCommand::Run, source.clone(), 0, ending, code);
+    let mut exit = DriverExit::new(DriverCommand::Run, source, 0, ending, code);
     if is_stopped || code == 0 {
-        context.record_stack_traces(&source, reports.iter().map(CrashReport::identity).collect());
+        context.record_hidden_errors(
+            HiddenErrors::from_reports(&reports, Some(seen_ns + 1)),
+            &mut exit,
+        );
     } else {
         exit.output = cluster.log_tail(&id);
-        exit.crash = Some(scanner.explain_exit(code, 0).identity);
+        exit.crash = Some(scanner.explain_exit(code, seen_ns).identity);
     }
     exit.service = Some(name);
     context.history.record(HarnessEvent::DriverExit(exit.clone()));
