@@ -11,6 +11,7 @@ use squall_checker::check::damage::explain_violation;
 use squall_checker::check::name_violation_kinds;
 use squall_checker::check::{
     CheckOptions, CheckResult, NodeTraceAvailability, check_and_choose_interpretation,
+    unrecorded_trace_violations,
 };
 use squall_checker::formats::interpret::HistoryInterpretations;
 use squall_checker::history::History;
@@ -30,6 +31,7 @@ use crate::report::stats::RunStats;
 use crate::report::{HtmlReportInputs, Report, ReportSections};
 use crate::results::run_outcome::RunViolation;
 use crate::results::{RunDirectory, results_error_to_anyhow};
+use crate::run::record::insert_before_end;
 use crate::sim::export;
 use crate::systems::program::TestedProgram;
 
@@ -167,8 +169,27 @@ fn write_results(
     page_inputs: &HtmlReportInputs<'_>,
 ) -> Result<()> {
     report.save(run_dir).map_err(results_error_to_anyhow)?;
+    record_trace_violations(run_dir, page_inputs.history, report);
     write_replay_plan(run_dir, page_inputs.history);
     run_dir.write_html_and_json_report(&report.page(page_inputs)).map_err(results_error_to_anyhow)
+}
+
+/// Adds the violations that only the nodes' traces show to the run's `history`, so that the file is
+/// invalid on its own too. Returns whether the file has changed.
+pub(crate) fn record_trace_violations(
+    run_dir: &RunDirectory,
+    history: &History,
+    report: &Report,
+) -> bool {
+    let events = unrecorded_trace_violations(history, &report.judgement.findings);
+    if events.is_empty() {
+        return false;
+    }
+    let inserted = insert_before_end(&run_dir.history(), &events);
+    if let Err(error) = &inserted {
+        tracing::warn!(%error, "cannot record the violations of trace rules");
+    }
+    inserted.is_ok()
 }
 
 /// Returns a note for the report if the tested program did not serve the clients itself. An example

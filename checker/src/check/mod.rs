@@ -81,6 +81,7 @@ pub use self::readiness::STALL_MS;
 pub use self::result::CheckResult;
 use self::rules::check_remaining_rules;
 use self::timeline::Timeline;
+pub use self::traces::{UNUSABLE_TRACES_RULE, unrecorded_trace_violations};
 pub use self::transactions::check_transaction_file;
 pub use self::transactions::uses_isolation_checker;
 pub use self::vacuity::is_conclusive;

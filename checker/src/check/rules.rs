@@ -39,9 +39,7 @@ pub(super) fn check_remaining_rules(
     if has_only_drivers && history.operations.is_empty() {
         findings.clear();
     }
-    if let NodeTraceAvailability::AtHand(node_traces) = traces {
-        findings.extend(traces::check_traces(history, timeline, node_traces));
-    }
+    findings.extend(traces::check_traces(history, timeline, traces));
     let reads_are_valid = findings.iter().all(|finding| finding.verdict == Verdict::Valid)
         && (result.levels.as_ref().is_none_or(meets_strict_serializability)
             || mixed::has_multiple_workloads(history));

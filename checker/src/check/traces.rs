@@ -6,18 +6,20 @@
 
 use std::collections::BTreeSet;
 
+use super::NodeTraceAvailability;
 use super::timeline::{InjectionRecord, Timeline};
 use super::vacuity::is_conclusive;
 use crate::finding::{RuleFinding, ViolationClass};
 use crate::history::History;
-use crate::history::mark::HistoryHeader;
+use crate::history::mark::{HarnessEvent, HistoryHeader};
 use crate::seconds::seconds;
 use crate::trace::{
     FaultFreePeriod, NodeTraces, SafetyOrLiveness, TraceCheckRunInfo, TraceViolation,
 };
 use crate::verdict::Verdict;
 
-const RULE: &str = "traces";
+/// The rule that reports missing and damaged traces.
+pub const UNUSABLE_TRACES_RULE: &str = "traces";
 
 /// Minimum number of operations that must go unanswered, with none answered, before a liveness
 /// violation is reported. A few could time out by chance.
@@ -28,8 +30,57 @@ const UNANSWERED_MIN: usize = 50;
 /// 150 ms.
 const RECOVERY_GRACE_NS: u64 = 5_000_000_000;
 
-/// Checks the node traces, if the run recorded any.
+/// Checks the node traces. If some are missing or damaged, the violations that the run recorded from
+/// them count too.
 pub(super) fn check_traces(
+    history: &History,
+    timeline: &Timeline,
+    traces: NodeTraceAvailability<'_>,
+) -> Vec<RuleFinding> {
+    let NodeTraceAvailability::AtHand(traces) = traces else {
+        return recorded_violations(history).collect();
+    };
+    let mut findings = apply_trace_rules(history, timeline, traces);
+    if findings.iter().any(|finding| finding.rule == UNUSABLE_TRACES_RULE) {
+        let mut recorded = Vec::from_iter(recorded_violations(history));
+        recorded.retain(|it| findings.iter().all(|found| found.rule != it.rule));
+        findings.extend(recorded);
+    }
+    findings
+}
+
+fn recorded_violations(history: &History) -> impl Iterator<Item = RuleFinding> {
+    history.events().filter_map(|(_, event)| {
+        let HarnessEvent::TraceViolation { rule, is_liveness, message, evidence } = event else {
+            return None;
+        };
+        let class = if *is_liveness { ViolationClass::Liveness } else { ViolationClass::Safety };
+        Some(RuleFinding::violation(rule, class, message).with_evidence(evidence.iter().cloned()))
+    })
+}
+
+/// Returns the events with which `history` records the violations of trace rules among `findings`,
+/// unless it has them already.
+pub fn unrecorded_trace_violations(
+    history: &History,
+    findings: &[RuleFinding],
+) -> Vec<HarnessEvent> {
+    if recorded_violations(history).next().is_some() {
+        return Vec::new();
+    }
+    let violations = findings.iter().filter(|finding| {
+        finding.verdict == Verdict::Invalid && finding.rule.starts_with("trace ")
+    });
+    let to_event = |finding: &RuleFinding| HarnessEvent::TraceViolation {
+        rule: finding.rule.clone(),
+        is_liveness: finding.class == Some(ViolationClass::Liveness),
+        message: finding.message.clone(),
+        evidence: finding.evidence.clone(),
+    };
+    violations.map(to_event).collect()
+}
+
+fn apply_trace_rules(
     history: &History,
     timeline: &Timeline,
     traces: &NodeTraces,
@@ -166,5 +217,5 @@ fn report_unusable_traces(
         .map(|doubt| format!("the trace of {} is incomplete: {}", doubt.node, doubt.reason));
     let mut sentences = missing.chain(damaged).chain(incomplete);
     let first = sentences.next()?;
-    Some(RuleFinding::new(RULE, Verdict::Unknown, first).with_evidence(sentences))
+    Some(RuleFinding::new(UNUSABLE_TRACES_RULE, Verdict::Unknown, first).with_evidence(sentences))
 }

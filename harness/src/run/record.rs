@@ -37,7 +37,7 @@ pub use self::clock::RunClock;
 pub(crate) use self::handle::RecorderGone;
 pub use self::handle::RecorderHandle;
 use self::handle::{QUEUE_LINES, RecorderEntry};
-pub(crate) use self::seal::seal;
+pub(crate) use self::seal::{insert_before_end, seal};
 pub(crate) use self::tap::TapSender;
 pub use self::tap::{TapReceiver, TappedLine, tap};
 use self::writer::{HistoryFiles, HistorySink, RecorderThread};

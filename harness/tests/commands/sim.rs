@@ -78,3 +78,25 @@ fn the_zoo_finds_a_planted_bug_in_the_simulator_and_reports_no_control() {
         assert_eq!(card["simulated"]["hits"], expected, "{card}");
     }
 }
+
+#[test]
+fn a_violation_of_a_trace_rule_outlives_the_traces() {
+    let squall = Squall::new();
+    let line = "sim raft --bug R02 --faults kill --time 5s --workload register --runs 1 --seed 1";
+    let found = squall.run(&Vec::from_iter(line.split(' ')));
+    assert_eq!(exit_code(&found), 1, "{}", found.text());
+    let run = squall.latest();
+    let stored = std::fs::read(run.join("verdict.json")).unwrap();
+    std::fs::remove_dir_all(run.join("nodes")).unwrap();
+    let history = std::fs::read_to_string(run.join("history.jsonl")).unwrap();
+    std::fs::write(squall.dir().join("alone.jsonl"), &history).unwrap();
+    for input in ["alone.jsonl", "latest"] {
+        let checked = squall.run(&["check", input]);
+        assert_eq!(exit_code(&checked), 1, "{}", checked.text());
+    }
+    // Earlier releases did not record the violation.
+    let earlier = history.replace("trace-violation", "unknown-event");
+    std::fs::write(run.join("history.jsonl"), earlier).unwrap();
+    assert_eq!(exit_code(&squall.run(&["check", "latest"])), 2);
+    assert_eq!(std::fs::read(run.join("verdict.json")).unwrap(), stored);
+}

@@ -116,6 +116,20 @@ pub enum HarnessEvent {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         rule: Option<String>,
     },
+    /// The check at the end of the run found a violation in the nodes' traces. It counts wherever
+    /// those traces are missing.
+    TraceViolation {
+        /// The checker's name for the rule, such as `trace T4`.
+        rule: String,
+        /// Whether the rule is about liveness rather than safety.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        is_liveness: bool,
+        /// The message of the finding.
+        message: String,
+        /// The lines of its evidence.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        evidence: Vec<String>,
+    },
     /// The online checker stops checking some or all keys. The final check of the history is
     /// unaffected.
     NotCheckedOnline {
@@ -478,6 +492,9 @@ pub struct SkippedWorkload {
     pub workload: String,
     /// Why the workload was skipped, in lower case and without a full stop.
     pub reason: String,
+    /// Whether the user named the workload, so that the run is `VACUOUS` without it.
+    #[serde(default, rename = "named", skip_serializing_if = "std::ops::Not::not")]
+    pub is_named: bool,
 }
 
 /// Stores an event without content with the value `true`.

@@ -151,3 +151,12 @@ fn traces_of_an_unfinished_run_are_not_checked_for_missing_events() {
              rules about missing events were not checked"]
     );
 }
+
+#[test]
+fn a_recorded_violation_counts_unless_all_traces_can_be_checked_again() {
+    let violation = json!({"rule": "trace T1", "message": "n1 and n2 both led in term 3"});
+    let run = traced_run(|run| run.add_harness_event("trace-violation", 3_500, violation));
+    assert_eq!(super::check_run(&run).verdict, Invalid);
+    assert_eq!(check_with_traces(&run, &[]).verdict, Invalid);
+    assert_eq!(check_with_traces(&run, &["n1", "n2", "n3"].map(start_only_trace)).verdict, Valid);
+}

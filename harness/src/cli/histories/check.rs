@@ -7,6 +7,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
+use squall_checker::check::UNUSABLE_TRACES_RULE;
 use squall_checker::check::{
     CheckOptions, ModelChoiceSource, NodeTraceAvailability, check_transaction_file,
     check_with_external_model, uses_isolation_checker,
@@ -18,7 +19,9 @@ use squall_checker::transactions::IsolationLevel;
 use squall_checker::verdict::Verdict;
 
 use super::interrupt::InterruptHandler;
-use crate::checking::{note_if_server_is_child_process, read_traces, write_replay_plan};
+use crate::checking::{
+    note_if_server_is_child_process, read_traces, record_trace_violations, write_replay_plan,
+};
 use crate::cli::{page, proof};
 use crate::command_line::{TypedArguments, shell_quote_path};
 use crate::exit::usage;
@@ -243,7 +246,8 @@ pub(in crate::cli) fn check_and_print_verdict(
     report_inferred_model(history, &report);
     // The run keeps its own verdict if this one is less complete, or answers another question.
     let has_verdict = input.run_dir().is_some_and(|dir| dir.verdict().exists());
-    let is_worse = is_other_question || deadline.timeout_note().is_some();
+    let lacks_traces = report.judgement.findings.iter().any(|it| it.rule == UNUSABLE_TRACES_RULE);
+    let is_worse = is_other_question || lacks_traces || deadline.timeout_note().is_some();
     let is_foreign = input.own_run_dir().is_none();
     let is_read_only = is_foreign || ended_early || command.is_some() || has_verdict && is_worse;
     let witness_at =
@@ -284,7 +288,11 @@ pub(in crate::cli) fn check_and_print_verdict(
         stdout::print(link.trim_start());
     }
     if let (ReportingSubcommand::Run, Some(dir)) = (command_run, input.run_dir()) {
-        save_binary_history(dir, history);
+        if record_trace_violations(dir, history, &report) {
+            save_binary_history(dir, &history_file::read_history(&dir.history(), history_args)?);
+        } else {
+            save_binary_history(dir, history);
+        }
     }
     Ok(report.exit_code())
 }

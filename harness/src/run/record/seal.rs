@@ -1,5 +1,5 @@
-//! Appends the end event to a history whose writer died, for example from a full disk, a panic or
-//! the OOM killer.
+//! Completes a history after its writer has exited: with the findings of the final check, or with
+//! the end event if the writer died, for example from a full disk, a panic or the OOM killer.
 //!
 //! Every prefix of a history is causally closed, so it is sound to drop trailing lines to make
 //! space for that event.
@@ -12,6 +12,8 @@ use serde_json::Value;
 use squall_checker::history::event::HistoryEvent;
 use squall_checker::history::mark::{EndReason, HarnessEvent};
 use squall_checker::history::write::write_event;
+
+use crate::files;
 
 /// Number of bytes read from the end of the history file to find its last line. It exceeds the
 /// longest possible line, which is a finding that quotes a node's log.
@@ -49,6 +51,32 @@ pub(crate) fn seal(path: &Path, reason: EndReason, detail: &str) -> io::Result<b
         done => done?,
     }
     Ok(true)
+}
+
+/// Inserts `events` before the end event of a history, at its time. The file is replaced atomically.
+///
+/// # Errors
+/// If the file cannot be read or written, or does not end with that event.
+pub(crate) fn insert_before_end(path: &Path, events: &[HarnessEvent]) -> io::Result<()> {
+    let bytes = std::fs::read(path)?;
+    let end_line = last_line(&bytes);
+    if !bytes.ends_with(b"\n") || !is_end_event(end_line) {
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "the history has no end event"));
+    }
+    let end: Value = serde_json::from_slice(end_line)?;
+    let end_event = HarnessEvent::parse("end", &end["value"])?;
+    let time_ns = end["time"].as_u64().unwrap_or(0);
+    let mut tail = Vec::new();
+    for (index, event) in
+        (end["index"].as_u64().unwrap_or(0)..).zip(events.iter().chain([&end_event]))
+    {
+        write_event(&mut tail, &HistoryEvent::from_harness(index, time_ns, event));
+    }
+    let kept = &bytes[..bytes.len() - end_line.len() - 1];
+    files::replace_with(path, &mut |file| {
+        file.write_all(kept)?;
+        file.write_all(&tail)
+    })
 }
 
 /// Truncates the file after `kept`, which begins at offset `start`, and appends the end event.

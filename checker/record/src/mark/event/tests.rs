@@ -16,6 +16,7 @@ stall {"worst_ms":12}
 counters {"node":"n1","counters":{"drops":1,"out_of_reach /tmp":2,"shared_out_of_reach /v":3}}
 violation {"key":"k","operations":[1,2],"completed_ns":9}
 not-checked-online {"reason":"too slow"}
+trace-violation {"rule":"trace T14","is_liveness":true,"message":"no leader","evidence":["a"]}
 frozen {"node":"n1","ok":true,"init_pid":7,"duration_us":80}
 clock-watch {"node":"n1","monotonic_offset_s":0,"n_past":0,"n_calls":4,"n_unreached":0}
 end {"reason":"harness-error","detail":"full"}
