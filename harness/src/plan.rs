@@ -172,8 +172,8 @@ pub struct RunPlan {
     /// The stages of an upgrade from an older program, if the run tests one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) upgrade: Option<upgrade::UpgradePlan>,
-    /// The kinds of faults that must take effect at least once. Defaults to the kinds in
-    /// `schedule`.
+    /// The kinds of faults that must take effect at least once. If it is missing or empty, all
+    /// kinds in `schedule` must.
     #[serde(default)]
     pub requested: Vec<String>,
     /// The fault schedule: all injections, ordered by time.

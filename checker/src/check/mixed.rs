@@ -249,9 +249,9 @@ fn describe_valid_workloads(findings: &[RuleFinding]) -> Option<RuleFinding> {
     Some(finding.with_detail(FindingDetail::WorkloadsHeld(held)))
 }
 
-/// Returns a note for each workload that was skipped.
+/// Returns a note for each workload that was skipped, and that the user had not named.
 pub(super) fn skipped_workload_notes(history: &History) -> impl Iterator<Item = Note> {
-    skipped_workloads(history).into_iter().map(|skipped| {
+    skipped_workloads(history).into_iter().filter(|skipped| !skipped.is_named).map(|skipped| {
         let reason = printable(&skipped.reason, REASON_CHARS_MAX);
         Note::SkippedWorkload { workload: skipped.workload, reason }
     })

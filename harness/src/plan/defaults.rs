@@ -42,8 +42,13 @@ impl RunPlan {
         if is_omitted("disk_rules") {
             self.disk_rules = self.system.disk_rules();
         }
-        if is_omitted("requested") {
-            for kind in self.schedule.iter().map(|injection| injection.fault.kind()) {
+        if is_omitted("requested") || self.lacks_requested_kinds() {
+            // There are more episodes than a run has time for.
+            let has_spares = self.has_episodes() && !is_omitted("requested");
+            let n_required = if has_spares { 1 } else { self.schedule.len() };
+            for kind in
+                self.schedule.iter().take(n_required).map(|injection| injection.fault.kind())
+            {
                 if !self.requested.iter().any(|known| known == kind) {
                     self.requested.push(kind.to_owned());
                 }
@@ -80,6 +85,10 @@ impl RunPlan {
         }
         self.fill_missing_node_orders();
     }
+
+    fn lacks_requested_kinds(&self) -> bool {
+        self.requested.is_empty() && !self.may_request_no_kinds()
+    }
 }
 
 #[cfg(test)]
@@ -99,6 +108,20 @@ at_ms = 4000
 for_ms = 1000
 fault = { kill = { target = "majority" } }
 "#;
+
+    #[test]
+    fn an_empty_list_of_requested_kinds_means_all_except_in_a_plan_of_an_earlier_release() {
+        let requested = |fields: &str| {
+            RunPlan::from_toml(&format!("{fields}{MINIMAL_PLAN}")).unwrap().requested
+        };
+        assert_eq!(requested("requested = []"), ["kill"]);
+        assert_eq!(
+            requested(&format!("requested = []\nversion = '{}'", crate::build::ID)),
+            ["kill"]
+        );
+        assert_eq!(requested("requested = ['pause']"), ["pause"]);
+        assert!(requested("requested = []\nversion = '0.2.3'").is_empty());
+    }
 
     #[test]
     fn a_minimal_plan_gets_the_defaults_of_the_command_line() {
@@ -140,12 +163,12 @@ fault = { kill = { target = "majority" } }
 
     #[test]
     fn explicit_values_are_kept() {
-        let explicit = "bind = \"any\"\nrequested = []\nworkload = { set = { seed = 0 } }\ntiming = { storm_ms = 9000 }\n[system.raft]";
+        let explicit = "bind = \"any\"\nrequested = ['pause', 'kill']\nworkload = { set = { seed = 0 } }\ntiming = { storm_ms = 9000 }\n[system.raft]";
         let plan =
             RunPlan::from_toml(&MINIMAL_PLAN.replace("[system.raft]", explicit)).expect("a plan");
         assert_eq!(
             (plan.bind, plan.requested.len(), plan.workload.options().seed),
-            (NodeBinding::Any, 0, 0)
+            (NodeBinding::Any, 2, 0)
         );
         assert_eq!((plan.workload.name(), plan.timing.storm_ms), ("set", 9_000));
         assert_eq!(plan.timing.warm_up_ms, RunTiming::default().warm_up_ms);

@@ -8,6 +8,7 @@ use squall_checker::history::parts::skipped_workloads;
 
 use super::RunPlan;
 use crate::systems::SystemPlan;
+use crate::systems::cluster_file::StoreGuarantee;
 
 /// Returns the end of the name under which a history lists a workload that lacked `operation`.
 pub(crate) fn skipped_operation_suffix(operation: &str) -> String {
@@ -19,6 +20,12 @@ impl RunPlan {
         if let SystemPlan::ClusterFile(file) = &mut self.system {
             file.cluster.set_skippable_operations(|_| !are_required);
         }
+    }
+
+    /// Returns whether the cluster file's `promises` table has an entry for `workload`.
+    pub(crate) fn names_workload(&self, workload: &str) -> bool {
+        let SystemPlan::ClusterFile(file) = &self.system else { return false };
+        matches!(&file.cluster.promises, StoreGuarantee::Each(each) if each.contains_key(workload))
     }
 
     /// Requires all operations but those that the run with this `history` skipped.

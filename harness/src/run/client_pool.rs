@@ -193,9 +193,18 @@ impl ClientPool {
                     Some(operation) => name.to_owned() + &skipped_operation_suffix(operation),
                     None => name.to_owned(),
                 };
-                records.push(SkippedWorkload { workload: name, reason: format!("{why:#}") });
+                let reason = format!("{why:#}");
+                records.push(SkippedWorkload { workload: name, reason, is_named: false });
                 skipped.insert(index);
             }
+        }
+        // Several parts may have the same workload, such as sets with and without pinned clients.
+        let parts = (0..).zip(self.plan.workload.component_workloads());
+        let running = parts.filter(|(index, _)| !skipped.contains(index));
+        let mut covered = BTreeSet::from_iter(running.map(|(_, part)| part.name().to_owned()));
+        for record in &mut records {
+            let is_new = covered.insert(record.workload.clone());
+            record.is_named = is_new && self.plan.names_workload(&record.workload);
         }
         self.record_skipped_workloads(records);
         Ok(skipped)
@@ -206,7 +215,7 @@ impl ClientPool {
             record.reason = Vec::from_iter(record.reason.split_whitespace()).join(" ");
             self.history.record(HarnessEvent::LeftOutWorkload(record.clone()));
         }
-        let Some(SkippedWorkload { workload, reason }) = skipped.first() else { return };
+        let Some(SkippedWorkload { workload, reason, .. }) = skipped.first() else { return };
         let others = Vec::from_iter(skipped[1..].iter().map(|it| &*it.workload)).join(", ");
         let others = if others.is_empty() { others } else { format!("; also skipped: {others}") };
         stdout::print_note(&format!("warning: skipped the workload {workload}: {reason}{others}"));
@@ -233,6 +242,7 @@ impl ClientPool {
             self.record_skipped_workloads(vec![SkippedWorkload {
                 workload: "listings".into(),
                 reason: why,
+                is_named: false,
             }]);
             false
         });
@@ -386,6 +396,7 @@ pub(crate) fn workload_requirements(plan: &RunPlan, part: &RunWorkload) -> Workl
         transcript: None,
         print_note: stdout::print_unwrapped_note,
         declared_operations: part.declared_operations(&plan.system),
+        is_named: plan.names_workload(part.name()),
     }
 }
 

@@ -1,6 +1,7 @@
 //! Observes whether the nodes of a cluster are unrelated servers: no node sends a packet to another,
-//! and none returns another's write.
+//! and each serves every key, but lacks the others' writes.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -11,14 +12,16 @@ use rustix::net::{AddressFamily, RecvFlags, SocketFlags, SocketType, eth, recv, 
 use squall_nemeses::deadline::AdaptiveDeadline;
 use squall_nemeses::netns;
 use squall_workloads::{
-    ClientOperation, ClientOutcome, IdempotencyKey, ObservedValue, StoreRequest,
+    ClientOutcome, IdempotencyKey, ObservedValue, StoreRequest, TransactionWorkloadKind,
 };
 
+use super::client_pool::workload_requirements;
 use super::cluster::NodeCluster;
 use super::lifeline::RunStopReason;
 use super::phases::ClusterRun;
 use crate::codec;
 use crate::systems::Member;
+use crate::systems::cluster_file::TrialObject;
 
 /// If this variable is set, a run makes the trial instead of testing the store.
 pub(crate) const TRIAL_VARIABLE: &str = "SQUALL_PEER_TRIAL";
@@ -34,8 +37,6 @@ const READ_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Short enough that no socket's queue overflows.
 const PACKET_POLL_INTERVAL: Duration = Duration::from_millis(5);
-
-const TRIAL_VALUE: i64 = 7;
 
 /// Receives a copy of each IP packet that reaches one node.
 struct PeerPacketWatch {
@@ -86,8 +87,15 @@ impl ClusterRun {
         };
         let sharing = async {
             self.start_cluster().await?;
-            let shared =
-                self.pool.clients.spawn(is_any_write_shared(Arc::clone(&self.cluster))).await;
+            let plan = &self.pool.plan;
+            let work = workload_requirements(plan, plan.workload.component_workloads()[0]);
+            let trial = SharingTrial {
+                cluster: Arc::clone(&self.cluster),
+                object: TrialObject::from_workload(&work),
+                n_requests: 0,
+                early_names: BTreeMap::new(),
+            };
+            let shared = self.pool.clients.spawn(trial.run()).await;
             Ok::<bool, RunStopReason>(shared.map_err(anyhow::Error::from)??)
         };
         let are_unrelated = tokio::select! {
@@ -100,34 +108,92 @@ impl ClusterRun {
     }
 }
 
-/// Keeps writing one key through each node, and returns whether another node ever has it.
-///
-/// # Errors
-/// If no node returns even its own write, which proves nothing.
-async fn is_any_write_shared(cluster: Arc<NodeCluster>) -> Result<bool> {
-    let send = async |node: &Member, operation: ClientOperation| {
-        let request = StoreRequest::from(operation);
-        let mut client = cluster.system().client(node, "trial");
-        client.prepare(&request, IdempotencyKey(1), REQUEST_TIMEOUT).await.ok()?;
-        Some(client.perform(&request, REQUEST_TIMEOUT).await.0)
-    };
-    let deadline = AdaptiveDeadline::for_process_tree(TRIAL_TIME);
-    let mut is_any_stored = false;
-    while !deadline.is_over() {
-        for writer in cluster.members() {
-            let key = format!("squall-trial-{}", writer.id);
-            send(writer, ClientOperation::write(&*key, TRIAL_VALUE)).await;
-            for reader in cluster.members() {
-                let read = send(reader, ClientOperation::read(&*key)).await;
-                let has_value = read == Some(ClientOutcome::Ok(ObservedValue::Number(TRIAL_VALUE)));
-                if has_value && reader.id != writer.id {
-                    return Ok(true);
+/// The outcome of writing through one node, and reading through the others.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum WriteSpread {
+    /// Another node has the write.
+    Shared,
+    /// The node has the write, and all others answered that they lack it.
+    Private,
+    /// A node did not answer, as a shard does for the keys of another.
+    Unclear,
+}
+
+/// Writes through each node in turn.
+struct SharingTrial {
+    cluster: Arc<NodeCluster>,
+    object: TrialObject,
+    n_requests: u64,
+    /// The first object that each node has stored, which has had time to spread.
+    early_names: BTreeMap<usize, String>,
+}
+
+impl SharingTrial {
+    /// Returns whether a node ever has another's write.
+    ///
+    /// # Errors
+    /// If the nodes neither share a write nor each keep their own, which proves nothing.
+    async fn run(mut self) -> Result<bool> {
+        let n_nodes = self.cluster.members().len();
+        let deadline = AdaptiveDeadline::for_process_tree(TRIAL_TIME);
+        let mut private_nodes = BTreeSet::new();
+        while !deadline.is_over() {
+            for writer in 0..n_nodes {
+                match self.write_through(writer).await {
+                    WriteSpread::Shared => return Ok(true),
+                    WriteSpread::Private => _ = private_nodes.insert(writer),
+                    WriteSpread::Unclear => {}
                 }
-                is_any_stored |= has_value;
+            }
+            tokio::time::sleep(READ_INTERVAL).await;
+        }
+        ensure!(private_nodes.len() == n_nodes, "not every node serves every key");
+        Ok(false)
+    }
+
+    async fn write_through(&mut self, writer: usize) -> WriteSpread {
+        use TransactionWorkloadKind::{Lock, Queue};
+        let name = format!("squall-trial-{}", self.n_requests);
+        let (write, read, written) = self.object.requests(&name);
+        if self.send(writer, &write).await.is_none() {
+            return WriteSpread::Unclear;
+        }
+        let early_name = self.early_names.entry(writer).or_insert_with(|| name.clone()).clone();
+        let (_, early_read, _) = self.object.requests(&early_name);
+        let mut have_all_answered = true;
+        for reader in (0..self.cluster.members().len()).filter(|reader| *reader != writer) {
+            if self.object == TrialObject::Transactional(Lock) {
+                // Only an unrelated server grants a lock that is held.
+                have_all_answered &= self.send(reader, &write).await.is_some();
+                continue;
+            }
+            for request in [&read, &early_read] {
+                match self.send(reader, request).await {
+                    Some(value) if value == written => return WriteSpread::Shared,
+                    Some(_) => {}
+                    // A client may report an empty queue as a failure.
+                    None => have_all_answered &= self.object == TrialObject::Transactional(Queue),
+                }
             }
         }
-        tokio::time::sleep(READ_INTERVAL).await;
+        // The writer leaves its first object alone, as a read may consume it.
+        if have_all_answered
+            && name != early_name
+            && self.send(writer, &read).await == Some(written)
+        {
+            return WriteSpread::Private;
+        }
+        WriteSpread::Unclear
     }
-    ensure!(is_any_stored, "no node returned a write");
-    Ok(false)
+
+    /// Returns the result of `request`, if it succeeds.
+    async fn send(&mut self, node: usize, request: &StoreRequest) -> Option<ObservedValue> {
+        self.n_requests += 1;
+        let mut client = self.cluster.system().client(&self.cluster.members()[node], "trial");
+        client.prepare(request, IdempotencyKey(self.n_requests), REQUEST_TIMEOUT).await.ok()?;
+        match client.perform(request, REQUEST_TIMEOUT).await.0 {
+            ClientOutcome::Ok(value) => Some(value),
+            _ => None,
+        }
+    }
 }

@@ -1,4 +1,4 @@
-//! Recovers the fault schedule of a history whose header has none.
+//! Reads the faults of earlier plans, and recovers the schedule of a history whose header has none.
 
 use squall_checker::check::timeline::Timeline;
 use squall_checker::check::upgrade::UpgradeRecord;
@@ -11,6 +11,11 @@ use crate::plan::scope::recorded_scopes;
 use crate::plan::{FaultInjection, RunPlan};
 
 impl RunPlan {
+    /// Returns whether an empty `requested` means that no fault must take effect, as it did up to 0.2.3.
+    pub(crate) fn may_request_no_kinds(&self) -> bool {
+        ["0.1.", "0.2."].iter().any(|release| self.version.starts_with(release))
+    }
+
     /// Fills the schedule for a history that lacks it, as those up to 0.2.2 do. Returns the names of the
     /// faults that cannot be read.
     pub(crate) fn infer_schedule(&mut self, history: &History, timeline: &Timeline) -> Vec<String> {

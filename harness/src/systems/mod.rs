@@ -200,6 +200,8 @@ pub struct WorkloadRequirements {
     /// The operations of this workload that the system declares. If one of them does not work, the
     /// run ends with an error instead of skipping the workload.
     pub(crate) declared_operations: Vec<cluster_file::OptionalOperation>,
+    /// Whether the `promises` table names the workload.
+    pub(crate) is_named: bool,
 }
 
 /// The heading in `--help` of the options that apply only to built-in systems.

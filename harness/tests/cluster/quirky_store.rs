@@ -15,6 +15,8 @@ pub(crate) fn write_cluster_file(squall: &Squall, run: &str, fields: &str) {
     fs::write(squall.dir().join("store.py"), include_str!("../data/quirky_store.py"))
         .expect("a file of the test");
     let http = "[http]\nread = 'GET /$KEY'\nwrite = \"PUT /$KEY\\n\\n$VALUE\"\nfailed = [503]\n";
+    // Servers that are told of no peers would first be observed for some seconds.
+    let run = format!(": $PEERS; {run}");
     let file = format!("port = 8080\nrun = {run:?}\n{fields}\n{http}");
     fs::write(squall.dir().join("store.toml"), file).expect("a file of the test");
 }

@@ -5,9 +5,11 @@ use super::EvidenceGap;
 use super::{EvidenceCheckInputs, RunEvidence, final_reads_start_ns};
 use crate::check::timeline::{InjectionRecord, Timeline};
 use crate::check::vacuity::is_conclusive;
+use crate::escape::printable;
 use crate::finding::FindingDetail;
 use crate::history::mark::{HistoryHeader, LATENCY_US, SCRIPTED_REQUESTS, UNFINISHED_SCRIPT};
 use crate::history::operation::{Operation, Outcome};
+use crate::history::parts::skipped_workloads;
 use crate::sorting::LightSort as _;
 
 /// Minimum number of conclusive operations before the first fault, and again after the last heal
@@ -17,6 +19,26 @@ pub const OPERATIONS_MIN: usize = 100;
 /// Number of one-way network delays in a typical operation. The four are client to leader, leader
 /// to followers, followers to leader, and leader to client.
 const TRIPS_PER_OPERATION: u64 = 4;
+
+/// Maximum length of the reason why a workload was skipped, in characters.
+const REASON_CHARS_MAX: usize = 300;
+
+/// Checks that no workload was skipped that the user had named.
+pub(super) fn check_named_workloads_ran(
+    context: &EvidenceCheckInputs<'_>,
+    evidence: &mut RunEvidence,
+) {
+    for skipped in skipped_workloads(context.history).iter().filter(|skipped| skipped.is_named) {
+        let name = printable(&skipped.workload, super::NAME_CHARS_MAX);
+        let reason = printable(&skipped.reason, REASON_CHARS_MAX);
+        evidence.record_missing_essential_evidence(
+            format!("the workload {name} was not tested, as the store did not serve it: {reason}"),
+            format!(
+                "see exchange.txt; if the store has no such workload, remove `promises.{name}`"
+            ),
+        );
+    }
+}
 
 /// Checks that the store acknowledged at least one write. If the run had faults, that write must
 /// come after the last heal. Workloads that never write are exempt.

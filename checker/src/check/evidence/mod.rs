@@ -153,6 +153,7 @@ impl RunEvidence {
         faults::check_fault_commands(&context, &mut evidence);
         upgrade::check_upgrade(&context, &mut evidence);
         if !header.has_only_drivers() {
+            load::check_named_workloads_ran(&context, &mut evidence);
             load::check_writes_acknowledged(&context, &mut evidence);
             load::check_operation_counts(&context, &mut evidence);
             final_reads::check_final_reads_cover_writes(&context, &mut evidence);

@@ -116,3 +116,15 @@ fn a_header_that_leaves_a_client_without_its_workload_proves_nothing() {
         );
     }
 }
+
+#[test]
+fn a_skipped_workload_makes_a_run_vacuous_only_if_the_user_named_it() {
+    for (skipped, expected) in [
+        (json!({"workload": "set", "reason": "500", "named": true}), Verdict::Vacuous),
+        (json!({"workload": "set", "reason": "500"}), Verdict::Valid),
+    ] {
+        let run =
+            super::valid_run_with(|run| run.add_harness_event("left-out-workload", 1, skipped));
+        assert_eq!(super::check_run(&run).verdict, expected);
+    }
+}

@@ -129,8 +129,12 @@ impl RunArgs {
         Ok(planner)
     }
 
-    /// Decides whether `plan` may skip an entry of `operations` that the server lacks.
+    /// Decides whether `plan` may skip an entry of `operations` that the server lacks, or a fault of
+    /// `--overlap`.
     fn choose_required_operations(&self, planner: &Planner, plan: &mut RunPlan) {
+        if self.require_operations {
+            planner.request_overlapping_kinds(plan);
+        }
         let is_stored = self.options.plan.is_some();
         let is_decided_by_parent = is_stored && (self.supervised || self.only_record);
         if self.require_operations || !is_decided_by_parent {
@@ -373,9 +377,16 @@ fn execute_run(
     }
     let mut adapted = plan.clone();
     adapted.kill_where_power_is_unsupported(&provided.left_out);
-    if let Some(refusal) =
-        args.fault_selection(planner).unsupported_error(&adapted.fault_kinds(), &provided.left_out)
-    {
+    let source = args.fault_selection(planner);
+    let mut refusal = source.unsupported_error(&adapted.fault_kinds(), &provided.left_out);
+    for kind in planner.overlapping_kinds() {
+        if let Some(why) = provided.left_out.get(kind)
+            && (!args.supervised || args.require_operations)
+        {
+            refusal = Some(usage(format!("--overlap {kind}: {why}"), ""));
+        }
+    }
+    if let Some(refusal) = refusal {
         // Nothing was recorded, so the directory is of no use.
         dir.discard();
         return Err(refusal);

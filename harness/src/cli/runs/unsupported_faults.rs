@@ -8,6 +8,7 @@ use std::path::Path;
 use anyhow::Error;
 
 use crate::exit::usage;
+use crate::plan::schedule::aim::split_aim;
 
 /// The source of a run's faults: the `--faults` option or a plan file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,7 +57,7 @@ impl FaultRequestSource<'_> {
 
 /// Returns whether the value of `--faults` names `kind` explicitly.
 fn lists_fault_kind(faults_arg: &str, kind: &str) -> bool {
-    faults_arg.split(',').any(|name| name.trim() == kind)
+    faults_arg.split(',').any(|name| split_aim(name.trim()).0 == kind)
 }
 
 /// Lists the fault kinds grouped by reason, as in `cpu: why; eio, fsync: why`.
@@ -129,6 +130,16 @@ mod tests {
         assert_error(
             FaultRequestSource::Flag("kill, cpu"),
             &["cpu", "kill"],
+            &[("cpu", "no group")],
+            Some("--faults cpu: no group"),
+        );
+    }
+
+    #[test]
+    fn a_fault_that_is_aimed_at_a_role_is_requested_by_name_too() {
+        assert_error(
+            FaultRequestSource::Flag("kill,cpu@master"),
+            &["kill", "cpu"],
             &[("cpu", "no group")],
             Some("--faults cpu: no group"),
         );

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use anyhow::Result;
 use squall_nemeses::DeploymentFeatures;
 
-use super::Planner;
 use super::faults::parse_fault_kinds;
 use super::values::PercentRange;
+use super::{Planner, UsualScope};
 use crate::exit::usage;
 use crate::plan::schedule::aim::{FaultAim, split_aim};
 use crate::plan::schedule::episode::EPISODES;
@@ -73,6 +73,20 @@ impl Planner {
         Ok(Some(EpisodeRecipe { kinds, repeatable, pairs, concurrent_kills, intensity, aims }))
     }
 
+    /// Returns the fault kinds that `--overlap` names.
+    pub(crate) fn overlapping_kinds(&self) -> impl Iterator<Item = &str> {
+        self.overlap.iter().flat_map(|pair| pair.split('+')).map(|kind| split_aim(kind.trim()).0)
+    }
+
+    /// Makes a run of `plan` vacuous unless each kind that `--overlap` names takes effect.
+    pub(crate) fn request_overlapping_kinds(&self, plan: &mut RunPlan) {
+        for kind in self.overlapping_kinds() {
+            if plan.requested.iter().all(|requested| requested != kind) {
+                plan.requested.push(kind.to_owned());
+            }
+        }
+    }
+
     /// Gives `plan` its episodes and, where they apply, aimed clients and the last restart.
     pub(super) fn add_episodes(&self, plan: &mut RunPlan, recipe: &EpisodeRecipe) {
         let RunTiming { warm_up_ms, recovery_ms, .. } = plan.timing;
@@ -88,6 +102,10 @@ impl Planner {
         plan.timing = RunTiming { warm_up_ms, storm_ms, recovery_ms, ..plan.timing };
         plan.add_aimed_clients();
         plan.generate_episodes(recipe);
+        // A campaign chooses pairs itself, and counts those that its runs reach.
+        if self.scope == UsualScope::All {
+            self.request_overlapping_kinds(plan);
+        }
         // After a rollback, the last restart would test the old version.
         let last_stage = plan.upgrade.as_ref().and_then(|it| it.stages.last());
         let is_new = last_stage.is_none_or(|it| it.name == StageName::New);
@@ -120,4 +138,17 @@ fn parse_pair(
     kinds.try_into().map_err(|_| {
         usage(format!("--overlap {pair}: expected two fault kinds"), "write a pair as `kill+clock`")
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::options::run_options::RunOptions;
+
+    #[test]
+    fn both_kinds_of_a_named_pair_must_take_effect() {
+        let options = RunOptions::from_line("raft --faults episodes --overlap kill+clock").unwrap();
+        let requested = Planner::new(&options, UsualScope::All).unwrap().plan(1).unwrap().requested;
+        assert!(requested.contains(&"kill".into()) && requested.contains(&"clock".into()));
+    }
 }

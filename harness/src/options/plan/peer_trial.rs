@@ -19,9 +19,11 @@ use crate::systems::cluster_file::ClusterFileSettings;
 
 const RESULTS_VARIABLE: &str = "SQUALL_PEER_TRIAL_RESULTS";
 
-/// The options of a trial, besides those that say how to start the store. An SQL server with several
-/// nodes needs a named guarantee.
-const TRIAL_ARGS: &str = "run --supervised --examine --only-record --nodes=3 --faults=none --workload=register --promises=linearizable";
+/// The options of a trial, besides those that say how to start the store.
+const TRIAL_ARGS: &str = "run --supervised --examine --only-record --nodes=3 --faults=none";
+
+/// Every built-in client has registers. An SQL server with several nodes needs a named guarantee.
+const BUILT_IN_CLIENT_ARGS: [&str; 2] = ["--workload=register", "--promises=linearizable"];
 
 /// The result of each trial, by the hash of its options.
 type TrialResults = BTreeMap<String, Option<bool>>;
@@ -62,15 +64,27 @@ pub(super) fn are_nodes_unrelated(
     let mut test = PlanArgs::default();
     test.system = Some(options.test.system_name().to_owned());
     test.set = options.test.set.clone();
-    let store =
+    let mut store =
         RunOptions { test, program: options.program.clone(), ..RunOptions::default() }.to_args();
-    *results.entry(sha256_hex(codec::to_json(&store))).or_insert_with(|| {
-        stdout::print_note_once(&format!(
-            "{} names no peers; observing whether three nodes find each other",
-            file.name
-        ));
-        run_trial(&store)
-    })
+    let mut observe = |args: &[String]| {
+        *results.entry(sha256_hex(codec::to_json(&args))).or_insert_with(|| {
+            stdout::print_note_once(&format!(
+                "{} names no peers; observing whether three nodes find each other",
+                file.name
+            ));
+            run_trial(args)
+        })
+    };
+    if file.cluster.protocol().is_some() {
+        store.extend(BUILT_IN_CLIENT_ARGS.map(String::from));
+        return observe(&store);
+    }
+    if let Some(are_unrelated) = observe(&store) {
+        return Some(are_unrelated);
+    }
+    // A client program need not have the file's default workload.
+    store.push(format!("--workload={}", options.test.workload.as_ref()?));
+    observe(&store)
 }
 
 /// A trial that fails has no result. The run that follows reports the error.

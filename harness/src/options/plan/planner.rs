@@ -51,7 +51,7 @@ pub(crate) struct Planner {
     pub(super) fault_choice: FaultChoice,
     /// The plan of `--plan`.
     saved: Option<RunPlan>,
-    scope: UsualScope,
+    pub(super) scope: UsualScope,
     pub(super) peers: PeerKnowledge,
 }
 

@@ -111,7 +111,7 @@ fn a_plan_records_every_setting_and_keeps_it_with_a_changed_file() {
 fn a_combination_is_held_to_its_weakest_value() {
     for (one, other, workload, expected) in [
         ("'linearizable'", "'durable'", "set", "durable"),
-        ("'linearizable'", "'durable'", "register", "linearizable"),
+        ("'linearizable'", "'durable'", "register", "durable"),
         ("'nothing'", "'durable'", "set", "nothing"),
         ("{ register = 'nothing' }", "'durable'", "set", "durable"),
         ("'in-order'", "'at-least-once'", "queue", "at-least-once"),

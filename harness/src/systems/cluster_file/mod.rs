@@ -34,7 +34,7 @@ pub(crate) use self::custom_faults::HOST_FAULTS;
 pub(crate) use self::defaults::option_values;
 pub(crate) use self::driver_table::DriverTable;
 use self::exchange::OpeningExchange;
-pub(crate) use self::exchange::{MissingFeature, PROPOSAL_HEAD, mentions_timeout};
+pub(crate) use self::exchange::{MissingFeature, PROPOSAL_HEAD, TrialObject, mentions_timeout};
 use self::existing::ExistingNode;
 pub(crate) use self::fault_runner::{
     CheckExpectation, CustomFaultRunner, CustomFaultStep, FaultCheck, command_evidence,
@@ -505,7 +505,8 @@ impl System for ClusterFileAdapter {
         Box::pin(async move {
             let members = &self.members_for_clients(members);
             let exchange = OpeningExchange::first(self, members, work);
-            if self.settings.cluster.protocol().is_some() || !work.declared_operations.is_empty() {
+            let is_declared = work.is_named || !work.declared_operations.is_empty();
+            if self.settings.cluster.protocol().is_some() || is_declared {
                 // The client is known to have the workload, so a slow store is waited for.
                 Box::pin(exchange.for_further_workload(usize::MAX).run()).await?;
             } else {

@@ -149,8 +149,7 @@ impl ClusterFile {
                 level.starts_with("strong-") || is_transactional(workload)
             }
             StoreGuarantee::Objects(word) => {
-                is_valid_guarantee(workload, word)
-                    && !self.is_meant_for_sets(&self.promises, workload)
+                is_valid_guarantee(workload, word) && !self.prefers_sets_to(workload)
             }
         };
         let supported = workload_names().filter(|name| self.check_protocol_has(name).is_ok());

@@ -103,27 +103,18 @@ fn level_without_predicates(guarantee: &StoreGuarantee, workload: &str) -> Optio
 }
 
 impl ClusterFile {
-    /// Returns whether `guarantee` is the single word `durable`, and therefore about sets instead
-    /// of `workload`. Only a table of requests, which has no sets, applies that word to registers.
-    pub(in crate::systems::cluster_file) fn is_meant_for_sets(
-        &self,
-        guarantee: &StoreGuarantee,
-        workload: &str,
-    ) -> bool {
-        let is_durable = matches!(guarantee, StoreGuarantee::Objects(word)
+    /// Returns whether `promises` is the single word `durable`, and so selects sets rather than
+    /// `workload`. The word applies to registers too, but selects them only if the client has no sets.
+    pub(in crate::systems::cluster_file) fn prefers_sets_to(&self, workload: &str) -> bool {
+        let is_durable = matches!(&self.promises, StoreGuarantee::Objects(word)
             if word == RegisterGuarantees::DURABLE.name());
-        is_durable && workload == REGISTER && self.request_transport().is_none()
+        let has_sets = self.request_transport().is_none() && self.check_protocol_has("set").is_ok();
+        is_durable && workload == REGISTER && has_sets
     }
 
     /// Returns the weakest guarantee that the current values declare for `workload`, if any does.
     fn weakest_value_guarantee(&self, workload: &str) -> Option<String> {
-        let applies = |value: &ValueGuarantee| {
-            !value.0.as_ref().is_some_and(|it| self.is_meant_for_sets(it, workload))
-        };
-        let words = self
-            .value_guarantees()
-            .filter(|it| applies(it))
-            .filter_map(|it| it.for_workload(workload));
+        let words = self.value_guarantees().filter_map(|it| it.for_workload(workload));
         if workload != FEED {
             return words.reduce(|one, other| weakest(workload, one, other));
         }
@@ -141,9 +132,6 @@ impl ClusterFile {
         let only = |word: String| StoreGuarantee::Each([(workload.to_owned(), word)].into());
         let guarantee = match self.weakest_value_guarantee(workload) {
             Some(word) => only(word),
-            None if self.is_meant_for_sets(&self.promises, workload) => {
-                StoreGuarantee::Linearizable
-            }
             None => self.inferred_guarantee().unwrap_or_else(|| self.promises.clone()),
         };
         let guarantee = match (level_without_predicates(&guarantee, workload), guarantee) {
@@ -200,7 +188,7 @@ impl ClusterFile {
         let declared = self.promises.name();
         let of_values = || {
             let mut named = workload_names().filter(|it| is_valid_guarantee(it, declared));
-            let first = named.find(|it| !self.is_meant_for_sets(&self.promises, it));
+            let first = named.find(|it| !self.prefers_sets_to(it));
             self.weakest_value_guarantee(self.usual.workload.as_deref().or(first)?)
         };
         self.current_isolation_level().or_else(of_values).unwrap_or_else(|| declared.to_owned())

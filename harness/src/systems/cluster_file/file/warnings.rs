@@ -5,41 +5,21 @@ use std::sync::LazyLock;
 use regex::Regex;
 use squall_checker::history::driver_events::DriverCommand;
 
-use crate::systems::cluster_file::guarantee::REGISTER;
 use crate::systems::cluster_file::{ClusterFile, ClusterFileSettings};
-
-/// A command substitution, whose exit code nobody expects to see.
-static SUBSTITUTION: LazyLock<Regex> =
-    LazyLock::new(|| Regex::new(r"\$\([^()]*\)|`[^`]*`").expect("the pattern is valid"));
-
-/// A pipeline that ends in a filter, which succeeds whatever it reads.
-static PIPE_TO_FILTER: LazyLock<Regex> = LazyLock::new(|| {
-    let filters =
-        "tee|cat|head|tail|sed|sort|uniq|tr|cut|wc|nl|ts|logger|column|awk|grep -v|jq [^-]";
-    let pattern = format!(r"(?m)[^|]\|&?\s*(?:\S*/)?({filters})(?:[^\w|;\n-][^|;\n]*)?(?:;|$)");
-    Regex::new(&pattern).expect("the pattern is valid")
-});
 
 /// The end of a line that succeeds whatever its command did.
 static SUCCESSFUL_ENDING: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r"(&|(?:;|\|\|)\s*(?:true|echo [^;|&>\n]*))\s*$").expect("the pattern is valid")
 });
 
-/// Returns the filter at the end of a pipeline in `line`, if the line hides an exit code that way.
-fn find_hiding_filter(line: &str) -> Option<String> {
-    let line = Some(SUBSTITUTION.replace_all(line, "")).filter(|it| !it.contains("pipefail"))?;
-    Some(PIPE_TO_FILTER.captures(&line)?[1].split(' ').next()?.to_owned())
-}
-
 impl ClusterFileSettings {
     /// `has_peers` says that the nodes were seen to work together.
     pub(crate) fn warnings(&self, has_peers: bool) -> impl Iterator<Item = String> {
         let file = &self.cluster;
-        // A Maelstrom node learns its peers from its first message.
         let is_unrelated = self.nodes > 1
             && !has_peers
             && !file.describes_existing_cluster()
-            && !file.run.contains("maelstrom")
+            && !file.learns_peers_from_squall()
             && file.has_unrelated_nodes(&self.files);
         let unrelated = "warning: no command of the cluster file names another node (`$PEERS`, `$N`, an \
              address or a name such as `n1`). If the nodes are unrelated servers, they will seem to lose writes; test one with `--nodes 1`";
@@ -51,32 +31,15 @@ impl ClusterFileSettings {
             )
         });
         let commands = file.driver().into_iter().flat_map(|it| it.commands());
-        let piped = commands.filter_map(|(command, line)| {
+        let hiding = commands.filter_map(|(command, line)| {
             let ending = SUCCESSFUL_ENDING.find(line).map(|it| it.as_str().trim());
             let is_checked = line.contains("set -e") || line.contains("exit");
             let hides =
                 |it: &&str| *it == "&" || (command == DriverCommand::Finally && !is_checked);
-            if let Some(ending) = ending.filter(hides) {
-                return Some(format!(
-                    "warning: `driver.{command}` ends with `{ending}`, which hides a failure"
-                ));
-            }
-            Some(format!(
-                "warning: `driver.{command}` pipes into `{}`, which hides a failure; remove the \
-                 pipe, as Squall keeps the output in `drivers/`",
-                find_hiding_filter(line)?
-            ))
+            let ending = ending.filter(hides)?;
+            Some(format!("warning: `driver.{command}` ends with `{ending}`, which hides a failure"))
         });
-        let is_for_sets = file.client.is_some()
-            && file.is_meant_for_sets(&file.promises, REGISTER)
-            && file.current_guarantee(REGISTER).model_of(REGISTER).is_none()
-            && file.usual.workload.as_deref().is_none_or(|it| it != "set");
-        let durable = "warning: with a client program, `promises = \"durable\"` applies to sets, and registers \
-             must still be linearizable; to weaken them, write `promises = { register = \"durable\" }`";
-        misplaced
-            .chain(piped)
-            .chain(is_for_sets.then(|| durable.into()))
-            .chain(is_unrelated.then(|| unrelated.into()))
+        misplaced.chain(hiding).chain(is_unrelated.then(|| unrelated.into()))
     }
 }
 
@@ -94,22 +57,6 @@ mod tests {
                 file.warnings(false).next().unwrap().contains("`survives` is below `[settings]`")
             );
             assert_eq!(file.warnings(false).count(), n_warnings, "{run}");
-        }
-    }
-
-    #[test]
-    fn a_pipe_is_a_mistake_only_if_it_ends_in_a_filter() {
-        for (line, expected) in [
-            ("python3 a.py | tee $SHARED/$(date +%s).log", Some("tee")),
-            ("a 2>&1 |/usr/bin/cat; b", Some("cat")),
-            ("a | grep -v DEBUG", Some("grep")),
-            ("a | tee log | grep -q OK", None),
-            ("curl x | python3 check.py", None),
-            ("a | truncate-check || cat log", None),
-            ("test $(a | wc -l) = 3", None),
-            ("bash -o pipefail -c 'a | tee log'", None),
-        ] {
-            assert_eq!(find_hiding_filter(line).as_deref(), expected, "{line}");
         }
     }
 

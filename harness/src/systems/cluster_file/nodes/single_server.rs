@@ -68,6 +68,22 @@ fn names_peers_plainly(text: &str) -> bool {
         || CommandVariables::with_one_empty_variable("N").expand(text) != text
 }
 
+/// Returns whether `text` has the name of a node that a single server would lack, such as `n2`.
+fn names_later_node(text: &str) -> bool {
+    let mut words = text.split(|it: char| !it.is_ascii_alphanumeric() && !"_-".contains(it));
+    words.any(|word| word != "n1" && is_node_name(word))
+}
+
+/// Returns the text of the small files in `dir` that the command `line` names.
+fn read_scripts(line: &str, dir: &Path) -> Vec<String> {
+    // A node's own file is named as in `$NODE.conf`.
+    let line = line.replace("${NODE}", "n2").replace("$NODE", "n2");
+    let is_small =
+        |path: &PathBuf| path.metadata().is_ok_and(|it| it.len() < PLAIN_SCRIPT_BYTES_MAX);
+    let scripts = referenced_files(&line, dir, |_| None).into_iter().filter(is_small);
+    scripts.filter_map(|path| std::fs::read_to_string(path).ok()).collect()
+}
+
 fn is_node_name(word: &str) -> bool {
     word.strip_prefix('n').is_some_and(|number| number.parse::<u8>().is_ok())
 }
@@ -163,28 +179,37 @@ impl ClusterFile {
         self.is_stock(dir).then_some(stock).or(self.assumes_single_primary().then_some(sql))
     }
 
-    /// Returns whether the file has a built-in client, and neither its commands nor their scripts in
-    /// `dir` plainly name a peer. Squall 0.2.1 gave exactly these files one node, so they may rely on it.
+    /// Returns whether the file has a client, and neither its commands nor their scripts in `dir`
+    /// plainly name a peer. Squall 0.2.1 gave such files with a built-in client one node, so they may
+    /// rely on it.
     pub(crate) fn may_be_single_server(&self, dir: &Path) -> bool {
-        if self.protocol().is_none()
+        let has_client = self.protocol().is_some()
+            || self.client.is_some()
+            || self.request_transport().is_some();
+        if !has_client
             || self.has_roles()
             || self.relates_nodes()
+            || self.learns_peers_from_squall()
             || self.describes_existing_cluster()
         {
             return false;
         }
         let mut file = self.clone();
-        let mut texts: Vec<String> =
-            file.templates_mut().into_iter().map(|it| it.1.clone()).collect();
-        // A node's own file is named as in `$NODE.conf`.
-        let of_node = |text: &String| text.replace("${NODE}", "n2").replace("$NODE", "n2");
-        let lines = texts.iter().map(of_node).chain(self.program.clone());
-        let scripts = lines.flat_map(|line| referenced_files(&line, dir, |_| None));
-        let is_small =
-            |path: &PathBuf| path.metadata().is_ok_and(|it| it.len() < PLAIN_SCRIPT_BYTES_MAX);
-        let scripts: Vec<PathBuf> = scripts.filter(is_small).collect();
-        texts.extend(scripts.iter().filter_map(|path| std::fs::read_to_string(path).ok()));
-        !texts.iter().any(|text| names_peers_plainly(text))
+        for (field, line) in file.templates_mut() {
+            let is_of_client = field.ends_with("client") || field.starts_with("command.");
+            // A client's list of all nodes tells the servers nothing.
+            let names_peers = if is_of_client { names_later_node } else { names_peers_plainly };
+            if names_peers(line) || read_scripts(line, dir).iter().any(|text| names_peers(text)) {
+                return false;
+            }
+        }
+        let mut scripts = self.program.iter().flat_map(|program| read_scripts(program, dir));
+        !scripts.any(|text| names_peers_plainly(&text))
+    }
+
+    /// Returns whether the nodes are Maelstrom's, whose first message lists their peers.
+    pub(in crate::systems::cluster_file) fn learns_peers_from_squall(&self) -> bool {
+        self.run.contains("maelstrom")
     }
 
     /// Returns whether the nodes run a stock server, and no compiled file of the user's.
@@ -266,6 +291,25 @@ mod tests {
             let text = format!("protocol = 'redis'\nport = 1\n{fields}");
             let file = ClusterFileSettings::read(&dir.path().join("x.toml"), &text, 3).unwrap();
             assert_eq!(file.nodes, n_nodes, "{fields}");
+        }
+    }
+
+    #[test]
+    fn servers_that_are_told_of_no_peers_get_a_trial_with_every_client() {
+        let http = "[http]\nread = 'GET /$KEY'\nwrite = 'PUT /$KEY/$VALUE'";
+        for (run, client, expected) in [
+            ("store $IP", http, true),
+            ("store $IP", "client = 'client $PEERS'", true),
+            ("store $IP", "command = { read = 'get $NODE $KEY', write = 'put $KEY $VALUE' }", true),
+            ("store $IP $PEERS", http, false),
+            ("store $IP", "client = 'client'\nsetup = 'join $PEERS'", false),
+            ("store $IP", "client = 'client n2'", false),
+            ("squall maelstrom ./node", "client = 'squall maelstrom --client'", false),
+            ("store $IP", "driver.run = 'load'", false),
+        ] {
+            let text = format!("port = 1\nrun = '{run}'\n{client}");
+            let file = ClusterFileSettings::read("/none/x.toml".as_ref(), &text, 3).unwrap();
+            assert_eq!(file.cluster.may_be_single_server(&file.files), expected, "{text}");
         }
     }
 }

@@ -25,7 +25,7 @@ use squall_workloads::{
     ClientOutcome, IdempotencyKey, ObservedValue, OperationArgument, OperationError, StoreRequest,
 };
 
-pub(crate) use self::operations::MissingFeature;
+pub(crate) use self::operations::{MissingFeature, TrialObject};
 pub(crate) use self::proposals::{PROPOSAL_HEAD, mentions_timeout};
 use super::client_processes::START_TIMED_OUT;
 use crate::client::StoreClient;

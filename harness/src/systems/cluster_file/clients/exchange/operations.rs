@@ -21,6 +21,7 @@ use super::{
 use crate::client::StoreClient;
 use crate::server_url::WireProtocol;
 use crate::systems::System;
+use crate::systems::WorkloadRequirements;
 use crate::systems::cluster_file::OptionalOperation;
 
 /// The value that is written to registers. It is long, so that it can be found in a response.
@@ -38,7 +39,7 @@ pub(crate) struct MissingFeature {
 
 /// The kind of object on which the exchange tries a write and a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum TrialObject {
+pub(crate) enum TrialObject {
     Register,
     Set,
     Counter,
@@ -46,8 +47,18 @@ pub(super) enum TrialObject {
 }
 
 impl TrialObject {
+    pub(crate) fn from_workload(work: &WorkloadRequirements) -> TrialObject {
+        let has = |function| work.functions.contains(&function);
+        match work.transactions {
+            Some(kind) => TrialObject::Transactional(kind),
+            None if has(ClientFunction::ReadSet) => TrialObject::Set,
+            None if has(ClientFunction::ReadCounter) => TrialObject::Counter,
+            None => TrialObject::Register,
+        }
+    }
+
     /// Returns a write to the unused key `name`, a read of its effect, and the result of that read.
-    pub(super) fn requests(self, name: &str) -> (StoreRequest, StoreRequest, ObservedValue) {
+    pub(crate) fn requests(self, name: &str) -> (StoreRequest, StoreRequest, ObservedValue) {
         use ClientMicroOp::{Acquire, Append, Dequeue, Enqueue, Read, ReadList, Release, Write};
         use TransactionWorkloadKind::{Bank, ListAppend, Lock, Queue};
         let (key, value) = (|| name.into(), 7);
@@ -111,13 +122,7 @@ impl OpeningExchange<'_> {
         if let Some(shape) = &self.work.sql_shape {
             return set_up_sql_table(self, shape).await;
         }
-        let has = |function| self.work.functions.contains(&function);
-        let object = match self.work.transactions {
-            Some(kind) => TrialObject::Transactional(kind),
-            None if has(ClientFunction::ReadSet) => TrialObject::Set,
-            None if has(ClientFunction::ReadCounter) => TrialObject::Counter,
-            None => TrialObject::Register,
-        };
+        let object = TrialObject::from_workload(self.work);
         if let Err(error) = self.survey(object).await {
             return Err(match self.find_transaction_kind().await {
                 Some(kind) => anyhow!(

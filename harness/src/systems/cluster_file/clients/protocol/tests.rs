@@ -57,6 +57,8 @@ fn a_named_guarantee_selects_the_workloads_that_it_covers() {
     let transactions = "bank=si list-append=si long-fork=si rw-register=si write-skew=si ";
     assert_eq!(checked(url, "--promises si"), transactions);
     assert_eq!(checked(url, "--promises durable"), "set=durable ");
+    assert_eq!(checked(url, "--promises durable --workload register"), "register=durable ");
+    assert_eq!(checked("s3://db/x", "--promises durable"), "register=durable ");
     let objects = "counter=linearizable register=linearizable set=linearizable ";
     assert_eq!(checked(&format!("{url}?promises=linearizable"), ""), objects);
 }
@@ -169,4 +171,15 @@ fn a_plan_records_the_shape() {
     let plan = plan("postgres://db/x", "--workload sql --seed 9").unwrap();
     assert_eq!(plan.workload.sql_shape(), Some(&squall_workloads::SqlShape::draw(9)));
     assert_eq!(RunPlan::from_toml(&plan.to_toml()).as_ref(), Ok(&plan));
+}
+
+#[test]
+fn durable_means_the_same_for_a_client_program() {
+    let file = "run = 'x $PEERS'\nclient = 'c'\n";
+    let of_value = "settings.reads = [{ value = 'local', promises = 'durable' }]";
+    for guarantee in ["promises = 'durable'", of_value] {
+        let file = format!("{file}{guarantee}");
+        assert_eq!(checked(&file, ""), "register=durable ");
+        assert_eq!(checked(&file, "--workload set"), "set=durable ");
+    }
 }
