@@ -51,6 +51,7 @@ pub(crate) mod exit_notes;
 mod external;
 pub(crate) mod failure_key;
 pub(crate) mod fault_family;
+pub(crate) mod inconclusive;
 mod input;
 pub(crate) mod output_folder;
 pub(crate) mod ownership;

@@ -34,7 +34,7 @@ pub(crate) struct JobAccount {
     /// The notes on crashes that were no violation, by their keys.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) crash_notes: BTreeMap<String, String>,
-    /// The message of a run whose violation rested on a guess about a response.
+    /// The message of a run whose violation rested on a guess.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) guess: Option<String>,
 }

@@ -3,7 +3,7 @@
 use squall_checker::check::fault_remarks::NOT_SERVING;
 use squall_checker::check::serving::SERVING_RULE;
 use squall_checker::check::{CheckResult, RuleFinding};
-use squall_checker::check::{FindingDetail, GUESS_RULE};
+use squall_checker::check::{FindingDetail, GUESS_RULE, Remedy};
 use squall_checker::note::Note;
 use squall_checker::verdict::Verdict;
 
@@ -38,7 +38,7 @@ pub(crate) fn outcome_of(
     has_reached_end: bool,
 ) -> RunOutcome {
     let error = result.findings.iter().find(|it| it.verdict == Verdict::HarnessError);
-    let stopped = result.findings.iter().find(|it| it.rule == SERVING_RULE);
+    let stopped = result.findings.iter().find(|it| [SERVING_RULE, "recovery"].contains(&&*it.rule));
     let (ending, message) = match (error, stopped.filter(|_| violations.is_empty())) {
         (Some(error), _) => describe_harness_error(error),
         (None, Some(stopped)) => (RunEnding::StoppedServing, stopped.message.clone()),
@@ -50,9 +50,13 @@ pub(crate) fn outcome_of(
             (ending, String::from_iter(result.most_severe_finding().map(|it| &*it.message)))
         }
     };
-    let (ending, message) = match result.findings.iter().find(|it| it.rule == GUESS_RULE) {
-        Some(guess) if error.is_none() && violations.is_empty() => {
-            (RunEnding::RestsOnGuess, guess.message_with_choices())
+    let (ending, message) = match result.findings.iter().find(|it| is_suspected_violation(it)) {
+        Some(suspicion) if error.is_none() && violations.is_empty() => {
+            let message = match &suspicion.remedy {
+                Some(Remedy::Advice(advice)) => format!("{}; {advice}", suspicion.message),
+                _ => suspicion.message_with_choices(),
+            };
+            (RunEnding::RestsOnGuess, message)
         }
         _ => (ending, message),
     };
@@ -65,10 +69,43 @@ pub(crate) fn outcome_of(
     }
 }
 
+/// Returns whether `finding` may be a violation, which only a line from the user can settle.
+fn is_suspected_violation(finding: &RuleFinding) -> bool {
+    // A busy machine can cause these.
+    let may_be_slowness = ["heal", "recovery", "convergence"].contains(&&*finding.rule);
+    let has_advice = matches!(finding.remedy, Some(Remedy::Advice(_)));
+    finding.rule == GUESS_RULE
+        || (finding.verdict == Verdict::Unknown && has_advice && !may_be_slowness)
+}
+
 fn describe_harness_error(error: &RuleFinding) -> (RunEnding, String) {
     if let Some(FindingDetail::LastWords(output)) = &error.detail {
         return (RunEnding::NotStarted, format!("the program did not start: {output}"));
     }
     let detail = String::from_iter(error.evidence.first().map(|it| format!(": {it}")));
     (RunEnding::HarnessFailed, error.message.clone() + &detail)
+}
+
+#[cfg(test)]
+mod tests {
+    use squall_checker::check::{NodeTraceAvailability, check_history};
+    use squall_checker::history::History;
+
+    use super::*;
+
+    #[test]
+    fn a_job_learns_of_a_suspected_violation_and_of_a_store_that_never_recovered() {
+        let mut result = check_history(&History::default(), NodeTraceAvailability::Missing);
+        let advice = || Some(Remedy::Advice("add a line".into()));
+        for (rule, verdict, remedy, expected) in [
+            ("finally", Verdict::Unknown, advice(), RunEnding::RestsOnGuess),
+            ("finally", Verdict::Unknown, None, RunEnding::Incomplete),
+            ("heal", Verdict::Unknown, advice(), RunEnding::Incomplete),
+            ("vacuity", Verdict::Vacuous, advice(), RunEnding::Incomplete),
+            ("recovery", Verdict::Vacuous, advice(), RunEnding::StoppedServing),
+        ] {
+            result.findings = vec![RuleFinding { remedy, ..RuleFinding::new(rule, verdict, "x") }];
+            assert_eq!(outcome_of(&result, Vec::new(), true).ending, expected, "{rule}");
+        }
+    }
 }

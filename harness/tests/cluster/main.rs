@@ -79,6 +79,7 @@ mod topology;
 mod transactions;
 mod triggers;
 mod tutorial;
+mod unearned_passes;
 mod upgrades;
 mod weak_registers;
 mod whole_syncs;

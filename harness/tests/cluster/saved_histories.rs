@@ -55,6 +55,15 @@ fn a_short_history_of_jepsen_is_replayed_with_its_kill() {
 }
 
 #[test]
+#[ignore = "nightly: runs several clusters"]
+fn a_replay_that_was_never_seen_to_fail_confirms_no_fix() {
+    let Some(squall) = cluster_or_skip() else { return };
+    write_files(&squall, "");
+    expect(&squall, "replay lost.edn --fixed=99/99 -- repaired.toml", 2, "never saw this replay");
+    expect(&squall, "replay latest --fixed=99/99", 2, "never saw this replay");
+}
+
+#[test]
 #[ignore = "slow: runs ten clusters"]
 fn a_replay_that_omits_a_fault_confirms_a_fix_only_after_it_has_failed() {
     let Some(squall) = cluster_or_skip() else { return };

@@ -62,9 +62,9 @@ impl ComparisonGoal {
             Some(interruption) => {
                 Recommendation::none(format!("{interruption}, so nothing is recommended"))
             }
-            None if account.guess.is_some() => Recommendation::none(
-                "nothing is recommended while a violation rests on a guess about a response".into(),
-            ),
+            None if account.guess.is_some() => {
+                Recommendation::none("nothing is recommended while a violation is suspected".into())
+            }
             None if account.conclusive == 0 => Recommendation::none(format!(
                 "nothing was measured: no conclusive run in {}",
                 plural(account.ran, "run")

@@ -33,6 +33,7 @@ use crate::report::stats::{RunStats, TimeToFirstSuccess};
 use crate::results::exit_notes::exit_notes;
 use crate::results::failure_key::FailureKey;
 use crate::results::fault_family::had_concurrent_kills;
+use crate::results::inconclusive::InconclusiveCause;
 use crate::results::run_outcome::RunEnding;
 use crate::results::saved_verdict::{SavedFinding, SavedVerdict, read_last_error_line};
 use crate::results::unverified::{count_effective_faults, is_unverified};
@@ -60,6 +61,8 @@ pub(crate) struct RunMeasurements {
     /// The reason why the run was inconclusive, if it was.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) reason: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) inconclusive_cause: Option<InconclusiveCause>,
     /// The last output of a node that failed to start, before any fault was injected. `None` if all
     /// nodes started.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -335,7 +338,8 @@ pub(super) fn measure_latest_run(out: &Path) -> RunMeasurements {
     measured.unwrap_or_else(|| {
         let output = read_last_error_line(out);
         let reason = Some(output).filter(|it| !it.is_empty());
-        RunMeasurements { reason, ..RunMeasurements::default() }
+        let inconclusive_cause = Some(InconclusiveCause::Machine);
+        RunMeasurements { reason, inconclusive_cause, ..RunMeasurements::default() }
     })
 }
 
@@ -413,6 +417,7 @@ fn measure_run_dir(dir: &RunDirectory) -> Option<RunMeasurements> {
         guess,
         violated,
         reason,
+        inconclusive_cause: InconclusiveCause::from_run(&file, &history),
         unstarted,
         violation_stage: file.violation_stage(),
         lost_without_fault,

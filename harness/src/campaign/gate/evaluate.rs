@@ -14,10 +14,13 @@ use crate::campaign::compare::{MetricRange, RunMeasurements};
 use crate::report::formatting::{format_count, plural};
 use crate::report::outages::SLOW_ANSWER_MS;
 use crate::results::failure_key::FailureKey;
+use crate::results::inconclusive::InconclusiveCause;
 use crate::statistics::{median_interval, rate_upper_bound};
 use crate::systems::program::TestedProgram;
 
 const LIVENESS_RULES: [&str; 3] = ["readiness", "recovery", SERVING_RULE];
+
+const REPETITIONS_MIN: u32 = 2;
 
 /// The outcome of a gate check or of one of its requirements, ordered from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -70,12 +73,19 @@ pub(super) struct GateCheckMeasurements {
     pub(super) timed_out_after: Option<u32>,
     /// Whether the control has shown that an upgrade by a full stop does not apply.
     pub(super) has_no_full_stop: bool,
+    /// Number of inconclusive runs that were repeated. Their repetitions take their places.
+    pub(super) n_repeated: u32,
+}
+
+/// Returns whether `run` may hide a failure of the store, however many others are valid.
+fn leaves_doubt(run: &RunMeasurements) -> bool {
+    run.inconclusive_cause > Some(InconclusiveCause::TooLittleTested)
 }
 
 impl GateCheckMeasurements {
     /// Records the measurements of a run. For each version, the first run with a violation, the
-    /// first that did not start, the first that rests on a guess and the first inconclusive upgrade are
-    /// kept as examples.
+    /// first that did not start, the first that rests on a guess, the first that leaves another doubt and
+    /// the first inconclusive upgrade are kept as examples.
     pub(super) fn record_run(
         &mut self,
         version: TestedVersion,
@@ -90,11 +100,19 @@ impl GateCheckMeasurements {
             || (measured.upgrade.is_some() && measured.failures.iter().any(is_new))
             || is_first(|run| run.unstarted.is_some())
             || is_first(|run| run.guess.is_some())
+            || is_first(|run| run.inconclusive_cause == Some(InconclusiveCause::Store))
             || is_first(|run| run.upgrade.is_some() && run.violated.is_none())
         {
             self.examples.push(dir.to_owned());
         }
         runs.push(measured);
+    }
+
+    /// Returns whether `run` is to be repeated. A check of `n_runs` gets half as many repetitions, and
+    /// at least [`REPETITIONS_MIN`].
+    pub(super) fn should_repeat(&self, run: &RunMeasurements, n_runs: u32) -> bool {
+        let is_spoiled = run.inconclusive_cause.is_some_and(|it| it != InconclusiveCause::Store);
+        is_spoiled && self.n_repeated < REPETITIONS_MIN.max(n_runs / 2)
     }
 
     /// Returns whether further runs are pointless: the old or new version has failed to start in
@@ -314,8 +332,11 @@ fn safety_outcome(check: &GateCheck, runs: &GateCheckMeasurements) -> (GateOutco
     let n_runs = runs.new.len();
     let count = |wanted| runs.new.iter().filter(|run| run.violated == wanted).count();
     let (broken, valid, undecided) = (count(Some(true)), count(Some(false)), count(None));
-    // The first reason that a run gave for its verdict.
-    let why = runs.new.iter().find_map(|run| run.reason.as_deref());
+    // The first of the most serious reasons that the runs gave for their verdicts.
+    let explained = runs.new.iter().rev().filter(|run| run.reason.is_some());
+    let why =
+        explained.max_by_key(|run| run.inconclusive_cause).and_then(|run| run.reason.as_ref());
+    let has_doubt = runs.new.iter().any(leaves_doubt);
     let why = why.map(|why| format!(": {why}")).unwrap_or_default();
     let share = |part| share_of_runs(part, n_runs);
     if let Some(message) = start_error_if_all_runs_failed(&runs.new) {
@@ -338,7 +359,7 @@ fn safety_outcome(check: &GateCheck, runs: &GateCheckMeasurements) -> (GateOutco
         (_, 0, 0) => inconclusive(),
         (ExpectedVerdict::Invalid, 0, _) => (GateOutcome::Failed, none()),
         (ExpectedVerdict::Invalid, ..) => (GateOutcome::Passed, format!("one in run {n_runs}")),
-        (ExpectedVerdict::Valid, 0, _) if undecided > valid => inconclusive(),
+        (ExpectedVerdict::Valid, 0, _) if has_doubt || undecided > valid => inconclusive(),
         (ExpectedVerdict::Valid, 0, _) => {
             let most = rate_upper_bound(0, valid as u32) * 100.0;
             // With only a few runs, the bound is too weak to report.
@@ -485,6 +506,35 @@ mod tests {
         assert_eq!(outcome("valid", &[measured_run(None, 100.0)]), GateOutcome::Unknown);
         assert_eq!(outcome("invalid", &[good(), good()]), GateOutcome::Failed, "nothing is found");
         assert_eq!(outcome("invalid", &[good(), bad()]), GateOutcome::Passed);
+    }
+
+    fn inconclusive_run(cause: InconclusiveCause) -> RunMeasurements {
+        RunMeasurements { inconclusive_cause: Some(cause), ..measured_run(None, 100.0) }
+    }
+
+    #[test]
+    fn valid_runs_do_not_make_up_for_one_in_which_the_store_may_have_failed() {
+        let good = || measured_run(Some(false), 100.0);
+        for (cause, expected) in [
+            (InconclusiveCause::Store, GateOutcome::Unknown),
+            (InconclusiveCause::Machine, GateOutcome::Unknown),
+            (InconclusiveCause::TooLittleTested, GateOutcome::Passed),
+        ] {
+            assert_eq!(outcome("valid", &[inconclusive_run(cause), good(), good()]), expected);
+            let with_violation = [inconclusive_run(cause), measured_run(Some(true), 100.0)];
+            assert_eq!(outcome("valid", &with_violation), GateOutcome::Failed);
+            assert_eq!(outcome("invalid", &with_violation), GateOutcome::Passed);
+        }
+    }
+
+    #[test]
+    fn only_runs_that_the_store_did_not_spoil_are_repeated_and_only_a_few() {
+        let after = |n_repeated| GateCheckMeasurements { n_repeated, ..Default::default() };
+        let stalled = inconclusive_run(InconclusiveCause::Machine);
+        assert!(after(1).should_repeat(&stalled, 1) && !after(2).should_repeat(&stalled, 1));
+        assert!(after(9).should_repeat(&stalled, 20) && !after(10).should_repeat(&stalled, 20));
+        assert!(!after(0).should_repeat(&inconclusive_run(InconclusiveCause::Store), 3));
+        assert!(!after(0).should_repeat(&measured_run(Some(false), 1.0), 3));
     }
 
     #[test]

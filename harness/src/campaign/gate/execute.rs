@@ -40,6 +40,34 @@ struct GateExecutor<'a, 'folder> {
     runs_max: u32,
 }
 
+/// Identifies one run of a gate. All numbers begin at 0.
+#[derive(Clone, Copy)]
+struct GateRunId {
+    check_index: usize,
+    number: u32,
+    version: TestedVersion,
+    repetition: u32,
+}
+
+impl GateRunId {
+    /// Returns a name such as `1/3-new`, or `1/3.1-new` for its first repetition.
+    fn dir_name(self) -> String {
+        let mut name = format!("{}/{}", check_dir_name(self.check_index), self.number + 1);
+        if self.repetition > 0 {
+            name += &format!(".{}", self.repetition);
+        }
+        format!("{name}-{:?}", self.version).to_lowercase()
+    }
+}
+
+struct FinishedGateRun {
+    /// The name of its directory.
+    name: String,
+    measured: RunMeasurements,
+    /// Whether it has just tested a running cluster.
+    is_live: bool,
+}
+
 fn check_dir_name(index: usize) -> String {
     (index + 1).to_string()
 }
@@ -122,11 +150,9 @@ impl GateExecutor<'_, '_> {
             if number == check.n_runs() && runs.new.iter().any(|run| run.unstarted.is_none()) {
                 break;
             }
-            let name = |version| {
-                format!("{}/{}-{version:?}", check_dir_name(index), number + 1).to_lowercase()
-            };
-            let is_late = self.deadline.is_some_and(|deadline| Instant::now() >= deadline);
-            if is_late && self.recorded(&name(versions[0])).is_none() {
+            let first =
+                GateRunId { check_index: index, number, version: versions[0], repetition: 0 };
+            if !self.has_time_for(first) {
                 runs.timed_out_after = Some(number);
                 break;
             }
@@ -136,15 +162,9 @@ impl GateExecutor<'_, '_> {
                 versions.sort_by_key(|version| *version == TestedVersion::New);
             }
             for &version in versions.iter().filter(|_| !(is_full_stop && has_no_full_stop)) {
-                let (name, mut measured) = (name(version), self.recorded(&name(version)));
-                let is_live = measured.is_none() && !check.live_args.is_empty();
-                if measured.is_none() {
-                    self.results[index].update(check, runs);
-                    (self.publish)(&self.results)?;
-                    let live_args = live_run_args(&check.live_args, runs.has_violation());
-                    measured = self.execute_run((check, live_args), number, version, &name)?;
-                }
-                let Some(measured) = measured else { return Ok(()) };
+                let id = GateRunId { version, ..first };
+                let Some(finished) = self.finish_run(check, id, runs)? else { return Ok(()) };
+                let FinishedGateRun { name, measured, is_live } = finished;
                 let dir = self.runner.dir(&name);
                 let latest = dir.join(LATEST);
                 // A check with no other variant keeps this control, and so is inconclusive.
@@ -184,20 +204,57 @@ impl GateExecutor<'_, '_> {
         Ok(())
     }
 
+    /// Returns whether the time budget allows the run `id`. A recorded run takes no time.
+    fn has_time_for(&self, id: GateRunId) -> bool {
+        let is_late = self.deadline.is_some_and(|deadline| Instant::now() >= deadline);
+        !is_late || self.recorded(&id.dir_name()).is_some()
+    }
+
+    /// Executes the run `id` unless it is recorded, and repeats it while it is spoiled. Returns `None`
+    /// if the user interrupted it before it had a violation.
+    fn finish_run(
+        &mut self,
+        check: &GateCheck,
+        mut id: GateRunId,
+        runs: &mut GateCheckMeasurements,
+    ) -> Result<Option<FinishedGateRun>> {
+        loop {
+            let name = id.dir_name();
+            let mut measured = self.recorded(&name);
+            let is_live = measured.is_none() && !check.live_args.is_empty();
+            if measured.is_none() {
+                self.results[id.check_index].update(check, runs);
+                (self.publish)(&self.results)?;
+                let live_args = live_run_args(&check.live_args, runs.has_violation());
+                measured = self.execute_run(check, id, live_args)?;
+            }
+            let Some(measured) = measured else { return Ok(None) };
+            id.repetition += 1;
+            // A running cluster gets no more runs than its user has asked for.
+            let may_repeat = check.live_args.is_empty() && self.has_time_for(id);
+            if !may_repeat || !runs.should_repeat(&measured, check.n_runs()) {
+                return Ok(Some(FinishedGateRun { name, measured, is_live }));
+            }
+            runs.n_repeated += 1;
+            self.runner.remove(&name);
+        }
+    }
+
     /// Returns the run with this name if it finished before the gate resumed.
     fn recorded(&self, name: &str) -> Option<RunMeasurements> {
         self.runner.recorded().iter().find(|(known, _)| known == name).map(|(_, run)| run.clone())
     }
 
-    /// Executes and measures the run with this 0-based `number`. Returns `None` if the user
-    /// interrupted it before it had a violation.
+    /// Executes and measures one run. Returns `None` if the user interrupted it before it had a
+    /// violation.
     fn execute_run(
         &mut self,
-        (check, live_args): (&GateCheck, Vec<String>),
-        number: u32,
-        version: TestedVersion,
-        name: &str,
+        check: &GateCheck,
+        id: GateRunId,
+        live_args: Vec<String>,
     ) -> Result<Option<RunMeasurements>> {
+        let GateRunId { number, version, .. } = id;
+        let name = &id.dir_name();
         let seed = check.seed_of_run(self.seed, number);
         let mut run = check.for_run(number).run_options(seed, version);
         // Continuing after the violation wastes time, unless the check has limits to measure.
@@ -226,11 +283,9 @@ impl GateExecutor<'_, '_> {
         if !self.runner.start(name, spec)? {
             return Ok(None);
         }
-        progress::print_line(
-            &label,
-            Duration::ZERO,
-            &format!("started: {of_version}{variant}seed {seed}"),
-        );
+        let started = if id.repetition > 0 { "started again" } else { "started" };
+        let state = format!("{started}: {of_version}{variant}seed {seed}");
+        progress::print_line(&label, Duration::ZERO, &state);
         let (began, dir) = (Instant::now(), self.runner.dir(name));
         let finished = progress::while_reporting(&label, &dir, || self.runner.wait(|_, _| ()))?;
         let measured = finished.map(|(_, measured)| measured);

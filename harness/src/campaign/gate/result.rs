@@ -13,6 +13,7 @@ use crate::campaign::JobAccount;
 use crate::campaign::compare::RunMeasurements;
 use crate::codec;
 use crate::report::RunListEntry;
+use crate::report::formatting::plural;
 use crate::results::RunDirectory;
 use crate::systems::program::TestedProgram;
 
@@ -150,6 +151,10 @@ impl GateCheckResult {
             runs.is_interrupted.then(|| INTERRUPTED.into()).into_iter().chain(reasons).collect();
         self.caveats =
             RunMeasurements::describe_unverified_faults(runs.new.iter()).into_iter().collect();
+        if runs.n_repeated > 0 {
+            let repeated = plural(runs.n_repeated.into(), "inconclusive run");
+            self.caveats.push(format!("repeated {repeated} that the store had not caused"));
+        }
         let mut stages = upgrades.iter().flat_map(|it| &it.stages);
         let lacks_rollback = !upgrades.is_empty() && stages.all(|it| it.name != "rolled-back");
         let untested = upgrades.iter().flat_map(|it| &it.untested).map(String::as_str);

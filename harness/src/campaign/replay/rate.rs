@@ -80,15 +80,20 @@ impl RateFile {
         rate.filter(|it| it.hits > 0)
     }
 
-    pub(crate) fn is_known_to_fail(&self) -> bool {
-        self.is_of_original || self.path.exists()
+    /// Returns whether Squall has seen this very plan fail: in a replay or, if it is the plan of the
+    /// original run and that `has_recorded_violation`, in that run.
+    pub(crate) fn is_known_to_fail(&self, has_recorded_violation: bool) -> bool {
+        (self.is_of_original && has_recorded_violation) || self.has_recorded_failure()
+    }
+
+    fn has_recorded_failure(&self) -> bool {
+        let rate = versioned_json::read::<MeasuredRate>(&self.path, RATE_FORMAT_FIELD);
+        rate.ok().flatten().is_some_and(|rate| rate.hits > 0 || rate.runs == 0)
     }
 
     /// Records that the failure has recurred, which measures no rate.
     pub(crate) fn record_failure(&self) {
-        if !self.is_known_to_fail() {
-            self.write(&MeasuredRate { hits: 0, runs: 0, level: None });
-        }
+        self.write(&MeasuredRate { hits: 0, runs: 0, level: None });
     }
 
     pub(crate) fn record_rate(&self, rate: &MeasuredRate) {
@@ -104,5 +109,24 @@ impl RateFile {
         {
             stdout::print_note(&format!("cannot save the failure rate: {error}"));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_plan_is_known_to_fail_only_after_a_recorded_violation() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("rate.json");
+        let original = RateFile { path: path.clone(), is_of_original: true };
+        let translated = RateFile { path, is_of_original: false };
+        assert!(original.is_known_to_fail(true));
+        assert!(!original.is_known_to_fail(false) && !translated.is_known_to_fail(true));
+        original.record_rate(&MeasuredRate { hits: 0, runs: 5, level: None });
+        assert!(!original.is_known_to_fail(false));
+        translated.record_failure();
+        assert!(original.is_known_to_fail(false) && translated.is_known_to_fail(true));
     }
 }

@@ -68,7 +68,7 @@ pub(in crate::cli) struct BisectArgs {
 }
 
 /// Bisects and prints the first bad revision. Returns 0 if it was found, or 2 if the violation
-/// reproduces too rarely, or also on the good revision.
+/// reproduces too rarely or also on the good revision, or if several candidates are left.
 pub(in crate::cli) fn run_bisect(args: &BisectArgs) -> Result<u8> {
     let input = history_file::resolve_input(&args.input, &args.out)?;
     let target = TargetFailure::from_run_or_usage_error(&input, (&args.history, &args.target))?;
@@ -99,21 +99,32 @@ pub(in crate::cli) fn run_bisect(args: &BisectArgs) -> Result<u8> {
         program: args.program.clone(),
         out_dir: args.to.clone().unwrap_or_else(|| args.out.join(format!("bisect-{run}"))),
     };
-    let (text, code) = match bisect::run_bisection(&options)? {
-        BisectOutcome::Interrupted => return Ok(exit::INTERRUPTED),
+    let (text, code) = describe_outcome(bisect::run_bisection(&options)?);
+    stdout::print(&text);
+    Ok(code)
+}
+
+/// Returns the text to print and the exit code.
+fn describe_outcome(outcome: BisectOutcome) -> (String, u8) {
+    match outcome {
+        BisectOutcome::Interrupted => (String::new(), exit::INTERRUPTED),
         BisectOutcome::NotReproduced(why) => {
             (format!("UNKNOWN  {}\n", escape_text(&why)), exit::UNKNOWN)
         }
-        BisectOutcome::Found { candidates: first, certainty, runs, skipped } => {
-            let mut text = match &first[..] {
-                [one] => format!("The violation was introduced by {}\n", escape_text(&one.label())),
+        BisectOutcome::Found { candidates, certainty, runs, skipped } => {
+            let (mut text, code) = match &candidates[..] {
+                [one] => {
+                    let name = escape_text(&one.label());
+                    (format!("The violation was introduced by {name}\n"), exit::VALID)
+                }
                 several => {
-                    let names =
-                        several.iter().map(|one| format!("  {}\n", escape_text(&one.label())));
-                    format!(
-                        "The violation was introduced by one of these commits:\n{}",
-                        names.collect::<String>()
-                    )
+                    let mut text =
+                        "UNKNOWN  the violation was introduced by one of these commits:\n"
+                            .to_owned();
+                    for candidate in several {
+                        text.push_str(&format!("  {}\n", escape_text(&candidate.label())));
+                    }
+                    (text, exit::UNKNOWN)
                 }
             };
             let percent = (certainty * 1_000.0).floor() / 10.0;
@@ -122,9 +133,25 @@ pub(in crate::cli) fn run_bisect(args: &BisectArgs) -> Result<u8> {
                 let line = format!("skipped {}: {why}", revision.label());
                 text.push_str(&format!("  {}\n", escape_text(&line)));
             }
-            (text, exit::VALID)
+            (text, code)
         }
-    };
-    stdout::print(&text);
-    Ok(code)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::campaign::bisect::GitRevision;
+
+    #[test]
+    fn a_skipped_revision_makes_the_result_unknown_only_if_it_is_a_candidate() {
+        let revision = |hash: &str| GitRevision { hash: hash.into(), subject: "a change".into() };
+        let code_for = |candidates| {
+            let skipped = vec![(revision("b"), "it does not build".to_owned())];
+            describe_outcome(BisectOutcome::Found { candidates, certainty: 0.99, runs: 9, skipped })
+                .1
+        };
+        assert_eq!(code_for(vec![revision("b"), revision("c")]), exit::UNKNOWN);
+        assert_eq!(code_for(vec![revision("d")]), exit::VALID);
+    }
 }

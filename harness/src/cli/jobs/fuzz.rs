@@ -36,11 +36,13 @@ use crate::report::result_summary::{SummaryLength, SummaryLine};
 use crate::report::stdout;
 use crate::seed::random_seed;
 use crate::systems::SYSTEMS;
+use crate::systems::identity::DEFAULT_FILE;
 
 /// Arguments of `squall fuzz`.
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct FuzzArgs {
-    /// Cluster files, or names from `squall list systems` [default: quorum raft]
+    /// Cluster files, or names from `squall list systems` [default: ./squall.toml if it exists,
+    /// else quorum raft]
     #[arg(value_name = "SYSTEM")]
     systems: Vec<String>,
 
@@ -157,18 +159,6 @@ pub(in crate::cli) struct MergeArgs {
 /// once this machine has finished its share and had a conclusive run, even if it found violations.
 pub(in crate::cli) fn run_fuzz(args: &FuzzArgs) -> Result<u8> {
     args.json.apply()?;
-    if !args.systems.is_empty() || !Path::new("squall.toml").is_file() {
-        return run_fuzz_campaign(args);
-    }
-    let command = SquallCommand::new("fuzz").path("squall.toml");
-    let note = |verb: &str| {
-        format!("squall.toml {verb} not tested, only the built-in stores; to test it: `{command}`")
-    };
-    stdout::print_note(&note("is"));
-    run_fuzz_campaign(args).inspect(|_| stdout::print(&(note("was") + "\n")))
-}
-
-fn run_fuzz_campaign(args: &FuzzArgs) -> Result<u8> {
     if args.systems.iter().any(|system| crate::server_url::is_url(system)) {
         return Err(usage(
             "a campaign needs a cluster file, not a URL",
@@ -391,6 +381,9 @@ fn args_shared_by_all_runs(systems: &[String], args: &FuzzArgs) -> Result<Vec<St
 }
 
 fn resolve_systems(named: &[String], has_program: bool) -> Result<Vec<String>> {
+    if named.is_empty() && Path::new(DEFAULT_FILE).is_file() {
+        return Ok(vec![DEFAULT_FILE.to_owned()]);
+    }
     if named.is_empty() {
         return Ok(["quorum", "raft"].map(str::to_owned).to_vec());
     }

@@ -408,7 +408,7 @@ fn load_original_run(args: &ReplayArgs, input: &CheckInput) -> Result<(RunToRepl
     if !runs_nothing && !args.exact {
         let lacking = network::adapt_replay_to_host(&mut original, args.program.program.is_some())?;
         if args.fixed.is_some()
-            && !RateFile::locate(&original, input, &args.out).is_known_to_fail()
+            && !RateFile::locate(&original, input, &args.out).is_known_to_fail(true)
             && let Some((kind, why)) = lacking.first_key_value()
         {
             return Err(usage(

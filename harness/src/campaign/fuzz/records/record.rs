@@ -90,7 +90,7 @@ pub(crate) struct RunRecord {
     /// Whether the run was inconclusive and a node stopped serving in it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) stopped_serving: bool,
-    /// Whether a violation rested on a guess about a response.
+    /// Whether a violation rested on a guess.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) rests_on_guess: bool,
     /// Whether the harness stalled for so long that liveness could not be checked.

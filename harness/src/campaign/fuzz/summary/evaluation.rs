@@ -200,7 +200,7 @@ impl CampaignResult {
                 || format!("`{}`", run.rerun_command()),
                 |it| format!("the report in {it}"),
             );
-            format!("a violation rests on a guess about a response; {place} gives the lines to add")
+            format!("a violation is suspected; {place} gives the line that settles it")
         });
         let reason = guess
             .or(reason)

@@ -24,6 +24,7 @@ use crate::report::RunListEntry;
 use crate::report::formatting::{escape_text, plural, wrap_line};
 use crate::report::json_output;
 use crate::report::stdout;
+use crate::results::inconclusive::InconclusiveCause;
 use crate::results::run_outcome::RunEnding;
 use crate::results::{CheckInput, RunDirectory};
 use crate::supervise::SignalReceiver;
@@ -43,11 +44,16 @@ pub(super) struct ReplaySession<'a> {
     pub(super) signals: Option<SignalReceiver>,
 }
 
-/// Ends a series of runs, as further ones cannot settle a guess about a response.
-fn report_guess(message: &str, run_dir: Option<&Path>) -> u8 {
+/// Ends a series of runs with a doubt that further ones cannot settle.
+fn report_unknown(message: &str, run_dir: Option<&Path>) -> u8 {
     stdout::print(&wrap_line(&format!("UNKNOWN  {}", escape_text(message))));
     stdout::print(&report_line(run_dir));
     exit::UNKNOWN
+}
+
+fn is_inconclusive_by_store(run_dir: Option<&Path>) -> bool {
+    let cause = run_dir.and_then(|dir| InconclusiveCause::read(&RunDirectory::from_path(dir)));
+    cause == Some(InconclusiveCause::Store)
 }
 
 fn report_inconclusive_run(number: u32, message: &str) {
@@ -91,6 +97,7 @@ impl ReplaySession<'_> {
         let target_rule = self.target.as_ref().map(|it| it.key.rule.clone());
         let signals = self.take_or_install_signal_receiver()?;
         let mut tally = ReplayTally::default();
+        let mut open_doubt = None;
         for number in 1..=max_runs {
             let (is_interrupted, RunInSeries { outcome: run, directory, .. }) =
                 self.run_quietly(&signals)?;
@@ -102,9 +109,13 @@ impl ReplaySession<'_> {
             }
             if run.ending == RunEnding::RestsOnGuess {
                 if tally.hits + tally.n_other_violations == 0 {
-                    return Ok(report_guess(&run.message, directory.as_deref()));
+                    return Ok(report_unknown(&run.message, directory.as_deref()));
                 }
                 report_inconclusive_run(number, &run.message);
+            }
+            let is_doubtful = !is_interrupted && outcome == AttemptOutcome::Inconclusive;
+            if is_doubtful && is_inconclusive_by_store(directory.as_deref()) {
+                open_doubt = Some((format!("in run {number}, {}", run.message), directory.clone()));
             }
             // A part of a run can prove a violation, but not its absence.
             if !is_interrupted || run.verdict == Some(Verdict::Invalid) {
@@ -148,11 +159,13 @@ impl ReplaySession<'_> {
                 stdout::print_note(&format!("next: after a fix, replay {dir} with `--fixed`"));
             }
         }
-        Ok(match (tally.hits + tally.n_other_violations, tally.n_conclusive > 0) {
-            (0, true) => exit::VALID,
-            (0, false) => exit::UNKNOWN,
-            _ => exit::INVALID,
-        })
+        if tally.hits + tally.n_other_violations > 0 {
+            return Ok(exit::INVALID);
+        }
+        if let Some((message, directory)) = open_doubt {
+            return Ok(report_unknown(&message, directory.as_deref()));
+        }
+        Ok(if tally.n_conclusive > 0 { exit::VALID } else { exit::UNKNOWN })
     }
 
     fn describe_test(&self, run_dir: &Path) -> Option<String> {
@@ -204,9 +217,14 @@ impl ReplaySession<'_> {
                     return Ok(exit::INVALID);
                 }
                 _ if run.ending == RunEnding::RestsOnGuess => {
-                    return Ok(report_guess(&run.message, directory.as_deref()));
+                    return Ok(report_unknown(&run.message, directory.as_deref()));
                 }
                 Some(Verdict::Valid) => valid += 1,
+                _ if is_inconclusive_by_store(directory.as_deref()) => {
+                    let number = valid + inconclusive + 1;
+                    let why = format!("cannot confirm the fix: in run {number}, {}", run.message);
+                    return Ok(report_unknown(&why, directory.as_deref()));
+                }
                 _ => {
                     inconclusive += 1;
                     report_inconclusive_run(valid + inconclusive, &run.message);
@@ -225,28 +243,23 @@ impl ReplaySession<'_> {
         let (valid, runs) =
             (plural((n_earlier_runs + valid).into(), "valid run"), plural(runs.into(), "run"));
         let is_other_level = rate_before_fix.level.is_some_and(|it| it != self.level);
-        if !self.rate_file.is_known_to_fail() || is_other_level {
+        if !self.is_known_to_fail() || is_other_level {
             let doubt = if is_other_level {
                 "the rate was measured at another `--level`"
             } else {
                 "Squall never saw this replay fail"
             };
             stdout::print(&wrap_line(&format!(
-                "no violation in {valid}, but {doubt}. That shows a fix only if this replay failed \
-                 in {hits} of {runs} before; measure it on the unfixed version with `{}`",
+                "UNKNOWN  no violation in {valid}, but {doubt}. That shows a fix only if this replay \
+                 failed in {hits} of {runs} before; measure it on the unfixed version with `{}`",
                 measuring_command()
             )));
-            return Ok(self.omissions.qualify(exit::VALID));
+            return Ok(exit::UNKNOWN);
         }
         stdout::print(&format!(
             "no violation in {valid}: the old failure rate ({hits} of {runs}) is ruled out with \
              95 % confidence\n"
         ));
-        if self.target.is_none() {
-            stdout::print(&wrap_line(
-                "the original has no recorded violation, so that shows a fix only if the rate is that of this very replay",
-            ));
-        }
         Ok(exit::VALID)
     }
 
@@ -283,10 +296,15 @@ impl ReplaySession<'_> {
 
     fn finish_run(&mut self, was_interrupted: bool) -> RunInSeries {
         let run = self.series.add_latest_run(was_interrupted).clone();
-        if AttemptOutcome::new(&run.outcome, self.target.as_ref()) == AttemptOutcome::Hit {
+        let outcome = AttemptOutcome::new(&run.outcome, self.target.as_ref());
+        if outcome == AttemptOutcome::Hit && !self.is_known_to_fail() {
             self.rate_file.record_failure();
         }
         run
+    }
+
+    fn is_known_to_fail(&self) -> bool {
+        self.rate_file.is_known_to_fail(self.target.is_some())
     }
 
     fn spawn_child_run(&self, output: Option<File>) -> Result<ChildRun> {
