@@ -103,6 +103,9 @@ pub struct RuleFinding {
     /// The step that would give a verdict. The evidence has it in words.
     #[serde(skip)]
     pub remedy: Option<Remedy>,
+    /// Whether this is a violation that lacks proof, rather than a question left undecided.
+    #[serde(skip)]
+    pub is_suspected: bool,
     /// The facts behind the message that reports need.
     #[serde(skip)]
     pub detail: Option<FindingDetail>,
@@ -121,6 +124,7 @@ impl RuleFinding {
             kinds: Vec::new(),
             workload: None,
             remedy: None,
+            is_suspected: false,
             detail: None,
         }
     }
@@ -138,7 +142,7 @@ impl RuleFinding {
     /// Turns a violation into a suspicion, which lacks proof because of `obstacle`.
     pub(crate) fn unproved(self, obstacle: impl fmt::Display) -> RuleFinding {
         let message = format!("{}, but {obstacle}", self.message);
-        RuleFinding { verdict: Verdict::Unknown, class: None, message, ..self }
+        RuleFinding { verdict: Verdict::Unknown, class: None, message, is_suspected: true, ..self }
     }
 
     /// Returns whether the verdict is unknown or vacuous.

@@ -147,7 +147,7 @@ fn check_hidden_failure(exit: &DriverExit, timeline: &Timeline) -> Option<(u64, 
                 .with_evidence([describe_time(*at_ns)])
                 .with_evidence(exit.output.iter().cloned())
                 .with_advice(remedy);
-            Some((*at_ns, finding))
+            Some((*at_ns, RuleFinding { is_suspected: true, ..finding }))
         }
     }
 }

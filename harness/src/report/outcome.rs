@@ -71,11 +71,7 @@ pub(crate) fn outcome_of(
 
 /// Returns whether `finding` may be a violation, which only a line from the user can settle.
 fn is_suspected_violation(finding: &RuleFinding) -> bool {
-    // A busy machine can cause these.
-    let may_be_slowness = ["heal", "recovery", "convergence"].contains(&&*finding.rule);
-    let has_advice = matches!(finding.remedy, Some(Remedy::Advice(_)));
-    finding.rule == GUESS_RULE
-        || (finding.verdict == Verdict::Unknown && has_advice && !may_be_slowness)
+    finding.rule == GUESS_RULE || (finding.is_suspected && finding.remedy.is_some())
 }
 
 fn describe_harness_error(error: &RuleFinding) -> (RunEnding, String) {
@@ -97,15 +93,20 @@ mod tests {
     fn a_job_learns_of_a_suspected_violation_and_of_a_store_that_never_recovered() {
         let mut result = check_history(&History::default(), NodeTraceAvailability::Missing);
         let advice = || Some(Remedy::Advice("add a line".into()));
-        for (rule, verdict, remedy, expected) in [
-            ("finally", Verdict::Unknown, advice(), RunEnding::RestsOnGuess),
-            ("finally", Verdict::Unknown, None, RunEnding::Incomplete),
-            ("heal", Verdict::Unknown, advice(), RunEnding::Incomplete),
-            ("vacuity", Verdict::Vacuous, advice(), RunEnding::Incomplete),
-            ("recovery", Verdict::Vacuous, advice(), RunEnding::StoppedServing),
+        let suspected = |remedy| RuleFinding {
+            is_suspected: true,
+            remedy,
+            ..RuleFinding::new("finally", Verdict::Unknown, "x")
+        };
+        let undecided = RuleFinding { is_suspected: false, ..suspected(advice()) };
+        for (finding, expected) in [
+            (suspected(advice()), RunEnding::RestsOnGuess),
+            (suspected(None), RunEnding::Incomplete),
+            (undecided, RunEnding::Incomplete),
+            (RuleFinding::new("recovery", Verdict::Vacuous, "x"), RunEnding::StoppedServing),
         ] {
-            result.findings = vec![RuleFinding { remedy, ..RuleFinding::new(rule, verdict, "x") }];
-            assert_eq!(outcome_of(&result, Vec::new(), true).ending, expected, "{rule}");
+            result.findings = vec![finding];
+            assert_eq!(outcome_of(&result, Vec::new(), true).ending, expected);
         }
     }
 }

@@ -196,7 +196,8 @@ impl ClusterFile {
         }
         let mut file = self.clone();
         for (field, line) in file.templates_mut() {
-            let is_of_client = field.ends_with("client") || field.starts_with("command.");
+            let is_of_client = ["client", "feed_client", "command", "driver"]
+                .contains(&field.split('.').next().unwrap_or_default());
             // A client's list of all nodes tells the servers nothing.
             let names_peers = if is_of_client { names_later_node } else { names_peers_plainly };
             if names_peers(line) || read_scripts(line, dir).iter().any(|text| names_peers(text)) {
