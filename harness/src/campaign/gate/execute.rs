@@ -264,6 +264,9 @@ impl GateExecutor<'_, '_> {
         // Another build of Squall may not have the flag.
         if check.squall.is_none() {
             args.push("--require-operations".into());
+            if self.purpose == GatePurpose::Release {
+                args.extend(check.flag_requiring_faults_of_plan());
+            }
         }
         let spec = ChildRunSpec {
             args: args.into_iter().chain(live_args).map(Into::into).collect(),

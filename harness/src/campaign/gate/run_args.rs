@@ -150,6 +150,15 @@ impl GateCheck {
         Some(kept.into_iter().find(|kept| kept.exists()).unwrap_or_else(|| plan.clone()))
     }
 
+    /// Returns the flag with which a run of `plan` is refused if the machine lacks a requested fault.
+    pub(super) fn flag_requiring_faults_of_plan(&self) -> Option<String> {
+        let plan = read_plan(&self.plan_file()?).ok()?;
+        if plan.requested.is_empty() {
+            return None;
+        }
+        Some(format!("--asked={}", plan.requested.join(",")))
+    }
+
     /// Returns the options of a run of the new version, changed so that planning the run fetches
     /// nothing: if it names a release or an image, its programs are left out.
     pub(crate) fn run_options_without_downloads(&self, seed: u64) -> RunOptions {
