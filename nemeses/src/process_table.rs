@@ -85,7 +85,8 @@ pub(crate) fn has_stop_pending(pid: u32) -> bool {
     read_status(pid).is_some_and(|it| has_signal(it.shdpnd | it.sigpnd, libc::SIGSTOP))
 }
 
-/// Returns whether a process catches `signal`, waits for it, or blocks it in order to read it later.
+/// Returns whether a process catches `signal`, waits for it, or blocks it in order to read it
+/// later.
 pub(crate) fn handles_signal(pid: u32, signal: i32) -> bool {
     // A shell also catches SIGINT while it waits for a child, which a terminal would interrupt too.
     let is_shell = matches!(program_name(pid).as_deref(), Some("sh" | "dash" | "bash" | "busybox"));

@@ -158,7 +158,8 @@ pub struct DriverExit {
     pub hidden_failure: Option<HiddenFailure>,
 }
 
-/// A failure of a command that did not reach its exit code, and came before any SIGTERM from Squall.
+/// A failure of a command that did not reach its exit code, and came before any SIGTERM from
+/// Squall.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum HiddenFailure {

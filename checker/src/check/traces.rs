@@ -30,8 +30,8 @@ const UNANSWERED_MIN: usize = 50;
 /// 150 ms.
 const RECOVERY_GRACE_NS: u64 = 5_000_000_000;
 
-/// Checks the node traces. If some are missing or damaged, the violations that the run recorded from
-/// them count too.
+/// Checks the node traces. If some are missing or damaged, the violations that the run recorded
+/// from them count too.
 pub(super) fn check_traces(
     history: &History,
     timeline: &Timeline,

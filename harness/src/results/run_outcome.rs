@@ -20,8 +20,8 @@ pub(crate) enum RunEnding {
     Incomplete,
     /// The run is inconclusive, and a node stopped serving in it.
     StoppedServing,
-    /// A violation rests on a guess, such as what a response or an exit code means. No other run can
-    /// make up for that.
+    /// A violation rests on a guess, such as what a response or an exit code means. No other run
+    /// can make up for that.
     RestsOnGuess,
     /// A node never became ready.
     NotStarted,

@@ -11,7 +11,8 @@ use crate::plan::scope::recorded_scopes;
 use crate::plan::{FaultInjection, RunPlan};
 
 impl RunPlan {
-    /// Returns whether an empty `requested` means that no fault must take effect, as it did up to 0.2.3.
+    /// Returns whether an empty `requested` means that no fault must take effect, as it did up to
+    /// 0.2.3.
     pub(crate) fn may_request_no_kinds(&self) -> bool {
         ["0.1.", "0.2."].iter().any(|release| self.version.starts_with(release))
     }

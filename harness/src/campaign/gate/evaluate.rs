@@ -84,8 +84,8 @@ fn leaves_doubt(run: &RunMeasurements) -> bool {
 
 impl GateCheckMeasurements {
     /// Records the measurements of a run. For each version, the first run with a violation, the
-    /// first that did not start, the first that rests on a guess, the first that leaves another doubt and
-    /// the first inconclusive upgrade are kept as examples.
+    /// first that did not start, the first that rests on a guess, the first that leaves another
+    /// doubt and the first inconclusive upgrade are kept as examples.
     pub(super) fn record_run(
         &mut self,
         version: TestedVersion,
@@ -108,8 +108,8 @@ impl GateCheckMeasurements {
         runs.push(measured);
     }
 
-    /// Returns whether `run` is to be repeated. A check of `n_runs` gets half as many repetitions, and
-    /// at least [`REPETITIONS_MIN`].
+    /// Returns whether `run` is to be repeated. A check of `n_runs` gets half as many repetitions,
+    /// and at least [`REPETITIONS_MIN`].
     pub(super) fn should_repeat(&self, run: &RunMeasurements, n_runs: u32) -> bool {
         let is_spoiled = run.inconclusive_cause.is_some_and(|it| it != InconclusiveCause::Store);
         is_spoiled && self.n_repeated < REPETITIONS_MIN.max(n_runs / 2)

@@ -210,8 +210,8 @@ impl GateExecutor<'_, '_> {
         !is_late || self.recorded(&id.dir_name()).is_some()
     }
 
-    /// Executes the run `id` unless it is recorded, and repeats it while it is spoiled. Returns `None`
-    /// if the user interrupted it before it had a violation.
+    /// Executes the run `id` unless it is recorded, and repeats it while it is spoiled. Returns
+    /// `None` if the user interrupted it before it had a violation.
     fn finish_run(
         &mut self,
         check: &GateCheck,

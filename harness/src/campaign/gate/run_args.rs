@@ -150,7 +150,8 @@ impl GateCheck {
         Some(kept.into_iter().find(|kept| kept.exists()).unwrap_or_else(|| plan.clone()))
     }
 
-    /// Returns the flag with which a run of `plan` is refused if the machine lacks a requested fault.
+    /// Returns the flag with which a run of `plan` is refused if the machine lacks a requested
+    /// fault.
     pub(super) fn flag_requiring_faults_of_plan(&self) -> Option<String> {
         let plan = read_plan(&self.plan_file()?).ok()?;
         if plan.requested.is_empty() {

@@ -80,8 +80,8 @@ impl RateFile {
         rate.filter(|it| it.hits > 0)
     }
 
-    /// Returns whether Squall has seen this very plan fail: in a replay or, if it is the plan of the
-    /// original run and that `has_recorded_violation`, in that run.
+    /// Returns whether Squall has seen this very plan fail: in a replay or, if it is the plan of
+    /// the original run and that `has_recorded_violation`, in that run.
     pub(crate) fn is_known_to_fail(&self, has_recorded_violation: bool) -> bool {
         (self.is_of_original && has_recorded_violation) || self.has_recorded_failure()
     }

@@ -129,8 +129,8 @@ impl RunArgs {
         Ok(planner)
     }
 
-    /// Decides whether `plan` may skip an entry of `operations` that the server lacks, or a fault of
-    /// `--overlap`.
+    /// Decides whether `plan` may skip an entry of `operations` that the server lacks, or a fault
+    /// of `--overlap`.
     fn choose_required_operations(&self, planner: &Planner, plan: &mut RunPlan) {
         if self.require_operations {
             planner.request_overlapping_kinds(plan);

@@ -1,9 +1,9 @@
 //! Observes the exit codes of all stages of a command's pipelines.
 //!
-//! A shell returns only the code of the last stage, and dash has no `pipefail`. So each stage runs in
-//! a subshell whose `EXIT` trap reports the code on standard error. The command's own exit code stays
-//! the same. A subshell holds its pipes until it has reported, so a stage reports before the end of
-//! its input or output can end a neighbour.
+//! A shell returns only the code of the last stage, and dash has no `pipefail`. So each stage runs
+//! in a subshell whose `EXIT` trap reports the code on standard error. The command's own exit code
+//! stays the same. A subshell holds its pipes until it has reported, so a stage reports before the
+//! end of its input or output can end a neighbour.
 
 use std::collections::VecDeque;
 
@@ -94,7 +94,8 @@ impl PipelineWatch {
         self.has_broken_pipe |= ["roken pipe", "EPIPE"].iter().any(|it| line.contains(it));
     }
 
-    /// Reads a report. If it completes a pipeline that hides a failure, returns the stage that failed.
+    /// Reads a report. If it completes a pipeline that hides a failure, returns the stage that
+    /// failed.
     pub(super) fn read_report(&mut self, report: &str) -> Option<FailedStage> {
         let mut numbers = report.split_whitespace();
         let stages = self.pipelines.get_mut(numbers.next()?.parse::<usize>().ok()?)?;
@@ -111,7 +112,8 @@ impl PipelineWatch {
         }
         for (stage, pair) in stages.iter().zip(exits.windows(2)) {
             let StageExit { code, order } = pair[0];
-            // Programs that ignore SIGPIPE get an error instead, whose message the pipe may swallow.
+            // Programs that ignore SIGPIPE get an error instead, whose message the pipe may
+            // swallow.
             let may_be_write_error =
                 self.has_broken_pipe || code == CURL_WRITE_ERROR_CODE || stage.text.contains("2>");
             let has_lost_reader =

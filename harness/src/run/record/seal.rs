@@ -53,7 +53,8 @@ pub(crate) fn seal(path: &Path, reason: EndReason, detail: &str) -> io::Result<b
     Ok(true)
 }
 
-/// Inserts `events` before the end event of a history, at its time. The file is replaced atomically.
+/// Inserts `events` before the end event of a history, at its time. The file is replaced
+/// atomically.
 ///
 /// # Errors
 /// If the file cannot be read or written, or does not end with that event.

@@ -104,7 +104,8 @@ fn level_without_predicates(guarantee: &StoreGuarantee, workload: &str) -> Optio
 
 impl ClusterFile {
     /// Returns whether `promises` is the single word `durable`, and so selects sets rather than
-    /// `workload`. The word applies to registers too, but selects them only if the client has no sets.
+    /// `workload`. The word applies to registers too, but selects them only if the client has no
+    /// sets.
     pub(in crate::systems::cluster_file) fn prefers_sets_to(&self, workload: &str) -> bool {
         let is_durable = matches!(&self.promises, StoreGuarantee::Objects(word)
             if word == RegisterGuarantees::DURABLE.name());

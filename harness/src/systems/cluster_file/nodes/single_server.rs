@@ -180,8 +180,8 @@ impl ClusterFile {
     }
 
     /// Returns whether the file has a client, and neither its commands nor their scripts in `dir`
-    /// plainly name a peer. Squall 0.2.1 gave such files with a built-in client one node, so they may
-    /// rely on it.
+    /// plainly name a peer. Squall 0.2.1 gave such files with a built-in client one node, so they
+    /// may rely on it.
     pub(crate) fn may_be_single_server(&self, dir: &Path) -> bool {
         let has_client = self.protocol().is_some()
             || self.client.is_some()
