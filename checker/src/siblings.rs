@@ -12,36 +12,23 @@
 //!   value of a write that had not completed before that write was invoked.
 //!
 //! Some stores also guarantee that a write sees everything acknowledged before its invocation
-//! ([`WRITES_REPLACE`]). Then no read may contain the values of two sequential writes;
+//! (`writes_replace`). Then no read may contain the values of two sequential writes;
 //! `find_stale_sibling` checks this.
 //!
 //! A delete is a write without a value: it may replace whatever it could have seen. The header says
-//! whether reads are sets ([`READS`]). Intervals are closed. Checking a read takes time logarithmic
+//! whether reads are sets (`reads`). Intervals are closed. Checking a read takes time logarithmic
 //! in the key's writes.
 
 use std::collections::BTreeMap;
 
 use crate::history::History;
-use crate::history::mark::HistoryHeader;
+use crate::history::mark::{HistoryHeader, ReadResults};
 use crate::history::operation::{KeyId, OpFunction, Operation, Outcome};
 use crate::model::ModelValue;
 
-/// Name of the history header field that declares whether a read returns all sibling values of its
-/// key.
-pub const READS: &str = "reads";
-
-/// Value of the header field `reads` which declares that a read returns the set of all sibling
-/// values of its key.
-pub const READS_ARE_SETS: &str = "sets";
-
-/// Name of a boolean field in the history header. If it is true, the store guarantees that a write
-/// replaces all values acknowledged before the write began.
-pub const WRITES_REPLACE: &str = "writes_replace";
-
 /// Returns whether the header declares that reads return sets of siblings.
 pub fn has_sibling_reads(header: Option<&HistoryHeader>) -> bool {
-    let reads = header.and_then(|header| header.extra.get(READS));
-    reads.and_then(serde_json::Value::as_str) == Some(READS_ARE_SETS)
+    header.is_some_and(|header| header.settings.reads == Some(ReadResults::Sets))
 }
 
 /// A violation on one multi-value key, or the reason why the key cannot be checked.
@@ -86,8 +73,9 @@ fn indices_by_key(history: &History) -> BTreeMap<Option<KeyId>, Vec<usize>> {
 /// Applies only if the history's header declares that guarantee. Keys with deletes are skipped: a
 /// tombstone can make the store forget a value, and a later write then cannot replace it.
 pub(crate) fn find_stale_sibling(history: &History) -> Option<[usize; 3]> {
-    let header = history.header.as_ref()?;
-    header.extra.get(WRITES_REPLACE)?.as_bool().filter(|is_guaranteed| *is_guaranteed)?;
+    if !history.header.as_ref()?.settings.writes_replace {
+        return None;
+    }
     let operations = &history.operations;
     let find_in_key = |indices: &Vec<usize>| {
         let writes = SiblingWriteIndex::from_operations(history, indices)
@@ -425,7 +413,7 @@ mod tests {
     fn applies_only_if_header_declares_set_reads() {
         let mut header = HistoryHeader::default();
         assert!(!has_sibling_reads(None) && !has_sibling_reads(Some(&header)));
-        header.extra.insert(READS.into(), READS_ARE_SETS.into());
+        header.settings.reads = Some(ReadResults::Sets);
         assert!(has_sibling_reads(Some(&header)));
     }
 }

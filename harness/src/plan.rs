@@ -36,10 +36,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use rand::RngExt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use squall_checker::history::driver_events::DRIVER_FIELD;
-use squall_checker::history::mark::{
-    LATENCY_US, OUTSIDE_THE_FAULT_MODEL, SCRIPTED_REQUESTS, TRANSLATED_FAULTS,
-};
+use squall_checker::history::mark::HistoryHeader;
+use squall_checker::history::read::FORMAT_VERSION;
 use squall_checker::sorting;
 use squall_nemeses::disk::DurabilityRules;
 use squall_nemeses::link_control::ShapingCapabilities;
@@ -54,9 +52,7 @@ pub(crate) use self::drivers::DriverWorkloadPlan;
 pub(crate) use self::kinds::{is_unclaimed_wipe, is_wipe};
 pub(crate) use self::kinds::{omission_reason, unsupported_reason};
 pub(crate) use self::mixed::MixedWorkload;
-pub(crate) use self::mixed::{
-    FinalReadGenerator, MIXED, PINNED_CLIENTS_FIELD, QuietPeriodWriteFilter,
-};
+pub(crate) use self::mixed::{FinalReadGenerator, MIXED, QuietPeriodWriteFilter};
 use self::schedule::ScheduleRecipe;
 use self::schedule::episode::EpisodeStep;
 pub(crate) use self::script::{BANK_ACCOUNTS, BANK_OPENING_BALANCE};
@@ -89,9 +85,6 @@ pub(crate) const SPARES_MAX: u32 = 16;
 /// Maximum number of injections, about one per second for a day. Each gets its own task at the
 /// start of the run.
 pub(crate) const INJECTIONS_MAX: usize = 100_000;
-
-/// History header field that holds the isolation level guaranteed by a transactional system.
-pub(crate) const GUARANTEED_LEVEL_FIELD: &str = "promises";
 
 /// Version of the plan format, stored in `squall_plan`.
 pub(crate) const FORMAT: u32 = 1;
@@ -518,38 +511,39 @@ impl RunPlan {
         self.topology.as_ref().map_or(0, Topology::max_latency_us)
     }
 
-    /// Returns the additional fields for the history header. `n_clients` includes the final
+    /// Returns a history header with all that follows from this plan. `n_clients` includes the final
     /// readers.
-    pub(crate) fn extra_header_fields(
-        &self,
-        n_clients: u32,
-    ) -> serde_json::Map<String, serde_json::Value> {
-        let mut extra =
-            self.system.extra_header_fields(n_clients, !self.workload.options().retry.is_none());
-        if self.max_latency_us() > 0 {
-            extra.insert(LATENCY_US.into(), self.max_latency_us().into());
-        }
+    pub(crate) fn history_header(&self, n_clients: u32) -> HistoryHeader {
+        let mut header = HistoryHeader::default();
+        header.squall_history = FORMAT_VERSION;
+        header.seed = self.seed;
+        header.requested.clone_from(&self.requested);
+        header.nodes = node_names(self.system.nodes());
+        header.spares = self.spare_names();
+        header.workload = self.workload.name().into();
+        header.clients = self.workload.clients();
+        header.seats = Some(n_clients.into());
+        header.retries = !self.workload.options().retry.is_none();
+        header.latency_us = self.max_latency_us();
         if self.system.has_client() {
-            extra.extend(self.describe_workloads_for_header(n_clients));
+            self.describe_workloads(&mut header, n_clients);
         }
+        self.system.describe_semantics(&mut header);
         if let Some(driver) = self.system.driver() {
-            let commands = driver.commands().map(|(command, _)| command.to_string());
-            extra.insert(DRIVER_FIELD.into(), commands.collect());
+            header.driver = Some(driver.commands().map(|(command, _)| command).collect());
         }
-        extra.extend(feeds::feed_deviations_header_field(self));
-        extra.extend(self.opening_header_field());
+        header.feeds = feeds::feed_deviations(self);
+        header.opening = self.opening();
         if self.repeats_history && !self.script.is_empty() {
-            extra.insert(SCRIPTED_REQUESTS.into(), self.n_scripted_requests().into());
+            header.scripted_requests = Some(self.n_scripted_requests() as u64);
             // Squall's own faults follow a warm-up.
             if self.timing.warm_up_ms == 0 {
-                extra.insert(TRANSLATED_FAULTS.into(), self.schedule.len().into());
+                header.translated_faults = Some(self.schedule.len() as u64);
             }
         }
-        let outside = self.faults_outside_fault_model();
-        if !outside.is_empty() {
-            extra.insert(OUTSIDE_THE_FAULT_MODEL.into(), outside.into());
-        }
-        extra
+        header.outside_the_fault_model =
+            self.faults_outside_fault_model().into_iter().map(str::to_owned).collect();
+        header
     }
 
     /// Returns the requested fault kinds that are outside the system's declared fault model.

@@ -11,6 +11,8 @@ mod imports;
 mod layers;
 #[path = "tidy/names.rs"]
 mod names;
+#[path = "tidy/typed_record.rs"]
+mod typed_record;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

@@ -1,7 +1,6 @@
 //! Reads the receipts of earlier releases, which have one name in `node` instead of a list in `nodes`.
 
 use serde::{Deserialize, Deserializer};
-use serde_json::Value;
 
 /// Deserialises a list of node names, or the single name that older histories contain.
 pub(crate) fn deserialize_one_or_many<'de, D: Deserializer<'de>>(
@@ -18,11 +17,4 @@ pub(crate) fn deserialize_one_or_many<'de, D: Deserializer<'de>>(
         Some(OneOrManyNodes::One(node)) => vec![node],
         Some(OneOrManyNodes::Several(nodes)) => nodes,
     })
-}
-
-/// Returns the target nodes of a resolved fault in a history.
-#[must_use]
-pub fn target_nodes(resolved_fault: &Value) -> Vec<String> {
-    let nodes = resolved_fault.get("nodes").or_else(|| resolved_fault.get("node"));
-    nodes.and_then(|it| deserialize_one_or_many(it).ok()).unwrap_or_default()
 }

@@ -6,11 +6,6 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-pub use crate::mark::{DRIVER_WORKLOAD, HarnessEvent as DriverEvent};
-
-/// The header field that lists each [`DriverCommand`] that the run was to execute.
-pub const DRIVER_FIELD: &str = "driver";
-
 /// How the source of an assertion begins if a copy of the command `run` reported it.
 pub const DRIVER_SOURCE_PREFIX: &str = "driver ";
 

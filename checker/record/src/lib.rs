@@ -6,6 +6,7 @@
 pub mod checkpoints;
 pub mod crashes;
 pub mod driver_events;
+pub mod fault_remarks;
 pub mod mark;
 pub mod responses;
 mod stored;

@@ -2,13 +2,6 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The `f` of the harness events that mark an outcome as a guess: `{"operation": [PROCESS, INVOKED_NS],
-/// "form": ID}`.
-pub const GUESS_EVENT: &str = "guess";
-
-/// The `f` of the harness events whose text says what a client found out about the store.
-pub const CLIENT_NOTE_EVENT: &str = "client-note";
-
 /// The outcome that a response stands for. Each is named like its field in a cluster file.
 #[derive(
     Debug,

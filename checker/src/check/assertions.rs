@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::timeline::Timeline;
 use crate::escape::printable;
 use crate::finding::{RuleFinding, ViolationClass};
 use crate::history::History;
-use crate::history::driver_events::{AssertionKind, AssertionReport, DriverEnding, DriverEvent};
+use crate::history::driver_events::{AssertionKind, AssertionReport, DriverEnding};
+use crate::history::mark::HarnessEvent;
+use crate::history::timeline::Timeline;
 use crate::seconds::seconds;
 use crate::verdict::Verdict;
 
@@ -48,13 +49,15 @@ impl AssertionOutcome {
     /// one for each test command, so that a job can tell which commands none of its runs reached.
     pub fn from_history(history: &History) -> Vec<AssertionOutcome> {
         let (mut all, mut tests) = (AssertionOutcome::from_reports(history), BTreeMap::new());
-        for event in history.marks.iter().filter_map(|mark| mark.driver_event()) {
+        for (_, event) in history.events() {
             match event {
-                DriverEvent::TestCommands { commands, .. } => {
-                    tests.extend(commands.into_iter().map(|test| (test, (false, false))));
+                HarnessEvent::TestCommands { commands, .. } => {
+                    tests.extend(commands.iter().map(|test| (test, (false, false))));
                 }
-                DriverEvent::DriverExit(exit) if exit.ending == DriverEnding::Exited => {
-                    if let Some((passed, failed)) = exit.test.and_then(|it| tests.get_mut(&it)) {
+                HarnessEvent::DriverExit(exit) if exit.ending == DriverEnding::Exited => {
+                    if let Some((passed, failed)) =
+                        exit.test.as_ref().and_then(|it| tests.get_mut(&it))
+                    {
                         *if exit.code == 0 { passed } else { failed } = true;
                     }
                 }
@@ -139,8 +142,8 @@ fn fnv1a(text: &str) -> u32 {
 
 /// Returns each assertion report with its time.
 pub(super) fn reports(history: &History) -> impl Iterator<Item = (u64, AssertionReport)> {
-    history.marks.iter().filter_map(|mark| match mark.driver_event()? {
-        DriverEvent::Assertion(report) => Some((mark.event.time, report)),
+    history.events().filter_map(|(time_ns, event)| match event {
+        HarnessEvent::Assertion(report) => Some((time_ns, report.clone())),
         _ => None,
     })
 }
@@ -149,13 +152,12 @@ pub(super) fn reports(history: &History) -> impl Iterator<Item = (u64, Assertion
 /// whose lines may be lost.
 pub(super) fn check_assertions(history: &History, timeline: &Timeline) -> Vec<(u64, RuleFinding)> {
     let mut seen = BTreeSet::new();
-    let findings = history.marks.iter().filter_map(|mark| {
-        let at_ns = mark.event.time;
-        let finding = match mark.driver_event()? {
-            DriverEvent::Assertion(report) if report.is_failure() => {
-                describe_failure(&report, at_ns, timeline)
+    let findings = history.events().filter_map(|(at_ns, event)| {
+        let finding = match event {
+            HarnessEvent::Assertion(report) if report.is_failure() => {
+                describe_failure(report, at_ns, timeline)
             }
-            DriverEvent::AssertionsLost { source, reason } => {
+            HarnessEvent::AssertionsLost { source, reason } => {
                 let message = format!("a failed assertion of {source} may be lost: {reason}");
                 RuleFinding::new(RULE, Verdict::Unknown, message)
             }
@@ -222,8 +224,8 @@ pub(super) fn assertion_notes(history: &History) -> Vec<String> {
         let list = list_some(all.map(|it| quote_message(&it.message)).collect())?;
         Some(format!("{how} in this run: {list}"))
     });
-    let omitted = history.marks.iter().filter_map(|mark| match mark.driver_event()? {
-        DriverEvent::AssertionsOmitted { limit } => Some(format!(
+    let omitted = history.events().filter_map(|(_, event)| match event {
+        HarnessEvent::AssertionsOmitted { limit } => Some(format!(
             "after {limit} reports, only failed assertions were recorded; keep each message \
              constant, and put values into `details`"
         )),

@@ -6,13 +6,13 @@
 
 use std::collections::BTreeMap;
 
-use super::timeline::{NodeExit, NodeReadinessWait, ReadinessWaitReason, Timeline};
 use crate::escape::printable;
 use crate::finding::FindingDetail;
 use crate::finding::ViolationKind;
 use crate::finding::{RuleFinding, ViolationClass};
 use crate::history::History;
 use crate::history::crashes::{CrashContext, CrashIdentity, NodeCrashEvent};
+use crate::history::timeline::{NodeExit, NodeReadinessWait, ReadinessWaitReason, Timeline};
 use crate::seconds::seconds;
 use crate::stored::crash_kinds;
 use crate::verdict::Verdict;

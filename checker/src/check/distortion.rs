@@ -1,20 +1,20 @@
 //! Withdraws the violations that Squall itself may have caused, because this machine did not let it
 //! imitate a disk or a network faithfully.
 
-use serde::Deserialize;
-
 use super::doubt::{Doubt, Recheck};
 use crate::escape::printable;
 use crate::finding::RuleFinding;
 use crate::history::History;
-use crate::history::mark::DISTORTION;
+use crate::history::mark::HarnessEvent;
 use crate::note::{Excuse, Note};
 use crate::seconds::seconds;
 use crate::verdict::Verdict;
 
+const RULE: &str = "distortion";
+
 const REASON_CHARS_MAX: usize = 500;
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug)]
 pub(super) struct RunDistortion {
     since_ns: u64,
     reason: String,
@@ -22,10 +22,13 @@ pub(super) struct RunDistortion {
 
 impl RunDistortion {
     pub(super) fn earliest_in(history: &History) -> Option<RunDistortion> {
-        let events = history.harness_events(DISTORTION);
-        events
-            .filter_map(|it| RunDistortion::deserialize(&it.value).ok())
-            .min_by_key(|it| it.since_ns)
+        let distortions = history.events().filter_map(|(_, event)| match event {
+            HarnessEvent::Distortion { since_ns, reason } => {
+                Some(RunDistortion { since_ns: *since_ns, reason: reason.clone() })
+            }
+            _ => None,
+        });
+        distortions.min_by_key(|it| it.since_ns)
     }
 
     fn undistorted_prefix(&self, history: &History) -> History {
@@ -50,7 +53,7 @@ impl Doubt for RunDistortion {
 
     fn explain(&self, withdrawn: &[&RuleFinding], _: &History, _: Recheck<'_>) -> RuleFinding {
         let reason = printable(&self.reason, REASON_CHARS_MAX);
-        RuleFinding::unknown(DISTORTION, format!("Squall may have caused what it found: {reason}"))
+        RuleFinding::unknown(RULE, format!("Squall may have caused what it found: {reason}"))
             .with_evidence(withdrawn.iter().map(|it| format!("found: {}", it.message)))
     }
 

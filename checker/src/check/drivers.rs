@@ -3,19 +3,16 @@
 
 use std::collections::BTreeSet;
 
-use serde::Deserialize;
-
 use super::assertions::{self, AssertionOutcome, describe_faults_before, quote_message};
 use super::ending;
 use super::normalized_message::normalize_message;
-use super::timeline::Timeline;
 use crate::escape::printable;
 use crate::finding::ViolationKind;
 use crate::finding::{RuleFinding, ViolationClass};
 use crate::history::History;
-use crate::history::driver_events::{
-    DRIVER_FIELD, DriverCommand, DriverEnding, DriverEvent, DriverExit, HiddenFailure,
-};
+use crate::history::driver_events::{DriverCommand, DriverEnding, DriverExit, HiddenFailure};
+use crate::history::mark::HarnessEvent;
+use crate::history::timeline::Timeline;
 use crate::seconds::seconds;
 use crate::sorting::LightSort as _;
 use crate::verdict::Verdict;
@@ -54,8 +51,8 @@ pub fn exit_rule(exit: &DriverExit) -> String {
 
 /// Returns each exit of a command with its time.
 pub(super) fn exits(history: &History) -> impl Iterator<Item = (u64, DriverExit)> {
-    history.marks.iter().filter_map(|mark| match mark.driver_event()? {
-        DriverEvent::DriverExit(exit) => Some((mark.event.time, exit)),
+    history.events().filter_map(|(time_ns, event)| match event {
+        HarnessEvent::DriverExit(exit) => Some((time_ns, exit.clone())),
         _ => None,
     })
 }
@@ -94,8 +91,7 @@ pub(super) fn check_drivers(history: &History, timeline: &Timeline) -> Vec<RuleF
     let mut findings: Vec<RuleFinding> =
         timed_findings(history, timeline).into_iter().map(|(_, finding)| finding).collect();
     let exits: Vec<DriverExit> = exits(history).map(|(_, exit)| exit).collect();
-    let declared = history.header.as_ref().and_then(|it| it.extra.get(DRIVER_FIELD));
-    let declared = declared.and_then(|it| Vec::<DriverCommand>::deserialize(it).ok());
+    let declared = history.header.as_ref().and_then(|it| it.driver.clone());
     for command in declared.into_iter().flatten().filter(|_| ending::is_complete(timeline)) {
         if exits.iter().all(|exit| exit.command != command || exit.service.is_some()) {
             let message = format!("the history lacks the outcome of the command `{command}`");
@@ -236,7 +232,7 @@ fn relay_verdict(verdict: Verdict, output: &[String]) -> Option<RuleFinding> {
 /// was not tested.
 fn describe_longest_outage(timeline: &Timeline) -> Option<String> {
     let outages = timeline.injected().filter(|it| {
-        let isolates = || it.asked.iter().any(|asked| asked.to_string().contains("\"isolate-"));
+        let isolates = || it.asked.iter().any(|asked| asked.isolates());
         it.bit == Some(true) && (["kill", "pause", "power"].contains(&&*it.kind) || isolates())
     });
     let durations =

@@ -2,13 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::doubt::{Doubt, Recheck};
 use crate::finding::RuleFinding;
 use crate::history::History;
-use crate::history::mark::KeyDropCause;
+use crate::history::mark::{HarnessEvent, KeyDropCause};
 use crate::history::micro_operations::{MicroOpKind, parse_known_micro_ops};
 use crate::history::operation::{
     MISMATCH, NEVER_NS, OpFunction, Operation, Outcome, SmallNameId, UNSPECIFIED_ERROR,
@@ -16,11 +15,11 @@ use crate::history::operation::{
 use crate::history::values::ValueId;
 use crate::seconds::seconds;
 
-/// The name of the harness event that reports dropped keys, and of this rule.
+/// The name of this rule.
 pub const DROPPED_KEYS: &str = "dropped-keys";
 
 /// The keys that the servers of a run dropped, including those of other users.
-#[derive(Debug, Clone, Copy, Deserialize)]
+#[derive(Debug, Clone, Copy)]
 pub(super) struct DroppedKeys {
     cause: KeyDropCause,
     keys: u64,
@@ -30,13 +29,16 @@ pub(super) struct DroppedKeys {
 
 impl DroppedKeys {
     pub(super) fn from_history(history: &History) -> Option<DroppedKeys> {
-        let events = history.harness_events(DROPPED_KEYS);
-        events.filter_map(|it| DroppedKeys::deserialize(&it.value).ok()).reduce(|all, next| {
-            DroppedKeys {
-                cause: all.cause.max(next.cause),
-                keys: all.keys.saturating_add(next.keys),
-                since_ns: all.since_ns.min(next.since_ns),
+        let reports = history.events().filter_map(|(_, event)| match *event {
+            HarnessEvent::DroppedKeys { cause, keys, since_ns, .. } => {
+                Some(DroppedKeys { cause, keys, since_ns })
             }
+            _ => None,
+        });
+        reports.reduce(|all, next| DroppedKeys {
+            cause: all.cause.max(next.cause),
+            keys: all.keys.saturating_add(next.keys),
+            since_ns: all.since_ns.min(next.since_ns),
         })
     }
 

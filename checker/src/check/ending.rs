@@ -4,10 +4,10 @@
 //! A prefix of a history is causally closed (checker/docs/history.md), so a violation in it is
 //! real. A valid prefix, however, says nothing about what was never recorded.
 
-use super::timeline::{OnlineViolationRecord, Timeline};
 use crate::escape::printable;
 use crate::finding::RuleFinding;
 use crate::history::mark::EndReason;
+use crate::history::timeline::{OnlineViolationRecord, Timeline};
 use crate::note::Note;
 use crate::seconds::seconds;
 use crate::verdict::Verdict;

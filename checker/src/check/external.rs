@@ -10,7 +10,6 @@ use super::linearizable::{
     CheckOptions, ModelCheckReport, ModelChoiceSource, findings_for_witness,
 };
 use super::recording_doubts::doubt_recording;
-use super::timeline::Timeline;
 use super::{CheckResult, NodeTraceAvailability, check_remaining_rules, vacuity};
 use crate::escape::printable;
 use crate::finding::vacuous_finding;
@@ -64,8 +63,7 @@ fn check_interpretation(
         .map(|found| LinearizabilityWitness::from_external(history, &found).worded_for(history));
     let findings = findings_for_witness(history, &report, witness.as_ref(), "linearizable");
     let checked = CheckResult::new(report, findings).with_witness(witness);
-    let mut result =
-        check_remaining_rules(history, &Timeline::from_history(history), traces, checked);
+    let mut result = check_remaining_rules(history, history.timeline(), traces, checked);
     result = recheck_vacuity(history, result);
     if let Some(index) = check.failed_op_with_effect {
         result.notes.push(Note::FailedOperationHasEffect(history.operations[index].invoke_line()));

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use super::timeline::{InjectionRecord, Timeline};
 use crate::escape::printable;
 use crate::history::History;
-use crate::history::mark::{LEFT_OUT, OUTSIDE_THE_FAULT_MODEL, OUTSIDE_WRITE, UNMOVED_DEADLINE};
+use crate::history::mark::HarnessEvent;
+use crate::history::timeline::{ClockFaultBypassReport, InjectionRecord, Timeline};
 use crate::note::Note;
 
 /// Maximum length of a name in a note, in characters.
@@ -18,9 +18,8 @@ const REASON_CHARS_MAX: usize = 300;
 /// violations are to be expected.
 pub(super) fn untolerated_faults_note(history: &History) -> Option<Note> {
     let header = history.header.as_ref()?;
-    let listed = header.extra.get(OUTSIDE_THE_FAULT_MODEL)?.as_array()?;
-    let kinds: Vec<String> =
-        listed.iter().filter_map(|kind| Some(printable(kind.as_str()?, NAME_CHARS_MAX))).collect();
+    let kinds = header.outside_the_fault_model.iter();
+    let kinds = Vec::from_iter(kinds.map(|kind| printable(kind, NAME_CHARS_MAX)));
     if kinds.is_empty() { None } else { Some(Note::UntoleratedFaults(kinds)) }
 }
 
@@ -31,10 +30,8 @@ pub(super) fn skipped_fault_notes(history: &History) -> Vec<Note> {
         return Vec::new();
     };
     let mut by_reason: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for (kind, why) in
-        header.extra.get(LEFT_OUT).and_then(|kinds| kinds.as_object()).into_iter().flatten()
-    {
-        let why = printable(why.as_str().unwrap_or("no reason given"), REASON_CHARS_MAX);
+    for (kind, why) in &header.left_out {
+        let why = printable(why, REASON_CHARS_MAX);
         by_reason.entry(why).or_default().push(printable(kind, NAME_CHARS_MAX));
     }
     by_reason.into_iter().map(|(reason, kinds)| Note::FaultsNotTested { kinds, reason }).collect()
@@ -42,10 +39,13 @@ pub(super) fn skipped_fault_notes(history: &History) -> Vec<Note> {
 
 /// Returns a note if a node without a sandbox wrote outside its directory.
 pub(super) fn outside_write_note(history: &History) -> Option<Note> {
-    let event = history.harness_events(OUTSIDE_WRITE).next()?;
-    let node = printable(event.value["node"].as_str()?, NAME_CHARS_MAX);
-    let path = printable(event.value["path"].as_str()?, REASON_CHARS_MAX);
-    Some(Note::OutsideWrite { node, path })
+    history.events().find_map(|(_, event)| match event {
+        HarnessEvent::OutsideWrite { node, path } => Some(Note::OutsideWrite {
+            node: printable(node, NAME_CHARS_MAX),
+            path: printable(path, REASON_CHARS_MAX),
+        }),
+        _ => None,
+    })
 }
 
 /// Duration above which a heal is reported as unusually slow.
@@ -68,16 +68,19 @@ pub(super) fn slow_heal_note(timeline: &Timeline) -> Option<Note> {
 /// node computes the deadline from its skewed clock, but the kernel compares it with the real
 /// clock, so the wait is wrong by the skew.
 pub(super) fn clock_fault_limitation_note(history: &History) -> Option<Note> {
-    let line = history.harness_events(UNMOVED_DEADLINE).next()?;
-    let [node, call] = ["node", "call"]
-        .map(|field| printable(line.value[field].as_str().unwrap_or_default(), NAME_CHARS_MAX));
-    Some(Note::UnmovedDeadline { node, call })
+    history.events().find_map(|(_, event)| match event {
+        HarnessEvent::UnmovedDeadline { node, call } => Some(Note::UnmovedDeadline {
+            node: printable(node, NAME_CHARS_MAX),
+            call: printable(call, NAME_CHARS_MAX),
+        }),
+        _ => None,
+    })
 }
 
 /// Returns a note for each node on which clock faults may have had no effect. Either the node read
 /// the time without going through Squall's interception, or Squall could not tell whether it did.
 pub(super) fn unaffected_by_clock_faults_notes(timeline: &Timeline) -> Vec<Note> {
-    let sentence = |watch: &super::timeline::ClockFaultBypassReport| {
+    let sentence = |watch: &ClockFaultBypassReport| {
         let node = printable(&watch.node, NAME_CHARS_MAX);
         if let Some(reason) = &watch.reason {
             return Some(format!(

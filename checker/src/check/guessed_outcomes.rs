@@ -5,14 +5,13 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use serde::Deserialize;
-
 use super::doubt::{Doubt, Recheck};
 use crate::escape::printable;
 use crate::finding::Remedy;
 use crate::finding::RuleFinding;
 use crate::history::History;
-use crate::history::responses::{CLIENT_NOTE_EVENT, GUESS_EVENT, ResponseForm, ResponseMeaning};
+use crate::history::mark::HarnessEvent;
+use crate::history::responses::{ResponseForm, ResponseMeaning};
 use crate::note::{Excuse, Note};
 use crate::verdict::Verdict;
 
@@ -25,21 +24,16 @@ const LINE_CHARS_MAX: usize = 2_000;
 /// Finding out whether a form matters takes one check, so only this many are tried.
 const FORMS_TRIED_MAX: usize = 8;
 
-#[derive(Deserialize)]
-struct GuessEvent {
-    operation: (u64, u64),
-    form: u64,
-}
-
 /// The form of the response to each operation, by its process and start, whose outcome is a guess.
 pub(super) struct GuessedOutcomes(BTreeMap<(u64, u64), u64>);
 
 impl GuessedOutcomes {
     pub(super) fn from_history(history: &History) -> Option<GuessedOutcomes> {
-        let events = history
-            .harness_events(GUESS_EVENT)
-            .filter_map(|it| GuessEvent::deserialize(&it.value).ok());
-        let all = BTreeMap::from_iter(events.map(|it| (it.operation, it.form)));
+        let guesses = history.events().filter_map(|(_, event)| match event {
+            HarnessEvent::Guess { operation, form } => Some((*operation, *form)),
+            _ => None,
+        });
+        let all = BTreeMap::from_iter(guesses);
         (!all.is_empty()).then_some(GuessedOutcomes(all))
     }
 
@@ -119,7 +113,10 @@ fn describe_guess(form: &ResponseForm) -> RuleFinding {
 
 /// Returns what the clients found out, and a note on replies that cannot belong to their requests.
 pub(super) fn response_notes(history: &History) -> Vec<Note> {
-    let said = history.harness_events(CLIENT_NOTE_EVENT).filter_map(|it| it.value.as_str());
+    let said = history.events().filter_map(|(_, event)| match event {
+        HarnessEvent::ClientNote(text) => Some(text),
+        _ => None,
+    });
     let mut notes =
         Vec::from_iter(said.map(|it| Note::ClientDiscovery(printable(it, LINE_CHARS_MAX))));
     let mut impossible = Vec::from_iter(history.response_forms().into_values());

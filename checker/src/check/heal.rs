@@ -1,12 +1,10 @@
 //! Checks that Squall's faults really end when they are healed. A heal that the probe refutes is a
 //! harness error, not a bug in the system under test (docs/verdicts.md).
 
-use serde_json::Value;
-
 use super::evidence::failed_fault_command_output;
-use super::timeline::Timeline;
 use crate::escape::printable;
 use crate::finding::RuleFinding;
+use crate::history::timeline::Timeline;
 use crate::seconds::seconds;
 use crate::verdict::Verdict;
 
@@ -26,36 +24,17 @@ pub(super) fn check_faults_were_healed(timeline: &Timeline) -> Vec<RuleFinding> 
                 return RuleFinding::new(RULE, Verdict::HarnessError, message)
                     .with_advice("fix the fault's command in the cluster file, or what it calls");
             }
-            let mut proofs = probe.and_then(|it| it["proofs"].as_array()).into_iter().flatten();
-            if let Some(request) = proofs.find(|it| it["answered"]["ok"] == false) {
-                let why = describe_probe(&request["answered"]["said"]);
+            if let Some(why) = probe.and_then(|it| it.failed_answer_of_node()) {
                 let message =
-                    format!("{name} could not be healed: {}", printable(&why, REASON_CHARS_MAX));
+                    format!("{name} could not be healed: {}", printable(why, REASON_CHARS_MAX));
                 return RuleFinding::new(RULE, Verdict::HarnessError, message);
             }
             let when = injection.healed_ns.map(seconds).unwrap_or_default();
             let message = format!(
                 "{name} was healed at {when}, but Squall's probe shows that it is still in effect"
             );
-            let evidence = probe.map(|probe| format!("probe: {}", describe_probe(probe)));
+            let evidence = probe.map(|probe| format!("probe: {}", probe.describe()));
             RuleFinding::new(RULE, Verdict::HarnessError, message).with_evidence(evidence)
         })
         .collect()
-}
-
-/// Describes what a probe recorded as `name value` pairs, leaving out the parts that succeeded.
-fn describe_probe(probe: &Value) -> String {
-    let parts: Vec<String> = match probe {
-        Value::String(text) => return text.clone(),
-        Value::Array(items) => {
-            items.iter().filter(|item| item["ok"] != true).map(describe_probe).collect()
-        }
-        Value::Object(fields) => fields
-            .iter()
-            .filter(|(name, _)| *name != "ok")
-            .map(|(name, value)| format!("{name} {}", describe_probe(value)))
-            .collect(),
-        other => return other.to_string(),
-    };
-    parts.join(", ")
 }

@@ -7,12 +7,10 @@
 
 use std::collections::BTreeSet;
 
-use super::roles::{RecordedRole, node_of};
-use super::timeline::{InjectionRecord, Timeline};
 use super::vacuity::is_conclusive;
-use crate::check::fault_effect::FaultEffect;
 use crate::history::History;
-use crate::history::mark::HistoryHeader;
+use crate::history::mark::{FaultEffect, HistoryHeader, RecordedRole, node_of};
+use crate::history::timeline::{InjectionRecord, Timeline};
 
 /// How long a majority of the nodes must stay connected during a fault before idle clients are
 /// suspicious: ten heartbeats of 50 ms. A shorter fault may pass while a client waits for one slow

@@ -5,15 +5,14 @@
 //! invalid. In between, the verdict is unknown and the finding lists the levels that hold.
 
 use super::linearizable::{CheckOptions, ModelCheckReport};
-use super::timeline::{InjectionRecord, Timeline};
 use super::vacuity::RECORD_READS_REMEDY;
 use super::{CheckAssumptions, CheckResult, operations};
 use crate::finding::{FindingDetail, ViolationKind};
 use crate::finding::{RuleFinding, ViolationClass, vacuous_finding};
 use crate::formats::interpret::format_init_option;
 use crate::history::History;
-use crate::history::mark::PROMISES;
 use crate::history::operation::Operation;
+use crate::history::timeline::{InjectionRecord, Timeline};
 use crate::model::ModelChoice;
 use crate::transactions::{
     AssumedInitialValue, Isolation, IsolationLevel, IsolationReport, IsolationViolation, Options,
@@ -166,7 +165,7 @@ fn has_list_appends(history: &History) -> bool {
 
 /// Returns the isolation level that the history's header declares.
 pub(super) fn declared_level(history: &History) -> Option<IsolationLevel> {
-    history.header.as_ref()?.extra.get(PROMISES)?.as_str()?.parse().ok()
+    history.header.as_ref()?.settings.promises.as_ref()?.parse().ok()
 }
 
 /// Returns whether the history consists of transactions that may be guaranteed less than strict

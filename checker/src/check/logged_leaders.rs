@@ -2,12 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use super::roles::RecordedRole;
-use super::timeline::Timeline;
 use crate::escape::printable;
 use crate::finding::{RuleFinding, ViolationClass};
 use crate::history::History;
-use crate::history::mark::HarnessEvent;
+use crate::history::mark::{HarnessEvent, RecordedRole};
+use crate::history::timeline::Timeline;
 use crate::note::{Excuse, Note};
 use crate::seconds::seconds;
 
@@ -109,22 +108,23 @@ fn find_leader_conflicts(history: &History) -> Vec<LoggedLeaderConflict> {
     let roles = history.header.as_ref().map(RecordedRole::from_header).unwrap_or_default();
     let mut first: BTreeMap<_, (String, u64, bool)> = BTreeMap::new();
     let mut found = Vec::new();
-    for mark in &history.marks {
-        let Some(HarnessEvent::LoggedLeader { node, group, term, decides }) = mark.driver_event()
-        else {
-            continue;
-        };
-        let at_ns = mark.event.time;
-        let role = roles.iter().position(|role| role.contains(&node));
+    for (at_ns, event) in history.events() {
+        let HarnessEvent::LoggedLeader { node, group, term, decides } = event else { continue };
+        let role = roles.iter().position(|role| role.contains(node));
         let (before, before_ns, is_reported) = first
             .entry((role, group.clone(), term))
             .or_insert_with(|| (node.clone(), at_ns, false));
-        if *before == node || *is_reported {
+        if before == node || *is_reported {
             continue;
         }
         *is_reported = true;
-        let nodes = [(before.clone(), *before_ns), (node, at_ns)];
-        found.push(LoggedLeaderConflict { group, term, nodes, decides });
+        let nodes = [(before.clone(), *before_ns), (node.clone(), at_ns)];
+        found.push(LoggedLeaderConflict {
+            group: group.clone(),
+            term: *term,
+            nodes,
+            decides: *decides,
+        });
     }
     found
 }

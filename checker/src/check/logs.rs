@@ -5,14 +5,12 @@
 
 use super::crash::node_never_became_ready;
 use super::ending;
-
-use super::timeline::Timeline;
 use crate::escape::printable;
 use crate::finding::ViolationKind;
 use crate::finding::{RuleFinding, ViolationClass};
 use crate::history::History;
 use crate::history::mark::HarnessEvent;
-
+use crate::history::timeline::Timeline;
 use crate::seconds::seconds;
 
 /// Name of the rule that forbids certain log messages.
@@ -52,30 +50,31 @@ impl ForbiddenLine {
 
 pub(super) fn find_forbidden_lines(history: &History, timeline: &Timeline) -> Vec<ForbiddenLine> {
     let mut found = Vec::new();
-    for mark in &history.marks {
-        let Some(HarnessEvent::LoggedNever { node, expression, line, may_end }) =
-            mark.driver_event()
-        else {
-            continue;
-        };
-        let at_ns = mark.event.time;
+    for (at_ns, event) in history.events() {
+        let HarnessEvent::LoggedNever { node, expression, line, may_end } = event else { continue };
         let ended = || {
             timeline.exits.iter().any(|exit| {
-                exit.node == node
+                exit.node == *node
                     && exit.expected
                     && exit.time_ns >= at_ns
-                    && !became_ready_between(timeline, &node, (at_ns, exit.time_ns))
+                    && !became_ready_between(timeline, node, (at_ns, exit.time_ns))
             })
         };
         let was_about_to_end = || {
             (timeline.end.is_none() || ending::was_interrupted(timeline))
-                && !timeline.exits.iter().any(|exit| exit.node == node && exit.time_ns >= at_ns)
-                && !became_ready_between(timeline, &node, (at_ns, u64::MAX))
+                && !timeline.exits.iter().any(|exit| exit.node == *node && exit.time_ns >= at_ns)
+                && !became_ready_between(timeline, node, (at_ns, u64::MAX))
         };
         // The message is excused if a fault caused the node to exit, or might have in a longer run.
-        let is_excused = may_end && (ended() || was_about_to_end());
-        if !node_never_became_ready(&node, timeline) {
-            found.push(ForbiddenLine { node, at_ns, pattern: expression, line, is_excused });
+        let is_excused = *may_end && (ended() || was_about_to_end());
+        if !node_never_became_ready(node, timeline) {
+            found.push(ForbiddenLine {
+                node: node.clone(),
+                at_ns,
+                pattern: expression.clone(),
+                line: line.clone(),
+                is_excused,
+            });
         }
     }
     found

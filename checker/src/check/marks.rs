@@ -1,9 +1,9 @@
 //! Checks that every harness event can be parsed, because an unreadable exit, fault stage or end
 //! event might have decided the verdict.
 
-use super::timeline::Timeline;
 use crate::finding::RuleFinding;
 use crate::history::History;
+use crate::history::timeline::Timeline;
 
 const RULE: &str = "marks";
 

@@ -4,16 +4,15 @@
 use std::borrow::Cow;
 
 use super::linearizable::{CheckOptions, ModelCheckReport, ModelChoiceSource, select_model};
-use super::timeline::Timeline;
 use super::{CheckAssumptions, CheckResult, check_client_operations};
 use crate::escape::printable;
 use crate::finding::RuleFinding;
 use crate::finding::{FindingDetail, WorkloadGuarantee};
 use crate::history::History;
+use crate::history::mark::ConcurrentWorkload;
 use crate::history::operation::Operation;
-use crate::history::parts::{
-    ConcurrentWorkload, PARTS, SEATS, covers_all_operations, skipped_workloads, workload_parts,
-};
+use crate::history::parts::{covers_all_operations, skipped_workloads};
+use crate::history::timeline::Timeline;
 use crate::model::ModelChoice;
 use crate::note::{Excuse, Note};
 use crate::transactions::IsolationLevel;
@@ -34,11 +33,11 @@ pub(super) fn check_mixed_workloads(
     assumptions: CheckAssumptions,
     timeline: &Timeline,
 ) -> Option<CheckResult> {
-    let header = history.header.as_ref().filter(|header| header.extra.contains_key(PARTS))?;
-    let Some(parts) = workload_parts(header).filter(|parts| covers_all_operations(parts, history))
+    let header = history.header.as_ref().filter(|header| header.parts.is_some())?;
+    let Some(parts) = header.workload_parts().filter(|parts| covers_all_operations(parts, history))
     else {
         let message = format!(
-            "the header fields `{PARTS}` and `{SEATS}` do not assign exactly one workload to each \
+            "the header fields `parts` and `seats` do not assign exactly one workload to each \
              client, so the model is unknown"
         );
         return Some(CheckResult::new(
@@ -46,15 +45,15 @@ pub(super) fn check_mixed_workloads(
             vec![RuleFinding::new(RULE, Verdict::Unknown, message)],
         ));
     };
-    let target = workload_for_model(&parts, config.model);
+    let target = workload_for_model(parts, config.model);
     let mut results: Vec<(ConcurrentWorkload, CheckResult)> = Vec::new();
-    for (index, part) in parts.into_iter().enumerate() {
-        let sub_history = part.extract_history(history);
+    for (index, part) in parts.iter().enumerate() {
+        let sub_history = history.extract_workload(part);
         if !sub_history.operations.is_empty() {
             let config =
                 CheckOptions { model: config.model.filter(|_| index == target), ..*config };
             results.push((
-                part,
+                part.clone(),
                 check_client_operations(&sub_history, &config, assumptions, timeline),
             ));
         }
@@ -85,16 +84,16 @@ pub(super) fn checked_workloads<'a>(
     config: &CheckOptions<'a>,
     model: ModelChoice,
 ) -> Vec<WorkloadScope<'a>> {
-    let Some(header) = history.header.as_ref().filter(|it| it.extra.contains_key(PARTS)) else {
+    let Some(header) = history.header.as_ref().filter(|it| it.parts.is_some()) else {
         return vec![WorkloadScope { part: None, model, options: *config }];
     };
-    let n_clients = header.extra.get(SEATS).and_then(serde_json::Value::as_u64).unwrap_or(1);
-    let parts = workload_parts(header).unwrap_or_default();
-    let target = workload_for_model(&parts, config.model);
-    let workloads = parts.into_iter().enumerate().map(|(index, part)| {
+    let n_clients = header.seats.unwrap_or(1);
+    let parts = header.workload_parts().unwrap_or_default();
+    let target = workload_for_model(parts, config.model);
+    let workloads = parts.iter().enumerate().map(|(index, part)| {
         let options = CheckOptions { model: config.model.filter(|_| index == target), ..*config };
-        let model = select_model(&part.extract_history(history), options.model).0;
-        WorkloadScope { part: Some((part, n_clients)), model, options }
+        let model = select_model(&history.extract_workload(part), options.model).0;
+        WorkloadScope { part: Some((part.clone(), n_clients)), model, options }
     });
     workloads.collect()
 }
@@ -113,7 +112,7 @@ impl WorkloadScope<'_> {
     }
 
     pub(super) fn own_history<'h>(&self, history: &'h History) -> Cow<'h, History> {
-        let part = self.part.as_ref().map(|(it, _)| it.extract_history(history));
+        let part = self.part.as_ref().map(|(it, _)| history.extract_workload(it));
         part.map_or(Cow::Borrowed(history), Cow::Owned)
     }
 
@@ -133,8 +132,8 @@ impl WorkloadScope<'_> {
         let Some(at) = self.violation(result).filter(|at| *at > 0) else {
             return self.violation(result).is_some();
         };
-        let (own, timeline) = (self.own_history(history), Timeline::from_history(history));
-        let own = check_client_operations(&own, &self.options, assumptions, &timeline);
+        let own = self.own_history(history);
+        let own = check_client_operations(&own, &self.options, assumptions, history.timeline());
         let is_confirmed = own.verdict == Verdict::Invalid;
         if is_confirmed {
             (result.examination, result.witness, result.levels) =
@@ -158,7 +157,7 @@ fn workload_for_model(parts: &[ConcurrentWorkload], model: Option<ModelChoice>) 
 
 /// Returns whether several workloads ran concurrently.
 pub(super) fn has_multiple_workloads(history: &History) -> bool {
-    history.header.as_ref().is_some_and(|header| header.extra.contains_key(PARTS))
+    history.header.as_ref().is_some_and(|header| header.parts.is_some())
 }
 
 /// The findings and notes of several workloads.
@@ -260,14 +259,14 @@ pub(super) fn skipped_workload_notes(history: &History) -> impl Iterator<Item = 
 /// Returns the operations that `report` is about. That is the whole history or, if several
 /// workloads ran, only the workload that decided the verdict.
 pub fn checked_history<'a>(history: &'a History, report: &ModelCheckReport) -> Cow<'a, History> {
-    let parts = history.header.as_ref().and_then(workload_parts).unwrap_or_default();
-    let mut sub_histories = parts.iter().map(|part| part.extract_history(history));
+    let parts = history.header.as_ref().and_then(|it| it.workload_parts()).unwrap_or_default();
+    let mut sub_histories = parts.iter().map(|part| history.extract_workload(part));
     let matches_model = |sub_history: &History| {
         !sub_history.operations.is_empty() && select_model(sub_history, None).0 == report.model
     };
-    let asked = parts.get(workload_for_model(&parts, Some(report.model)));
+    let asked = parts.get(workload_for_model(parts, Some(report.model)));
     let first = || asked.filter(|_| report.chosen == ModelChoiceSource::Asked);
     let sub_history =
-        sub_histories.find(matches_model).or_else(|| Some(first()?.extract_history(history)));
+        sub_histories.find(matches_model).or_else(|| Some(history.extract_workload(first()?)));
     sub_history.map_or(Cow::Borrowed(history), Cow::Owned)
 }

@@ -20,9 +20,7 @@ mod dropped_keys;
 mod ending;
 pub mod evidence;
 mod external;
-pub mod fault_effect;
 mod fault_notes;
-pub mod fault_remarks;
 pub mod final_state;
 mod guessed_outcomes;
 mod heal;
@@ -80,7 +78,6 @@ pub use self::normalized_message::normalize_message;
 pub use self::readiness::STALL_MS;
 pub use self::result::CheckResult;
 use self::rules::check_remaining_rules;
-use self::timeline::Timeline;
 pub use self::traces::{UNUSABLE_TRACES_RULE, unrecorded_trace_violations};
 pub use self::transactions::check_transaction_file;
 pub use self::transactions::uses_isolation_checker;
@@ -90,7 +87,7 @@ pub use crate::finding::{
     WorkloadGuarantee,
 };
 use crate::history::History;
-pub use crate::history::timeline;
+use crate::history::timeline::Timeline;
 use crate::linearizability::model_variants::has_lists;
 use crate::model::ModelChoice;
 use crate::trace::NodeTraces;
@@ -172,15 +169,15 @@ fn check_all_rules(
     config: &CheckOptions<'_>,
     assumptions: CheckAssumptions,
 ) -> CheckResult {
-    let timeline = Timeline::from_history(history);
+    let timeline = history.timeline();
     let dropped_keys = DroppedKeys::from_history(history);
     let assumptions = CheckAssumptions { dropped_keys, ..assumptions };
-    let mut checked = mixed::check_mixed_workloads(history, config, assumptions, &timeline)
-        .unwrap_or_else(|| check_client_operations(history, config, assumptions, &timeline));
+    let mut checked = mixed::check_mixed_workloads(history, config, assumptions, timeline)
+        .unwrap_or_else(|| check_client_operations(history, config, assumptions, timeline));
     if config.model.is_none() {
-        checked = final_state::audit_final_state(history, &timeline, assumptions, checked);
+        checked = final_state::audit_final_state(history, timeline, assumptions, checked);
     }
-    check_remaining_rules(history, &timeline, traces, checked)
+    check_remaining_rules(history, timeline, traces, checked)
 }
 
 /// Checks the client operations of one workload, allowing for keys that the store dropped.

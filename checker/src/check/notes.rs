@@ -1,12 +1,12 @@
 //! Collects the notes that the records of a history call for, whatever its verdict.
 
 use super::dropped_keys::DroppedKeys;
-use super::timeline::Timeline;
 use super::{
     NodeTraceAvailability, assertions, crash, ending, fault_notes, guessed_outcomes,
     logged_leaders, mixed, serving, traces, vacuity,
 };
 use crate::history::History;
+use crate::history::timeline::Timeline;
 use crate::note::Note;
 
 pub(super) fn collect_notes(

@@ -9,13 +9,13 @@ use rustc_hash::FxHashSet;
 
 use super::isolation::{RULE, level_name, result_from_levels, why_undecided};
 use super::linearizable::{CheckOptions, ModelCheckReport, select_model};
-use super::timeline::Timeline;
 use super::{CheckAssumptions, CheckResult};
 use crate::finding::FindingDetail;
 use crate::finding::RuleFinding;
 use crate::history::History;
 use crate::history::operation::{OpFunction, Operation};
 use crate::history::sessions::Sessions;
+use crate::history::timeline::Timeline;
 use crate::model::ModelChoice;
 use crate::transactions::{
     IsolationLevel, IsolationReport, Options, OrderConstraint, convert_operations,

@@ -10,17 +10,14 @@
 //!
 //! The retry check needs `"retries": true` in the header and `retried_ok`, the number of operations
 //! that succeeded after more than one attempt, in the
-//! [`RoleGuesser::Counters`](crate::history::mark::HarnessEvent::Counters) of `clients`.
+//! [`Counters`](crate::history::mark::HarnessEvent::Counters) of `clients`.
 //! Without that counter it reports nothing.
 
-use serde_json::Value;
-
 use super::idle::{has_connected_majority, parse_fault_effect};
-use super::timeline::{InjectionRecord, Timeline};
 use super::vacuity::RULE;
-use crate::check::fault_effect::FaultEffect;
 use crate::finding::{RuleFinding, vacuous_finding};
-use crate::history::mark::HistoryHeader;
+use crate::history::mark::{FaultEffect, HistoryHeader};
+use crate::history::timeline::{InjectionRecord, Timeline};
 use crate::trace::raft::RaftRules;
 
 const NS_PER_MS: u64 = 1_000_000;
@@ -63,7 +60,7 @@ pub(super) fn check_election_after_leader_loss(
 /// For a fault that repeatedly switches on and off, returns how long it stays on each time. Returns
 /// `None` for other faults.
 pub(super) fn intermittent_fault_on_time_ns(injection: &InjectionRecord) -> Option<u64> {
-    let on_ms = injection.resolved.as_ref()?.get("beat")?.get("on_ms")?.as_u64()?;
+    let on_ms = injection.resolved.as_ref()?.on_ms()?;
     Some(on_ms.saturating_mul(NS_PER_MS))
 }
 
@@ -105,8 +102,7 @@ pub(super) fn warn_if_no_retry_succeeded(
     header: &HistoryHeader,
     timeline: &Timeline,
 ) -> Option<String> {
-    let retries = header.extra.get("retries").and_then(Value::as_bool).unwrap_or(false);
     let retried_ok = timeline.counters.get("clients")?.get("retried_ok")?;
-    let is_missing = retries && *retried_ok == 0 && timeline.injected().next().is_some();
+    let is_missing = header.retries && *retried_ok == 0 && timeline.injected().next().is_some();
     is_missing.then(|| "retries are enabled, but no retried operation succeeded".into())
 }

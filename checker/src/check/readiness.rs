@@ -6,11 +6,11 @@
 //! any store look dead.
 
 use super::crash::log_evidence;
-use super::timeline::{InjectionRecord, NodeReadinessWait, ReadinessWaitReason, Timeline};
 use crate::finding::FindingDetail;
 use crate::finding::{RuleFinding, ViolationClass};
 use crate::history::History;
-use crate::history::mark::NOT_REJOINED;
+use crate::history::mark::HarnessEvent;
+use crate::history::timeline::{InjectionRecord, NodeReadinessWait, ReadinessWaitReason, Timeline};
 use crate::seconds::seconds;
 use crate::verdict::Verdict;
 
@@ -43,7 +43,7 @@ pub(super) fn describe_stall(timeline: &Timeline) -> Option<String> {
 
 /// Returns a finding for each node that was not ready in time, in history order.
 pub(super) fn check_readiness(history: &History, timeline: &Timeline) -> Vec<RuleFinding> {
-    let lacks_members = history.harness_events(NOT_REJOINED).next().is_some();
+    let lacks_members = history.has_event(|it| matches!(it, HarnessEvent::NotRejoined(_)));
     let failed = timeline.readiness.iter().filter(|readiness| !readiness.ok);
     failed.filter_map(|readiness| not_ready_finding(readiness, timeline, lacks_members)).collect()
 }

@@ -3,27 +3,22 @@
 //! That is a liveness violation if the store promises to recover, and nothing but the store can have
 //! kept it from doing so.
 
-use super::serving::{NEED_NOT_SERVE, RECOVERY_BOUND_MS};
-use super::timeline::{InjectionRecord, Timeline};
 use crate::finding::{RuleFinding, ViolationClass};
 use crate::history::History;
-use crate::history::mark::OUTSIDE_THE_FAULT_MODEL;
+use crate::history::mark::{HarnessEvent, HistoryHeader};
+use crate::history::timeline::{InjectionRecord, Timeline};
 use crate::seconds::seconds;
 use crate::verdict::Verdict;
 
-/// The field of cluster files and headers that promises that writes succeed again after the faults.
-pub const ACCEPTS_WRITES_AGAIN: &str = "accepts_writes_again";
-
-/// The field of cluster files and headers that promises that all nodes end with the same data.
-pub const REPLICAS_CONVERGE: &str = "replicas_converge";
-
 pub(super) fn recovery_bound_ns(history: &History) -> Option<u64> {
-    Some(history.header.as_ref()?.extra.get(RECOVERY_BOUND_MS)?.as_u64()?.saturating_mul(1_000_000))
+    Some(history.header.as_ref()?.recovery_bound_ms?.saturating_mul(1_000_000))
 }
 
 /// One way in which a store can promise to recover.
 pub(super) struct RecoveryPromise {
+    /// The field of the cluster file that makes the promise.
     pub(super) field: &'static str,
+    pub(super) is_in_header: fn(&HistoryHeader) -> bool,
     pub(super) rule: &'static str,
     /// The verdict if the store did not recover, but that is not proved to be a violation.
     pub(super) unproved: Verdict,
@@ -31,11 +26,7 @@ pub(super) struct RecoveryPromise {
 
 impl RecoveryPromise {
     pub(super) fn is_made(&self, history: &History) -> bool {
-        history
-            .header
-            .as_ref()
-            .and_then(|it| it.extra.get(self.field))
-            .is_some_and(|it| *it == true)
+        history.header.as_ref().is_some_and(self.is_in_header)
     }
 
     /// Returns the finding for a store that did not recover, as `what` describes. It is a violation
@@ -54,14 +45,13 @@ impl RecoveryPromise {
                 format!("to make this a violation, add `{field} = true` to the cluster file");
             return RuleFinding::new(self.rule, self.unproved, message).with_advice(advice);
         }
-        let untolerated =
-            history.header.as_ref().and_then(|it| it.extra.get(OUTSIDE_THE_FAULT_MODEL));
+        let untolerated = history.header.as_ref().map(|it| &it.outside_the_fault_model);
         let is_healed = |it: &InjectionRecord| it.healed == Some(true) || !it.was_applied();
-        let obstacle = if untolerated.is_some_and(|it| it.get(0).is_some()) {
+        let obstacle = if untolerated.is_some_and(|it| !it.is_empty()) {
             "the store does not claim to survive these faults"
         } else if !timeline.injected().all(is_healed) {
             "a fault was not verified as healed"
-        } else if history.harness_events(NEED_NOT_SERVE).next().is_some() {
+        } else if history.has_event(|it| matches!(it, HarnessEvent::NodesThatNeedNotServe(_))) {
             "a fault may have damaged or removed a node for good"
         } else if !is_proved {
             "fresh clients could not ask every node throughout"

@@ -4,7 +4,6 @@
 use super::ending::OnlineViolationConfirmation;
 use super::evidence::RunEvidence;
 use super::logged_leaders;
-use super::timeline::Timeline;
 use super::{
     CheckResult, DROPPED_KEYS, NodeTraceAvailability, crash, drivers, ending, fault_notes, heal,
     logs, marks, mixed, notes, rare_states, readiness, serving, traces, vacuity,
@@ -13,6 +12,7 @@ use crate::feeds;
 use crate::finding::{RuleFinding, ViolationClass};
 use crate::history::History;
 use crate::history::mark::HistoryHeader;
+use crate::history::timeline::Timeline;
 use crate::transactions::{IsolationLevel, IsolationReport};
 use crate::verdict::Verdict;
 

@@ -7,11 +7,11 @@
 use std::collections::BTreeSet;
 
 use super::NodeTraceAvailability;
-use super::timeline::{InjectionRecord, Timeline};
 use super::vacuity::is_conclusive;
 use crate::finding::{RuleFinding, ViolationClass};
 use crate::history::History;
 use crate::history::mark::{HarnessEvent, HistoryHeader};
+use crate::history::timeline::{InjectionRecord, Timeline};
 use crate::seconds::seconds;
 use crate::trace::{
     FaultFreePeriod, NodeTraces, SafetyOrLiveness, TraceCheckRunInfo, TraceViolation,

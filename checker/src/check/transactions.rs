@@ -4,7 +4,6 @@
 use super::interpretations::check_each_interpretation;
 use super::isolation::result_from_levels;
 use super::linearizable::CheckOptions;
-use super::timeline::Timeline;
 use super::{
     CheckResult, NodeTraceAvailability, QUICK_SEARCH_OPERATIONS_MAX, check_remaining_rules,
 };
@@ -45,10 +44,10 @@ pub fn check_transaction_file(
         let mut levels = IsolationReport::from_history(transactions, &options);
         levels.promised = level;
         let history = file.history_without_values(transactions);
-        let timeline = Timeline::from_history(&history);
-        let checked = result_from_levels(config, levels, &timeline);
+        let timeline = history.timeline();
+        let checked = result_from_levels(config, levels, timeline);
         let result =
-            check_remaining_rules(&history, &timeline, NodeTraceAvailability::Missing, checked);
+            check_remaining_rules(&history, timeline, NodeTraceAvailability::Missing, checked);
         if index == 0 || main.is_none() {
             main = Some(history);
         }

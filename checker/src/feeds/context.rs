@@ -42,7 +42,7 @@ impl<'a> FeedContext<'a> {
             table: WriteTable::new(history, clock, reads_are_linearizable),
             relaxed,
             clock,
-            has_retries: header.and_then(|it| it.extra.get("retries")).is_some_and(|it| it == true),
+            has_retries: header.is_some_and(|it| it.retries),
             has_global_revisions: !relaxed.per_key
                 || subscriptions.iter().any(uses_shared_revision),
             earliest_opened_revision: subscriptions.iter().filter_map(revision_when_opened).min(),

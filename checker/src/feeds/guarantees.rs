@@ -1,8 +1,5 @@
 //! Parses the header field that relaxes the delivery guarantees of a store's change feeds.
 
-use serde_json::Value;
-
-use super::FEEDS;
 use crate::history::mark::HistoryHeader;
 
 const AT_LEAST_ONCE: &str = "at-least-once";
@@ -41,17 +38,8 @@ impl FeedRelaxations {
     }
 }
 
-/// Returns the guarantee names in the header field [`FEEDS`], a string or a list of strings.
+/// Returns the guarantee names in the header field `feeds`.
 pub(crate) fn declared_guarantees(header: &HistoryHeader) -> Vec<String> {
-    let split = |value: &Value| match value {
-        Value::Null => Vec::new(),
-        Value::String(text) => {
-            text.split([',', ' ']).filter(|word| !word.is_empty()).map(str::to_owned).collect()
-        }
-        other => vec![other.to_string()],
-    };
-    match header.extra.get(FEEDS) {
-        Some(Value::Array(items)) => items.iter().flat_map(split).collect(),
-        value => value.map(split).unwrap_or_default(),
-    }
+    let words = header.feeds.as_deref().unwrap_or_default().split([',', ' ']);
+    words.filter(|word| !word.is_empty()).map(str::to_owned).collect()
 }

@@ -49,7 +49,6 @@ use crate::finding::ViolationKind;
 use crate::finding::{RuleFinding, ViolationClass};
 use crate::history::History;
 use crate::history::feeds::FeedFilter;
-use crate::history::mark::FEED_FILTERS;
 use crate::history::operation::{KeyId, OpFunction, Outcome};
 use crate::note::{Excuse, Note};
 use crate::sorting::LightSort as _;
@@ -193,12 +192,7 @@ fn describe_unfinished_search(
 /// matter of course. A client program need not pass the prefix on to its store, unless it
 /// declares that.
 fn client_ignores_prefix(history: &History, violations: &[FeedViolation]) -> bool {
-    if history
-        .header
-        .as_ref()
-        .and_then(|it| it.extra.get(FEED_FILTERS))
-        .is_some_and(|it| *it == true)
-    {
+    if history.header.as_ref().is_some_and(|it| it.feed_filters) {
         return false;
     }
     let n_delivered = violations.iter().filter(|it| it.rule == FeedRule::Unwatched).count();

@@ -7,7 +7,6 @@ use crate::history::feeds::{FeedValue, parse_feed_value};
 use crate::history::micro_operations::{MicroOpKind, parse_micro_ops};
 use crate::history::names::NameTable;
 use crate::history::operation::{MISMATCH, Operation, Outcome};
-use crate::history::parts::PARTS;
 use crate::history::value_text::REAL_NULL;
 use crate::history::values::ValueId;
 
@@ -76,10 +75,7 @@ impl<'a> ReadWriteExtractor<'a> {
             },
             key_ids: Vec::new(),
             initial: FeedValue::Null,
-            is_mixed_workload: history
-                .header
-                .as_ref()
-                .is_some_and(|it| it.extra.contains_key(PARTS)),
+            is_mixed_workload: history.header.as_ref().is_some_and(|it| it.parts.is_some()),
             unknown_global_write: None,
         };
         translator.key_ids = history.keys.iter().map(|name| translator.intern_key(name)).collect();

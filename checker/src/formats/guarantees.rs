@@ -1,13 +1,10 @@
 //! Validates the guarantees that a history's header declares. An unknown guarantee is an error,
 //! because ignoring it would silently change the verdict.
 
-use serde_json::{Map, Value};
-
 use crate::escape::printable;
 use crate::feeds::{FEEDS, guarantees};
 use crate::history::error::{HistoryReadError, ReadErrorKind};
-use crate::history::mark::{HistoryHeader, PROMISES};
-use crate::history::parts::workload_parts;
+use crate::history::mark::{HistoryHeader, WorkloadSettings};
 use crate::model::RegisterGuarantees;
 use crate::transactions::IsolationLevel;
 
@@ -19,8 +16,9 @@ const WORD_CHARS_MAX: usize = 60;
 /// # Errors
 /// Names the first unknown guarantee.
 pub(super) fn validate_header(header: &HistoryHeader) -> Result<(), HistoryReadError> {
-    let of_parts = workload_parts(header).unwrap_or_default();
-    let mut all = std::iter::once(&header.extra).chain(of_parts.iter().map(|part| &part.says));
+    let of_parts = header.workload_parts().unwrap_or_default();
+    let mut all =
+        std::iter::once(&header.settings).chain(of_parts.iter().map(|part| &part.settings));
     let Some(message) =
         describe_unknown_feed_guarantee(header).or_else(|| all.find_map(isolation_level_error))
     else {
@@ -46,14 +44,10 @@ fn describe_unknown_feed_guarantee(header: &HistoryHeader) -> Option<String> {
     ))
 }
 
-fn isolation_level_error(fields: &Map<String, Value>) -> Option<String> {
-    let word = match fields.get(PROMISES)? {
-        Value::Null => return None,
-        Value::String(word) => word.clone(),
-        other => other.to_string(),
-    };
+fn isolation_level_error(settings: &WorkloadSettings) -> Option<String> {
+    let word = settings.promises.as_ref()?;
     let error = word.parse::<IsolationLevel>().err()?;
-    RegisterGuarantees::from_name(&word).is_none().then_some(())?;
+    RegisterGuarantees::from_name(word).is_none().then_some(())?;
     let remedy = match guarantees::GUARANTEE_NAMES.contains(&word.as_str()) {
         true => format!(
             "to declare this change feed guarantee, type `\"{FEEDS}\":\"{word}\"` in the header \
@@ -61,7 +55,7 @@ fn isolation_level_error(fields: &Map<String, Value>) -> Option<String> {
         ),
         false => "if the history has no transactions, type `linearizable` instead".to_owned(),
     };
-    Some(format!("invalid header field `{PROMISES}`: {error}; {remedy}"))
+    Some(format!("invalid header field `promises`: {error}; {remedy}"))
 }
 
 #[cfg(test)]

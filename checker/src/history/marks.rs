@@ -123,10 +123,6 @@ impl NonClientEvent {
         }
     }
 
-    pub(crate) fn driver_event(&self) -> Option<HarnessEvent> {
-        self.harness_event().cloned()
-    }
-
     /// Returns whether this is one of Squall's nemesis or harness events, but is too corrupt to
     /// parse. `kinds` lists the fault kinds that the run requested.
     ///
@@ -195,15 +191,6 @@ impl History {
         self.events().any(|(_, event)| is_wanted(event))
     }
 
-    pub(crate) fn harness_events<'a>(
-        &'a self,
-        f: &'a str,
-    ) -> impl Iterator<Item = &'a HistoryEvent> {
-        let lines =
-            self.marks.iter().filter(move |mark| mark.event.f == f && mark.has_actor("harness"));
-        lines.map(|mark| &mark.event)
-    }
-
     /// Returns the faults and observations of the run. They are collected on the first call.
     pub fn timeline(&self) -> &Timeline {
         self.marks.0.timeline.get_or_init(|| Timeline::from_marks(&self.marks))
@@ -234,5 +221,49 @@ impl History {
             _ => None,
         });
         forms.collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::check::{NodeTraceAvailability, check_history};
+    use crate::verdict::Verdict;
+
+    fn history_with(f: &str, value: &str) -> History {
+        let header = r#"{"squall_history":1}"#;
+        let event =
+            format!(r#"{{"time":1,"type":"info","process":"harness","f":"{f}","value":{value}}}"#);
+        let write = r#"{"time":2,"type":"invoke","process":0,"f":"write","key":"x","value":1}
+            {"time":3,"type":"ok","process":0,"f":"write","key":"x","value":1}
+            {"time":4,"type":"invoke","process":0,"f":"read","key":"x"}
+            {"time":5,"type":"ok","process":0,"f":"read","key":"x","value":1}"#;
+        History::read(format!("{header}\n{event}\n{write}").as_bytes()).expect("a history")
+    }
+
+    #[test]
+    fn a_damaged_event_of_any_known_name_makes_the_verdict_unknown() {
+        let verdict = |f, value| {
+            check_history(&history_with(f, value), NodeTraceAvailability::Missing).verdict
+        };
+        for name in ["crash-report", "distortion", "guess", "upgrade", "session", "checkpoint"] {
+            assert_eq!(verdict(name, "7"), Verdict::Unknown, "{name}");
+        }
+        assert_eq!(verdict("distortiom", "7"), Verdict::Unknown);
+        assert_eq!(verdict("distortion", r#"{"since_ns":0,"reason":"why"}"#), Verdict::Valid);
+        assert_eq!(verdict("weather", "7"), Verdict::Valid);
+    }
+
+    #[test]
+    fn the_timeline_follows_edits_of_the_marks_but_not_those_of_a_clone() {
+        let original = history_with("stall", r#"{"worst_ms":5}"#);
+        assert_eq!(original.timeline().worst_stall_ms, 5);
+        let mut edited = original.clone();
+        let stall = HistoryEvent::from_harness(0, 9, &HarnessEvent::Stall { worst_ms: 8 });
+        edited.marks.push(NonClientEvent::new(7, stall));
+        assert_eq!(edited.timeline().worst_stall_ms, 8);
+        edited.marks.retain(|_| false);
+        assert_eq!(edited.timeline().worst_stall_ms, 0);
+        assert_eq!(original.timeline().worst_stall_ms, 5);
     }
 }

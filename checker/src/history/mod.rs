@@ -26,7 +26,7 @@ use self::operation::{OpFunction, Operation};
 use self::time_mapping::TimeMapping;
 use self::values::{ValueId, ValueTable};
 
-pub use squall_record::{checkpoints, crashes, driver_events, mark, responses};
+pub use squall_record::{checkpoints, crashes, driver_events, fault_remarks, mark, responses};
 
 pub(crate) mod annotations;
 pub mod binary;

@@ -4,10 +4,12 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::Value;
-
-use super::mark::{EndReason, FaultStageEvent, HarnessEvent, InjectionStage};
-use super::{History, NonClientEvent};
+use super::NonClientEvent;
+use super::fault_remarks::FaultRemark;
+use super::mark::{
+    EndReason, FaultEffect, FaultRequest, FaultStageEvent, HarnessEvent, InjectionStage,
+    ProbeResult, Receipt, UncoveredDirectory,
+};
 
 /// The non-client events of one history, grouped by kind and in history order.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -26,6 +28,8 @@ pub struct Timeline {
     /// The last reported statistics counters of each node, by node name and then counter name. The
     /// clients' counters are under the name `clients`.
     pub counters: BTreeMap<String, BTreeMap<String, u64>>,
+    /// The directories in which nodes changed files that disk faults cannot reach, each with its node.
+    pub uncovered_directories: Vec<(String, UncoveredDirectory)>,
     /// The first violation that the online checker reported, if any.
     pub seen_online: Option<OnlineViolationRecord>,
     /// Reports on whether each node reads its wall clock in a way that clock faults can affect.
@@ -60,14 +64,14 @@ pub struct InjectionRecord {
     /// The reason why the fault was skipped, if it was.
     pub skipped: Option<String>,
     /// The fault as the plan specifies it.
-    pub asked: Option<Value>,
+    pub asked: Option<FaultRequest>,
     /// The fault with roles resolved to nodes, and partition shapes to pairs of nodes.
-    pub resolved: Option<Value>,
-    /// The raw result of the probe that checked whether the fault took effect. With several probes,
+    pub resolved: Option<Receipt>,
+    /// The result of the probe that checked whether the fault took effect. With several probes,
     /// this is the first failed one, or the first one if none failed.
-    pub bite_probe: Option<Value>,
+    pub bite_probe: Option<ProbeResult>,
     /// The full result of the latest probe, for use as evidence.
-    pub probe: Option<Value>,
+    pub probe: Option<ProbeResult>,
 }
 
 impl InjectionRecord {
@@ -110,43 +114,55 @@ impl InjectionRecord {
             || self.healed_ns.is_some()
     }
 
+    /// Returns what this fault did, which is nothing if it has no receipt.
+    pub fn effect(&self) -> FaultEffect<'_> {
+        self.resolved.as_ref().map(Receipt::effect).unwrap_or_default()
+    }
+
+    /// Returns the remark that the history has on this fault.
+    pub fn remark(&self) -> Option<FaultRemark<'_>> {
+        let response = self.probe.as_ref().and_then(ProbeResult::response_to_request);
+        if let Some(remark) =
+            self.skipped.as_deref().or(response).and_then(FaultRemark::from_reason)
+        {
+            return Some(remark);
+        }
+        FaultRemark::from_probe(self.bite_probe.as_ref()?, self.bit == Some(true))
+    }
+
     fn record_stage(&mut self, time_ns: u64, stage: FaultStageEvent) {
+        let probe = stage.probe.map(ProbeResult::from);
         match stage.stage {
             InjectionStage::Asked => self.asked_ns = Some(time_ns),
             InjectionStage::Applied => self.applied_ns = Some(time_ns),
             InjectionStage::Probed => {
-                let took_effect = did_probe_succeed(stage.probe.as_ref());
+                let took_effect = probe.as_ref().is_some_and(ProbeResult::is_ok);
                 self.ceased |= self.bit == Some(true) && !took_effect;
                 // Keep the first probe result, unless a later one contradicts its success.
                 if self.bit.is_none_or(|confirmed| confirmed && !took_effect) {
-                    self.bite_probe = stage.probe.clone();
+                    self.bite_probe.clone_from(&probe);
                 }
                 self.bit = Some(took_effect && self.bit != Some(false));
             }
             InjectionStage::HealAsked => self.heal_asked_ns = Some(time_ns),
             InjectionStage::Healed => {
                 self.healed_ns = Some(time_ns);
-                self.healed = stage.probe.as_ref().map(|probe| did_probe_succeed(Some(probe)));
+                self.healed = probe.as_ref().map(ProbeResult::is_ok);
             }
             InjectionStage::Skipped => {
                 self.skipped = Some(stage.reason.unwrap_or_else(|| "no reason given".into()))
             }
         }
-        if stage.asked.is_some() {
-            self.asked = stage.asked;
+        if let Some(asked) = stage.asked {
+            self.asked = Some(asked.into());
         }
-        if stage.resolved.is_some() {
-            self.resolved = stage.resolved;
+        if let Some(resolved) = stage.resolved {
+            self.resolved = Some(resolved.into());
         }
-        if stage.probe.is_some() {
-            self.probe = stage.probe;
+        if probe.is_some() {
+            self.probe = probe;
         }
     }
-}
-
-/// Returns whether a probe reports `"ok": true`. Anything else proves nothing.
-fn did_probe_succeed(probe: Option<&Value>) -> bool {
-    probe.and_then(|probe| probe.get("ok")).and_then(Value::as_bool).unwrap_or(false)
 }
 
 /// One wait for a node to become ready: a [`HarnessEvent::Ready`] with its time.
@@ -241,11 +257,6 @@ pub struct HistoryEndRecord {
 const HEAL_ALL: &str = "heal-all";
 
 impl Timeline {
-    /// Returns a copy of [`History::timeline`].
-    pub fn from_history(history: &History) -> Timeline {
-        history.timeline().clone()
-    }
-
     pub(super) fn from_marks(marks: &[NonClientEvent]) -> Timeline {
         let mut timeline = Timeline::default();
         let mut index_by_id = BTreeMap::new();
@@ -301,6 +312,11 @@ impl Timeline {
                 self.worst_stall_ms = self.worst_stall_ms.max(*worst_ms);
             }
             HarnessEvent::Counters { node, counters } => {
+                for directory in
+                    counters.keys().filter_map(|it| UncoveredDirectory::from_counter_name(it))
+                {
+                    self.uncovered_directories.push((node.clone(), directory));
+                }
                 self.counters.entry(node.clone()).or_default().extend(counters.clone());
             }
             HarnessEvent::Violation { key, completed_ns, rule, .. } => {

@@ -10,7 +10,7 @@
 //! **Without a header** it is unknown whether the lock expires, so only a successful `release`
 //! proves that the client still held it.
 //!
-//! **Leases.** If the header gives a lease duration ([`LEASE_MS`]), a hold ends at most that long
+//! **Leases.** If the header gives a lease duration (`lease_ms`), a hold ends at most that long
 //! after the invocation of its `acquire`, because only the store knows when the lease was granted.
 
 use std::collections::BTreeMap;
@@ -19,7 +19,6 @@ use super::object::{ObjectHistory, TimedOperation};
 use super::violation::OperationFormatter;
 use super::{InvariantResult, InvariantRule, InvariantViolation, WitnessOperation};
 use crate::history::History;
-use crate::history::mark::LEASE_MS;
 use crate::sorting::LightSort as _;
 
 pub(super) static RULE: InvariantRule = InvariantRule {
@@ -106,7 +105,7 @@ fn definitely_held_intervals(object: &ObjectHistory<'_>) -> Vec<LockHold> {
 }
 
 fn lease_ms(history: &History) -> Option<i64> {
-    history.header.as_ref()?.extra.get(LEASE_MS)?.as_i64()
+    history.header.as_ref()?.settings.lease_ms
 }
 
 fn overlap_violation(

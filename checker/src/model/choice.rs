@@ -8,7 +8,6 @@ use super::{
     RegisterModel, SetModel,
 };
 use crate::history::History;
-use crate::history::mark::{MODEL, PROMISES};
 use crate::history::operation::OpFunction;
 
 /// One of the built-in models that a history can be checked against.
@@ -278,9 +277,13 @@ impl ModelChoice {
     /// Returns the model that the history's header declares, directly or through its workload name.
     pub fn from_header(history: &History) -> Option<ModelChoice> {
         let header = history.header.as_ref()?;
-        let field = |name: &str| header.extra.get(name).and_then(serde_json::Value::as_str);
-        let promised = field(PROMISES).filter(|it| RegisterGuarantees::from_name(it).is_some());
-        let named = ModelChoice::from_name(promised.or(field(MODEL)).unwrap_or(&header.workload))?;
+        let model = header.settings.model.as_deref();
+        let promised = header
+            .settings
+            .promises
+            .as_deref()
+            .filter(|it| RegisterGuarantees::from_name(it).is_some());
+        let named = ModelChoice::from_name(promised.or(model).unwrap_or(&header.workload))?;
         // Squall's register workload may also use compare-and-set.
         let has_cas = || history.operations.iter().any(|operation| operation.f == OpFunction::Cas);
         Some(match named {

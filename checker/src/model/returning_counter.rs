@@ -50,7 +50,7 @@ impl AdditionResultClassifier {
         operations: impl Iterator<Item = &'h Operation> + Clone,
     ) -> AdditionResultClassifier {
         let is_squall_run = history.header.as_ref().is_some_and(HistoryHeader::has_nodes_or_faults);
-        let listed = history.header.as_ref().and_then(|it| it.extra.get("numbered")?.as_array());
+        let listed = history.header.as_ref().map(|it| &it.settings.numbered);
         let returns_value = ADDITION_FUNCTIONS.map(|f| {
             if listed.is_some_and(|listed| listed.iter().any(|name| name == f)) {
                 return true;

@@ -17,7 +17,6 @@
 use std::cell::OnceCell;
 
 use rustc_hash::FxHashMap;
-use serde_json::Value as Json;
 
 use super::registers::{KeyRegister, ReadOfKnownWrite, RegistersByKey, TIME_MAX, WrittenValue};
 use crate::history::History;
@@ -45,8 +44,7 @@ pub struct SessionViolations {
 /// process is its own client.
 pub fn client_of(history: &History) -> impl Fn(u64) -> u64 {
     let header = history.header.as_ref();
-    let n_clients = header.and_then(|header| header.extra.get("seats")).and_then(Json::as_u64);
-    let n_clients = n_clients.filter(|n_clients| *n_clients > 0);
+    let n_clients = header.and_then(|header| header.process_stride());
     move |process| n_clients.map_or(process, |n_clients| process % n_clients)
 }
 

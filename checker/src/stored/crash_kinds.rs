@@ -2,8 +2,8 @@
 //! these names, and their corpora and triage files match by them, so this must not change.
 
 use crate::check::normalize_message;
-use crate::check::timeline::NodeExit;
 use crate::escape::printable;
+use crate::history::timeline::NodeExit;
 
 /// Returns the exit status, followed by the cause if the log shows one.
 pub(crate) fn describe_ending(exit: &NodeExit) -> String {

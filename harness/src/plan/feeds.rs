@@ -1,6 +1,5 @@
 //! Determines the number of change feeds in a plan, and checks that the system supports them.
 
-use serde_json::Value;
 use squall_workloads::WorkloadInfo;
 
 use super::{MIXED, RunPlan};
@@ -12,10 +11,6 @@ pub(crate) const FEEDS_MAX: u32 = 100;
 /// Default number of change feeds. Every third feed watches only some of the keys, so three feeds
 /// cover both kinds.
 const FEEDS_DEFAULT: u32 = 3;
-
-/// Name of the history header field that says how change feeds may deviate from exactly-once
-/// delivery.
-const FEED_DEVIATIONS_FIELD: &str = "feeds";
 
 /// The entry for the `feed` workload in `squall list workloads`.
 pub(crate) const FEED_WORKLOAD: WorkloadInfo = WorkloadInfo {
@@ -46,14 +41,13 @@ pub(crate) fn resolve_workload_and_feeds<'a>(
     (name, feeds.unwrap_or(if has_feeds { FEEDS_DEFAULT } else { 0 }))
 }
 
-/// Returns the history header field that says how change feeds may deviate from exactly-once
-/// delivery, according to the cluster file. Returns `None` if they may not, or if the plan has no
-/// feeds.
-pub(super) fn feed_deviations_header_field(plan: &RunPlan) -> Option<(String, Value)> {
+/// Returns how change feeds may deviate from exactly-once delivery, according to the cluster file.
+/// Returns `None` if they may not, or if the plan has no feeds.
+pub(super) fn feed_deviations(plan: &RunPlan) -> Option<String> {
     let SystemPlan::ClusterFile(settings) = &plan.system else { return None };
     let guarantee = settings.cluster.current_guarantee(FEED_WORKLOAD.name);
     let disclaimers = guarantee.feed_relaxations().filter(|_| plan.feeds > 0)?;
-    Some((FEED_DEVIATIONS_FIELD.to_owned(), disclaimers.into()))
+    Some(disclaimers.into())
 }
 
 /// Checks that the system supports the plan's number of change feeds.

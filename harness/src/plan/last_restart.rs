@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use squall_checker::check::evidence::ObjectKind;
+use squall_checker::history::mark::ObjectKind;
 use squall_nemeses::fault::disk::power::{PowerLossFault, PowerLossScope};
 use squall_nemeses::fault::process::KillFault;
 use squall_nemeses::{Fault, RecordedTargets, TargetChoice};

@@ -7,10 +7,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use squall_checker::check::timeline::{self, Timeline};
 use squall_checker::check::upgrade::UpgradeRecord;
 use squall_checker::history::History;
 use squall_checker::history::mark::HarnessEvent;
+use squall_checker::history::timeline::{self, Timeline};
 use squall_checker::sorting::{self, LightSort as _};
 use squall_nemeses::{FaultReceipt, RecordedTargets};
 
@@ -35,7 +35,8 @@ impl RunPlan {
             sorting::collect_map(self.schedule.iter().map(|planned| (planned.id, planned)));
         let to_replayed = |injected: &timeline::InjectionRecord| {
             let planned = by_id.get(&injected.id)?;
-            let receipt: FaultReceipt = codec::from_value(injected.resolved.as_ref()?).ok()?;
+            let receipt: FaultReceipt =
+                codec::from_value(injected.resolved.as_ref()?.as_json()).ok()?;
             let requested_ms = injected.asked_ns?.saturating_sub(began_ns) / NS_PER_MS;
             let planned = match planned.episode {
                 Some(_) => &as_timed_fault(planned, injected, &receipt, requested_ms)?,
@@ -174,7 +175,7 @@ fn as_timed_fault(
         at_ms: requested_at_ms,
         for_ms,
         when: step.when.clone().filter(|_| receipt.trigger.is_some()),
-        fault: codec::from_value(injected.asked.as_ref()?).ok()?,
+        fault: codec::from_value(injected.asked.as_ref()?.as_json()).ok()?,
         episode: None,
         ..step.clone()
     })

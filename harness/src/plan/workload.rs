@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use squall_checker::check::evidence::ObjectKind;
-use squall_checker::history::driver_events::DRIVER_WORKLOAD;
+use squall_checker::history::mark::{DRIVER_WORKLOAD, ObjectKind};
 use squall_workloads::{
     ClientFunction, ClientOperation, OperationArgument, Options, SqlShape, StoreRequest,
     TransactionWorkload, TransactionWorkloadKind, Workload, WorkloadKind,

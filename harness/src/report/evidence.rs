@@ -7,12 +7,12 @@ use squall_checker::check::NodeTraceAvailability;
 use squall_checker::check::assertions::AssertionOutcome;
 use squall_checker::check::drivers::{command_rule, timed_violations};
 use squall_checker::check::evidence::{RunEvidence, fault_rejection_message};
-use squall_checker::check::fault_remarks::FaultRemark;
-use squall_checker::check::timeline::Timeline;
 use squall_checker::check::upgrade::UpgradeRecord;
 use squall_checker::history::History;
 use squall_checker::history::driver_events::DriverCommand;
+use squall_checker::history::fault_remarks::FaultRemark;
 use squall_checker::history::mark::{EndReason, HarnessEvent, PowerLoss};
+use squall_checker::history::timeline::Timeline;
 
 use super::cause::ViolationDiagnosis;
 use super::client_limits::client_limit_hints;

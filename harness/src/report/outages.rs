@@ -9,22 +9,18 @@ mod node_health;
 use std::collections::BTreeMap;
 
 use serde::Serialize;
-use serde_json::Value;
 use squall_checker::check::evidence::WorkloadTable;
 use squall_checker::check::is_conclusive;
-use squall_checker::check::timeline::Timeline;
 use squall_checker::history::History;
-use squall_checker::history::mark::LEASE_MS;
 use squall_checker::history::operation::{KeyId, Operation, Outcome};
-use squall_checker::history::parts::SEATS;
-use squall_checker::history::parts::workload_parts;
+use squall_checker::history::timeline::Timeline;
 use squall_checker::sorting::LightSort as _;
 
 use self::node_health::{NodeHealth, PendingTimes};
 use super::formatting::{format_count, format_ms_as_seconds, percent};
 use super::refusals::ExpectedRefusals;
 use crate::client::EXPECTED_ERRORS;
-use crate::plan::{FINAL_PHASE, PINNED_CLIENTS_FIELD};
+use crate::plan::FINAL_PHASE;
 
 /// How many milliseconds beyond the median latency all clients must go without a response for the
 /// gap to count as an outage. It counts even if the responses arrive later.
@@ -95,11 +91,10 @@ impl AnswerRule<'_> {
 impl Outages {
     pub(crate) fn from_history(history: &History, timeline: &Timeline) -> Outages {
         let final_ns = timeline.phase_began_ns(FINAL_PHASE).unwrap_or(u64::MAX);
-        let field = |name: &str| history.header.as_ref()?.extra.get(name);
-        let n_slots = field(SEATS).and_then(Value::as_u64).unwrap_or(1).max(1);
+        let header = history.header.as_ref();
+        let n_slots = header.and_then(|it| it.process_stride()).unwrap_or(1);
         // A writer pinned to a follower is always refused, which is not an outage.
-        let pinned =
-            field(PINNED_CLIENTS_FIELD).and_then(Value::as_array).map_or(&[][..], Vec::as_slice);
+        let pinned = header.map_or(&[][..], |it| &it.posted);
         let (workloads, answers) = (WorkloadTable::from_history(history), AnswerRule::new(history));
         let refusals = ExpectedRefusals::new(history, timeline);
         let (mut reads, mut writes) = (Vec::new(), Vec::new());
@@ -119,7 +114,7 @@ impl Outages {
                 is_rejected: !is_answered
                     && operation.outcome == Outcome::Fail
                     && history.error_kind(operation) != Some("timeout"),
-                can_begin_outage: !pinned.contains(&(operation.process % n_slots).into())
+                can_begin_outage: !pinned.contains(&(operation.process % n_slots))
                     && !refusals.contains(operation),
             });
         }
@@ -280,11 +275,11 @@ impl HeldLocks {
     /// acquire to the completion of that client's release, or else to the end of its lease.
     fn from_history(history: &History) -> HeldLocks {
         let mut held: BTreeMap<Option<KeyId>, Vec<(u64, u64)>> = BTreeMap::new();
-        let header = history.header.iter().flat_map(|it| {
-            let parts = workload_parts(it).unwrap_or_default().into_iter().map(|part| part.says);
-            parts.chain([it.extra.clone()])
+        let settings = history.header.iter().flat_map(|it| {
+            let parts = it.workload_parts().unwrap_or_default().iter().map(|part| &part.settings);
+            parts.chain([&it.settings])
         });
-        let lease_ms = header.filter_map(|it| it.get(LEASE_MS)?.as_u64()).next();
+        let lease_ms = settings.filter_map(|it| u64::try_from(it.lease_ms?).ok()).next();
         let lease_ns = lease_ms.unwrap_or(u64::MAX).saturating_mul(1_000_000);
         let mut holders: BTreeMap<(Option<KeyId>, u64), usize> = BTreeMap::new();
         for operation in &history.operations {

@@ -1,9 +1,9 @@
 //! Builds the outcome that a run reports to its job.
 
-use squall_checker::check::fault_remarks::NOT_SERVING;
 use squall_checker::check::serving::SERVING_RULE;
 use squall_checker::check::{CheckResult, RuleFinding};
 use squall_checker::check::{FindingDetail, GUESS_RULE, Remedy};
+use squall_checker::history::fault_remarks::NOT_SERVING;
 use squall_checker::note::Note;
 use squall_checker::verdict::Verdict;
 

@@ -16,25 +16,20 @@ mod success;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
-use serde_json::Value;
-use squall_checker::check::timeline::{InjectionRecord, Timeline};
 use squall_checker::history::History;
+use squall_checker::history::mark::{FaultRequest, ProbeResult, Receipt, UnsyncedDataLoss};
 use squall_checker::history::operation::Outcome;
+use squall_checker::history::timeline::{InjectionRecord, Timeline};
 use squall_checker::sorting::LightSort as _;
 
 pub(crate) use self::latency::LatencyRow;
 use self::success::SuccessIndex;
 pub(crate) use self::success::{SuccessRatio, TimeToFirstSuccess};
-use super::crash_points::UnsyncedDataLoss;
-use crate::plan::PINNED_CLIENTS_FIELD;
 use crate::report::roles::report_timeline;
 use crate::results::unverified::is_unverified;
 
 /// Pseudo node name under which the history records the clients' counters.
 const CLIENTS: &str = "clients";
-
-/// The field of [`FaultStats::resolved`] that is false for a custom fault without `check`.
-const VERIFIED: &str = "verified";
 
 /// Statistics derived from one history.
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -97,10 +92,10 @@ pub(crate) struct FaultStats {
     pub kind: String,
     /// The fault's entry in the plan, before its targets were chosen.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub asked: Option<Value>,
+    pub asked: Option<FaultRequest>,
     /// The concrete targets and parameters, as recorded by the nemesis.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub resolved: Option<Value>,
+    pub resolved: Option<Receipt>,
     /// The reason for skipping the fault; `None` if it was injected.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub skipped: Option<String>,
@@ -124,7 +119,7 @@ impl FaultStats {
     /// Returns whether this is a custom fault without `check`. Its `bit` and `healed` then say only
     /// that its commands succeeded.
     pub(super) fn is_unverified(&self) -> bool {
-        self.resolved.as_ref().is_some_and(|receipt| receipt[VERIFIED] == false)
+        self.resolved.as_ref().is_some_and(Receipt::is_unverified)
     }
 }
 
@@ -242,17 +237,13 @@ fn all_fault_stats(history: &History, timeline: &Timeline) -> Vec<FaultStats> {
     if timeline.injections.is_empty() {
         return Vec::new();
     }
-    let stride = history.header.as_ref().and_then(|header| {
-        let n_slots =
-            header.extra.get("seats").and_then(Value::as_u64).filter(|n_slots| *n_slots > 0)?;
-        Some((n_slots, u64::from(header.clients)))
-    });
-    // A writer pinned to a follower is always refused, which is not an outage.
-    let pinned = history
+    let stride = history
         .header
         .as_ref()
-        .and_then(|header| header.extra.get(PINNED_CLIENTS_FIELD)?.as_array());
-    let is_pinned = |client: u64| pinned.is_some_and(|n_slots| n_slots.contains(&client.into()));
+        .and_then(|header| Some((header.process_stride()?, u64::from(header.clients))));
+    // A writer pinned to a follower is always refused, which is not an outage.
+    let pinned = history.header.as_ref().map(|header| &header.posted);
+    let is_pinned = |client: u64| pinned.is_some_and(|pinned| pinned.contains(&client));
     // After an unknown outcome, a client continues as `process + n_slots`. Slots beyond the number
     // of clients only do final reads.
     let client_of = |process| {
@@ -269,16 +260,6 @@ fn all_fault_stats(history: &History, timeline: &Timeline) -> Vec<FaultStats> {
         .max()
         .unwrap_or(0);
     timeline.injections.iter().map(|injection| fault_stats(injection, &successes, end_ns)).collect()
-}
-
-/// Returns whether a clock fault was verified without observing the node itself. In that case a
-/// separate process read the faked clock that it shares with the node.
-fn is_clock_fault_verified_indirectly(probe_result: &Value) -> bool {
-    let used_proxy = |probe_result: &Value| {
-        probe_result.pointer("/clock/by").and_then(Value::as_str) == Some("proxy")
-    };
-    let per_node = probe_result.get("proofs").and_then(Value::as_array);
-    used_proxy(probe_result) || per_node.is_some_and(|proofs| proofs.iter().any(used_proxy))
 }
 
 fn fault_stats(injection: &InjectionRecord, successes: &SuccessIndex, end_ns: u64) -> FaultStats {
@@ -301,8 +282,10 @@ fn fault_stats(injection: &InjectionRecord, successes: &SuccessIndex, end_ns: u6
         }
     });
     let mut resolved = injection.resolved.clone();
-    if let Some(Value::Object(receipt)) = resolved.as_mut().filter(|_| is_unverified(injection)) {
-        receipt.insert(VERIFIED.into(), false.into());
+    if let Some(receipt) = &mut resolved
+        && is_unverified(injection)
+    {
+        receipt.mark_unverified();
     }
     FaultStats {
         id: injection.id,
@@ -311,9 +294,9 @@ fn fault_stats(injection: &InjectionRecord, successes: &SuccessIndex, end_ns: u6
         resolved,
         skipped: injection.skipped.clone(),
         bit: injection.bit == Some(true),
-        by_proxy: injection.bite_probe.as_ref().is_some_and(is_clock_fault_verified_indirectly),
+        by_proxy: injection.bite_probe.as_ref().is_some_and(ProbeResult::is_by_proxy),
         healed: injection.healed == Some(true),
-        lost: injection.bite_probe.as_ref().map(UnsyncedDataLoss::from_probe).unwrap_or_default(),
+        lost: injection.bite_probe.as_ref().map(ProbeResult::unsynced_loss).unwrap_or_default(),
         felt,
     }
 }

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use squall_checker::check::crash_notes;
-use squall_checker::check::timeline::Timeline;
 use squall_checker::escape::printable;
 use squall_checker::history::History;
 use squall_checker::history::mark::HarnessEvent;
+use squall_checker::history::timeline::Timeline;
 use squall_checker::seconds::seconds;
 
 const QUOTE_CHARS_MAX: usize = 200;

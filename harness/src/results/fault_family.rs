@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use squall_checker::check::timeline::Timeline;
+use squall_checker::history::timeline::Timeline;
 use squall_nemeses::FaultMechanism;
 
 use crate::parse::fault::fault_info;

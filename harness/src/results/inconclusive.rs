@@ -7,13 +7,13 @@ use serde::{Deserialize, Serialize};
 use squall_checker::check::STALL_MS;
 use squall_checker::check::evidence::{OPERATIONS_MIN, RunEvidence};
 use squall_checker::check::serving::SERVING_RULE;
-use squall_checker::check::timeline::Timeline;
 use squall_checker::check::upgrade::UpgradeRecord;
 use squall_checker::history::History;
 use squall_checker::history::driver_events::DriverCommand;
 use squall_checker::history::mark::HarnessEvent;
 use squall_checker::history::operation::{Operation, Outcome};
 use squall_checker::history::parts::skipped_workloads;
+use squall_checker::history::timeline::Timeline;
 use squall_checker::verdict::Verdict;
 
 use super::RunDirectory;
@@ -59,9 +59,9 @@ impl InconclusiveCause {
         if matches!(saved.verdict, Verdict::Valid | Verdict::Invalid) {
             return None;
         }
-        let timeline = Timeline::from_history(history);
-        let has_long_stalls = has_long_stalls(history, &timeline);
-        let has_served = has_served(history, &timeline);
+        let timeline = history.timeline();
+        let has_long_stalls = has_long_stalls(history, timeline);
+        let has_served = has_served(history, timeline);
         let cause_of = |finding: &SavedFinding| {
             let rule = finding.rule.as_str();
             let is_about_service = SERVICE_RULES.contains(&rule);
@@ -189,7 +189,7 @@ mod tests {
     #[test]
     fn a_run_that_is_vacuous_because_its_last_requests_fail_is_due_to_the_store() {
         let mut history = history_with_stall(0).unwrap();
-        let healed_ns = last_heal_ns(&Timeline::from_history(&history));
+        let healed_ns = last_heal_ns(history.timeline());
         for operation in history.operations.iter_mut().filter(|it| it.invoked_ns >= healed_ns) {
             operation.outcome = Outcome::Fail;
         }

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use squall_checker::check::fault_remarks::FaultRemark;
-use squall_checker::check::timeline::{InjectionRecord, Timeline};
+use squall_checker::history::fault_remarks::FaultRemark;
+use squall_checker::history::timeline::{InjectionRecord, Timeline};
 
 /// Returns whether the only evidence for a fault is the word of its own command.
 pub(crate) fn is_unverified(injection: &InjectionRecord) -> bool {

@@ -2,16 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{Value, json};
-use squall_checker::check::final_state::DURABLE;
-use squall_checker::check::recovery::{ACCEPTS_WRITES_AGAIN, REPLICAS_CONVERGE};
-use squall_checker::check::roles::ROLES_FIELD;
-use squall_checker::check::serving::{EVERY_NODE_SERVES, RECOVERY_BOUND_MS};
-use squall_checker::history::mark::{FEED_FILTERS, HistoryHeader, LEFT_OUT, SystemIdentity};
+use squall_checker::history::mark::{HistoryHeader, RecordedRole, SystemIdentity};
 
 use crate::codec;
+use crate::plan::RunPlan;
 use crate::plan::upgrade::versions::RollingUpgrade;
-use crate::plan::{RunPlan, node_names};
 use crate::report::formatting::inflect;
 use crate::results::RunDirectory;
 use crate::run::faults::network::RunNetwork;
@@ -26,59 +21,45 @@ pub(super) fn build_header(
     run_dir: &RunDirectory,
     unsupported_faults: &BTreeMap<String, String>,
 ) -> HistoryHeader {
-    let mut extra = plan.extra_header_fields(total_client_count(plan));
-    let identity =
-        SystemIdentity { name: plan.system.name().into(), version: system.reported_version() };
-    let program = super::read_tested_program_info(run_dir).ok().flatten();
-    let upgrade = RollingUpgrade::from_run_dir(run_dir).ok().flatten();
-    extra.insert(RECOVERY_BOUND_MS.into(), plan.timing.recovery_bound_ms.into());
+    let mut header = plan.history_header(total_client_count(plan));
+    header.run = run_dir.name();
+    header.system = description;
+    header.traces = system.traces();
+    header.identity = Some(SystemIdentity {
+        name: plan.system.name().into(),
+        version: system.reported_version(),
+    });
+    header.debug_build = cfg!(debug_assertions);
+    header.plan = plan.header_settings().map(Into::into);
+    if let Ok(Some(program)) = super::read_tested_program_info(run_dir) {
+        header.program = Some(codec::to_value(&program));
+    }
+    if let Ok(Some(upgrade)) = RollingUpgrade::from_run_dir(run_dir) {
+        header.upgrade = Some(codec::to_value(&upgrade));
+    }
+    header.recovery_bound_ms = Some(plan.timing.recovery_bound_ms);
     if let SystemPlan::ClusterFile(file) = &plan.system {
-        let file = &file.cluster;
-        let promises = [
-            (EVERY_NODE_SERVES, file.every_node_serves),
-            (ACCEPTS_WRITES_AGAIN, plan.system.promises_writes_again()),
-            (REPLICAS_CONVERGE, file.replicas_converge),
-            (FEED_FILTERS, file.feed_filters),
-        ];
-        extra.extend(promises.into_iter().filter(|it| it.1).map(|it| (it.0.into(), true.into())));
-        extra.extend(file.durable.map(|it| (DURABLE.into(), it.into())));
+        header.every_node_serves = file.cluster.every_node_serves;
+        header.accepts_writes_again = plan.system.promises_writes_again();
+        header.replicas_converge = file.cluster.replicas_converge;
+        header.feed_filters = file.cluster.feed_filters;
+        header.durable = file.cluster.durable;
     }
     if plan.system.has_roles() {
-        extra.insert(ROLES_FIELD.into(), plan.system.roles().iter().map(describe_role).collect());
+        header.roles = plan.system.roles().iter().map(describe_role).collect();
     }
-    if !unsupported_faults.is_empty() {
-        extra.insert(LEFT_OUT.into(), codec::to_value(unsupported_faults));
-    }
-
-    HistoryHeader {
-        squall_history: 1,
-        run: run_dir.name(),
-        seed: plan.seed,
-        clock: Default::default(),
-        requested: plan.requested.clone(),
-        system: description,
-        nodes: node_names(plan.system.nodes()),
-        spares: plan.spare_names(),
-        workload: plan.workload.name().into(),
-        clients: plan.workload.clients(),
-        traces: system.traces(),
-        identity: Some(identity),
-        debug_build: cfg!(debug_assertions),
-        program: program.as_ref().map(codec::to_value),
-        upgrade: upgrade.as_ref().map(codec::to_value),
-        plan: plan.header_settings().map(Into::into),
-        extra,
-    }
+    header.left_out.clone_from(unsupported_faults);
+    header
 }
 
-fn describe_role(role: &NodeRole) -> Value {
-    json!({
-        "name": role.name,
-        "nodes": role.nodes,
-        "clients": role.serves_clients,
-        "has_leader": role.has_leader,
-        "takes_over_ms": role.times.map(|times| times.failover_ms).filter(|ms| *ms > 0),
-    })
+fn describe_role(role: &NodeRole) -> RecordedRole {
+    RecordedRole {
+        name: role.name.clone(),
+        nodes: role.nodes.clone(),
+        clients: role.serves_clients,
+        has_leader: role.has_leader,
+        takes_over_ms: role.times.map(|times| times.failover_ms).filter(|ms| *ms > 0),
+    }
 }
 
 /// Describes the system and its network. A non-default network is named because performance figures

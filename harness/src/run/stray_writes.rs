@@ -9,7 +9,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use squall_checker::history::mark::{HarnessEvent, OUT_OF_REACH, SHARED_OUT_OF_REACH};
+use squall_checker::history::mark::{HarnessEvent, UncoveredDirectory};
 
 use crate::hash::sha256;
 use crate::results::RunDirectory;
@@ -108,11 +108,11 @@ impl NodeBaseline {
                 continue;
             }
             let dir = Path::new("/").join(path.parent().unwrap_or(Path::new("")));
-            let name = match &self.shared_target {
-                Some(target) => format!("{SHARED_OUT_OF_REACH}{}", target.display()),
-                None => format!("{OUT_OF_REACH}{}", dir.display()),
+            let directory = UncoveredDirectory {
+                path: self.shared_target.as_ref().unwrap_or(&dir).display().to_string(),
+                is_shared: self.shared_target.is_some(),
             };
-            *counts.entry(name).or_default() += 1;
+            *counts.entry(directory.counter_name()).or_default() += 1;
         }
         counts
     }
@@ -159,6 +159,6 @@ mod tests {
             hashes: FileHashes::new(),
         };
         let changed = before.count_changed_files();
-        assert_eq!(Vec::from_iter(changed.into_keys()), [format!("{OUT_OF_REACH}/tmp/store")]);
+        assert_eq!(Vec::from_iter(changed.into_keys()), ["out_of_reach /tmp/store"]);
     }
 }

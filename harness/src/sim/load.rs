@@ -8,27 +8,17 @@ use squall_checker::history::mark::HistoryHeader;
 
 use super::client::{SimClient, SimClientConfig, SimFinalReads};
 use crate::client::final_reads::NodeFinalReads;
-use crate::plan::{FinalReadGenerator, RunPlan, WorkloadInstance, node_names};
+use crate::plan::{FinalReadGenerator, RunPlan, WorkloadInstance};
 use crate::report::formatting::plural;
 use crate::run::clients::{ClientIndex, retry_window_ns};
 
 /// Builds the history header of a simulated run.
 pub(super) fn build_header(plan: &RunPlan, system: &str) -> HistoryHeader {
-    HistoryHeader {
-        squall_history: 1,
-        run: format!("simulated-{}-{}", plan.system.name(), plan.seed),
-        seed: plan.seed,
-        clock: Default::default(),
-        requested: plan.requested.clone(),
-        system: format!("{system}, {}", plural(plan.system.nodes().into(), "node")),
-        nodes: node_names(plan.system.nodes()),
-        spares: plan.spare_names(),
-        workload: plan.workload.name().into(),
-        clients: plan.workload.clients(),
-        traces: true,
-        extra: plan.extra_header_fields(n_client_indices(plan)),
-        ..HistoryHeader::default()
-    }
+    let mut header = plan.history_header(n_client_indices(plan));
+    header.run = format!("simulated-{}-{}", plan.system.name(), plan.seed);
+    header.system = format!("{system}, {}", plural(plan.system.nodes().into(), "node"));
+    header.traces = true;
+    header
 }
 
 /// Returns the total number of simulated clients. Besides the workload's clients, each node has one

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use squall_checker::check::fault_remarks::REFUSED;
+use squall_checker::history::fault_remarks::REFUSED;
 use squall_nemeses::{AdminRequestResult, ProbeEvidence, StateTransition};
 use squall_node::core::ClientRequestId;
 use squall_node::members::{NodeIndex, SharedStr};

@@ -1,8 +1,8 @@
 //! Reads the faults of earlier plans, and recovers the schedule of a history whose header has none.
 
-use squall_checker::check::timeline::Timeline;
 use squall_checker::check::upgrade::UpgradeRecord;
 use squall_checker::history::History;
+use squall_checker::history::timeline::Timeline;
 use squall_nemeses::FaultReceipt;
 
 use crate::codec;
@@ -32,9 +32,9 @@ impl RunPlan {
         let upgrade = UpgradeRecord::from_history(history).filter(|_| self.upgrade.is_some());
         let ids = ..upgrade.map_or(u64::MAX, |it| it.first_fault);
         for injected in timeline.injected().filter(|it| ids.contains(&it.id)) {
-            let fault = injected.asked.as_ref().and_then(|it| codec::from_value(it).ok());
+            let fault = injected.asked.as_ref().and_then(|it| codec::from_value(it.as_json()).ok());
             let receipt: Option<FaultReceipt> =
-                injected.resolved.as_ref().and_then(|it| codec::from_value(it).ok());
+                injected.resolved.as_ref().and_then(|it| codec::from_value(it.as_json()).ok());
             let (Some(fault), Some(receipt), Some(from_ns)) = (fault, receipt, injected.applied_ns)
             else {
                 unread.push(injected.name());

@@ -6,10 +6,8 @@ use std::path::PathBuf;
 use anyhow::Result;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
-use squall_checker::history::mark::REPLICAS_REFUSE;
+use squall_checker::history::mark::{HistoryHeader, ReadResults, WorkloadSettings};
 use squall_checker::model::RegisterGuarantees;
-use squall_checker::siblings::{READS, READS_ARE_SETS, WRITES_REPLACE};
 use squall_nemeses::disk::DurabilityRules;
 use squall_nemeses::{Capability, FaultInfo, FaultMechanism};
 use squall_workloads::ClientFunction;
@@ -113,9 +111,9 @@ pub(crate) trait SystemSettings {
         None
     }
 
-    /// Returns extra history header fields for the workload, such as its model or lock lease.
-    fn workload_header_fields(&self, _workload: &str) -> Map<String, Value> {
-        Map::new()
+    /// Returns what the system declares about checking the workload, such as its model or lock lease.
+    fn workload_settings(&self, _workload: &str) -> WorkloadSettings {
+        WorkloadSettings::default()
     }
 
     /// Returns the minimum time between faults, for a one-way latency of up to `latency_ms`.
@@ -321,29 +319,13 @@ impl SystemPlan {
         matches!(self, SystemPlan::ClusterFile(it) if it.cluster.every_node_serves)
     }
 
-    /// Builds the extra fields of a history's header: the number of clients, whether they retry,
-    /// and the system's read and write semantics.
-    pub(crate) fn extra_header_fields(
-        &self,
-        n_clients: u32,
-        retries: bool,
-    ) -> serde_json::Map<String, serde_json::Value> {
-        // `seats` is the stride of process numbers, which shows which processes are the same
-        // client.
-        let mut extra = serde_json::Map::from_iter([
-            ("seats".into(), n_clients.into()),
-            ("retries".into(), retries.into()),
-        ]);
-        if self.settings().followers_may_refuse_requests() {
-            extra.insert(REPLICAS_REFUSE.into(), true.into());
-        }
+    /// Adds the system's read and write semantics to a history's header.
+    pub(crate) fn describe_semantics(&self, header: &mut HistoryHeader) {
+        header.replicas_refuse = self.settings().followers_may_refuse_requests();
         if self.has_multi_value_reads() {
-            extra.insert(READS.into(), READS_ARE_SETS.into());
+            header.settings.reads = Some(ReadResults::Sets);
         }
-        if self.settings().writes_supersede_siblings() {
-            extra.insert(WRITES_REPLACE.into(), true.into());
-        }
-        extra
+        header.settings.writes_replace = self.settings().writes_supersede_siblings();
     }
 
     /// Builds the system for a network without added latency.

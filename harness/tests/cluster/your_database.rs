@@ -341,5 +341,5 @@ fn commands_get_all_peers_and_the_certificates_and_ready_may_use_https() {
         squall.run(&["run", "store.toml", "--faults=look", "--time=6s", "--workload=register"]);
     assert_eq!(exit_code(&run), 0, "{}", run.text());
     let history = fs::read_to_string(squall.latest().join("history.jsonl")).unwrap();
-    assert!(history.contains(squall_checker::check::evidence::LEADER_CLAIM));
+    assert!(history.contains("leader-claim"));
 }

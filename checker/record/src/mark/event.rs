@@ -13,32 +13,6 @@ use crate::crashes::NodeCrashEvent;
 use crate::driver_events::{AssertionReport, DriverExit};
 use crate::responses::ResponseForm;
 
-/// Prefix of the name of a counter of files that a node wrote outside its simulated disk, where
-/// disk faults have no effect. The rest of the name is the directory's path.
-pub const OUT_OF_REACH: &str = "out_of_reach ";
-
-/// Like [`OUT_OF_REACH`], for a mount that the node shares with another service.
-pub const SHARED_OUT_OF_REACH: &str = "shared_out_of_reach ";
-
-/// Function name (`f` field) of the harness event that reports a timer that clock faults cannot
-/// affect. Its value names the node and the system call that waited for a wall-clock deadline:
-/// `{"node": "n1", "call": "timerfd_settime"}`.
-pub const UNMOVED_DEADLINE: &str = "unmoved-deadline";
-
-/// A harness event which says that Squall itself may have harmed the store from some time on:
-/// `{"since_ns": 0, "reason": "…"}`. A violation counts only if it was complete before that.
-pub const DISTORTION: &str = "distortion";
-
-/// A harness event which says that a node without a sandbox opened a file of the host for writing:
-/// `{"node": "n1", "path": "/tmp/log"}`.
-pub const OUTSIDE_WRITE: &str = "outside-write";
-
-/// The harness event that lists the members which Squall removed, and could not add back.
-pub const NOT_REJOINED: &str = "not-rejoined";
-
-/// The harness event of a run whose clients did not get to the end of their script.
-pub const UNFINISHED_SCRIPT: &str = "unfinished-script";
-
 /// Identifies a client operation by its process and the time of its invocation.
 pub type OperationId = (u64, u64);
 

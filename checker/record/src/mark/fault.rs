@@ -3,9 +3,6 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// The start of a probe's `answered.said` if a network fault does not count for this reason.
-pub const RELAY_BYPASS: &str = "traffic can bypass the relay";
-
 /// One lifecycle stage of a fault injection. It is the `value` of a `nemesis` event whose `f` is
 /// the fault kind.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -76,10 +73,5 @@ impl FaultScope {
             ("cut_from", !self.cut_from.is_empty()),
         ];
         fields.into_iter().find_map(|(name, is_set)| is_set.then_some(name))
-    }
-
-    /// Reads the scope from the receipt of a fault in a timeline with scopes.
-    pub fn from_receipt(receipt: &Value) -> FaultScope {
-        FaultScope::deserialize(&receipt["scope"]).unwrap_or_default()
     }
 }

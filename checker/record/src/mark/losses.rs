@@ -1,4 +1,4 @@
-//! Data that a store lost in a power failure, or dropped by design.
+//! Data that a store lost in a power failure, dropped by design, or kept out of the reach of faults.
 
 use serde::{Deserialize, Serialize};
 
@@ -42,4 +42,33 @@ pub enum KeyDropCause {
     Eviction,
     /// A crash or a failover emptied PostgreSQL's unlogged tables.
     UnloggedTables,
+}
+
+/// A directory in which a node changed files that disk faults cannot reach. A history stores it in
+/// the name of a counter of those files.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UncoveredDirectory {
+    /// The path of the directory.
+    pub path: String,
+    /// Whether it is a mount that the node shares with another service.
+    pub is_shared: bool,
+}
+
+impl UncoveredDirectory {
+    fn prefix(is_shared: bool) -> &'static str {
+        if is_shared { "shared_out_of_reach " } else { "out_of_reach " }
+    }
+
+    /// Returns the name of the counter for this directory.
+    pub fn counter_name(&self) -> String {
+        format!("{}{}", UncoveredDirectory::prefix(self.is_shared), self.path)
+    }
+
+    /// Returns the directory that a counter stands for, if any.
+    pub fn from_counter_name(name: &str) -> Option<UncoveredDirectory> {
+        [false, true].into_iter().find_map(|is_shared| {
+            let path = name.strip_prefix(UncoveredDirectory::prefix(is_shared))?;
+            Some(UncoveredDirectory { path: path.to_owned(), is_shared })
+        })
+    }
 }

@@ -6,6 +6,7 @@
 //! ([`FaultStageEvent`]) or `harness` ([`HarnessEvent`]). Other marks, such as those of other
 //! tools, are kept but ignored.
 
+mod effect;
 mod event;
 mod fault;
 mod header;
@@ -13,8 +14,12 @@ mod identity;
 mod losses;
 mod plan;
 mod probe;
+mod probe_result;
+mod receipt;
 mod upgrade;
+mod workload;
 
+pub use self::effect::*;
 pub use self::event::*;
 pub use self::fault::*;
 pub use self::header::*;
@@ -22,4 +27,7 @@ pub use self::identity::*;
 pub use self::losses::*;
 pub use self::plan::*;
 pub use self::probe::*;
+pub use self::probe_result::*;
+pub use self::receipt::*;
 pub use self::upgrade::*;
+pub use self::workload::*;

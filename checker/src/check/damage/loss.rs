@@ -5,11 +5,11 @@ use rustc_hash::FxHashMap;
 
 use super::objects::{DataObject, DataObjects, ObjectAccess};
 use super::{MissOutcome, MissedWrite};
-use crate::check::timeline::Timeline;
 use crate::history::History;
 use crate::history::final_reads::{FinalReadBasis, FinalReads, Replica};
 use crate::history::operation::SmallNameId;
 use crate::history::sessions::Sessions;
+use crate::history::timeline::Timeline;
 use crate::model::ModelChoice;
 
 /// A pause between a set's last add and its first read that suggests a wait for the replicas.

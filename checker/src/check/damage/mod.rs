@@ -22,7 +22,6 @@ use self::objects::{DataObject, DataObjects, Effect, ObjectAccess};
 use super::dropped_keys::DroppedKeys;
 use super::linearizable::{CheckOptions, select_model};
 use super::mixed::{WorkloadScope, checked_workloads};
-use super::timeline::Timeline;
 use crate::history::History;
 use crate::history::operation::Operation;
 use crate::history::values::ValueId;
@@ -183,7 +182,7 @@ impl<'a> Damage<'a> {
         };
         let mut damage = scan(&NodeLags::default());
         if damage.lost().next().is_some() {
-            let lags = measure_lags(&Timeline::from_history(objects.history), &damage.stale);
+            let lags = measure_lags(objects.history.timeline(), &damage.stale);
             if !lags.is_empty() {
                 damage = scan(&lags);
             }

@@ -3,35 +3,11 @@
 
 use std::borrow::Cow;
 
-use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
-
 use crate::history::History;
-use crate::history::mark::MODEL;
+use crate::history::mark::{ConcurrentWorkload, ObjectKind, WorkloadSettings};
 use crate::history::micro_operations::{SQL_FUNCTION, keys_read_or_written};
 use crate::history::operation::{OpFunction, Operation};
-use crate::history::parts::{ConcurrentWorkload, SEATS, workload_parts};
 use crate::model::ModelChoice;
-
-/// Name of the history header field that declares a workload's [`ObjectKind`]. With several
-/// workloads, each has its own field.
-pub const OBJECTS_FIELD: &str = "objects";
-
-/// The kind of data that a workload operates on, such as keys, accounts or queues. It determines
-/// which final reads a run needs.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum ObjectKind {
-    /// Independent keys that each hold a value, such as a register or a list. Reading a key returns
-    /// its whole value.
-    Keys,
-    /// Bank accounts. Transfers move money between them, and one read returns all balances.
-    Accounts,
-    /// Queues. The final read of a queue is its drain.
-    Queues,
-    /// Objects that have no read operation, such as locks. They need no final read.
-    Unreadable,
-}
 
 /// The objects, such as keys or queues, that one operation writes and reads.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -49,74 +25,74 @@ impl ReadWriteSet<'_> {
     }
 }
 
-impl ObjectKind {
-    /// Returns the kind of data that `model` describes, such as accounts for the bank model. Used
-    /// when the history's header declares no kind.
-    fn from_model(model: ModelChoice) -> ObjectKind {
-        match model {
-            ModelChoice::Register
-            | ModelChoice::CasRegister
-            | ModelChoice::Kv
-            | ModelChoice::Counter
-            | ModelChoice::PlainCounter
-            | ModelChoice::TolerantCounter
-            | ModelChoice::Set
-            | ModelChoice::TolerantSet
-            | ModelChoice::SetFull
-            | ModelChoice::LongFork
-            | ModelChoice::WeakRegister(_)
-            | ModelChoice::Upsert => ObjectKind::Keys,
-            ModelChoice::Bank | ModelChoice::OverdraftBank => ObjectKind::Accounts,
-            ModelChoice::Queue
-            | ModelChoice::UnorderedQueue
-            | ModelChoice::TotalQueue
-            | ModelChoice::OrderedQueue => ObjectKind::Queues,
-            ModelChoice::Mutex
-            | ModelChoice::Lock
-            | ModelChoice::OwnerLock
-            | ModelChoice::ReentrantLock
-            | ModelChoice::FencedLock
-            | ModelChoice::ReentrantFencedLock
-            | ModelChoice::Semaphore(_)
-            | ModelChoice::UniqueIds
-            | ModelChoice::Log
-            | ModelChoice::Ledger => ObjectKind::Unreadable,
-        }
+/// Returns the kind of data that `model` describes, such as accounts for the bank model. Used
+/// when the history's header declares no kind.
+fn kind_of_model(model: ModelChoice) -> ObjectKind {
+    match model {
+        ModelChoice::Register
+        | ModelChoice::CasRegister
+        | ModelChoice::Kv
+        | ModelChoice::Counter
+        | ModelChoice::PlainCounter
+        | ModelChoice::TolerantCounter
+        | ModelChoice::Set
+        | ModelChoice::TolerantSet
+        | ModelChoice::SetFull
+        | ModelChoice::LongFork
+        | ModelChoice::WeakRegister(_)
+        | ModelChoice::Upsert => ObjectKind::Keys,
+        ModelChoice::Bank | ModelChoice::OverdraftBank => ObjectKind::Accounts,
+        ModelChoice::Queue
+        | ModelChoice::UnorderedQueue
+        | ModelChoice::TotalQueue
+        | ModelChoice::OrderedQueue => ObjectKind::Queues,
+        ModelChoice::Mutex
+        | ModelChoice::Lock
+        | ModelChoice::OwnerLock
+        | ModelChoice::ReentrantLock
+        | ModelChoice::FencedLock
+        | ModelChoice::ReentrantFencedLock
+        | ModelChoice::Semaphore(_)
+        | ModelChoice::UniqueIds
+        | ModelChoice::Log
+        | ModelChoice::Ledger => ObjectKind::Unreadable,
     }
+}
 
-    /// Determines a workload's kind of data from its fields in the history header. Uses the
-    /// `objects` field if present. Otherwise derives the kind from the declared model or, if none
-    /// is declared, from the workload's name.
-    fn from_header_fields(workload: &str, fields: &Map<String, Value>) -> Option<ObjectKind> {
-        let named = fields.get(OBJECTS_FIELD).and_then(|kind| ObjectKind::deserialize(kind).ok());
-        let model = fields.get(MODEL).and_then(Value::as_str).unwrap_or(workload);
-        named.or_else(|| ModelChoice::from_name(model).map(ObjectKind::from_model))
-    }
+/// Determines a workload's kind of data from its fields in the history header. Uses the
+/// `objects` field if present. Otherwise derives the kind from the declared model or, if none
+/// is declared, from the workload's name.
+fn declared_kind(workload: &str, settings: &WorkloadSettings) -> Option<ObjectKind> {
+    let model = settings.model.as_deref().unwrap_or(workload);
+    settings.objects.or_else(|| ModelChoice::from_name(model).map(kind_of_model))
+}
 
-    fn classify_access<'a>(self, history: &'a History, operation: &Operation) -> ReadWriteSet<'a> {
-        let object = || vec![Cow::Borrowed(history.key(operation).unwrap_or_default())];
-        let changes = || ReadWriteSet { changes: object(), reads: Vec::new() };
-        let reads = || ReadWriteSet { changes: Vec::new(), reads: object() };
-        match (self, history.function(operation)) {
-            (_, "txn") => {
-                let micro_ops = history.value(operation.argument);
-                let keys = |read| {
-                    keys_read_or_written(&micro_ops, read).into_iter().map(Cow::Owned).collect()
-                };
-                ReadWriteSet { changes: keys(false), reads: keys(true) }
-            }
-            // Only a final read selects all rows of its group.
-            (_, SQL_FUNCTION) => match &*history.value(operation.argument) {
-                statements if statements.contains("\"w\":") => changes(),
-                statements if statements.contains("\"final\":true") => reads(),
-                _ => ReadWriteSet::default(),
-            },
-            (ObjectKind::Queues, "drain") => reads(),
-            // These operations read only part of their object.
-            (_, "dequeue" | "contains" | "poll") => ReadWriteSet::default(),
-            _ if operation.f == OpFunction::Read => reads(),
-            _ => changes(),
+fn classify_access<'a>(
+    kind: ObjectKind,
+    history: &'a History,
+    operation: &Operation,
+) -> ReadWriteSet<'a> {
+    let object = || vec![Cow::Borrowed(history.key(operation).unwrap_or_default())];
+    let changes = || ReadWriteSet { changes: object(), reads: Vec::new() };
+    let reads = || ReadWriteSet { changes: Vec::new(), reads: object() };
+    match (kind, history.function(operation)) {
+        (_, "txn") => {
+            let micro_ops = history.value(operation.argument);
+            let keys =
+                |read| keys_read_or_written(&micro_ops, read).into_iter().map(Cow::Owned).collect();
+            ReadWriteSet { changes: keys(false), reads: keys(true) }
         }
+        // Only a final read selects all rows of its group.
+        (_, SQL_FUNCTION) => match &*history.value(operation.argument) {
+            statements if statements.contains("\"w\":") => changes(),
+            statements if statements.contains("\"final\":true") => reads(),
+            _ => ReadWriteSet::default(),
+        },
+        (ObjectKind::Queues, "drain") => reads(),
+        // These operations read only part of their object.
+        (_, "dequeue" | "contains" | "poll") => ReadWriteSet::default(),
+        _ if operation.f == OpFunction::Read => reads(),
+        _ => changes(),
     }
 }
 
@@ -128,7 +104,7 @@ pub struct WorkloadTable<'a> {
     entries: Vec<(String, ObjectKind)>,
     /// The header's description of each workload, including which clients ran it. Empty unless the
     /// run had several workloads.
-    parts: Vec<ConcurrentWorkload>,
+    parts: &'a [ConcurrentWorkload],
     n_clients: u64,
 }
 
@@ -137,17 +113,16 @@ impl<'a> WorkloadTable<'a> {
     /// infers its kind from the operations.
     pub fn from_history(history: &'a History) -> WorkloadTable<'a> {
         let header = history.header.as_ref();
-        let parts = header.and_then(workload_parts).unwrap_or_default();
-        let n_clients = header.and_then(|header| header.extra.get(SEATS)?.as_u64()).unwrap_or(1);
+        let parts = header.and_then(|it| it.workload_parts()).unwrap_or_default();
+        let n_clients = header.and_then(|header| header.seats).unwrap_or(1);
         let to_entry = |part: &ConcurrentWorkload| {
-            let kind = ObjectKind::from_header_fields(&part.workload, &part.says);
+            let kind = declared_kind(&part.workload, &part.settings);
             (part.workload.clone(), kind.unwrap_or(ObjectKind::Keys))
         };
         let mut entries: Vec<(String, ObjectKind)> = parts.iter().map(to_entry).collect();
         if entries.is_empty() {
-            let kind =
-                header.and_then(|it| ObjectKind::from_header_fields(&it.workload, &it.extra));
-            let kind = kind.unwrap_or_else(|| ObjectKind::from_model(ModelChoice::infer(history)));
+            let kind = header.and_then(|it| declared_kind(&it.workload, &it.settings));
+            let kind = kind.unwrap_or_else(|| kind_of_model(ModelChoice::infer(history)));
             entries.push((header.map(|header| header.workload.clone()).unwrap_or_default(), kind));
         }
         WorkloadTable { history, entries, parts, n_clients }
@@ -155,7 +130,7 @@ impl<'a> WorkloadTable<'a> {
 
     /// Returns the objects that `operation` changes and reads.
     pub fn object_access(&self, operation: &Operation) -> ReadWriteSet<'a> {
-        self.entries[self.workload_index(operation)].1.classify_access(self.history, operation)
+        classify_access(self.entries[self.workload_index(operation)].1, self.history, operation)
     }
 
     /// Returns the name and object kind of each workload.

@@ -8,13 +8,12 @@ use std::ops::Range;
 
 use super::load::verified_last_heal_ns;
 use super::{EvidenceCheckInputs, RunEvidence};
-use crate::check::timeline::Timeline;
 use crate::check::{assertions, drivers};
 use crate::escape::printable;
 use crate::history::History;
-use crate::history::driver_events::{
-    AssertionReport, DRIVER_FIELD, DriverCommand, DriverEnding, DriverEvent, DriverExit,
-};
+use crate::history::driver_events::{AssertionReport, DriverCommand, DriverEnding, DriverExit};
+use crate::history::mark::HarnessEvent;
+use crate::history::timeline::Timeline;
 
 /// Maximum length of a list of test commands, in characters.
 const LIST_CHARS_MAX: usize = 300;
@@ -27,15 +26,16 @@ fn note_tests_not_run(history: &History, evidence: &mut RunEvidence) {
         evidence.record_missing_minor_evidence(printable(&message, LIST_CHARS_MAX), remedy);
     };
     // The list of commands is the first of these events.
-    for event in history.marks.iter().rev().filter_map(|mark| mark.driver_event()) {
+    for (_, event) in history.events().rev() {
         match event {
-            DriverEvent::TestSkipped { test, reason } => {
+            HarnessEvent::TestSkipped { test, reason } => {
                 let remedy = "if it needs more time, raise `timeout` in `[driver]`; if a fault killed its \
                               node, move it to a service without a role";
                 note(format!("`{test}` did not run, because {reason}"), remedy);
-                explained.insert(test);
+                explained.insert(test.clone());
             }
-            DriverEvent::TestCommands { mut commands, ignored } => {
+            HarnessEvent::TestCommands { commands, ignored } => {
+                let mut commands = commands.clone();
                 commands.retain(|test| !explained.contains(test));
                 if !commands.is_empty() {
                     let remedy = "use `squall fuzz` or `--runs`, as each seed chooses among those that the \
@@ -77,11 +77,11 @@ impl DriverRecords {
             activity: None,
             is_refused: false,
         };
-        for mark in &history.marks {
-            match mark.driver_event() {
-                Some(DriverEvent::DriversBegin {}) => records.began_ns = mark.event.time,
-                Some(DriverEvent::DriverActivity { has_printed, has_heard, is_refused }) => {
-                    (records.is_refused, records.ended_ns) = (is_refused, mark.event.time);
+        for (time_ns, event) in history.events() {
+            match *event {
+                HarnessEvent::DriversBegin {} => records.began_ns = time_ns,
+                HarnessEvent::DriverActivity { has_printed, has_heard, is_refused } => {
+                    (records.is_refused, records.ended_ns) = (is_refused, time_ns);
                     records.activity = Some((has_printed, has_heard));
                 }
                 _ => {}
@@ -160,7 +160,7 @@ impl DriverRecords {
 /// the client has its own requirements.
 pub(super) fn check_driver_activity(context: &EvidenceCheckInputs<'_>, evidence: &mut RunEvidence) {
     let EvidenceCheckInputs { header, history, timeline, .. } = *context;
-    if !header.has_only_drivers() && !header.extra.contains_key(DRIVER_FIELD) {
+    if !header.has_only_drivers() && header.driver.is_none() {
         return;
     }
     note_tests_not_run(history, evidence);

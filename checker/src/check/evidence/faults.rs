@@ -5,12 +5,11 @@
 use std::collections::BTreeSet;
 
 use super::{EvidenceCheckInputs, NAME_CHARS_MAX, NAMES_MAX, RunEvidence};
-use crate::check::fault_remarks::{FaultRemark, NEEDS_FUSE};
-use crate::check::roles::{RecordedRole, timeline_with_scopes};
-use crate::check::timeline::{InjectionRecord, Timeline};
+use crate::check::roles::timeline_with_scopes;
 use crate::check::{fault_notes, idle, rare_states};
-use crate::history::mark::{FaultScope, TRANSLATED_FAULTS};
-use crate::history::mark::{OUT_OF_REACH, SHARED_OUT_OF_REACH};
+use crate::history::fault_remarks::FaultRemark;
+use crate::history::mark::{ProbeResult, RecordedRole};
+use crate::history::timeline::{InjectionRecord, Timeline};
 
 /// Reports user-defined faults whose command (from the cluster file) failed or hung. Such a fault
 /// had no effect, so the run cannot be `VALID`.
@@ -104,10 +103,6 @@ pub(super) fn check_fault_effects(context: &EvidenceCheckInputs<'_>, evidence: &
     }
 }
 
-/// Header field with the faults that a run's episodes begin with: `kinds` lists the custom faults
-/// and any wipe, and `isolates_leader` says whether a leader is to be cut off from all other nodes.
-pub const OPENING_FIELD: &str = "opening";
-
 /// The remedy for each of those faults that a run did not get to.
 const UNREACHED_REMEDY: &str = "use a longer `--time`";
 
@@ -116,8 +111,8 @@ pub(super) fn check_opening_was_reached(
     context: &EvidenceCheckInputs<'_>,
     evidence: &mut RunEvidence,
 ) {
-    let Some(opening) = context.header.extra.get(OPENING_FIELD) else { return };
-    for kind in opening["kinds"].as_array().into_iter().flatten().filter_map(|it| it.as_str()) {
+    let Some(opening) = &context.header.opening else { return };
+    for kind in opening.kinds.iter().map(String::as_str) {
         let mut tries = context.timeline.injections.iter().filter(|it| it.kind == kind);
         if tries.clone().all(|it| it.skipped.is_some()) {
             let name = crate::escape::printable(kind, NAME_CHARS_MAX);
@@ -128,7 +123,7 @@ pub(super) fn check_opening_was_reached(
         }
     }
     let has_none = evidence.leader_faults.as_ref().is_some_and(|it| it.isolations == 0);
-    if opening["isolates_leader"] == true && has_none {
+    if opening.isolates_leader && has_none {
         let message = "no leader was cut off from all other nodes";
         evidence.record_untested("an isolated leader".into(), message, UNREACHED_REMEDY);
     }
@@ -141,7 +136,7 @@ pub(super) fn check_faults_reach_roles(
 ) {
     let reaches = |fault: &InjectionRecord, role: &RecordedRole| {
         let Some(receipt) = &fault.resolved else { return false };
-        let scope = FaultScope::from_receipt(receipt);
+        let scope = receipt.scope();
         if let Some(aimed_at) = scope.role {
             return aimed_at == role.name || scope.cut_from.contains(&role.name);
         }
@@ -175,12 +170,12 @@ pub(super) fn find_spared_nodes(context: &EvidenceCheckInputs<'_>, evidence: &mu
     evidence.spared_nodes = if hit.is_empty() { Vec::new() } else { spared };
 }
 
-/// Returns the leader that stepped down. The response starts with its name.
+/// Returns the leader that stepped down.  
 fn deposed_by_transfer(injection: &InjectionRecord) -> Option<&str> {
     if injection.kind != "transfer" {
         return None;
     }
-    injection.probe.as_ref()?["answered"]["said"].as_str()?.split(' ').next()
+    injection.probe.as_ref()?.deposed_leader()
 }
 
 /// Returns the store's error message (`n1 refused: …`) if it refused to carry out a fault. This
@@ -195,8 +190,7 @@ const RESPONSE_CHARS_MAX: usize = 300;
 
 /// The replay of another tool's history needs each of its faults, as any may have caused the violation.
 fn check_translated_faults(context: &EvidenceCheckInputs<'_>, evidence: &mut RunEvidence) {
-    let planned = context.header.extra.get(TRANSLATED_FAULTS).and_then(|it| it.as_u64());
-    let Some(n_planned) = planned else { return };
+    let Some(n_planned) = context.header.translated_faults else { return };
     let n_injected = context.timeline.injected().count() as u64;
     if n_injected < n_planned {
         let why = context.timeline.injections.iter().find_map(|it| it.skipped.as_deref());
@@ -236,7 +230,7 @@ fn check_fault_kind_was_injected(
             format!(
                 "the fault {fault_kind} was requested, but all of its injections were skipped: {reason}"
             ),
-            if reason.contains(NEEDS_FUSE) { FUSE_REMEDY.to_owned() } else { more_time },
+            if FaultRemark::from_reason(reason) == Some(FaultRemark::NeedsFuse) { FUSE_REMEDY.to_owned() } else { more_time },
         ),
         _ => evidence.record_missing_essential_evidence(
             format!("the fault {fault_kind} was requested but never injected"),
@@ -247,19 +241,18 @@ fn check_fault_kind_was_injected(
 
 /// Checks that nodes wrote only to directories that disk faults cover.
 fn check_disk_fault_coverage(timeline: &Timeline, evidence: &mut RunEvidence) {
-    for prefix in [OUT_OF_REACH, SHARED_OUT_OF_REACH] {
-        check_uncovered_writes(timeline, prefix, evidence);
+    for is_shared in [false, true] {
+        check_uncovered_writes(timeline, is_shared, evidence);
     }
 }
 
-fn check_uncovered_writes(timeline: &Timeline, prefix: &str, evidence: &mut RunEvidence) {
+fn check_uncovered_writes(timeline: &Timeline, is_shared: bool, evidence: &mut RunEvidence) {
     let mut nodes = BTreeSet::new();
     let mut dirs = BTreeSet::new();
-    for (node, counters) in &timeline.counters {
-        let found = counters.keys().filter_map(|name| name.strip_prefix(prefix));
-        for dir in found {
+    for (node, dir) in &timeline.uncovered_directories {
+        if dir.is_shared == is_shared {
             nodes.insert(node.as_str());
-            dirs.insert(dir);
+            dirs.insert(dir.path.as_str());
         }
     }
     let Some(first) = nodes.first() else { return };
@@ -269,14 +262,13 @@ fn check_uncovered_writes(timeline: &Timeline, prefix: &str, evidence: &mut RunE
             dirs.iter().take(NAMES_MAX).map(|it| format!("{quote}{it}{quote}")).collect();
         dirs.join(", ")
     };
-    let (what, remedy) = match prefix {
-        OUT_OF_REACH => {
-            ("wrote to", format!("add `data = [{}]` to the cluster file", listed("\"")))
-        }
-        _ => (
+    let (what, remedy) = if is_shared {
+        (
             "had files changed in the shared mount",
             "give each node a mount of its own, and remove it from the other services".into(),
-        ),
+        )
+    } else {
+        ("wrote to", format!("add `data = [{}]` to the cluster file", listed("\"")))
     };
     evidence.record_missing_essential_evidence(
         format!("{first}{others} {what} {}, which disk faults do not cover", listed("")),
@@ -311,16 +303,9 @@ fn no_effect_reason(injection: &InjectionRecord) -> Option<String> {
     }
 }
 
-/// Returns the output of a user-defined fault command if it failed on any node. `probe_result` is
-/// the recorded result of the probe that verified the fault.
-pub(in crate::check) fn failed_fault_command_output(
-    probe_result: &serde_json::Value,
-) -> Option<String> {
-    let per_node = probe_result["proofs"].as_array().into_iter().flatten();
-    let mut answers = std::iter::once(probe_result).chain(per_node).map(|proof| &proof["answered"]);
-    let output = answers.find(|answered| answered["ok"] == false)?["said"].as_str()?;
-    // Squall's own requests have responses too; keep only those of `fault.*` commands.
-    output.contains(" of `fault.").then(|| crate::escape::printable(output, RESPONSE_CHARS_MAX))
+/// Returns the output of a user-defined fault command if it failed on any node.
+pub(in crate::check) fn failed_fault_command_output(probe: &ProbeResult) -> Option<String> {
+    Some(crate::escape::printable(probe.failed_command_output()?, RESPONSE_CHARS_MAX))
 }
 
 /// Returns a message if one of a fault's events (`asked`, `applied` or `heal-asked`) is missing

@@ -4,15 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
-use serde_json::Value as Json;
 
-use super::{EvidenceCheckInputs, ObjectKind, RunEvidence, format_name_list};
+use super::{EvidenceCheckInputs, RunEvidence, format_name_list};
 use crate::check::roles::nodes_with_clients;
-use crate::check::timeline::Timeline;
 use crate::check::vacuity::observes_state;
 use crate::history::History;
-use crate::history::mark::{REFUSED, REPLICAS_REFUSE};
+use crate::history::mark::{HarnessEvent, ObjectKind, REFUSED};
 use crate::history::operation::{OpFunction, Operation, Outcome};
+use crate::history::timeline::Timeline;
 use crate::model::ModelValue;
 
 /// Name of the phase in which every object is read once more.
@@ -20,16 +19,21 @@ const FINAL_PHASE: &str = "final";
 
 const AFTER_RESTART: &str = " after the last restart";
 
-/// The `f` of the harness event that lists the nodes whose client port never opened.
-pub const WITHOUT_CLIENTS: &str = "nodes-without-clients";
-
-/// The `f` of the harness event that says that a node redirected a final read, which then
-/// succeeded: `{"node": "n4", "to": "n1"}`. The read itself names only the node that answered.
-pub const REDIRECTED_READ: &str = "redirected-read";
-
 /// Returns the nodes that redirected a final read to a node that served it.
 pub(in crate::check) fn redirecting_nodes(history: &History) -> impl Iterator<Item = &str> {
-    history.harness_events(REDIRECTED_READ).filter_map(|event| event.value["node"].as_str())
+    history.events().filter_map(|(_, event)| match event {
+        HarnessEvent::RedirectedRead { node, .. } => Some(node.as_str()),
+        _ => None,
+    })
+}
+
+/// Returns the nodes that got no final reads, because they serve no clients.
+pub(in crate::check) fn nodes_without_clients(history: &History) -> impl Iterator<Item = &str> {
+    let lists = history.events().filter_map(|(_, event)| match event {
+        HarnessEvent::NodesWithoutClients(nodes) => Some(nodes),
+        _ => None,
+    });
+    lists.flatten().map(String::as_str)
 }
 
 /// How many objects one workload wrote, and how many of them the final reads missed.
@@ -186,17 +190,16 @@ pub(super) fn check_final_reads_cover_nodes(
     let EvidenceCheckInputs { header, history, timeline, .. } = *context;
     let final_ns = final_reads_start_ns(timeline);
     let restart_ns = timeline.last_restart_ns();
-    let may_refuse = header.extra.get(REPLICAS_REFUSE).and_then(Json::as_bool).unwrap_or(false);
+
     let is_answer = |operation: &&Operation| match operation.outcome {
         _ if operation.invoked_ns < restart_ns.unwrap_or(final_ns) => false,
         Outcome::Ok => operation.f == OpFunction::Read || observes_state(history, operation),
-        _ => may_refuse && history.error_kind(operation) == Some(REFUSED),
+        _ => header.replicas_refuse && history.error_kind(operation) == Some(REFUSED),
     };
     let answers = history.operations.iter().filter(is_answer);
     let mut excused: BTreeSet<&str> = answers.filter_map(|it| history.node(it)).collect();
     excused.extend(nodes_down_at(timeline, final_ns));
-    let lists = history.harness_events(WITHOUT_CLIENTS).filter_map(|line| line.value.as_array());
-    excused.extend(lists.flatten().filter_map(Json::as_str));
+    excused.extend(nodes_without_clients(history));
     excused.extend(redirecting_nodes(history));
     let nodes = nodes_with_clients(header);
     let nodes = nodes.iter().map(String::as_str);

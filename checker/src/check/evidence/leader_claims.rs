@@ -2,32 +2,29 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::Deserialize;
-
 use crate::history::History;
+use crate::history::mark::HarnessEvent;
 
-/// The `f` of an event that records whether a node claims leadership:
-/// `{"node": "n1", "leads": true}`.
-pub const LEADER_CLAIM: &str = "leader-claim";
-
-/// The value of a [`LEADER_CLAIM`] event.
-#[derive(Debug, Clone, Copy, Deserialize)]
+/// A node's statement that it leads, or that it no longer does.
+#[derive(Debug, Clone, Copy)]
 pub struct LeaderClaim<'a> {
     /// Name of the node.
     pub node: &'a str,
     /// Whether the node leads from now on.
     pub leads: bool,
     /// The group that the claim is about, in a store with several leaders.
-    #[serde(borrow)]
     pub group: Option<&'a str>,
 }
 
 /// Returns all leadership claims with their times in nanoseconds, in history order.
 pub fn leader_claims(history: &History) -> Vec<(u64, LeaderClaim<'_>)> {
-    let lines = history.harness_events(LEADER_CLAIM);
-    lines
-        .filter_map(|line| Some((line.time, LeaderClaim::deserialize(&line.value).ok()?)))
-        .collect()
+    let claims = history.events().filter_map(|(time_ns, event)| match event {
+        HarnessEvent::LeaderClaim { node, leads, group } => {
+            Some((time_ns, LeaderClaim { node, leads: *leads, group: group.as_deref() }))
+        }
+        _ => None,
+    });
+    claims.collect()
 }
 
 /// Returns the times at which a node took over leadership from another.

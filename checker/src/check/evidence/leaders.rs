@@ -12,18 +12,12 @@ use super::leader_claims::{
 };
 use super::leader_faults::LeaderFaults;
 use super::{EvidenceCheckInputs, NAME_CHARS_MAX, RunEvidence};
-use crate::check::fault_effect::FaultEffect;
 use crate::check::idle::{has_connected_majority, parse_fault_effect};
 use crate::check::rare_states::intermittent_fault_on_time_ns;
-use crate::check::roles::{RecordedRole, node_of};
-use crate::check::timeline::InjectionRecord;
 use crate::escape::printable;
-use crate::history::mark::HistoryHeader;
+use crate::history::mark::{FaultEffect, HarnessEvent, HistoryHeader, RecordedRole, node_of};
+use crate::history::timeline::InjectionRecord;
 use crate::seconds::seconds;
-
-/// Function name (`:f`) of the history event that marks the start of leader polling. Its value
-/// contains `takes_over_ms` if the cluster file declares a failover time.
-pub const LEADER_WATCH: &str = "leader-watch";
 
 const NS_PER_MS: u64 = 1_000_000;
 
@@ -68,12 +62,16 @@ impl LeadershipClaims<'_> {
 /// Counts the leader changes of each role and group. Reports missing evidence if a fault should
 /// have caused a failover, but no new leader was seen.
 pub(super) fn check_failover(context: &EvidenceCheckInputs<'_>, evidence: &mut RunEvidence) {
-    let Some(watch) = context.history.harness_events(LEADER_WATCH).next() else { return };
+    let watch = context.history.events().find_map(|(_, event)| match *event {
+        HarnessEvent::LeaderWatch { takes_over_ms, described } => Some((takes_over_ms, described)),
+        _ => None,
+    });
+    let Some((takes_over_ms, is_described)) = watch else { return };
     let (mut counts, mut leader_faults) = (Vec::new(), LeaderFaults::default());
     for mut role in RecordedRole::from_header(context.header).into_iter().filter(|it| it.has_leader)
     {
         if role.name.is_empty() {
-            role.takes_over_ms = watch.value["takes_over_ms"].as_u64();
+            role.takes_over_ms = takes_over_ms;
         }
         let leaderships = leaderships_of_role(context, &role);
         counts.extend(leaderships.iter().map(|leadership| FailoverCount {
@@ -83,7 +81,7 @@ pub(super) fn check_failover(context: &EvidenceCheckInputs<'_>, evidence: &mut R
         }));
         leaderships.iter().for_each(|leadership| leader_faults.add(context, leadership));
         if !report_missed_failover(context, &leaderships, evidence) {
-            note_untested_failover(&role, &leaderships, watch.value["described"] == true, evidence);
+            note_untested_failover(&role, &leaderships, is_described, evidence);
         }
     }
     evidence.leader_changes = Some(counts.iter().map(|count| count.leader_changes).sum());

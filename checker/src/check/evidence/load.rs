@@ -3,13 +3,13 @@
 
 use super::EvidenceGap;
 use super::{EvidenceCheckInputs, RunEvidence, final_reads_start_ns};
-use crate::check::timeline::{InjectionRecord, Timeline};
 use crate::check::vacuity::is_conclusive;
 use crate::escape::printable;
 use crate::finding::FindingDetail;
-use crate::history::mark::{HistoryHeader, LATENCY_US, SCRIPTED_REQUESTS, UNFINISHED_SCRIPT};
+use crate::history::mark::{HarnessEvent, HistoryHeader};
 use crate::history::operation::{Operation, Outcome};
 use crate::history::parts::skipped_workloads;
+use crate::history::timeline::{InjectionRecord, Timeline};
 use crate::sorting::LightSort as _;
 
 /// Minimum number of conclusive operations before the first fault, and again after the last heal
@@ -169,7 +169,7 @@ fn unacknowledged(count: usize, when: &str) -> String {
 }
 
 pub(super) fn n_scripted_requests(header: &HistoryHeader) -> Option<usize> {
-    usize::try_from(header.extra.get(SCRIPTED_REQUESTS)?.as_u64()?).ok()
+    usize::try_from(header.scripted_requests?).ok()
 }
 
 fn has_script_ended_soon_after(context: &EvidenceCheckInputs<'_>, healed_ns: u64) -> bool {
@@ -190,7 +190,8 @@ fn check_script(context: &EvidenceCheckInputs<'_>, n_scripted: usize, evidence: 
     let n_sent = sent.clone().count();
     let n_conclusive = sent.filter(|it| is_conclusive(it)).count();
     // Repeated requests can make up for missing ones in the count.
-    if n_sent < n_scripted || context.history.harness_events(UNFINISHED_SCRIPT).next().is_some() {
+    if n_sent < n_scripted || context.history.has_event(|it| *it == HarnessEvent::UnfinishedScript)
+    {
         evidence.record_missing_essential_evidence(
             format!("the run ended before the last of its {n_scripted} scripted requests"),
             "the store is slower than the recorded one; replay with a longer `--time` after `--`",
@@ -252,9 +253,9 @@ fn first_fault_ns(timeline: &Timeline) -> Option<u64> {
 /// second, but not below one per client.
 fn min_conclusive_operations(header: &HistoryHeader) -> usize {
     let clients = u64::from(header.clients.max(1));
-    let latency_us = header.extra.get(LATENCY_US).and_then(serde_json::Value::as_u64).unwrap_or(0);
+
     let in_a_second = (clients * 1_000_000)
-        .checked_div(latency_us.saturating_mul(TRIPS_PER_OPERATION))
+        .checked_div(header.latency_us.saturating_mul(TRIPS_PER_OPERATION))
         .map_or(usize::MAX, |count| usize::try_from(count.max(clients)).unwrap_or(usize::MAX));
     OPERATIONS_MIN.min(in_a_second)
 }

@@ -20,24 +20,25 @@ mod upgrade;
 use serde::Serialize;
 
 use self::access::ReadWriteSet;
-pub use self::access::{OBJECTS_FIELD, ObjectKind, WorkloadTable};
+pub use self::access::WorkloadTable;
 pub(super) use self::faults::failed_fault_command_output;
-pub use self::faults::{OPENING_FIELD, fault_rejection_message};
-pub use self::final_reads::{REDIRECTED_READ, WITHOUT_CLIENTS, WorkloadWriteCoverage};
-pub(super) use self::final_reads::{final_reads_start_ns, redirecting_nodes};
-pub use self::leader_claims::{LEADER_CLAIM, leader_claims};
+pub use self::faults::fault_rejection_message;
+pub use self::final_reads::WorkloadWriteCoverage;
+pub(super) use self::final_reads::{
+    final_reads_start_ns, nodes_without_clients, redirecting_nodes,
+};
+pub use self::leader_claims::leader_claims;
 use self::leader_faults::LeaderFaultCount;
-pub use self::leaders::{FailoverCount, LEADER_WATCH};
+pub use self::leaders::FailoverCount;
 pub use self::load::OPERATIONS_MIN;
 use super::fault_notes;
-use super::timeline::Timeline;
 use super::vacuity::RULE;
 use crate::finding::FindingDetail;
-use crate::note::Note;
-
 use crate::finding::{RuleFinding, vacuous_finding};
 use crate::history::History;
 use crate::history::mark::HistoryHeader;
+use crate::history::timeline::Timeline;
+use crate::note::Note;
 
 /// Maximum number of objects or nodes that a message lists.
 const NAMES_MAX: usize = 5;

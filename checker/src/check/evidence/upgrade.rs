@@ -72,7 +72,6 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::check::timeline::Timeline;
     use crate::history::History;
 
     /// Returns the upgrade's gaps in a run with the stages `old` and `mixed`, and these events.
@@ -84,8 +83,7 @@ mod tests {
             text += &format!("\n{event}");
         }
         let history = History::read(text.as_bytes()).unwrap();
-        let evidence =
-            RunEvidence::from_history(&history, &Timeline::from_history(&history)).unwrap();
+        let evidence = RunEvidence::from_history(&history, history.timeline()).unwrap();
         let own = evidence.gaps.into_iter().filter(|gap| gap.message.starts_with("the upgrade"));
         own.map(|gap| (gap.withholds_valid, gap.message)).collect()
     }

@@ -9,10 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Deserialize;
 
 use crate::check::evidence::final_reads_start_ns;
-use crate::check::timeline::Timeline;
 use crate::finding::{RuleFinding, ViolationClass};
 use crate::history::History;
 use crate::history::operation::{OpFunction, Operation, Outcome};
+use crate::history::timeline::Timeline;
 use crate::transactions::{IsolationLevel, OrderConstraint};
 use crate::verdict::Verdict;
 
@@ -66,13 +66,8 @@ fn balance_reads(history: &History) -> impl Iterator<Item = (&Operation, Balance
 
 impl TransferLedger {
     pub(super) fn from_history(history: &History) -> Option<TransferLedger> {
-        let total = history
-            .header
-            .as_ref()?
-            .extra
-            .get("total")?
-            .as_i64()
-            .filter(|_| history.doubts.is_empty())?;
+        let total =
+            history.header.as_ref()?.settings.total.filter(|_| history.doubts.is_empty())?;
         let changes = history.operations.iter().filter(|it| it.f != OpFunction::Read);
         let first_ns = changes.clone().map(|it| it.invoked_ns).min().unwrap_or(u64::MAX);
         let opening =

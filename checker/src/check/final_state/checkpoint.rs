@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::iter::once;
 
 use super::commits::LostUpdates;
-use super::{DURABLE, FinalStateDuty, WorkloadAudit, audited_workloads, flag};
+use super::{FinalStateDuty, WorkloadAudit, audited_workloads, disclaims_durability};
 use crate::check::DroppedKeys;
 use crate::history::event::HistoryEvent;
 use crate::history::mark::{EndReason, HarnessEvent};
@@ -40,7 +40,7 @@ pub fn lost_keys(history: &History, with_current: bool) -> BTreeSet<String> {
     for (_, own, duty) in audited_workloads(history, None, with_current) {
         match duty {
             FinalStateDuty::Agreement => {}
-            FinalStateDuty::Commits(_) if flag(history, DURABLE) == Some(false) => {}
+            FinalStateDuty::Commits(_) if disclaims_durability(history) => {}
             FinalStateDuty::Commits(level) => {
                 lost.extend(WorkloadAudit::new(&own).lost_keys(LostUpdates::at_level(level)));
             }

@@ -1,20 +1,22 @@
 //! Finds replicas that disagree for the whole recovery bound, although nobody writes any more.
 
 use super::readings::{KeyReadings, Reading, VALUE_CHARS_MAX, readings, span_ns};
-use crate::check::recovery::{
-    REPLICAS_CONVERGE, RecoveryPromise, describe_last_fault, recovery_bound_ns,
-};
-use crate::check::timeline::Timeline;
+use crate::check::recovery::{RecoveryPromise, describe_last_fault, recovery_bound_ns};
 use crate::escape::printable;
 use crate::finding::RuleFinding;
 use crate::history::History;
+use crate::history::timeline::Timeline;
 use crate::seconds::seconds;
 use crate::verdict::Verdict;
 
 pub(super) const RULE: &str = "convergence";
 
-pub(super) const PROMISE: RecoveryPromise =
-    RecoveryPromise { field: REPLICAS_CONVERGE, rule: RULE, unproved: Verdict::Unknown };
+pub(super) const PROMISE: RecoveryPromise = RecoveryPromise {
+    field: "replicas_converge",
+    is_in_header: |header| header.replicas_converge,
+    rule: RULE,
+    unproved: Verdict::Unknown,
+};
 
 /// Two nodes that kept returning different values for a key.
 pub(super) struct Divergence {

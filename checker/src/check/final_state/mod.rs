@@ -21,23 +21,19 @@ pub use self::checkpoint::{end_at_checkpoint, lost_keys};
 use self::commits::{CommittedWrites, LostUpdates};
 use self::readings::{KeyReadings, Reading};
 use super::dropped_keys::DroppedKeys;
-use super::recovery::{REPLICAS_CONVERGE, recovery_bound_ns};
-use super::timeline::Timeline;
+use super::recovery::recovery_bound_ns;
 use super::{CheckAssumptions, CheckResult, isolation};
 use crate::finding::{RuleFinding, ViolationClass};
 use crate::history::History;
 use crate::history::final_reads::{FINAL_FIELD, RunExtent};
 use crate::history::mark::HistoryHeader;
-use crate::history::parts::workload_parts;
+use crate::history::timeline::Timeline;
 use crate::invariants;
 use crate::model::ModelChoice;
 use crate::note::{Excuse, Note};
 use crate::seconds::seconds;
 use crate::transactions::{Isolation, IsolationLevel, OrderConstraint};
 use crate::verdict::Verdict;
-
-/// Header field that is false if the store does not promise to keep acknowledged commits.
-pub const DURABLE: &str = "durable";
 
 /// The rule that an acknowledged commit shows in the end.
 const DURABILITY_RULE: &str = "durability";
@@ -105,14 +101,14 @@ fn audited_workloads(
         FinalStateDuty::from_history(it, level)
             .filter(|it| with_current || !matches!(it, FinalStateDuty::Current { .. }))
     };
-    let Some(parts) = history.header.as_ref().and_then(workload_parts) else {
+    let Some(parts) = history.header.as_ref().and_then(|it| it.workload_parts()) else {
         let duty = duty_of(history);
         return Vec::from_iter(duty.map(|duty| (None, Cow::Borrowed(history), duty)));
     };
     let bare = History { header: history.header.clone(), ..History::default() };
     let audited = parts.iter().filter(|it| !it.unpromised).filter_map(|part| {
-        let duty = duty_of(&part.extract_history(&bare))?;
-        Some((Some(part.workload.clone()), Cow::Owned(part.extract_history(history)), duty))
+        let duty = duty_of(&bare.extract_workload(part))?;
+        Some((Some(part.workload.clone()), Cow::Owned(history.extract_workload(part)), duty))
     });
     audited.collect()
 }
@@ -136,14 +132,14 @@ pub fn unsettled_keys(history: &History, with_current: bool) -> BTreeSet<String>
             unsettled.extend(invariants::unsettled_keys(&own).into_iter().map(Into::into));
         }
         let must_show_writes = match duty {
-            FinalStateDuty::Commits(_) => flag(history, DURABLE) != Some(false),
+            FinalStateDuty::Commits(_) => !disclaims_durability(history),
             _ => matches!(
                 duty,
                 FinalStateDuty::SetElements | FinalStateDuty::Current { is_set: true }
             ),
         };
-        let (audit, must_converge) =
-            (WorkloadAudit::new(&own), flag(history, REPLICAS_CONVERGE) == Some(true));
+        let audit = WorkloadAudit::new(&own);
+        let must_converge = convergence::PROMISE.is_made(history);
         let n_nodes = BTreeSet::from_iter(audit.keys.iter().flat_map(|it| it.by_node.keys())).len();
         for key in &audit.keys {
             let may_differ = key.is_disputed() || with_current && key.by_node.len() < n_nodes;
@@ -166,8 +162,9 @@ pub(super) fn forbids_lost_updates(level: IsolationLevel) -> bool {
     })
 }
 
-fn flag(history: &History, field: &str) -> Option<bool> {
-    history.header.as_ref()?.extra.get(field)?.as_bool()
+/// Returns whether the cluster file says that the store may lose what it committed.
+fn disclaims_durability(history: &History) -> bool {
+    history.header.as_ref().is_some_and(|header| header.durable == Some(false))
 }
 
 /// Adds the findings and notes on the final state to `checked`.
@@ -251,7 +248,7 @@ impl<'a> WorkloadAudit<'a> {
         let mut outcome = AuditOutcome::default();
         let lost_updates = LostUpdates::at_level(level);
         let mut excuse = dropped.map(|it| Excuse::KeysDropped(it.describe()));
-        if flag(self.history, DURABLE) == Some(false) {
+        if disclaims_durability(self.history) {
             excuse = Some(Excuse::DurabilityDisclaimed);
         }
         if excuse.is_none()

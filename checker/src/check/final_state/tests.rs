@@ -107,7 +107,8 @@ fn a_commit_is_lost_only_if_every_node_lacks_it_for_the_bound_and_the_store_must
     assert_eq!(violated(&check(json!({"promises": "si"}), &behind)), [""; 0]);
     let promised = json!({"promises": "si", "replicas_converge": true});
     assert_eq!(violated(&check(promised.clone(), &behind)), ["convergence"]);
-    let outside = json!({"promises": "si", "replicas_converge": true, crate::history::mark::OUTSIDE_THE_FAULT_MODEL: ["power"]});
+    let outside =
+        json!({"promises": "si", "replicas_converge": true, "outside_the_fault_model": ["power"]});
     assert_eq!(violated(&check(outside, &behind)), [""; 0]);
     let settled = endings(&writes, [full.clone(), full], 72);
     assert_eq!(violated(&check(promised.clone(), &settled)), [""; 0]);

@@ -4,13 +4,13 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use super::requests::{RequestToNode, WRITE_PROBE, from_operation, probes};
+use super::requests::{RequestToNode, from_operation, write_probes};
 use super::window::RecoveryWindow;
-use super::{EVERY_NODE_SERVES, SERVING_RULE, ServiceHistory};
-use crate::check::evidence::{ObjectKind, WorkloadTable};
+use super::{SERVING_RULE, ServiceHistory};
+use crate::check::evidence::WorkloadTable;
 use crate::check::recovery::describe_last_fault;
 use crate::finding::{RuleFinding, ViolationClass, ViolationKind};
-use crate::history::mark::ReplyClass;
+use crate::history::mark::{ObjectKind, ReplyClass};
 use crate::history::operation::{OpFunction, Outcome};
 use crate::history::values::ValueId;
 use crate::seconds::seconds;
@@ -80,9 +80,9 @@ impl<'a> RequestsByKind<'a> {
             let name = if is_delete { "delete" } else { history.function(operation) };
             all.add(RequestKind::Function { workload, name, is_write }, node, request);
         }
-        for (probe, ended_ns) in probes(history, WRITE_PROBE) {
+        for (probe, ended_ns) in write_probes(history) {
             if probe.began_ns < run.final_ns {
-                all.add(RequestKind::AnyWrite, &probe.node, RequestToNode::probe(&probe, ended_ns));
+                all.add(RequestKind::AnyWrite, &probe.node, RequestToNode::probe(probe, ended_ns));
             }
         }
         let is_served_everywhere = all.is_write_served_everywhere();
@@ -196,7 +196,7 @@ impl<'a> RequestsByKind<'a> {
         );
         let advice = format!(
             "look for the cause in the node's log; if a healthy node may do this, set \
-             `{EVERY_NODE_SERVES} = false`"
+             `every_node_serves = false`"
         );
         Some(RuleFinding::unknown(SERVING_RULE, message).with_evidence([doubt]).with_advice(advice))
     }

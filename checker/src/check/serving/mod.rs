@@ -10,36 +10,23 @@ mod requests;
 mod window;
 mod writes;
 
-use serde_json::Value;
-
 use self::kinds::RequestsByKind;
 use self::requests::RequestToNode;
-pub use self::requests::{SERVICE_PROBE, WRITE_PROBE};
 use self::window::RecoveryWindow;
 use super::ending;
-use super::evidence::{WITHOUT_CLIENTS, final_reads_start_ns, redirecting_nodes};
+use super::evidence::{final_reads_start_ns, nodes_without_clients, redirecting_nodes};
 use super::recovery::describe_last_fault;
 use super::roles::nodes_with_clients;
-use super::timeline::{InjectionRecord, ReadinessWaitReason, Timeline};
 use crate::escape::printable;
 use crate::finding::{RuleFinding, ViolationClass, vacuous_finding};
 use crate::history::History;
-use crate::history::mark::{HistoryHeader, REPLICAS_REFUSE, ReplyClass};
+use crate::history::mark::{HarnessEvent, HistoryHeader, ReplyClass};
+use crate::history::timeline::{InjectionRecord, ReadinessWaitReason, Timeline};
 use crate::note::{Excuse, Note};
 use crate::seconds::seconds;
 
 /// The rule of every finding that says that a node stopped serving clients.
 pub const SERVING_RULE: &str = "serving";
-
-/// Header field that is true if the store declares that every node serves clients.
-pub const EVERY_NODE_SERVES: &str = "every_node_serves";
-
-/// Header field with the recovery bound in milliseconds.
-pub const RECOVERY_BOUND_MS: &str = "recovery_bound_ms";
-
-/// The `f` of the harness event that lists the nodes that need not serve after the faults, because
-/// a fault damaged their disk or they may no longer be members.
-pub const NEED_NOT_SERVE: &str = "nodes-that-need-not-serve";
 
 /// Maximum length of a client's error message in the evidence, in characters.
 const ERROR_CHARS_MAX: usize = 200;
@@ -58,13 +45,13 @@ pub(super) fn check_nodes_serve(history: &History, timeline: &Timeline) -> Vec<R
 
 /// Returns a note if a node contradicted `every_node_serves` before the faults.
 pub(super) fn refusal_note(history: &History, timeline: &Timeline) -> Option<Note> {
-    if !is_set(history.header.as_ref()?, EVERY_NODE_SERVES) {
+    if !history.header.as_ref()?.every_node_serves {
         return None;
     }
     let run = ServiceHistory::new(history, timeline)?;
     let node = run.first_refusing_node()?;
     let observation = format!(
-        "the cluster file sets `{EVERY_NODE_SERVES}`, but node {node} refused all requests before \
+        "the cluster file sets `every_node_serves`, but node {node} refused all requests before \
          the faults"
     );
     Some(Note::excused(observation, Excuse::RefusedBeforeFaults))
@@ -100,13 +87,14 @@ impl<'a> ServiceHistory<'a> {
         if !timeline.injected_under_load().all(is_over) {
             return None;
         }
-        let bound_ms = header.extra.get(RECOVERY_BOUND_MS).and_then(Value::as_u64);
-        let window = bound_ms.filter(|_| is_set(header, EVERY_NODE_SERVES)).map(|bound_ms| {
-            RecoveryWindow { start_ns: recovery_ns, bound_ns: bound_ms.saturating_mul(1_000_000) }
+        let bound_ms = header.recovery_bound_ms;
+        let window = bound_ms.filter(|_| header.every_node_serves).map(|bound_ms| RecoveryWindow {
+            start_ns: recovery_ns,
+            bound_ns: bound_ms.saturating_mul(1_000_000),
         });
         let final_ns = final_reads_start_ns(timeline);
         // A retried operation names only one of the nodes that it tried, so it proves nothing.
-        let from_ns = if window.is_some() && is_set(header, "retries") { final_ns } else { 0 };
+        let from_ns = if window.is_some() && header.retries { final_ns } else { 0 };
         let first_fault_ns =
             timeline.injected_under_load().filter_map(InjectionRecord::began_ns).min();
         let nodes = nodes_with_clients(header);
@@ -133,14 +121,20 @@ impl<'a> ServiceHistory<'a> {
         let has_exited = exits.any(|exit| calm_ns.contains(&exit.time_ns));
         self.ready_ns(node).is_some()
             && !has_exited
-            && !self.is_listed(node, NEED_NOT_SERVE)
-            && !self.is_listed(node, WITHOUT_CLIENTS)
+            && !self.is_exempt(node)
+            && !self.has_no_clients(node)
     }
 
-    /// Returns whether a harness event `f` lists the node.
-    fn is_listed(&self, node: usize, f: &str) -> bool {
-        let lists = self.history.harness_events(f).filter_map(|event| event.value.as_array());
-        lists.flatten().any(|listed| *listed == self.nodes[node])
+    /// Returns whether a fault may have damaged or removed the node for good.
+    fn is_exempt(&self, node: usize) -> bool {
+        self.history.has_event(|event| match event {
+            HarnessEvent::NodesThatNeedNotServe(nodes) => nodes.contains(&self.nodes[node]),
+            _ => false,
+        })
+    }
+
+    fn has_no_clients(&self, node: usize) -> bool {
+        nodes_without_clients(self.history).any(|name| name == self.nodes[node])
     }
 
     /// Returns when the node became ready in the recovery phase.
@@ -184,7 +178,7 @@ impl<'a> ServiceHistory<'a> {
         match self.window {
             _ if refusals.peek().is_none() => false,
             Some(_) => self.first_refusing_node().is_some(),
-            None if is_set(self.header, REPLICAS_REFUSE) => {
+            None if self.header.replicas_refuse => {
                 refusals.any(|it| it.is_follower_refusal) || !self.did_every_node_serve()
             }
             None => !self.did_every_node_serve(),
@@ -211,10 +205,9 @@ impl<'a> ServiceHistory<'a> {
              after the last heal, while other nodes served",
             seconds(window.bound_ns)
         );
-        let probes =
-            requests::probes(self.history, SERVICE_PROBE).filter(|(probe, _)| probe.node == *name);
+        let probes = requests::read_probes(self.history).filter(|(probe, _)| probe.node == *name);
         let sent = probes.filter(|(probe, _)| probe.reply != ReplyClass::Unsent);
-        let error = sent.filter_map(|(probe, _)| probe.error).last();
+        let error = sent.filter_map(|(probe, _)| probe.error.clone()).last();
         let error = error.map(|it| format!("last error: {}", printable(&it, ERROR_CHARS_MAX)));
         Some(finding.with_evidence([proof].into_iter().chain(error)))
     }
@@ -268,13 +261,9 @@ impl<'a> ServiceHistory<'a> {
         if self.window.is_none() && !is_built_in && self.did_every_node_serve() {
             return format!(
                 "every node served before the faults; to make this a violation, add \
-                 `{EVERY_NODE_SERVES} = true` to the cluster file"
+                 `every_node_serves = true` to the cluster file"
             );
         }
         super::evidence::SLOW_RECOVERY_REMEDY.to_owned()
     }
-}
-
-fn is_set(header: &HistoryHeader, field: &str) -> bool {
-    header.extra.get(field).and_then(Value::as_bool) == Some(true)
 }

@@ -1,16 +1,8 @@
 //! Extracts from a history how each node replied to client operations and to service probes.
 
-use serde::Deserialize;
-
 use crate::history::History;
-use crate::history::mark::{REFUSED, ReplyClass, ServiceProbe};
+use crate::history::mark::{HarnessEvent, REFUSED, ReplyClass, ServiceProbe};
 use crate::history::operation::{Operation, Outcome};
-
-/// The `f` of the harness event that records a [`ServiceProbe`].
-pub const SERVICE_PROBE: &str = "service-probe";
-
-/// The same for a probe that writes to a fresh key. Only an acknowledged one counts as served.
-pub const WRITE_PROBE: &str = "write-probe";
 
 /// A client operation or a service probe, reduced to its times and the node's reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,21 +50,28 @@ pub(super) fn requests_by_node(
         }
     }
     // A probe that no node ever serves may be a request that the store does not support.
-    if probes(history, SERVICE_PROBE).any(|(probe, _)| probe.reply == ReplyClass::Served) {
-        for (probe, ended_ns) in probes(history, SERVICE_PROBE) {
-            add(&probe.node, RequestToNode::probe(&probe, ended_ns));
+    if read_probes(history).any(|(probe, _)| probe.reply == ReplyClass::Served) {
+        for (probe, ended_ns) in read_probes(history) {
+            add(&probe.node, RequestToNode::probe(probe, ended_ns));
         }
     }
     requests
 }
 
-/// Returns the probes that are recorded as `f`, with their completion times, in history order.
-pub(super) fn probes<'a>(
-    history: &'a History,
-    f: &'a str,
-) -> impl Iterator<Item = (ServiceProbe, u64)> {
-    let events = history.harness_events(f);
-    events.filter_map(|event| Some((ServiceProbe::deserialize(&event.value).ok()?, event.time)))
+/// Returns the probes that read, with their completion times, in history order.
+pub(super) fn read_probes(history: &History) -> impl Iterator<Item = (&ServiceProbe, u64)> {
+    history.events().filter_map(|(time_ns, event)| match event {
+        HarnessEvent::ServiceProbe(probe) => Some((probe, time_ns)),
+        _ => None,
+    })
+}
+
+/// Returns the probes that write, with their completion times, in history order.
+pub(super) fn write_probes(history: &History) -> impl Iterator<Item = (&ServiceProbe, u64)> {
+    history.events().filter_map(|(time_ns, event)| match event {
+        HarnessEvent::WriteProbe(probe) => Some((probe, time_ns)),
+        _ => None,
+    })
 }
 
 pub(super) fn from_operation(history: &History, operation: &Operation) -> RequestToNode {

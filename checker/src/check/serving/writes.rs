@@ -1,20 +1,22 @@
 //! Reports a store that accepted writes before the faults, and none after the last heal.
 
-use super::requests::{RequestToNode, WRITE_PROBE, probes};
+use super::requests::{RequestToNode, write_probes};
 use super::window::RecoveryWindow;
 use super::{ERROR_CHARS_MAX, ReplyClass, ServiceHistory};
 use crate::check::evidence::WorkloadTable;
-use crate::check::recovery::{
-    ACCEPTS_WRITES_AGAIN, RecoveryPromise, describe_fault_nearest_to, recovery_bound_ns,
-};
+use crate::check::recovery::{RecoveryPromise, describe_fault_nearest_to, recovery_bound_ns};
 use crate::escape::printable;
 use crate::finding::RuleFinding;
 use crate::history::operation::{Operation, Outcome};
 use crate::seconds::seconds;
 use crate::verdict::Verdict;
 
-const PROMISE: RecoveryPromise =
-    RecoveryPromise { field: ACCEPTS_WRITES_AGAIN, rule: "recovery", unproved: Verdict::Vacuous };
+const PROMISE: RecoveryPromise = RecoveryPromise {
+    field: "accepts_writes_again",
+    is_in_header: |header| header.accepts_writes_again,
+    rule: "recovery",
+    unproved: Verdict::Vacuous,
+};
 
 impl ServiceHistory<'_> {
     pub(super) fn check_writes_resume(&self) -> Option<RuleFinding> {
@@ -25,8 +27,8 @@ impl ServiceHistory<'_> {
     /// Only probes write after the last restart, so they must be known to work.
     fn check_writes_after_last_restart(&self) -> Option<RuleFinding> {
         let restart_ns = self.timeline.last_restart_ns()?;
-        probes(self.history, WRITE_PROBE).find(|it| it.0.reply == ReplyClass::Served)?;
-        let began_ns = probes(self.history, WRITE_PROBE).map(|it| it.0.began_ns);
+        write_probes(self.history).find(|it| it.0.reply == ReplyClass::Served)?;
+        let began_ns = write_probes(self.history).map(|it| it.0.began_ns);
         self.check_writes_since(began_ns.filter(|it| *it > restart_ns).min()?, "restart")
     }
 
@@ -40,7 +42,7 @@ impl ServiceHistory<'_> {
         let last = acknowledged.find(is_write).filter(|it| it.invoked_ns < window.start_ns)?;
         let late = self.history.operations.iter().filter(|it| it.invoked_ns >= window.start_ns);
         let late = Vec::from_iter(late.filter(is_write).map(|it| it.invoked_ns));
-        let probes = Vec::from_iter(probes(self.history, WRITE_PROBE));
+        let probes = Vec::from_iter(write_probes(self.history));
         let served_ns =
             || probes.iter().filter(|it| it.0.reply == ReplyClass::Served).map(|it| it.1);
         let late_probes = probes.iter().map(|it| it.0.began_ns).filter(|it| *it >= window.start_ns);
@@ -55,8 +57,7 @@ impl ServiceHistory<'_> {
                 && self.ready_ns(node) <= Some(window.end_ns())
                 && window.prove_outage(&Vec::from_iter(own), None).is_some()
         };
-        let mut with_clients =
-            (0..self.nodes.len()).filter(|node| !self.is_listed(*node, super::WITHOUT_CLIENTS));
+        let mut with_clients = (0..self.nodes.len()).filter(|node| !self.has_no_clients(*node));
         let is_proved = served_ns().any(|it| it <= self.faults_ns) && with_clients.all(was_asked);
         let what = format!(
             "it acknowledged no write after the one at {} on {}, and none of {} in {} of recovery after the last {event}; {}",

@@ -4,14 +4,13 @@
 use serde_json::{Value, json};
 
 use super::{RunHistoryFixture, check_run, valid_run_with};
-use crate::check::evidence::{LEADER_CLAIM, LEADER_WATCH, RunEvidence, WITHOUT_CLIENTS};
-use crate::check::timeline::Timeline;
+use crate::check::evidence::RunEvidence;
 use crate::history::History;
 use crate::verdict::Verdict;
 
 pub(super) fn run_evidence(run: &RunHistoryFixture) -> RunEvidence {
     let history = History::read(run.to_json_lines().as_bytes()).unwrap();
-    RunEvidence::from_history(&history, &Timeline::from_history(&history)).unwrap()
+    RunEvidence::from_history(&history, history.timeline()).unwrap()
 }
 
 /// Asserts that the run is `VACUOUS` with a remedy, and returns the decisive message.
@@ -132,14 +131,14 @@ fn run_with_leader(
         });
         add_operation(run, 1_500, ("read", "k"), "fail", Value::Null);
         run.add_harness_event(
-            LEADER_WATCH,
+            "leader-watch",
             10,
             json!({"takes_over_ms": takes_over_ms, "described": true}),
         );
         for (ms, node, leads) in
             [(11, "n1", true), (11, "n2", false), (11, "n3", false)].iter().chain(claims)
         {
-            run.add_harness_event(LEADER_CLAIM, *ms, json!({"node": node, "leads": leads}));
+            run.add_harness_event("leader-claim", *ms, json!({"node": node, "leads": leads}));
         }
     })
 }
@@ -209,7 +208,7 @@ fn a_refused_fault_is_reported_as_refused() {
 fn a_node_without_a_client_port_needs_no_final_read() {
     let mut run = valid_run_with(|run| run.final_reads.truncate(2));
     assert_eq!(vacuous_message(&run), "node n3 is running but served no final read");
-    run.add_harness_event(WITHOUT_CLIENTS, 2_900, json!(["n3"]));
+    run.add_harness_event("nodes-without-clients", 2_900, json!(["n3"]));
     valid_notes(&run);
 }
 

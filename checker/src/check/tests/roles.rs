@@ -4,7 +4,6 @@ use serde_json::{Value, json};
 
 use super::evidence::{add_operation, run_evidence, vacuous_message, valid_notes};
 use super::{RunHistoryFixture, check_run, valid_run_with};
-use crate::check::evidence::{LEADER_CLAIM, LEADER_WATCH, REDIRECTED_READ};
 use crate::history::History;
 use crate::verdict::Verdict;
 
@@ -35,10 +34,10 @@ fn run_with_roles(state: &Value, claims: &[&[TimedClaim<'_>]]) -> RunHistoryFixt
             json!([role("data", ["n1", "n2", "n3"], 500), role("meta", ["n4", "n5", "n6"], 5_000)]);
         run.edit_stage("applied", |it| it["resolved"] = json!({"resolved": {"state": state}}));
         add_operation(run, 1_500, ("read", "k"), "fail", Value::Null);
-        run.add_harness_event(LEADER_WATCH, 10, json!({"takes_over_ms": 5_000}));
+        run.add_harness_event("leader-watch", 10, json!({"takes_over_ms": 5_000}));
         for (ms, node, group, leads) in claims.concat() {
             let claim = json!({"node": node, "group": group, "leads": leads});
-            run.add_harness_event(LEADER_CLAIM, ms, claim);
+            run.add_harness_event("leader-claim", ms, claim);
         }
     })
 }
@@ -117,7 +116,7 @@ fn a_redirect_answers_a_final_read() {
     let mut run = run_with_roles(&json!({}), &[]);
     run.final_reads.truncate(2);
     assert_eq!(vacuous_message(&run), "node n3 is running but served no final read");
-    run.add_harness_event(REDIRECTED_READ, 3_200, json!({"node": "n3", "to": "n1"}));
+    run.add_harness_event("redirected-read", 3_200, json!({"node": "n3", "to": "n1"}));
     valid_notes(&run);
 }
 

@@ -3,8 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::check::CheckResult;
-use crate::check::evidence::WITHOUT_CLIENTS;
-use crate::check::serving::{NEED_NOT_SERVE, SERVICE_PROBE, SERVING_RULE};
+use crate::check::serving::SERVING_RULE;
 use crate::check::{NodeTraceAvailability, RuleFinding, ViolationClass, check_history};
 use crate::history::History;
 use crate::note::{Excuse, Note};
@@ -146,7 +145,7 @@ impl RestartStory {
     fn probe_every_second(&mut self, node: &str, reply: &str) {
         for second in 4..26_u64 {
             let probe = json!({"node": node, "began_ns": second * 1_000_000_000, "reply": reply});
-            self.events.push((second, SERVICE_PROBE, probe));
+            self.events.push((second, "service-probe", probe));
         }
     }
 }
@@ -197,8 +196,8 @@ fn only_a_run_that_meets_every_condition_is_invalid() {
         |run| run.after[1] = "client",
         |run| [run.after[0], run.after[2]] = ["timeout"; 2],
         |run| run.events.push((1, "stall", json!({"worst_ms": 200}))),
-        |run| run.events.push((4, NEED_NOT_SERVE, json!(["n2"]))),
-        |run| run.events.push((26, WITHOUT_CLIENTS, json!(["n2"]))),
+        |run| run.events.push((4, "nodes-that-need-not-serve", json!(["n2"]))),
+        |run| run.events.push((26, "nodes-without-clients", json!(["n2"]))),
         |run| run.is_healed = false,
     ];
     for subset in 0..1_u32 << changes.len() {
@@ -292,7 +291,7 @@ fn finding_on_writes(changes: &[fn(&mut RestartStory)]) -> Option<RuleFinding> {
     {
         let reply = if second == 1 { "served" } else { "refused" };
         let probe = json!({"node": node, "began_ns": second * 1_000_000_000, "reply": reply});
-        run.events.push((second, crate::check::serving::WRITE_PROBE, probe));
+        run.events.push((second, "write-probe", probe));
     }
     changes.iter().for_each(|change| change(&mut run));
     let write =
@@ -306,11 +305,11 @@ fn a_store_that_accepts_no_writes_again_is_invalid_only_with_the_promise_and_the
     assert_eq!(verdict_on_writes(&[]), Some(Verdict::Invalid));
     let doubts: [fn(&mut RestartStory); 6] = [
         |run| run.header["accepts_writes_again"] = false.into(),
-        |run| run.header[crate::history::mark::OUTSIDE_THE_FAULT_MODEL] = json!(["kill"]),
+        |run| run.header["outside_the_fault_model"] = json!(["kill"]),
         |run| run.events.retain(|it| it.0 > 1),
         |run| run.events.retain(|it| it.2["node"] != "n3" || !(10..17).contains(&it.0)),
         |run| run.events.retain(|it| it.0 < 24),
-        |run| run.events.push((4, NEED_NOT_SERVE, json!(["n2"]))),
+        |run| run.events.push((4, "nodes-that-need-not-serve", json!(["n2"]))),
     ];
     let stall = |run: &mut RestartStory| run.events.push((1, "stall", json!({"worst_ms": 200})));
     assert_eq!(verdict_on_writes(&[stall]), Some(Verdict::Unknown));
@@ -328,13 +327,13 @@ fn a_probe_that_was_not_sent_explains_a_gap_and_is_no_error_of_the_node() {
         json!({"node": "n2", "began_ns": began_ns, "reply": "unsent", "error": "no process"})
     }
     let mut run = RestartStory::new();
-    run.events.push((25, SERVICE_PROBE, unsent(25)));
+    run.events.push((25, "service-probe", unsent(25)));
     let evidence = run.finding().unwrap().evidence;
     assert!(evidence.iter().all(|it| !it.contains("no process")), "{evidence:?}");
 
     let finding = finding_on_writes(&[|run| {
         run.events.retain(|it| !(4..11).contains(&it.0));
-        run.events.push((5, crate::check::serving::WRITE_PROBE, unsent(5)));
+        run.events.push((5, "write-probe", unsent(5)));
     }]);
     assert_eq!(finding.unwrap().evidence[1..], ["a write at 5.000 s was not sent: no process"]);
 }

@@ -33,7 +33,7 @@ fn reads_every_kind_of_line() {
         (header.run.as_str(), header.seed, header.requested.len(), header.clock.origin_ns),
         ("r-7", 7, 1, 5)
     );
-    assert_eq!(header.extra["new"], 1);
+    assert_eq!(serde_json::to_value(header).unwrap()["new"], 1);
     assert_eq!(history.keys.iter().collect::<Vec<_>>(), ["k3", "lä"]);
 
     let [write, read, cas, append, open] = history.operations[..] else {

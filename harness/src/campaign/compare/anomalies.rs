@@ -1,30 +1,29 @@
 //! Finds the anomalies that a weak guarantee allows. They do not make a run invalid, but they are
 //! the price of a setting.
 
-use serde_json::{Map, Value};
 use squall_checker::check::{NodeTraceAvailability, check_history};
 use squall_checker::history::History;
-use squall_checker::history::mark::MODEL;
-use squall_checker::history::parts::PARTS;
+use squall_checker::history::mark::{WorkloadParts, WorkloadSettings};
 use squall_checker::model::ModelChoice;
 use squall_checker::verdict::Verdict;
 use squall_workloads::TransactionWorkloadKind;
 
-use crate::plan::GUARANTEED_LEVEL_FIELD;
 use crate::systems::cluster_file::setting_guarantee::guarantee_implies;
 
 /// Checks `history` as if the store had promised linearizability, serializability and exactly-once
 /// delivery, and describes the violation. A history that was already held to these is not checked.
 pub(super) fn find_allowed_anomaly(mut history: History) -> Option<String> {
     let header = history.header.as_mut()?;
-    let original = header.extra.clone();
-    strengthen_guarantee(&header.workload, &mut header.extra);
-    let parts = header.extra.get_mut(PARTS).and_then(Value::as_array_mut).into_iter().flatten();
-    for part in parts.filter_map(Value::as_object_mut) {
-        let workload = part.get("workload")?.as_str()?.to_owned();
-        strengthen_guarantee(&workload, part);
+    let original = header.clone();
+    strengthen_guarantee(&header.workload, &mut header.settings);
+    if let Some(WorkloadParts::Listed(parts)) = &mut header.parts {
+        for part in parts {
+            part.unpromised = false;
+            part.unlisted = false;
+            strengthen_guarantee(&part.workload, &mut part.settings);
+        }
     }
-    if header.extra == original {
+    if *header == original {
         return None;
     }
     let result = check_history(&history, NodeTraceAvailability::Missing);
@@ -32,34 +31,33 @@ pub(super) fn find_allowed_anomaly(mut history: History) -> Option<String> {
     Some(result.witness.map_or(violation.message, |witness| witness.sentence))
 }
 
-/// Rewrites the header fields of one workload.
-fn strengthen_guarantee(workload: &str, fields: &mut Map<String, Value>) {
+/// Rewrites the settings of one workload.
+fn strengthen_guarantee(workload: &str, settings: &mut WorkloadSettings) {
     const SERIALIZABLE: &str = "ser";
-    fields.remove("unpromised");
-    fields.remove("unlisted");
+
     for (weak, strong) in [
         (ModelChoice::TolerantSet, ModelChoice::Set),
         (ModelChoice::TotalQueue, ModelChoice::UnorderedQueue),
     ] {
-        if fields.get(MODEL).is_some_and(|model| model == weak.name()) {
-            fields.insert(MODEL.into(), strong.name().into());
+        if settings.model.as_deref() == Some(weak.name()) {
+            settings.model = Some(strong.name().into());
         }
     }
-    let model = fields.get(MODEL).and_then(Value::as_str).and_then(ModelChoice::from_name);
+    let model = settings.model.as_deref().and_then(ModelChoice::from_name);
     if model.is_some_and(|model| model.register_guarantees().is_some()) {
-        fields.insert(MODEL.into(), ModelChoice::Register.name().into());
+        settings.model = Some(ModelChoice::Register.name().into());
     }
-    let level = fields.get(GUARANTEED_LEVEL_FIELD).and_then(Value::as_str);
+    let level = settings.promises.as_deref();
     if TransactionWorkloadKind::from_name(workload).is_some_and(|kind| !kind.is_single_op())
         && !level.is_some_and(|level| guarantee_implies(level, SERIALIZABLE))
     {
-        fields.insert(GUARANTEED_LEVEL_FIELD.into(), SERIALIZABLE.into());
+        settings.promises = Some(SERIALIZABLE.into());
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
     use squall_checker::check::damage::Damage;
 
     use super::*;

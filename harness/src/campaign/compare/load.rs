@@ -14,10 +14,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 use squall_checker::check::evidence::WorkloadTable;
-use squall_checker::check::timeline::Timeline;
 use squall_checker::history::History;
 use squall_checker::history::checkpoints::CheckpointRecord;
 use squall_checker::history::operation::{Operation, Outcome};
+use squall_checker::history::timeline::Timeline;
 use squall_checker::sorting::LightSort as _;
 
 use super::measurements::ns_to_ms;
@@ -124,7 +124,7 @@ impl<'a> WeightedOperations<'a> {
         let header = history.header.as_ref();
         let nodes = header.map(|header| header.nodes.clone()).unwrap_or_default();
         let clients = header.map_or(u64::MAX, |header| header.clients.into());
-        let n_slots = header.and_then(|it| it.extra.get("seats")?.as_u64()).filter(|it| *it > 0);
+        let n_slots = header.and_then(|it| it.process_stride());
         let rate = header.and_then(RecordedPlan::from_header).and_then(|plan| plan.rate);
         let interval_ns = rate.map(|rate| clients.saturating_mul(1_000_000_000) / rate);
         let mut by_client: BTreeMap<u64, Vec<&Operation>> = BTreeMap::new();

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use serde::Serialize;
-use serde_json::Value;
+use serde::{Deserialize, Serialize};
 use squall_checker::history::mark::SystemIdentity;
 
 use super::evaluate::{GateCheckMeasurements, GateOutcome, RequirementResult, evaluate_check};
@@ -73,6 +72,20 @@ pub(crate) struct GateExampleRun {
     replay: Option<String>,
 }
 
+/// The parts of a run's `report.json` that a gate quotes.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct SavedReport {
+    summary: Vec<String>,
+    next: Vec<SavedCommand>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct SavedCommand {
+    command: String,
+}
+
 impl GateExampleRun {
     fn from_dir(run: &Path) -> GateExampleRun {
         let dir = RunDirectory::from_path(run);
@@ -81,18 +94,17 @@ impl GateExampleRun {
         let sentence =
             RunListEntry::from_run_dir(&dir).map(|card| card.sentence).unwrap_or_default();
         let report = codec::read_file(dir.report_data()).unwrap_or_default();
-        let report: Value = codec::from_json(&report).unwrap_or_default();
-        let mut findings: Vec<String> = codec::from_value(&report["summary"]).unwrap_or_default();
+        let report: SavedReport = codec::from_json(&report).unwrap_or_default();
+        let mut findings = report.summary;
         if findings.is_empty() {
             findings.push(sentence.clone());
         }
         if run.parent().is_some_and(|it| it.to_string_lossy().ends_with("-old")) {
             findings[0].insert_str(0, "with the old version: ");
         }
-        let commands = report["next"].as_array().into_iter().flatten();
         let replay =
-            commands.filter_map(|it| it["command"].as_str()).find(|it| it.contains(" replay "));
-        GateExampleRun { run, sentence, findings, replay: replay.map(str::to_owned) }
+            report.next.into_iter().map(|it| it.command).find(|it| it.contains(" replay "));
+        GateExampleRun { run, sentence, findings, replay }
     }
 
     /// Returns the findings of the run, and how to see them again.

@@ -4,9 +4,8 @@
 //! plan comes from the options, and gets the recorded operations and faults.
 
 use anyhow::Result;
-use squall_checker::check::timeline::Timeline;
 use squall_checker::history::History;
-use squall_checker::history::mark::MODEL;
+use squall_checker::history::timeline::Timeline;
 
 use super::omissions::ReplayOmissions;
 use super::overrides::{
@@ -139,7 +138,7 @@ impl<'a> ReplayBuilder<'a> {
         // The operations of a mix can be replayed one by one if they all belong to one model.
         let recorded = header.and_then(|header| match &*header.workload {
             "" => None,
-            MIXED => header.extra.get(MODEL).map_or(Some(MIXED), |model| model.as_str()),
+            MIXED => Some(header.settings.model.as_deref().unwrap_or(MIXED)),
             name => Some(name),
         });
         let name = options.test.workload.clone().or(recorded.map(str::to_owned));

@@ -10,7 +10,6 @@ use squall_checker::formats::export::{ExportOptions, write_edn};
 use squall_checker::history::History;
 use squall_checker::history::binary::write_binary;
 use squall_checker::history::operation::Operation;
-use squall_checker::history::parts::workload_parts;
 
 use crate::exit::{self, usage};
 use crate::options::history_file::{self, HistoryArgs, HistorySemanticsArgs, parse_edn_value};
@@ -91,7 +90,7 @@ pub(in crate::cli) fn run_export(args: &ExportArgs) -> Result<u8> {
 /// Reduces a history of several workloads to the one selected with `--workload`. An EDN export
 /// defaults to the first, because other checkers apply one model per file.
 fn select_workload(history: History, args: &ExportArgs) -> Result<History> {
-    let parts = history.header.as_ref().and_then(workload_parts).unwrap_or_default();
+    let parts = history.header.as_ref().and_then(|it| it.workload_parts()).unwrap_or_default();
     let names: Vec<&str> = parts.iter().map(|part| part.workload.as_str()).collect();
     let part = match (&args.workload, args.format) {
         (Some(name), _) => parts.iter().find(|part| part.workload == *name).ok_or_else(|| {
@@ -111,7 +110,7 @@ fn select_workload(history: History, args: &ExportArgs) -> Result<History> {
         }
         (None, _) => return Ok(history),
     };
-    Ok(History { marks: history.marks.clone(), ..part.extract_history(&history) })
+    Ok(History { marks: history.marks.clone(), ..history.extract_workload(part) })
 }
 
 /// Returns whether `history` has both transactions and single-key operations. Such a history is

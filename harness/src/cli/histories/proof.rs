@@ -17,7 +17,7 @@ use serde_json::value::RawValue;
 use squall_checker::check::{CheckOptions, CheckResult, NodeTraceAvailability, check_history_with};
 use squall_checker::formats::interpret::use_add_results_as_elements;
 use squall_checker::history::History;
-use squall_checker::history::parts::{covers_all_operations, workload_parts};
+use squall_checker::history::parts::covers_all_operations;
 use squall_checker::linearizability::{ObjectProof, ProofConclusion, replay};
 use squall_checker::model::ModelChoice;
 use squall_checker::stored::with_ties_in_row_order;
@@ -29,7 +29,6 @@ use super::proof_gaps::{coverage_gaps, describe_cas_not_covered, describe_other_
 use crate::codec;
 use crate::exit::{self, usage};
 use crate::options::history_file::{self, HistoryArgs};
-use crate::plan::GUARANTEED_LEVEL_FIELD;
 use crate::report::formatting::{escape_text, plural};
 use crate::report::stdout;
 
@@ -168,11 +167,14 @@ fn to_raw_json(proofs: &[impl Serialize]) -> Vec<Box<RawValue>> {
 /// workloads for which the store guarantees nothing. Returns `None` if some operation belongs to no
 /// workload.
 fn split_workloads(history: &History) -> Option<Vec<(String, History)>> {
-    let parts = workload_parts(history.header.as_ref()?)
+    let parts = history
+        .header
+        .as_ref()?
+        .workload_parts()
         .filter(|parts| covers_all_operations(parts, history))?;
-    let guaranteed = parts.into_iter().filter(|part| !part.unpromised);
+    let guaranteed = parts.iter().filter(|part| !part.unpromised);
     let transactions =
-        guaranteed.map(|part| (part.workload.clone(), part.extract_history(history)));
+        guaranteed.map(|part| (part.workload.clone(), history.extract_workload(part)));
     Some(transactions.filter(|(_, own)| !own.operations.is_empty()).collect())
 }
 
@@ -347,8 +349,8 @@ fn verify_all_workload_proofs(
             }
             None => {
                 let guaranteed =
-                    own.header.as_ref().and_then(|header| header.extra.get(GUARANTEED_LEVEL_FIELD));
-                let level = level.or_else(|| guaranteed?.as_str()?.parse().ok());
+                    own.header.as_ref().and_then(|header| header.settings.promises.as_ref());
+                let level = level.or_else(|| guaranteed?.parse().ok());
                 let proofs = section.proofs.iter().map(|proof| (number, proof.get().to_owned()));
                 let detail = (section.model.as_str(), section.named.as_deref());
                 verify_workload_proofs(

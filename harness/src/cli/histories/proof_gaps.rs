@@ -8,7 +8,6 @@ use squall_checker::check::{
 use squall_checker::formats::HistoryInterpretations;
 use squall_checker::history::History;
 use squall_checker::history::operation::OpFunction;
-use squall_checker::history::parts::workload_parts;
 use squall_checker::model::ModelChoice;
 use squall_checker::transactions::{IsolationLevel, convert_operations};
 use squall_checker::verdict::Verdict;
@@ -57,9 +56,9 @@ fn describe_unmatched_completion(history: &History) -> Option<String> {
 }
 
 fn describe_workloads_not_covered(history: &History) -> impl Iterator<Item = String> {
-    let all_parts = history.header.as_ref().and_then(workload_parts).unwrap_or_default();
-    all_parts.into_iter().filter(|part| part.unpromised).filter_map(|part| {
-        let n_operations = part.extract_history(history).operations.len() as u64;
+    let all_parts = history.header.as_ref().and_then(|it| it.workload_parts()).unwrap_or_default();
+    all_parts.iter().filter(|part| part.unpromised).filter_map(|part| {
+        let n_operations = history.extract_workload(part).operations.len() as u64;
         let (name, operations) = (escape_text(&part.workload), plural(n_operations, "operation"));
         (n_operations > 0).then(|| {
             format!("the workload {name}, for which the store declares no guarantee ({operations})")

@@ -1,7 +1,7 @@
 //! Builds the clients' workload from the command-line options, or picks the system's default.
 
 use anyhow::Result;
-use squall_checker::history::driver_events::DRIVER_WORKLOAD;
+use squall_checker::history::mark::DRIVER_WORKLOAD;
 use squall_workloads::{
     Options, TRANSACTION_WORKLOADS, TransactionWorkloadKind, WORKLOADS, WorkloadKind,
 };

@@ -1,15 +1,10 @@
 //! Describes a plan's workloads in the history header.
 
-use serde_json::{Map, Value};
-use squall_checker::check::evidence::OBJECTS_FIELD;
-use squall_checker::history::mark::MODEL;
-use squall_checker::history::parts::{ConcurrentWorkload, PARTS};
+use squall_checker::history::mark::{
+    ConcurrentWorkload, HistoryHeader, WorkloadParts, WorkloadSettings,
+};
 
-use crate::codec;
-use crate::plan::{GUARANTEED_LEVEL_FIELD, RunPlan, RunWorkload};
-
-/// Header field that lists the indices of the clients that are pinned to their nodes.
-pub(crate) const PINNED_CLIENTS_FIELD: &str = "posted";
+use crate::plan::{RunPlan, RunWorkload};
 
 impl RunPlan {
     /// Returns each workload with two half-open ranges of client indices. The first range has the
@@ -33,13 +28,14 @@ impl RunPlan {
         (0..).zip(all).map(with_ranges).collect()
     }
 
-    /// Returns the history header fields that describe the plan's workloads. Workloads with the
+    /// Adds the plan's workloads to `header`. Workloads with the
     /// same name are merged, because they use the same model. If only one remains, the header does
     /// not mention a mix.
-    pub(in crate::plan) fn describe_workloads_for_header(
+    pub(in crate::plan) fn describe_workloads(
         &self,
+        header: &mut HistoryHeader,
         n_client_indices: u32,
-    ) -> Map<String, Value> {
+    ) {
         let mut parts: Vec<ConcurrentWorkload> = Vec::new();
         for (workload, n_client_indices) in self.client_ranges_by_workload(n_client_indices) {
             let name = workload.name();
@@ -50,11 +46,11 @@ impl RunPlan {
                     seats: n_client_indices.into(),
                     unpromised: !self.system.settings().claims_guarantee_for_workload(name),
                     unlisted: self.system.settings().omits_promise_for_workload(name),
-                    says: self.checker_settings_for_header(workload),
+                    settings: self.checker_settings(workload),
                 }),
             }
         }
-        let mut fields = self.checker_settings_for_header(&self.workload);
+        header.settings = self.checker_settings(&self.workload);
         let mut pinned: Vec<u32> = Vec::new();
         if let RunWorkload::Mixed(mixed) = &self.workload {
             let parts = mixed.0.iter().zip(mixed.client_ranges());
@@ -71,37 +67,27 @@ impl RunPlan {
             }
             pinned.extend(group.clients);
         }
-        if !pinned.is_empty() {
-            fields.insert(PINNED_CLIENTS_FIELD.to_owned(), pinned.into());
-        }
+        header.posted = pinned.into_iter().map(u64::from).collect();
         match &parts[..] {
             [only] if !only.unpromised => {
                 if only.workload != self.workload.name() {
-                    fields.insert(MODEL.to_owned(), only.workload.clone().into());
+                    header.settings.model = Some(only.workload.clone());
                 }
-                fields.extend(only.says.clone());
+                header.settings = only.settings.clone().or(header.settings.clone());
             }
-            _ => drop(fields.insert(PARTS.to_owned(), codec::to_value(&parts))),
+            _ => header.parts = Some(WorkloadParts::Listed(parts)),
         }
-        fields
     }
 
-    /// Returns the history header fields that tell the checker how to check one workload, such as
-    /// its data type and isolation level.
-    fn checker_settings_for_header(&self, workload: &RunWorkload) -> Map<String, Value> {
-        let settings = self.system.settings();
-        let mut fields = Map::new();
+    /// Returns how to check one workload, such as its data type and isolation level.
+    fn checker_settings(&self, workload: &RunWorkload) -> WorkloadSettings {
+        let system = self.system.settings();
+        let mut settings = system.workload_settings(workload.name());
         if let Some(kind) = workload.transaction_workload_kind() {
-            let level = settings.isolation_level_for(workload.name());
-            fields.extend(level.map(|level| (GUARANTEED_LEVEL_FIELD.to_owned(), level.into())));
-            fields.extend(kind.total_balance().map(|total| ("total".to_owned(), total.into())));
+            settings.promises = system.isolation_level_for(workload.name());
+            settings.total = kind.total_balance();
         }
-        fields.extend(
-            workload
-                .object_kind_for_final_reads()
-                .map(|kind| (OBJECTS_FIELD.to_owned(), codec::to_value(&kind))),
-        );
-        fields.extend(settings.workload_header_fields(workload.name()));
-        fields
+        settings.objects = workload.object_kind_for_final_reads();
+        settings
     }
 }

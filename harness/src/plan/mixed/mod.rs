@@ -24,7 +24,6 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 use squall_workloads::RetryPolicy;
 
-pub(crate) use self::header::PINNED_CLIENTS_FIELD;
 pub(crate) use self::open::FinalReadGenerator;
 pub(crate) use self::open::WorkloadInMix;
 pub(crate) use self::quiet_period::QuietPeriodWriteFilter;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use squall_checker::check::timeline::{InjectionRecord, NodeExit, Timeline};
 use squall_checker::history::History;
 use squall_checker::history::operation::Outcome;
+use squall_checker::history::timeline::{InjectionRecord, NodeExit, Timeline};
 
 /// Returns each exit with the time at which the node was back, or `None` if it never was.
 ///

@@ -1,7 +1,7 @@
 //! Lays out the lanes of the time-axis chart: faults, leaders, clock offsets, logs and violations.
 
-use serde_json::Value;
-use squall_checker::check::timeline::InjectionRecord;
+use squall_checker::history::mark::ClockMovement;
+use squall_checker::history::timeline::InjectionRecord;
 use squall_checker::seconds::seconds;
 
 use super::downtime::node_downtimes;
@@ -199,9 +199,8 @@ fn add_clock_lane(axis: &mut TimeAxis, sources: &AxisSources<'_>) {
     axis.add_horizontal_line(zero, "line");
     for injection in clock_faults() {
         let Some((from, to)) = fault_interval_us(axis, injection) else { continue };
-        let shape = injection.asked.as_ref().and_then(|request| request.pointer("/clock/shape"));
-        let Some((offset_ms, description)) =
-            shape.and_then(|shape| peak_clock_offset(shape, to - from))
+        let shape = injection.asked.as_ref().and_then(|request| request.clock_movement());
+        let Some((offset_ms, description)) = shape.map(|shape| peak_clock_offset(shape, to - from))
         else {
             continue;
         };
@@ -219,17 +218,14 @@ fn add_clock_lane(axis: &mut TimeAxis, sources: &AxisSources<'_>) {
 
 /// Returns the largest offset in milliseconds that a clock fault reaches within `duration_us`, and
 /// a description of the fault.
-fn peak_clock_offset(clock_fault: &Value, duration_us: u64) -> Option<(f64, String)> {
+fn peak_clock_offset(movement: ClockMovement, duration_us: u64) -> (f64, String) {
     let lasted_ms = duration_us as f64 / 1_000.0;
-    if clock_fault.as_str() == Some("freeze") {
-        return Some((-lasted_ms, "frozen".into()));
+    match movement {
+        ClockMovement::Freeze => (-lasted_ms, "frozen".into()),
+        ClockMovement::Drift { ppm } => (lasted_ms * ppm / 1e6, format!("drifted by {ppm:+} ppm")),
+        ClockMovement::Strobe { offset_ms } => (offset_ms, format!("{offset_ms:+} ms and back")),
+        ClockMovement::Jump { offset_ms } => (offset_ms, format!("{offset_ms:+} ms")),
     }
-    let number = |path: &str| clock_fault.pointer(path).and_then(Value::as_f64);
-    if let Some(ppm) = number("/drift/ppm") {
-        return Some((lasted_ms * ppm / 1e6, format!("drifted by {ppm:+} ppm")));
-    }
-    let strobe = number("/strobe/offset_ms").map(|ms| (ms, format!("{ms:+} ms and back")));
-    strobe.or_else(|| number("/jump/offset_ms").map(|ms| (ms, format!("{ms:+} ms"))))
 }
 
 /// Adds the lane with the nodes' log lines and the rule violations.

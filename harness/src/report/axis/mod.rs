@@ -14,9 +14,9 @@ mod static_svg;
 
 use maud::Markup;
 use serde::Serialize;
-use squall_checker::check::timeline::Timeline;
 use squall_checker::escape::printable;
 use squall_checker::history::History;
+use squall_checker::history::timeline::Timeline;
 use squall_checker::trace::NodeTraces;
 
 use self::columns::encode_columns;

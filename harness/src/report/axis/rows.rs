@@ -267,7 +267,7 @@ impl<'a> NameIndexer<'a> {
 
 /// Returns the number of clients from the header of a Squall run, if it is recorded.
 fn client_count_from_header(history: &History) -> Option<u64> {
-    history.header.as_ref()?.extra.get("seats")?.as_u64().filter(|seats| *seats > 0)
+    history.header.as_ref()?.process_stride()
 }
 
 /// Returns the index of `name` in `names`, appending it if it is new. Once `max_index` is taken,

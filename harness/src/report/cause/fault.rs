@@ -8,13 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 use squall_checker::check::evidence::leader_claims;
-use squall_checker::check::roles::RecordedRole;
-use squall_checker::check::roles::node_of;
-use squall_checker::check::timeline::{InjectionRecord, Timeline};
 use squall_checker::check::upgrade::UpgradeRecord;
 use squall_checker::escape::printable;
 use squall_checker::history::History;
+use squall_checker::history::mark::{RecordedRole, node_of};
 use squall_checker::history::operation::Outcome;
+use squall_checker::history::timeline::{InjectionRecord, Timeline};
 use squall_checker::seconds::seconds;
 
 use super::HistoryDamage;
@@ -676,7 +675,7 @@ mod tests {
                 });
                 format!("{event}\n")
             }));
-            let timeline = Timeline::from_history(&History::read(lines.as_bytes()).unwrap());
+            let timeline = History::read(lines.as_bytes()).unwrap().timeline().clone();
             let text = SuspectFault::new(&timeline.injections[0]).describe();
             assert!(text.ends_with(period), "{text}");
         }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 use squall_checker::check::evidence::leader_claims;
-use squall_checker::check::roles::RecordedRole;
 use squall_checker::history::History;
+use squall_checker::history::mark::RecordedRole;
 use squall_checker::seconds::seconds;
 
 use crate::report::formatting::escape_text;

@@ -1,9 +1,9 @@
 //! Relates a violation to the stages and the version changes of an upgrade.
 
-use squall_checker::check::timeline::InjectionRecord;
 use squall_checker::check::upgrade::describe_stage_limit;
 use squall_checker::check::{CheckResult, ViolationClass};
 use squall_checker::escape::printable;
+use squall_checker::history::timeline::InjectionRecord;
 
 use super::fault::{RunFaults, ViolationSite, end_ns, is_on_node, start_ns};
 use crate::report::formatting::plural;
@@ -12,7 +12,7 @@ use crate::report::formatting::plural;
 const CHANGES_CHARS_MAX: usize = 300;
 
 fn version_change(fault: &InjectionRecord) -> Option<&str> {
-    fault.resolved.as_ref()?["says"].as_str()
+    fault.resolved.as_ref()?.version_change()
 }
 
 impl<'a> RunFaults<'a> {
@@ -65,7 +65,7 @@ impl<'a> RunFaults<'a> {
         if may_be_refusal {
             limit.extend(describe_stage_limit(&stage.name));
             let was_killed = |it: &InjectionRecord| {
-                it.resolved.as_ref().is_some_and(|receipt| receipt["back_end"] == "sigkill")
+                it.resolved.as_ref().is_some_and(|receipt| receipt.back_end() == Some("sigkill"))
             };
             if in_stage().any(|it| version_change(it).is_some() && was_killed(it)) {
                 limit.push("a node was killed before it changed its version; if the store forbids that, add `upgrade.clean_stop = true`".into());

@@ -1,8 +1,7 @@
 //! Summarises in one sentence the evidence that a run's verdict rests on.
 
-use squall_checker::check::evidence::{
-    FailoverCount, ObjectKind, RunEvidence, WorkloadWriteCoverage,
-};
+use squall_checker::check::evidence::{FailoverCount, RunEvidence, WorkloadWriteCoverage};
+use squall_checker::history::mark::ObjectKind;
 
 use crate::report::formatting::{escape_text, format_count, percent, plural};
 

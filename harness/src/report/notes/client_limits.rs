@@ -1,9 +1,9 @@
 //! Finds signs that the clients, and not the store, limited what a run tested.
 
-use squall_checker::check::timeline::{InjectionRecord, Timeline};
 use squall_checker::history::History;
 use squall_checker::history::mark::HarnessEvent;
 use squall_checker::history::parts::skipped_workloads;
+use squall_checker::history::timeline::{InjectionRecord, Timeline};
 use squall_checker::note::{Excuse, Note};
 
 use crate::parse::duration::format_time_ms;

@@ -5,9 +5,6 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use serde::Serialize;
-use serde_json::Value;
-use squall_checker::check::fault_effect::FaultEffect;
 use squall_checker::sorting::LightSort as _;
 
 use crate::report::formatting::{escape_text, format_count, truncate_chars};
@@ -26,7 +23,7 @@ pub(in crate::report) const COLUMN_TITLES: [&str; 4] =
 
 /// Returns the crash point at which `fault` was injected, if any.
 fn crash_point(fault: &FaultStats) -> Option<&str> {
-    let event = fault.resolved.as_ref()?["trigger"]["event"].as_str()?;
+    let event = fault.resolved.as_ref()?.trigger()?.event;
     let is_file_event = FILE_EVENT_PREFIXES.iter().any(|prefix| event.starts_with(prefix));
     (is_file_event && fault.skipped.is_none()).then_some(event)
 }
@@ -34,11 +31,11 @@ fn crash_point(fault: &FaultStats) -> Option<&str> {
 /// Returns whether `fault` took effect on the node that was blocked, before the node went on.
 fn took_effect_at_trigger(fault: &FaultStats) -> bool {
     let Some(receipt) = &fault.resolved else { return false };
-    let trigger = &receipt["trigger"];
-    let targets = FaultEffect::from_receipt(Some(receipt)).targets;
+    let Some(trigger) = receipt.trigger() else { return false };
+    let targets = receipt.effect().targets;
     let hit_another_node =
-        !targets.is_empty() && targets.iter().all(|node| trigger["node"] != *node);
-    fault.bit && trigger["held"] != false && !hit_another_node
+        !targets.is_empty() && targets.iter().all(|node| trigger.node != Some(*node));
+    fault.bit && trigger.was_held && !hit_another_node
 }
 
 /// Returns one table row per crash point that was tried, largest loss first. Kills count as tries
@@ -80,48 +77,10 @@ pub(in crate::report) fn table_lines(faults: &[FaultStats]) -> Vec<String> {
     table.to_lines()
 }
 
-/// Counts of the unsynced data that power failures removed from the nodes' disks.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
-pub(crate) struct UnsyncedDataLoss {
-    /// Number of sectors that were written but not durable.
-    pub sectors: u64,
-    /// Number of unsynced directory changes that were lost: entries that had been created, changed
-    /// or removed.
-    pub names: u64,
-}
-
-impl UnsyncedDataLoss {
-    pub(in crate::report) fn is_zero(&self) -> bool {
-        *self == UnsyncedDataLoss::default()
-    }
-
-    /// Adds up the data that one power failure destroyed on all affected nodes. `probe` is the JSON
-    /// report that confirmed the fault; every object named `lost` in it is counted, however deeply
-    /// nested.
-    pub(in crate::report) fn from_probe(probe: &Value) -> UnsyncedDataLoss {
-        let number = |lost: &Value, name: &str| lost[name].as_u64().unwrap_or(0);
-        let mut total = match probe.get("lost") {
-            Some(lost) => {
-                UnsyncedDataLoss { sectors: number(lost, "sectors"), names: number(lost, "names") }
-            }
-            None => UnsyncedDataLoss::default(),
-        };
-        let children: Vec<&Value> = match probe {
-            Value::Object(fields) => fields.values().collect(),
-            Value::Array(items) => items.iter().collect(),
-            _ => Vec::new(),
-        };
-        for lost in children.into_iter().map(UnsyncedDataLoss::from_probe) {
-            total.sectors += lost.sectors;
-            total.names += lost.names;
-        }
-        total
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
+    use squall_checker::history::mark::{ProbeResult, UnsyncedDataLoss};
 
     use super::*;
 
@@ -131,7 +90,7 @@ mod tests {
             id: 0,
             kind: kind.into(),
             asked: None,
-            resolved: Some(json!({"resolved": {"nodes": [victim]}, "trigger": trigger})),
+            resolved: Some(json!({"resolved": {"nodes": [victim]}, "trigger": trigger}).into()),
             skipped: None,
             bit: true,
             by_proxy: false,
@@ -157,7 +116,7 @@ mod tests {
 
     #[test]
     fn kills_are_tries_if_no_crash_point_cut_the_power() {
-        let timed = FaultStats { resolved: Some(json!({})), ..crash("power", "n1", true) };
+        let timed = FaultStats { resolved: Some(json!({}).into()), ..crash("power", "n1", true) };
         let rows = table_rows(&[crash("kill", "n1", true), timed]);
         assert_eq!(rows, [["sync of log", "1", "0", "0"]]);
     }
@@ -166,13 +125,13 @@ mod tests {
     fn what_several_nodes_lost_is_added_up() {
         let probe = |sectors: u64| json!({"disk": {"lost": {"names": 1, "sectors": sectors, "survived": 4}}});
         assert_eq!(
-            UnsyncedDataLoss::from_probe(&probe(3)),
+            ProbeResult::from(probe(3)).unsynced_loss(),
             UnsyncedDataLoss { sectors: 3, names: 1 }
         );
         assert_eq!(
-            UnsyncedDataLoss::from_probe(&json!({"nodes": [probe(3), probe(4)]})),
+            ProbeResult::from(json!({"nodes": [probe(3), probe(4)]})).unsynced_loss(),
             UnsyncedDataLoss { sectors: 7, names: 2 }
         );
-        assert!(UnsyncedDataLoss::from_probe(&json!({"ok": true})).is_zero());
+        assert!(ProbeResult::from(json!({"ok": true})).unsynced_loss().is_zero());
     }
 }

@@ -3,18 +3,14 @@
 
 use std::collections::HashSet;
 
-use serde_json::Value;
 use squall_checker::check::evidence::WorkloadTable;
-use squall_checker::check::serving::EVERY_NODE_SERVES;
-use squall_checker::check::timeline::Timeline;
 use squall_checker::history::History;
-use squall_checker::history::mark::REPLICAS_REFUSE;
 use squall_checker::history::operation::{Operation, Outcome};
-use squall_checker::history::parts::SEATS;
+use squall_checker::history::timeline::Timeline;
 
 use crate::client::stays_on_its_node;
+use crate::plan::NodeBinding;
 use crate::plan::recorded::RecordedPlan;
-use crate::plan::{NodeBinding, PINNED_CLIENTS_FIELD};
 
 /// The refusals that a healthy cluster would have given in one run.
 pub(crate) struct ExpectedRefusals<'a> {
@@ -29,8 +25,8 @@ pub(crate) struct ExpectedRefusals<'a> {
 
 impl<'a> ExpectedRefusals<'a> {
     pub(crate) fn new(history: &'a History, timeline: &Timeline) -> ExpectedRefusals<'a> {
-        let field = |name: &str| history.header.as_ref()?.extra.get(name);
-        let may_refuse = field(REPLICAS_REFUSE).is_some() && field(EVERY_NODE_SERVES).is_none();
+        let may_refuse =
+            history.header.as_ref().is_some_and(|it| it.replicas_refuse && !it.every_node_serves);
         let plan = history.header.as_ref().and_then(RecordedPlan::from_header);
         let bind = if may_refuse { plan.and_then(|plan| plan.bind) } else { None };
         let workloads = WorkloadTable::from_history(history);
@@ -46,9 +42,9 @@ impl<'a> ExpectedRefusals<'a> {
     /// enough that the other clients follow the leader. A timeout is never a refusal.
     pub(crate) fn contains(&self, operation: &Operation) -> bool {
         let (Some(bind), Some(header)) = (self.bind, &self.history.header) else { return false };
-        let n_slots = header.extra.get(SEATS).and_then(Value::as_u64).unwrap_or(1).max(1);
+        let n_slots = header.process_stride().unwrap_or(1);
         let client = (operation.process % n_slots) as u32;
-        let pinned = header.extra.get(PINNED_CLIENTS_FIELD).and_then(Value::as_array);
+
         let is_write = self.workloads.object_access(operation).is_write();
         let is_replica = self.history.node(operation).is_some_and(|node| {
             !self.served.contains(&(node, is_write))
@@ -56,8 +52,7 @@ impl<'a> ExpectedRefusals<'a> {
         });
         operation.outcome == Outcome::Fail
             && self.history.error_kind(operation) != Some("timeout")
-            && (stays_on_its_node(bind, client)
-                || pinned.is_some_and(|it| it.contains(&client.into())))
+            && (stays_on_its_node(bind, client) || header.posted.contains(&client.into()))
             && (is_replica || (self.has_faults && bind == NodeBinding::Follow))
     }
 }

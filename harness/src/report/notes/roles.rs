@@ -3,11 +3,10 @@
 use std::collections::BTreeSet;
 
 use squall_checker::check::evidence::leader_claims;
-use squall_checker::check::fault_effect::FaultEffect;
-use squall_checker::check::roles::{RecordedRole, timeline_with_scopes};
-use squall_checker::check::timeline::Timeline;
+use squall_checker::check::roles::timeline_with_scopes;
 use squall_checker::history::History;
-use squall_checker::history::mark::{FaultScope, HistoryHeader};
+use squall_checker::history::mark::{FaultScope, HistoryHeader, RecordedRole};
+use squall_checker::history::timeline::Timeline;
 
 /// Builds a timeline whose faults have their scopes. A fault that was not aimed at a group gets the
 /// groups that its targets led when it began.
@@ -17,7 +16,7 @@ pub(in crate::report) fn report_timeline(history: &History) -> Timeline {
     for fault in &mut timeline.injections {
         let began_ns = fault.began_ns().unwrap_or_default();
         let Some(receipt) = &mut fault.resolved else { continue };
-        let targets = FaultEffect::from_receipt(Some(receipt)).targets;
+        let targets = receipt.effect().targets;
         let mut led = BTreeSet::new();
         for (_, claim) in claims.iter().take_while(|(time_ns, _)| *time_ns <= began_ns) {
             match claim.group.filter(|_| targets.contains(&claim.node)) {
@@ -28,10 +27,10 @@ pub(in crate::report) fn report_timeline(history: &History) -> Timeline {
         }
         let mut groups: Vec<&str> = led.iter().take(LISTED_MAX).map(|it| it.0).collect();
         groups.extend((led.len() > LISTED_MAX).then_some("…"));
-        let mut scope = FaultScope::from_receipt(receipt);
+        let mut scope = receipt.scope();
         if scope.group.is_none() && !groups.is_empty() {
             scope.group = Some(groups.join(", "));
-            receipt["scope"] = crate::codec::to_value(&scope);
+            receipt.set_scope(&scope);
         }
     }
     timeline
@@ -81,6 +80,7 @@ pub(in crate::report) fn targets_with_scope(targets: &str, scope: &FaultScope) -
 #[cfg(test)]
 mod tests {
     use serde_json::json;
+    use squall_checker::history::mark::Receipt;
 
     use super::*;
 
@@ -92,7 +92,7 @@ mod tests {
             (json!({"group": "7"}), "n1, n2, group 7"),
             (json!({"role": "filer", "cut_from": ["master"]}), "filer n1, n2 from master"),
         ] {
-            let scope = FaultScope::from_receipt(&json!({ "scope": scope }));
+            let scope = Receipt::from(json!({ "scope": scope })).scope();
             assert_eq!(targets_with_scope("n1, n2", &scope), expected);
         }
     }

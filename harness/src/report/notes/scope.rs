@@ -1,9 +1,8 @@
 //! Says what a valid run did not test. A verdict covers only what happened in the run.
 
 use squall_checker::check::evidence::RunEvidence;
-use squall_checker::check::fault_effect::FaultEffect;
 use squall_checker::history::History;
-use squall_checker::history::mark::{HarnessEvent, LEFT_OUT};
+use squall_checker::history::mark::HarnessEvent;
 use squall_checker::history::operation::{OpFunction, Operation, Outcome};
 use squall_checker::history::values::ValueId;
 use squall_checker::note::Note;
@@ -42,7 +41,7 @@ pub(in crate::report) fn find_untested(
     let crashes =
         faults.iter().filter(|it| it.bit && families_of(&it.kind).contains(&NODE_CRASHES));
     let killed = Vec::from_iter(
-        crashes.flat_map(|it| FaultEffect::from_receipt(it.resolved.as_ref()).targets),
+        crashes.flat_map(|it| &it.resolved).flat_map(|receipt| receipt.effect().targets),
     );
     roles.retain(|it| {
         !killed.is_empty()
@@ -101,8 +100,7 @@ pub(in crate::report) fn find_untested(
     ];
     let mut all = Vec::from_iter(common.into_iter().filter(|it| it.1).map(|it| it.0.to_owned()));
     // A fault that the machine lacks is named unless its family is.
-    let left_out = history.header.as_ref().and_then(|it| it.extra.get(LEFT_OUT)?.as_object());
-    for kind in left_out.into_iter().flat_map(|it| it.keys()) {
+    for kind in history.header.iter().flat_map(|it| it.left_out.keys()) {
         if !all.iter().any(|named| families_of(kind).contains(&named.as_str())) {
             all.push(format!("{kind} (unavailable; see `squall doctor`)"));
         }
@@ -114,7 +112,7 @@ pub(in crate::report) fn find_untested(
             "disk" => !lacks(DISK_FAULTS),
             kind => faults.iter().any(|it| it.bit && it.kind == kind),
         };
-        let is_named = left_out.is_some_and(|it| it.contains_key(kind))
+        let is_named = history.header.as_ref().is_some_and(|it| it.left_out.contains_key(kind))
             || all.iter().any(|named| families_of(kind).contains(&named.as_str()));
         if !has_run && !is_named {
             all.push(format!("{kind} (in `survives`)"));

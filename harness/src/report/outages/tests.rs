@@ -1,6 +1,6 @@
 //! Tests of outage detection on small histories.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::*;
 

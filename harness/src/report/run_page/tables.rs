@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use maud::{Markup, html};
-use squall_checker::check::roles::RecordedRole;
+use squall_checker::history::mark::RecordedRole;
 use squall_checker::sorting::LightSort as _;
 use squall_checker::verdict::Verdict;
 

@@ -43,9 +43,9 @@ pub(super) fn describe_test(report: &Report) -> Vec<SummaryLine> {
 
 /// Names the parts of a mixed workload, unless they are all of one kind.
 fn list_workloads(header: &HistoryHeader) -> Option<String> {
-    let parts = header.extra.get("parts")?.as_array()?;
+    let parts = header.workload_parts()?;
     let mut names: Vec<&str> = Vec::new();
-    for name in parts.iter().filter_map(|part| part["workload"].as_str()) {
+    for name in parts.iter().map(|part| part.workload.as_str()) {
         if !names.contains(&name) {
             names.push(name);
         }
@@ -100,7 +100,7 @@ fn describe_kind(faults: &[&FaultStats]) -> String {
         "membership" => plural(count, "membership change"),
         kind => format_fault_count(count, &escape_text(kind)),
     };
-    let back_end = faults.iter().find_map(|it| it.resolved.as_ref()?["back_end"].as_str());
+    let back_end = faults.iter().find_map(|it| it.resolved.as_ref()?.back_end());
     let mechanism = match back_end {
         Some("iptables-nft" | "iptables-legacy") => "iptables",
         Some(name @ ("nftables" | "netem")) => name,

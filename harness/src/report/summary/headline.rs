@@ -1,10 +1,10 @@
 //! Writes a report's opening sentence in plain language, for database operators who do not know the
 //! names of the rules.
 
-use squall_checker::check::timeline::Timeline;
 use squall_checker::history::History;
 use squall_checker::history::operation::{OpFunction, Operation, Outcome};
 use squall_checker::history::register_effect::attempted_value;
+use squall_checker::history::timeline::Timeline;
 use squall_checker::linearizability::LinearizabilityWitness;
 use squall_checker::note::Note;
 use squall_checker::verdict::Verdict;

@@ -2,8 +2,8 @@
 //! evidence for each.
 
 use serde::Serialize;
-use squall_checker::check::timeline::Timeline;
 use squall_checker::history::History;
+use squall_checker::history::timeline::Timeline;
 use squall_checker::verdict::Verdict;
 
 use crate::report::Report;

@@ -1,7 +1,6 @@
 //! Formats the statistics of a run as a compact block of text.
 
-use serde_json::Value;
-use squall_checker::history::mark::FaultScope;
+use squall_checker::history::mark::{FaultRequest, FaultScope, Receipt};
 use squall_checker::sorting::LightSort as _;
 
 use super::table::TextTable;
@@ -137,7 +136,8 @@ fn format_first_success(first: TimeToFirstSuccess) -> String {
 /// Describes a fault's resolved target, shortened to fit `limits`.
 fn format_fault_target(fault: &FaultStats, limits: &TextReportLimits) -> String {
     let text = describe_fault_target(&fault.kind, fault.asked.as_ref(), fault.resolved.as_ref());
-    let has_scope = fault.resolved.as_ref().is_some_and(|receipt| receipt.get("scope").is_some());
+    let has_scope =
+        fault.resolved.as_ref().is_some_and(|receipt| receipt.scope() != FaultScope::default());
     truncate_chars(
         &escape_text(&text),
         limits.fault_chars + if has_scope { SCOPE_CHARS } else { 0 },
@@ -190,13 +190,13 @@ fn describe_fault_problem(fault: &FaultStats) -> Option<String> {
 /// The label also names the role, program and group in the `scope` of `resolved`.
 pub(in crate::report) fn describe_fault_target(
     kind: &str,
-    request: Option<&Value>,
-    resolved: Option<&Value>,
+    request: Option<&FaultRequest>,
+    resolved: Option<&Receipt>,
 ) -> String {
-    if let Some(version_change) = resolved.and_then(|receipt| receipt["says"].as_str()) {
+    if let Some(version_change) = resolved.and_then(Receipt::version_change) {
         return version_change.to_owned();
     }
-    let scope = resolved.map(FaultScope::from_receipt).unwrap_or_default();
+    let scope = resolved.map(Receipt::scope).unwrap_or_default();
     // A partition between roles has no shape of its own.
     let request = request.filter(|_| scope.cut_from.is_empty());
     roles::targets_with_scope(&describe_nodes_and_shape(kind, request, resolved), &scope)
@@ -204,73 +204,43 @@ pub(in crate::report) fn describe_fault_target(
 
 fn describe_nodes_and_shape(
     kind: &str,
-    request: Option<&Value>,
-    resolved: Option<&Value>,
+    request: Option<&FaultRequest>,
+    resolved: Option<&Receipt>,
 ) -> String {
-    let fault = request.and_then(|request| request.get(kind));
-    if let Some(spine) = fault.and_then(|fault| fault.get("spine")?.as_u64()) {
+    if let Some(spine) = request.and_then(|it| it.spine(kind)) {
         return format!("spine {spine}");
     }
-    let shape =
-        fault.and_then(|fault| ["shape", "on", "domain"].iter().find_map(|name| fault.get(name)));
-    let n_links =
-        fault.and_then(|fault| Some(format!("{} links", fault.get("links")?.as_object()?.len())));
-    // A shape with parameters is an object whose only key is the shape's name.
-    let shape = shape.and_then(|shape| {
-        shape.as_str().or_else(|| shape.as_object()?.keys().next().map(String::as_str))
-    });
-    let resolved = resolved.map(|receipt| receipt.get("resolved").unwrap_or(receipt));
-    let targets = resolved.and_then(format_target_nodes);
-    let node = targets.as_deref();
-    let joined =
-        resolved.and_then(|resolved| resolved.get("state")?.get("joined")).map(flatten_json);
-    if let Some(joined) = joined {
-        return node.map_or_else(|| joined.clone(), |node| format!("{node} by {joined}"));
+    let effect = resolved.map(Receipt::effect).unwrap_or_default();
+    let targets = effect.targets.join(", ");
+    let joined = resolved.map(Receipt::joined).unwrap_or_default().join(" ");
+    if !joined.is_empty() {
+        return if targets.is_empty() { joined } else { format!("{targets} by {joined}") };
+    }
+    let shape = request.and_then(|it| it.shape(kind));
+    if !targets.is_empty() {
+        return match shape {
+            Some(shape) => format!("{shape} {targets}"),
+            None => targets,
+        };
     }
     // A user-defined fault without target nodes applies to the whole cluster.
-    if node.is_none() && resolved.is_some_and(|all| all["state"].get("commands").is_some()) {
+    if resolved.is_some_and(Receipt::has_commands) {
         return "all".into();
     }
-    match (shape, node) {
-        (Some(shape), Some(node)) => format!("{shape} {node}"),
-        (Some(one), None) | (None, Some(one)) => one.to_owned(),
-        (None, None) => {
-            let several = n_links
-                .or_else(|| resolved.and_then(|resolved| format_node_list(resolved, "down")));
-            let several = several
-                .or_else(|| Some(format!("without {}", format_node_list(resolved?, "removed")?)));
-            several.or_else(|| resolved.map(flatten_json)).unwrap_or_else(|| "?".into())
-        }
+    if let Some(shape) = shape {
+        return shape.to_owned();
     }
-}
-
-/// Lists the chosen nodes, such as `n1, n3`.
-fn format_target_nodes(resolved_fault: &Value) -> Option<String> {
-    let nodes = squall_nemeses::stored::target_nodes(resolved_fault);
-    (!nodes.is_empty()).then(|| nodes.join(", "))
-}
-
-/// Formats the JSON array `resolved_fault.state[field]` as a list of nodes, such as `n1, n3`.
-fn format_node_list(resolved_fault: &Value, field: &str) -> Option<String> {
-    let named = resolved_fault.get("state")?.get(field)?.as_array()?;
-    let nodes: Vec<&str> = named.iter().filter_map(Value::as_str).collect();
-    (!nodes.is_empty()).then(|| nodes.join(", "))
-}
-
-/// Formats JSON without punctuation: `{"node":"n3","pairs":[["n1","n2"]]}` becomes
-/// `node n3 pairs n1 n2`.
-fn flatten_json(value: &Value) -> String {
-    match value {
-        Value::Null => String::new(),
-        Value::Bool(truth) => truth.to_string(),
-        Value::Number(number) => number.to_string(),
-        Value::String(text) => text.clone(),
-        Value::Array(values) => values.iter().map(flatten_json).collect::<Vec<_>>().join(" "),
-        Value::Object(fields) => fields
-            .iter()
-            .map(|(name, value)| format!("{name} {}", flatten_json(value)))
-            .collect::<Vec<_>>()
-            .join(" "),
+    if let Some(n_links) = request.and_then(|it| it.n_links(kind)) {
+        return format!("{n_links} links");
+    }
+    let Some(receipt) = resolved else { return "?".into() };
+    let removed = receipt.removed();
+    if !effect.down.is_empty() {
+        effect.down.join(", ")
+    } else if !removed.is_empty() {
+        format!("without {}", removed.join(", "))
+    } else {
+        receipt.describe()
     }
 }
 
@@ -338,9 +308,17 @@ fn format_network_metrics(stats: &RunStats) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
-    use super::describe_fault_target;
+    fn describe_fault_target(
+        kind: &str,
+        request: Option<&Value>,
+        resolved: Option<&Value>,
+    ) -> String {
+        let request = request.cloned().map(Into::into);
+        let resolved = resolved.cloned().map(Into::into);
+        super::describe_fault_target(kind, request.as_ref(), resolved.as_ref())
+    }
 
     #[test]
     fn a_multi_node_fault_is_described_by_its_nodes_not_its_back_end() {

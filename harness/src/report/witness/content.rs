@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use squall_checker::check::timeline::{InjectionRecord, Timeline};
 use squall_checker::history::History;
 use squall_checker::history::operation::{Operation, Outcome};
+use squall_checker::history::timeline::{InjectionRecord, Timeline};
 use squall_checker::linearizability::LinearizabilityWitness;
 use squall_checker::sorting::LightSort as _;
 

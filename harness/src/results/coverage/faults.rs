@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use squall_checker::check::timeline::{InjectionRecord, Timeline};
+use squall_checker::history::timeline::{InjectionRecord, Timeline};
 use squall_checker::sorting::{self, LightSort as _};
 
 /// The faults that were injected during a run, whether or not they had an effect.

@@ -4,9 +4,8 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, Write};
 use std::path::Path;
 
-use serde_json::{Map, Value};
-use squall_checker::history::driver_events::DRIVER_FIELD;
-use squall_checker::history::mark::EndReason;
+use squall_checker::history::mark::{EndReason, HistoryHeader};
+use squall_checker::history::write::write_header;
 
 use crate::run::record::seal;
 
@@ -14,13 +13,12 @@ use crate::run::record::seal;
 pub(super) fn copy_as_finished(history: &Path, to: &Path) -> io::Result<()> {
     let (mut from, mut header) = (BufReader::new(File::open(history)?), String::new());
     from.read_line(&mut header)?;
-    let mut header: Map<String, Value> = serde_json::from_str(&header)?;
-    header.remove(DRIVER_FIELD);
-    let version = header.remove("squall_history").unwrap_or_default();
-    // Readers recognize the format by its first field.
-    let fields = Value::from(header).to_string();
+    let mut header: HistoryHeader = serde_json::from_str(&header)?;
+    header.driver = None;
+    let mut first_line = Vec::new();
+    write_header(&mut first_line, &header);
     let mut copy = File::create(to)?;
-    writeln!(copy, "{{\"squall_history\":{version},{}", &fields[1..])?;
+    copy.write_all(&first_line)?;
     io::copy(&mut from, &mut copy)?;
     seal(to, EndReason::Complete, "a copy for `check`").map(drop)
 }

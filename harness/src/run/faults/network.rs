@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use serde::Serialize;
-use squall_checker::history::mark::RELAY_BYPASS;
+use squall_checker::history::fault_remarks::RELAY_BYPASS;
 use squall_nemeses::balancer::{
     BalancerConfig, BalancerFaultState, BalancerProbe, BalancerReport, LoadBalancer,
 };

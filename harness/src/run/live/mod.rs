@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use squall_checker::check::fault_remarks::NOT_SERVING;
+use squall_checker::history::fault_remarks::NOT_SERVING;
 use squall_checker::history::mark::HarnessEvent;
 use tokio::task::JoinSet;
 use tokio::time::Instant;

@@ -8,10 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde_json::json;
-use squall_checker::check::evidence::{OBJECTS_FIELD, ObjectKind};
 use squall_checker::check::{NodeTraceAvailability, check_history};
 use squall_checker::history::History;
-use squall_checker::history::mark::{EndReason, HarnessEvent};
+use squall_checker::history::mark::{EndReason, HarnessEvent, ObjectKind};
 use squall_checker::verdict::Verdict;
 use squall_workloads::{
     ClientFunction, ClientMicroOp, ClientOutcome, OVERDRAWN, ObservedValue, OperationArgument,
@@ -180,7 +179,7 @@ fn simulate_and_check(
         workload.transaction_workload_kind().is_some_and(|kind| !kind.is_single_op());
     let mut header = json!({
         "squall_history": 1, "nodes": ["n1"], "workload": workload.name(), "clients": 1,
-        OBJECTS_FIELD: workload.object_kind_for_final_reads(),
+        "objects": workload.object_kind_for_final_reads(),
     });
     for (field, value) in [
         ("promises", is_transactional.then(|| json!("strong-ser"))),

@@ -7,8 +7,7 @@ use std::sync::{Mutex, OnceLock};
 use anyhow::{Context, Result, anyhow};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
-use squall_checker::history::mark::{LEASE_MS, MODEL};
+use squall_checker::history::mark::WorkloadSettings;
 use squall_checker::model::RegisterGuarantees;
 use squall_nemeses::disk::DurabilityRules;
 use squall_nemeses::{Capability, FaultInfo};
@@ -219,12 +218,14 @@ impl SystemSettings for ClusterFileSettings {
         self.cluster.current_guarantee(REGISTER).model_of(REGISTER)?.register_guarantees()
     }
 
-    fn workload_header_fields(&self, workload: &str) -> Map<String, Value> {
+    fn workload_settings(&self, workload: &str) -> WorkloadSettings {
         let model = self.cluster.current_guarantee(workload).model_of(workload);
         let lease = self.cluster.lease.filter(|_| workload == TransactionWorkloadKind::Lock.name());
-        let model = model.map(|model| (MODEL.to_owned(), model.name().into()));
-        let lease = lease.map(|lease| (LEASE_MS.to_owned(), lease.as_ms().into()));
-        model.into_iter().chain(lease).collect()
+        WorkloadSettings {
+            model: model.map(|model| model.name().into()),
+            lease_ms: lease.and_then(|lease| lease.as_ms().try_into().ok()),
+            ..WorkloadSettings::default()
+        }
     }
 
     fn isolation_level(&self) -> Option<String> {

@@ -3,8 +3,8 @@
 use std::fs;
 
 use serde_json::{Value, json};
-use squall_checker::check::timeline::{InjectionRecord, Timeline};
 use squall_checker::history::History;
+use squall_checker::history::timeline::InjectionRecord;
 
 use crate::common::{Squall, cluster_or_skip, exit_code, require_python};
 use crate::quirky_store::{expect_exit_code, run_modified_plan, run_store, run_subcommand};
@@ -26,7 +26,7 @@ fn write_store(from: &str, to: &str) -> Option<Squall> {
 
 fn read_faults(squall: &Squall) -> Vec<InjectionRecord> {
     let text = fs::read(squall.latest().join("history.jsonl")).expect("a history");
-    Timeline::from_history(&History::read(&text[..]).expect("a history")).injections
+    History::read(&text[..]).expect("a history").timeline().injections.clone()
 }
 
 #[test]
@@ -61,7 +61,7 @@ fn a_follower_leaves_if_the_leader_refuses() {
     let Some(squall) = write_store("", "") else { return };
     run_store(&squall, &format!("{ONE_CHANGE} --set removals=followers"), 0);
     let first = read_faults(&squall).remove(0);
-    assert_eq!(first.asked.unwrap()["membership"]["target"], "leader");
+    assert_eq!(first.asked.unwrap().as_json()["membership"]["target"], "leader");
     assert_eq!((first.bit, first.healed), (Some(true), Some(true)));
 }
 

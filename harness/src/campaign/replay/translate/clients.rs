@@ -49,8 +49,8 @@ pub(super) fn assign_clients(
     for first in &history.operations {
         lives.entry(first.process).or_insert(ProcessLife { first, last: first }).last = first;
     }
-    let seats = history.header.as_ref().and_then(|it| it.extra.get("seats")?.as_u64());
-    let concurrency = seats.filter(|it| *it > 0).or_else(|| infer_concurrency(&lives));
+    let seats = history.header.as_ref().and_then(|it| it.process_stride());
+    let concurrency = seats.or_else(|| infer_concurrency(&lives));
     let mut lives = Vec::from_iter(lives);
     lives.light_sort_by_key(|(_, life)| life.first.invoked_ns);
     let mut occupants: BTreeMap<u32, ProcessLife<'_>> = BTreeMap::new();

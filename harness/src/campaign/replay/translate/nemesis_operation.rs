@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value;
-use squall_checker::check::fault_effect::FaultEffect;
 use squall_checker::history::event::HistoryEvent;
+use squall_checker::history::mark::FaultEffect;
 
 use super::nemesis::{ALL_NODES, NemesisFaultKind};
 use super::requests::{elements, name_of};
@@ -124,7 +124,8 @@ impl NemesisOperation<'_> {
     }
 
     fn exported_effect(&self) -> Option<FaultEffect<'_>> {
-        self.exported_id().map(|_| FaultEffect::from_receipt(self.result.value.get("resolved")))
+        self.exported_id()?;
+        Some(FaultEffect::from_json(&self.result.value["resolved"]))
     }
 
     pub(super) fn nodes(&self) -> Option<BTreeSet<String>> {

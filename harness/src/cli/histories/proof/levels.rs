@@ -11,7 +11,6 @@ use squall_checker::transactions::{
 use squall_checker::verdict::Verdict;
 
 use super::{invalid_proof_error, parse_proofs};
-use crate::plan::GUARANTEED_LEVEL_FIELD;
 
 /// Verifies the proof of each isolation level, and derives from them the verdict for the required
 /// `level`.
@@ -46,8 +45,7 @@ pub(super) fn verify_sql_proofs(
             Err(error) => return Err(invalid_proof_error(path, *number, &error.to_string())),
         }
     }
-    let declared =
-        || history.header.as_ref()?.extra.get(GUARANTEED_LEVEL_FIELD)?.as_str()?.parse().ok();
+    let declared = || history.header.as_ref()?.settings.promises.as_ref()?.parse().ok();
     let (verdict, what) = verdict_of_proved_levels(
         &proved,
         level.or_else(declared),

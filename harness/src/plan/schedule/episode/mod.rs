@@ -22,8 +22,7 @@ use std::fmt;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
-use squall_checker::check::evidence::OPENING_FIELD;
+use squall_checker::history::mark::Opening;
 use squall_nemeses::fault::partition::{PartitionFault, PartitionShape};
 use squall_nemeses::{Fault, FaultMechanism, TargetChoice};
 
@@ -166,8 +165,11 @@ impl RunPlan {
         self.schedule.iter().any(|injection| injection.episode.is_some())
     }
 
-    /// Returns the history header field with the steps that a run must not miss without a word.
-    pub(in crate::plan) fn opening_header_field(&self) -> Option<(String, Value)> {
+    /// Returns the steps that a run must not miss without a word.
+    pub(in crate::plan) fn opening(&self) -> Option<Opening> {
+        if !self.has_episodes() {
+            return None;
+        }
         let mut steps = self.schedule.iter().filter(|it| it.episode.is_some());
         let own = steps.clone().filter(|it| matches!(it.fault, Fault::Command(_) | Fault::Wipe(_)));
         let kinds: BTreeSet<&str> = own.map(|it| it.fault.kind()).collect();
@@ -176,8 +178,7 @@ impl RunPlan {
         let isolation = Fault::Partition(PartitionFault { shape });
         let isolates_leader =
             steps.any(|it| it.fault == isolation && (n_roles == 1 || it.cut_from.len() == n_roles));
-        let opening = json!({ "kinds": kinds, "isolates_leader": isolates_leader });
-        self.has_episodes().then(|| (OPENING_FIELD.into(), opening))
+        Some(Opening { kinds: kinds.into_iter().map(str::to_owned).collect(), isolates_leader })
     }
 
     /// Removes the injections that `keep` rejects. A step that referred to a removed one takes over

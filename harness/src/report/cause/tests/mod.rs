@@ -280,12 +280,9 @@ fn the_loss_in_one_workload_is_proved_before_a_stale_read_in_another() {
         "n1 write 1; n1 read null; n1 read 1; n1 add 1 ok s; n1 add 2 ok s; final; n2 read [1] ok s; end",
     );
     let parts = json!([{"workload": "register", "seats": [[0, 4]]}, {"workload": "set", "seats": [[4, 9]]}]);
-    history
-        .header
-        .as_mut()
-        .unwrap()
-        .extra
-        .extend([("parts".into(), parts), ("seats".into(), json!(9))]);
+    let header = history.header.as_mut().unwrap();
+    header.parts = serde_json::from_value(parts).unwrap();
+    header.seats = Some(9);
     let report = Report::from_history(&history, NodeTraceAvailability::Missing);
     let text = report.files().report.split_whitespace().collect::<Vec<_>>().join(" ");
     let expected = [

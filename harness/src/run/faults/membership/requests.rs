@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use squall_checker::check::fault_remarks::REFUSED;
+use squall_checker::history::fault_remarks::REFUSED;
 use squall_nemeses::deadline::AdaptiveDeadline;
 use squall_nemeses::{AdminRequestResult, ProbeEvidence, StateTransition};
 use tokio::time::Instant;

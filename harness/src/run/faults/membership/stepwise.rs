@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::Result;
-use squall_checker::check::fault_remarks::REFUSED;
+use squall_checker::history::fault_remarks::REFUSED;
 use squall_nemeses::{DesiredState, ProbeEvidence, StateTransition};
 use tokio::sync::MutexGuard;
 use tokio::time::{Instant, sleep, timeout_at};

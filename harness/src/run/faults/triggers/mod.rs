@@ -16,7 +16,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use squall_checker::check::fault_remarks::NEEDS_FUSE;
+use squall_checker::history::fault_remarks::NEEDS_FUSE;
 use squall_nemeses::receipt::TriggerRecord;
 use squall_nemeses::switch::ReleaseReport;
 use squall_nemeses::{Capability, Fault, NodeRoleQuery};

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use squall_checker::check::fault_remarks::{UNVERIFIED_HOLD, UNVERIFIED_START};
+use squall_checker::history::fault_remarks::{UNVERIFIED_HOLD, UNVERIFIED_START};
 use squall_nemeses::{AdminRequestResult, ProbeEvidence};
 
 use super::custom_faults::{CustomFault, NODE_VARIABLES};

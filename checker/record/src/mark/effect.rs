@@ -5,9 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::roles::node_of;
-use super::timeline::InjectionRecord;
-
 /// What one fault did. A name is that of a node (`n1`) or of one of its programs (`n1/etcd`).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct FaultEffect<'a> {
@@ -22,22 +19,15 @@ pub struct FaultEffect<'a> {
     /// Whether `down`, `paused` and `cuts` are all that it did.
     pub is_complete: bool,
     /// Whether the receipt has more than the targets.
-    pub(super) has_state: bool,
+    pub has_state: bool,
     mentioned: BTreeSet<&'a str>,
-}
-
-impl InjectionRecord {
-    /// Returns what this fault did, which is nothing if it has no receipt.
-    pub fn effect(&self) -> FaultEffect<'_> {
-        FaultEffect::from_receipt(self.resolved.as_ref())
-    }
 }
 
 impl<'a> FaultEffect<'a> {
     /// Reads the `resolved` field of an `applied` event.
-    pub fn from_receipt(receipt: Option<&'a Value>) -> FaultEffect<'a> {
+    pub fn from_json(receipt: &'a Value) -> FaultEffect<'a> {
         let mut effect = FaultEffect::default();
-        let Some(receipt) = receipt else { return effect };
+
         // The earliest receipts were not nested, and named one `node`.
         let resolved = receipt.get("resolved").unwrap_or(receipt);
         effect.targets = Vec::deserialize(&resolved["nodes"]).unwrap_or_default();
@@ -120,4 +110,9 @@ fn collect_names<'a>(value: &'a Value, names: &mut BTreeSet<&'a str>) {
         }
         _ => {}
     }
+}
+
+/// Returns the node of `process`, which is a node (`n1`) or one of its programs (`n1/etcd`).
+pub fn node_of(process: &str) -> &str {
+    process.split_once('/').map_or(process, |(node, _)| node)
 }
