@@ -52,6 +52,9 @@ pub struct CrashNaming {
     pub earlier_kind: Option<String>,
     /// Whether the crash has a known place in the code.
     pub has_place: bool,
+    /// Other keys that release 0.2.3 may have given it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub earlier_keys: Vec<String>,
 }
 
 impl ViolationKind {
@@ -70,7 +73,11 @@ impl ViolationKind {
         earlier_kind: Option<String>,
     ) -> ViolationKind {
         let Some(crash) = crash else { return ViolationKind::new(earlier_kind.as_deref(), None) };
-        let naming = CrashNaming { earlier_kind, has_place: crash.frame.is_some() };
+        let naming = CrashNaming {
+            earlier_kind,
+            has_place: crash.frame.is_some(),
+            earlier_keys: crash.earlier_keys.clone(),
+        };
         ViolationKind { name: Some(crash.key.clone()), example: None, crash: Some(naming) }
     }
 }

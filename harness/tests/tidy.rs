@@ -97,6 +97,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
         &["squall-checker", "squall-nemeses", "squall-node", "squall-record", "squall-workloads"],
         &[
             "aho-corasick",
+            "memchr",
             "anstream",
             "anstyle",
             "anyhow",

@@ -66,6 +66,7 @@ pub mod partition;
 mod pidfd;
 pub mod probe;
 pub mod process;
+pub mod process_exits;
 mod process_table;
 mod program;
 pub mod receipt;

@@ -151,7 +151,7 @@ fn read_awaited_signals(tid: u32) -> Option<u64> {
     Some(u64::from_ne_bytes(set))
 }
 
-fn program_name(pid: u32) -> Option<String> {
+pub(crate) fn program_name(pid: u32) -> Option<String> {
     let path = fs::read_link(format!("/proc/{pid}/exe")).ok()?;
     Some(path.file_name()?.to_str()?.to_owned())
 }

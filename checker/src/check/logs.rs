@@ -11,6 +11,7 @@ use crate::finding::{RuleFinding, ViolationClass};
 use crate::history::History;
 use crate::history::mark::HarnessEvent;
 use crate::history::timeline::Timeline;
+use crate::note::{Excuse, Note};
 use crate::seconds::seconds;
 
 /// Name of the rule that forbids certain log messages.
@@ -36,15 +37,17 @@ pub(super) struct ForbiddenLine {
 }
 
 impl ForbiddenLine {
-    pub(super) fn note_if_excused(&self) -> Option<String> {
-        self.is_excused.then(|| {
-            format!(
-                "{} logged a line of `log.never` at {}, which is no violation, as a fault allowed the node to exit: {}",
-                printable(&self.node, NAME_CHARS_MAX),
-                seconds(self.at_ns),
-                printable(self.line.trim(), LINE_CHARS_MAX)
-            )
-        })
+    pub(super) fn note_if_excused(&self) -> Option<Note> {
+        if !self.is_excused {
+            return None;
+        }
+        let observation = format!(
+            "{} logged a line of `log.never` at {}: {}",
+            printable(&self.node, NAME_CHARS_MAX),
+            seconds(self.at_ns),
+            printable(self.line.trim(), LINE_CHARS_MAX)
+        );
+        Some(Note::excused(observation, Excuse::ExitAllowedByFault))
     }
 }
 

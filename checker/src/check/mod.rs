@@ -59,8 +59,7 @@ mod unnamed_clients;
 pub mod upgrade;
 mod vacuity;
 
-pub use self::crash::crash_notes;
-pub use self::crash::describe_identity;
+pub use self::crash::{crash_notes, crash_times, describe_identity};
 use self::doubt::reconsider;
 pub use self::dropped_keys::DROPPED_KEYS;
 use self::dropped_keys::DroppedKeys;

@@ -24,7 +24,7 @@ pub(super) fn collect_notes(
     notes.extend(fault_notes::unaffected_by_clock_faults_notes(timeline));
     notes.extend(fault_notes::clock_fault_limitation_note(history));
     notes.extend(fault_notes::outside_write_note(history));
-    notes.extend(crash::crash_notes(history, timeline).into_values().map(Note::Exit));
+    notes.extend(crash::crash_notes(history, timeline).into_values());
     notes.extend(guessed_outcomes::response_notes(history));
     notes.extend(logged_leaders::leader_conflict_note(history));
     notes.extend(assertions::assertion_notes(history).into_iter().map(Note::AssertionCoverage));

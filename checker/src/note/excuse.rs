@@ -29,6 +29,16 @@ pub enum ExcuseReason {
 pub enum Excuse {
     /// The workload's promise is `nothing`.
     NothingPromised,
+    /// The cluster file has the process started again.
+    RestartDeclared,
+    /// A fault may make the process end.
+    ExitAllowedByFault,
+    /// The node was leaving the cluster, or had not joined it yet.
+    NotAMember,
+    /// The process had not served, and its output fits a failed request to join.
+    MayHaveFailedToJoin,
+    /// No exit fits the crash report as a bug. This entry of `log.never` matches it.
+    NoBugEndedProcess(String),
     /// The cluster file sets `durable = false`.
     DurabilityDisclaimed,
     /// Another write may have replaced the missing one, which this level allows.
@@ -63,12 +73,17 @@ impl ExcuseKind {
     pub fn reason(self) -> ExcuseReason {
         match self {
             ExcuseKind::NothingPromised
+            | ExcuseKind::RestartDeclared
             | ExcuseKind::DurabilityDisclaimed
             | ExcuseKind::LostUpdatesAllowed
             | ExcuseKind::StaleReplicasAllowed
             | ExcuseKind::LeadersDoNotDecide => ExcuseReason::Declared,
-            ExcuseKind::Distorted => ExcuseReason::CausedByTest,
+            ExcuseKind::Distorted | ExcuseKind::ExitAllowedByFault | ExcuseKind::NotAMember => {
+                ExcuseReason::CausedByTest
+            }
             ExcuseKind::KeysDropped
+            | ExcuseKind::MayHaveFailedToJoin
+            | ExcuseKind::NoBugEndedProcess
             | ExcuseKind::ReadsNotRepeated
             | ExcuseKind::RefusedBeforeFaults
             | ExcuseKind::PrefixNotDeclared
@@ -83,6 +98,15 @@ impl fmt::Display for Excuse {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Excuse::NothingPromised => f.write_str("the store promises nothing for this workload"),
+            Excuse::RestartDeclared => f.write_str("the cluster file allows a restart"),
+            Excuse::ExitAllowedByFault => f.write_str("a fault allowed the process to end"),
+            Excuse::NotAMember => f.write_str("the node was leaving or joining the cluster"),
+            Excuse::MayHaveFailedToJoin => f.write_str("the node may have failed to join"),
+            Excuse::NoBugEndedProcess(pattern) => write!(
+                f,
+                "Squall saw no process die of a bug; to make it one, add `log.never = ['{pattern}']` \
+                 to the cluster file"
+            ),
             Excuse::DurabilityDisclaimed => f.write_str("the store disclaims durability"),
             Excuse::LostUpdatesAllowed(level) => write!(f, "`{level}` allows lost updates"),
             Excuse::StaleReplicasAllowed => f.write_str(

@@ -21,8 +21,6 @@ pub enum Note {
         /// Why it is no violation.
         excuse: Excuse,
     },
-    /// A crash or a restart that does not count.
-    Exit(String),
 
     // The limits of what was tested.
     /// The run lacks some evidence that a verdict does not need.

@@ -11,8 +11,7 @@ impl fmt::Display for Note {
             Note::Excused { observation, excuse } => {
                 write!(f, "{observation}; this is no violation, as {excuse}")
             }
-            Note::Exit(sentence)
-            | Note::ClockBypassed(sentence)
+            Note::ClockBypassed(sentence)
             | Note::AssertionCoverage(sentence)
             | Note::FeedCoverage(sentence)
             | Note::TraceCoverage(sentence)

@@ -7,6 +7,7 @@ use super::{CrashReport, CrashSeverity};
 /// Bounds on the forms that are remembered, and on the candidates.
 const FORMS_MAX: usize = 10_000;
 const CANDIDATES_MAX: usize = 50;
+const CACHED_FORMS: usize = 32;
 
 /// A line that calls itself fatal may precede an orderly shutdown of this length.
 const FATAL_AGE_NS: u64 = 3_000_000_000;
@@ -25,22 +26,49 @@ const WRAPPER_PREFIXES: [&str; 6] =
 #[derive(Debug, Default)]
 pub(super) struct NovelLines {
     forms: HashSet<u64>,
+    /// Some of the `forms`, each at a place that its hash gives. Most lines need no other look-up.
+    cached_forms: [u64; CACHED_FORMS],
     latest: VecDeque<(u64, String)>,
+    n_lines: u64,
+    /// The latest lines that wrappers have added.
+    of_wrappers: VecDeque<(u64, String)>,
 }
 
 impl NovelLines {
     pub(super) fn read(&mut self, time_ns: u64, line: &str) {
         let form = hash_of_fixed_words(line);
-        if form == 0 || self.forms.contains(&form) || is_from_wrapper(line) {
+        let cached = &mut self.cached_forms[(form >> 20) as usize % CACHED_FORMS];
+        if form == 0 || *cached == form {
             return;
+        }
+        if self.forms.contains(&form) {
+            *cached = form;
+            return;
+        }
+        if is_from_wrapper(line) {
+            return push_bounded(&mut self.of_wrappers, time_ns, line);
         }
         if self.forms.len() < FORMS_MAX {
             self.forms.insert(form);
         }
-        if self.latest.len() == CANDIDATES_MAX {
-            self.latest.pop_front();
-        }
-        self.latest.push_back((time_ns, line.to_owned()));
+        self.n_lines += 1;
+        push_bounded(&mut self.latest, time_ns, line);
+    }
+
+    /// Returns how many novel lines there have been.
+    pub(super) fn count(&self) -> u64 {
+        self.n_lines
+    }
+
+    /// Returns the lines since `from_ns` that followed the first `n_lines`, the latest first.
+    pub(super) fn after(&self, n_lines: u64, from_ns: u64) -> impl Iterator<Item = &str> {
+        let n_later = usize::try_from(self.n_lines - n_lines).unwrap_or(usize::MAX);
+        self.since(from_ns).rev().take(n_later).map(|it| it.1.as_str())
+    }
+
+    pub(super) fn with_wrappers_since(&self, from_ns: u64) -> impl Iterator<Item = &str> {
+        let of_wrappers = self.of_wrappers.iter().filter(move |it| it.0 >= from_ns);
+        self.since(from_ns).chain(of_wrappers).map(|it| it.1.as_str())
     }
 
     fn since(&self, from_ns: u64) -> impl DoubleEndedIterator<Item = &(u64, String)> + Clone {
@@ -66,6 +94,13 @@ impl NovelLines {
     }
 }
 
+fn push_bounded(lines: &mut VecDeque<(u64, String)>, time_ns: u64, line: &str) {
+    if lines.len() == CANDIDATES_MAX {
+        lines.pop_front();
+    }
+    lines.push_back((time_ns, line.to_owned()));
+}
+
 fn to_report(mut latest_first: Vec<&(u64, String)>) -> Option<CrashReport> {
     latest_first.reverse();
     let messages = Vec::from_iter(latest_first.iter().map(|(_, line)| message_of(line)));
@@ -74,20 +109,25 @@ fn to_report(mut latest_first: Vec<&(u64, String)>) -> Option<CrashReport> {
     Some(report)
 }
 
-/// Returns 0 for a line without words. This runs for every line, so it allocates nothing.
+/// Returns 0 for a line without words. This runs for every byte of output, so it calls no function: a
+/// debug build would not inline it.
 fn hash_of_fixed_words(line: &str) -> u64 {
     let mut of_line = 0u64;
     let mut with_word = 0u64;
     let mut has_digit = false;
-    for &byte in line.as_bytes() {
-        if byte.is_ascii_digit() {
-            has_digit = true;
-        } else if byte.is_ascii_alphabetic() || !byte.is_ascii() {
-            with_word = (with_word ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
-        } else if std::mem::take(&mut has_digit) {
-            with_word = of_line;
-        } else {
-            of_line = with_word;
+    let mut rest = line.as_bytes();
+    while let [byte, after @ ..] = rest {
+        rest = after;
+        match *byte {
+            b'a'..=b'z' | b'A'..=b'Z' | 0x80.. => {
+                with_word = ((with_word ^ *byte as u64) as u128 * 0x100_0000_01b3) as u64;
+            }
+            b'0'..=b'9' => has_digit = true,
+            _ if has_digit => {
+                has_digit = false;
+                with_word = of_line;
+            }
+            _ => of_line = with_word,
         }
     }
     if has_digit { of_line } else { with_word }
@@ -111,7 +151,7 @@ fn is_glog_fatal(line: &str) -> bool {
 }
 
 /// Returns a log line without its time, level and thread, or the telling fields of a JSON line.
-fn message_of(line: &str) -> String {
+pub(super) fn message_of(line: &str) -> String {
     if let Ok(fields) = crate::codec::from_json::<serde_json::Value>(line) {
         let paths = ["/msg", "/message", "/fields/message", "/error", "/err", "/err/message"];
         let texts = Vec::from_iter(paths.iter().filter_map(|it| fields.pointer(it)?.as_str()));

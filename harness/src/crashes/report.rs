@@ -3,6 +3,7 @@
 use squall_checker::history::crashes::CrashIdentity;
 
 use super::message::{mask_values, to_key_part};
+use super::runtime_errors::is_runtime_error;
 
 /// Functions with these names fail on behalf of their callers.
 const HELPER_NAMES: [&str; 12] = [
@@ -49,6 +50,18 @@ pub(crate) enum CrashSeverity {
     Fatal,
 }
 
+/// The runtime that printed a report. It decides how the process ends, if the report ends it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum ReportSource {
+    #[default]
+    Native,
+    Go,
+    Rust,
+    Python,
+    /// The JVM, Node.js, .NET or Ruby.
+    OtherInterpreter,
+}
+
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum FrameOwner {
     #[default]
@@ -85,7 +98,7 @@ impl StackFrame {
         HELPER_NAMES.contains(&name) || HELPER_PREFIXES.iter().any(|it| name.starts_with(it))
     }
 
-    fn to_place(&self, has_position: bool) -> String {
+    pub(super) fn to_place(&self, has_position: bool) -> String {
         let place = to_key_part(format!("{}:{}", self.file, self.function).trim_matches(':'));
         if has_position && !self.position.is_empty() {
             return format!("{place} ({})", to_key_part(&self.position));
@@ -108,6 +121,15 @@ pub(crate) struct CrashReport {
     pub(super) is_memory_error: bool,
     /// Whether it ended only a thread, so that a slow exit is not its consequence.
     pub(super) is_of_thread: bool,
+    /// Whether the error has passed through the main thread's outermost function.
+    pub(super) has_left_main: bool,
+    /// Whether it was read from the strings of JSON lines.
+    pub(super) is_decoded: bool,
+    pub(super) source: ReportSource,
+    /// See [`CrashIdentity::earlier_keys`].
+    pub(super) earlier_keys: Vec<String>,
+    /// How many novel lines the stream had at the end of the report.
+    pub(super) n_novel_lines: u64,
     /// The innermost comes first.
     pub(super) frames: Vec<StackFrame>,
     /// Text of one of the report's lines, for `log.never`.
@@ -134,9 +156,13 @@ impl CrashReport {
         CrashReport { marker: marker.to_owned(), ..self }
     }
 
+    pub(super) fn with_source(self, source: ReportSource) -> CrashReport {
+        CrashReport { source, ..self }
+    }
+
     /// Returns the innermost frame of the store, after that of a dependency in which it failed, and
     /// before the caller for which a helper failed.
-    fn decisive_frames(&self) -> Vec<&StackFrame> {
+    pub(super) fn decisive_frames(&self) -> Vec<&StackFrame> {
         let innermost = self.frames.iter().find(|it| it.owner != FrameOwner::Runtime);
         let mut frames = Vec::from_iter(innermost.filter(|it| it.owner == FrameOwner::Dependency));
         for frame in self.frames.iter().filter(|it| it.owner == FrameOwner::Store).take(3) {
@@ -186,9 +212,7 @@ impl CrashReport {
     }
 
     pub(crate) fn is_about_connection(&self) -> bool {
-        let headline = self.headline().to_lowercase();
-        self.severity != CrashSeverity::Fatal
-            && CONNECTION_ERRORS.iter().any(|it| headline.contains(it))
+        self.severity != CrashSeverity::Fatal && mentions_broken_connection(&self.headline())
     }
 
     /// Returns a regular expression that matches one of the report's lines.
@@ -204,6 +228,13 @@ impl CrashReport {
             error: self.headline(),
             frame: self.own_frame().map(str::to_owned),
             is_defect: self.is_memory_error || is_assertion,
+            is_runtime_error: is_runtime_error(self),
+            earlier_keys: self.earlier_keys.clone(),
         }
     }
+}
+
+pub(super) fn mentions_broken_connection(text: &str) -> bool {
+    let text = text.to_lowercase();
+    CONNECTION_ERRORS.iter().any(|it| text.contains(it))
 }

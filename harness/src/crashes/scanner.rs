@@ -2,14 +2,13 @@
 
 use std::collections::{HashSet, VecDeque};
 
-use nix::sys::signal::Signal;
-use squall_checker::history::crashes::CrashIdentity;
-
 use super::fatal_line::NovelLines;
-use super::formats::{self, OpenReport, is_memory_signal};
+use super::formats::{self, OpenReport};
+use super::json_line::JsonLine;
 use super::{CrashReport, CrashSeverity};
 
 const LINE_BYTES_MAX: usize = 2_000;
+const JSON_BYTES_MAX: usize = 1 << 20;
 
 /// Bounds on what is kept: of one report, before a report, and of finished reports.
 const REPORT_LINES_MAX: usize = 40;
@@ -20,47 +19,109 @@ const KEYS_MAX: usize = 1_000;
 /// Other threads may print this many lines in the middle of a report.
 const FOREIGN_LINES_MAX: usize = 30;
 
-/// A report can explain an exit that follows within this time. A fatal one may precede a core dump.
-const RECENT_NS: u64 = 3_000_000_000;
-const RECENT_FATAL_NS: u64 = 15_000_000_000;
-
-/// Reports with smaller gaps are one crash and its consequences.
-const CASCADE_NS: u64 = 500_000_000;
-
 #[derive(Default)]
 pub(crate) struct CrashScanner {
-    open: Option<OpenReport>,
+    pub(super) open: Option<OpenReport>,
     n_foreign_lines: usize,
     /// The latest lines outside reports. Some reports are recognized only at their first frame.
     earlier: VecDeque<String>,
-    novel_lines: NovelLines,
+    pub(super) novel_lines: NovelLines,
     keys: HashSet<String>,
     /// The latest reports that were fatal, or had a new key.
-    notable: VecDeque<CrashReport>,
+    pub(super) notable: VecDeque<CrashReport>,
+    /// The latest reports that may have ended a process, repeated or not.
+    pub(super) uncaught: VecDeque<CrashReport>,
     /// The last report, if no other output has followed it.
-    last: Option<CrashReport>,
-}
-
-/// The reason for an exit.
-pub(crate) struct ExitCause {
-    pub(crate) identity: CrashIdentity,
-    /// When the output about it began.
-    pub(crate) began_ns: u64,
-    /// Whether the process printed a report, or died of a signal other than a request to end.
-    pub(crate) is_abort: bool,
+    pub(super) last: Option<CrashReport>,
+    /// The reports with a new key that the current line has finished.
+    finished: Vec<CrashReport>,
 }
 
 impl CrashScanner {
-    /// Returns a report that `line` shows to be finished, unless one with its key was returned before.
-    pub(crate) fn read_line(&mut self, time_ns: u64, line: &str) -> Option<CrashReport> {
-        let end = (0..=line.len().min(LINE_BYTES_MAX)).rfind(|it| line.is_char_boundary(*it))?;
-        let mut line = line[..end].trim_end().to_owned();
-        if line.contains('\x1b') {
-            line = anstream::adapter::strip_str(&line).to_string();
+    /// Returns the reports that `line` shows to be finished, except those with the key of an earlier one.
+    pub(crate) fn read_line(&mut self, time_ns: u64, line: &str) -> Vec<CrashReport> {
+        let line = line.trim_ascii_end();
+        if let Some(decoded) = self.decode(line) {
+            self.read_json(time_ns, line, &decoded);
+        } else if let Some(line) = to_plain(line)
+            && let Some(line) = self.add_to_report(time_ns, line)
+        {
+            self.read_foreign_line(time_ns, line);
         }
-        if line.is_empty() {
-            return None;
+        std::mem::take(&mut self.finished)
+    }
+
+    /// Most JSON lines cannot be part of a report, and are not worth decoding.
+    fn decode(&self, line: &str) -> Option<JsonLine> {
+        let may_have_report = JsonLine::is_likely(line)
+            && line.len() <= JSON_BYTES_MAX
+            && (self.open.is_some()
+                || JsonLine::has_escaped_space(line)
+                || formats::has_phrase(line));
+        if may_have_report { JsonLine::parse(line) } else { None }
+    }
+
+    fn read_json(&mut self, time_ns: u64, line: &str, decoded: &JsonLine) {
+        let line = to_plain(line).unwrap_or_default();
+        let mut message = None;
+        if let Some(text) = decoded.message.as_deref().and_then(to_plain) {
+            if formats::has_phrase(&text) {
+                self.decode_earlier_lines();
+            }
+            message = self.add_to_report(time_ns, text);
+            if message.is_none() {
+                self.mark_as_decoded(&line);
+            }
         }
+        if message.is_some() || decoded.message.is_none() {
+            self.novel_lines.read(time_ns, &line);
+            self.count_foreign_line(message.unwrap_or(line));
+        }
+        for block in &decoded.blocks {
+            self.read_block(time_ns, block);
+        }
+    }
+
+    /// A report that is recognized at its first frame has its headline in these lines.
+    fn decode_earlier_lines(&mut self) {
+        for line in self.earlier.iter_mut().filter(|it| JsonLine::is_likely(it)) {
+            if let Some(message) = JsonLine::parse(line).and_then(|it| it.message) {
+                *line = message.trim_end().to_owned();
+            }
+        }
+    }
+
+    /// Notes that the open report was read from the JSON `line`, if it begins there.
+    fn mark_as_decoded(&mut self, line: &str) {
+        let Some(OpenReport { report, .. }) = &mut self.open else { return };
+        if report.lines.len() == 1 {
+            report.is_decoded = true;
+            let undecoded = formats::begin_report(line, &[]).map(|it| it.report.key());
+            report.earlier_keys.extend(undecoded);
+        }
+    }
+
+    /// Reads a string of several lines apart from the stream, whose own report may be unfinished.
+    fn read_block(&mut self, time_ns: u64, block: &str) {
+        let mut inner = CrashScanner::default();
+        for line in block.lines().filter_map(to_plain) {
+            if let Some(line) = inner.add_to_report(time_ns, line) {
+                inner.count_foreign_line(line);
+            }
+        }
+        inner.close_report();
+        for mut report in inner.finished {
+            // The program lived to log it.
+            report.severity = report.severity.min(CrashSeverity::Uncaught);
+            report.is_decoded = true;
+            report.n_novel_lines = self.novel_lines.count();
+            self.last = Some(report.clone());
+            self.keep(report);
+        }
+    }
+
+    /// Continues the open report with `line`, or begins one. Gives the line back if it does neither.
+    fn add_to_report(&mut self, time_ns: u64, line: String) -> Option<String> {
         if let Some(OpenReport { reader, report }) = &mut self.open
             && reader.read(&line, report)
         {
@@ -70,122 +131,103 @@ impl CrashScanner {
             }
             report.lines.push(line);
             report.ended_ns = time_ns;
+            report.n_novel_lines = self.novel_lines.count();
             self.n_foreign_lines = 0;
             return None;
         }
-        if let Some(mut next) = formats::begin_report(&line, self.earlier.make_contiguous()) {
-            let finished = self.finish();
-            next.report.lines.push(line);
-            next.report.began_ns = time_ns;
-            next.report.ended_ns = time_ns;
-            self.open = Some(next);
-            self.earlier.clear();
-            self.n_foreign_lines = 0;
-            return finished;
+        if !formats::has_phrase(&line) {
+            return Some(line);
         }
+        let Some(mut next) = formats::begin_report(&line, self.earlier.make_contiguous()) else {
+            return Some(line);
+        };
+        self.close_report();
+        next.report.lines.push(line);
+        next.report.began_ns = time_ns;
+        next.report.ended_ns = time_ns;
+        next.report.n_novel_lines = self.novel_lines.count();
+        self.open = Some(next);
+        self.earlier.clear();
+        self.n_foreign_lines = 0;
+        None
+    }
+
+    fn read_foreign_line(&mut self, time_ns: u64, line: String) {
         self.novel_lines.read(time_ns, &line);
+        self.count_foreign_line(line);
+    }
+
+    fn count_foreign_line(&mut self, line: String) {
         if self.earlier.len() == EARLIER_LINES_MAX {
             self.earlier.pop_front();
         }
         self.earlier.push_back(line);
         self.n_foreign_lines += 1;
         self.last = None;
-        if self.n_foreign_lines > FOREIGN_LINES_MAX { self.finish() } else { None }
+        if self.n_foreign_lines == FOREIGN_LINES_MAX + 1 {
+            self.close_report();
+        }
     }
 
     /// Ends the report that is being read, as at the end of the output. Returns it if its key is new.
     pub(crate) fn finish(&mut self) -> Option<CrashReport> {
-        let report = self.open.take()?.report;
+        self.close_report();
+        self.finished.pop()
+    }
+
+    fn close_report(&mut self) {
+        let Some(OpenReport { report, .. }) = self.open.take() else { return };
         // A report without a type was cut short. Python raises the other when it is interrupted.
         if ["", "KeyboardInterrupt"].contains(&&*report.error_type) {
-            return None;
+            return;
         }
+        if self.n_foreign_lines == 0 {
+            self.last = Some(report.clone());
+        }
+        self.keep(report);
+    }
+
+    fn keep(&mut self, report: CrashReport) {
         let key = report.key();
-        let is_new = !self.keys.contains(&key);
-        if is_new || report.severity == CrashSeverity::Fatal {
-            if self.notable.len() == REPORTS_MAX {
-                self.notable.pop_front();
-            }
-            self.notable.push_back(report.clone());
+        let is_fatal = report.severity == CrashSeverity::Fatal;
+        if is_fatal || !self.keys.contains(&key) {
+            push_bounded(&mut self.notable, &report);
         }
-        self.last = (self.n_foreign_lines == 0).then(|| report.clone());
-        (self.keys.len() < KEYS_MAX && self.keys.insert(key)).then_some(report)
+        if report.severity != CrashSeverity::Logged {
+            push_bounded(&mut self.uncaught, &report);
+        }
+        if self.keys.len() < KEYS_MAX && self.keys.insert(key) {
+            self.finished.push(report);
+        }
     }
 
     /// Keeps a finished report, which has another cause, from explaining an exit.
     pub(crate) fn dismiss(&mut self, report: &CrashReport) {
-        self.notable.retain(|it| it.began_ns != report.began_ns);
+        let key = report.key();
+        let is_other = |it: &CrashReport| it.began_ns != report.began_ns || it.key() != key;
+        self.notable.retain(is_other);
+        self.uncaught.retain(is_other);
     }
+}
 
-    /// Explains an exit with a shell's exit `code`. Call [`CrashScanner::finish`] first.
-    pub(crate) fn explain_exit(&self, code: i32, time_ns: u64) -> ExitCause {
-        let signal = Signal::try_from(code - 128).ok();
-        let is_request = matches!(signal, Some(Signal::SIGKILL | Signal::SIGTERM | Signal::SIGINT));
-        let report = match signal {
-            None | Some(Signal::SIGABRT) => self.find_reason(time_ns),
-            _ if is_request => None,
-            _ => self.find_cascade(time_ns, CrashSeverity::Fatal).cloned(),
-        };
-        let has_trace = report.as_ref().is_some_and(|it| !it.lines.is_empty());
-        let mut identity = report.as_ref().map(CrashReport::identity).unwrap_or_default();
-        if report.is_none() {
-            identity.key =
-                signal.map_or(format!("exit status {code}"), |it| it.as_str().to_owned());
-        }
-        identity.is_defect |= signal.is_some_and(is_memory_signal);
-        ExitCause {
-            identity,
-            began_ns: report.map_or(time_ns, |it| it.began_ns),
-            is_abort: if signal.is_some() { !is_request } else { has_trace && code != 0 },
-        }
+fn push_bounded(reports: &mut VecDeque<CrashReport>, report: &CrashReport) {
+    if reports.len() == REPORTS_MAX {
+        reports.pop_front();
     }
+    reports.push_back(report.clone());
+}
 
-    /// Returns the first report of the last series with this `severity`.
-    fn find_cascade(&self, exit_ns: u64, severity: CrashSeverity) -> Option<&CrashReport> {
-        let age_ns = if severity == CrashSeverity::Fatal { RECENT_FATAL_NS } else { RECENT_NS };
-        let mut reports = self
-            .notable
-            .iter()
-            .rev()
-            .filter(|it| it.severity == severity && !it.is_about_connection());
-        let is_recent = |it: &&CrashReport| {
-            it.ended_ns + if it.is_of_thread { CASCADE_NS } else { age_ns } >= exit_ns
-        };
-        let mut first = reports.next().filter(is_recent)?;
-        for earlier in reports {
-            if earlier.ended_ns + CASCADE_NS < first.began_ns || !formats::may_be_consequence(first)
-            {
-                break;
-            }
-            first = earlier;
-        }
-        Some(first)
+/// Returns the start of `line` without its colors, unless that is empty.
+fn to_plain(line: &str) -> Option<String> {
+    let mut end = line.len().min(LINE_BYTES_MAX);
+    while !line.is_char_boundary(end) {
+        end -= 1;
     }
-
-    fn find_reason(&self, exit_ns: u64) -> Option<CrashReport> {
-        let severities = [CrashSeverity::Logged, CrashSeverity::Uncaught, CrashSeverity::Fatal];
-        let candidates = severities.into_iter().filter_map(|it| self.find_cascade(exit_ns, it));
-        // A graver report wins, unless the process went on after it.
-        let trace = candidates.reduce(|milder, graver| {
-            if graver.ended_ns + CASCADE_NS < milder.began_ns { milder } else { graver }
-        });
-        let fatal_line = self.novel_lines.marked_fatal(exit_ns);
-        let Some(trace) = trace else {
-            let last = self.last.clone().filter(|it| it.ended_ns + CASCADE_NS >= exit_ns);
-            let last_words = self.novel_lines.last_words(exit_ns);
-            let survived_ns =
-                self.notable.iter().filter(|it| it.is_of_thread).map(|it| it.ended_ns).max();
-            return fatal_line.or(last).or(last_words.filter(|it| Some(it.began_ns) > survived_ns));
-        };
-        let last_line = fatal_line.or_else(|| self.novel_lines.last_words(exit_ns));
-        match last_line {
-            Some(line)
-                if trace.severity != CrashSeverity::Fatal
-                    && trace.ended_ns + CASCADE_NS < line.began_ns =>
-            {
-                Some(line)
-            }
-            _ => Some(trace.clone()),
-        }
-    }
+    let line = line[..end].trim_ascii_end();
+    let line = if line.as_bytes().contains(&0x1b) {
+        anstream::adapter::strip_str(line).to_string()
+    } else {
+        line.to_owned()
+    };
+    if line.is_empty() { None } else { Some(line) }
 }

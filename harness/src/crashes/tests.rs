@@ -76,7 +76,7 @@ fn survive_damage(text: &str) {
         let line = lines[rng.random_range(0..lines.len())];
         let cut = String::from_iter(line.chars().take(rng.random_range(0..150)).chain(['é']));
         let report = scanner.read_line(0, if rng.random_bool(0.7) { line } else { &cut });
-        assert!(report.is_none_or(|it| it.lines.len() <= 40 && it.key().len() < 2_000));
+        assert!(report.iter().all(|it| it.lines.len() <= 40 && it.key().len() < 2_000));
     }
 }
 

@@ -38,7 +38,6 @@ use squall_checker::check::evidence::RunEvidence;
 use squall_checker::history::History;
 use squall_checker::history::mark::HistoryHeader;
 use squall_checker::history::operation::Operation;
-use squall_checker::note::Note;
 use squall_checker::trace::NodeTraces;
 use squall_checker::transactions::IsolationReport;
 use squall_checker::verdict::Verdict;
@@ -224,7 +223,7 @@ impl Report {
         result.notes.extend(client_limits::describe_unknown_rows(history));
         result.notes.extend(client_limits::describe_skipped_workloads(history));
         result.notes.extend(notes::stack_traces::describe_stack_traces(history));
-        result.notes.extend(describe_restarts(history).into_iter().map(Note::Exit));
+        result.notes.extend(describe_restarts(history));
         result.notes.extend(sandbox_notes::notes_for_verdict(history, &evidence, result.verdict));
         result.notes.extend(strict_disk_rules::note_for_verdict(
             history.header.as_ref(),

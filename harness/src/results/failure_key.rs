@@ -69,7 +69,9 @@ impl FailureKey {
     pub(crate) fn common(&self, other: &FailureKey) -> Option<FailureKey> {
         let settles = |open: &FailureKey, known: &FailureKey| match (&open.kind, &known.kind) {
             (Some(old), Some(kind)) => {
-                old == kind || (open.crash.is_absent() && known.was_called(old))
+                old == kind
+                    || known.had_key(old)
+                    || (open.crash.is_absent() && known.was_called(old))
             }
             (None, kind) => kind.is_none() || open.symptom.shapes.is_empty(),
             (Some(_), None) => false,
@@ -80,19 +82,31 @@ impl FailureKey {
         Some(known.with_symptom(self.symptom.intersect(&other.symptom)?))
     }
 
+    /// Returns whether release 0.2.3 may have given this crash the kind `old`.
+    fn had_key(&self, old: &str) -> bool {
+        self.crash.0.as_ref().is_some_and(|it| it.earlier_keys.iter().any(|key| key == old))
+    }
+
     /// Returns whether an earlier release would have given this failure the kind `old`.
     fn was_called(&self, old: &str) -> bool {
         let earlier = self.crash.0.as_ref().map_or(&self.kind, |it| &it.earlier_kind);
-        earlier
-            .as_ref()
-            .is_some_and(|kind| kind == old || failure_names::shows_kind(&self.rule, old, kind))
+        let is_shown =
+            |kind: &String| kind == old || failure_names::shows_kind(&self.rule, old, kind);
+        let is_in_file =
+            |kind: &String| self.has_place() && failure_names::is_in_file_of(old, kind);
+        earlier.as_ref().is_some_and(is_shown) || self.kind.as_ref().is_some_and(is_in_file)
+    }
+
+    /// Returns whether this is a crash or a driver's error with a known place in the code.
+    pub(crate) fn has_place(&self) -> bool {
+        self.crash.0.as_ref().is_some_and(|it| it.has_place)
     }
 
     /// Returns whether this key names so little that it could hide `failure`, a crash with a place.
     pub(crate) fn is_too_vague_for(&self, failure: &FailureKey) -> bool {
-        failure.crash.0.as_ref().is_some_and(|it| it.has_place)
+        failure.has_place()
             && self.kind != failure.kind
-            && self.kind.as_deref().is_none_or(failure_names::is_bare_crash_kind)
+            && !self.kind.as_deref().is_some_and(failure_names::names_place)
     }
 
     /// Returns whether the keys may denote the same failure.

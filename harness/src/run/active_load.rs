@@ -97,14 +97,16 @@ impl ClusterRun {
         activity: &Arc<ClientActivity>,
     ) -> anyhow::Result<Arc<FaultEngine>> {
         let ClientPool { plan, history, .. } = &self.pool;
+        let cluster = Arc::clone(&self.cluster);
         let commands = match &self.site {
             ClusterSite::Started(_) => {
                 let runner = load_custom_faults(plan, &self.dir, self.cluster.nodes())?;
-                CommandInjector { runner: runner.map(Arc::new), ledger: None }
+                CommandInjector { runner: runner.map(Arc::new), ledger: None, cluster }
             }
             ClusterSite::Running(hosts) => CommandInjector {
                 runner: Some(Arc::clone(&hosts.runner)),
                 ledger: Some(Arc::clone(&hosts.ledger)),
+                cluster,
             },
         };
         let network = self.started().map(|it| &it.network);

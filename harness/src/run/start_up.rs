@@ -194,7 +194,16 @@ impl ClusterRun {
         // The client self-test needs fresh clients, so start none in advance.
         let clients = if self.is_self_test() { 0 } else { self.pool.plan.workload.clients() };
         let nodes = (self.cluster.system(), self.cluster.members());
-        self.pool.set_up_workloads(nodes, clients, &self.dir).await?;
+        let set_up = Box::pin(self.pool.set_up_workloads(nodes, clients, &self.dir));
+        let Some(result) =
+            self.cluster.await_unless_node_crashes(START_GRACE_AFTER_CRASH, set_up).await
+        else {
+            return Err(RunStopReason::HarnessError(
+                "a node exited during the opening exchange".into(),
+            ));
+        };
+        result?;
+        self.cluster.end_opening_exchange();
         self.cluster.finish_setup(timeout).await?;
         self.cluster.mark_cluster_formed();
         Ok(())

@@ -43,10 +43,17 @@ const LINE_BYTES_MAX: u64 = 4_000;
 
 const HOLD_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Time allowed for copying the last output of a program that has crashed.
-const DRAIN_TIMEOUT: Duration = Duration::from_millis(300);
+/// The most bytes that the kernel writes to a pipe in one piece.
+const PIPE_BUF: usize = 4_096;
+
+/// Follows the last output of a program that has crashed. Its children may keep the pipe open.
+const END_MARK: &[u8] = &[TAG, TAG, b'\n'];
+
+/// Time allowed for copying that output. Only a harness that has stopped reading exceeds it.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The logs and control files of a node's programs.
+#[derive(Clone)]
 pub(crate) struct ProgramFiles(PathBuf);
 
 impl ProgramFiles {
@@ -153,7 +160,7 @@ pub(crate) fn supervise_program(name: &str, command: &str) -> Result<i32> {
         codec::from_json(command).context("cannot parse the program's command")?;
     nix::sys::prctl::set_child_subreaper(true).context("cannot become a subreaper")?;
     let files = ProgramFiles::in_node_dir(Path::new("."));
-    let (output, input) = std::io::pipe().context("cannot create a pipe")?;
+    let (output, mut input) = std::io::pipe().context("cannot create a pipe")?;
     let ((done, drained), tag) = (mpsc::channel(), [&[TAG], name.as_bytes(), &[TAG]].concat());
     std::thread::spawn(move || {
         copy_tagged(output, &tag);
@@ -178,7 +185,7 @@ pub(crate) fn supervise_program(name: &str, command: &str) -> Result<i32> {
             // This fails if another program has crashed first.
             let _ = fs::File::create_new(files.crashed())
                 .and_then(|mut it| it.write_all(name.as_bytes()));
-            drop(input);
+            let _ = input.write_all(END_MARK);
             let _ = drained.recv_timeout(DRAIN_TIMEOUT);
             return Ok(code);
         }
@@ -205,16 +212,40 @@ fn wait_for_exit(child: Option<u32>) -> Result<i32> {
     }
 }
 
-/// Copies `output` to standard error, with `tag` before each line.
+/// Copies `output` to standard error up to [`END_MARK`], with `tag` before each line.
 fn copy_tagged(output: PipeReader, tag: &[u8]) {
-    let (mut output, mut line) = (BufReader::new(output), tag.to_vec());
+    let mut output = BufReader::new(output);
+    let mut line = Vec::new();
+    let mut batch = Vec::new();
     while let Ok(1..) = (&mut output).take(LINE_BYTES_MAX).read_until(b'\n', &mut line) {
-        if !line.ends_with(b"\n") {
-            let is_split = (line.len() - tag.len()) as u64 == LINE_BYTES_MAX;
+        let is_last = line.ends_with(END_MARK);
+        if is_last {
+            line.truncate(line.len() - END_MARK.len());
+        }
+        if !line.is_empty() && !line.ends_with(b"\n") {
+            let is_split = line.len() as u64 == LINE_BYTES_MAX;
             line.extend(if is_split { CONTINUATION } else { b"\n" });
         }
-        // This fails only if the harness has exited.
-        let _ = std::io::stderr().write_all(&line);
-        line.truncate(tag.len());
+        if batch.len() + tag.len() + line.len() > PIPE_BUF {
+            write_batch(&mut batch);
+        }
+        if !line.is_empty() {
+            batch.extend_from_slice(tag);
+            batch.append(&mut line);
+        }
+        if is_last {
+            break;
+        }
+        // The next line may take any time.
+        if !output.buffer().contains(&b'\n') {
+            write_batch(&mut batch);
+        }
     }
+    write_batch(&mut batch);
+}
+
+fn write_batch(batch: &mut Vec<u8>) {
+    // This fails only if the harness has exited.
+    let _ = std::io::stderr().write_all(batch);
+    batch.clear();
 }

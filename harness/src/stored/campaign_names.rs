@@ -18,12 +18,16 @@ pub(crate) struct EarlierNames {
     pub(crate) checkouts: BTreeSet<String>,
     /// The names of the failures that earlier releases recorded.
     pub(crate) failures: BTreeSet<String>,
+    /// The crashes of the corpus that a triage entry without a place may stand for.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) places: Vec<FailureKey>,
 }
 
 impl EarlierNames {
     pub(crate) fn new(checkouts: BTreeSet<String>, known: &[KnownFailure]) -> EarlierNames {
         let failures = known.iter().flat_map(|it| it.earlier_names.iter().cloned()).collect();
-        EarlierNames { checkouts, failures }
+        let placed = known.iter().filter(|it| it.key.has_place() && !it.is_newer_than_entry);
+        EarlierNames { checkouts, failures, places: placed.map(|it| it.key.clone()).collect() }
     }
 
     /// Returns `key` with today's identity of its system.
@@ -39,7 +43,10 @@ impl EarlierNames {
         let entry = self.adopt(entry);
         let shown = self.failures.iter().filter_map(|name| entry_with_kind_of(&entry, name));
         let shown = shown.map(|it| self.adopt(&it)).filter(|it| it.is_of_rule(&entry));
-        std::iter::once(entry.clone()).chain(shown).collect()
+        let places = self.places.iter().map(|it| self.adopt(it));
+        let places = places.filter(|it| entry.is_too_vague_for(it) && entry.is_same(it));
+        let places = places.map(|it| it.with_symptom(entry.symptom.clone()));
+        std::iter::once(entry.clone()).chain(shown).chain(places).collect()
     }
 }
 

@@ -53,6 +53,9 @@ const PHRASES: [(&str, &str, &str); 19] = [
     ("feeds", " delivered ", "spurious event"),
 ];
 
+const SOURCE_ENDINGS: &str =
+    "c cc cjs cpp cs cxx erl ex go h hpp java js kt mjs py rb rs scala ts zig";
+
 const LOGGED: &str = " logged a forbidden message at ";
 
 /// Returns the key of the failure with this name.
@@ -126,10 +129,23 @@ fn is_literal_kind(rule: &str, text: &str) -> bool {
     }
 }
 
-/// Returns whether the `kind` of a crash is only an exit status, a signal or `Assertion …`.
-pub(crate) fn is_bare_crash_kind(kind: &str) -> bool {
-    let is_signal = kind.parse::<nix::sys::signal::Signal>().is_ok();
-    is_signal || kind.starts_with("exit status ") || kind.starts_with("Assertion …")
+/// Returns whether the `kind` of a crash has a place in a source file, such as `log.rs:31:5` or
+/// `store.py:apply`.
+pub(crate) fn names_place(kind: &str) -> bool {
+    let is_place = |word: &str| {
+        let Some((file, position)) = word.split_once(':') else { return false };
+        let ending = file.rsplit_once('.').map_or("", |it| it.1);
+        !position.is_empty() && SOURCE_ENDINGS.split(' ').any(|it| it == ending)
+    };
+    kind.split(' ').any(is_place)
+}
+
+/// Returns whether `old` is a whole file, such as `log.rs:#:#`, in which the crash `kind` has its place.
+pub(crate) fn is_in_file_of(old: &str, kind: &str) -> bool {
+    let Some(file) = old.strip_suffix(":#:#").filter(|it| !it.contains(' ')) else { return false };
+    let Some((_, place)) = kind.rsplit_once(" in ") else { return false };
+    let path = place.split(':').next().unwrap_or(place);
+    std::path::Path::new(path).ends_with(file)
 }
 
 /// Returns whether `old`, a kind that was read from an old name of `rule`, stands for `kind`.

@@ -23,6 +23,7 @@ pub(crate) mod store_client;
 pub(crate) mod test_commands;
 mod transaction;
 mod transaction_steps;
+pub(crate) mod trials;
 pub(crate) mod version_query;
 pub(crate) mod wire;
 
@@ -230,6 +231,11 @@ pub trait System: Send + Sync {
     /// Returns the version that [`System::describe`] mentions.
     fn reported_version(&self) -> Option<String> {
         None
+    }
+
+    /// Returns the requests that the opening exchange has just sent, the latest last.
+    fn recent_trials(&self) -> Vec<trials::TrialRequest> {
+        Vec::new()
     }
 
     /// Returns whether `node` is handling the first, empty connection that tests its port.

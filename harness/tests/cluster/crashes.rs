@@ -75,18 +75,125 @@ fn failing_drivers_are_told_apart() {
 }
 
 #[test]
-#[ignore = "slow: runs three clusters"]
-fn a_crash_of_a_child_is_a_note_whose_line_makes_it_a_violation() {
+fn a_child_that_aborts_without_a_word_has_crashed() {
     let Some(squall) = cluster_or_skip() else { return };
-    let bug = "os.fork() or crash('snapshot')";
+    write_store(&squall, "os.fork() or os.abort()", "");
+    let text = expect(&squall, RUN, 1, "a child process of n1 crashed");
+    assert!(text.contains("SIGABRT"), "{text}");
+}
+
+/// Writes a correct store, beside which a shell runs the Python `worker` again and again.
+fn write_store_with_worker(squall: &Squall, worker: &str) {
+    write_store(squall, "pass", "");
+    write(squall, "worker.py", worker);
+    let file = fs::read_to_string(squall.dir().join("squall.toml")).expect("the cluster file");
+    let worker = "while sleep 0.3; do python3 -S $FILES/worker.py; done & exec python3";
+    write(squall, "squall.toml", &file.replace("exec python3", worker));
+}
+
+#[test]
+#[ignore = "nightly: runs six clusters"]
+fn a_worker_has_crashed_only_if_a_bug_has_ended_it() {
+    let Some(squall) = cluster_or_skip() else { return };
+    let thread = "import threading; threading.Thread(target=lambda: [][0]).start()";
+    for (worker, code, part) in [
+        ("import ctypes; ctypes.string_at(0)", 1, "SIGSEGV"),
+        ("assert False, 'the queue is corrupt'", 1, "the queue is corrupt"),
+        ("raise SystemExit(1)", 0, "VALID"),
+        ("import socket; socket.create_connection(('localhost', 1))", 0, "VALID"),
+        ("import traceback\ntry: [][0]\nexcept IndexError: traceback.print_exc()", 0, "VALID"),
+        (thread, 0, "VALID"),
+    ] {
+        write_store_with_worker(&squall, worker);
+        expect(&squall, RUN, code, part);
+    }
+}
+
+#[test]
+#[ignore = "nightly: runs three clusters"]
+fn the_error_of_a_thread_is_a_note_whose_line_makes_it_a_violation() {
+    let Some(squall) = cluster_or_skip() else { return };
+    let bug = "threading.Thread(target=lambda: [][0]).start()";
     write(&squall, "triage.toml", "");
     write_store(&squall, bug, "");
-    expect(&squall, NIGHT, 0, "that did not end it: Assertion");
-    let text = expect(&squall, RUN, 0, "that did not end it: Assertion");
+    expect(&squall, NIGHT, 0, "that did not end it: IndexError");
+    let text = expect(&squall, RUN, 0, "that did not end it: IndexError");
     assert!(!text.contains("JSONDecodeError"), "{text}");
     let line = text.split('`').find(|it| it.starts_with("log.never")).unwrap();
     write_store(&squall, bug, line);
     expect(&squall, RUN, 1, "INVALID");
+}
+
+/// Writes a store with a worker that runs the Python `statement` once, when `condition` holds.
+fn write_store_with_service(squall: &Squall, condition: &str, statement: &str) {
+    require_python();
+    write(squall, "server.py", include_str!("../data/crashes/server.py"));
+    write(squall, "worker.py", statement);
+    let file = format!(
+        r#"usual = {{ rate = 100 }}
+        tcp = {{ read = '["$KEY"]', write = '["$KEY", $VALUE]', ok = ["OK"], absent = ["none"] }}
+        [role.db]
+        count = 1
+        clients = true
+        port = 8001
+        run = "exec python3 -S $FILES/server.py pass"
+        [service.worker]
+        restart = "always"
+        run = """test -e done && exec sleep 600
+            until {condition}; do sleep 0.1; done
+            touch done; exec python3 -S $FILES/worker.py""""#
+    );
+    write(squall, "squall.toml", &file);
+}
+
+#[test]
+#[ignore = "nightly: runs two clusters"]
+fn restart_excuses_an_exit_of_a_service_but_no_bug() {
+    let Some(squall) = cluster_or_skip() else { return };
+    write_store_with_service(&squall, "true", "assert False, 'the queue is corrupt'");
+    expect(&squall, RUN, 1, "the queue is corrupt");
+    write_store_with_service(&squall, "true", "raise SystemExit('the database is not up yet')");
+    expect(&squall, RUN, 0, "VALID");
+}
+
+#[test]
+#[ignore = "nightly: runs three clusters"]
+fn a_joining_node_may_fail_to_connect_but_not_panic() {
+    let Some(squall) = cluster_or_skip() else { return };
+    write_store(&squall, "pass", "");
+    let panic = "thread 'main' panicked at src/log.rs:31:5:\nlog has a gap\n";
+    let refused = panic.replace("log has a gap", "Connection refused");
+    for (words, code, part) in
+        [("cannot join\n", 0, "VALID"), (&refused, 0, "VALID"), (panic, 1, "log has a gap")]
+    {
+        write(&squall, "words", words);
+        write(&squall, "proxy.py", include_str!("../data/crashes/proxy.py"));
+        let file = r#"port = 8001
+            first_run = "exec python3 -S $FILES/server.py pass"
+            run = "test -e tried && exec python3 -S $FILES/proxy.py; touch tried; cat $FILES/words; exit 101"
+            usual = { nodes = 2, rate = 100 }
+            tcp = { read = '["$KEY"]', write = '["$KEY", $VALUE]', ok = ["OK"], absent = ["none"] }"#;
+        write(&squall, "squall.toml", file);
+        expect(&squall, RUN, code, part);
+    }
+}
+
+#[test]
+fn a_node_that_dies_of_the_trial_request_has_crashed() {
+    let Some(squall) = cluster_or_skip() else { return };
+    write_store(&squall, "print('panic: no leader', flush=True); os._exit(2)", "");
+    let server = include_str!("../data/crashes/server.py");
+    write(&squall, "server.py", &server.replace("len(requests) == 40", "len(request) == 2"));
+    let text = expect(&squall, RUN, 1, "trial request to n1");
+    assert!(text.contains("panic: no leader") && text.contains("424242"), "{text}");
+}
+
+#[test]
+#[ignore = "nightly: runs a cluster"]
+fn a_burst_of_output_does_not_rename_a_crash() {
+    let Some(squall) = cluster_or_skip() else { return };
+    write_store(&squall, "print(*['tick'] * 100000, sep=chr(10), flush=True); crash('append')", "");
+    expect(&squall, RUN, 1, "Assertion failed: index > 0");
 }
 
 #[test]
@@ -119,9 +226,10 @@ fn removal_excuses_an_abort_but_no_segfault() {
     squall.run(&["init", "etcd"]);
     let file =
         fs::read_to_string(squall.dir().join("etcd.toml")).unwrap().replace("exec etcd", "etcd");
-    for (signal, code, part) in
-        [("ABRT", 0, "which excuses that: SIGABRT"), ("SEGV", 1, "does not excuse that")]
-    {
+    for (signal, code, part) in [
+        ("ABRT", 0, "SIGABRT; this is no violation, as the node was leaving"),
+        ("SEGV", 1, "does not excuse that"),
+    ] {
         let ending = format!("--log-outputs stderr 2>log; ulimit -c 0; kill -{signal} $$");
         write(&squall, "squall.toml", &file.replace("--log-outputs stderr", &ending));
         expect(&squall, "run squall.toml --faults membership --time 12s --seed 1", code, part);

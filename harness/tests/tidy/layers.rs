@@ -92,6 +92,7 @@ const NEMESES_LAYERS: &[&str] = &[
     "error",
     "process_table",
     "pidfd",
+    "process_exits",
     "program",
     "deadline",
     "seccomp",

@@ -1,6 +1,7 @@
 //! Tests that each check rule passes and fails when it should, and how verdicts combine, on small
 //! purpose-built histories.
 
+mod crashes;
 mod drivers;
 mod dropped_keys;
 mod evidence;

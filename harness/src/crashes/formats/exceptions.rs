@@ -1,7 +1,7 @@
 //! Reads the exceptions of Java, Node.js, .NET and Ruby: a headline, and then indented frames.
 
 use super::{CrashReportReader, OpenReport, ReportHead, frame_at, split_location};
-use crate::crashes::report::{FrameOwner, StackFrame};
+use crate::crashes::report::{FrameOwner, ReportSource, StackFrame};
 use crate::crashes::{CrashReport, CrashSeverity};
 
 pub(super) const UNCAUGHT: &str = "Exception in thread \"";
@@ -28,7 +28,9 @@ struct ExceptionReader {
 
 pub(super) fn begin_uncaught(head: &ReportHead<'_>) -> Option<OpenReport> {
     let mut report = CrashReport::new("", "", CrashSeverity::Uncaught);
-    set_headline(head.after.split_once("\" ")?.1, &mut report);
+    let (thread, headline) = head.after.split_once("\" ")?;
+    set_headline(headline, &mut report);
+    report.has_left_main = thread == "main";
     Some(OpenReport::new(ExceptionReader::default(), report))
 }
 
@@ -91,6 +93,7 @@ fn set_headline(line: &str, report: &mut CrashReport) {
     let is_name = |(name, _): &(&str, &str)| !name.contains([' ', ':']);
     let by_colon = || Some(line.split_once(": ").unwrap_or((line, ""))).filter(is_name);
     let (error_type, message) = find_error_type(line).or_else(by_colon).unwrap_or(("error", line));
+    report.source = ReportSource::OtherInterpreter;
     report.error_type = error_type.to_owned();
     report.marker = error_type.to_owned();
     report.message = message.to_owned();

@@ -1,7 +1,9 @@
 //! Recognizes the first line of a crash report, and chooses the reader for its other lines.
 
 mod exceptions;
+mod glibc;
 mod go;
+mod go_race;
 mod native;
 mod python;
 mod rust;
@@ -52,6 +54,12 @@ const HEADS: &[(&str, HeadParser)] = &[
     ("fatal error: ", go::begin_panic),
     ("panic serving ", go::begin_recovered_panic),
     (" [running", go::begin_bare_trace),
+    ("SIGSEGV: ", go::begin_signal),
+    ("SIGBUS: ", go::begin_signal),
+    ("SIGFPE: ", go::begin_signal),
+    ("SIGILL: ", go::begin_signal),
+    ("SIGABRT: ", go::begin_signal),
+    ("WARNING: DATA RACE", go_race::begin_report),
     (" panicked at ", rust::begin_panic),
     (" has overflowed its stack", rust::begin_stack_overflow),
     (python::TRACEBACK, python::begin_traceback),
@@ -62,6 +70,12 @@ const HEADS: &[(&str, HeadParser)] = &[
     ("\tfrom ", exceptions::begin_at_frame),
     ("(Use `node --trace-uncaught", exceptions::begin_thrown_value),
     (": Assertion ", native::begin_glibc_assertion),
+    ("(): ", glibc::begin_heap_error),
+    ("double free or corruption", glibc::begin_corruption),
+    ("corrupted size vs. prev_size", glibc::begin_corruption),
+    ("corrupted double-linked list", glibc::begin_corruption),
+    (" ***: terminated", glibc::begin_overflow),
+    ("Fatal glibc error: ", glibc::begin_corruption),
     ("Assertion failed: ", native::begin_musl_assertion),
     ("] Check failed: ", native::begin_glog_check),
     ("terminate called ", native::begin_terminate),
@@ -85,8 +99,13 @@ pub(crate) fn prepare_scanning() {
     LazyLock::force(&PHRASES);
 }
 
+/// Returns whether `line` may begin a report.
+pub(super) fn has_phrase(line: &str) -> bool {
+    PHRASES.is_match(line)
+}
+
 pub(super) fn begin_report(line: &str, earlier: &[String]) -> Option<OpenReport> {
-    PHRASES.find_iter(line).find_map(|found| {
+    PHRASES.find_overlapping_iter(line).find_map(|found| {
         let (phrase, parse) = HEADS[found.pattern().as_usize()];
         parse(&ReportHead {
             line,

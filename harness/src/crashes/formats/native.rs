@@ -182,6 +182,7 @@ pub(super) fn begin_signal_handler(head: &ReportHead<'_>) -> Option<OpenReport> 
 
 /// A shell says this about its child.
 pub(super) fn begin_shell_notice(head: &ReportHead<'_>) -> Option<OpenReport> {
-    let is_of_shell = head.before.is_empty() || head.before.contains(": line ");
+    let is_alone = head.before.is_empty() && ["", " (core dumped)"].contains(&head.after);
+    let is_of_shell = is_alone || head.after.starts_with("  ") || head.before.contains(": line ");
     is_of_shell.then(|| with_backtrace(CrashReport::from_signal(Signal::SIGSEGV), head))
 }

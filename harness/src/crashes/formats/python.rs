@@ -1,7 +1,7 @@
 //! Reads Python's tracebacks, which list the outermost frame first and end with the exception.
 
 use super::{CrashReportReader, FRAMES_MAX, OpenReport, ReportHead};
-use crate::crashes::report::{FrameOwner, StackFrame};
+use crate::crashes::report::{FrameOwner, ReportSource, StackFrame};
 use crate::crashes::{CrashReport, CrashSeverity};
 
 pub(super) const TRACEBACK: &str = "Traceback (most recent call last):";
@@ -32,7 +32,8 @@ pub(super) fn begin_traceback(head: &ReportHead<'_>) -> Option<OpenReport> {
         awaits_code: false,
         code: String::new(),
     };
-    let mut report = CrashReport::new("", "", CrashSeverity::Uncaught);
+    let mut report =
+        CrashReport::new("", "", CrashSeverity::Uncaught).with_source(ReportSource::Python);
     let preambles = ["Exception in thread", "Exception occurred during"];
     report.is_of_thread =
         head.earlier.last().is_some_and(|line| preambles.iter().any(|it| line.starts_with(it)));
@@ -68,6 +69,7 @@ impl CrashReportReader for TracebackReader {
             }
         } else if let Some((error_type, message)) = parse_exception(line) {
             let frames = std::mem::take(&mut self.frames);
+            report.has_left_main |= !report.is_of_thread && frames.last().is_some_and(is_main);
             if link == TracebackLink::Replaces {
                 let is_own = frames.first().is_some_and(|it| it.owner == FrameOwner::Store);
                 report.is_generic = !is_own || !self.code.contains("raise ");
@@ -94,6 +96,12 @@ impl TracebackReader {
             self.frames[0].position.clone_from(&self.code);
         }
     }
+}
+
+/// A traceback begins at the function that caught the error, or else at one of these.
+fn is_main(frame: &StackFrame) -> bool {
+    let is_of_child_process = frame.file == "process.py" && frame.function == "_bootstrap";
+    is_of_child_process || ["<module>", "_run_module_as_main"].contains(&frame.function.as_str())
 }
 
 /// Parses `File "a.py", line 9, in f`. The fault handler omits the second comma.
@@ -125,7 +133,8 @@ struct FaultHandlerReader {
 
 pub(super) fn begin_fatal_error(head: &ReportHead<'_>) -> Option<OpenReport> {
     let mut report = CrashReport::new("Fatal Python error", head.after, CrashSeverity::Fatal);
-    report.is_memory_error = head.after == "Segmentation fault";
+    let signals = ["Segmentation fault", "Bus error", "Illegal instruction", "Floating"];
+    report.is_memory_error = signals.iter().any(|it| head.after.starts_with(it));
     Some(OpenReport::new(FaultHandlerReader { is_in_current_thread: false }, report))
 }
 

@@ -1,7 +1,7 @@
 //! Reads Rust's panics. A backtrace is optional, so it counts only for a panic inside a library.
 
 use super::{CrashReportReader, OpenReport, ReportHead, frame_at, split_location};
-use crate::crashes::report::{FrameOwner, StackFrame};
+use crate::crashes::report::{FrameOwner, ReportSource, StackFrame};
 use crate::crashes::{CrashReport, CrashSeverity};
 
 /// The starts and the ends of messages that do not tell two statements apart.
@@ -27,6 +27,7 @@ struct RustPanicReader {
 pub(super) fn begin_panic(head: &ReportHead<'_>) -> Option<OpenReport> {
     let mut report =
         CrashReport::new("panic", "", CrashSeverity::Uncaught).with_marker("panicked at ");
+    report.source = ReportSource::Rust;
     // Before Rust 1.73, the message preceded the location.
     let old_form = head.after.strip_prefix('\'').and_then(|it| it.rsplit_once("', "));
     let location = old_form.map_or(head.after.trim_end_matches(':'), |it| it.1);

@@ -4,7 +4,7 @@ use nix::sys::signal::Signal;
 
 use super::native::{parse_frame, with_backtrace};
 use super::{CrashReportReader, OpenReport, ReportHead, frame_at};
-use crate::crashes::report::StackFrame;
+use crate::crashes::report::{FrameOwner, StackFrame};
 use crate::crashes::{CrashReport, CrashSeverity};
 
 /// A report of Redis has its end within this many lines, unless the process was killed meanwhile.
@@ -13,10 +13,18 @@ const REDIS_LINES_MAX: u32 = 2_000;
 struct RedisReportReader {
     n_lines_left: u32,
     has_reason: bool,
+    /// Set while the stack of a thread other than the crashed one is being read.
+    other_thread: Option<OtherThread>,
+}
+
+/// Release 0.2.3 named a crash after whichever thread came first.
+struct OtherThread {
+    has_named_crash: bool,
 }
 
 pub(super) fn begin_redis_report(_: &ReportHead<'_>) -> Option<OpenReport> {
-    let reader = RedisReportReader { n_lines_left: REDIS_LINES_MAX, has_reason: false };
+    let reader =
+        RedisReportReader { n_lines_left: REDIS_LINES_MAX, has_reason: false, other_thread: None };
     let report = CrashReport::new("bug report", "", CrashSeverity::Fatal);
     Some(OpenReport::new(reader, report.with_marker("BUG REPORT START")))
 }
@@ -37,13 +45,49 @@ impl CrashReportReader for RedisReportReader {
             let CrashReport { lines, began_ns, marker, .. } = std::mem::take(report);
             *report = CrashReport { lines, began_ns, marker, ..reason };
         } else if let Some(frame) = parse_frame(line) {
-            match &mut report.frames[..] {
-                // The reason has the file, and only the backtrace has the function.
-                [only] if !report.message.is_empty() => name_function(only, frame),
-                _ => report.add_outer_frame(frame),
+            match &mut self.other_thread {
+                Some(thread) => thread.read_frame(frame, report),
+                None => add_redis_frame(frame, report),
             }
+        } else if is_thread_header(line) {
+            // Redis marks the thread that has crashed.
+            let is_marked = line.ends_with(" *");
+            self.other_thread =
+                if is_marked { None } else { Some(OtherThread { has_named_crash: false }) };
         }
         true
+    }
+}
+
+/// Recognizes `4711 bio_aof`.
+fn is_thread_header(line: &str) -> bool {
+    line.split_once(' ').is_some_and(|(id, _)| id.parse::<u32>().is_ok())
+}
+
+fn add_redis_frame(frame: StackFrame, report: &mut CrashReport) {
+    match &mut report.frames[..] {
+        // The reason has the file, and only the backtrace has the function.
+        [only] if !report.message.is_empty() => name_function(only, frame),
+        _ => report.add_outer_frame(frame),
+    }
+}
+
+impl OtherThread {
+    /// Adds the key that the crash has with `frame` in place of its own to its earlier keys.
+    fn read_frame(&mut self, frame: StackFrame, report: &mut CrashReport) {
+        let is_named = frame.owner == FrameOwner::Store && !frame.function.is_empty();
+        if self.has_named_crash || !is_named || report.message.is_empty() {
+            return;
+        }
+        self.has_named_crash = true;
+        let mut misnamed = report.clone();
+        if let Some(place) = misnamed.frames.first_mut() {
+            place.function = frame.function;
+        }
+        let key = misnamed.key();
+        if !report.earlier_keys.contains(&key) {
+            report.earlier_keys.push(key);
+        }
     }
 }
 
@@ -55,16 +99,19 @@ fn name_function(place: &mut StackFrame, frame: StackFrame) {
 }
 
 fn parse_redis_reason(line: &str) -> Option<CrashReport> {
+    // With `log-format logfmt`, the message is the last field.
+    let quoted = line.split_once(" message=\"").and_then(|it| it.1.strip_suffix('"'));
+    let line = quoted.unwrap_or(line);
     if let Some((_, rest)) = line.split_once(" crashed by signal: ") {
         return parse_signal(rest).map(CrashReport::from_signal);
     }
-    if let Some((_, rest)) = line.split_once(" Guru Meditation: ") {
+    if let Some((_, rest)) = line.split_once("Guru Meditation: ") {
         let (message, location) = rest.rsplit_once(" #")?;
         let mut report = CrashReport::new("panic", message, CrashSeverity::Fatal);
         report.frames.push(frame_at(location, "")?);
         return Some(report);
     }
-    let failed = line.split_once(" ==> ")?.1.strip_suffix("' is not true")?;
+    let failed = line.split_once("==> ")?.1.strip_suffix("' is not true")?;
     let (location, expression) = failed.split_once(" '")?;
     Some(CrashReport::from_assertion(expression, frame_at(location, "")?))
 }

@@ -18,7 +18,7 @@ mod wording;
 use serde::Serialize;
 use squall_checker::check::damage::{FollowedWrite, MissOutcome, ViolationAccount, WriteFate};
 use squall_checker::check::drivers::timed_violations;
-use squall_checker::check::{CheckResult, ViolationClass};
+use squall_checker::check::{CheckResult, ViolationClass, crash_times};
 use squall_checker::history::History;
 use squall_checker::history::operation::{OpFunction, Operation, Outcome};
 use squall_checker::history::register_effect::attempted_value;
@@ -281,18 +281,17 @@ fn site_of_finding<'a>(
     revealing: Option<&Operation>,
 ) -> Option<ViolationSite<'a>> {
     let finding = result.most_severe_finding()?;
-    let exit = timeline.exits.iter().find(|exit| !exit.expected);
-    let exit =
-        exit.filter(|_| finding.class == Some(ViolationClass::Crash) && result.witness.is_none());
+    let is_crash = finding.class == Some(ViolationClass::Crash) && result.witness.is_none();
+    let exit = if is_crash { crash_times(history, timeline).first().copied() } else { None };
     let has_span = finding.neighbourhood.is_some() || !cited.is_empty();
     let span_ns = violation_span_ns(result).filter(|_| has_span);
-    let (written_ns, found_ns) = exit.map(|exit| (exit.time_ns, exit.time_ns)).or(span_ns)?;
+    let (written_ns, found_ns) = exit.map(|(_, time_ns)| (time_ns, time_ns)).or(span_ns)?;
     let last_ns = revealing.and_then(Operation::returned_ns).unwrap_or(found_ns);
     // Either of the last two operations may have been handled wrongly.
     let mut latest = cited.to_vec();
     latest.sort_by_key(|it| std::cmp::Reverse(it.invoked_ns));
     let nodes =
-        latest.iter().take(2).filter_map(|it| history.node(it)).chain(exit.map(|exit| &*exit.node));
+        latest.iter().take(2).filter_map(|it| history.node(it)).chain(exit.map(|(node, _)| node));
     Some(ViolationSite {
         nodes: nodes.collect(),
         other_nodes: cited.iter().filter_map(|it| history.node(it)).collect(),

@@ -49,7 +49,7 @@ fn find_first_reports(logs: &RunLogs) -> BTreeMap<String, (CrashReport, &str)> {
     for (node, lines) in logs.read() {
         let mut scanner = CrashScanner::default();
         let mut reports =
-            Vec::from_iter(lines.filter_map(|(time_ns, it)| scanner.read_line(time_ns, &it)));
+            Vec::from_iter(lines.flat_map(|(time_ns, it)| scanner.read_line(time_ns, &it)));
         reports.extend(scanner.finish());
         for report in reports {
             let key = report.key();

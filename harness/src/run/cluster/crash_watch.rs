@@ -1,23 +1,34 @@
-//! Records the crash reports in the output of one start of a node, and the reason for its exit.
+//! Records the crash reports in the output of one start of a node, and the crashes of its processes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use squall_checker::history::crashes::{CrashContext, CrashIdentity, NodeCrashEvent};
 use squall_checker::history::mark::HarnessEvent;
+use squall_nemeses::process_exits::ProcessExit;
 
 use super::NodeCluster;
+use super::child_watch::CrashAllowance;
+use super::log::{OutputLine, to_text};
 use crate::crashes::{CrashReport, CrashScanner, CrashSeverity, ExitCause, prepare_scanning};
+use crate::sandbox::launch::{describe_exit, shell_exit_code};
 use crate::secrets::hide;
 
 /// The most reports that are recorded of one start, apart from that of its exit.
 const REPORTS_MAX: usize = 10;
 
+/// How long the output about a child's exit may take to arrive, through wrappers or from its parent.
+/// If the node exits in that time, it has passed the child's crash on.
+const CHILD_OUTPUT_DELAY_NS: u64 = 400_000_000;
+
 pub(super) struct NodeCrashWatch {
     cluster: Arc<NodeCluster>,
     node: String,
+    pub(super) started_ns: u64,
     state: Mutex<CrashWatchState>,
+    /// The exits whose output has not been read yet. Adding one does not wait for the scanners.
+    child_exits: Mutex<VecDeque<UncheckedExit>>,
 }
 
 #[derive(Default)]
@@ -27,29 +38,97 @@ struct CrashWatchState {
     /// The times of the lines that the node printed during the port probe.
     probe_ns: Option<Range<u64>>,
     n_recorded: usize,
+    /// The key of each recorded crash of a child, and whether it was excused.
+    child_crashes: BTreeSet<(String, bool)>,
+}
+
+struct UncheckedExit {
+    exit: ProcessExit,
+    time_ns: u64,
+    allowance: CrashAllowance,
 }
 
 impl NodeCrashWatch {
     pub(super) fn new(cluster: &Arc<NodeCluster>, node: &str) -> Arc<NodeCrashWatch> {
         prepare_scanning();
-        let cluster = Arc::clone(cluster);
-        Arc::new(NodeCrashWatch { cluster, node: node.to_owned(), state: Mutex::default() })
+        Arc::new(NodeCrashWatch {
+            cluster: Arc::clone(cluster),
+            node: node.to_owned(),
+            started_ns: cluster.clock.now_ns(),
+            state: Mutex::default(),
+            child_exits: Mutex::default(),
+        })
     }
 
     fn state(&self) -> MutexGuard<'_, CrashWatchState> {
         self.state.lock().expect("no holder of this lock panics")
     }
 
-    pub(super) fn read_line(&self, program: &str, line: &[u8]) {
-        let now_ns = self.cluster.clock.now_ns();
+    fn child_exits(&self) -> MutexGuard<'_, VecDeque<UncheckedExit>> {
+        self.child_exits.lock().expect("no holder of this lock panics")
+    }
+
+    /// Scans the `lines` that the node has printed up to `time_ns`.
+    pub(super) fn read_lines(&self, time_ns: u64, lines: &[OutputLine<'_>]) {
         let mut state = self.state();
-        if self.cluster.system.is_probing_port(&self.node) {
-            state.probe_ns.get_or_insert(now_ns..now_ns).end = now_ns + 1;
+        if !lines.is_empty() && self.cluster.system.is_probing_port(&self.node) {
+            state.probe_ns.get_or_insert(time_ns..time_ns).end = time_ns + 1;
         }
-        let scanner = state.scanners.entry(program.to_owned()).or_default();
-        if let Some(report) = scanner.read_line(now_ns, &hide(&String::from_utf8_lossy(line))) {
-            self.record_printed(&mut state, &report);
+        for of_program in lines.chunk_by(|one, next| one.program == next.program) {
+            let scanner = state.scanners.entry(of_program[0].program.to_owned()).or_default();
+            let mut reports = Vec::new();
+            for line in of_program {
+                reports.append(&mut scanner.read_line(time_ns, &hide(&to_text(&line.text))));
+            }
+            for report in &reports {
+                self.record_printed(&mut state, report);
+            }
         }
+        self.check_child_exits(&mut state, time_ns.saturating_sub(CHILD_OUTPUT_DELAY_NS));
+    }
+
+    pub(super) fn add_child_exit(&self, exit: ProcessExit) {
+        if self.cluster.stopped_ns.get().is_none() {
+            let allowance = self.cluster.crash_allowance(&self.node);
+            let time_ns = self.cluster.clock.now_ns();
+            self.child_exits().push_back(UncheckedExit { exit, time_ns, allowance });
+        }
+    }
+
+    /// Records the crashes of children just before the node's exit, unless that is reported itself.
+    pub(super) fn check_last_child_exits(&self) {
+        self.check_child_exits(&mut self.state(), u64::MAX);
+    }
+
+    fn check_child_exits(&self, state: &mut CrashWatchState, until_ns: u64) {
+        loop {
+            let mut exits = self.child_exits();
+            let n_due = usize::from(exits.front().is_some_and(|it| it.time_ns <= until_ns));
+            let Some(child) = exits.drain(..n_due).next() else { return };
+            drop(exits);
+            self.check_child_exit(state, &child);
+        }
+    }
+
+    fn check_child_exit(&self, state: &mut CrashWatchState, child: &UncheckedExit) {
+        // A node that has printed nothing has no scanner yet.
+        state.scanners.entry(String::new()).or_default();
+        let causes = state.scanners.values();
+        let causes = causes.filter_map(|it| it.explain_child_exit(&child.exit, child.time_ns));
+        let Some(cause) = causes.max_by_key(|it| it.has_died_of_report) else { return };
+        let is_excused = child.allowance.excuses(&cause);
+        if state.child_crashes.len() >= 2 * REPORTS_MAX
+            || !state.child_crashes.insert((cause.identity.key.clone(), is_excused))
+        {
+            return;
+        }
+        let context = if is_excused { CrashContext::ExcusedChild } else { CrashContext::Child };
+        let mut event = self.new_event(cause.identity.clone(), cause.began_ns, context);
+        event.trial_request = self.cluster.unanswered_trial(&self.node).map(|it| it.to_string());
+        event.status =
+            child.exit.status.map(shell_exit_code).map(describe_exit).unwrap_or_default();
+        event.log_tail = cause.lines;
+        self.record(event);
     }
 
     /// Records the last reports, once the node's output has ended.
@@ -62,12 +141,9 @@ impl NodeCrashWatch {
 
     /// Says why `program`, and with it the node, has exited with `code`.
     pub(super) fn explain_exit(&self, program: &str, code: i32) -> ExitCause {
-        let scanner = self.state().scanners.remove(program).unwrap_or_default();
+        let mut state = self.state();
+        let scanner = state.scanners.entry(program.to_owned()).or_default();
         scanner.explain_exit(code, self.cluster.clock.now_ns())
-    }
-
-    pub(super) fn record_exit(&self, cause: ExitCause, context: CrashContext) {
-        self.record(self.new_event(cause.identity, cause.began_ns, context));
     }
 
     fn record_printed(&self, state: &mut CrashWatchState, report: &CrashReport) {
@@ -92,7 +168,7 @@ impl NodeCrashWatch {
         }
     }
 
-    fn new_event(
+    pub(super) fn new_event(
         &self,
         crash: CrashIdentity,
         began_ns: u64,
@@ -106,7 +182,7 @@ impl NodeCrashWatch {
         event
     }
 
-    fn record(&self, event: NodeCrashEvent) {
+    pub(super) fn record(&self, event: NodeCrashEvent) {
         self.cluster.history.record(HarnessEvent::CrashReport(event));
     }
 }

@@ -23,6 +23,7 @@ pub(super) struct DescriptorShortage {
     reaction_end_ns: u64,
     /// When the process was paused, if it still is.
     paused_ns: Option<u64>,
+    resumed_ns: Option<u64>,
 }
 
 impl DescriptorShortage {
@@ -35,10 +36,16 @@ impl DescriptorShortage {
     /// A paused process cannot react, so it keeps the reaction time that it had left.
     fn resume(&mut self, now_ns: u64) {
         let Some(paused_ns) = self.paused_ns.take() else { return };
+        self.resumed_ns = Some(now_ns);
         let left_ns = self.reaction_end_ns.saturating_sub(paused_ns).min(REACTION_TIME_NS);
         if left_ns > 0 {
             self.reaction_end_ns = now_ns + left_ns;
         }
+    }
+
+    /// Returns whether the process may still be reacting to a pause at `time_ns`.
+    pub(super) fn is_just_resumed(&self, time_ns: u64) -> bool {
+        self.resumed_ns.is_some_and(|it| time_ns < it + REACTION_TIME_NS)
     }
 
     fn covers(&self, time_ns: u64) -> bool {

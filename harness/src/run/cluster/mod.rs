@@ -3,9 +3,11 @@
 //! Every exit of a node process is recorded, together with whether a fault explains it.
 
 mod assertions;
+mod child_watch;
 mod crash_watch;
 mod descriptor_shortage;
 mod existing;
+mod exit;
 mod joiners;
 mod log;
 mod log_scanner;
@@ -33,10 +35,11 @@ use squall_nemeses::limits::{NodeCgroup, RunCgroups};
 use tokio::sync::watch;
 
 use self::assertions::NodeAssertions;
+use self::child_watch::ChildWatch;
+pub(crate) use self::exit::is_disk_full;
 use self::log::LogTail;
 use self::log_scanner::LogScanner;
 use self::node_state::NodeLifecycleState;
-pub(crate) use self::process::is_disk_full;
 use crate::plan::upgrade::NodeVersion;
 use crate::plan::upgrade::versions::NodeVersions;
 use crate::results::RunDirectory;
@@ -70,6 +73,11 @@ pub(crate) struct NodeCluster {
     healed_at: OnceLock<std::time::Instant>,
     /// When the run began to stop all nodes.
     stopped_ns: OnceLock<u64>,
+    child_watch: ChildWatch,
+    /// Set once the opening exchange is over.
+    has_ended_trials: OnceLock<()>,
+    /// Until when the command of a custom fault explains the crash of a child process.
+    commands_end_ns: Mutex<u64>,
     /// Total number of node starts so far.
     n_starts: AtomicU64,
     /// The nodes' adjustable clocks, if the run has clock faults.
@@ -181,6 +189,9 @@ impl NodeCluster {
             has_crashed: watch::Sender::new(false),
             healed_at: OnceLock::new(),
             stopped_ns: OnceLock::new(),
+            child_watch: ChildWatch::default(),
+            has_ended_trials: OnceLock::new(),
+            commands_end_ns: Mutex::new(0),
             n_starts: AtomicU64::new(0),
             clocks: None,
             history,

@@ -1,30 +1,29 @@
-//! Starts and supervises node processes, and records their exits.
+//! Starts and stops node processes, and tracks which of their exits are expected.
 
-use std::path::{Path, PathBuf};
+use std::fs::File;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use squall_checker::history::crashes::CrashContext;
-use squall_checker::history::mark::HarnessEvent;
 use squall_nemeses::deadline::AdaptiveDeadline;
 use squall_nemeses::disk::SimulatedDisk;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
-use tokio::process::{Child, Command};
-use tokio::task::JoinHandle;
+use tokio::process::Command;
 
 use super::NodeCluster;
 use super::crash_watch::NodeCrashWatch;
 use super::descriptor_shortage::DescriptorShortage;
-use super::log::pump_log;
+use super::exit::SupervisedNode;
+use super::log::LogPump;
 use super::node_state::{NodeLifecycleState, NodeProcess};
 use crate::deadline::await_with_deadline;
 use crate::sandbox::exec;
 use crate::sandbox::exposed::paths_to_expose;
-use crate::sandbox::launch::{LaunchSpec, describe_exit};
+use crate::sandbox::launch::LaunchSpec;
+use crate::sandbox::runtime_dir;
 use crate::sandbox::unconfined::network::route_peers;
-use crate::systems::JoinMode;
 use crate::tasks;
 
 /// Environment variable that gives a built-in node its start number. Starts are numbered from 1
@@ -34,9 +33,7 @@ const START_NUMBER_ENV_VAR: &str = "SQUALL_START";
 /// Time allowed for the launcher to report the node's init process. Only a broken sandbox exceeds
 /// it.
 const LAUNCH_TIMEOUT: Duration = Duration::from_secs(30);
-/// Free disk space below which the run stops: less than a second of history and traces.
-const FREE_BYTES_MIN: u64 = 1 << 20;
-/// Time allowed for copying the rest of an exited process's log.
+/// Time allowed for copying the output of a start that has failed.
 const LOG_DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl NodeCluster {
@@ -89,19 +86,11 @@ impl NodeCluster {
             .with_context(|| format!("cannot launch {node}"))?;
         let stdout = child.stdout.take().expect("stdout is piped");
         let stderr = child.stderr.take().expect("stderr is piped");
-        let (cluster, node_name) = (Arc::clone(self), node.to_owned());
         let crashes = NodeCrashWatch::new(self, node);
-        let reader = Arc::clone(&crashes);
-        let pump = tasks::spawn(pump_log(
-            stderr,
-            (slot.log.clone(), self.program_files(node)),
-            Arc::clone(&slot.tail),
-            self.clock.clone(),
-            move |program, line| {
-                cluster.scan_log_line(&node_name, program, line);
-                reader.read_line(program, line);
-            },
-        ));
+        let pump = self.log_pump(node, &crashes);
+        let log_end = pump
+            .start(File::from(stderr.into_owned_fd()?))
+            .with_context(|| format!("cannot read the output of {node}"))?;
         let mut output = BufReader::new(stdout.take(64)).lines();
         let limit = AdaptiveDeadline::for_processes(LAUNCH_TIMEOUT, child.id());
         let reported = await_with_deadline(&limit, async {
@@ -114,7 +103,7 @@ impl NodeCluster {
         let Some(init_pid) = reported.flatten() else {
             // A failure before the node's program runs is a harness error, not a bug in the system.
             let _ = child.kill().await;
-            let _ = tokio::time::timeout(LOG_DRAIN_TIMEOUT, pump).await;
+            let _ = tokio::time::timeout(LOG_DRAIN_TIMEOUT, log_end).await;
             let why = match (self.log_tail(node).join("; "), is_late) {
                 (output, false) => output,
                 (output, true) => format!(
@@ -126,10 +115,17 @@ impl NodeCluster {
         };
         exec::register_node(node, init_pid)?;
         let exit_expected = self.is_exit_allowed(node);
+        // The built-in stores have one process. The drivers judge those of a workload.
+        let is_workload = self.service(node).is_some_and(|it| it.is_workload);
+        let watches_children = launch.command.program != runtime_dir::squall() && !is_workload;
+        if watches_children {
+            self.child_watch.add_node(init_pid, &crashes)?;
+        }
+        let supervised =
+            SupervisedNode { name: node.to_owned(), launcher: child, init_pid, log_end, crashes };
         // Hold the lock, so that the process is stored before the watcher can remove it on exit.
         self.with_state(node, |state| {
-            let watcher =
-                tasks::spawn(Arc::clone(self).supervise(node.to_owned(), child, pump, crashes));
+            let watcher = tasks::spawn(Arc::clone(self).supervise(supervised));
             state.has_run = true;
             state.is_shut_down = false;
             state.service.record_start();
@@ -147,6 +143,25 @@ impl NodeCluster {
             });
         });
         Ok(())
+    }
+
+    fn log_pump(self: &Arc<Self>, node: &str, crashes: &Arc<NodeCrashWatch>) -> LogPump {
+        let slot = self.node_resources(node);
+        let cluster = Arc::clone(self);
+        let crashes = Arc::clone(crashes);
+        let name = node.to_owned();
+        LogPump {
+            log: slot.log.clone(),
+            programs: self.program_files(node),
+            tail: Arc::clone(&slot.tail),
+            clock: self.clock.clone(),
+            on_lines: Box::new(move |time_ns, lines| {
+                for line in lines {
+                    cluster.scan_log_line(&name, line.program, &line.text);
+                }
+                crashes.read_lines(time_ns, lines);
+            }),
+        }
     }
 
     /// Returns the binaries needed by all program versions in this run.
@@ -253,97 +268,9 @@ impl NodeCluster {
                 squall_nemeses::process::signal(*init_pid, squall_nemeses::process::Signal::Kill);
         }
         for NodeProcess { watcher, .. } in stopping {
-            let _ = tokio::time::timeout(Duration::from_secs(2), watcher).await;
+            let _ = tokio::time::timeout(Duration::from_secs(5), watcher).await;
         }
         self.end_all_assertions();
-    }
-
-    async fn supervise(
-        self: Arc<Self>,
-        node: String,
-        mut child: Child,
-        pump: JoinHandle<()>,
-        crashes: Arc<NodeCrashWatch>,
-    ) {
-        let status = child.wait().await.ok().and_then(|status| status.code());
-        exec::unregister_node(&node);
-        self.end_assertions(&node);
-        // Wait for the end of the log, because the finding includes its tail.
-        let _ = tokio::time::timeout(LOG_DRAIN_TIMEOUT, pump).await;
-        crashes.finish();
-        let Some(code) = status else {
-            // The launcher passes the node's status on as its exit code. If the launcher itself was
-            // killed, the node's status is unknown.
-            self.failure.send_replace(Some(format!("the launcher process of {node} was killed")));
-            self.with_state(&node, |node| node.process = None);
-            return;
-        };
-        let program = self.take_crashed_program(&node);
-        let cause = crashes.explain_exit(program.as_deref().unwrap_or_default(), code);
-        let mut status = match program {
-            Some(program) => format!("{} in the program `{program}`", describe_exit(code)),
-            None => describe_exit(code),
-        };
-        let lacked_descriptors = self.does_descriptor_shortage_explain(&node, code, &cause);
-        if lacked_descriptors {
-            status += " during or just after an `fd` fault";
-        }
-        let (policy, has_met_fault) = (self.service(&node), self.history.has_recorded_fault());
-        let is_orderly_error = (1..126).contains(&code) && !cause.identity.is_defect;
-        let may_join_again = is_orderly_error
-            && self.may_have_failed_to_join(&node, &self.with_state(&node, |it| it.service));
-        let (ended, service) = self.with_state(&node, |node| {
-            (node.exit_status, node.service.exit_code) = (Some(status.clone()), Some(code));
-            if let Some((policy, process)) = policy.zip(node.process.as_ref()) {
-                node.service.record_exit(policy, (process, code), has_met_fault);
-            }
-            node.service.is_restart_due |= (may_join_again || lacked_descriptors)
-                && node
-                    .process
-                    .as_ref()
-                    .is_some_and(|it| !it.exit_expected && !it.is_being_removed);
-            (node.process.take(), node.service)
-        });
-        // `stop_all` has removed the process, so this exit is not recorded.
-        let Some(ended) = ended else { return };
-        if self.handle_service_exit(&node, service) {
-            return crashes.record_exit(cause, CrashContext::Exit);
-        }
-        // A request to remove the node may take effect long after Squall has given up on it.
-        let may_have_left = code == 0
-            && self.system.joining() == JoinMode::Announced
-            && self.with_state(&node, |it| it.had_membership_change_request());
-        let may_exit = ended.exit_expected || ended.is_being_removed || may_have_left;
-        if may_have_left && !ended.is_hit_by_fault {
-            self.with_state(&node, |it| it.mark_removal_uncertain());
-        }
-        let is_removal = may_exit && !ended.is_hit_by_fault && !self.is_disk_damaged(&node);
-        let is_requested = may_exit && !(is_removal && cause.is_abort && cause.identity.is_defect);
-        if cause.is_abort || !may_exit {
-            crashes.record_exit(
-                cause,
-                if is_removal { CrashContext::Removal } else { CrashContext::Exit },
-            );
-        }
-        // Nodes share the disk with the history. An exit caused by a full disk is not the system's
-        // fault.
-        let disk_full = !is_requested && is_disk_full(&self.slots[&node].run_dir);
-        let expected = is_requested || disk_full || service.is_restart_due;
-        let status = status
-            + if disk_full {
-                ", because the disk that holds the run directory is full"
-            } else {
-                ""
-            };
-        self.history.record(HarnessEvent::Exit {
-            log_tail: if expected { Vec::new() } else { self.log_tail(&node) },
-            node,
-            expected,
-            status,
-        });
-        if !expected {
-            self.has_crashed.send_replace(true);
-        }
     }
 
     /// Awaits `work`. If any node crashes meanwhile, waits only for a further `grace` and then
@@ -364,12 +291,4 @@ impl NodeCluster {
             () = give_up => None,
         }
     }
-}
-
-/// Returns whether the file system of `dir` has too little free space for the run to continue.
-pub(crate) fn is_disk_full(dir: &Path) -> bool {
-    let Ok(disk) = rustix::fs::statvfs(dir) else { return false };
-    // A file system without a limit on inodes reports a total of 0.
-    let lacks_inodes = disk.f_files > 0 && disk.f_favail == 0;
-    lacks_inodes || disk.f_bavail.saturating_mul(disk.f_frsize) < FREE_BYTES_MIN
 }

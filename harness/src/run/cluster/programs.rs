@@ -39,6 +39,15 @@ impl NodeCluster {
             .with_context(|| format!("cannot create a directory for the programs of {node}"))
     }
 
+    /// Returns whether a fault has killed one of the programs of `node`, and keeps it down.
+    pub(super) fn has_killed_program(&self, node: &str) -> bool {
+        let is_killed = |it: &ProgramOnNode<'_>| {
+            it.files.hold(&it.program.name).exists()
+                || it.files.expected_exit(it.supervised_name()).exists()
+        };
+        self.history.has_recorded_fault() && self.programs(node).iter().any(is_killed)
+    }
+
     /// Returns the program whose crash has ended `node`, and makes its last lines the node's log tail.
     pub(super) fn take_crashed_program(&self, node: &str) -> Option<String> {
         let files = self.program_files(node);

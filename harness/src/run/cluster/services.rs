@@ -1,7 +1,7 @@
 //! Supervises the services of a cluster file: their restarts, and the exits of auxiliary services.
 //!
 //! `restart` applies to every exit during the set-up. Afterwards, it applies only to exits that
-//! Squall did not ask for, and that are no violation.
+//! Squall did not ask for, and that are no violation. A bug is a violation in either case.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -68,12 +68,13 @@ impl ServiceState {
         self.n_starts += 1;
     }
 
-    /// Records that the `process` of `service` exited with `code`, and decides on a restart.
+    /// Records that the `process` of `service` exited with `code`, and decides on a restart. After the
+    /// set-up, it `may_fail` if a fault explains that.
     pub(super) fn record_exit(
         &mut self,
         service: &ClusterService,
         (process, code): (&NodeProcess, i32),
-        has_met_fault: bool,
+        may_fail: bool,
     ) {
         let applies = match service.table.restart {
             Some(RestartPolicy::Always) => code != 0 || !service.table.once,
@@ -85,7 +86,7 @@ impl ServiceState {
         } else {
             let is_requested = process.exit_expected || process.is_being_removed;
             let is_exempt = is_requested || service.table.store || service.is_workload;
-            !is_exempt && !is_fatal_signal(code) && (code == 0 || has_met_fault)
+            !is_exempt && !is_fatal_signal(code) && (code == 0 || may_fail)
         };
         self.is_restart_due = applies && is_allowed;
         self.is_recovering = !self.is_in_setup && code != 0 && !service.table.store;

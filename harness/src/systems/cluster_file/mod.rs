@@ -77,6 +77,7 @@ pub(crate) use self::service_mounts::MountLayout;
 pub(crate) use self::services::{ClusterService, natural_sort_key};
 pub(crate) use self::settings::ClusterFileSettings;
 pub(crate) use self::span::ClusterFileDuration;
+use super::trials::{RecentTrials, TrialRequest};
 use super::{
     AdminRequestOutcome, JoinMode, Member, MembershipView, NodeFiles, NodePeers, NodeStatus,
     System, SystemFuture, WorkloadRequirements,
@@ -134,6 +135,7 @@ pub(super) struct ClusterFileAdapter {
     prober: Arc<NodeProber>,
     leaders: LeaderTracker,
     client_ports: ClientPortTracker,
+    trials: RecentTrials,
     redirect_targets: RedirectTargets,
     refusals: FollowerRefusals,
     newcomers: JoiningNodes,
@@ -409,6 +411,10 @@ impl System for ClusterFileAdapter {
 
     fn reported_version(&self) -> Option<String> {
         self.version.clone()
+    }
+
+    fn recent_trials(&self) -> Vec<TrialRequest> {
+        self.trials.to_vec()
     }
 
     fn is_probing_port(&self, node: &str) -> bool {

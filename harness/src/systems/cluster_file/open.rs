@@ -172,6 +172,7 @@ impl ClusterFileSettings {
             prober: Arc::default(),
             leaders: LeaderTracker::default(),
             client_ports: ClientPortTracker::default(),
+            trials: Default::default(),
             redirect_targets: Default::default(),
             refusals: Default::default(),
             newcomers: JoiningNodes::default(),

@@ -383,6 +383,11 @@ impl<'a> CampaignExecutor<'a> {
         {
             stdout::print_note(&format!("cannot record a run's result in the corpus: {error:#}"));
         }
+        if record.violations.iter().any(|it| it.key.has_place())
+            && let Err(error) = corpus.known.mark_new_places(&self.store.triage)
+        {
+            stdout::print_note(&format!("cannot record a new crash in the corpus: {error:#}"));
+        }
     }
 
     /// Returns whether `job` is a batch of simulated runs that should be stopped. That is so if it

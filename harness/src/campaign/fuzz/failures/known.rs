@@ -14,6 +14,7 @@ use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 
 use super::identify::failure_of;
+use super::triage::TriageFile;
 use crate::campaign::fuzz::{RunPurpose, RunRecord};
 use crate::codec;
 use crate::exit::usage;
@@ -66,6 +67,10 @@ pub(crate) struct KnownFailure {
     /// When the failure last recurred after it had been considered fixed, in Unix seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) came_back_s: Option<u64>,
+    /// Whether the place of this crash was found after a triage entry without a place was written for
+    /// one like it. That entry may be about another crash.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_newer_than_entry: bool,
 }
 
 impl KnownFailure {
@@ -152,12 +157,14 @@ impl KnownFailure {
         let aliases = union(&self.aliases, &other.aliases);
         let earlier_names = union(&self.earlier_names, &other.earlier_names);
         let came_back_s = self.came_back_s.max(other.came_back_s);
+        let is_newer_than_entry = self.is_newer_than_entry || other.is_newer_than_entry;
         let rank = |it: &KnownFailure| (it.clean_runs_remaining(), it.runs, it.hits, it.clean);
         if rank(&self) > rank(other) {
             *other = self;
         }
         (other.aliases, other.earlier_names, other.came_back_s) =
             (aliases, earlier_names, came_back_s);
+        other.is_newer_than_entry = is_newer_than_entry;
     }
 
     /// Returns whether the corpus file `plan` is one of this failure's plans.
@@ -406,6 +413,18 @@ impl KnownFailureList {
                         known.clean_runs_remaining() == 0 && before.iter().any(was_fixed),
                     );
                     known.message.clone_from(&violation.message);
+                }
+            }
+        })
+    }
+
+    /// Keeps the entries of `triage` that have no place from covering, in later campaigns, the crashes
+    /// that they do not cover now.
+    pub(in crate::campaign::fuzz) fn mark_new_places(&self, triage: &TriageFile) -> Result<()> {
+        self.update(|lines| {
+            for line in lines {
+                if let KnownFailureLine::Known(known) = line {
+                    known.is_newer_than_entry |= triage.lacks_place_of(&known.key);
                 }
             }
         })

@@ -265,6 +265,17 @@ impl TriageFile {
         counted.all(|it| self.acceptance(&it.key, (None, 0)).is_some())
     }
 
+    /// Returns whether an entry would apply to `failure` if it had that crash's place.
+    pub(in crate::campaign::fuzz) fn lacks_place_of(&self, failure: &FailureKey) -> bool {
+        let accepted = self.accept.iter().map(|it| &it.failure);
+        let mut listed = accepted.chain(self.same.iter().flat_map(|it| [&it.failure, &it.other]));
+        listed.any(|it| {
+            it.keys[0].is_too_vague_for(failure)
+                && it.keys[0].is_same(failure)
+                && !it.covers(failure)
+        })
+    }
+
     /// Says why the closest entries do not apply to `failure`, which is not accepted.
     pub(crate) fn explain_refusal(&self, failure: &FailureKey) -> Vec<String> {
         let reasons =

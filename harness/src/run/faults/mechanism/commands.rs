@@ -9,6 +9,7 @@ use anyhow::Result;
 use squall_nemeses::{DesiredState, FaultMechanism, ProbeEvidence, ResolvedFault};
 
 use super::{FaultStateUpdate, FaultToVerify, Injector, InjectorFuture};
+use crate::run::cluster::NodeCluster;
 use crate::run::faults::probe::FaultVerification;
 use crate::run::live::ledger::RunLedger;
 use crate::systems::cluster_file::{CustomFaultRunner, CustomFaultStep, command_evidence};
@@ -20,6 +21,7 @@ pub(in crate::run) struct CommandInjector {
     pub(in crate::run) runner: Option<Arc<CustomFaultRunner>>,
     /// Set for a running cluster, whose faults can outlive the run.
     pub(in crate::run) ledger: Option<Arc<RunLedger>>,
+    pub(in crate::run) cluster: Arc<NodeCluster>,
 }
 
 impl CommandInjector {
@@ -33,7 +35,8 @@ impl CommandInjector {
         let mut evidence = Vec::new();
         for (runner, fault) in self.runner.iter().flat_map(|it| std::iter::repeat(it).zip(faults)) {
             let Some(ledger) = self.ledger.clone().filter(|_| !runner.is_held(&fault.0)) else {
-                evidence.push(runner.apply((&fault.0, &fault.1), step).await);
+                let command = runner.apply((&fault.0, &fault.1), step);
+                evidence.push(self.cluster.await_fault_command(command).await);
                 continue;
             };
             if step == CustomFaultStep::Start {

@@ -239,3 +239,82 @@ fn a_malformed_file_is_refused_in_one_line() {
         assert!(message.contains(expected), "{message}");
     }
 }
+
+const NIL: &str = "panic: runtime error: invalid memory address or nil pointer dereference";
+
+/// Returns the key of a crash with a place, which release 0.2.2 called `earlier_kind`.
+fn crash(kind: &str, earlier_kind: &str, earlier_keys: &[&str]) -> FailureKey {
+    let naming = squall_checker::check::CrashNaming {
+        earlier_kind: Some(earlier_kind.to_owned()),
+        has_place: true,
+        earlier_keys: earlier_keys.iter().map(|it| (*it).to_owned()).collect(),
+    };
+    let crash = crate::results::failure_key::CrashAlias(Some(naming));
+    FailureKey { crash, ..format!("store: crash: {kind}").as_str().into() }
+}
+
+fn night_with_crash(entry: &str, key: &FailureKey, known: &[KnownFailure]) -> CampaignResult {
+    let mut record = run(&[STALE]).with_violations(&[key.to_string()]);
+    record.violations[0].key = key.clone();
+    record.violations[0].failure = Some(key.clone());
+    night(&accept_all(&[&format!("store: crash: {entry}")]), record, Some(known))
+}
+
+#[test]
+fn an_entry_without_a_place_covers_only_the_place_in_the_corpus() {
+    let [metrics, replay] = ["metrics.go:main.count", "log.go:main.replay"]
+        .map(|it| crash(&format!("{NIL} in {it}"), NIL, &[]));
+    let corpus = [KnownFailure::new(&metrics, "")];
+    let without_place = [old_line(&format!("store: crash: {NIL}"))];
+    for (key, known, is_covered) in [
+        (&metrics, &corpus[..], true),
+        (&replay, &corpus, false),
+        (&metrics, &[], false),
+        (&metrics, &without_place, false),
+    ] {
+        let result = night_with_crash(NIL, key, known);
+        assert_eq!(result.groups[0].accepted.is_some(), is_covered, "{key}");
+        let text = render_text(&result);
+        let is_explained =
+            text.contains("names no place") && text.contains(&format!("triage '{key}"));
+        assert_eq!(is_explained, !is_covered, "{text}");
+    }
+}
+
+#[test]
+fn a_place_that_an_entry_did_not_cover_stays_uncovered_once_the_corpus_has_it() {
+    let [metrics, replay] = ["metrics.go:main.count", "log.go:main.replay"]
+        .map(|it| crash(&format!("{NIL} in {it}"), NIL, &[]));
+    let dir = tempfile::tempdir().unwrap();
+    let list = crate::campaign::fuzz::known::KnownFailureList::from_corpus_dir(dir.path());
+    list.initialise(vec![KnownFailure::new(&metrics, "")]).unwrap();
+    let triage = TriageFile::deciding(&[format!("store: crash: {NIL}")], Some(""), None).unwrap();
+    let triage = triage.adapted_to(&EarlierNames::new(BTreeSet::new(), &list.read().unwrap()));
+    list.initialise(vec![KnownFailure::new(&replay, "")]).unwrap();
+    list.mark_new_places(&triage).unwrap();
+    let known = list.read().unwrap();
+    assert!(night_with_crash(NIL, &metrics, &known).groups[0].accepted.is_some());
+    assert!(night_with_crash(NIL, &replay, &known).groups[0].accepted.is_none());
+}
+
+#[test]
+fn an_entry_with_a_place_keeps_matching() {
+    let rust = crash("panic: log has a gap in src/log.rs:#:5", "src/log.rs:31:5", &[]);
+    let of_other_thread = "Assertion failed: 1 == 2 in debug.c:bioProcessBackgroundJobs";
+    let redis =
+        crash("Assertion failed: 1 == 2 in debug.c:debugCommand", "SIGABRT", &[of_other_thread]);
+    for (entry, key, is_covered) in [
+        ("src/log.rs:31:5", &rust, true),
+        ("src/log.rs:47:5", &rust, false),
+        ("log.rs:#:#", &rust, true),
+        ("src/log.rs:#:#", &rust, true),
+        ("og.rs:#:#", &rust, false),
+        ("wal/log.rs:#:#", &rust, false),
+        (of_other_thread, &redis, true),
+        ("Assertion failed: 2 == 3 in debug.c:bioProcessBackgroundJobs", &redis, false),
+        ("SIGABRT", &redis, false),
+    ] {
+        let result = night_with_crash(entry, key, &[]);
+        assert_eq!(result.groups[0].accepted.is_some(), is_covered, "{entry}");
+    }
+}

@@ -17,7 +17,7 @@ mod tests;
 use std::fs::File;
 use std::io::Write;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use squall_nemeses::deadline::AdaptiveDeadline;
@@ -33,6 +33,7 @@ use crate::client::raw_exchange::{RawExchange, RawResponse, describe_value, quot
 use crate::secrets::hide;
 use crate::systems::cluster_file::ClusterFileAdapter;
 use crate::systems::protocols::UNSUPPORTED;
+use crate::systems::trials::TrialRequest;
 use crate::systems::{Member, System, SystemSettings, WorkloadRequirements};
 
 /// Time allowed for a healthy cluster to serve one operation. It is generous because some stores
@@ -184,8 +185,17 @@ impl<'a> OpeningExchange<'a> {
         let patience = if has_program { PROGRAM_TIMEOUT } else { timeout };
         let prepared = client.prepare(request, IdempotencyKey(1), patience).await;
         let node = client.node().to_owned();
+        let trial = TrialRequest {
+            node: node.clone(),
+            request: quote_line(&describe_request(request)),
+            is_answered: false,
+            sent_at: Instant::now(),
+        };
         let ((mut outcome, seen), raw) = match prepared {
-            Ok(()) => (client.perform(request, timeout).await, client.take_exchange()),
+            Ok(()) => {
+                self.system.trials.record(trial.clone());
+                (client.perform(request, timeout).await, client.take_exchange())
+            }
             Err(error) => ((ClientOutcome::Failed(error), Vec::new()), RawExchange::default()),
         };
         let is_sql = matches!(request, StoreRequest::Transaction(it) if it.sql_shape().is_some());
@@ -208,6 +218,7 @@ impl<'a> OpeningExchange<'a> {
             response: raw.response.map(hidden),
             outcome,
         };
+        self.update_trial(trial, &attempt);
         // The recorder already reports a full disk.
         let file = self
             .work
@@ -228,6 +239,19 @@ impl<'a> OpeningExchange<'a> {
             }
             _ => Ok(attempt),
         }
+    }
+
+    fn update_trial(&self, trial: TrialRequest, attempt: &ExchangeAttempt) {
+        if attempt.is_unanswered() && matches!(attempt.outcome, ClientOutcome::Failed(_)) {
+            return self.system.trials.forget(trial.sent_at);
+        }
+        self.system.trials.record(TrialRequest {
+            node: attempt.last_node.clone(),
+            request: attempt.request.clone(),
+            is_answered: !matches!(attempt.outcome, ClientOutcome::Unknown(_))
+                || attempt.response.is_some(),
+            sent_at: trial.sent_at,
+        });
     }
 
     /// Tries the nodes in turn until `request` succeeds with a value in `expected`, or with any
