@@ -25,6 +25,7 @@ pub(crate) mod serve;
 mod spacetime;
 pub(crate) mod stats;
 mod summary;
+pub(crate) mod table;
 mod terminal;
 #[cfg(test)]
 mod tests;
@@ -55,7 +56,7 @@ use self::stats::RunStats;
 pub(crate) use self::summary::RunListEntry;
 use self::terminal::{follow_up, stats_text, text};
 pub(crate) use self::terminal::{hints, progress, stdout};
-pub(crate) use self::terminal::{json_output, rerun, table};
+pub(crate) use self::terminal::{json_output, rerun};
 use crate::exit;
 use crate::files;
 use crate::results::DiagramFiles;

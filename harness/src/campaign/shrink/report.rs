@@ -1,33 +1,34 @@
 //! Renders the final report of `squall shrink`.
 
-use std::fmt::Write;
 use std::path::Path;
+
+use squall_checker::verdict::Verdict;
 
 use crate::campaign::shrink::ShrinkResult;
 use crate::command_line::SquallCommand;
 use crate::plan::{FaultInjection, RunPlan};
 use crate::report::formatting::{escape_text, plural};
+use crate::report::result_summary::{ResultSummary, SummaryLength, SummaryLine};
 
 /// Renders the minimised plan, its reproduction rate and the locations of the result files.
 pub(crate) fn render_text(outcome: &ShrinkResult, dir: &Path) -> String {
     let ShrinkResult { plan, state, .. } = outcome;
-    let mut text = String::new();
     let mut lines = Vec::new();
-    if state.before.runs == 0 {
-        text.push_str("UNKNOWN  no run was conclusive, so the violation was not reproduced\n");
+    let (verdict, headline) = if state.before.runs == 0 {
         lines.push("if no run had time to finish, use a longer `--budget`".into());
+        (Verdict::Unknown, "no run was conclusive, so the violation was not reproduced".to_owned())
     } else if state.before.hits == 0 {
-        text.push_str("UNKNOWN  the violation did not reproduce\n");
         lines.push(format!("reproduced in {}", state.before.describe()));
+        (Verdict::Unknown, "the violation did not reproduce".to_owned())
     } else {
         let result = if state.steps.is_empty() {
             "reproduced, but nothing was removed from"
         } else {
             "minimized to"
         };
-        let _ = writeln!(text, "INVALID  {result} {}", describe_size(plan));
         lines.extend(result_lines(outcome));
-    }
+        (Verdict::Invalid, format!("{result} {}", describe_size(plan)))
+    };
     for (group, other) in &state.others {
         let at = other.folder.as_ref().map(|name| format!(", {}", dir.join(name).display()));
         let seen = plural(other.seen.into(), "run");
@@ -41,10 +42,9 @@ pub(crate) fn render_text(outcome: &ShrinkResult, dir: &Path) -> String {
         seconds @ ..120 => format!("{runs} in {seconds} s"),
         seconds => format!("{runs} in {} min", (seconds + 30) / 60),
     });
-    for line in lines {
-        let _ = writeln!(text, "  {}", escape_text(&line));
-    }
-    text
+    let mut summary = ResultSummary::new(verdict, verdict.label(), headline);
+    summary.explanation = lines.iter().map(|it| SummaryLine::verbatim(escape_text(it))).collect();
+    summary.to_text(SummaryLength::Long)
 }
 
 /// Describes the size of a plan, such as `1 fault, 3 nodes and 5 clients, lasting 3.0 s`.

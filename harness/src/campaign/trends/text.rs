@@ -1,39 +1,38 @@
 //! Renders failure trends for the terminal, with one paragraph per failure.
 
-use std::fmt::Write;
+use squall_checker::verdict::Verdict;
 
 use super::digest::CampaignDigest;
 use super::history::{AffectedCampaign, FailureStatus, FailureTrend, FailureTrends};
-use crate::report::formatting::{escape_text, format_count, plural, wrap_text};
+use crate::report::formatting::{escape_text, format_count, plural};
+use crate::report::result_summary::{ResultSummary, SummaryLength, SummaryLine, SummarySection};
 
 /// Renders the headline and the trend of every failure.
 pub(crate) fn render_text(campaigns: &[CampaignDigest], trends: &FailureTrends) -> String {
-    let mut text = wrap_text(&headline(campaigns, trends), "", "");
-    let faults = campaigns
-        .last()
-        .map(|latest| format!("latest campaign: {}", latest.account.describe_coverage()));
-    text.extend(faults.map(|line| wrap_text(&line, "  ", "    ")));
-    for failure in &trends.failures {
-        let _ = writeln!(
-            text,
-            "\n{:<10}  {}",
-            failure.state.label().to_uppercase(),
-            escape_text(&failure.id.to_string())
-        );
-        let mut lines = vec![escape_text(&failure.sentence)];
-        lines.extend(describe_trend(failure));
-        for line in lines {
-            text += &wrap_text(&line, "  ", "    ");
-        }
-        // Do not wrap the command, so that it can be pasted.
-        if !failure.example.command.is_empty() {
-            let _ = writeln!(text, "  reproduce: `{}`", escape_text(&failure.example.command));
-        }
+    // Trends have no verdict of their own, and so no word for it.
+    let mut summary = ResultSummary::new(Verdict::Unknown, "", headline(campaigns, trends));
+    if let Some(latest) = campaigns.last() {
+        let coverage = latest.account.describe_coverage();
+        summary.explanation.push(SummaryLine::new(format!("latest campaign: {coverage}")));
     }
+    summary.sections.extend(trends.failures.iter().map(failure_section));
     for entry in &trends.unused_triage_entries {
-        let _ = writeln!(text, "\nunused entry of the triage file: `{}`", escape_text(entry));
+        let title = format!("unused entry of the triage file: `{}`", escape_text(entry));
+        summary.sections.push(SummarySection::new(title));
     }
-    text
+    summary.to_text(SummaryLength::Long)
+}
+
+fn failure_section(failure: &FailureTrend) -> SummarySection {
+    let mut lines = vec![SummaryLine::new(escape_text(&failure.sentence))];
+    lines.extend(describe_trend(failure).into_iter().map(SummaryLine::new));
+    if !failure.example.command.is_empty() {
+        let command = escape_text(&failure.example.command);
+        lines.push(SummaryLine::verbatim(format!("reproduce: `{command}`")));
+    }
+    let state = failure.state.label().to_uppercase();
+    SummarySection::new(format!("{state:<10}  {}", escape_text(&failure.id.to_string())))
+        .with_lines(lines.into_iter().map(SummaryLine::nested))
 }
 
 /// Returns a line like `60 campaigns, 2026-10-26 to 2026-12-24: 1 new failure, 3 ongoing, 2 gone`.

@@ -1,6 +1,6 @@
 //! Renders the zoo score as a text table.
 
-use crate::report::table::TextTable;
+use crate::report::table::{ReportTable, TableColumn};
 
 /// One row of the score table, for a planted bug or a control.
 #[derive(Debug, Clone)]
@@ -33,7 +33,8 @@ pub(crate) fn render_table(lines: &[ZooScoreRow], summary: &[String]) -> String 
             .into_iter()
             .chain(is_simulated.then_some("simulated"))
             .collect();
-    let mut table = TextTable::new(2, headings);
+    let mut table = ReportTable::new(2, headings);
+    table.columns.push(TableColumn::text("rules"));
     for line in lines {
         let (from, to) = line.rate_percent;
         let cells = [
@@ -47,13 +48,10 @@ pub(crate) fn render_table(lines: &[ZooScoreRow], summary: &[String]) -> String 
         ];
         let simulated =
             line.simulated.map_or_else(|| "-".into(), |(hits, runs)| format!("{hits} of {runs}"));
-        table.add_row(cells.into_iter().chain(column(simulated)));
+        table
+            .add_row(cells.into_iter().chain(column(simulated)).chain([format_rules(&line.rules)]));
     }
-    let by = std::iter::once("rules".to_owned())
-        .chain(lines.iter().map(|line| format_rules(&line.rules)));
-    let rows = table.to_lines().into_iter().zip(by);
-    let mut text: String =
-        rows.map(|(row, by)| format!("{row}  {by}").trim_end().to_owned() + "\n").collect();
+    let mut text = table.to_text();
     text.push('\n');
     text.extend(summary.iter().map(|line| format!("{line}\n")));
     text

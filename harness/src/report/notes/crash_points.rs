@@ -9,7 +9,7 @@ use squall_checker::sorting::LightSort as _;
 
 use crate::report::formatting::{escape_text, format_count, truncate_chars};
 use crate::report::stats::FaultStats;
-use crate::report::table::TextTable;
+use crate::report::table::ReportTable;
 
 /// How the description of a file operation begins. A fault that was triggered by such an operation
 /// is listed as a crash point.
@@ -72,7 +72,7 @@ pub(in crate::report) fn table_lines(faults: &[FaultStats]) -> Vec<String> {
     if rows.is_empty() {
         return Vec::new();
     }
-    let mut table = TextTable::new(1, COLUMN_TITLES);
+    let mut table = ReportTable::new(1, COLUMN_TITLES);
     rows.into_iter().for_each(|row| table.add_row(row));
     table.to_lines()
 }

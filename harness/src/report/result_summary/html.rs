@@ -2,9 +2,7 @@
 
 use maud::{Markup, html};
 
-use super::{
-    EntryOutcome, ResultSummary, SummaryEntry, SummaryLine, SummaryLineKind, SummaryTable,
-};
+use super::{EntryOutcome, ResultSummary, SummaryEntry, SummaryLine, SummaryLineKind};
 use crate::report::page::to_sentence;
 use crate::report::run_page::verdict_style;
 
@@ -18,7 +16,7 @@ impl ResultSummary {
         html! {
             h1 { span class=(class) { (symbol) " " (word) } b { (to_sentence(&self.headline)) } }
             @for line in of_kind(SummaryLineKind::Cause) { p.cause { (to_sentence(&line.text)) } }
-            @if let Some(table) = &self.table { (table.to_html()) }
+            @if let Some(table) = &self.table { div.panel.summary { (table.to_bare_html()) } }
             ul.lead { @for line in of_kind(SummaryLineKind::Sentence) { (line.to_html()) } }
         }
     }
@@ -50,20 +48,5 @@ impl SummaryEntry {
 impl SummaryLine {
     fn to_html(&self) -> Markup {
         html! { li { (self.text) } }
-    }
-}
-
-impl SummaryTable {
-    fn to_html(&self) -> Markup {
-        html! {
-            div.panel.summary { table {
-                thead { tr { @for it in &self.headings { th scope="col" { (it.replace('\n', " ")) } } } }
-                tbody { @for row in &self.rows {
-                    tr { @for cell in row {
-                        @if cell.is_bad { td.wrong { (cell.text) } } @else { td { (cell.text) } }
-                    } }
-                } }
-            } }
-        }
     }
 }

@@ -12,11 +12,7 @@ impl ResultSummary {
             None => format!("## {headline}\n\n"),
         };
         if let Some(table) = &self.table {
-            text += &table_row(table.headings.iter().map(|it| it.replace('\n', " ")));
-            text += &format!("|{}\n", "---|".repeat(table.headings.len()));
-            text.extend(
-                table.rows.iter().map(|row| table_row(row.iter().map(|it| it.text.clone()))),
-            );
+            text += &table.to_markdown();
             text.push('\n');
         }
         for entry in &self.entries {
@@ -29,11 +25,6 @@ impl ResultSummary {
         }
         text + &lines_to_markdown(&[&self.explanation[..], &self.context, &self.next].concat())
     }
-}
-
-fn table_row(cells: impl Iterator<Item = String>) -> String {
-    let cells: Vec<String> = cells.map(|it| markdown_text(&it, true)).collect();
-    format!("| {} |\n", cells.join(" | "))
 }
 
 /// Lists the lines of the short form, and folds the others.

@@ -10,10 +10,12 @@ mod text;
 
 use squall_checker::verdict::Verdict;
 
+use super::table::ReportTable;
+
 /// The result of a run or a job. The short form on a terminal has the fields in this order.
 #[derive(Debug, Clone)]
 pub(crate) struct ResultSummary {
-    pub(crate) table: Option<SummaryTable>,
+    pub(crate) table: Option<ReportTable>,
     /// The failures of a campaign, or the checks of a gate.
     pub(crate) entries: Vec<SummaryEntry>,
     /// The system, the operations and the faults. A job has its caveats here too, so that it ends with its verdict.
@@ -27,6 +29,8 @@ pub(crate) struct ResultSummary {
     pub(crate) explanation: Vec<SummaryLine>,
     /// The commands to type next.
     pub(crate) next: Vec<SummaryLine>,
+    /// Further parts, with which the long form ends.
+    pub(crate) sections: Vec<SummarySection>,
 }
 
 /// Selects how much of a summary a terminal gets.
@@ -54,6 +58,8 @@ pub(crate) enum SummaryLineKind {
     Cause,
     /// A line of a counterexample or a log. A page has a section for these.
     Evidence,
+    /// A line that is never wrapped, so that it can be pasted or searched for.
+    Verbatim,
 }
 
 /// One failure or check, which is also one test case.
@@ -78,20 +84,17 @@ pub(crate) enum EntryOutcome {
     Failed(Verdict),
 }
 
-/// A table with one row for each system or setting.
+/// Lines and tables under a title, which may be empty.
 #[derive(Debug, Clone)]
-pub(crate) struct SummaryTable {
-    /// A terminal breaks a heading at its `\n`.
-    pub(crate) headings: Vec<String>,
-    /// The number of columns that name a row. The others have figures.
-    pub(crate) n_names: usize,
-    pub(crate) rows: Vec<Vec<SummaryCell>>,
+pub(crate) struct SummarySection {
+    title: String,
+    blocks: Vec<SummaryBlock>,
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct SummaryCell {
-    pub(crate) text: String,
-    pub(crate) is_bad: bool,
+enum SummaryBlock {
+    Line(SummaryLine),
+    Table { table: ReportTable, is_nested: bool },
 }
 
 impl ResultSummary {
@@ -105,6 +108,7 @@ impl ResultSummary {
             headline,
             explanation: Vec::new(),
             next: Vec::new(),
+            sections: Vec::new(),
         }
     }
 }
@@ -137,6 +141,10 @@ impl SummaryLine {
         SummaryLine { kind: SummaryLineKind::Evidence, ..SummaryLine::new(text) }
     }
 
+    pub(crate) fn verbatim(text: impl Into<String>) -> SummaryLine {
+        SummaryLine { kind: SummaryLineKind::Verbatim, ..SummaryLine::new(text) }
+    }
+
     pub(crate) fn nested(self) -> SummaryLine {
         SummaryLine { is_nested: true, ..self }
     }
@@ -148,20 +156,26 @@ impl SummaryLine {
     }
 }
 
-impl SummaryCell {
-    pub(crate) fn new(text: impl Into<String>) -> SummaryCell {
-        SummaryCell { text: text.into(), is_bad: false }
+impl SummarySection {
+    pub(crate) fn new(title: impl Into<String>) -> SummarySection {
+        SummarySection { title: title.into(), blocks: Vec::new() }
     }
-}
 
-impl SummaryTable {
-    /// Removes each column of figures in which `is_blank` holds for the heading and every cell.
-    pub(crate) fn remove_blank_columns(&mut self, is_blank: impl Fn(&str, &str) -> bool) {
-        for column in (self.n_names..self.headings.len()).rev() {
-            if self.rows.iter().all(|row| is_blank(&self.headings[column], &row[column].text)) {
-                self.headings.remove(column);
-                self.rows.iter_mut().for_each(|row| drop(row.remove(column)));
-            }
-        }
+    pub(crate) fn with_lines(
+        mut self,
+        lines: impl IntoIterator<Item = SummaryLine>,
+    ) -> SummarySection {
+        self.blocks.extend(lines.into_iter().map(SummaryBlock::Line));
+        self
+    }
+
+    pub(crate) fn with_table(mut self, table: ReportTable) -> SummarySection {
+        self.blocks.push(SummaryBlock::Table { table, is_nested: false });
+        self
+    }
+
+    pub(crate) fn with_nested_table(mut self, table: ReportTable) -> SummarySection {
+        self.blocks.push(SummaryBlock::Table { table, is_nested: true });
+        self
     }
 }

@@ -1,10 +1,11 @@
 //! Renders a summary for a terminal or a text file.
 
 use super::{
-    ResultSummary, SummaryEntry, SummaryLength, SummaryLine, SummaryLineKind, SummaryTable,
+    ResultSummary, SummaryBlock, SummaryEntry, SummaryLength, SummaryLine, SummaryLineKind,
+    SummarySection,
 };
 use crate::report::formatting::wrap_text;
-use crate::report::table::TextTable;
+use crate::report::table::ReportTable;
 use crate::report::text::verdict_style;
 
 /// Longer text before a command is a sentence, and may be wrapped.
@@ -13,7 +14,7 @@ const LABEL_CHARS_MAX: usize = 20;
 impl ResultSummary {
     /// Only the short form is styled.
     pub(crate) fn to_text(&self, length: SummaryLength) -> String {
-        let mut before = String::from_iter(self.table.iter().map(SummaryTable::to_text));
+        let mut before = String::from_iter(self.table.iter().map(ReportTable::to_text));
         before.extend(self.entries.iter().map(|entry| entry.to_text(length)));
         before += &lines_to_text(&self.context, "", length);
         let style = match length {
@@ -29,7 +30,11 @@ impl ResultSummary {
         let next = lines_to_text(&self.next, "", length);
         match length {
             SummaryLength::Short => [before, verdict, next].concat(),
-            SummaryLength::Long => [verdict, before, next].concat(),
+            SummaryLength::Long => {
+                let mut parts = vec![[verdict, before, next].concat()];
+                parts.extend(self.sections.iter().map(SummarySection::to_text));
+                parts.join("\n")
+            }
         }
     }
 }
@@ -45,36 +50,44 @@ impl SummaryEntry {
     }
 }
 
-impl SummaryTable {
-    fn to_text(&self) -> String {
-        let halves = self.headings.iter().map(|it| it.split_once('\n').unwrap_or(("", it)));
-        let mut table = TextTable::new(self.n_names, halves.clone().map(|(upper, _)| upper));
-        table.add_row(halves.map(|(_, lower)| lower.to_owned()));
-        for row in &self.rows {
-            table.add_row(row.iter().map(|cell| cell.text.clone()));
+impl SummarySection {
+    pub(crate) fn to_text(&self) -> String {
+        let mut text = self.title.clone();
+        if !text.is_empty() {
+            text.push('\n');
         }
-        table
-            .to_lines()
-            .into_iter()
-            .filter(|line| !line.is_empty())
-            .map(|line| line + "\n")
-            .collect()
+        for block in &self.blocks {
+            match block {
+                SummaryBlock::Line(line) => text += &line.to_text(""),
+                SummaryBlock::Table { table, is_nested: false } => text += &table.to_text(),
+                SummaryBlock::Table { table, is_nested: true } => {
+                    text.extend(table.to_text().lines().map(|line| format!("  {line}\n")));
+                }
+            }
+        }
+        text
     }
 }
 
 fn lines_to_text(lines: &[SummaryLine], indent: &str, length: SummaryLength) -> String {
-    let mut text = String::new();
-    for line in lines.iter().filter(|it| length == SummaryLength::Long || !it.is_detail) {
-        let indent = format!("{indent}{}", if line.is_nested { "  " } else { "" });
+    let shown = lines.iter().filter(|it| length == SummaryLength::Long || !it.is_detail);
+    shown.map(|line| line.to_text(indent)).collect()
+}
+
+impl SummaryLine {
+    fn to_text(&self, indent: &str) -> String {
+        let indent = format!("{indent}{}", if self.is_nested { "  " } else { "" });
         // A row keeps its columns, and a command or a name stays beside its label.
-        let is_row = line.kind == SummaryLineKind::Evidence && line.text.starts_with("  ");
+        let is_row = self.kind == SummaryLineKind::Evidence && self.text.starts_with("  ");
         let is_labelled =
-            line.text.split_once(": `").is_some_and(|it| it.0.len() <= LABEL_CHARS_MAX);
-        if is_row || (is_labelled && line.text.ends_with('`')) {
-            text += &format!("{indent}{}\n", line.text);
+            self.text.split_once(": `").is_some_and(|it| it.0.len() <= LABEL_CHARS_MAX);
+        if self.kind == SummaryLineKind::Verbatim
+            || is_row
+            || (is_labelled && self.text.ends_with('`'))
+        {
+            format!("{indent}{}\n", self.text)
         } else {
-            text += &wrap_text(&line.text, &indent, &format!("{indent}  "));
+            wrap_text(&self.text, &indent, &format!("{indent}  "))
         }
     }
-    text
 }

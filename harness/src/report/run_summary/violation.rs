@@ -10,7 +10,7 @@ use squall_checker::verdict::Verdict;
 use super::{LIMITS, evidence_lines};
 use crate::report::formatting::escape_text;
 use crate::report::result_summary::{ResultSummary, SummaryLine};
-use crate::report::table::TextTable;
+use crate::report::table::ReportTable;
 use crate::report::text::{format_finding, proof_and_other_evidence};
 use crate::report::{Report, TextReportLimits, known_bugs, losses};
 
@@ -91,7 +91,7 @@ fn is_plain_missed_write(result: &CheckResult, witness: &LinearizabilityWitness)
 }
 
 fn timed_lines(witness: &LinearizabilityWitness, has_line_numbers: bool) -> Vec<SummaryLine> {
-    let mut table = TextTable::new(usize::MAX, []);
+    let mut table = ReportTable::default();
     for operation in &witness.operations {
         let [invoked, returned, process, node, description, _] = witness.table_row(operation);
         let place = if operation.node.is_some() { format!(" on {node}") } else { String::new() };
@@ -109,7 +109,7 @@ fn timed_lines(witness: &LinearizabilityWitness, has_line_numbers: bool) -> Vec<
         }
         table.add_row(row.iter().map(|it| printable(it, LIMITS.line_chars)));
     }
-    table.to_lines().iter().skip(1).map(|it| SummaryLine::evidence(format!("  {it}"))).collect()
+    table.to_lines().iter().map(|it| SummaryLine::evidence(format!("  {it}"))).collect()
 }
 
 fn describe_other_violations(report: &Report) -> Option<String> {

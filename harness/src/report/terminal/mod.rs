@@ -7,5 +7,4 @@ pub(crate) mod progress;
 pub(crate) mod rerun;
 pub(super) mod stats_text;
 pub(crate) mod stdout;
-pub(crate) mod table;
 pub(super) mod text;

@@ -3,12 +3,12 @@
 use squall_checker::history::mark::{FaultRequest, FaultScope, Receipt};
 use squall_checker::sorting::LightSort as _;
 
-use super::table::TextTable;
 use crate::report::evidence::ReportEvidence;
 use crate::report::formatting::{
     escape_text, format_count, format_ms_as_seconds, percent, plural, truncate_chars, us_as_millis,
 };
 use crate::report::stats::{FaultImpact, FaultStats, LatencyRow, RunStats, TimeToFirstSuccess};
+use crate::report::table::ReportTable;
 use crate::report::{TextReportLimits, crash_points, roles};
 
 /// Maximum length of an operation kind, phase or error name, which may come from another tool.
@@ -44,7 +44,7 @@ fn latency_lines(rows: &[LatencyRow]) -> Vec<String> {
     if rows.is_empty() {
         return Vec::new();
     }
-    let mut table = TextTable::new(
+    let mut table = ReportTable::new(
         2,
         ["latency, ms", "phase", "p50", "p95", "p99", "p99.9", "ok", "failed", "unknown"],
     );
@@ -76,7 +76,7 @@ fn fault_lines(faults: &[FaultStats], limits: &TextReportLimits) -> Vec<String> 
     if !applied.is_empty() {
         let headings =
             ["fault", "on", "start, s", "length, s", "served", "first ok, ms", "after heal"];
-        let mut table = TextTable::new(2, headings);
+        let mut table = ReportTable::new(2, headings);
         for fault in applied.iter().take(limits.faults) {
             let names = [
                 format!("{} {}", fault.id, display_name(&fault.kind)),

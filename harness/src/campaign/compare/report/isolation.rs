@@ -7,9 +7,10 @@ use maud::{Markup, html};
 
 use super::ComparisonReport;
 use crate::campaign::compare::isolation::MeasuredIsolation;
-use crate::report::formatting::{escape_text, wrap_text};
+use crate::report::formatting::escape_text;
 use crate::report::links::run_links;
-use crate::report::table::TextTable;
+use crate::report::result_summary::{SummaryLine, SummarySection};
+use crate::report::table::{ReportTable, TableCell, TableCellStyle};
 
 /// The levels that get a row.
 const LEVELS: [&str; 6] = ["pl-2", "statement", "si", "rr", "ser", "strong-ser"];
@@ -65,48 +66,47 @@ fn rows(all: &[MeasuredIsolation]) -> Vec<(String, Vec<String>)> {
     rows
 }
 
-/// Appends the table, with one numbered column for each configuration.
-pub(super) fn append_text(text: &mut String, report: &ComparisonReport<'_>) {
-    let (all, unmeasured) = (&report.results.isolation(), &report.results.unmeasured_isolation());
+/// Returns the table, with a column for each configuration.
+fn table(all: &[MeasuredIsolation], headings: impl Iterator<Item = String>) -> ReportTable {
+    let mut table = ReportTable::new(1, [String::new()].into_iter().chain(headings));
+    for (title, values) in rows(all) {
+        let title = TableCell::styled(title, TableCellStyle::Heading);
+        table.add_row([title].into_iter().chain(values.into_iter().map(TableCell::new)));
+    }
+    table
+}
+
+/// Returns the table for a terminal, where the configurations have numbers, if there is any.
+pub(super) fn summary_section(report: &ComparisonReport<'_>) -> Option<SummarySection> {
+    let all = report.results.isolation();
+    let unmeasured = report.results.unmeasured_isolation();
     if all.is_empty() && unmeasured.is_empty() {
-        return;
+        return None;
     }
-    text.push_str("Isolation, measured with the workload sql\n");
-    for (number, measured) in (1..).zip(all) {
-        text.push_str(&wrap_text(&format!("[{number}] {}", label(measured)), "  ", "      "));
-    }
+    let line = |text: String| SummaryLine::new(text).nested();
+    let mut section = SummarySection::new("Isolation, measured with the workload sql");
     if !all.is_empty() {
-        let numbers: Vec<String> = (1..=all.len()).map(|it| format!("[{it}]")).collect();
-        let mut table =
-            TextTable::new(1, [""].into_iter().chain(numbers.iter().map(String::as_str)));
-        for (title, values) in rows(all) {
-            table.add_row(std::iter::once(title).chain(values));
-        }
-        text.extend(table.to_lines().iter().map(|line| format!("  {line}\n")));
-        text.extend(LEGEND.map(|line| wrap_text(line, "  ", "    ")));
+        let labels = (1..).zip(&all).map(|(number, it)| format!("[{number}] {}", label(it)));
+        let numbers = (1..=all.len()).map(|number| format!("[{number}]"));
+        section = section
+            .with_lines(labels.map(line))
+            .with_nested_table(table(&all, numbers))
+            .with_lines(LEGEND.map(String::from).map(line));
     }
+    let mut notes = Vec::new();
     for measured in all.iter().filter(|it| it.failed_runs.0 > 0) {
         let run = escape_text(measured.example.as_deref().unwrap_or_default());
-        text.push_str(&wrap_text(&format!("{}: {run}", describe_example(measured)), "  ", "    "));
+        notes.push(format!("{}: {run}", describe_example(measured)));
     }
-    text.extend(
-        unmeasured
-            .iter()
-            .map(|it| wrap_text(&escape_text(&format!("not measured: {it}")), "  ", "    ")),
-    );
-    text.push('\n');
+    notes.extend(unmeasured.iter().map(|it| escape_text(&format!("not measured: {it}"))));
+    Some(section.with_lines(notes.into_iter().map(line)))
 }
 
 pub(super) fn section(report: &ComparisonReport<'_>) -> Markup {
     let all = &report.results.isolation();
     html! {
         @if !all.is_empty() {
-            div.panel { table {
-                thead { tr { th {} @for measured in all { th scope="col" { (label(measured)) } } } }
-                tbody { @for (title, values) in rows(all) {
-                    tr { th scope="row" { (title) } @for value in values { td { (value) } } }
-                } }
-            } }
+            (table(all, all.iter().map(label)).to_html())
             p.note { (LEGEND.join(". ")) "." }
         }
         @for (measured, run) in all.iter().filter_map(|it| Some((it, it.example.as_ref()?))) {

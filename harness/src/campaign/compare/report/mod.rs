@@ -15,7 +15,6 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-use std::fmt::Write;
 use std::path::Path;
 
 use serde_json::{Value, json};
@@ -24,7 +23,7 @@ use self::columns::{
     LATENCY_COLUMNS, OUTAGE_COLUMNS, OVERHEAD_COLUMNS, SAFETY_COLUMNS, THEORY_COLUMNS,
     VIOLATION_COLUMNS, format_number, format_percent, n_anomalous_runs,
 };
-use self::table::{CellColumn, ComparisonTable};
+use self::table::{CellColumn, ComparisonRow, cell_table};
 use super::cell::by_configuration;
 use crate::campaign::JobAccount;
 use crate::campaign::compare::{
@@ -34,10 +33,10 @@ use crate::campaign::compare::{
 };
 use crate::codec;
 use crate::report::debug_build;
-use crate::report::formatting::{escape_text, plural, wrap_text};
+use crate::report::formatting::{escape_text, plural};
 use crate::report::page::to_sentence;
-use crate::report::result_summary::SummaryLength;
-use crate::report::table::TextTable;
+use crate::report::result_summary::{ResultSummary, SummaryLength, SummaryLine, SummarySection};
+use crate::report::table::ReportTable;
 
 /// The input for all output formats of a comparison.
 pub(crate) struct ComparisonReport<'a> {
@@ -89,7 +88,7 @@ impl<'a> ComparisonReport<'a> {
     }
 
     /// Returns the tables that have a row for each fault profile, with their titles.
-    fn detail_tables(&self) -> Vec<(&'static str, ComparisonTable)> {
+    fn detail_tables(&self) -> Vec<(&'static str, ReportTable)> {
         let table =
             |columns: &[CellColumn], is_shown: fn(&ComparisonCell) -> bool, is_marked: bool| {
                 let cells =
@@ -101,11 +100,11 @@ impl<'a> ComparisonReport<'a> {
                         ("lost", cell.lost_writes()),
                         ("stale", cell.sum_over_runs(|run| run.staleness.stale_reads)),
                     ];
-                    let wrong =
-                        counts.iter().filter(|it| is_marked && it.1 > 0).map(|it| it.0.to_owned());
-                    (cell, wrong.collect(), is_marked && comparisons.iter().any(|it| it.parts))
+                    let wrong = counts.iter().filter(|it| is_marked && it.1 > 0).map(|it| it.0);
+                    let deviates = is_marked && comparisons.iter().any(|it| it.parts);
+                    ComparisonRow { cell, wrong_columns: wrong.collect(), deviates }
                 });
-                ComparisonTable::from_cells(cells, columns)
+                cell_table(cells, columns)
             };
         let has_run = |cell: &ComparisonCell| !cell.runs.is_empty();
         let has_violations =
@@ -197,28 +196,32 @@ pub(crate) fn render_json(report: &ComparisonReport<'_>) -> String {
 
 /// Renders what a terminal shows by default: the overview, and then the recommendation.
 pub(crate) fn render_brief(report: &ComparisonReport<'_>) -> String {
-    let mut text = String::new();
-    isolation::append_text(&mut text, report);
-    text + &summary::summarize(report).to_text(SummaryLength::Short)
+    let summary = summary::summarize(report).to_text(SummaryLength::Short);
+    match isolation::summary_section(report) {
+        Some(isolation) => format!("{}\n{summary}", isolation.to_text()),
+        None => summary,
+    }
 }
 
 /// Renders the recommendation, all tables and the deviations from theory.
 pub(crate) fn render_text(report: &ComparisonReport<'_>) -> String {
     let cells = &report.results.cells;
-    let mut text = summary::summarize(report).to_text(SummaryLength::Long) + "\n";
-    isolation::append_text(&mut text, report);
-    text += &overview::overview_table(cells).to_text();
+    let mut sections = Vec::from_iter(isolation::summary_section(report));
+    sections.push(SummarySection::new("").with_table(overview::overview_table(cells, None)));
     for (title, table) in report.detail_tables() {
-        let _ = write!(text, "\n{title}\n{}", table.to_text());
+        sections.push(SummarySection::new(title).with_table(table));
     }
-    let examples = cells.iter().filter_map(describe_example).map(|it| wrap_text(&it, "", "  "));
-    let examples: String = examples.collect();
+    let examples: Vec<_> =
+        cells.iter().filter_map(describe_example).map(SummaryLine::new).collect();
     if !examples.is_empty() {
-        let _ = write!(text, "\nExamples of the anomalies\n{examples}");
+        sections.push(SummarySection::new("Examples of the anomalies").with_lines(examples));
     }
-    report.results.scaling.iter().for_each(|scaling| append_scalability_table(&mut text, scaling));
-    append_notes(&mut text, report);
-    text
+    sections.extend(report.results.scaling.iter().map(scalability_section));
+    let notes = footnotes(report);
+    if !notes.is_empty() {
+        sections.push(SummarySection::new("").with_lines(notes.into_iter().map(SummaryLine::new)));
+    }
+    ResultSummary { sections, ..summary::summarize(report) }.to_text(SummaryLength::Long)
 }
 
 /// Describes the anomaly in the run that was kept as the cell's example.
@@ -263,14 +266,9 @@ fn recommendation_sentence(recommendation: &Recommendation) -> String {
     }
 }
 
-fn append_scalability_table(text: &mut String, scaling: &ClientScalingSeries) {
-    let _ = writeln!(
-        text,
-        "\nScaling of {} with the number of clients, without faults",
-        escape_text(&scaling.setting)
-    );
+fn scalability_section(scaling: &ClientScalingSeries) -> SummarySection {
     let titles = ["clients", "ops/s", "by USL", "Amdahl", "Gustafson", "mean ms", "by M/M/1"];
-    let mut table = TextTable::new(0, titles);
+    let mut table = ReportTable::new(0, titles);
     for clients in scaling.client_counts() {
         let Some((per_second, mean_ms)) = scaling.throughput_and_latency_ranges(clients) else {
             continue;
@@ -288,10 +286,10 @@ fn append_scalability_table(text: &mut String, scaling: &ClientScalingSeries) {
             format_number(fits.map(|fits| fits.predict_latency_ms(per_second.median))),
         ]);
     }
-    table.to_lines().iter().for_each(|line| {
-        let _ = writeln!(text, "{line}");
-    });
-    text.push_str(&wrap_text(&describe_scaling_fit(scaling), "", "  "));
+    let setting = escape_text(&scaling.setting);
+    SummarySection::new(format!("Scaling of {setting} with the number of clients, without faults"))
+        .with_table(table)
+        .with_lines([SummaryLine::new(describe_scaling_fit(scaling))])
 }
 
 /// Describes the Universal Scalability Law fit, or why there is none.
@@ -318,9 +316,9 @@ fn format_integer(value: Option<f64>) -> String {
     value.map_or_else(|| "-".into(), |value| format!("{value:.0}"))
 }
 
-/// Appends the report's footnotes to `text`. They list measurements that contradict theory,
+/// Returns the report's footnotes. They list measurements that contradict theory,
 /// inconclusive runs, and how many keys move in a consistent-hashing ring.
-fn append_notes(text: &mut String, report: &ComparisonReport<'_>) {
+fn footnotes(report: &ComparisonReport<'_>) -> Vec<String> {
     let mut notes = unreached_rate_notes(&report.results.cells);
     for (cell, comparisons) in report.results.cells.iter().zip(&report.comparisons) {
         let name = format!(
@@ -343,10 +341,7 @@ fn append_notes(text: &mut String, report: &ComparisonReport<'_>) {
         notes.extend(describe_trouble(cell));
     }
     notes.extend(report.key_movement.map(describe_key_movement));
-    if !notes.is_empty() {
-        text.push('\n');
-        text.extend(notes.iter().map(|note| wrap_text(note, "", "  ")));
-    }
+    notes
 }
 
 /// Maps a metric or category name from `compare.json` to its wording in reports.

@@ -1,21 +1,23 @@
 //! The table of the writes that each configuration lost under each set of faults.
 
 use super::columns::format_count;
-use super::table::{ComparisonRow, ComparisonTable, MISSING};
+use super::table::MISSING;
 use crate::campaign::compare::ComparisonCell;
 use crate::campaign::compare::cell::by_configuration;
 use crate::campaign::compare::conclusion::PowerOutcome;
 use crate::campaign::compare::results::account_of;
+use crate::report::formatting::escape_text;
+use crate::report::table::{ReportTable, TableCell, TableCellStyle, TableColumn};
 
-/// Returns the table, with one row per configuration.
-pub(super) fn overview_table(cells: &[ComparisonCell]) -> ComparisonTable {
+/// Returns the table, with one row per configuration. `chosen` is the recommended one.
+pub(super) fn overview_table(cells: &[ComparisonCell], chosen: Option<&str>) -> ReportTable {
     let mut labels: Vec<&str> = Vec::new();
     for label in cells.iter().map(ComparisonCell::faults_label) {
         labels.extend((!labels.contains(&label)).then_some(label));
     }
     let lost_column = |label: &&str| {
         let mut rows = cells.iter().filter(|cell| cell.faults_label() == *label);
-        let legend = match account_of(rows.clone()).list_tested() {
+        let legend: String = match account_of(rows.clone()).list_tested() {
             _ if rows.any(|cell| cell.power.is_some()) => {
                 "lost writes if all nodes lose power".into()
             }
@@ -23,36 +25,33 @@ pub(super) fn overview_table(cells: &[ComparisonCell]) -> ComparisonTable {
             None if *label == "none" => "lost writes without faults".into(),
             None => format!("lost writes under {label}"),
         };
-        (format!("lost:{label}"), legend)
+        TableColumn::figures(format!("lost:{label}"), legend)
     };
-    let columns = labels.iter().map(lost_column).collect();
-    ComparisonTable::new(
-        columns,
-        by_configuration(cells).map(|it| overview_row(it, &labels)).collect(),
-    )
+    let mut table = ReportTable { can_group_rows: true, ..ReportTable::new(1, ["setting"]) };
+    table.columns.extend(labels.iter().map(lost_column));
+    for own in by_configuration(cells) {
+        let setting = own[0].setting.as_str();
+        let style =
+            if chosen == Some(setting) { TableCellStyle::Chosen } else { TableCellStyle::Plain };
+        let mut row = vec![TableCell::styled(escape_text(setting), style)];
+        row.extend(labels.iter().map(|label| lost_writes(own, label)));
+        table.add_row(row);
+    }
+    table.remove_blank_columns(|_, text| text == MISSING);
+    table
 }
 
-fn overview_row(cells: &[ComparisonCell], labels: &[&str]) -> ComparisonRow {
-    let power = PowerOutcome::from_cells(cells);
-    let lost = |label: &&str| match cells.iter().find(|cell| cell.faults_label() == *label) {
-        Some(cell) => match format_count(&[cell], |run| run.staleness.lost_writes) {
-            count if count != MISSING => cell.lost_writes().to_string(),
-            _ if cell.power.is_some() && power == PowerOutcome::Anomaly => "anomaly".into(),
-            missing => missing,
-        },
-        None => MISSING.into(),
+/// Counts the writes that the configuration of `cells` lost under the faults with this `label`.
+fn lost_writes(cells: &[ComparisonCell], label: &str) -> TableCell {
+    let Some(cell) = cells.iter().find(|cell| cell.faults_label() == label) else {
+        return TableCell::new(MISSING);
     };
-    let values = labels.iter().map(lost).collect();
-    let is_lossy = |it: &&ComparisonCell| {
-        it.lost_writes() > 0 || it.power.is_some() && power == PowerOutcome::Anomaly
+    let has_anomaly =
+        cell.power.is_some() && PowerOutcome::from_cells(cells) == PowerOutcome::Anomaly;
+    let text = match format_count(&[cell], |run| run.staleness.lost_writes) {
+        count if count != MISSING => cell.lost_writes().to_string(),
+        _ if has_anomaly => "anomaly".into(),
+        missing => missing,
     };
-    let lossy = cells.iter().filter(is_lossy).map(|it| format!("lost:{}", it.faults_label()));
-    let wrong_columns = lossy.collect();
-    ComparisonRow {
-        setting: cells[0].setting.clone(),
-        faults: None,
-        values,
-        wrong_columns,
-        deviates: false,
-    }
+    TableCell::bad_if(cell.lost_writes() > 0 || has_anomaly, text)
 }

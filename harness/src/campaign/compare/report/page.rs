@@ -5,6 +5,7 @@ use std::path::Path;
 use maud::{Markup, html};
 use squall_checker::sorting::LightSort as _;
 
+use super::table::{new_cell_table, row_names};
 use super::{
     ComparisonReport, charts, describe_example, describe_key_movement, describe_scaling_fit,
     describe_trouble, display_name, format_measured_and_predicted, format_percent, heat_map,
@@ -21,6 +22,7 @@ use crate::report::page::{
     PageKind, html_table, render_document, render_legend, text_cells, to_sentence,
 };
 use crate::report::svg::SvgDrawing;
+use crate::report::table::{TableCell, TableColumn};
 use crate::results::RunDirectory;
 use crate::statistics::rate_upper_bound;
 
@@ -60,7 +62,7 @@ pub(super) fn render_html(report: &ComparisonReport<'_>) -> String {
         (
             "What each configuration can lose",
             "overview",
-            overview::overview_table(all_cells).to_html(chosen),
+            overview::overview_table(all_cells, chosen).with_legends_as_headings().to_html(),
         ),
         ("Isolation under load", "isolation", super::isolation::section(report)),
         ("Quorum sizes R and W", "quorums", quorums_section(all_cells)),
@@ -148,7 +150,7 @@ fn measurements_section(report: &ComparisonReport<'_>) -> Markup {
         })
     };
     html! {
-        @for (title, table) in report.detail_tables() { h3 { (title) } (table.to_html(None)) }
+        @for (title, table) in report.detail_tables() { h3 { (title) } (table.to_html()) }
         @for note in unreached_rate_notes(cells) { p.note { (note) } }
         @for cell in cells {
             @if let Some(text) = example(cell) {
@@ -312,28 +314,20 @@ fn availability_table(all_cells: &[ComparisonCell]) -> Markup {
         let (ok, due) = shares.fold((0.0, 0.0), |(ok, due), it| (ok + it.ok as f64, due + it.due));
         (due > 0.0).then(|| f64::min(ok / due, 1.0))
     };
-    html! {
-        div.panel {
-            table {
-                thead {
-                    tr {
-                        th { "setting" } th { "faults" }
-                        @for kind in &kinds { th { (display_name(kind)) } }
-                    }
-                }
-                tbody {
-                    @for cell in all_cells.iter().filter(|cell| cell.faults != "none" && cell.timed_runs().next().is_some()) {
-                        tr {
-                            @for text in setting_and_faults_columns(cell) { td { (text) } }
-                            @for kind in &kinds {
-                                td { (format_percent(success_share(cell, kind), 0)) }
-                            }
-                        }
-                    }
-                }
-            }
+    let mut table = new_cell_table();
+    table.columns.extend(kinds.iter().map(|kind| TableColumn::figures(display_name(kind), "")));
+    for cell in all_cells {
+        if cell.faults != "none" && cell.timed_runs().next().is_some() {
+            let mut row = row_names(cell);
+            row.extend(
+                kinds
+                    .iter()
+                    .map(|kind| TableCell::new(format_percent(success_share(cell, kind), 0))),
+            );
+            table.add_row(row);
         }
     }
+    table.to_html()
 }
 
 fn theory_section(report: &ComparisonReport<'_>) -> Markup {

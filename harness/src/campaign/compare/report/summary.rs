@@ -12,7 +12,8 @@ use crate::campaign::compare::conclusion::PowerOutcome;
 use crate::campaign::compare::{ComparisonCell, RunMeasurements};
 use crate::command_line::SquallCommand;
 use crate::report::formatting::escape_text;
-use crate::report::result_summary::{ResultSummary, SummaryCell, SummaryLine, SummaryTable};
+use crate::report::result_summary::{ResultSummary, SummaryLine};
+use crate::report::table::{ReportTable, TableCell, TableColumn};
 use crate::results::run_outcome::RunOutcome;
 
 const POWER_HEADING: &str = "lost in\npower cuts";
@@ -75,14 +76,13 @@ fn describe_unreached_rate(cells: &[ComparisonCell]) -> Option<String> {
     ))
 }
 
-fn table(cells: &[ComparisonCell]) -> SummaryTable {
+fn table(cells: &[ComparisonCell]) -> ReportTable {
     let names = Vec::from_iter(by_configuration(cells).map(|own| escape_text(&own[0].setting)));
-    let mut table = split_names(&names).unwrap_or_else(|| SummaryTable {
-        headings: vec!["setting".into()],
-        n_names: 1,
-        rows: names.iter().map(|name| vec![SummaryCell::new(name)]).collect(),
+    let mut table = split_names(&names).unwrap_or_else(|| ReportTable {
+        rows: names.iter().map(|name| vec![TableCell::new(name)]).collect(),
+        ..ReportTable::new(1, ["setting"])
     });
-    table.headings.extend(HEADINGS.map(String::from));
+    table.columns.extend(HEADINGS.map(|heading| TableColumn::figures(heading, "")));
     for (row, own) in table.rows.iter_mut().zip(by_configuration(cells)) {
         row.extend(figures(own));
     }
@@ -93,31 +93,31 @@ fn table(cells: &[ComparisonCell]) -> SummaryTable {
 }
 
 /// Returns a column for each setting, if the `names` are long and all have the same settings.
-fn split_names(names: &[String]) -> Option<SummaryTable> {
+fn split_names(names: &[String]) -> Option<ReportTable> {
     names.iter().find(|name| name.chars().count() > NAME_CHARS_MAX)?;
-    let mut table = SummaryTable { headings: Vec::new(), n_names: 0, rows: Vec::new() };
+    let mut table = ReportTable::default();
     for name in names {
         let pairs: Vec<(&str, &str)> =
             name.split(' ').map(|it| it.split_once('=')).collect::<Option<_>>()?;
-        let headings = Vec::from_iter(pairs.iter().map(|(setting, _)| (*setting).to_owned()));
-        if !table.rows.is_empty() && headings != table.headings {
+        let settings = pairs.iter().map(|(setting, _)| *setting);
+        if table.rows.is_empty() {
+            table.columns = settings.map(TableColumn::text).collect();
+        } else if !settings.eq(table.columns.iter().map(|it| &it.heading)) {
             return None;
         }
-        table.n_names = headings.len();
-        table.headings = headings;
-        table.rows.push(pairs.iter().map(|(_, value)| SummaryCell::new(*value)).collect());
+        table.rows.push(pairs.iter().map(|(_, value)| TableCell::new(*value)).collect());
     }
     Some(table)
 }
 
 /// Returns the figures under [`HEADINGS`] for the `cells` of one configuration.
-fn figures(cells: &[ComparisonCell]) -> [SummaryCell; 7] {
+fn figures(cells: &[ComparisonCell]) -> [TableCell; 7] {
     let claimed = Vec::from_iter(cells.iter().filter(|cell| cell.is_claimed()));
     let (power, others): (Vec<_>, Vec<_>) = cells.iter().partition(|cell| cell.power.is_some());
     let counts = claimed.iter().map(|cell| cell.count_violating_and_conclusive_runs());
     let n_invalid: u32 = counts.clone().map(|(invalid, _)| invalid).sum();
     let n_runs: u32 = counts.map(|(_, runs)| runs).sum();
-    let damage = |text: String| SummaryCell { is_bad: text != "0" && text != MISSING, text };
+    let damage = |text: String| TableCell::bad_if(text != "0" && text != MISSING, text);
     let lost =
         |cells: &[&ComparisonCell]| match format_count(cells, |run| run.staleness.lost_writes) {
             missing if missing == MISSING => missing,
@@ -131,7 +131,7 @@ fn figures(cells: &[ComparisonCell]) -> [SummaryCell; 7] {
     };
     let calm = cells.iter().find(|cell| cell.faults == "none" && cell.n_conclusive_runs() > 0);
     let latency = |metric: fn(&RunMeasurements) -> Option<f64>| {
-        SummaryCell::new(format_number(
+        TableCell::new(format_number(
             calm.and_then(|cell| cell.metric_range(metric)).map(|it| it.median),
         ))
     };
@@ -139,12 +139,12 @@ fn figures(cells: &[ComparisonCell]) -> [SummaryCell; 7] {
         others.iter().filter_map(|cell| cell.metric_range(RunMeasurements::worst_outage_ms));
     let outage_ms = outages.map(|range| range.most).reduce(f64::max);
     [
-        SummaryCell { text: format!("{n_invalid} of {n_runs}"), is_bad: n_invalid > 0 },
+        TableCell::bad_if(n_invalid > 0, format!("{n_invalid} of {n_runs}")),
         damage(format_count(&claimed, |run| run.staleness.stale_reads)),
         damage(lost(&others)),
         damage(lost_with_power),
         latency(|run| run.read.map(|it| it.p50_ms)),
         latency(|run| run.write.map(|it| it.p50_ms)),
-        SummaryCell::new(outage_ms.map_or_else(|| MISSING.into(), |ms| format!("{ms:.0}"))),
+        TableCell::new(outage_ms.map_or_else(|| MISSING.into(), |ms| format!("{ms:.0}"))),
     ]
 }

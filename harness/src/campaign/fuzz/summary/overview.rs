@@ -21,9 +21,9 @@ use super::report::{
     describe_unresolved_failure, headline, status_label,
 };
 use crate::report::result_summary::{
-    EntryOutcome, ResultSummary, SummaryCell, SummaryEntry, SummaryLength, SummaryLine,
-    SummaryTable,
+    EntryOutcome, ResultSummary, SummaryEntry, SummaryLength, SummaryLine,
 };
+use crate::report::table::{ReportTable, TableCell};
 
 /// The entries are the campaign's failures, in their order.
 pub(crate) fn summarize(campaign: &CampaignResult) -> ResultSummary {
@@ -107,30 +107,26 @@ pub(crate) fn render_junit(campaign: &CampaignResult) -> Result<String> {
 }
 
 /// Counts the runs with a new plan, real and simulated, in one row for each system.
-fn systems_table(campaign: &CampaignResult) -> SummaryTable {
+fn systems_table(campaign: &CampaignResult) -> ReportTable {
     let titles: BTreeSet<String> = campaign.systems.iter().map(SystemRunStats::title).collect();
     let row = |title: &String| {
         let cell = |figure: fn(&SystemRunStats) -> u32| {
             let own = campaign.systems.iter().filter(|it| it.title() == *title);
-            SummaryCell::new(format_count(own.map(|it| u64::from(figure(it))).sum()))
+            TableCell::new(format_count(own.map(|it| u64::from(figure(it))).sum()))
         };
         let invalid = cell(|it| it.invalid);
         vec![
-            SummaryCell::new(escape_text(title)),
+            TableCell::new(escape_text(title)),
             cell(|it| if it.simulated { 0 } else { it.total() }),
             cell(|it| if it.simulated { it.total() } else { 0 }),
-            SummaryCell { is_bad: invalid.text != "0", ..invalid },
+            TableCell::bad_if(invalid.text != "0", invalid.text),
             cell(|it| it.undecided),
         ]
     };
     let runs = if campaign.reruns.0 > 0 { "new runs" } else { "runs" };
-    let mut table = SummaryTable {
-        headings: ["system", runs, "simulated runs", "invalid", "inconclusive"]
-            .map(String::from)
-            .into(),
-        n_names: 1,
-        rows: titles.iter().map(row).collect(),
-    };
+    let mut table =
+        ReportTable::new(1, ["system", runs, "simulated runs", "invalid", "inconclusive"]);
+    table.rows = titles.iter().map(row).collect();
     table
         .remove_blank_columns(|heading, text| text == "0" && ![runs, "invalid"].contains(&heading));
     table

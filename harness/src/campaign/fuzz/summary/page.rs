@@ -18,6 +18,7 @@ use crate::report::markup::keep_backticks;
 use crate::report::page::{PageKind, html_table, render_document, text_cells, to_sentence};
 use crate::report::result_summary::SummaryEntry;
 use crate::report::run_page::verdict_badge;
+use crate::report::table::{ReportTable, TableCell, TableCellStyle};
 use crate::results::coverage::{fault_pair_name, rare_state_display_name, rare_state_names};
 
 /// Renders the HTML report, with links to the failed runs relative to the directory `out`.
@@ -162,21 +163,24 @@ fn pairs_section(campaign: &CampaignResult) -> Markup {
             @if let Some(summary) = runs.pairs.describe() {
                 h3 { (system_label(runs)) }
                 p.why { (to_sentence(&summary)) }
-                table {
-                    tr { th { "runs" } @for kind in &runs.pairs.kinds { th { (kind) } } }
-                    @for one in &runs.pairs.kinds {
-                        tr {
-                            th { (one) }
-                            @for other in &runs.pairs.kinds {
-                                @let n_runs = runs.pairs.tried.get(&fault_pair_name(one, other));
-                                td { @if one != other { (n_runs.unwrap_or(&0)) } }
-                            }
-                        }
-                    }
-                }
+                (pairs_table(runs).to_bare_html())
             }
         }
     }
+}
+
+fn pairs_table(runs: &SystemRunStats) -> ReportTable {
+    let kinds = &runs.pairs.kinds;
+    let mut table = ReportTable::new(1, ["runs".to_owned()].into_iter().chain(kinds.clone()));
+    for one in kinds {
+        let mut row = vec![TableCell::styled(one, TableCellStyle::Heading)];
+        for other in kinds {
+            let n_runs = runs.pairs.tried.get(&fault_pair_name(one, other)).unwrap_or(&0);
+            row.push(TableCell::new(if one == other { String::new() } else { n_runs.to_string() }));
+        }
+        table.add_row(row);
+    }
+    table
 }
 
 fn assertions_section(campaign: &CampaignResult) -> Markup {

@@ -9,7 +9,7 @@ use super::ZooSearchMethod;
 use super::catalogue::ZooStore;
 use super::measurement::ZooMeasurement;
 use crate::report::formatting::escape_text;
-use crate::report::table::TextTable;
+use crate::report::table::{ReportTable, TableColumn};
 
 /// The default runs or the campaign of one planted bug, or the control runs of one store.
 #[derive(Debug, Clone, Serialize)]
@@ -126,8 +126,8 @@ impl<'a> OutsideZooScore<'a> {
             true => ["id", "found", "runs", "time"].as_slice(),
             false => ["id", "found", "runs", "invalid", "inconclusive"].as_slice(),
         };
-        let mut table = TextTable::new(2, headings.iter().copied());
-        let mut descriptions = vec!["bug"];
+        let mut table = ReportTable::new(2, headings.iter().copied());
+        table.columns.push(TableColumn::text("bug"));
         for case in self.cases {
             let Some(id) = &case.bug else { continue };
             let counts = match is_fuzzing {
@@ -140,14 +140,13 @@ impl<'a> OutsideZooScore<'a> {
                     .into(),
             };
             let found = if case.is_found() { "yes" } else { "no" };
-            table.add_row([id.clone(), found.into()].into_iter().chain(counts));
-            descriptions.push(case.about.as_deref().unwrap_or("(held back)"));
+            let about = case.about.as_deref().unwrap_or("(held back)").to_owned();
+            table.add_row([id.clone(), found.into()].into_iter().chain(counts).chain([about]));
         }
         if self.bugs == 0 {
             return Vec::new();
         }
-        let rows = table.to_lines().into_iter().zip(descriptions);
-        rows.map(|(row, about)| format!("{row}  {about}")).chain([String::new()]).collect()
+        table.to_lines().into_iter().chain([String::new()]).collect()
     }
 
     fn group_lines(&self, group: &ZooGroupScore<'_>) -> Vec<String> {
