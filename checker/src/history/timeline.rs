@@ -28,7 +28,7 @@ pub struct Timeline {
     /// The last reported statistics counters of each node, by node name and then counter name. The
     /// clients' counters are under the name `clients`.
     pub counters: BTreeMap<String, BTreeMap<String, u64>>,
-    /// The directories in which nodes changed files that disk faults cannot reach, each with its node.
+    /// Each directory, with its node, in which files changed that disk faults cannot reach.
     pub uncovered_directories: Vec<(String, UncoveredDirectory)>,
     /// The first violation that the online checker reported, if any.
     pub seen_online: Option<OnlineViolationRecord>,

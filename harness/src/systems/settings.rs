@@ -111,7 +111,7 @@ pub(crate) trait SystemSettings {
         None
     }
 
-    /// Returns what the system declares about checking the workload, such as its model or lock lease.
+    /// Returns what the system declares about the workload, such as its model or lock lease.
     fn workload_settings(&self, _workload: &str) -> WorkloadSettings {
         WorkloadSettings::default()
     }

@@ -111,7 +111,7 @@ pub struct HistoryHeader {
     /// The number of faults that were translated from another tool's history.
     #[serde(default, deserialize_with = "lenient", skip_serializing_if = "is_default")]
     pub translated_faults: Option<u64>,
-    /// The name and the version of the system under test. Read it with [`SystemIdentity::from_header`].
+    /// The name and the version of the system. Read it with [`SystemIdentity::from_header`].
     #[serde(default, deserialize_with = "lenient", skip_serializing_if = "Option::is_none")]
     pub identity: Option<SystemIdentity>,
     /// Whether an unoptimized build of Squall ran the test.
