@@ -3,12 +3,13 @@
 //! A note never reports something bad about the store, unless it is [`Note::Excused`].
 
 mod excuse;
+mod gap;
 mod wording;
 
 use serde::{Serialize, Serializer};
 
 pub use self::excuse::{Excuse, ExcuseKind, ExcuseReason};
-use crate::check::evidence::EvidenceGap;
+pub use self::gap::EvidenceGap;
 
 /// A remark on a verdict. It is displayed as one sentence, in lower case and without a full stop.
 /// Text from the user or the store must already be printable.

@@ -79,6 +79,7 @@ const CHECKER_LAYERS: &[&str] = &[
     "transactions",
     "trace",
     "finding",
+    "note",
     "feeds",
     "formats",
     "check",

@@ -33,7 +33,8 @@ pub use self::leaders::FailoverCount;
 pub use self::load::OPERATIONS_MIN;
 use super::fault_notes;
 use super::vacuity::RULE;
-use crate::finding::FindingDetail;
+use crate::note::{EvidenceGap, Note};
+
 use crate::finding::{RuleFinding, vacuous_finding};
 use crate::history::History;
 use crate::history::mark::HistoryHeader;
@@ -83,24 +84,6 @@ pub struct RunEvidence {
     pub needs_self_test: bool,
 }
 
-/// A piece of evidence that a run lacks.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct EvidenceGap {
-    /// Description of the missing evidence: lower case, without a full stop.
-    pub message: String,
-    /// Advice on how to obtain the evidence in the next run.
-    pub remedy: String,
-    /// Whether this gap rules out a `VALID` verdict. If true, the run tested too little and is
-    /// `VACUOUS`. If false, the gap is only reported as a note.
-    pub withholds_valid: bool,
-    /// What the run did not test because of this gap, in a few words. Reports print that instead of
-    /// the note.
-    #[serde(skip)]
-    pub untested: Option<String>,
-    #[serde(skip)]
-    detail: Option<FindingDetail>,
-}
-
 /// The inputs shared by all evidence checks.
 struct EvidenceCheckInputs<'a> {
     header: &'a HistoryHeader,
@@ -121,22 +104,6 @@ impl EvidenceCheckInputs<'_> {
             }
             None => SLOW_RECOVERY_REMEDY,
         }
-    }
-}
-
-impl EvidenceGap {
-    fn minor(message: impl Into<String>, remedy: impl Into<String>) -> EvidenceGap {
-        EvidenceGap {
-            message: message.into(),
-            remedy: remedy.into(),
-            withholds_valid: false,
-            untested: None,
-            detail: None,
-        }
-    }
-
-    fn essential(message: impl Into<String>, remedy: impl Into<String>) -> EvidenceGap {
-        EvidenceGap { withholds_valid: true, ..EvidenceGap::minor(message, remedy) }
     }
 }
 
