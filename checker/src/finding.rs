@@ -229,6 +229,9 @@ pub enum Remedy {
     Advice(String),
     /// Pass `--model`. The message lists the candidates.
     ChooseModel,
+    /// Paste the lines in the evidence into the cluster file.
+    PasteLines,
+
     /// Say in the cluster file what a response means.
     DeclareResponse(ResponseDeclarations),
 }
@@ -237,7 +240,7 @@ impl Remedy {
     fn lines(&self) -> Vec<String> {
         match self {
             Remedy::Advice(advice) => vec![format!("remedy: {advice}")],
-            Remedy::ChooseModel => Vec::new(),
+            Remedy::ChooseModel | Remedy::PasteLines => Vec::new(),
             Remedy::DeclareResponse(ResponseDeclarations { table, definite, unknown }) => {
                 let lines = [
                     format!("set one of these lines in `[{table}]`:"),

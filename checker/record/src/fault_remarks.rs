@@ -1,5 +1,5 @@
-//! Decodes the facts about a fault that format 1 of histories stores as fixed phrases. The phrases
-//! belong to the format, and must not be reworded.
+//! Decodes the facts about a fault or an error that format 1 of histories stores as fixed phrases.
+//! The phrases belong to the format, and must not be reworded.
 
 use crate::mark::ProbeResult;
 
@@ -17,6 +17,12 @@ pub const UNVERIFIED_HOLD: &str = "the `hold` command printed its first line";
 
 /// The start of a probe's `answered.said` if a network fault does not count for this reason.
 pub const RELAY_BYPASS: &str = "traffic can bypass the relay";
+
+/// The start of a line of an error's detail that introduces lines for the cluster file.
+pub const PROPOSAL_HEAD: &str = "set in ";
+
+/// The start of the reason of a node that is not ready, if its process is gone.
+pub const PROCESS_GONE: &str = "its process ";
 
 /// The word that follows a node's name in [`FaultRemark::Refused`].
 pub const REFUSED: &str = "refused";

@@ -5,7 +5,7 @@
 //! real. A valid prefix, however, says nothing about what was never recorded.
 
 use crate::escape::printable;
-use crate::finding::RuleFinding;
+use crate::finding::{Remedy, RuleFinding};
 use crate::history::mark::EndReason;
 use crate::history::timeline::{OnlineViolationRecord, Timeline};
 use crate::note::Note;
@@ -56,7 +56,10 @@ pub(super) fn check_how_run_ended(
                 Some((summary, rest)) => (summary.to_owned(), rest),
                 None => (format!("the harness failed at {}", seconds(end.time_ns)), detail),
             };
-            let finding = RuleFinding::new(RULE, Verdict::HarnessError, message);
+            let mut finding = RuleFinding::new(RULE, Verdict::HarnessError, message);
+            if end.proposes_lines() {
+                finding = finding.with_remedy(Remedy::PasteLines);
+            }
             Some(finding.with_evidence(evidence.lines().map(str::to_owned)))
         }
     }

@@ -112,14 +112,6 @@ fn inconclusive_finding(readiness: &NodeReadinessWait, why: &str) -> RuleFinding
     )
 }
 
-impl NodeReadinessWait {
-    /// Returns whether the wait ended because the node's process was gone, rather than by a timeout.
-    /// Format 1 of histories says so with a fixed phrase.
-    pub fn has_exited(&self) -> bool {
-        self.reason.as_ref().is_some_and(|reason| reason.starts_with("its process "))
-    }
-}
-
 /// Says how the node failed to become ready. `event` names what the wait followed.
 fn describe_failure(readiness: &NodeReadinessWait, event: Option<&str>) -> String {
     let node = &readiness.node;

@@ -10,6 +10,7 @@ use super::mark::{
     EndReason, FaultEffect, FaultRequest, FaultStageEvent, HarnessEvent, InjectionStage,
     ProbeResult, Receipt, UncoveredDirectory,
 };
+use crate::history::fault_remarks::{PROCESS_GONE, PROPOSAL_HEAD};
 
 /// The non-client events of one history, grouped by kind and in history order.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -251,6 +252,21 @@ pub struct HistoryEndRecord {
     pub reason: EndReason,
     /// Further explanation for the user, such as an error message.
     pub detail: Option<String>,
+}
+
+impl HistoryEndRecord {
+    /// Returns whether the detail has lines for the cluster file.
+    pub fn proposes_lines(&self) -> bool {
+        let mut lines = self.detail.iter().flat_map(|detail| detail.lines());
+        lines.any(|line| line.starts_with(PROPOSAL_HEAD))
+    }
+}
+
+impl NodeReadinessWait {
+    /// Returns whether the wait ended because the node's process was gone, rather than by a timeout.
+    pub fn has_exited(&self) -> bool {
+        self.reason.as_ref().is_some_and(|reason| reason.starts_with(PROCESS_GONE))
+    }
 }
 
 /// Function name (`f` field) of the nemesis event that heals all faults at once.

@@ -37,4 +37,3 @@ impl EvidenceGap {
         EvidenceGap { withholds_valid: true, ..EvidenceGap::minor(message, remedy) }
     }
 }
-

@@ -4,10 +4,10 @@
 use super::feature::Feature;
 use super::host::{HostSettings, LinuxDistribution};
 use super::remedy::{device_access_remedies, new_remedy, with_sudo};
-use super::report::Remedy;
+use super::report::HostRemedy;
 
 /// Suggests how to install the missing program or device file that `feature` needs.
-pub(super) fn suggest_install(feature: Feature, host: &HostSettings) -> Vec<Remedy> {
+pub(super) fn suggest_install(feature: Feature, host: &HostSettings) -> Vec<HostRemedy> {
     let (why, packages, fallback_advice) = match feature {
         Feature::IptablesLegacy | Feature::IptablesNft | Feature::Nfqueue | Feature::Nat => {
             let fedora =
@@ -90,7 +90,7 @@ fn suggest_device_node(
     module: &str,
     mknod_command: &str,
     host: &HostSettings,
-) -> Vec<Remedy> {
+) -> Vec<HostRemedy> {
     if host.container.is_some() {
         return device_access_remedies(path, host);
     }
@@ -115,7 +115,11 @@ fn install_command(packages: &PackageNames, host: &HostSettings) -> Option<Strin
 }
 
 /// Suggests a kernel upgrade for a feature that was added in Linux version `since`.
-pub(super) fn suggest_newer_kernel(feature: &str, since: &str, host: &HostSettings) -> Vec<Remedy> {
+pub(super) fn suggest_newer_kernel(
+    feature: &str,
+    since: &str,
+    host: &HostSettings,
+) -> Vec<HostRemedy> {
     vec![new_remedy(
         format!("{feature} need Linux {since} or later; this is Linux {}", host.kernel),
         format!("boot Linux {since} or later"),
@@ -128,7 +132,7 @@ pub(super) fn suggest_modprobe(
     config_option: &str,
     names: &[&str],
     host: &HostSettings,
-) -> Vec<Remedy> {
+) -> Vec<HostRemedy> {
     if host.has_modules || host.container.is_some() {
         let location = if host.container.is_some() { " (on the container's host)" } else { "" };
         return vec![new_remedy(
@@ -151,7 +155,7 @@ pub(super) fn suggest_extra_module(
     config_option: &str,
     name: &str,
     host: &HostSettings,
-) -> Vec<Remedy> {
+) -> Vec<HostRemedy> {
     if !host.has_modules && host.container.is_none() {
         return suggest_modprobe(config_option, &[name], host);
     }

@@ -12,7 +12,7 @@ use super::feature::Feature;
 use super::host::HostSettings;
 use super::packages::{self, suggest_extra_module, suggest_modprobe, suggest_newer_kernel};
 use super::probe::{MOUNT_PROC_STEP, ProbeFailure, ProbeFailureKind};
-use super::report::Remedy;
+use super::report::HostRemedy;
 
 /// The reason why a feature does not work, and the suggested remedies.
 #[derive(Debug, PartialEq, Eq)]
@@ -22,7 +22,7 @@ pub(super) struct FailureDiagnosis {
     /// then listed under the prerequisite.
     pub(super) blocked_by: Option<Feature>,
     /// Suggested fixes; empty if none is known.
-    pub(super) remedies: Vec<Remedy>,
+    pub(super) remedies: Vec<HostRemedy>,
 }
 
 const RUN_AS_ROOT_HINT: &str = "or run as root, which does not need user namespaces";
@@ -79,7 +79,7 @@ fn remedies_for_rejected_feature(
     feature: Feature,
     failure: &ProbeFailure,
     host: &HostSettings,
-) -> Vec<Remedy> {
+) -> Vec<HostRemedy> {
     let errno = failure.errno.map(Errno::from_raw);
     if let (Some(Errno::ENOSPC | Errno::EUSERS), Some(kind)) =
         (errno, namespace_type_of_unshare(&failure.step))
@@ -191,7 +191,7 @@ fn namespace_type_of_unshare(failed_step: &str) -> Option<&'static str> {
 
 /// Suggests raising the sysctl `user.max_<kind>_namespaces` to 15 000, a value that Linux
 /// distributions use. A run needs a few dozen namespaces.
-fn namespace_limit_remedy(kind: &str, host: &HostSettings) -> Remedy {
+fn namespace_limit_remedy(kind: &str, host: &HostSettings) -> HostRemedy {
     let setting = format!("user.max_{kind}_namespaces");
     let why = match host.max_user_namespaces {
         Some(0) if kind == "user" => format!("{setting}=0 disables user namespaces"),
@@ -201,7 +201,7 @@ fn namespace_limit_remedy(kind: &str, host: &HostSettings) -> Remedy {
 }
 
 /// Returns a remedy for each host setting that is known to block user namespaces.
-fn user_namespace_remedies(host: &HostSettings) -> Vec<Remedy> {
+fn user_namespace_remedies(host: &HostSettings) -> Vec<HostRemedy> {
     let mut remedies = Vec::new();
     if host.apparmor_restricts_userns.is_some_and(|value| value != 0) && !host.is_root() {
         let why = "AppArmor restricts unprivileged user namespaces (Ubuntu 23.10 and later)";
@@ -245,7 +245,7 @@ fn user_namespace_remedies(host: &HostSettings) -> Vec<Remedy> {
 
 /// Suggests an AppArmor profile that allows Squall, and no other program, to create user
 /// namespaces. Returns `None` if Squall's path would need shell quoting.
-fn apparmor_profile_remedy(host: &HostSettings) -> Option<Remedy> {
+fn apparmor_profile_remedy(host: &HostSettings) -> Option<HostRemedy> {
     let is_shell_safe = |c: char| c.is_ascii_alphanumeric() || "/._-+".contains(c);
     if host.exe.is_empty() || !host.exe.chars().all(is_shell_safe) {
         return None;
@@ -260,7 +260,7 @@ fn apparmor_profile_remedy(host: &HostSettings) -> Option<Remedy> {
     Some(new_remedy("or allow user namespaces for Squall only", command))
 }
 
-fn suggest_running_as_root(why: &str, host: &HostSettings) -> Vec<Remedy> {
+fn suggest_running_as_root(why: &str, host: &HostSettings) -> Vec<HostRemedy> {
     if host.is_root() {
         Vec::new()
     } else {
@@ -272,7 +272,7 @@ fn executable_path(host: &HostSettings) -> &str {
     if host.exe.is_empty() { "squall" } else { &host.exe }
 }
 
-fn suggest_container_flags(why: &str, host: &HostSettings) -> Vec<Remedy> {
+fn suggest_container_flags(why: &str, host: &HostSettings) -> Vec<HostRemedy> {
     if host.container.as_deref() == Some("kubernetes") {
         let command = "kubectl patch …: securityContext: {privileged: true}".to_owned();
         return vec![new_remedy(format!("{why}; change the pod spec"), command)];
@@ -305,7 +305,7 @@ fn security_opt_for_unmasked_proc(host: &HostSettings) -> &'static str {
 
 /// Suggests unmasking /proc. The kernel refuses a new /proc mount while parts of the current one
 /// are masked, as it would reveal them (mount_namespaces(7)).
-fn masked_proc_remedies(host: &HostSettings) -> Vec<Remedy> {
+fn masked_proc_remedies(host: &HostSettings) -> Vec<HostRemedy> {
     if host.container.is_some() {
         let why =
             "the container masks parts of /proc, so the kernel does not allow mounting a new /proc";
@@ -326,7 +326,7 @@ fn masked_proc_remedies(host: &HostSettings) -> Vec<Remedy> {
     vec![new_remedy(why, with_sudo(&format!("umount {}", host.covered_proc.join(" ")), host))]
 }
 
-pub(super) fn device_access_remedies(path: &str, host: &HostSettings) -> Vec<Remedy> {
+pub(super) fn device_access_remedies(path: &str, host: &HostSettings) -> Vec<HostRemedy> {
     if host.container.is_some() {
         return vec![new_remedy(
             format!("the container has no access to {path}"),
@@ -343,7 +343,7 @@ pub(super) fn device_access_remedies(path: &str, host: &HostSettings) -> Vec<Rem
     }
 }
 
-fn ptrace_remedies(host: &HostSettings) -> Vec<Remedy> {
+fn ptrace_remedies(host: &HostSettings) -> Vec<HostRemedy> {
     match host.ptrace_scope {
         Some(3) => vec![new_remedy(
             "kernel.yama.ptrace_scope=3 blocks ptrace until the next boot",
@@ -366,7 +366,7 @@ fn cgroup_remedies(
     failure: &ProbeFailure,
     forbidden: bool,
     host: &HostSettings,
-) -> Vec<Remedy> {
+) -> Vec<HostRemedy> {
     if !forbidden {
         return Vec::new();
     }
@@ -396,8 +396,8 @@ pub(super) fn with_sudo(command: &str, host: &HostSettings) -> String {
     if host.is_root() { command.to_owned() } else { format!("sudo {command}") }
 }
 
-pub(super) fn new_remedy(why: impl Into<String>, command: String) -> Remedy {
-    Remedy { why: why.into(), command }
+pub(super) fn new_remedy(why: impl Into<String>, command: String) -> HostRemedy {
+    HostRemedy { why: why.into(), command }
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 
 use std::fmt::Write;
 
-use super::report::{DoctorReport, FeatureFinding, Remedy};
+use super::report::{DoctorReport, FeatureFinding, HostRemedy};
 
 /// Returns the report as text, with a newline after every line.
 pub fn render(report: &DoctorReport) -> String {
@@ -70,7 +70,7 @@ fn column_width<'a>(
 
 /// Writes each distinct remedy once, with all the features that it fixes.
 fn write_remedies(text: &mut String, findings: &[FeatureFinding]) -> std::fmt::Result {
-    let mut distinct: Vec<(&Remedy, Vec<&str>)> = Vec::new();
+    let mut distinct: Vec<(&HostRemedy, Vec<&str>)> = Vec::new();
     for finding in findings {
         for remedy in &finding.mends {
             match distinct.iter_mut().find(|(known, _)| *known == remedy) {
@@ -108,7 +108,7 @@ mod tests {
             blocked_by: None,
             mends: remedies
                 .iter()
-                .map(|(why, command)| Remedy {
+                .map(|(why, command)| HostRemedy {
                     why: (*why).to_owned(),
                     command: (*command).to_owned(),
                 })

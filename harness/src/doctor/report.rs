@@ -50,14 +50,14 @@ pub struct FeatureFinding {
     /// The failed feature that prevented testing this one.
     pub blocked_by: Option<String>,
     /// Suggested fixes; empty if the feature works or no fix is known.
-    pub mends: Vec<Remedy>,
+    pub mends: Vec<HostRemedy>,
     /// Duration of the probe, in ms.
     pub took_ms: u64,
 }
 
 /// A suggested fix for a feature that does not work.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Remedy {
+pub struct HostRemedy {
     /// One-line explanation of why the command helps.
     pub why: String,
     /// Shell command, ready to paste.

@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use squall_checker::history::fault_remarks::PROPOSAL_HEAD;
 use squall_nemeses::balancer::localhost::forward_localhost_ports;
 use tokio::time::{Instant, sleep};
 
@@ -14,7 +15,6 @@ use crate::plan::RunPlan;
 use crate::report::stdout;
 use crate::sandbox::{SandboxNetwork, runtime_dir};
 use crate::systems::SystemPlan;
-use crate::systems::cluster_file::PROPOSAL_HEAD;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 

@@ -101,6 +101,9 @@ pub struct ConcurrentWorkload {
     /// then makes the verdict unknown.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unlisted: bool,
+    /// Whether the cluster file's table `promises` names it, so that a run must test it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub named: bool,
     /// How to check this workload.
     #[serde(flatten)]
     pub settings: WorkloadSettings,

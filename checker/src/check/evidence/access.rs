@@ -138,6 +138,11 @@ impl<'a> WorkloadTable<'a> {
         &self.entries
     }
 
+    /// Returns whether the user named `workload` as one of several.
+    pub(super) fn is_named(&self, workload: &str) -> bool {
+        self.parts.iter().any(|part| part.named && part.workload == workload)
+    }
+
     /// Returns the index of the operation's workload in [`WorkloadTable::entries`].
     pub(in crate::check) fn workload_index(&self, operation: &Operation) -> usize {
         self.parts

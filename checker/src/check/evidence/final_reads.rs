@@ -116,11 +116,14 @@ pub(super) fn check_final_reads_cover_writes(
             evidence.record_missing_essential_evidence(message, context.slow_recovery_remedy());
         }
         if any_writes && tally.attempted_writes > 0 && tally.acknowledged_writes == 0 {
-            evidence.record_untested(
-                format!("writes of {workload} (none was acknowledged)"),
-                format!("no write of the workload {workload} was acknowledged"),
-                format!("to see its errors, run with `--workload {workload}`"),
-            );
+            let message = format!("no write of the workload {workload} was acknowledged");
+            let remedy = format!("to see its errors, run with `--workload {workload}`");
+            if context.workloads.is_named(workload) {
+                evidence.record_missing_essential_evidence(message, remedy);
+            } else {
+                let untested = format!("writes of {workload} (none was acknowledged)");
+                evidence.record_untested(untested, message, remedy);
+            }
         }
         evidence.workloads.push(WorkloadWriteCoverage {
             workload: workload.clone(),

@@ -33,13 +33,12 @@ pub use self::leaders::FailoverCount;
 pub use self::load::OPERATIONS_MIN;
 use super::fault_notes;
 use super::vacuity::RULE;
-use crate::note::{EvidenceGap, Note};
 
 use crate::finding::{RuleFinding, vacuous_finding};
 use crate::history::History;
 use crate::history::mark::HistoryHeader;
 use crate::history::timeline::Timeline;
-use crate::note::Note;
+use crate::note::{EvidenceGap, Note};
 
 /// Maximum number of objects or nodes that a message lists.
 const NAMES_MAX: usize = 5;

@@ -47,3 +47,30 @@ fn a_reply_that_the_client_cannot_interpret_is_excused() {
     assert_eq!(result.verdict, Verdict::Valid, "{:?}", result.findings);
     assert_eq!(excuses(&result), [ExcuseKind::ReplyNotUnderstood]);
 }
+
+#[test]
+fn a_workload_without_an_acknowledged_write_is_vacuous_only_if_the_user_named_it() {
+    for (named, expected) in [(true, Verdict::Vacuous), (false, Verdict::Valid)] {
+        let run = valid_run_with(|run| {
+            let header = run.header.as_mut().unwrap();
+            header["seats"] = json!(1_000);
+            header["parts"] = json!([
+                {"workload": "register", "seats": [[0, 999]]},
+                {"workload": "counter", "seats": [[999, 1_000]], "named": named},
+            ]);
+            let lines = [
+                ("add", "invoke", 1),
+                ("add", "fail", 1),
+                ("read", "invoke", 0),
+                ("read", "ok", 0),
+            ];
+            for (time_ms, (f, kind, value)) in (2_600_u64..).zip(lines) {
+                let time = time_ms * 1_000_000;
+                let line = json!({"time": time, "type": kind, "process": 999, "f": f, "key": "c", "value": value});
+                run.operations.push(line);
+            }
+        });
+        let result = check_run(&run);
+        assert_eq!(result.verdict, expected, "{:?}", result.findings);
+    }
+}

@@ -46,6 +46,7 @@ impl RunPlan {
                     seats: n_client_indices.into(),
                     unpromised: !self.system.settings().claims_guarantee_for_workload(name),
                     unlisted: self.system.settings().omits_promise_for_workload(name),
+                    named: self.names_workload(name),
                     settings: self.checker_settings(workload),
                 }),
             }

@@ -4,6 +4,7 @@
 use std::fs;
 use std::path::Path;
 
+use squall_checker::check::Remedy;
 use squall_checker::check::drivers::is_command_rule;
 use squall_checker::history::event::{EventType, HistoryEvent};
 use squall_checker::verdict::Verdict;
@@ -14,7 +15,7 @@ use crate::command_line::{SquallCommand, TypedArguments, shell_quote_path};
 use crate::report::Report;
 use crate::results::run_outcome::RunEnding;
 use crate::results::{RunDirectory, STANDARD_INPUT};
-use crate::systems::cluster_file::{ClusterFileSettings, PROPOSAL_HEAD};
+use crate::systems::cluster_file::ClusterFileSettings;
 
 /// The number of runs with which to measure how often a violation reproduces.
 const REPLAY_RUNS: u32 = 10;
@@ -158,8 +159,10 @@ impl<'a> FollowUpCommands<'a> {
             return Some(("check what this machine supports", doctor));
         }
         // The cluster file is a more likely cause than the machine.
-        let mut evidence = result.findings.iter().flat_map(|it| &it.evidence);
-        let run_dir = self.run_dir.filter(|_| !evidence.any(|it| it.starts_with(PROPOSAL_HEAD)))?;
+        if result.findings.iter().any(|it| it.remedy == Some(Remedy::PasteLines)) {
+            return None;
+        }
+        let run_dir = self.run_dir?;
         let has_content = |path: &Path| fs::metadata(path).is_ok_and(|file| file.len() > 0);
         let mut nodes = fs::read_dir(run_dir.nodes()).into_iter().flatten().flatten();
         let dir = shell_quote_path(self.input);

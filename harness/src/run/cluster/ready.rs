@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use squall_checker::history::fault_remarks::PROCESS_GONE;
 use squall_checker::history::mark::HarnessEvent;
 use squall_nemeses::deadline::AdaptiveDeadline;
 
@@ -122,8 +123,8 @@ impl NodeCluster {
     /// Describes how the process of a stopped node exited.
     pub(crate) fn exit_description(&self, node: &str) -> String {
         self.with_state(node, |node| node.exit_status.clone()).map_or_else(
-            || "its process is not running".into(),
-            |status| format!("its process ended with {status}"),
+            || format!("{PROCESS_GONE}is not running"),
+            |status| format!("{PROCESS_GONE}ended with {status}"),
         )
     }
 }

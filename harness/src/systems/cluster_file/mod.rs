@@ -34,7 +34,7 @@ pub(crate) use self::custom_faults::HOST_FAULTS;
 pub(crate) use self::defaults::option_values;
 pub(crate) use self::driver_table::DriverTable;
 use self::exchange::OpeningExchange;
-pub(crate) use self::exchange::{MissingFeature, PROPOSAL_HEAD, TrialObject, mentions_timeout};
+pub(crate) use self::exchange::{MissingFeature, TrialObject, mentions_timeout};
 use self::existing::ExistingNode;
 pub(crate) use self::fault_runner::{
     CheckExpectation, CustomFaultRunner, CustomFaultStep, FaultCheck, command_evidence,

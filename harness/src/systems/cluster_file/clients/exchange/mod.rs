@@ -26,7 +26,7 @@ use squall_workloads::{
 };
 
 pub(crate) use self::operations::{MissingFeature, TrialObject};
-pub(crate) use self::proposals::{PROPOSAL_HEAD, mentions_timeout};
+pub(crate) use self::proposals::mentions_timeout;
 use super::client_processes::START_TIMED_OUT;
 use crate::client::StoreClient;
 use crate::client::raw_exchange::{RawExchange, RawResponse, describe_value, quote_line};

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use serde_json::Value;
+use squall_checker::history::fault_remarks::PROPOSAL_HEAD;
 use squall_checker::sorting::LightSort as _;
 use squall_workloads::OperationError;
 
@@ -19,9 +20,6 @@ use crate::text_form::{fixed_parts, variable_words};
 /// Phrases with which followers refuse requests, without spaces and punctuation.
 const FOLLOWER_PHRASES: &str =
     "notleader nottheleader notaleader wrongleader notprimary notmaster readonly redirect moved";
-
-/// The start of the line after which a message has the proposed lines.
-pub(crate) const PROPOSAL_HEAD: &str = "set in ";
 
 /// Longer text does not make a readable rule.
 const RULE_BYTES_MAX: usize = 100;
