@@ -33,6 +33,7 @@ pub(crate) const RESULT_FILE: &str = "unrelated.json";
 const TRIAL_TIME: Duration = Duration::from_secs(6);
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+const CLIENT_START_TIMEOUT: Duration = Duration::from_secs(10);
 const READ_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Short enough that no socket's queue overflows.
@@ -190,10 +191,18 @@ impl SharingTrial {
     async fn send(&mut self, node: usize, request: &StoreRequest) -> Option<ObservedValue> {
         self.n_requests += 1;
         let mut client = self.cluster.system().client(&self.cluster.members()[node], "trial");
-        client.prepare(request, IdempotencyKey(self.n_requests), REQUEST_TIMEOUT).await.ok()?;
-        match client.perform(request, REQUEST_TIMEOUT).await.0 {
-            ClientOutcome::Ok(value) => Some(value),
-            _ => None,
+        client
+            .prepare(request, IdempotencyKey(self.n_requests), CLIENT_START_TIMEOUT)
+            .await
+            .ok()?;
+        let (outcome, step_results) = client.perform(request, REQUEST_TIMEOUT).await;
+        match outcome {
+            ClientOutcome::Ok(value) => Some(step_results.into_iter().next().unwrap_or(value)),
+            ClientOutcome::Failed(_) => None,
+            ClientOutcome::Unknown(_) => {
+                client.abandon();
+                None
+            }
         }
     }
 }
