@@ -52,6 +52,7 @@ use self::notes::{
 };
 pub(crate) use self::notes::{debug_build, losses, refusals, roles, strict_disk_rules};
 use self::objects::CheckedObjects;
+use self::result_summary::SummaryLength;
 use self::stats::RunStats;
 pub(crate) use self::summary::RunListEntry;
 use self::terminal::{follow_up, stats_text, text};
@@ -271,7 +272,8 @@ impl Report {
     /// Returns the verdict and its evidence, styled for [`stdout::print`] and ending with a
     /// newline.
     pub(crate) fn verdict_text(&self, witness: &WitnessLocation) -> String {
-        text::format_verdict(self, witness, &TextReportLimits::COMPACT)
+        text::summarize_at_length(self, witness, &TextReportLimits::COMPACT)
+            .to_text(SummaryLength::Full)
     }
 
     /// Returns the contents of `verdict.json`.
@@ -279,21 +281,11 @@ impl Report {
         json::render_verdict_json(self)
     }
 
-    /// Returns the statistics as a compact block set off by an empty line; empty if there are none.
-    pub(crate) fn statistics_text(&self) -> String {
-        self.format_statistics(&TextReportLimits::COMPACT)
-    }
-
-    fn format_statistics(&self, limits: &TextReportLimits) -> String {
-        let mut lines = stats_text::format_stats(&self.numbers, &self.evidence, limits);
-        if self.judgement.verdict == Verdict::Valid {
-            lines.extend(losses::describe_disk_losses(&self.evidence.losses, limits.findings));
-        }
-        lines.extend(self.objects.summary_line());
-        if debug_build::is_from_debug_build(self.header.as_ref()) {
-            lines.push(debug_build::WARNING.into());
-        }
-        text::join_after_blank_line(&lines)
+    /// Returns the verdict, its evidence and the statistics, styled for [`stdout::print`].
+    pub(crate) fn long_text(&self, witness: &WitnessLocation, limits: &TextReportLimits) -> String {
+        let mut summary = text::summarize_at_length(self, witness, limits);
+        summary.sections.push(stats_text::statistics_section(self, limits));
+        summary.to_text(SummaryLength::Full)
     }
 
     /// Renders this report as an HTML page.
@@ -307,14 +299,13 @@ impl Report {
             witness: "witness.txt".into(),
             spacetime: "spacetime.html".into(),
         };
-        let verdict = text::format_verdict(self, &at, &TextReportLimits::FULL);
-        let numbers = self.format_statistics(&TextReportLimits::FULL);
+        let report = self.long_text(&at, &TextReportLimits::FULL);
         let ReportEvidence { cause, quotations, .. } = &self.evidence;
         let quoted: String = quotations.iter().map(quotes::NodeQuotation::to_paragraph).collect();
         let witness = witness::files::witness_files(&self.judgement, cause);
         CheckResultFiles {
             verdict: self.verdict_json(),
-            report: anstream::adapter::strip_str(&(verdict + &numbers)).to_string(),
+            report: anstream::adapter::strip_str(&report).to_string(),
             witness: witness.map(|(text, history)| (text + &quoted, history)),
             picture: self.picture.clone(),
             spacetime: self.spacetime.clone(),

@@ -11,7 +11,7 @@ use squall_checker::trace::NodeTraces;
 
 use super::hints::{self, ReportingSubcommand};
 use super::stats::TimeToFirstSuccess;
-use super::{Report, WitnessLocation};
+use super::{Report, TextReportLimits, WitnessLocation};
 use crate::report::result_summary::SummaryLength;
 use crate::results::RunDirectory;
 use fixture::RunFixture;
@@ -37,7 +37,7 @@ fn terminal_output(fixture: &RunFixture) -> String {
         &run_dir.display_path(),
         Some(&run_dir),
     );
-    let text = format!("{}{}{hints}", report.verdict_text(&witness_at), report.statistics_text());
+    let text = report.long_text(&witness_at, &TextReportLimits::COMPACT) + &hints;
     let run = run_dir.root().to_str().unwrap();
     strip_styles(&text)
         .replace(run, "results/RUN")
@@ -222,9 +222,8 @@ fn a_history_from_another_tool() {
         None,
     );
     insta::assert_snapshot!(strip_styles(&format!(
-        "{}\n{}\n{hints}",
-        report.verdict_text(&WitnessLocation::Inline),
-        report.statistics_text()
+        "{}\n{hints}",
+        report.long_text(&WitnessLocation::Inline, &TextReportLimits::COMPACT)
     )));
 }
 

@@ -135,29 +135,39 @@ pub(crate) fn summarize(checks: &[GateCheckResult]) -> ResultSummary {
 fn check_entry(check: &GateCheckResult) -> SummaryEntry {
     let has_passed = check.outcome == GateOutcome::Passed;
     let mut lines = Vec::new();
-    let mut add = |text: &str, is_detail: bool| {
-        lines.push(SummaryLine { is_detail, ..SummaryLine::new(escape_text(text)) })
+    let sentence = |text: &str| SummaryLine::new(escape_text(text));
+    let command = |label: &str, command: &str| {
+        SummaryLine::verbatim(format!("{label}: `{}`", escape_text(command)))
     };
+    let mut add =
+        |line: SummaryLine, is_detail: bool| lines.push(SummaryLine { is_detail, ..line });
     for reason in &check.reasons {
         let mut met = check.answers.iter().filter(|it| it.outcome == GateOutcome::Passed);
-        add(reason, met.any(|it| it.reason() == *reason));
+        add(sentence(reason), met.any(|it| it.reason() == *reason));
     }
     for example in &check.examples {
-        for line in example.describe() {
-            let fact = line.trim_end_matches('.').to_lowercase();
-            add(
-                &line,
-                has_passed || check.reasons.iter().any(|it| it.to_lowercase().contains(&fact)),
-            );
+        for finding in &example.findings {
+            let fact = finding.trim_end_matches('.').to_lowercase();
+            let is_repeated = check.reasons.iter().any(|it| it.to_lowercase().contains(&fact));
+            add(sentence(finding), has_passed || is_repeated);
         }
+        let next = match &example.replay {
+            Some(replay) => command("replay", replay),
+            None => sentence(&format!("run directory: {}", example.run.display())),
+        };
+        add(next, has_passed);
     }
-    describe_stages(check).iter().chain(&check.caveats).for_each(|line| add(line, false));
+    for text in describe_stages(check).iter().chain(&check.caveats) {
+        add(sentence(text), false);
+    }
     if check.account.ran > 0 {
-        add(&check.account.describe_coverage(), true);
+        add(sentence(&check.account.describe_coverage()), true);
     }
-    describe_system(check).iter().for_each(|line| add(line, has_passed));
+    if let Some(system) = describe_system(check) {
+        add(sentence(&system), has_passed);
+    }
     let has_other_command = has_passed || !check.examples.is_empty() || check.account.interrupted;
-    add(&format!("first run: `{}`", check.command), has_other_command);
+    add(command("first run", &check.command), has_other_command);
     let name = escape_text(&check.name);
     let runs = plural(check.runs.len() as u64, "run");
     SummaryEntry {

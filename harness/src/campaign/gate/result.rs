@@ -67,9 +67,9 @@ pub(crate) struct GateExampleRun {
     pub(crate) sentence: String,
     /// The damage and the cause, in the words of the run's own summary.
     #[serde(skip)]
-    findings: Vec<String>,
+    pub(super) findings: Vec<String>,
     #[serde(skip)]
-    replay: Option<String>,
+    pub(super) replay: Option<String>,
 }
 
 /// The parts of a run's `report.json` that a gate quotes.
@@ -105,15 +105,6 @@ impl GateExampleRun {
         let replay =
             report.next.into_iter().map(|it| it.command).find(|it| it.contains(" replay "));
         GateExampleRun { run, sentence, findings, replay }
-    }
-
-    /// Returns the findings of the run, and how to see them again.
-    pub(super) fn describe(&self) -> Vec<String> {
-        let next = match &self.replay {
-            Some(command) => format!("replay: `{command}`"),
-            None => format!("run directory: {}", self.run.display()),
-        };
-        self.findings.iter().cloned().chain([next]).collect()
     }
 }
 

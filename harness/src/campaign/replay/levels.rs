@@ -6,16 +6,18 @@ use std::fmt;
 
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
+use squall_checker::verdict::Verdict;
 
 use super::rate::MeasuredRate;
 use super::tally::NO_ORIGINAL_FAILURE;
 use crate::campaign::replay::LogAppendTrigger;
 use crate::campaign::{AttemptOutcome, Reproducer, TargetFailure};
-use crate::exit::{self, usage};
+use crate::exit::usage;
 use crate::options::history_file::{self, HistoryArgs};
 use crate::options::plan::read_plan;
 use crate::plan::RunPlan;
-use crate::report::formatting::{confidence_interval, plural};
+use crate::report::formatting::{confidence_interval, escape_text, plural};
+use crate::report::result_summary::{ResultSummary, SummaryLine};
 use crate::report::stdout;
 use crate::results::CheckInput;
 use crate::run::faults::triggers::recorded;
@@ -226,21 +228,28 @@ pub(crate) fn replay_in_simulator(
     }
     MeasuredRate { hits, runs, level: Some(ReplayLevel::Simulator) }.set_as_json_document();
     let interval = confidence_interval(wilson_interval(hits, runs));
-    stdout::print(&format!(
-        "the violation reproduced in {hits} of {} ({interval})\n",
-        plural(runs.into(), "simulated run")
-    ));
+    let verdict = if hits > 0 || !others.is_empty() {
+        Verdict::Invalid
+    } else if has_clean_run {
+        Verdict::Valid
+    } else {
+        Verdict::Unknown
+    };
+    let runs = plural(runs.into(), "simulated run");
+    let headline = format!("the violation reproduced in {hits} of {runs} ({interval})");
+    let mut facts = Vec::new();
     if let Some(seed) = first {
-        stdout::print(&format!(
-            "the simulator reproduces the violation deterministically with seed {seed}\n"
+        facts.push(format!(
+            "the simulator reproduces the violation deterministically with seed {seed}"
         ));
     }
     for (failure, seed) in &others {
-        stdout::print(&format!("another failure occurred with seed {seed}: {failure}\n"));
+        facts.push(format!("another failure occurred with seed {seed}: {}", escape_text(failure)));
     }
     if target.is_none() {
-        stdout::print(&format!("{NO_ORIGINAL_FAILURE}\n"));
+        facts.push(NO_ORIGINAL_FAILURE.into());
     }
-    let if_passed = if has_clean_run { exit::VALID } else { exit::UNKNOWN };
-    Ok(if hits > 0 || !others.is_empty() { exit::INVALID } else { if_passed })
+    let mut summary = ResultSummary::verbatim(verdict, "", headline);
+    summary.context = facts.into_iter().map(SummaryLine::verbatim).collect();
+    Ok(summary.conclude())
 }

@@ -1,7 +1,10 @@
 //! Lists what a replay leaves out of the original run.
 
+use squall_checker::verdict::Verdict;
+
 use crate::exit;
-use crate::report::formatting::{escape_text, wrap_line};
+use crate::report::formatting::escape_text;
+use crate::report::result_summary::ResultSummary;
 use crate::report::stdout;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -26,9 +29,7 @@ impl ReplayOmissions {
             return code;
         }
         let omitted = escape_text(&self.essential.join("; "));
-        stdout::print(&wrap_line(&format!(
-            "UNKNOWN  the replay found no violation, but it omits {omitted}"
-        )));
-        exit::UNKNOWN
+        let headline = format!("the replay found no violation, but it omits {omitted}");
+        ResultSummary::new(Verdict::Unknown, "unknown", headline).conclude()
     }
 }

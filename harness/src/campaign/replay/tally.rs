@@ -3,9 +3,12 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use squall_checker::verdict::Verdict;
+
 use crate::campaign::AttemptOutcome;
 use crate::campaign::TargetFailure;
-use crate::report::formatting::{confidence_interval, escape_text, plural, wrap_text};
+use crate::report::formatting::{confidence_interval, escape_text, plural};
+use crate::report::result_summary::{ResultSummary, SummaryLine};
 use crate::results::RunDirectory;
 use crate::results::run_outcome::RunOutcome;
 use crate::statistics::wilson_interval;
@@ -47,73 +50,76 @@ impl ReplayTally {
         }
     }
 
-    pub(crate) fn describe(&self, target_rule: Option<&str>) -> String {
+    pub(crate) fn verdict(&self) -> Verdict {
+        if self.hits + self.n_other_violations > 0 {
+            Verdict::Invalid
+        } else if self.n_conclusive > 0 {
+            Verdict::Valid
+        } else {
+            Verdict::Unknown
+        }
+    }
+
+    pub(crate) fn summarize(&self, target_rule: Option<&str>) -> ResultSummary {
         let interval = confidence_interval(wilson_interval(self.hits, self.n_conclusive));
         let what = match target_rule {
             Some(rule) => format!("the violation ({rule}) recurred"),
             None => "a violation occurred".to_owned(),
         };
-        let mut text = format!(
-            "{what} in {} of {} ({interval})\n",
-            self.hits,
-            plural(self.n_conclusive.into(), "run")
-        );
-        if self.n_conclusive == 0 {
-            text = "no run reached a verdict\n".into();
-        }
+        let headline = match self.n_conclusive {
+            0 => "no run reached a verdict".to_owned(),
+            n => format!("{what} in {} of {} ({interval})", self.hits, plural(n.into(), "run")),
+        };
+        let mut summary = ResultSummary::verbatim(self.verdict(), "", escape_text(&headline));
+        let lines = &mut summary.context;
         if target_rule.is_none() {
-            text += &format!("{NO_ORIGINAL_FAILURE}\n");
+            lines.push(SummaryLine::verbatim(NO_ORIGINAL_FAILURE));
         }
         if self.n_other_violations > 0 {
-            text.push_str(&format!(
-                "{} found a different violation\n",
-                plural(self.n_other_violations.into(), "other run")
-            ));
+            let runs = plural(self.n_other_violations.into(), "other run");
+            lines.push(SummaryLine::verbatim(format!("{runs} found a different violation")));
         }
         for (failure, run_dir) in &self.other_failures {
-            text += &format!(
-                "  {}\n",
-                escape_text(&format!(
-                    "{failure}: {}",
-                    RunDirectory::from_path(run_dir).report_page().display()
-                ))
-            );
+            let page = RunDirectory::from_path(run_dir).report_page();
+            let example = escape_text(&format!("{failure}: {}", page.display()));
+            lines.push(SummaryLine::verbatim(example).nested());
         }
         if self.undecided > 0 {
             let verb = if self.undecided == 1 { "was" } else { "were" };
             let runs = plural(self.undecided.into(), "more run");
-            text.push_str(&format!("{runs} {verb} inconclusive\n"));
+            lines.push(SummaryLine::verbatim(format!("{runs} {verb} inconclusive")));
         }
-        text + &report_line(self.first_hit.as_deref().or(self.last_run.as_deref()))
+        summary.next.extend(report_line(self.first_hit.as_deref().or(self.last_run.as_deref())));
+        summary
     }
 }
 
 /// Says what run `number` showed of the `target`, and why.
-pub(crate) fn describe_hit(
+pub(crate) fn summarize_hit(
     number: u32,
     run: &RunOutcome,
     target: Option<&TargetFailure>,
-) -> String {
-    let hit = target.map_or(run.violations.first(), |it| it.find_in(run));
-    let Some(hit) = hit else { return String::new() };
+) -> Option<ResultSummary> {
+    let hit = target.map_or(run.violations.first(), |it| it.find_in(run))?;
     let failure = target.map_or(&hit.key, |it| &it.key).without_needs();
-    let mut lines = vec![format!("in run {number}: {failure}"), hit.message.clone()];
-    lines.extend(hit.damage.clone());
+    let mut facts = vec![&hit.message];
+    facts.extend(&hit.damage);
     if hit.is_reported {
-        lines.extend(run.causes.iter().cloned());
+        facts.extend(&run.causes);
     }
-    let indents = std::iter::once("").chain(std::iter::repeat("  "));
-    lines
-        .iter()
-        .zip(indents)
-        .map(|(it, indent)| wrap_text(&escape_text(it), indent, "    "))
-        .collect()
+    let headline = escape_text(&format!("in run {number}: {failure}"));
+    let mut summary = ResultSummary::new(Verdict::Invalid, "", headline);
+    summary.explanation = facts.iter().map(|it| SummaryLine::new(escape_text(it))).collect();
+    Some(summary)
 }
 
 /// Names the page of a run, if it has one.
-pub(crate) fn report_line(run_dir: Option<&Path>) -> String {
-    let page = run_dir.map(|it| RunDirectory::from_path(it).report_page()).filter(|it| it.exists());
-    String::from_iter(page.map(|it| format!("report: {}\n", escape_text(&it.to_string_lossy()))))
+pub(crate) fn report_line(run_dir: Option<&Path>) -> Option<SummaryLine> {
+    let page = RunDirectory::from_path(run_dir?).report_page();
+    if !page.exists() {
+        return None;
+    }
+    Some(SummaryLine::verbatim(format!("report: {}", escape_text(&page.to_string_lossy()))))
 }
 
 /// Says whether a single replay showed the `target`, which is the failure of the original run.
@@ -140,6 +146,7 @@ pub(crate) fn describe_recurrence(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::report::result_summary::SummaryLength;
 
     #[test]
     fn another_violation_is_not_the_one_that_is_looked_for() {
@@ -152,7 +159,7 @@ mod tests {
             (tally.hits, tally.n_other_violations, tally.n_conclusive, tally.undecided),
             (1, 1, 3, 2)
         );
-        let text = tally.describe(Some("linearizability"));
+        let text = tally.summarize(Some("linearizability")).to_text(SummaryLength::Long);
         assert!(
             text.starts_with(
                 "the violation (linearizability) recurred in 1 of 3 runs (95 % confidence interval: 6 to 79 %)"
@@ -169,7 +176,7 @@ mod tests {
             undecided: 1,
             ..ReplayTally::default()
         };
-        let text = tally.describe(None);
+        let text = tally.summarize(None).to_text(SummaryLength::Long);
         assert!(!text.contains("runs") && !text.contains("were"), "{text}");
     }
 }

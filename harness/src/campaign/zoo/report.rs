@@ -1,5 +1,6 @@
 //! Renders the zoo score as a text table.
 
+use crate::report::result_summary::{ResultSummary, SummaryLength, SummaryLine, SummarySection};
 use crate::report::table::{ReportTable, TableColumn};
 
 /// One row of the score table, for a planted bug or a control.
@@ -51,10 +52,11 @@ pub(crate) fn render_table(lines: &[ZooScoreRow], summary: &[String]) -> String 
         table
             .add_row(cells.into_iter().chain(column(simulated)).chain([format_rules(&line.rules)]));
     }
-    let mut text = table.to_text();
-    text.push('\n');
-    text.extend(summary.iter().map(|line| format!("{line}\n")));
-    text
+    let sections = vec![
+        SummarySection::new("").with_table(table),
+        SummarySection::new("").with_lines(summary.iter().map(SummaryLine::verbatim)),
+    ];
+    ResultSummary::from_sections(sections).to_text(SummaryLength::Long)
 }
 
 /// Maximum number of rules listed in a row. `zoo.json` lists them all.

@@ -32,7 +32,7 @@ use crate::options::history_file::{self, HistoryArgs, HistoryFileContents};
 use crate::report::hints::{self, ReportingSubcommand};
 use crate::report::json_output::{self, JsonArgs};
 use crate::report::result_summary::SummaryLength;
-use crate::report::{Report, ReportSections, WitnessLocation, stdout};
+use crate::report::{Report, ReportSections, TextReportLimits, WitnessLocation, stdout};
 use crate::results::{CheckInput, RunDirectory, STANDARD_INPUT, history_files, ownership};
 
 /// Arguments of `squall check`.
@@ -273,8 +273,7 @@ pub(in crate::cli) fn check_and_print_verdict(
     }
     json_output::set_document(|| report.verdict_json());
     if stdout::is_verbose() {
-        stdout::print(&report.verdict_text(&witness_at));
-        stdout::print(&report.statistics_text());
+        stdout::print(&report.long_text(&witness_at, &TextReportLimits::COMPACT));
         // Timings go to stderr, since stdout must be identical on every machine.
         stdout::print_note(&format!("checked in {:.2} s", deadline.elapsed().as_secs_f64()));
         stdout::print(&hints::format_hints(&report, command_run, display_path, input.run_dir()));

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::Result;
+use squall_checker::verdict::Verdict;
 
 use crate::campaign::bisect::{self, BisectOptions, BisectOutcome};
 use crate::campaign::replay::levels;
@@ -14,7 +15,7 @@ use crate::exit::{self, usage};
 use crate::options::history_file::{self, HistoryArgs};
 use crate::options::program::ProgramArgs;
 use crate::report::formatting::escape_text;
-use crate::report::stdout;
+use crate::report::result_summary::{ResultSummary, SummaryLine};
 
 /// Arguments of `squall bisect`.
 #[derive(Debug, clap::Args)]
@@ -99,41 +100,34 @@ pub(in crate::cli) fn run_bisect(args: &BisectArgs) -> Result<u8> {
         program: args.program.clone(),
         out_dir: args.to.clone().unwrap_or_else(|| args.out.join(format!("bisect-{run}"))),
     };
-    let (text, code) = describe_outcome(bisect::run_bisection(&options)?);
-    stdout::print(&text);
-    Ok(code)
+    let summary = summarize(bisect::run_bisection(&options)?);
+    Ok(summary.map_or(exit::INTERRUPTED, |it| it.conclude()))
 }
 
-/// Returns the text to print and the exit code.
-fn describe_outcome(outcome: BisectOutcome) -> (String, u8) {
+/// Returns `None` if the search was interrupted.
+fn summarize(outcome: BisectOutcome) -> Option<ResultSummary> {
+    let unknown =
+        |why: &str| ResultSummary::verbatim(Verdict::Unknown, "unknown", escape_text(why));
     match outcome {
-        BisectOutcome::Interrupted => (String::new(), exit::INTERRUPTED),
-        BisectOutcome::NotReproduced(why) => {
-            (format!("UNKNOWN  {}\n", escape_text(&why)), exit::UNKNOWN)
-        }
+        BisectOutcome::Interrupted => None,
+        BisectOutcome::NotReproduced(why) => Some(unknown(&why)),
         BisectOutcome::Found { candidates, certainty, runs, skipped } => {
-            let (mut text, code) = match &candidates[..] {
-                [one] => {
-                    let name = escape_text(&one.label());
-                    (format!("The violation was introduced by {name}\n"), exit::VALID)
-                }
-                several => {
-                    let mut text =
-                        "UNKNOWN  the violation was introduced by one of these commits:\n"
-                            .to_owned();
-                    for candidate in several {
-                        text.push_str(&format!("  {}\n", escape_text(&candidate.label())));
-                    }
-                    (text, exit::UNKNOWN)
-                }
+            let mut facts = Vec::new();
+            let mut summary = if let [one] = &candidates[..] {
+                let headline = format!("The violation was introduced by {}", one.label());
+                ResultSummary::verbatim(Verdict::Valid, "", escape_text(&headline))
+            } else {
+                facts.extend(candidates.iter().map(|it| it.label()));
+                unknown("the violation was introduced by one of these commits:")
             };
             let percent = (certainty * 1_000.0).floor() / 10.0;
-            text.push_str(&format!("  confidence {percent} %, after {runs} runs\n"));
+            facts.push(format!("confidence {percent} %, after {runs} runs"));
             for (revision, why) in skipped {
-                let line = format!("skipped {}: {why}", revision.label());
-                text.push_str(&format!("  {}\n", escape_text(&line)));
+                facts.push(format!("skipped {}: {why}", revision.label()));
             }
-            (text, code)
+            summary.explanation =
+                facts.iter().map(|it| SummaryLine::verbatim(escape_text(it))).collect();
+            Some(summary)
         }
     }
 }
@@ -148,8 +142,8 @@ mod tests {
         let revision = |hash: &str| GitRevision { hash: hash.into(), subject: "a change".into() };
         let code_for = |candidates| {
             let skipped = vec![(revision("b"), "it does not build".to_owned())];
-            describe_outcome(BisectOutcome::Found { candidates, certainty: 0.99, runs: 9, skipped })
-                .1
+            let outcome = BisectOutcome::Found { candidates, certainty: 0.99, runs: 9, skipped };
+            summarize(outcome).unwrap().conclude()
         };
         assert_eq!(code_for(vec![revision("b"), revision("c")]), exit::UNKNOWN);
         assert_eq!(code_for(vec![revision("d")]), exit::VALID);

@@ -584,11 +584,11 @@ fn run_repeatedly(args: &RunArgs, planner: &Planner, first_seed: u64, n_runs: u3
         };
         runs.record_run(verdict, plan.seed, &args.out);
     }
-    stdout::print(&runs.summary());
+    let mut summary = runs.summarize();
     if keep_going {
-        stdout::print(&runs.describe_rate());
+        summary.context.push(runs.describe_rate());
     }
-    Ok(exit::code_for_verdict(runs.overall_verdict(), false))
+    Ok(summary.conclude())
 }
 
 /// Returns the plan and command-line arguments for a child process. With `--runs`, each run has its

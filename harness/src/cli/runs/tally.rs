@@ -1,12 +1,12 @@
-//! Tallies the verdicts of `squall run --runs N` and renders the final summary.
+//! Tallies the verdicts of `squall run --runs N` and builds the final summary.
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
 use squall_checker::verdict::Verdict;
 
-use crate::report::formatting::{confidence_interval, plural};
+use crate::report::formatting::{confidence_interval, escape_text, plural};
+use crate::report::result_summary::{ResultSummary, SummaryLine};
 use crate::results::LATEST;
 use crate::statistics::wilson_interval;
 
@@ -33,7 +33,7 @@ impl VerdictTally {
     }
 
     /// Returns the combined verdict of all runs.
-    pub(in crate::cli) fn overall_verdict(&self) -> Verdict {
+    fn overall_verdict(&self) -> Verdict {
         Verdict::merge(self.counts.keys().copied())
     }
 
@@ -42,44 +42,48 @@ impl VerdictTally {
     }
 
     /// Describes the violation rate among the conclusive runs.
-    pub(in crate::cli) fn describe_rate(&self) -> String {
+    pub(in crate::cli) fn describe_rate(&self) -> SummaryLine {
         let hits = self.count(Verdict::Invalid);
         let decided = hits + self.count(Verdict::Valid);
         let interval = confidence_interval(wilson_interval(hits, decided));
         let decided = plural(decided.into(), "conclusive run");
-        format!("violations in {hits} of {decided} ({interval})\n")
+        SummaryLine::verbatim(format!("violations in {hits} of {decided} ({interval})"))
     }
 
-    /// Renders the overall verdict, the count of each verdict, and the runs that were not valid.
-    pub(in crate::cli) fn summary(&self) -> String {
+    /// Gives the overall verdict, the count of each verdict, and the runs that were not valid.
+    pub(in crate::cli) fn summarize(&self) -> ResultSummary {
         let total = plural(self.counts.values().sum::<usize>() as u64, "run");
         let found = match self.count(Verdict::Invalid) {
             0 if self.count(Verdict::Unknown) > 0 => "no proved violation".to_owned(),
             0 => "no violation".to_owned(),
             count => format!("{count} with a violation"),
         };
-        let mut text = format!("{total}, {found}: {}\n", self.overall_verdict());
+        let verdict = self.overall_verdict();
+        let mut summary =
+            ResultSummary::verbatim(verdict, "", format!("{total}, {found}: {verdict}"));
         if self.not_valid.is_empty() {
-            return text;
+            return summary;
         }
         let counts: Vec<String> =
             self.counts.iter().map(|(verdict, count)| format!("{count} {verdict}")).collect();
-        let _ = writeln!(text, "  {}", counts.join(", "));
+        let mut facts = vec![counts.join(", ")];
         for (verdict, seed, dir) in self.not_valid.iter().take(LISTED_MAX) {
             let dir = dir.as_ref().map_or_else(String::new, |path| path.display().to_string());
-            let _ = writeln!(text, "  {verdict:<13} seed {seed:<17} {dir}");
+            facts.push(format!("{verdict:<13} seed {seed:<17} {}", escape_text(&dir)));
         }
         let more = self.not_valid.len().saturating_sub(LISTED_MAX);
         if more > 0 {
-            let _ = writeln!(text, "  and {more} more");
+            facts.push(format!("and {more} more"));
         }
-        text
+        summary.explanation = facts.into_iter().map(SummaryLine::verbatim).collect();
+        summary
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::report::result_summary::SummaryLength;
 
     #[test]
     fn the_rate_counts_the_runs_that_proved_something() {
@@ -87,9 +91,14 @@ mod tests {
         for verdict in [Verdict::Invalid; 9].into_iter().chain([Verdict::Valid, Verdict::Vacuous]) {
             runs.record_run(verdict, 1, out.path());
         }
-        assert!(runs.summary().starts_with("11 runs, 9 with a violation: invalid\n"));
+        assert!(
+            runs.summarize()
+                .to_text(SummaryLength::Long)
+                .starts_with("11 runs, 9 with a violation: invalid\n")
+        );
         assert!(
             runs.describe_rate()
+                .text
                 .contains("9 of 10 conclusive runs (95 % confidence interval: 60 to 98 %)")
         );
     }
@@ -99,10 +108,10 @@ mod tests {
         let mut runs = VerdictTally::default();
         let out = tempfile::tempdir().unwrap();
         runs.record_run(Verdict::Valid, 1, out.path());
-        assert_eq!(runs.summary(), "1 run, no violation: valid\n");
+        assert_eq!(runs.summarize().to_text(SummaryLength::Long), "1 run, no violation: valid\n");
         std::os::unix::fs::symlink("a-run", out.path().join(LATEST)).unwrap();
         runs.record_run(Verdict::Vacuous, 2, out.path());
-        let text = runs.summary();
+        let text = runs.summarize().to_text(SummaryLength::Long);
         assert!(text.starts_with("2 runs, no violation: vacuous\n"), "{text}");
         for expected in ["1 valid", "1 vacuous", "seed 2 ", "/a-run"] {
             assert!(text.contains(expected), "{expected}: {text}");

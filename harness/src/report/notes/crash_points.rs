@@ -66,15 +66,13 @@ pub(in crate::report) fn table_rows(faults: &[FaultStats]) -> Vec<[String; 4]> {
     points.into_iter().map(row).collect()
 }
 
-/// Returns the table as lines of text, or no lines if the run had no crash points.
-pub(in crate::report) fn table_lines(faults: &[FaultStats]) -> Vec<String> {
-    let rows = table_rows(faults);
-    if rows.is_empty() {
-        return Vec::new();
-    }
+/// Returns the table, if the run had crash points.
+pub(in crate::report) fn table(faults: &[FaultStats]) -> Option<ReportTable> {
     let mut table = ReportTable::new(1, COLUMN_TITLES);
-    rows.into_iter().for_each(|row| table.add_row(row));
-    table.to_lines()
+    for row in table_rows(faults) {
+        table.add_row(row);
+    }
+    if table.rows.is_empty() { None } else { Some(table) }
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use squall_checker::verdict::Verdict;
 
 use crate::plan::recorded::RecordedPlan;
 use crate::report::Report;
-use crate::report::formatting::wrap_text;
+use crate::report::result_summary::SummaryLine;
 use crate::systems::cluster_file::ClusterFile;
 use crate::systems::etcd;
 use crate::systems::known::{FailedRunSummary, KnownBug, KnownBugMatch, find_matching_known_bugs};
@@ -52,13 +52,13 @@ fn known_bugs_of_tested_system(header: &HistoryHeader) -> Vec<KnownBug> {
 }
 
 /// Returns the report lines that list the matching known bugs.
-pub(in crate::report) fn report_lines(report: &Report) -> Vec<String> {
+pub(in crate::report) fn report_lines(report: &Report) -> Vec<SummaryLine> {
     let bugs = matching_known_bugs(report);
-    let head = (!bugs.is_empty())
-        .then(|| "  known bugs in this release that could explain the violation:".to_owned());
-    let line = |found: &KnownBugMatch| {
-        let text = format!("{}: {} ({})", found.reference, found.about, found.describe_fix());
-        wrap_text(&text, "    ", "      ").trim_end().to_owned()
-    };
-    head.into_iter().chain(bugs.iter().map(line)).collect()
+    if bugs.is_empty() {
+        return Vec::new();
+    }
+    let bugs =
+        bugs.iter().map(|it| format!("{}: {} ({})", it.reference, it.about, it.describe_fix()));
+    SummaryLine::new("known bugs in this release that could explain the violation:")
+        .followed_by(bugs.collect())
 }

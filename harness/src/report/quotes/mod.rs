@@ -28,6 +28,7 @@ use super::formatting::{escape_text, format_count};
 use super::links::program_logs;
 use super::outages::AnswerRule;
 use super::page::to_sentence;
+use super::result_summary::SummaryLine;
 use super::shown_plan::page_mask;
 use super::violation_time::violation_span_ns;
 use crate::results::RunDirectory;
@@ -50,12 +51,15 @@ pub(super) struct NodeQuotation {
 }
 
 impl NodeQuotation {
-    /// Returns the lines for the verdict, indented.
-    pub(super) fn verdict_lines(&self, is_brief: bool) -> Vec<String> {
-        let lines = if is_brief { &self.excerpt } else { &self.lines };
-        let lines = lines.iter().map(|line| format!("    {line}"));
-        let all = [format!("  {}:", self.title)].into_iter().chain(lines);
-        all.filter(|_| !self.excerpt.is_empty()).collect()
+    /// Returns the lines for the verdict.
+    pub(super) fn verdict_lines(&self, is_brief: bool) -> Vec<SummaryLine> {
+        if self.excerpt.is_empty() {
+            return Vec::new();
+        }
+        let quoted = if is_brief { &self.excerpt } else { &self.lines };
+        let mut lines = vec![SummaryLine::evidence(format!("{}:", self.title))];
+        lines.extend(quoted.iter().map(|it| SummaryLine::evidence_row(it).nested()));
+        lines
     }
 
     /// Returns a paragraph of `witness.txt`.

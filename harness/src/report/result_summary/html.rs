@@ -12,12 +12,14 @@ impl ResultSummary {
     pub(crate) fn to_html(&self, word: &str) -> Markup {
         let (symbol, class) = verdict_style(self.verdict);
         let lines = || self.explanation.iter().chain(&self.context).filter(|it| !it.is_detail);
-        let of_kind = |kind: SummaryLineKind| lines().filter(move |it| it.kind == kind);
+        let causes = lines().filter(|it| it.kind == SummaryLineKind::Cause);
+        let facts = lines()
+            .filter(|it| matches!(it.kind, SummaryLineKind::Sentence | SummaryLineKind::Verbatim));
         html! {
             h1 { span class=(class) { (symbol) " " (word) } b { (to_sentence(&self.headline)) } }
-            @for line in of_kind(SummaryLineKind::Cause) { p.cause { (to_sentence(&line.text)) } }
+            @for line in causes { p.cause { (to_sentence(&line.text)) } }
             @if let Some(table) = &self.table { div.panel.summary { (table.to_bare_html()) } }
-            ul.lead { @for line in of_kind(SummaryLineKind::Sentence) { (line.to_html()) } }
+            ul.lead { @for line in facts { (line.to_html()) } }
         }
     }
 }

@@ -30,7 +30,7 @@ impl ResultSummary {
 /// Lists the lines of the short form, and folds the others.
 fn lines_to_markdown(lines: &[SummaryLine]) -> String {
     let item = |line: &SummaryLine| {
-        let indent = if line.is_nested { "  " } else { "" };
+        let indent = "  ".repeat(line.depth);
         format!("{indent}- {}\n", markdown_text(line.text.trim_start(), false))
     };
     let mut text: String = lines.iter().filter(|it| !it.is_detail).map(item).collect();

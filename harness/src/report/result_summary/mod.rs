@@ -6,11 +6,15 @@
 mod html;
 mod junit;
 mod markdown;
+#[cfg(test)]
+mod tests;
 mod text;
 
 use squall_checker::verdict::Verdict;
 
+use super::stdout;
 use super::table::ReportTable;
+use crate::exit;
 
 /// The result of a run or a job. The short form on a terminal has the fields in this order.
 #[derive(Debug, Clone)]
@@ -24,7 +28,10 @@ pub(crate) struct ResultSummary {
     pub(crate) verdict: Verdict,
     /// The word that scripts look for, such as `INVALID`. It is empty for a comparison and a gate.
     pub(crate) word: String,
+    /// It is empty if the summary has only sections.
     pub(crate) headline: String,
+    /// Whether the headline is never wrapped.
+    pub(crate) is_headline_verbatim: bool,
     /// The counterexample, the cause and the caveats of a run.
     pub(crate) explanation: Vec<SummaryLine>,
     /// The commands to type next.
@@ -39,6 +46,8 @@ pub(crate) enum SummaryLength {
     Short,
     /// With every line, and with the verdict first, as suits a file.
     Long,
+    /// With every line, in the order and the style of the short form.
+    Full,
 }
 
 #[derive(Debug, Clone)]
@@ -47,8 +56,8 @@ pub(crate) struct SummaryLine {
     pub(crate) kind: SummaryLineKind,
     /// Whether only the long form has the line.
     pub(crate) is_detail: bool,
-    /// Whether the line belongs to the one before it.
-    pub(crate) is_nested: bool,
+    /// A line belongs to the last one before it with a smaller depth.
+    pub(crate) depth: usize,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,6 +67,8 @@ pub(crate) enum SummaryLineKind {
     Cause,
     /// A line of a counterexample or a log. A page has a section for these.
     Evidence,
+    /// Evidence that is never wrapped, such as a row of a table or a frame of a stack trace.
+    EvidenceRow,
     /// A line that is never wrapped, so that it can be pasted or searched for.
     Verbatim,
 }
@@ -106,10 +117,32 @@ impl ResultSummary {
             verdict,
             word: word.to_uppercase(),
             headline,
+            is_headline_verbatim: false,
             explanation: Vec::new(),
             next: Vec::new(),
             sections: Vec::new(),
         }
+    }
+
+    /// Creates a summary whose headline is never wrapped, so that it can be searched for.
+    pub(crate) fn verbatim(verdict: Verdict, word: &str, headline: String) -> ResultSummary {
+        ResultSummary { is_headline_verbatim: true, ..ResultSummary::new(verdict, word, headline) }
+    }
+
+    /// Creates a summary without a verdict of its own.
+    pub(crate) fn from_sections(sections: Vec<SummarySection>) -> ResultSummary {
+        ResultSummary { sections, ..ResultSummary::new(Verdict::Unknown, "", String::new()) }
+    }
+
+    /// Prints the long form.
+    pub(crate) fn print(&self) {
+        stdout::print(&self.to_text(SummaryLength::Long));
+    }
+
+    /// Prints the long form, and returns the exit code for the verdict.
+    pub(crate) fn conclude(&self) -> u8 {
+        self.print();
+        exit::code_for_verdict(self.verdict, false)
     }
 }
 
@@ -125,7 +158,7 @@ impl SummaryLine {
             text: text.into(),
             kind: SummaryLineKind::Sentence,
             is_detail: false,
-            is_nested: false,
+            depth: 0,
         }
     }
 
@@ -141,17 +174,21 @@ impl SummaryLine {
         SummaryLine { kind: SummaryLineKind::Evidence, ..SummaryLine::new(text) }
     }
 
+    pub(crate) fn evidence_row(text: impl Into<String>) -> SummaryLine {
+        SummaryLine { kind: SummaryLineKind::EvidenceRow, ..SummaryLine::new(text) }
+    }
+
     pub(crate) fn verbatim(text: impl Into<String>) -> SummaryLine {
         SummaryLine { kind: SummaryLineKind::Verbatim, ..SummaryLine::new(text) }
     }
 
     pub(crate) fn nested(self) -> SummaryLine {
-        SummaryLine { is_nested: true, ..self }
+        SummaryLine { depth: self.depth + 1, ..self }
     }
 
     /// Returns this line, and then `others` nested in it.
     pub(crate) fn followed_by(self, others: Vec<String>) -> Vec<SummaryLine> {
-        let nested = others.into_iter().map(|text| SummaryLine { text, is_nested: true, ..self });
+        let nested = others.into_iter().map(|text| SummaryLine { text, ..self }.nested());
         [self.clone()].into_iter().chain(nested).collect()
     }
 }

@@ -1,42 +1,61 @@
 //! Renders a summary for a terminal or a text file.
 
+use anstyle::{AnsiColor, Style};
+use squall_checker::verdict::Verdict;
+
 use super::{
     ResultSummary, SummaryBlock, SummaryEntry, SummaryLength, SummaryLine, SummaryLineKind,
     SummarySection,
 };
 use crate::report::formatting::wrap_text;
 use crate::report::table::ReportTable;
-use crate::report::text::verdict_style;
-
-/// Longer text before a command is a sentence, and may be wrapped.
-const LABEL_CHARS_MAX: usize = 20;
 
 impl ResultSummary {
-    /// Only the short form is styled.
+    /// The long form is not styled.
     pub(crate) fn to_text(&self, length: SummaryLength) -> String {
         let mut before = String::from_iter(self.table.iter().map(ReportTable::to_text));
         before.extend(self.entries.iter().map(|entry| entry.to_text(length)));
         before += &lines_to_text(&self.context, "", length);
+        let verdict =
+            self.headline_to_text(length) + &lines_to_text(&self.explanation, "  ", length);
+        let next = lines_to_text(&self.next, "", length);
+        let mut parts = vec![match length {
+            SummaryLength::Short | SummaryLength::Full => [before, verdict, next].concat(),
+            SummaryLength::Long => [verdict, before, next].concat(),
+        }];
+        if length != SummaryLength::Short {
+            parts.extend(self.sections.iter().map(SummarySection::to_text));
+        }
+        parts.retain(|part| !part.is_empty());
+        parts.join("\n")
+    }
+
+    fn headline_to_text(&self, length: SummaryLength) -> String {
         let style = match length {
-            SummaryLength::Short => verdict_style(self.verdict),
-            SummaryLength::Long => anstyle::Style::new(),
+            SummaryLength::Short | SummaryLength::Full => verdict_style(self.verdict),
+            SummaryLength::Long => Style::new(),
         };
         let word = match self.word.as_str() {
+            "" if self.headline.is_empty() => return String::new(),
             "" => String::new(),
             word => format!("{style}{word}{style:#}  "),
         };
-        let verdict = wrap_text(&self.headline, &word, "  ")
-            + &lines_to_text(&self.explanation, "  ", length);
-        let next = lines_to_text(&self.next, "", length);
-        match length {
-            SummaryLength::Short => [before, verdict, next].concat(),
-            SummaryLength::Long => {
-                let mut parts = vec![[verdict, before, next].concat()];
-                parts.extend(self.sections.iter().map(SummarySection::to_text));
-                parts.join("\n")
-            }
+        if self.is_headline_verbatim {
+            format!("{word}{}\n", self.headline)
+        } else {
+            wrap_text(&self.headline, &word, "  ")
         }
     }
+}
+
+fn verdict_style(verdict: Verdict) -> Style {
+    let color = match verdict {
+        Verdict::Valid => AnsiColor::Green,
+        Verdict::Invalid => AnsiColor::Red,
+        Verdict::Unknown | Verdict::Vacuous => AnsiColor::Yellow,
+        Verdict::HarnessError => AnsiColor::Magenta,
+    };
+    color.on_default().bold()
 }
 
 impl SummaryEntry {
@@ -70,24 +89,20 @@ impl SummarySection {
 }
 
 fn lines_to_text(lines: &[SummaryLine], indent: &str, length: SummaryLength) -> String {
-    let shown = lines.iter().filter(|it| length == SummaryLength::Long || !it.is_detail);
+    let shown = lines.iter().filter(|it| length != SummaryLength::Short || !it.is_detail);
     shown.map(|line| line.to_text(indent)).collect()
 }
 
 impl SummaryLine {
     fn to_text(&self, indent: &str) -> String {
-        let indent = format!("{indent}{}", if self.is_nested { "  " } else { "" });
-        // A row keeps its columns, and a command or a name stays beside its label.
-        let is_row = self.kind == SummaryLineKind::Evidence && self.text.starts_with("  ");
-        let is_labelled =
-            self.text.split_once(": `").is_some_and(|it| it.0.len() <= LABEL_CHARS_MAX);
-        if self.kind == SummaryLineKind::Verbatim
-            || is_row
-            || (is_labelled && self.text.ends_with('`'))
-        {
-            format!("{indent}{}\n", self.text)
-        } else {
-            wrap_text(&self.text, &indent, &format!("{indent}  "))
+        let indent = format!("{indent}{}", "  ".repeat(self.depth));
+        match self.kind {
+            SummaryLineKind::Verbatim | SummaryLineKind::EvidenceRow => {
+                format!("{indent}{}\n", self.text)
+            }
+            SummaryLineKind::Sentence | SummaryLineKind::Cause | SummaryLineKind::Evidence => {
+                wrap_text(&self.text, &indent, &format!("{indent}  "))
+            }
         }
     }
 }

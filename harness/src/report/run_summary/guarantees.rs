@@ -3,7 +3,7 @@
 use squall_checker::check::{FindingDetail, WorkloadGuarantee};
 use squall_checker::verdict::Verdict;
 
-use super::{LIMITS, evidence_lines};
+use super::LIMITS;
 use crate::report::Report;
 use crate::report::formatting::escape_text;
 use crate::report::result_summary::{ResultSummary, SummaryLine};
@@ -18,7 +18,7 @@ pub(super) fn explain(report: &Report, summary: &mut ResultSummary) {
         Some(FindingDetail::WorkloadsHeld(held)) if is_mixed => {
             summary.headline = escape_text(&group_by_guarantee(held));
         }
-        _ => summary.explanation = evidence_lines(proof_and_other_evidence(result, &LIMITS).1),
+        _ => summary.explanation = proof_and_other_evidence(result, &LIMITS).1,
     }
     let others = result.findings.iter().skip(1).map(|it| format_finding(it, &LIMITS));
     let scope = report.describe_scope().map(|it| escape_text(&it));

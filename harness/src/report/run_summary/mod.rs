@@ -35,19 +35,24 @@ impl Report {
             Verdict::Invalid => violation::explain(self, run_dir.is_none(), &mut summary),
             _ => summary.explanation = self.explain_inconclusive_verdict(),
         }
+        self.mention_interruption(&mut summary);
+        let notes =
+            self.notes_for_summary().map(|it| format!("note: {}", escape_text(&it.to_string())));
+        summary.explanation.extend(notes.map(SummaryLine::new));
+        let input = run_dir.map_or_else(|| input.to_owned(), RunDirectory::display_path);
+        summary.next = self.next_steps(&FollowUpCommands::new(self, &input, run_dir));
+        summary
+    }
+
+    /// Says in the headline that the run was interrupted, if it was.
+    pub(super) fn mention_interruption(&self, summary: &mut ResultSummary) {
+        let result = &self.judgement;
         if result.interrupted && result.verdict == Verdict::Invalid {
             summary.headline += " (the run was interrupted)";
         } else if result.interrupted {
             summary.word = "INTERRUPTED".into();
             summary.headline = format!("{} so far: {}", result.verdict, summary.headline);
         }
-        let notes =
-            self.notes_for_summary().map(|it| format!("note: {}", escape_text(&it.to_string())));
-        summary.explanation.extend(notes.map(SummaryLine::new));
-        let input = run_dir.map_or_else(|| input.to_owned(), RunDirectory::display_path);
-        let next = self.next_steps(&FollowUpCommands::new(self, &input, run_dir));
-        summary.next = next.iter().map(|it| SummaryLine::new(escape_text(it))).collect();
-        summary
     }
 
     /// Returns the command that draws a violation, for a check that has written no page.
@@ -62,7 +67,7 @@ impl Report {
         let input = run_dir.map_or_else(|| input.to_owned(), RunDirectory::display_path);
         let check = FollowUpCommands::new(self, &input, run_dir).check()?;
         let line = format!("diagram: `{}`", check.option("--report", "report.html"));
-        Some(SummaryLine::new(escape_text(&line)))
+        Some(SummaryLine::verbatim(escape_text(&line)))
     }
 
     /// A violation is a proof by itself, so what the run failed to test is beside the point.
@@ -80,7 +85,7 @@ impl Report {
     fn explain_inconclusive_verdict(&self) -> Vec<SummaryLine> {
         let result = &self.judgement;
         let (proof, rest) = proof_and_other_evidence(result, &LIMITS);
-        let mut lines = evidence_lines([proof, rest].concat());
+        let mut lines = [proof, rest].concat();
         lines.extend(self.quotations_beyond(&lines));
         let first_rule = result.findings.first().map_or("", |it| &it.rule);
         let others = result.findings.iter().skip(1).filter(|it| it.verdict != Verdict::Valid);
@@ -99,10 +104,11 @@ impl Report {
 
     /// Returns the decisive response, stack trace and log line, unless they are already `shown`.
     fn quotations_beyond(&self, shown: &[SummaryLine]) -> Vec<SummaryLine> {
-        let is_shown = |line: &String| shown.iter().any(|it| it.text.contains(line.trim()));
+        let is_shown =
+            |line: &SummaryLine| shown.iter().any(|it| it.text.contains(line.text.trim()));
         let quotations = self.evidence.quotations.iter().map(|it| it.verdict_lines(true));
         let new = quotations.filter(|lines| !lines.iter().skip(1).all(is_shown));
-        new.flat_map(evidence_lines).collect()
+        new.flatten().collect()
     }
 
     /// Returns whether there is no verdict until the user chooses a model.
@@ -112,7 +118,7 @@ impl Report {
             && finding.is_some_and(|it| it.remedy == Some(Remedy::ChooseModel))
     }
 
-    fn next_steps(&self, commands: &FollowUpCommands<'_>) -> Vec<String> {
+    fn next_steps(&self, commands: &FollowUpCommands<'_>) -> Vec<SummaryLine> {
         let facts = &self.evidence;
         let mut steps = Vec::new();
         steps.extend(facts.client_hints.iter().map(|it| format!("hint: {it}")));
@@ -140,15 +146,10 @@ impl Report {
         {
             steps.push(format!("hint: find the faults that the violation needs: `{shrink}`"));
         }
+        let mut lines = Vec::from_iter(steps.iter().map(|it| SummaryLine::new(escape_text(it))));
         if let Some(replay) = commands.exact_replay().or_else(|| commands.replay()) {
-            steps.push(format!("next: `{replay}`"));
+            lines.push(SummaryLine::verbatim(escape_text(&format!("next: `{replay}`"))));
         }
-        steps
+        lines
     }
-}
-
-/// Converts lines of the long form, which are indented once.
-fn evidence_lines(indented: Vec<String>) -> Vec<SummaryLine> {
-    let lines = indented.iter().map(|line| line.strip_prefix("  ").unwrap_or(line));
-    lines.map(SummaryLine::evidence).collect()
 }

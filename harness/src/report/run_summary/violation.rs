@@ -7,7 +7,7 @@ use squall_checker::escape::printable;
 use squall_checker::linearizability::LinearizabilityWitness;
 use squall_checker::verdict::Verdict;
 
-use super::{LIMITS, evidence_lines};
+use super::LIMITS;
 use crate::report::formatting::escape_text;
 use crate::report::result_summary::{ResultSummary, SummaryLine};
 use crate::report::table::ReportTable;
@@ -47,9 +47,7 @@ pub(super) fn explain(report: &Report, has_line_numbers: bool, summary: &mut Res
         );
     }
     lines.extend(report.quotations_beyond(lines));
-    lines.extend(
-        known_bugs::report_lines(report).iter().map(|it| SummaryLine::new(it.trim_start())),
-    );
+    lines.extend(known_bugs::report_lines(report));
 }
 
 fn counterexample_lines(report: &Report, has_line_numbers: bool) -> Vec<SummaryLine> {
@@ -60,7 +58,7 @@ fn counterexample_lines(report: &Report, has_line_numbers: bool) -> Vec<SummaryL
     let (proof, rest) =
         proof_and_other_evidence(result, if is_quoted { &QUOTED_LIMITS } else { &LIMITS });
     let ends_with_quotation =
-        rest.last().is_some_and(|last| quoted.iter().any(|it| last.ends_with(it.text.trim())));
+        rest.last().is_some_and(|last| quoted.iter().any(|it| last.text.ends_with(it.text.trim())));
     let violations = &report.evidence.cause.violations;
     let has_place =
         violations.iter().filter_map(|it| it.key.crash.0.as_ref()).any(|it| it.has_place);
@@ -69,15 +67,15 @@ fn counterexample_lines(report: &Report, has_line_numbers: bool) -> Vec<SummaryL
     }
     let Some(witness) = result.witness.as_ref().filter(|it| it.operations.len() <= OPERATIONS_MAX)
     else {
-        return evidence_lines([proof, rest].concat());
+        return [proof, rest].concat();
     };
     let mut lines = timed_lines(witness, has_line_numbers);
     let damage = report.evidence.cause.damage.lead();
     if !damage.is_some_and(|it| it.is_decisive()) || !is_plain_missed_write(result, witness) {
-        lines.extend(evidence_lines(proof));
+        lines.extend(proof);
     }
     if damage.is_none() {
-        lines.extend(evidence_lines(rest));
+        lines.extend(rest);
     }
     lines
 }
@@ -109,7 +107,7 @@ fn timed_lines(witness: &LinearizabilityWitness, has_line_numbers: bool) -> Vec<
         }
         table.add_row(row.iter().map(|it| printable(it, LIMITS.line_chars)));
     }
-    table.to_lines().iter().map(|it| SummaryLine::evidence(format!("  {it}"))).collect()
+    table.to_lines().into_iter().map(|it| SummaryLine::evidence_row(it).nested()).collect()
 }
 
 fn describe_other_violations(report: &Report) -> Option<String> {

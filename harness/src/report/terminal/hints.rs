@@ -7,7 +7,6 @@ use anstyle::AnsiColor;
 use squall_checker::verdict::Verdict;
 
 use super::follow_up::FollowUpCommands;
-use super::text::join_after_blank_line;
 use crate::report::Report;
 use crate::report::formatting::{escape_text, wrap_text};
 use crate::results::RunDirectory;
@@ -35,12 +34,9 @@ pub(crate) fn format_hints(
     input: &Path,
     run_dir: Option<&RunDirectory>,
 ) -> String {
-    join_after_blank_line(
-        &collect_hints(report, command, input, run_dir)
-            .iter()
-            .map(|hint| style_hint(hint))
-            .collect::<Vec<_>>(),
-    )
+    let hints = collect_hints(report, command, input, run_dir);
+    let text: String = hints.iter().map(|hint| style_hint(hint)).collect();
+    if text.is_empty() { text } else { format!("\n{text}") }
 }
 
 fn statistics_hint(commands: &FollowUpCommands<'_>) -> String {
@@ -54,7 +50,7 @@ fn statistics_hint(commands: &FollowUpCommands<'_>) -> String {
 fn style_hint(hint: &str) -> String {
     let style = AnsiColor::Cyan.on_default();
     let lines = wrap_text(&escape_text(hint), "hint: ", "  ");
-    lines.trim_end().replacen("hint:", &format!("{style}hint:{style:#}"), 1)
+    lines.replacen("hint:", &format!("{style}hint:{style:#}"), 1)
 }
 
 /// Returns all hints, most specific first.

@@ -1,15 +1,16 @@
-//! Formats the statistics of a run as a compact block of text.
+//! Builds the section of a run's long form that has its statistics.
 
 use squall_checker::history::mark::{FaultRequest, FaultScope, Receipt};
 use squall_checker::sorting::LightSort as _;
+use squall_checker::verdict::Verdict;
 
-use crate::report::evidence::ReportEvidence;
 use crate::report::formatting::{
     escape_text, format_count, format_ms_as_seconds, percent, plural, truncate_chars, us_as_millis,
 };
+use crate::report::result_summary::{SummaryLine, SummarySection};
 use crate::report::stats::{FaultImpact, FaultStats, LatencyRow, RunStats, TimeToFirstSuccess};
 use crate::report::table::ReportTable;
-use crate::report::{TextReportLimits, crash_points, roles};
+use crate::report::{Report, TextReportLimits, crash_points, debug_build, losses, roles};
 
 /// Maximum length of an operation kind, phase or error name, which may come from another tool.
 const NAME_CHARS_MAX: usize = 20;
@@ -17,33 +18,43 @@ const NAME_CHARS_MAX: usize = 20;
 /// Additional room for the role, program and group of a fault's target.
 const SCOPE_CHARS: usize = 20;
 
-/// Formats the statistics, returning one string per output line.
-pub(in crate::report) fn format_stats(
-    stats: &RunStats,
-    evidence: &ReportEvidence,
+pub(in crate::report) fn statistics_section(
+    report: &Report,
     limits: &TextReportLimits,
-) -> Vec<String> {
-    let mut lines = latency_lines(&stats.latency);
-    lines.extend(fault_lines(&stats.faults, limits));
-    lines.extend(evidence.outages.report_lines());
-    lines.extend(crash_points::table_lines(&stats.faults));
-    let facts = [
+) -> SummarySection {
+    let stats = &report.numbers;
+    let mut section = SummarySection::new("");
+    if !stats.latency.is_empty() {
+        section = section.with_table(latency_table(&stats.latency));
+    }
+    section = with_faults(section, &stats.faults, limits);
+    let outages = report.evidence.outages.report_lines();
+    section = section.with_lines(outages.into_iter().map(SummaryLine::verbatim));
+    if let Some(table) = crash_points::table(&stats.faults) {
+        section = section.with_table(table);
+    }
+    let counters = [
         format_error_counts(stats),
         format_client_and_node_metrics(stats),
         format_network_metrics(stats),
     ];
-    lines.extend(facts.into_iter().flatten().map(|line| truncate_chars(&line, limits.line_chars)));
-    lines
+    let mut facts: Vec<String> =
+        counters.iter().flatten().map(|line| truncate_chars(line, limits.line_chars)).collect();
+    if report.judgement.verdict == Verdict::Valid {
+        facts.extend(losses::describe_disk_losses(&report.evidence.losses, limits.findings));
+    }
+    facts.extend(report.objects.summary_line());
+    if debug_build::is_from_debug_build(report.header.as_ref()) {
+        facts.push(debug_build::WARNING.into());
+    }
+    section.with_lines(facts.into_iter().map(SummaryLine::verbatim))
 }
 
 fn display_name(text: &str) -> String {
     truncate_chars(&escape_text(text), NAME_CHARS_MAX)
 }
 
-fn latency_lines(rows: &[LatencyRow]) -> Vec<String> {
-    if rows.is_empty() {
-        return Vec::new();
-    }
+fn latency_table(rows: &[LatencyRow]) -> ReportTable {
     let mut table = ReportTable::new(
         2,
         ["latency, ms", "phase", "p50", "p95", "p99", "p99.9", "ok", "failed", "unknown"],
@@ -66,13 +77,17 @@ fn latency_lines(rows: &[LatencyRow]) -> Vec<String> {
                 .chain(outcomes),
         );
     }
-    table.to_lines()
+    table
 }
 
-fn fault_lines(faults: &[FaultStats], limits: &TextReportLimits) -> Vec<String> {
+/// Adds the table of the faults to `section`, and the remarks on them.
+fn with_faults(
+    mut section: SummarySection,
+    faults: &[FaultStats],
+    limits: &TextReportLimits,
+) -> SummarySection {
     let applied: Vec<_> =
         faults.iter().filter(|fault| fault.skipped.is_none() && fault.felt.is_some()).collect();
-    let mut lines = Vec::new();
     if !applied.is_empty() {
         let headings =
             ["fault", "on", "start, s", "length, s", "served", "first ok, ms", "after heal"];
@@ -86,26 +101,26 @@ fn fault_lines(faults: &[FaultStats], limits: &TextReportLimits) -> Vec<String> 
                 names.into_iter().chain(fault.felt.iter().flat_map(format_impact_columns)),
             );
         }
-        lines = table.to_lines();
-        lines.extend(omitted_faults_line(applied.len(), limits));
-        lines.push(
-            "  first ok, after heal: ms from the fault's start, and from its heal, to the next \
-             success (fastest / slowest client)"
-                .into(),
+        let legend = SummaryLine::verbatim(
+            "first ok, after heal: ms from the fault's start, and from its heal, to the next \
+             success (fastest / slowest client)",
         );
+        section = section
+            .with_table(table)
+            .with_lines(omitted_faults_line(applied.len(), limits))
+            .with_lines([legend.nested()]);
     }
     // Remarks go below the table, which they would make too wide.
     let remarks: Vec<String> = faults.iter().filter_map(format_fault_problem_line).collect();
-    lines.extend(
-        remarks.iter().take(limits.faults).map(|line| truncate_chars(line, limits.line_chars)),
-    );
-    lines.extend(omitted_faults_line(remarks.len(), limits));
-    lines
+    let shown = remarks.iter().take(limits.faults).map(|it| truncate_chars(it, limits.line_chars));
+    section
+        .with_lines(shown.map(SummaryLine::verbatim))
+        .with_lines(omitted_faults_line(remarks.len(), limits))
 }
 
-fn omitted_faults_line(n_faults: usize, limits: &TextReportLimits) -> Option<String> {
+fn omitted_faults_line(n_faults: usize, limits: &TextReportLimits) -> Option<SummaryLine> {
     let more = n_faults.checked_sub(limits.faults).filter(|more| *more > 0)?;
-    Some(format!("… and {}", plural(more as u64, "more fault")))
+    Some(SummaryLine::verbatim(format!("… and {}", plural(more as u64, "more fault"))))
 }
 
 fn format_impact_columns(impact: &FaultImpact) -> [String; 5] {

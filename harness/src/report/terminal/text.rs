@@ -1,12 +1,10 @@
-//! Formats the long form of a verdict, for `report.txt` and `--verbose`: what was run, then one fact per line, with the
-//! verdict word at the start of a line.
+//! Builds the long form of a verdict, for `report.txt` and `--verbose`: what was run, the verdict,
+//! and then one fact per line.
 //!
-//! The text is readable without colour. Everything that came from a node, a file or a user is
-//! escaped, as by [`escape_text`].
+//! Everything that came from a node, a file or a user is escaped, as by [`escape_text`].
 
 use std::collections::BTreeMap;
 
-use anstyle::{AnsiColor, Style};
 use squall_checker::check::{CheckResult, RuleFinding, ViolationClass};
 use squall_checker::escape::printable;
 use squall_checker::history::mark::HistoryHeader;
@@ -16,9 +14,9 @@ use squall_checker::verdict::Verdict;
 
 use crate::report::cause::DamageTotal;
 use crate::report::formatting::{
-    escape_text, format_count, format_fault_count, percent, plural, truncate_chars, wrap_line,
-    wrap_text,
+    escape_text, format_count, format_fault_count, percent, plural, truncate_chars,
 };
+use crate::report::result_summary::{ResultSummary, SummaryLine};
 use crate::report::stats::{FaultStats, RunStats};
 use crate::report::witness::files::decisive_transactions;
 use crate::report::{
@@ -42,21 +40,24 @@ const MESSAGE_CHARS: usize = 320;
 const MESSAGE_LIMITS: TextReportLimits =
     TextReportLimits { evidence: 30, line_chars: LAST_LINE_CHARS, ..TextReportLimits::COMPACT };
 
-/// Formats the run's description, its outcome counts and the verdict with its evidence.
-pub(in crate::report) fn format_verdict(
+/// Describes the run, counts its outcomes, and gives the verdict with its evidence.
+pub(in crate::report) fn summarize_at_length(
     report: &Report,
     witness_at: &WitnessLocation,
     limits: &TextReportLimits,
-) -> String {
+) -> ResultSummary {
     let result = &report.judgement;
     let facts = &report.evidence;
-    let indent = |line: String| format!("  {line}");
-    let mut lines = opening_lines(report, limits);
-    lines.push(headline(report, limits));
-    lines.extend(linearizability_explanation(report).map(str::to_owned));
-    lines.extend(report.describe_invariants().map(indent));
-    lines.extend(report.describe_scope().map(|it| indent(escape_text(&it))));
-    lines.extend(report.causes_besides_faults().into_iter().map(indent));
+    let finding = result.most_severe_finding().map(|it| format_finding(it, limits));
+    let headline = finding.unwrap_or_else(|| "nothing to check".into());
+    let mut summary = ResultSummary::new(result.verdict, result.verdict.label(), headline);
+    report.mention_interruption(&mut summary);
+    summary.context = opening_lines(report, limits);
+    let lines = &mut summary.explanation;
+    lines.extend(linearizability_explanation(report).map(SummaryLine::new));
+    lines.extend(report.describe_invariants().map(SummaryLine::new));
+    lines.extend(report.describe_scope().map(|it| SummaryLine::new(escape_text(&it))));
+    lines.extend(report.causes_besides_faults().into_iter().map(SummaryLine::cause));
     lines.extend(violation_lines(report, witness_at, limits));
     let is_compact = *limits != TextReportLimits::FULL;
     lines.extend(facts.quotations.iter().flat_map(|it| it.verdict_lines(is_compact)));
@@ -64,34 +65,32 @@ pub(in crate::report) fn format_verdict(
     lines.extend(other_finding_lines(&result.findings, limits));
     // With a valid verdict, lost data explains nothing, so it is not mentioned.
     if result.verdict != Verdict::Valid {
-        lines.extend(
-            losses::describe_disk_losses(&facts.losses, limits.findings).into_iter().map(indent),
-        );
+        let losses = losses::describe_disk_losses(&facts.losses, limits.findings);
+        lines.extend(losses.into_iter().map(SummaryLine::new));
     }
     if let Some(observed) = &facts.run_evidence {
-        lines.push(format!("  observed: {}", account::summarize_run_evidence(observed)));
+        let observed = account::summarize_run_evidence(observed);
+        lines.push(SummaryLine::new(format!("observed: {observed}")));
     }
-    lines.extend(
-        report
-            .notes_beyond_scope()
-            .map(|note| format!("  note: {}", escape_text(&note.to_string()))),
-    );
-    lines.iter().map(wrap_unless_table_row).collect()
+    for note in report.notes_beyond_scope() {
+        lines.push(SummaryLine::new(format!("note: {}", escape_text(&note.to_string()))));
+    }
+    summary
 }
 
 /// Describes what was run, and counts its operations and faults.
-fn opening_lines(report: &Report, limits: &TextReportLimits) -> Vec<String> {
+fn opening_lines(report: &Report, limits: &TextReportLimits) -> Vec<SummaryLine> {
     let header = report.header.as_ref();
-    let mut lines = vec![truncate_chars(&describe_run(header, &report.numbers), limits.line_chars)];
-    lines.extend(describe_nodes_and_programs(report).iter().map(|it| format!("  {it}")));
+    let mut facts = describe_nodes_and_programs(report);
     if !report.has_only_drivers() {
-        lines.push(format!("  {}", describe_outcomes(&report.numbers)));
+        facts.push(describe_outcomes(&report.numbers));
     }
     if header.is_some_and(has_run_metadata) || !report.numbers.faults.is_empty() {
         let faults = describe_faults(&report.numbers.faults, &report.evidence.refusals);
-        lines.push(format!("  {}", truncate_chars(&faults, limits.line_chars)));
+        facts.push(truncate_chars(&faults, limits.line_chars));
     }
-    lines
+    let run = truncate_chars(&describe_run(header, &report.numbers), limits.line_chars);
+    SummaryLine::new(run).followed_by(facts)
 }
 
 /// Names the roles, the upgrade and the program that the user chose, as far as the run has them.
@@ -110,40 +109,46 @@ pub(in crate::report) fn describe_nodes_and_programs(report: &Report) -> Vec<Str
 pub(in crate::report) fn proof_and_other_evidence(
     result: &CheckResult,
     limits: &TextReportLimits,
-) -> (Vec<String>, Vec<String>) {
+) -> (Vec<SummaryLine>, Vec<SummaryLine>) {
     let n_proof = match (&result.witness, decisive_transactions(result)) {
         (Some(witness), _) => 1 + witness.because.len(),
         (None, violation) => violation.map_or(0, |it| it.lines().len() + it.because.len()),
     };
     let evidence = result.findings.first().map_or(&[][..], |it| &it.evidence);
     let (proof, rest) = evidence.split_at(n_proof.min(evidence.len()));
-    let proof = proof.iter().map(|line| format!("  {}", printable(line, PROOF_LINE_CHARS)));
+    let proof = proof.iter().map(|line| evidence_line(printable(line, PROOF_LINE_CHARS)));
     // The message of a harness error ends with its remedy, so it is never cut.
     let is_message = result.findings.first().is_some_and(|it| it.rule == "ending");
     (proof.collect(), evidence_lines(rest, if is_message { &MESSAGE_LIMITS } else { limits }))
 }
 
-/// Formats the damage with its windows, the counterexample and the faults that may be behind it.
+/// Types a line of a finding's evidence, in which rules and logs indent what is preformatted.
+fn evidence_line(text: String) -> SummaryLine {
+    if text.starts_with("  ") {
+        SummaryLine::evidence_row(text)
+    } else {
+        SummaryLine::evidence(text)
+    }
+}
+
+/// Gives the damage with its windows, the counterexample and the faults that may be behind it.
 fn violation_lines(
     report: &Report,
     witness_at: &WitnessLocation,
     limits: &TextReportLimits,
-) -> Vec<String> {
+) -> Vec<SummaryLine> {
     let result = &report.judgement;
     let cause = &report.evidence.cause;
     let describe_damage = |total: &DamageTotal, prefix: &str| {
         let details = cause.damage.details(total, limits.findings.saturating_sub(1));
-        let head =
-            format!("  {prefix}{}{}", total.describe(), if details.is_empty() { "" } else { ":" });
-        let details =
-            details.iter().map(|it| wrap_text(it, "    ", "      ").trim_end().to_owned());
-        std::iter::once(head).chain(details).collect::<Vec<_>>()
+        let colon = if details.is_empty() { "" } else { ":" };
+        SummaryLine::new(format!("{prefix}{}{colon}", total.describe())).followed_by(details)
     };
     let mut lines = cause.damage.lead().map(|it| describe_damage(it, "")).unwrap_or_default();
     let (proof, rest) = proof_and_other_evidence(result, limits);
     lines.extend(proof.into_iter().chain(rest));
-    lines.extend(cause.lines_beyond_damage().map(|line| format!("  {line}")));
-    lines.extend(cause.stage.iter().map(|line| format!("  {line}")));
+    lines.extend(cause.lines_beyond_damage().map(SummaryLine::cause));
+    lines.extend(cause.stage.iter().map(SummaryLine::cause));
     if let Some(witness) = &result.witness {
         lines.extend(witness_lines(witness, witness_at, limits));
     } else if let (Verdict::Invalid, WitnessLocation::Files { witness, .. }) =
@@ -151,33 +156,17 @@ fn violation_lines(
     {
         let is_sql = decisive_transactions(result).is_some_and(|it| it.is_sql());
         let script = if is_sql { " and .sql" } else { "" };
-        lines.push(format!("  evidence: {}{script}", escape_text(witness)));
+        lines.push(SummaryLine::new(format!("evidence: {}{script}", escape_text(witness))));
     }
     lines.extend(cause.damage.others().flat_map(|total| describe_damage(total, "also, ")));
-    lines.extend(cause.describe_weaker_guarantees().map(|line| format!("  {line}")));
+    lines.extend(cause.describe_weaker_guarantees().map(SummaryLine::new));
     if let (Some(_), WitnessLocation::Files { spacetime, .. }) = (&report.spacetime, witness_at) {
-        lines.push(format!(
-            "  diagram of the messages around the violation: {}",
+        lines.push(SummaryLine::new(format!(
+            "diagram of the messages around the violation: {}",
             escape_text(spacetime)
-        ));
+        )));
     }
     lines
-}
-
-/// Wraps a line to the width of the terminal, unless it is a row of a table of operations.
-fn wrap_unless_table_row(line: impl AsRef<str>) -> String {
-    let line = line.as_ref();
-    if line.starts_with("    ") { format!("{line}\n") } else { wrap_line(line) }
-}
-
-/// Joins `lines`, ending each with a newline.
-pub(in crate::report) fn join_lines(lines: &[String]) -> String {
-    lines.iter().map(|line| format!("{line}\n")).collect()
-}
-
-/// Joins `lines` after a blank line. Returns an empty string if there are no lines.
-pub(in crate::report) fn join_after_blank_line(lines: &[String]) -> String {
-    if lines.is_empty() { String::new() } else { format!("\n{}", join_lines(lines)) }
 }
 
 /// Returns whether `header` has details of a test run, such as the system or the number of clients.
@@ -263,20 +252,6 @@ pub(in crate::report) fn describe_faults(
     format!("{}: {}; {outcome}{skipped}", plural(all as u64, "fault"), kinds.join(", "))
 }
 
-fn headline(report: &Report, limits: &TextReportLimits) -> String {
-    let result = &report.judgement;
-    let message = result
-        .most_severe_finding()
-        .map_or_else(|| "nothing to check".into(), |finding| format_finding(finding, limits));
-    if result.interrupted && result.verdict != Verdict::Invalid {
-        let style = Style::new().bold();
-        return format!("{style}INTERRUPTED{style:#}  {} so far: {message}", result.verdict);
-    }
-    let style = verdict_style(result.verdict);
-    let until = if result.interrupted { " (the run was interrupted)" } else { "" };
-    format!("{style}{}{style:#}  {message}{until}", result.verdict.label().to_uppercase())
-}
-
 /// Explains linearizability in plain language if the verdict is valid and the objects are
 /// registers.
 fn linearizability_explanation(report: &Report) -> Option<&'static str> {
@@ -286,17 +261,7 @@ fn linearizability_explanation(report: &Report) -> Option<&'static str> {
         && !result.notes.contains(&Note::NoRealTime)
         && result.most_severe_finding().is_some_and(|finding| finding.rule == "linearizability");
     (is_linearizable && result.examination.model.is_register())
-        .then_some("  every operation appears to take effect atomically, in real-time order")
-}
-
-pub(in crate::report) fn verdict_style(verdict: Verdict) -> Style {
-    let color = match verdict {
-        Verdict::Valid => AnsiColor::Green,
-        Verdict::Invalid => AnsiColor::Red,
-        Verdict::Unknown | Verdict::Vacuous => AnsiColor::Yellow,
-        Verdict::HarnessError => AnsiColor::Magenta,
-    };
-    color.on_default().bold()
+        .then_some("every operation appears to take effect atomically, in real-time order")
 }
 
 /// Formats a finding on one line, prefixed with its violation class, such as liveness. Safety
@@ -315,7 +280,7 @@ pub(in crate::report) fn format_finding(
 /// Formats a finding's evidence, such as an excerpt from a node's log, truncated to `limits`. The
 /// last line usually states the cause, so it is always included and may be much longer than the
 /// others.
-fn evidence_lines(evidence: &[String], limits: &TextReportLimits) -> Vec<String> {
+fn evidence_lines(evidence: &[String], limits: &TextReportLimits) -> Vec<SummaryLine> {
     let Some((last, others)) = evidence.split_last() else { return Vec::new() };
     // Never replace just one line with the "more lines" marker.
     let n_shown = if others.len() <= limits.evidence { others.len() } else { limits.evidence - 1 };
@@ -323,19 +288,19 @@ fn evidence_lines(evidence: &[String], limits: &TextReportLimits) -> Vec<String>
     let omitted =
         (n_shown < others.len()).then(|| format!("… {} more lines", others.len() - n_shown));
     let last = printable(last, limits.line_chars.max(LAST_LINE_CHARS));
-    shown.chain(omitted).chain([last]).map(|line| format!("  {line}")).collect()
+    shown.chain(omitted).chain([last]).map(evidence_line).collect()
 }
 
 fn witness_lines(
     witness: &LinearizabilityWitness,
     at: &WitnessLocation,
     limits: &TextReportLimits,
-) -> Vec<String> {
+) -> Vec<SummaryLine> {
     let size = plural(witness.operations.len() as u64, "operation");
     let head = if witness.is_smallest() { "minimal counterexample" } else { "counterexample" };
     match at {
         WitnessLocation::Files { witness, .. } => {
-            vec![format!("  {head}: {size}, in {}", escape_text(witness))]
+            vec![SummaryLine::new(format!("{head}: {size}, in {}", escape_text(witness)))]
         }
         WitnessLocation::Inline => {
             let text = witness.text();
@@ -343,20 +308,22 @@ fn witness_lines(
             // above.
             let table = text.trim_end().rsplit("\n\n").next().unwrap_or_default();
             let n_lines = if witness.is_smallest() { usize::MAX } else { WITNESS_LINES_MAX };
-            let lines = table
-                .lines()
-                .take(n_lines)
-                .map(|line| format!("  {}", printable(line, limits.line_chars)));
-            let cut = table.lines().count().saturating_sub(n_lines);
-            let cut = (cut > 0).then(|| format!("    … {cut} more"));
-            [format!("  {head}: {size}")].into_iter().chain(lines).chain(cut).collect()
+            let mut lines = vec![SummaryLine::new(format!("{head}: {size}"))];
+            for row in table.lines().take(n_lines) {
+                lines.push(SummaryLine::evidence_row(printable(row, limits.line_chars)));
+            }
+            let n_cut = table.lines().count().saturating_sub(n_lines);
+            if n_cut > 0 {
+                lines.push(SummaryLine::evidence_row(format!("… {n_cut} more")).nested());
+            }
+            lines
         }
     }
 }
 
 /// Formats all findings except the first, which decided the verdict, most severe first. Their
 /// evidence is included only in the full report.
-fn other_finding_lines(findings: &[RuleFinding], limits: &TextReportLimits) -> Vec<String> {
+fn other_finding_lines(findings: &[RuleFinding], limits: &TextReportLimits) -> Vec<SummaryLine> {
     // A violation is a proof by itself, so what a valid verdict would have needed is beside the
     // point. Only the full report lists it.
     let is_proved = findings.first().is_some_and(|first| first.verdict == Verdict::Invalid);
@@ -366,20 +333,17 @@ fn other_finding_lines(findings: &[RuleFinding], limits: &TextReportLimits) -> V
     let n_others = others.clone().count();
     let mut lines = Vec::new();
     for finding in others.take(limits.findings) {
-        lines.push(format!("  {}: {}", finding.verdict, format_finding(finding, limits)));
+        let message = format_finding(finding, limits);
+        lines.push(SummaryLine::new(format!("{}: {message}", finding.verdict)));
         if *limits == TextReportLimits::FULL {
-            lines.extend(
-                evidence_lines(&finding.evidence, limits)
-                    .into_iter()
-                    .map(|line| format!("  {line}")),
-            );
+            for line in evidence_lines(&finding.evidence, limits) {
+                lines.push(SummaryLine::evidence_row(line.text).nested());
+            }
         }
     }
     if n_others > limits.findings {
-        lines.push(format!(
-            "  … and {}",
-            plural((n_others - limits.findings) as u64, "more finding")
-        ));
+        let more = plural((n_others - limits.findings) as u64, "more finding");
+        lines.push(SummaryLine::new(format!("… and {more}")));
     }
     lines
 }

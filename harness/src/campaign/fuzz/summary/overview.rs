@@ -162,7 +162,7 @@ fn failure_entry(campaign: &CampaignResult, group: &FailureGroup) -> SummaryEntr
     if group.accepted.is_some() {
         lines.iter_mut().skip(1).for_each(|line| line.is_detail = true);
     }
-    lines.extend(describe_triage(campaign, group).into_iter().map(SummaryLine::new));
+    lines.extend(describe_triage(campaign, group));
     let label = status_label(group);
     // Only those who triage get the status in the name of the test.
     let status = match (&group.accepted, campaign.verdict_without_accepted) {
@@ -185,13 +185,15 @@ fn failure_entry(campaign: &CampaignResult, group: &FailureGroup) -> SummaryEntr
 /// Returns the one command that shows a failure again, and the other ways as details.
 fn command_lines(group: &FailureGroup) -> Vec<SummaryLine> {
     let (command, effort) = group.reproduce_command();
-    let effort = String::from_iter(effort.map(|it| format!(" ({it})")));
-    let mut lines = match group.replay_command() {
-        Some(replay) => vec![
-            SummaryLine::new(format!("replay: `{replay}`")),
+    let mut lines = match (group.replay_command(), effort) {
+        (Some(replay), _) => vec![
+            SummaryLine::verbatim(format!("replay: `{replay}`")),
             SummaryLine::detail(format!("without the run directory, reproduce: `{command}`")),
         ],
-        None => vec![SummaryLine::new(format!("reproduce: `{command}`{effort}"))],
+        (None, Some(effort)) => {
+            vec![SummaryLine::new(format!("reproduce: `{command}` ({effort})"))]
+        }
+        (None, None) => vec![SummaryLine::verbatim(format!("reproduce: `{command}`"))],
     };
     if group.hits > 0 && group.folder.is_none() {
         lines.push(SummaryLine::new("no example run is kept; `--keep` limits their size"));
@@ -206,10 +208,7 @@ fn command_lines(group: &FailureGroup) -> Vec<SummaryLine> {
             .iter()
             .map(|it| SummaryLine::detail(format!("run directory: {}", escape_text(it)))),
     );
-    for text in describe_minimised_plan(group) {
-        let line = SummaryLine::detail(escape_text(text.trim_start()));
-        lines.push(if text.starts_with(' ') { line.nested() } else { line });
-    }
+    lines.extend(describe_minimised_plan(group));
     lines
 }
 
@@ -262,12 +261,13 @@ fn caveats(campaign: &CampaignResult) -> Vec<SummaryLine> {
     }
     for (heading, details) in campaign.stopped_serving.iter().map(StoppedServingRuns::summary_item)
     {
-        lines.extend(SummaryLine::new(heading).followed_by(details));
+        lines.push(SummaryLine::new(heading));
+        lines.extend(details.into_iter().map(SummaryLine::nested));
     }
     let has_no_verdicts = campaign.account.conclusive == 0;
     for (heading, details) in campaign.repeated.iter().map(RepeatedRuns::summary_item) {
         lines.push(SummaryLine { is_detail: has_no_verdicts, ..SummaryLine::new(heading) });
-        lines.extend(details.into_iter().map(|it| SummaryLine::detail(it).nested()));
+        lines.extend(details.into_iter().map(|it| SummaryLine { is_detail: true, ..it.nested() }));
     }
     for (why, runs) in &campaign.undecided {
         let text =

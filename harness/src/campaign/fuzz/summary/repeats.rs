@@ -8,6 +8,7 @@ use squall_checker::sorting::LightSort as _;
 
 use crate::campaign::fuzz::{RunPurpose, RunRecord};
 use crate::report::formatting::{escape_text, plural};
+use crate::report::result_summary::SummaryLine;
 use squall_checker::check::normalize_message;
 
 /// A campaign is not valid if a node stopped serving in this many runs without overload.
@@ -34,12 +35,12 @@ pub(crate) struct RepeatedRuns {
 
 impl RepeatedRuns {
     /// Returns the main line and the detail lines for the campaign's summary.
-    pub(in crate::campaign::fuzz) fn summary_item(&self) -> (String, Vec<String>) {
+    pub(in crate::campaign::fuzz) fn summary_item(&self) -> (String, Vec<SummaryLine>) {
         let runs = plural(self.runs.into(), "run");
         let command = format!("first of these runs: `{}`", self.command);
         (
             format!("repeated: {runs} ({})", escape_text(&self.reason)),
-            vec![self.describe_outcome(), command],
+            vec![SummaryLine::new(self.describe_outcome()), SummaryLine::verbatim(command)],
         )
     }
 
@@ -88,11 +89,15 @@ impl StoppedServingRuns {
     }
 
     /// Returns the main line and the detail lines for the campaign's summary.
-    pub(in crate::campaign::fuzz) fn summary_item(&self) -> (String, Vec<String>) {
-        let mut details =
-            vec![escape_text(&self.message), format!("reproduce: `{}`", self.command)];
-        details
-            .extend(self.folder.iter().map(|it| format!("run directory: `{}`", escape_text(it))));
+    pub(in crate::campaign::fuzz) fn summary_item(&self) -> (String, Vec<SummaryLine>) {
+        let mut details = vec![
+            SummaryLine::new(escape_text(&self.message)),
+            SummaryLine::verbatim(format!("reproduce: `{}`", self.command)),
+        ];
+        if let Some(folder) = &self.folder {
+            details
+                .push(SummaryLine::verbatim(format!("run directory: `{}`", escape_text(folder))));
+        }
         (self.describe(), details)
     }
 

@@ -17,6 +17,7 @@ use crate::command_line::SquallCommand;
 use crate::report::formatting::{
     confidence_interval, escape_text, format_percent_two_digits, plural, wrap_line,
 };
+use crate::report::result_summary::SummaryLine;
 
 pub(crate) use super::overview::{render_junit, render_markdown, render_text, summarize};
 
@@ -37,17 +38,17 @@ pub(in crate::campaign::fuzz) fn status_label(group: &FailureGroup) -> &'static 
 pub(in crate::campaign::fuzz) fn describe_triage(
     campaign: &CampaignResult,
     group: &FailureGroup,
-) -> Vec<String> {
+) -> Vec<SummaryLine> {
     if let Some(note) = &group.accepted {
-        return vec![format!("note: {}", escape_text(note))];
+        return vec![SummaryLine::new(format!("note: {}", escape_text(note)))];
     }
     let beside = group.accompanied_by.iter().map(|it| format!("its runs also have: {it}"));
     let all = group.accompanied_by.iter().chain([&group.key]);
     let hint = format!("to accept it: `{}`", accept_command(all, campaign.triage_file.as_deref()));
     beside
         .chain(group.not_accepted_because.clone())
-        .map(|it| escape_text(&it))
-        .chain([hint])
+        .map(|it| SummaryLine::new(escape_text(&it)))
+        .chain([SummaryLine::verbatim(hint)])
         .collect()
 }
 
@@ -62,16 +63,17 @@ pub(in crate::campaign::fuzz) fn describe_joint_acceptance(
 }
 
 /// Returns the lines that describe a failure's minimised plan and the status of its shrinking.
-pub(crate) fn describe_minimised_plan(group: &FailureGroup) -> Vec<String> {
+pub(super) fn describe_minimised_plan(group: &FailureGroup) -> Vec<SummaryLine> {
     let mut lines = Vec::new();
     if let Some(minimised) = &group.small {
-        lines.push(format!("minimized to {}", minimised.size));
-        lines.extend(minimised.faults.iter().map(|fault| format!("  {fault}")));
-        lines.extend(minimised.witness.iter().map(|witness| format!("  {witness}")));
-        lines.push(format!("  this plan failed in {}", minimised.rate.describe()));
-        lines.push(format!("  run the minimized plan: `{}`", minimised.command));
+        let mut facts = minimised.faults.clone();
+        facts.extend(minimised.witness.clone());
+        facts.push(format!("this plan failed in {}", minimised.rate.describe()));
+        facts.push(format!("run the minimized plan: `{}`", minimised.command));
+        let head = SummaryLine::detail(escape_text(&format!("minimized to {}", minimised.size)));
+        lines = head.followed_by(facts.iter().map(|it| escape_text(it)).collect());
     }
-    lines.extend(group.how_far.clone());
+    lines.extend(group.how_far.iter().map(|it| SummaryLine::detail(escape_text(it))));
     lines
 }
 

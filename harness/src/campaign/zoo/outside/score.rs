@@ -9,6 +9,7 @@ use super::ZooSearchMethod;
 use super::catalogue::ZooStore;
 use super::measurement::ZooMeasurement;
 use crate::report::formatting::escape_text;
+use crate::report::result_summary::{ResultSummary, SummaryLength, SummaryLine, SummarySection};
 use crate::report::table::{ReportTable, TableColumn};
 
 /// The default runs or the campaign of one planted bug, or the control runs of one store.
@@ -103,24 +104,28 @@ impl<'a> OutsideZooScore<'a> {
 
     /// Renders a table with a row per bug, followed by the totals.
     pub(super) fn render(&self) -> String {
-        let mut lines = self.table_lines();
-        lines.extend(self.groups.iter().flat_map(|group| self.group_lines(group)));
+        let mut lines = Vec::from_iter(self.groups.iter().flat_map(|it| self.group_lines(it)));
         let controls = self.cases.iter().filter(|case| case.bug.is_none());
         lines.extend(controls.flat_map(control_lines));
         lines.extend(self.times.iter().map(|times| {
-            format!(
+            SummaryLine::verbatim(format!(
                 "{} {} a bug: mean wall time {:.1} s in {}, with a fault active for {:.0} % of it",
                 times.store.name(),
                 if times.control { "without" } else { "with" },
                 times.mean_seconds,
                 count_of(times.runs, "run"),
                 times.fault_share * 100.0
-            )
+            ))
         }));
-        lines.iter().map(|line| escape_text(line) + "\n").collect()
+        let mut sections = Vec::new();
+        if self.bugs > 0 {
+            sections.push(SummarySection::new("").with_table(self.table()));
+        }
+        sections.push(SummarySection::new("").with_lines(lines));
+        ResultSummary::from_sections(sections).to_text(SummaryLength::Long)
     }
 
-    fn table_lines(&self) -> Vec<String> {
+    fn table(&self) -> ReportTable {
         let is_fuzzing = matches!(self.method, ZooSearchMethod::FuzzSeconds(_));
         let headings = match is_fuzzing {
             true => ["id", "found", "runs", "time"].as_slice(),
@@ -140,16 +145,13 @@ impl<'a> OutsideZooScore<'a> {
                     .into(),
             };
             let found = if case.is_found() { "yes" } else { "no" };
-            let about = case.about.as_deref().unwrap_or("(held back)").to_owned();
+            let about = escape_text(case.about.as_deref().unwrap_or("(held back)"));
             table.add_row([id.clone(), found.into()].into_iter().chain(counts).chain([about]));
         }
-        if self.bugs == 0 {
-            return Vec::new();
-        }
-        table.to_lines().into_iter().chain([String::new()]).collect()
+        table
     }
 
-    fn group_lines(&self, group: &ZooGroupScore<'_>) -> Vec<String> {
+    fn group_lines(&self, group: &ZooGroupScore<'_>) -> Vec<SummaryLine> {
         let half = group.half.map(|half| format!(", {half} half")).unwrap_or_default();
         let effort = match self.method {
             ZooSearchMethod::DefaultRuns(runs) => count_of(runs as usize, "default run"),
@@ -157,17 +159,20 @@ impl<'a> OutsideZooScore<'a> {
                 format!("{:?} of fuzzing", Duration::from_secs_f64(seconds))
             }
         };
-        let mut lines = vec![format!(
+        let head = SummaryLine::verbatim(format!(
             "{}{half}: found {} of {} within {effort} per bug",
             group.store.name(),
             group.found.len(),
             count_of(group.found.len() + group.missed.len(), "bug")
-        )];
+        ));
+        let mut details = Vec::new();
         for (label, ids) in [("not found", &group.missed), ("not fully tested", &group.incomplete)]
         {
-            lines.extend((!ids.is_empty()).then(|| format!("  {label}: {}", ids.join(", "))));
+            if !ids.is_empty() {
+                details.push(format!("{label}: {}", ids.join(", ")));
+            }
         }
-        lines
+        head.followed_by(details)
     }
 }
 
@@ -220,18 +225,19 @@ fn score_times(cases: &[ZooCaseResults], control: bool) -> Option<ZooTimeScore> 
 
 /// Counts the verdicts of a store's controls. Those that are not valid are grouped by rule, and the
 /// first of each group is shown.
-fn control_lines(case: &ZooCaseResults) -> Vec<String> {
+fn control_lines(case: &ZooCaseResults) -> Vec<SummaryLine> {
     if case.runs.is_empty() {
         return Vec::new();
     }
-    let mut lines = vec![format!(
+    let head = SummaryLine::verbatim(format!(
         "{} without a bug: {} valid, {} invalid (false positives) and {} other in {}",
         case.store.name(),
         case.count(Verdict::Valid),
         case.count(Verdict::Invalid),
         case.count_inconclusive(),
         count_of(case.runs.len(), "run")
-    )];
+    ));
+    let mut lines = vec![head];
     let mut rest: Vec<&ZooMeasurement> =
         case.runs.iter().filter(|run| run.verdict != Some(Verdict::Valid)).collect();
     while let Some(&first) = rest.first() {
@@ -239,12 +245,11 @@ fn control_lines(case: &ZooCaseResults) -> Vec<String> {
         rest.retain(|run| (run.verdict, &run.rule) != (first.verdict, &first.rule));
         let rule = first.rule.as_ref().map(|rule| format!(" ({rule})")).unwrap_or_default();
         let reason = first.reason.as_deref().unwrap_or_default();
-        lines.push(format!(
-            "  {} {}{rule}: {reason}",
-            n_before - rest.len(),
-            first.verdict_label()
-        ));
-        lines.extend(first.directory.iter().map(|dir| format!("    see {}", dir.display())));
+        let group = format!("{} {}{rule}: {reason}", n_before - rest.len(), first.verdict_label());
+        let example =
+            first.directory.iter().map(|it| escape_text(&format!("see {}", it.display())));
+        let head = SummaryLine::verbatim(escape_text(&group)).nested();
+        lines.extend(head.followed_by(example.collect()));
     }
     lines
 }

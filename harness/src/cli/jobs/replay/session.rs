@@ -14,7 +14,7 @@ use crate::campaign::replay::levels::ReplayLevel;
 use crate::campaign::replay::omissions::ReplayOmissions;
 use crate::campaign::replay::rate::{MeasuredRate, RateFile};
 use crate::campaign::replay::tally::ReplayTally;
-use crate::campaign::replay::tally::{describe_hit, describe_recurrence, report_line};
+use crate::campaign::replay::tally::{describe_recurrence, report_line, summarize_hit};
 use crate::campaign::{AttemptOutcome, ChildRun, ChildRunSpec, TargetFailure};
 use crate::cli::runs::series::{RunInSeries, RunSeries};
 use crate::codec;
@@ -23,6 +23,7 @@ use crate::plan::RunPlan;
 use crate::report::RunListEntry;
 use crate::report::formatting::{escape_text, plural, wrap_line};
 use crate::report::json_output;
+use crate::report::result_summary::{ResultSummary, SummaryLine};
 use crate::report::stdout;
 use crate::results::inconclusive::InconclusiveCause;
 use crate::results::run_outcome::RunEnding;
@@ -46,9 +47,9 @@ pub(super) struct ReplaySession<'a> {
 
 /// Ends a series of runs with a doubt that further ones cannot settle.
 fn report_unknown(message: &str, run_dir: Option<&Path>) -> u8 {
-    stdout::print(&wrap_line(&format!("UNKNOWN  {}", escape_text(message))));
-    stdout::print(&report_line(run_dir));
-    exit::UNKNOWN
+    let mut summary = ResultSummary::new(Verdict::Unknown, "unknown", escape_text(message));
+    summary.next.extend(report_line(run_dir));
+    summary.conclude()
 }
 
 fn is_inconclusive_by_store(run_dir: Option<&Path>) -> bool {
@@ -108,7 +109,7 @@ impl ReplaySession<'_> {
                 stdout::print(&wrap_line(&tested));
             }
             if run.ending == RunEnding::RestsOnGuess {
-                if tally.hits + tally.n_other_violations == 0 {
+                if tally.verdict() != Verdict::Invalid {
                     return Ok(report_unknown(&run.message, directory.as_deref()));
                 }
                 report_inconclusive_run(number, &run.message);
@@ -122,31 +123,34 @@ impl ReplaySession<'_> {
                 tally.add_run(&outcome);
                 tally.keep_example(&outcome, directory.as_deref());
             }
-            if outcome == AttemptOutcome::Hit && tally.hits == 1 {
-                stdout::print(&describe_hit(number, &run, self.target.as_ref()));
+            if outcome == AttemptOutcome::Hit
+                && tally.hits == 1
+                && let Some(hit) = summarize_hit(number, &run, self.target.as_ref())
+            {
+                hit.print();
             }
             if is_interrupted {
                 stdout::print(&format!(
                     "interrupted in run {number} of {max_runs}; repeat the command for a full count\n"
                 ));
-                stdout::print(&tally.describe(target_rule.as_deref()));
+                tally.summarize(target_rule.as_deref()).print();
                 if !self.args.until_fail {
                     self.measured_rate(&tally).set_as_json_document();
                 }
-                let is_found = tally.hits + tally.n_other_violations > 0;
-                return Ok(if is_found { exit::INVALID } else { exit::INTERRUPTED });
+                return Ok(exit::code_for_verdict(tally.verdict(), true));
             }
             stdout::print_note(&format!(
                 "finished run {number} of {max_runs}; runs that reproduced the violation so far: {}",
                 tally.hits
             ));
             if outcome == AttemptOutcome::Hit && self.args.until_fail {
-                stdout::print(&format!("reproduced the violation in run {number}\n"));
-                stdout::print(&report_line(directory.as_deref()));
-                return Ok(exit::INVALID);
+                let headline = format!("reproduced the violation in run {number}");
+                let mut summary = ResultSummary::new(Verdict::Invalid, "", headline);
+                summary.next.extend(report_line(directory.as_deref()));
+                return Ok(summary.conclude());
             }
         }
-        stdout::print(&tally.describe(target_rule.as_deref()));
+        tally.summarize(target_rule.as_deref()).print();
         if !self.args.until_fail {
             let rate = self.measured_rate(&tally);
             rate.set_as_json_document();
@@ -159,13 +163,12 @@ impl ReplaySession<'_> {
                 stdout::print_note(&format!("next: after a fix, replay {dir} with `--fixed`"));
             }
         }
-        if tally.hits + tally.n_other_violations > 0 {
-            return Ok(exit::INVALID);
-        }
-        if let Some((message, directory)) = open_doubt {
+        if tally.verdict() != Verdict::Invalid
+            && let Some((message, directory)) = open_doubt
+        {
             return Ok(report_unknown(&message, directory.as_deref()));
         }
-        Ok(if tally.n_conclusive > 0 { exit::VALID } else { exit::UNKNOWN })
+        Ok(exit::code_for_verdict(tally.verdict(), false))
     }
 
     fn describe_test(&self, run_dir: &Path) -> Option<String> {
@@ -210,11 +213,13 @@ impl ReplaySession<'_> {
                             Some(Some(hit)) => ("not fixed", "a violation", hit.message.clone()),
                             None => ("not fixed", "a violation", run.describe()),
                         };
-                    stdout::print(&format!("{result}: run {number} found {found}: {message}\n"));
+                    let headline = format!("{result}: run {number} found {found}: {message}");
+                    let mut summary =
+                        ResultSummary::verbatim(Verdict::Invalid, "", escape_text(&headline));
                     let sentence = describe_recurrence(&run, self.target.as_ref(), is_interrupted);
-                    stdout::print(&wrap_line(&escape_text(&sentence)));
-                    stdout::print(&report_line(directory.as_deref()));
-                    return Ok(exit::INVALID);
+                    summary.context.push(SummaryLine::new(escape_text(&sentence)));
+                    summary.next.extend(report_line(directory.as_deref()));
+                    return Ok(summary.conclude());
                 }
                 _ if run.ending == RunEnding::RestsOnGuess => {
                     return Ok(report_unknown(&run.message, directory.as_deref()));
@@ -234,11 +239,11 @@ impl ReplaySession<'_> {
         }
         let MeasuredRate { hits, runs, .. } = rate_before_fix;
         if valid < n_runs_needed {
-            stdout::print(&format!(
+            let headline = format!(
                 "cannot confirm the fix: {inconclusive} runs were inconclusive, and only {valid} were \
-                 valid\n"
-            ));
-            return Ok(exit::UNKNOWN);
+                 valid"
+            );
+            return Ok(ResultSummary::verbatim(Verdict::Unknown, "", headline).conclude());
         }
         let (valid, runs) =
             (plural((n_earlier_runs + valid).into(), "valid run"), plural(runs.into(), "run"));
@@ -249,18 +254,18 @@ impl ReplaySession<'_> {
             } else {
                 "Squall never saw this replay fail"
             };
-            stdout::print(&wrap_line(&format!(
-                "UNKNOWN  no violation in {valid}, but {doubt}. That shows a fix only if this replay \
-                 failed in {hits} of {runs} before; measure it on the unfixed version with `{}`",
+            let why = format!(
+                "no violation in {valid}, but {doubt}. That shows a fix only if this replay failed \
+                 in {hits} of {runs} before; measure it on the unfixed version with `{}`",
                 measuring_command()
-            )));
-            return Ok(exit::UNKNOWN);
+            );
+            return Ok(report_unknown(&why, None));
         }
-        stdout::print(&format!(
+        let headline = format!(
             "no violation in {valid}: the old failure rate ({hits} of {runs}) is ruled out with \
-             95 % confidence\n"
-        ));
-        Ok(exit::VALID)
+             95 % confidence"
+        );
+        Ok(ResultSummary::verbatim(Verdict::Valid, "", headline).conclude())
     }
 
     /// Executes one run without printing its output. Returns whether the user interrupted it, and
