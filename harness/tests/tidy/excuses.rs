@@ -15,7 +15,7 @@ fn sources(dir: &str) -> Vec<(String, String)> {
 /// Returns the lines of product code below `dir`, without white space, each with its file.
 fn product_code(dir: &str) -> Vec<(String, String)> {
     let mut files = sources(dir);
-    files.retain(|(path, _)| !path.contains("tests"));
+    files.retain(|(path, text)| !path.contains("tests") && !text.starts_with("//! Tests"));
     for (_, text) in &mut files {
         text.truncate(text.find("#[cfg(test)]\nmod tests {").unwrap_or(text.len()));
         text.retain(|character| !character.is_whitespace());

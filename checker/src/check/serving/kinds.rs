@@ -20,7 +20,7 @@ const SUSPECT_REQUESTS_MIN: usize = 5;
 
 /// Requests that a healthy node treats alike.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum RequestKind<'a> {
+enum RecordedRequestKind<'a> {
     /// All writes of the clients and the probes. Only an acknowledged one counts as served.
     AnyWrite,
     Function {
@@ -30,20 +30,20 @@ enum RequestKind<'a> {
     },
 }
 
-impl RequestKind<'_> {
+impl RecordedRequestKind<'_> {
     fn is_write(&self) -> bool {
         match self {
-            RequestKind::AnyWrite => true,
-            RequestKind::Function { is_write, .. } => *is_write,
+            RecordedRequestKind::AnyWrite => true,
+            RecordedRequestKind::Function { is_write, .. } => *is_write,
         }
     }
 }
 
-impl fmt::Display for RequestKind<'_> {
+impl fmt::Display for RecordedRequestKind<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            RequestKind::AnyWrite => f.write_str("writes"),
-            RequestKind::Function { name, .. } => write!(f, "`{name}` requests"),
+            RecordedRequestKind::AnyWrite => f.write_str("writes"),
+            RecordedRequestKind::Function { name, .. } => write!(f, "`{name}` requests"),
         }
     }
 }
@@ -52,7 +52,7 @@ impl fmt::Display for RequestKind<'_> {
 pub(super) struct RequestsByKind<'a> {
     run: &'a ServiceHistory<'a>,
     window: RecoveryWindow,
-    by_kind: BTreeMap<RequestKind<'a>, Vec<Vec<RequestToNode>>>,
+    by_kind: BTreeMap<RecordedRequestKind<'a>, Vec<Vec<RequestToNode>>>,
 }
 
 impl<'a> RequestsByKind<'a> {
@@ -69,7 +69,7 @@ impl<'a> RequestsByKind<'a> {
             let request = from_operation(history, operation);
             let is_write = workloads.object_access(operation).is_write();
             if is_write && (operation.outcome == Outcome::Ok || !request.was_served()) {
-                all.add(RequestKind::AnyWrite, node, request);
+                all.add(RecordedRequestKind::AnyWrite, node, request);
             }
             let workload = workloads.workload_index(operation);
             // A lock that is never released keeps a correct store from granting it.
@@ -78,11 +78,11 @@ impl<'a> RequestsByKind<'a> {
             }
             let is_delete = operation.f == OpFunction::Write && operation.argument == ValueId::NULL;
             let name = if is_delete { "delete" } else { history.function(operation) };
-            all.add(RequestKind::Function { workload, name, is_write }, node, request);
+            all.add(RecordedRequestKind::Function { workload, name, is_write }, node, request);
         }
         for (probe, ended_ns) in write_probes(history) {
             if probe.began_ns < run.final_ns {
-                all.add(RequestKind::AnyWrite, &probe.node, RequestToNode::probe(probe, ended_ns));
+                all.add(RecordedRequestKind::AnyWrite, &probe.node, RequestToNode::probe(probe, ended_ns));
             }
         }
         let is_served_everywhere = all.is_write_served_everywhere();
@@ -93,7 +93,7 @@ impl<'a> RequestsByKind<'a> {
         Some(all)
     }
 
-    fn add(&mut self, kind: RequestKind<'a>, node: &str, request: RequestToNode) {
+    fn add(&mut self, kind: RecordedRequestKind<'a>, node: &str, request: RequestToNode) {
         let nodes = &self.run.nodes;
         if let Some(index) = nodes.iter().position(|name| name == node) {
             let by_node = self.by_kind.entry(kind).or_insert_with(|| vec![Vec::new(); nodes.len()]);
@@ -104,7 +104,7 @@ impl<'a> RequestsByKind<'a> {
     /// Returns whether every node that served before the faults also acknowledged a write. A node
     /// that was never asked to may be a replica, and any node may become one.
     fn is_write_served_everywhere(&self) -> bool {
-        let Some(by_node) = self.by_kind.get(&RequestKind::AnyWrite) else { return false };
+        let Some(by_node) = self.by_kind.get(&RecordedRequestKind::AnyWrite) else { return false };
         by_node.iter().enumerate().all(|(node, requests)| {
             served_by(requests, self.run.faults_ns)
                 || !self.run.replied_before_faults(node, ReplyClass::Served)
@@ -136,14 +136,14 @@ impl<'a> RequestsByKind<'a> {
     }
 
     fn has_written_again(&self) -> bool {
-        let mut writes = self.by_kind.get(&RequestKind::AnyWrite).into_iter().flatten().flatten();
+        let mut writes = self.by_kind.get(&RecordedRequestKind::AnyWrite).into_iter().flatten().flatten();
         writes.any(|it| it.was_served() && self.is_in_recovery(it))
-            || !self.by_kind.contains_key(&RequestKind::AnyWrite)
+            || !self.by_kind.contains_key(&RecordedRequestKind::AnyWrite)
     }
 
     fn violation(
         &self,
-        kind: &RequestKind<'_>,
+        kind: &RecordedRequestKind<'_>,
         by_node: &[Vec<RequestToNode>],
         node: usize,
     ) -> Option<RuleFinding> {
@@ -168,7 +168,7 @@ impl<'a> RequestsByKind<'a> {
     /// Returns a finding if the node failed such requests for half of the recovery bound.
     fn suspicion(
         &self,
-        kind: &RequestKind<'_>,
+        kind: &RecordedRequestKind<'_>,
         by_node: &[Vec<RequestToNode>],
         node: usize,
     ) -> Option<RuleFinding> {
@@ -203,7 +203,7 @@ impl<'a> RequestsByKind<'a> {
 
     fn describe_outage(
         &self,
-        kind: &RequestKind<'_>,
+        kind: &RecordedRequestKind<'_>,
         requests: &[RequestToNode],
         node: usize,
     ) -> String {

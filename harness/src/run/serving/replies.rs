@@ -104,7 +104,7 @@ struct NodeReplies {
 }
 
 impl NodeReplies {
-    fn of_kind(&self, kind: RequestKind) -> Option<&KindReplies> {
+    fn with_kind(&self, kind: RequestKind) -> Option<&KindReplies> {
         self.by_kind.iter().find(|it| it.kind == kind)
     }
 
@@ -178,7 +178,7 @@ impl NodeReplyLog {
         });
         let refused = Vec::from_iter(refused.map(|it| it.kind));
         let all_write = nodes.values().filter(|node| node.all.served.is_some()).all(|node| {
-            node.of_kind(RequestKind::AnyWrite).is_some_and(|it| it.latest.served.is_some())
+            node.with_kind(RequestKind::AnyWrite).is_some_and(|it| it.latest.served.is_some())
         });
         for replies in nodes.iter_mut().flat_map(|(_, node)| &mut node.by_kind) {
             replies.is_expected = replies.latest.served.is_some()
@@ -188,7 +188,7 @@ impl NodeReplyLog {
     }
 
     pub(super) fn is_expected(&self, node: &str, kind: RequestKind) -> bool {
-        self.lock().get(node).and_then(|it| it.of_kind(kind)).is_some_and(|it| it.is_expected)
+        self.lock().get(node).and_then(|it| it.with_kind(kind)).is_some_and(|it| it.is_expected)
     }
 
     /// Returns the time of the last failure of each expected kind that `node` has not served after it,
@@ -204,7 +204,7 @@ impl NodeReplyLog {
 
     pub(super) fn latest_of_kind(&self, node: &str, kind: RequestKind) -> LatestReplies {
         let nodes = self.lock();
-        nodes.get(node).and_then(|it| it.of_kind(kind)).map(|it| it.latest).unwrap_or_default()
+        nodes.get(node).and_then(|it| it.with_kind(kind)).map(|it| it.latest).unwrap_or_default()
     }
 
     /// Returns when `node` last served a request.
