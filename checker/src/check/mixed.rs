@@ -36,10 +36,8 @@ pub(super) fn check_mixed_workloads(
     let header = history.header.as_ref().filter(|header| header.parts.is_some())?;
     let Some(parts) = header.workload_parts().filter(|parts| covers_all_operations(parts, history))
     else {
-        let message = format!(
-            "the header fields `parts` and `seats` do not assign exactly one workload to each \
-             client, so the model is unknown"
-        );
+        let message = "the header fields `parts` and `seats` do not assign exactly one workload to each \
+             client, so the model is unknown";
         return Some(CheckResult::new(
             ModelCheckReport::empty_for_isolation_check(config),
             vec![RuleFinding::new(RULE, Verdict::Unknown, message)],

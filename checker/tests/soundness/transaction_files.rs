@@ -17,8 +17,12 @@ use squall_checker::verdict::Verdict;
 /// Formats the user-visible parts of a check result for comparison.
 fn summarize(result: CheckResult, notes: &[String]) -> String {
     let CheckResult { verdict, findings, notes: more, levels, .. } = result;
-    let levels = levels.expect("transactions have levels");
-    format!("{verdict:?}\n{findings:#?}\n{notes:?} {more:?}\n{:#?}", levels.violations)
+    assert!(
+        levels.is_some() || verdict == Verdict::Unknown,
+        "only a withdrawn verdict has no levels"
+    );
+    let violations = levels.map(|levels| levels.violations);
+    format!("{verdict:?}\n{findings:#?}\n{notes:?} {more:?}\n{violations:#?}")
 }
 
 /// Checks a file through its `History`. Returns `None` if it cannot be parsed or has no levels.
@@ -27,7 +31,8 @@ fn check_via_history(text: &[u8], level: Option<IsolationLevel>) -> Option<Strin
     let check_options = CheckOptions::default();
     let all = &read.interpretations;
     let result = check_interpretations(all, NodeTraceAvailability::Missing, &check_options, level);
-    result.levels.is_some().then(|| summarize(result, &read.notes))
+    let is_withdrawn = result.findings.iter().any(|it| it.rule == "interpretation");
+    (result.levels.is_some() || is_withdrawn).then(|| summarize(result, &read.notes))
 }
 
 /// Checks a file through the fast path. Returns `None` if it needs the general parsers.

@@ -83,7 +83,6 @@ async fn find_leader(system: &dyn System, members: &[Member]) -> Option<usize> {
 }
 
 /// Returns whether the checker counts `request` as a write. A dequeue counts as a read.
-
 pub(super) fn is_write(request: &StoreRequest) -> bool {
     let is_dequeue = |step: &ClientMicroOp| {
         matches!(step, ClientMicroOp::Dequeue { .. } | ClientMicroOp::Drain { .. })

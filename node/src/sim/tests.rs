@@ -61,7 +61,7 @@ impl StoreCore for RecordingCore {
                 let peers = (0..3).filter(|peer| *peer != self.me).map(NodeIndex);
                 effects.extend(peers.map(|to| CoreEffect::Send { to, message: 1 }));
                 effects.push(CoreEffect::Trace(NodeTraceEvent::Quorum(QuorumEvent::Get {
-                    op: TraceId { name: "n1".into(), incarnation: 1, number: now.wall_ns as u64 },
+                    op: TraceId { name: "n1".into(), incarnation: 1, number: now.wall_ns },
                     key,
                     replies: Vec::new(),
                 })));

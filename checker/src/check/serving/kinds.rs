@@ -82,7 +82,11 @@ impl<'a> RequestsByKind<'a> {
         }
         for (probe, ended_ns) in write_probes(history) {
             if probe.began_ns < run.final_ns {
-                all.add(RecordedRequestKind::AnyWrite, &probe.node, RequestToNode::probe(probe, ended_ns));
+                all.add(
+                    RecordedRequestKind::AnyWrite,
+                    &probe.node,
+                    RequestToNode::probe(probe, ended_ns),
+                );
             }
         }
         let is_served_everywhere = all.is_write_served_everywhere();
@@ -136,7 +140,8 @@ impl<'a> RequestsByKind<'a> {
     }
 
     fn has_written_again(&self) -> bool {
-        let mut writes = self.by_kind.get(&RecordedRequestKind::AnyWrite).into_iter().flatten().flatten();
+        let mut writes =
+            self.by_kind.get(&RecordedRequestKind::AnyWrite).into_iter().flatten().flatten();
         writes.any(|it| it.was_served() && self.is_in_recovery(it))
             || !self.by_kind.contains_key(&RecordedRequestKind::AnyWrite)
     }
@@ -194,10 +199,8 @@ impl<'a> RequestsByKind<'a> {
             late.len(),
             seconds(waited_ns)
         );
-        let advice = format!(
-            "look for the cause in the node's log; if a healthy node may do this, set \
-             `every_node_serves = false`"
-        );
+        let advice = "look for the cause in the node's log; if a healthy node may do this, set \
+             `every_node_serves = false`";
         Some(RuleFinding::unknown(SERVING_RULE, message).with_evidence([doubt]).with_advice(advice))
     }
 

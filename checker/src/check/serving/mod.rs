@@ -259,10 +259,9 @@ impl<'a> ServiceHistory<'a> {
     fn remedy(&self) -> String {
         let is_built_in = self.header.plan.as_ref().is_some_and(|it| it.has_built_in_system());
         if self.window.is_none() && !is_built_in && self.did_every_node_serve() {
-            return format!(
-                "every node served before the faults; to make this a violation, add \
+            return "every node served before the faults; to make this a violation, add \
                  `every_node_serves = true` to the cluster file"
-            );
+                .to_owned();
         }
         super::evidence::SLOW_RECOVERY_REMEDY.to_owned()
     }

@@ -43,7 +43,7 @@ fn assert_matches_brute_force(history: History, tally: &mut FuzzVerdictCounts) {
                 result.certificate, history.operations
             );
             let certificate = result.certificate.clone().expect("an invalid key has a certificate");
-            assert_eq!(linearization(&history, &result), None);
+            assert_eq!(linearization(&history, result), None);
             let has_cas = history.operations.iter().any(|operation| operation.f == OpFunction::Cas);
             if !has_cas && result.algorithm == "zones" {
                 assert_witness_is_minimal(&history, &certificate);

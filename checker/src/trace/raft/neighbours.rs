@@ -95,7 +95,7 @@ pub(super) fn build_violation_diagram(
         })
         .collect();
     SpaceTimeDiagram {
-        lanes: nodes.iter().map(|node| diagram_lane_for_node(node)).collect(),
+        lanes: nodes.iter().map(diagram_lane_for_node).collect(),
         events,
         messages: match_sends_and_receives(&events_sorted, nodes),
     }

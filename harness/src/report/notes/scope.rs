@@ -15,7 +15,10 @@ use crate::results::fault_family::{
     CLOCK_FAULTS, DISK_FAULTS, LINK_FAULTS, NODE_CRASHES, PARTITIONS, PAUSES, POWER_FAILURES,
     families_of, had_concurrent_kills,
 };
-use crate::systems::cluster_file::{CONCURRENT_KILLS, REMOVED_NODES};
+use crate::systems::SystemSettings as _;
+use crate::systems::cluster_file::{
+    CONCURRENT_KILLS, ClusterFileSettings, REMOVED_NODES, StoreGuarantee,
+};
 
 /// A workload with fewer acknowledged writes has hardly been tested.
 const WRITES_MIN: u64 = 20;
@@ -52,6 +55,7 @@ pub(in crate::report) fn find_untested(
     let mut exempt = file.as_ref().map(|it| it.cluster.services()).unwrap_or_default();
     exempt.retain(|it| it.is_auxiliary() && !it.table.once && !it.is_workload);
     let claimed = file.as_ref().map(|it| it.cluster.survives.clone()).unwrap_or_default();
+    let other_workloads = file.as_ref().map(|it| workloads_left_out(it, evidence));
     let is_single_server = n_nodes == 1
         && file.as_ref().is_some_and(|it| {
             it.cluster.protocol().is_some() && !it.cluster.describes_existing_cluster()
@@ -119,6 +123,7 @@ pub(in crate::report) fn find_untested(
         }
     }
     all.extend(roles.iter().map(|it| format!("kills of {}", it.name)));
+    all.extend(other_workloads.into_iter().flatten());
     all.extend(describe_hidden_transfers(history));
     all.extend(evidence.gaps.iter().filter_map(|it| it.untested.clone()));
     all.extend(match &evidence.spared_nodes[..] {
@@ -135,6 +140,18 @@ pub(in crate::report) fn find_untested(
         format!("writes of {} (only {} acknowledged)", it.workload, it.acknowledged_writes)
     }));
     all
+}
+
+/// Lists the promised workloads that did not run, if the store gets only one at a time.
+fn workloads_left_out(file: &ClusterFileSettings, evidence: &RunEvidence) -> Vec<String> {
+    if !file.cluster.describes_existing_cluster() || file.cluster.protocol().is_some() {
+        return Vec::new();
+    }
+    let StoreGuarantee::Each(promises) = &file.cluster.promises else { return Vec::new() };
+    let mut names = file.declared_workloads().unwrap_or_default();
+    names.retain(|name| promises.contains_key(*name));
+    names.retain(|name| evidence.workloads.iter().all(|it| it.workload != *name));
+    names.iter().map(|name| format!("{name} (use `--workload {name}`)")).collect()
 }
 
 /// Balances do not show which transfers applied, so enough unknown ones can make up for lost ones.
