@@ -511,8 +511,8 @@ impl RunPlan {
         self.topology.as_ref().map_or(0, Topology::max_latency_us)
     }
 
-    /// Returns a history header with all that follows from this plan. `n_clients` includes the final
-    /// readers.
+    /// Returns a history header with all that follows from this plan. `n_clients` includes the
+    /// final readers.
     pub(crate) fn history_header(&self, n_clients: u32) -> HistoryHeader {
         let mut header = HistoryHeader::default();
         header.squall_history = FORMAT_VERSION;

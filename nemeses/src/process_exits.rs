@@ -1,9 +1,9 @@
 //! Learns how the processes of a node end, although only their parents can wait for them.
 //!
-//! Tracing would change what the node can do, so this polls for new PIDs, and holds a pidfd for each
-//! process. Since Linux 6.15, a pidfd gives the exit status. On older kernels, the status is known only
-//! while the process is a zombie. A process that lives between two polls shows only in the totals that
-//! its parent keeps of its children.
+//! Tracing would change what the node can do, so this polls for new PIDs, and holds a pidfd for
+//! each process. Since Linux 6.15, a pidfd gives the exit status. On older kernels, the status is
+//! known only while the process is a zombie. A process that lives between two polls shows only in
+//! the totals that its parent keeps of its children.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;

@@ -69,8 +69,8 @@ pub(super) fn invariant_kinds(history: &History, report: &ModelCheckReport) -> V
     kinds.collect()
 }
 
-/// Returns the kind of a violation of `model` that is summarized as `phrase`. The damage tells apart
-/// the violations of registers and sets, except those of sessions.
+/// Returns the kind of a violation of `model` that is summarized as `phrase`. The damage tells
+/// apart the violations of registers and sets, except those of sessions.
 pub fn invariant_kind(model: ModelChoice, phrase: &str) -> Option<&str> {
     let has_damage = matches!(
         model,

@@ -44,8 +44,8 @@ pub(super) fn check_logged_leaders(history: &History, timeline: &Timeline) -> Ve
         None => "; with several groups, capture `(?<group>…)` in `log.leader` instead",
     };
     let advice = format!(
-        "add `log.leader_decides = true` to the cluster file to make this a violation, or `false` \
-         to allow it{capture}"
+        "set `leader_decides = true` in the table `log` of the cluster file to make this a \
+         violation, or `false` to allow it{capture}"
     );
     vec![finding.unproved(explanation).with_advice(advice)]
 }

@@ -61,7 +61,7 @@ pub enum Excuse {
     ReplyNotUnderstood,
     /// A concurrent transaction may have changed the rows between two statements.
     RowsMayHaveChanged,
-    /// The program went on after it printed the error.
+    /// The command that printed the error did not fail.
     ErrorWasCaught,
 }
 
@@ -131,7 +131,7 @@ impl fmt::Display for Excuse {
             Excuse::RowsMayHaveChanged => {
                 f.write_str("a concurrent transaction may have changed them")
             }
-            Excuse::ErrorWasCaught => f.write_str("the program went on"),
+            Excuse::ErrorWasCaught => f.write_str("the command did not fail"),
         }
     }
 }

@@ -14,7 +14,7 @@ pub struct EvidenceGap {
     /// Whether this gap rules out a `VALID` verdict. If true, the run tested too little and is
     /// `VACUOUS`. If false, the gap is only reported as a note.
     pub withholds_valid: bool,
-    /// What the run did not test because of this gap, in a few words. Reports print that instead of
+    /// Names in a few words what this gap leaves untested. Reports print that instead of
     /// the note.
     #[serde(skip)]
     pub untested: Option<String>,

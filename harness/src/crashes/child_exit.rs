@@ -1,7 +1,7 @@
 //! Decides whether another process of a node than its first one has crashed.
 //!
-//! All processes of a node share its output. A report therefore counts only if it fits the way in which
-//! some process ended at that time. Otherwise its error may have been caught.
+//! All processes of a node share its output. A report therefore counts only if it fits the way in
+//! which some process ended at that time. Otherwise its error may have been caught.
 
 use std::os::unix::process::ExitStatusExt;
 
@@ -13,8 +13,8 @@ use super::node_exit::{GO_PANIC_CODE, RUST_PANIC_CODE, find_cascade};
 use super::report::ReportSource;
 use super::{CrashReport, CrashScanner, CrashSeverity, ExitCause};
 
-/// The longest time from a report to the exit that it causes. An interpreter's traceback does not say
-/// whether it was caught, so it gets less.
+/// The longest time from a report to the exit that it causes. An interpreter's traceback does not
+/// say whether it was caught, so it gets less.
 const REPORT_AGE_NS: u64 = 1_000_000_000;
 const TRACEBACK_AGE_NS: u64 = 400_000_000;
 

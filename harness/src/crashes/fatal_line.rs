@@ -109,8 +109,8 @@ fn to_report(mut latest_first: Vec<&(u64, String)>) -> Option<CrashReport> {
     Some(report)
 }
 
-/// Returns 0 for a line without words. This runs for every byte of output, so it calls no function: a
-/// debug build would not inline it.
+/// Returns 0 for a line without words. This runs for every byte of output, so it calls no function:
+/// a debug build would not inline it.
 fn hash_of_fixed_words(line: &str) -> u64 {
     let mut of_line = 0u64;
     let mut with_word = 0u64;

@@ -17,7 +17,8 @@ const CASCADE_NS: u64 = 500_000_000;
 pub(super) const GO_PANIC_CODE: i32 = 2;
 pub(super) const RUST_PANIC_CODE: i32 = 101;
 
-/// Parts of the errors of a node that cannot reach its cluster, or that is turned away, in lower case.
+/// Parts of the errors of a node that cannot reach its cluster, or that is turned away, in lower
+/// case.
 const JOIN_ERRORS: [&str; 16] = [
     "connect",
     "dial tcp",
@@ -38,6 +39,21 @@ const JOIN_ERRORS: [&str; 16] = [
 ];
 const JOIN_WORDS: [&str; 4] = ["join", "joining", "rejoin", "eof"];
 
+/// A fatal line with one of these parts may also say that the cluster turned the node away.
+const CLUSTER_TERMS: [&str; 11] = [
+    "leader",
+    "member",
+    "cluster",
+    "peer",
+    "voter",
+    "elect",
+    "quorum",
+    "seed",
+    "bootstrap",
+    "regist",
+    "ready",
+];
+
 /// The reason for the end of a process.
 pub(crate) struct ExitCause {
     pub(crate) identity: CrashIdentity,
@@ -49,6 +65,8 @@ pub(crate) struct ExitCause {
     pub(crate) has_died_of_report: bool,
     /// Whether its last output is about a connection or a request to join.
     pub(crate) is_about_joining: bool,
+    /// Whether it gave up with a line that calls itself fatal, and is about no cluster.
+    has_unrelated_fatal_line: bool,
     /// The lines of its report.
     pub(crate) lines: Vec<String>,
 }
@@ -68,6 +86,7 @@ impl ExitCause {
             is_abort: signal.is_some_and(|it| !is_request_to_end(it)),
             has_died_of_report: false,
             is_about_joining: false,
+            has_unrelated_fatal_line: false,
             lines: Vec::new(),
         }
     }
@@ -79,13 +98,15 @@ impl ExitCause {
             is_abort: true,
             has_died_of_report: true,
             is_about_joining: is_about_joining(&report.headline()),
+            has_unrelated_fatal_line: false,
             lines: report.lines.clone(),
         }
     }
 
     /// Returns whether the output fits a node that could not join its cluster.
     pub(crate) fn may_be_failed_join(&self) -> bool {
-        !self.identity.is_bug() && (self.is_about_joining || !self.has_died_of_report)
+        let has_named_error = self.has_died_of_report || self.has_unrelated_fatal_line;
+        !self.identity.is_bug() && (self.is_about_joining || !has_named_error)
     }
 }
 
@@ -119,6 +140,7 @@ impl CrashScanner {
             let mut later_lines = self.novel_lines.after(report.n_novel_lines, report.began_ns);
             cause.is_about_joining |= later_lines.any(is_about_joining);
         }
+        cause.has_unrelated_fatal_line = self.has_unrelated_fatal_line(time_ns);
         if !cause.has_died_of_report && !bare.is_abort {
             cause.identity.is_defect = false;
             cause.identity.is_runtime_error = false;
@@ -130,6 +152,16 @@ impl CrashScanner {
             cause.identity.earlier_keys.push(earlier.map_or(bare.identity.key, |it| it.key()));
         }
         cause
+    }
+
+    /// The error that a fatal line follows may be the one that names the cluster.
+    fn has_unrelated_fatal_line(&self, exit_ns: u64) -> bool {
+        let Some(fatal) = self.novel_lines.marked_fatal(exit_ns) else { return false };
+        let last_words = self.novel_lines.last_words(exit_ns);
+        let mut texts = last_words.iter().chain([&fatal]).map(|it| it.headline().to_lowercase());
+        !texts.any(|text| {
+            is_about_joining(&text) || CLUSTER_TERMS.iter().any(|term| text.contains(term))
+        })
     }
 
     /// A program may also log an error, handle it, and then exit for another reason.

@@ -1,7 +1,7 @@
 //! Names crashes from recorded output, and decides which of them have ended a process.
 //!
-//! The files in `tests/data/crashes/output` are trimmed from crashes of Go 1.26, Redis 8.8, Valkey 9.1,
-//! Python and C programs.
+//! The files in `tests/data/crashes/output` are trimmed from crashes of Go 1.26, Redis 8.8, Valkey
+//! 9.1, Python and C programs.
 
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
@@ -153,6 +153,9 @@ fn a_failed_join_has_no_report_or_one_about_a_connection() {
     for (log, code, is_allowed) in [
         ("cannot join", 1, true),
         ("", 1, true),
+        ("FATAL: no leader yet", 1, true),
+        ("error: connection refused\nFATAL: giving up", 1, true),
+        ("joining n1\nFATAL: corrupt snapshot", 1, false),
         (&go_panic("dial tcp 10.0.0.1:80: connect: connection refused"), 2, true),
         (&go_panic("failed to join the cluster"), 2, true),
         (&traceback("<module>", "ConnectionRefusedError: [Errno 111]"), 1, true),

@@ -1,7 +1,7 @@
 //! Recognizes the errors with which a language stops a faulty program, such as a wrong index.
 //!
-//! An error that a program raises in its own words is not one of them: many programs end that way on
-//! purpose.
+//! An error that a program raises in its own words is not one of them: many programs end that way
+//! on purpose.
 
 use super::CrashReport;
 use super::report::ReportSource;
@@ -23,7 +23,8 @@ const GO_MESSAGES: [&str; 13] = [
     " called using nil ",
 ];
 
-/// The starts of the messages of Rust's standard library. `Result::unwrap` often passes on an I/O error.
+/// The starts of the messages of Rust's standard library. `Result::unwrap` often passes on an I/O
+/// error.
 const RUST_MESSAGES: [&str; 17] = [
     "called `Option::unwrap()`",
     "index out of bounds",

@@ -38,7 +38,8 @@ pub(crate) struct CrashScanner {
 }
 
 impl CrashScanner {
-    /// Returns the reports that `line` shows to be finished, except those with the key of an earlier one.
+    /// Returns the reports that `line` shows to be finished, except those with the key of an
+    /// earlier one.
     pub(crate) fn read_line(&mut self, time_ns: u64, line: &str) -> Vec<CrashReport> {
         let line = line.trim_ascii_end();
         if let Some(decoded) = self.decode(line) {
@@ -120,7 +121,8 @@ impl CrashScanner {
         }
     }
 
-    /// Continues the open report with `line`, or begins one. Gives the line back if it does neither.
+    /// Continues the open report with `line`, or begins one. Gives the line back if it does
+    /// neither.
     fn add_to_report(&mut self, time_ns: u64, line: String) -> Option<String> {
         if let Some(OpenReport { reader, report }) = &mut self.open
             && reader.read(&line, report)

@@ -19,7 +19,7 @@ struct Restarts {
     first_ns: u64,
     /// How the process ended before the first restart.
     reason: String,
-    /// The crash report or the fatal line of that process.
+    /// Names the crash of that process, or quotes its last line.
     last_words: Option<String>,
     excuse: Excuse,
 }
@@ -29,8 +29,7 @@ impl Restarts {
         let Restarts { count, first_ns, reason, last_words, excuse } = self;
         let times = if *count > 1 { format!(" {count} times, first") } else { String::new() };
         let at = seconds(*first_ns);
-        let logged = last_words.as_ref().map(|it| format!("; its log ended with `{it}`"));
-        let logged = logged.unwrap_or_default();
+        let logged = last_words.as_ref().map(|it| format!("; {it}")).unwrap_or_default();
         let observation =
             format!("Squall restarted `{name}`{times} at {at}, because {reason}{logged}");
         Note::excused(observation, excuse.clone())
@@ -59,7 +58,10 @@ fn restarts_by_name(history: &History, timeline: &Timeline) -> BTreeMap<String, 
             _ => Excuse::RestartDeclared,
         };
         let crash = exit.map(|it| &it.1.crash).filter(|it| !it.error.is_empty());
-        let last_words = crash.map(describe_identity).or(said.as_deref().map(quote));
+        let last_words = match crash {
+            Some(crash) => Some(format!("Squall names that exit `{}`", describe_identity(crash))),
+            None => said.as_deref().map(|line| format!("its log ended with `{}`", quote(line))),
+        };
         let first = Restarts { count: 0, first_ns, reason: quote(why), last_words, excuse };
         by_name.entry(quote(name)).or_insert(first).count += 1;
     }

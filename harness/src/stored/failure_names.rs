@@ -140,7 +140,8 @@ pub(crate) fn names_place(kind: &str) -> bool {
     kind.split(' ').any(is_place)
 }
 
-/// Returns whether `old` is a whole file, such as `log.rs:#:#`, in which the crash `kind` has its place.
+/// Returns whether `old` is a whole file, such as `log.rs:#:#`, in which the crash `kind` has its
+/// place.
 pub(crate) fn is_in_file_of(old: &str, kind: &str) -> bool {
     let Some(file) = old.strip_suffix(":#:#").filter(|it| !it.contains(' ')) else { return false };
     let Some((_, place)) = kind.rsplit_once(" in ") else { return false };

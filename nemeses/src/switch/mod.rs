@@ -9,8 +9,8 @@
 //!
 //! The qualities of all directed links are in one table, which is swapped between two packets.
 //! Random decisions derive from the run's seed, the outcome of every packet is known, and it works
-//! on any host that allows opening `/dev/net/tun`. Each packet costs one more wake-up than a veth pair,
-//! but segmentation offload frames pass unsplit, so streams are nearly as fast.
+//! on any host that allows opening `/dev/net/tun`. Each packet costs one more wake-up than a veth
+//! pair, but segmentation offload frames pass unsplit, so streams are nearly as fast.
 //!
 //! NFQUEUE on the kernel router is no faster and needs a program and kernel modules, so it is only
 //! the fallback where TUN devices are denied (`link_control/queue`). Unlike the kernel router, the

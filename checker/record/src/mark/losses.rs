@@ -1,4 +1,5 @@
-//! Data that a store lost in a power failure, dropped by design, or kept out of the reach of faults.
+//! Data that a store lost in a power failure, dropped by design, or kept out of the reach of
+//! faults.
 
 use serde::{Deserialize, Serialize};
 
@@ -25,7 +26,8 @@ pub struct FileLoss {
     pub age_ms: u64,
     /// Whether the file lost its directory entry, not only data.
     pub lost_name: bool,
-    /// Whether the node had asked for a sync of the change, which Squall blocked, failed or ignored.
+    /// Whether the node had asked for a sync of the change, which Squall blocked, failed or
+    /// ignored.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub sync_thwarted: bool,
 }

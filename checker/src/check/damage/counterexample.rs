@@ -66,8 +66,8 @@ pub struct ViolationAccount<'a> {
 }
 
 impl ViolationAccount<'_> {
-    /// Returns the damage behind each violation of client operations in `result`, by the position of
-    /// its finding. `result` is that of a check of `history` with `config`.
+    /// Returns the damage behind each violation of client operations in `result`, by the position
+    /// of its finding. `result` is that of a check of `history` with `config`.
     pub fn damage_by_finding(
         &self,
         history: &History,

@@ -176,7 +176,8 @@ impl TransferLedger {
         ))
     }
 
-    /// Searches for a subset of the indeterminate transfers that adds the `surplus` to its accounts.
+    /// Searches for a subset of the indeterminate transfers that adds the `surplus` to its
+    /// accounts.
     fn search(&self, surplus: &[(&str, i64)]) -> SubsetSearch {
         match self.search_reduced(surplus, |it| it.rem_euclid(AMOUNT_STEP)) {
             SubsetSearch::Impossible => SubsetSearch::Impossible,

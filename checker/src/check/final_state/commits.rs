@@ -25,7 +25,10 @@ pub(super) struct KeyWrite {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum LostUpdates {
     Count,
+    /// Any write that ended after the missing one began may have replaced it.
     Allow,
+    /// Only a write that overlapped the missing one may have replaced it.
+    AllowConcurrent,
 }
 
 impl LostUpdates {
@@ -115,8 +118,8 @@ impl<'a> CommittedWrites<'a> {
         committed.filter(|it| Some(operation(it).invoked_ns) > ended_ns).collect()
     }
 
-    /// Returns those of the missing writes that no lost update explains: `value` was in place before
-    /// they began, or is null.
+    /// Returns those of the missing writes that no lost update explains: `value` was in place
+    /// before they began, or is null.
     fn missing_without_replacement(&self, key: &str, value: &str) -> Vec<&KeyWrite> {
         let writes = self.by_key.get(key).map_or(&[][..], Vec::as_slice);
         let present = BTreeSet::from_iter(elements(value).unwrap_or_default());
@@ -126,6 +129,22 @@ impl<'a> CommittedWrites<'a> {
         let ended_ns = ended_ns.map(|it| it.saturating_add(self.history.clock_error_ns()));
         let mut missing = self.missing_from(key, value);
         missing.retain(|it| Some(operation(it).invoked_ns) > ended_ns);
+        missing
+    }
+
+    /// Returns those of the missing writes that no other write of the key overlapped.
+    fn missing_without_rival(&self, key: &str, value: &str) -> Vec<&KeyWrite> {
+        let writes = self.by_key.get(key).map_or(&[][..], Vec::as_slice);
+        let error_ns = self.history.clock_error_ns();
+        let precedes = |first: &KeyWrite, second: &KeyWrite| {
+            let ended_ns = self.history.operations[first.index].returned_ns();
+            let began_ns = self.history.operations[second.index].invoked_ns;
+            ended_ns.is_some_and(|ns| ns.saturating_add(error_ns) < began_ns)
+        };
+        let mut missing = self.missing_from(key, value);
+        missing.retain(|own| {
+            writes.iter().all(|it| it.index == own.index || precedes(it, own) || precedes(own, it))
+        });
         missing
     }
 
@@ -140,6 +159,7 @@ impl<'a> CommittedWrites<'a> {
             let missing = key.last().map(|it| match lost_updates {
                 LostUpdates::Count => self.missing_from(&key.name, &it.value),
                 LostUpdates::Allow => self.missing_without_replacement(&key.name, &it.value),
+                LostUpdates::AllowConcurrent => self.missing_without_rival(&key.name, &it.value),
             });
             let common = missing.reduce(|mut all, own| {
                 let own = BTreeSet::from_iter(own.iter().map(|it| it.index));

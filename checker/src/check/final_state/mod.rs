@@ -32,7 +32,9 @@ use crate::invariants;
 use crate::model::ModelChoice;
 use crate::note::{Excuse, Note};
 use crate::seconds::seconds;
-use crate::transactions::{Isolation, IsolationLevel, OrderConstraint};
+use crate::transactions::{
+    Isolation, IsolationLevel, IsolationReport, Options, OrderConstraint, parse_transactions,
+};
 use crate::verdict::Verdict;
 
 /// The rule that an acknowledged commit shows in the end.
@@ -90,8 +92,8 @@ struct WorkloadAudit<'a> {
     ledger: Option<TransferLedger>,
 }
 
-/// Returns the workloads that have a duty, each with its name if several ran. Those whose reads must
-/// be up to date are left out unless `with_current`.
+/// Returns the workloads that have a duty, each with its name if several ran. Those whose reads
+/// must be up to date are left out unless `with_current`.
 fn audited_workloads(
     history: &History,
     level: Option<IsolationLevel>,
@@ -185,7 +187,8 @@ pub(super) fn audit_final_state(
             found = audit.check_commits(level, assumptions.dropped_keys);
         }
         let is_undecided = checked.verdict == Verdict::Unknown;
-        let has_loss = found.findings.iter().any(|it| it.verdict == Verdict::Invalid);
+        let has_loss =
+            found.findings.iter().any(|it| it.verdict == Verdict::Invalid || it.is_suspected);
         match convergence::find_divergence(audit.history, &audit.keys) {
             Some(diverged) if convergence::PROMISE.is_made(history) || is_undecided => {
                 found.findings.push(diverged.into_finding(history, timeline));
@@ -258,6 +261,9 @@ impl<'a> WorkloadAudit<'a> {
             for finding in &mut outcome.findings {
                 finding.message += &format!(", even after {} of retries", seconds(bound_ns));
             }
+            if outcome.findings.is_empty() && lost_updates == LostUpdates::Allow {
+                outcome.findings.extend(self.suspect_dropped_commits(bound_ns, level));
+            }
         }
         if outcome.findings.is_empty() {
             let excuse = excuse.unwrap_or_else(|| {
@@ -276,12 +282,31 @@ impl<'a> WorkloadAudit<'a> {
         outcome
     }
 
+    /// Returns a finding if a commit is missing that had no concurrent rival, and the history shows
+    /// no lost update. Only a write from an old snapshot could then have replaced it.
+    fn suspect_dropped_commits(&self, bound_ns: u64, level: IsolationLevel) -> Option<RuleFinding> {
+        let loss = self.find_losses(bound_ns, LostUpdates::AllowConcurrent).into_iter().next()?;
+        let transactions = parse_transactions(self.history, true)?.ok()?;
+        let levels = IsolationReport::check(&transactions, &Options::default()).ok()?;
+        let snapshots = IsolationLevel {
+            isolation: Isolation::SnapshotIsolation,
+            order: OrderConstraint::Free,
+        };
+        if levels.holds(snapshots) != Some(true) {
+            return None;
+        }
+        let obstacle =
+            format!("`{level}` allows a later write from an old snapshot to replace them");
+        let advice = "promise `si` to make this a violation, or set `durable = false` to allow it";
+        Some(loss.unproved(obstacle).with_advice(advice))
+    }
+
     /// Reports what the last reads of all nodes lack, in keys that were read for `bound_ns`.
     fn find_losses(&self, bound_ns: u64, lost_updates: LostUpdates) -> Vec<RuleFinding> {
         let mut keys = self.keys.iter().filter(|it| it.was_read_for(bound_ns));
         let Some(ledger) = &self.ledger else { return self.writes.find_losses(keys, lost_updates) };
         // Balances do not show which transfer replaced another.
-        if lost_updates == LostUpdates::Allow {
+        if lost_updates != LostUpdates::Count {
             return Vec::new();
         }
         let found = keys.find_map(|key| {

@@ -136,6 +136,22 @@ fn a_weak_level_excuses_only_a_commit_that_another_write_may_have_replaced() {
 }
 
 #[test]
+fn a_missing_append_without_a_concurrent_one_is_suspected_at_a_weak_level() {
+    let verdict_if_second_begins_at = |start: u64| {
+        let writes = [
+            (1, 3, "n1", "txn", json!([["append", "x", 1]]), "ok"),
+            (start, 6, "n1", "txn", json!([["append", "x", 2]]), "ok"),
+        ];
+        let values = [json!([2]), json!(null)];
+        let result =
+            check(json!({"promises": "rc"}), &endings(&writes, [values.clone(), values], 72));
+        result.findings.iter().find(|it| it.rule == "durability").map(|it| it.verdict)
+    };
+    assert_eq!(verdict_if_second_begins_at(5), Some(Verdict::Unknown));
+    assert_eq!(verdict_if_second_begins_at(2), None);
+}
+
+#[test]
 fn replicas_may_differ_for_ever_unless_they_promise_to_converge() {
     let writes = [txn(1, "n1", json!([["append", "x", 1]]), "ok")];
     let behind = endings(&writes, [[json!([1]), json!(null)], Default::default()], 72);

@@ -16,7 +16,7 @@ use crate::history::values::ValueId;
 use crate::seconds::seconds;
 
 /// Fewer unserved requests raise no suspicion.
-const SUSPECT_REQUESTS_MIN: usize = 5;
+const SUSPECT_REQUESTS_MIN: usize = 3;
 
 /// Requests that a healthy node treats alike.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

@@ -77,7 +77,8 @@ fn a_restart_does_not_excuse_a_crash_unless_the_node_never_became_ready() {
     assert_finding(&run, HarnessError, None, "node n2 was not ready");
 }
 
-/// n2 is killed at 1.1 s, starts at 1.3 s, and exits at 1.5 s. `reads` have a node, a time and a type.
+/// n2 is killed at 1.1 s, starts at 1.3 s, and exits at 1.5 s. `reads` have a node, a time and a
+/// type.
 fn failed_join_with(reads: &[(&str, u64, &str)]) -> RunHistoryFixture {
     let mut event = report("failed-join");
     event["started_ns"] = json!(1_300 * MS);

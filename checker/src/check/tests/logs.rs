@@ -109,7 +109,7 @@ fn two_leaders_in_one_term_are_invalid_unless_a_group_or_an_erased_vote_may_expl
     let ungrouped = run_with(None, "kill");
     assert_finding(&ungrouped, Unknown, None, "may have led different groups");
     let remedy = check_run(&ungrouped).findings[0].evidence.concat();
-    assert!(remedy.contains("`log.leader_decides = true`"), "{remedy}");
+    assert!(remedy.contains("`leader_decides = true` in the table `log`"), "{remedy}");
 }
 
 #[test]

@@ -1,4 +1,5 @@
-//! Reads Go's panics, fatal errors and signals. Each frame has a line for the call and one for its location.
+//! Reads Go's panics, fatal errors and signals. Each frame has a line for the call and one for its
+//! location.
 
 use nix::sys::signal::Signal;
 

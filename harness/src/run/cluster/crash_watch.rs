@@ -1,4 +1,5 @@
-//! Records the crash reports in the output of one start of a node, and the crashes of its processes.
+//! Records the crash reports in the output of one start of a node, and the crashes of its
+//! processes.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
@@ -18,8 +19,8 @@ use crate::secrets::hide;
 /// The most reports that are recorded of one start, apart from that of its exit.
 const REPORTS_MAX: usize = 10;
 
-/// How long the output about a child's exit may take to arrive, through wrappers or from its parent.
-/// If the node exits in that time, it has passed the child's crash on.
+/// How long the output about a child's exit may take to arrive, through wrappers or from its
+/// parent. If the node exits in that time, it has passed the child's crash on.
 const CHILD_OUTPUT_DELAY_NS: u64 = 400_000_000;
 
 pub(super) struct NodeCrashWatch {

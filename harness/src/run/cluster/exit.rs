@@ -70,8 +70,8 @@ impl NodeCluster {
         exec::unregister_node(node);
         self.child_watch.remove_node(supervised.init_pid);
         self.end_assertions(node);
-        // The launcher passes the node's status on as its exit code. If the launcher itself was killed,
-        // the node's status is unknown.
+        // The launcher passes the node's status on as its exit code. If the launcher itself was
+        // killed, the node's status is unknown.
         let Some(code) = code else {
             self.failure.send_replace(Some(format!("the launcher process of {node} was killed")));
             self.with_state(node, |state| state.process = None);
@@ -227,8 +227,8 @@ impl NodeCluster {
 
     /// Returns the request of the opening exchange of which `node` has just died.
     ///
-    /// A node with a wrong flag may also exit while it has a request. So the process must have left a
-    /// request of its own unanswered, or have printed a crash report after any node got one.
+    /// A node with a wrong flag may also exit while it has a request. So the process must have left
+    /// a request of its own unanswered, or have printed a crash report after any node got one.
     fn find_fatal_trial(&self, node: &str, cause: &ExitCause) -> Option<String> {
         let trial = if cause.is_abort && !cause.is_about_joining {
             self.unanswered_trial(node).or_else(|| self.recent_trials().pop())

@@ -174,7 +174,8 @@ fn split_lines(mut bytes: &[u8], has_ended: bool) -> Vec<LinePiece<'_>> {
     pieces
 }
 
-/// Returns the lines that `pieces` complete. `unfinished` has the start of each program's next line.
+/// Returns the lines that `pieces` complete. `unfinished` has the start of each program's next
+/// line.
 fn join_pieces<'a>(
     pieces: &[LinePiece<'a>],
     unfinished: &mut LiteMap<String, Vec<u8>>,

@@ -68,8 +68,8 @@ impl ServiceState {
         self.n_starts += 1;
     }
 
-    /// Records that the `process` of `service` exited with `code`, and decides on a restart. After the
-    /// set-up, it `may_fail` if a fault explains that.
+    /// Records that the `process` of `service` exited with `code`, and decides on a restart. After
+    /// the set-up, it `may_fail` if a fault explains that.
     pub(super) fn record_exit(
         &mut self,
         service: &ClusterService,

@@ -9,12 +9,13 @@ use std::time::Duration;
 use squall_checker::history::mark::ReplyClass;
 use tokio::time::{Instant, sleep};
 
-use super::replies::RequestKind;
+use super::replies::{LatestReplies, RequestKind};
 use super::{POLL_INTERVAL, PROBE_INTERVAL, ServiceWatchState, WARM_UP_REFUSALS_MAX};
 use crate::plan::RunTiming;
 use crate::systems::Member;
 
-/// The checker allows this pause between two requests. After a longer one, waiting proves nothing.
+/// How long the recovery waits for the next request of a kind that has failed only under faults,
+/// or only once.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// The warm-up stops writing at a node after so many writes without a response.
@@ -39,7 +40,8 @@ impl ServiceWatchState {
         }
     }
 
-    /// Returns whether `node` must acknowledge a write, and has not done so since the recovery `began`.
+    /// Returns whether `node` must acknowledge a write, and has not done so since the recovery
+    /// `began`.
     pub(super) fn owes_write_at(&self, node: &Member, began: Instant) -> bool {
         let served = self.replies.latest_of_kind(&node.id, RequestKind::AnyWrite).served;
         self.replies.is_expected(&node.id, RequestKind::AnyWrite) && served <= Some(began)
@@ -79,8 +81,8 @@ impl ServiceWatchState {
         reply
     }
 
-    /// Waits while the workload keeps sending one of `nodes` a kind of request that it keeps failing,
-    /// until such a request must have begun after the recovery bound.
+    /// Waits while the workload keeps sending one of `nodes` a kind of request that it keeps
+    /// failing, until such a request must have begun after the recovery bound.
     pub(super) async fn await_all_kinds(
         self: Arc<Self>,
         nodes: &[Member],
@@ -89,8 +91,14 @@ impl ServiceWatchState {
     ) {
         let timeout = Duration::from_millis(timing.operation_timeout_ms);
         let proved = began + Duration::from_millis(timing.recovery_bound_ms) + timeout;
-        let is_open =
-            |failed: Instant| failed < proved && failed.max(began).elapsed() < PAUSE_MAX + timeout;
+        let is_open = |latest: LatestReplies| {
+            let Some(failed) = latest.failed else { return false };
+            if failed > began && latest.n_failures_in_a_row > 1 {
+                // The workload may send this kind only rarely.
+                return failed < proved && Instant::now() < proved + PAUSE_MAX;
+            }
+            failed.max(began).elapsed() < PAUSE_MAX + timeout
+        };
         while nodes
             .iter()
             .flat_map(|node| self.replies.failures_since(&node.id, began))

@@ -20,25 +20,29 @@ pub(super) struct LatestReplies {
     pub(super) n_refusals: u64,
     pub(super) n_silences: u64,
     /// When a request was last refused, or got no response.
-    failed: Option<Instant>,
+    pub(super) failed: Option<Instant>,
+    /// The number of such requests since the last one that was served.
+    pub(super) n_failures_in_a_row: u64,
 }
 
 impl LatestReplies {
     fn record(&mut self, reply: ReplyClass) {
         let now = Some(Instant::now());
         match reply {
-            ReplyClass::Served => self.served = now,
+            ReplyClass::Served => {
+                self.served = now;
+                self.n_failures_in_a_row = 0;
+                return;
+            }
             ReplyClass::Refused => {
                 self.refused = now;
-                self.failed = now;
                 self.n_refusals += 1;
             }
-            ReplyClass::Silent => {
-                self.failed = now;
-                self.n_silences += 1;
-            }
-            ReplyClass::Unreachable | ReplyClass::Unsent => {}
+            ReplyClass::Silent => self.n_silences += 1,
+            ReplyClass::Unreachable | ReplyClass::Unsent => return,
         }
+        self.failed = now;
+        self.n_failures_in_a_row += 1;
     }
 }
 
@@ -168,8 +172,8 @@ impl NodeReplyLog {
         }
     }
 
-    /// Expects each node to serve again what it has served so far, unless some node has refused that
-    /// kind. Writes are expected only if every node has acknowledged one.
+    /// Expects each node to serve again what it has served so far, unless some node has refused
+    /// that kind. Writes are expected only if every node has acknowledged one.
     pub(super) fn expect_served_kinds(&self) {
         let mut nodes = self.lock();
         let all = nodes.values().flat_map(|node| &node.by_kind);
@@ -191,15 +195,15 @@ impl NodeReplyLog {
         self.lock().get(node).and_then(|it| it.with_kind(kind)).is_some_and(|it| it.is_expected)
     }
 
-    /// Returns the time of the last failure of each expected kind that `node` has not served after it,
-    /// nor `since` that time.
-    pub(super) fn failures_since(&self, node: &str, since: Instant) -> Vec<Instant> {
+    /// Returns the replies to each expected kind that `node` has failed last, and has not served
+    /// `since` that time.
+    pub(super) fn failures_since(&self, node: &str, since: Instant) -> Vec<LatestReplies> {
         let nodes = self.lock();
         let kinds = nodes.get(node).into_iter().flat_map(|it| &it.by_kind);
         let unserved = kinds.filter(|it| {
             it.is_expected && it.latest.served < Some(since) && it.latest.served < it.latest.failed
         });
-        unserved.filter_map(|it| it.latest.failed).collect()
+        unserved.map(|it| it.latest).collect()
     }
 
     pub(super) fn latest_of_kind(&self, node: &str, kind: RequestKind) -> LatestReplies {

@@ -67,8 +67,8 @@ pub(crate) struct KnownFailure {
     /// When the failure last recurred after it had been considered fixed, in Unix seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) came_back_s: Option<u64>,
-    /// Whether the place of this crash was found after a triage entry without a place was written for
-    /// one like it. That entry may be about another crash.
+    /// Whether the place of this crash was found after a triage entry without a place was written
+    /// for one like it. That entry may be about another crash.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_newer_than_entry: bool,
 }
@@ -418,8 +418,8 @@ impl KnownFailureList {
         })
     }
 
-    /// Keeps the entries of `triage` that have no place from covering, in later campaigns, the crashes
-    /// that they do not cover now.
+    /// Keeps the entries of `triage` that have no place from covering, in later campaigns, the
+    /// crashes that they do not cover now.
     pub(in crate::campaign::fuzz) fn mark_new_places(&self, triage: &TriageFile) -> Result<()> {
         self.update(|lines| {
             for line in lines {
