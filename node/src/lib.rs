@@ -56,3 +56,10 @@ pub mod sim;
 pub mod status;
 pub mod trace;
 pub mod wal;
+
+// The fixtures name this crate as the scripted tests do.
+#[cfg(test)]
+extern crate self as squall_node;
+#[cfg(test)]
+#[path = "../tests/fixtures/mod.rs"]
+mod fixtures;

@@ -3,6 +3,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
+mod fixtures;
+
 use squall_node::core::{ClientRequestId, CoreEffect, CoreEvent, NodeClockTimes, StoreCore};
 use squall_node::members::{MemberTable, NodeIndex, SharedStr};
 use squall_node::message::{ReplyBody, RequestBody, RequestFrameHeader};
@@ -52,7 +54,7 @@ impl QuorumScript {
             w,
             upkeep: NO_UPKEEP,
             vnodes: 4,
-            ..QuorumConfig::single_node()
+            ..fixtures::single_node()
         });
         config.check().unwrap();
         QuorumScript {

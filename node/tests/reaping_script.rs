@@ -3,6 +3,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
+mod fixtures;
+
 use squall_node::core::{ClientRequestId, CoreEffect, CoreEvent, NodeClockTimes, StoreCore};
 use squall_node::members::{MemberTable, NodeIndex, SharedStr};
 use squall_node::message::{ReplyBody, RequestBody, RequestFrameHeader};
@@ -37,7 +39,7 @@ impl ReapingScript {
                 ..MaintenanceConfig::default()
             },
             vnodes: 4,
-            ..QuorumConfig::single_node()
+            ..fixtures::single_node()
         };
         let mut script = ReapingScript {
             core: QuorumCore::new(config, 1),

@@ -212,28 +212,6 @@ impl QuorumConfig {
         }
         crc32fast::hash(text.as_bytes())
     }
-
-    /// Returns the default configuration of a single-node cluster, as a base for tests and tools.
-    pub fn single_node() -> QuorumConfig {
-        QuorumConfig {
-            members: MemberTable::new(["n1"]).expect("`n1` is a name"),
-            me: NodeIndex(0),
-            n: 1,
-            r: 1,
-            w: 1,
-            write_back: true,
-            versions: VersioningScheme::Quorum,
-            version_read: false,
-            clock_offset_ms: 0,
-            digest_reads: false,
-            upkeep: MaintenanceConfig::default(),
-            vnodes: 1,
-            domains: Vec::new(),
-            call_timeout_ms: 300,
-            op_timeout_ms: 1000,
-            planted: PlantedBug::default(),
-        }
-    }
 }
 
 #[cfg(test)]
@@ -248,7 +226,7 @@ mod tests {
             r,
             w,
             vnodes: 8,
-            ..QuorumConfig::single_node()
+            ..crate::fixtures::single_node()
         }
     }
 

@@ -139,7 +139,7 @@ mod tests {
     const NOW: NodeClockTimes = NodeClockTimes { mono_ns: 5, wall_ns: 2_000_000 };
 
     fn new_generator(versions: VersioningScheme, clock_offset_ms: i64) -> VersionGenerator {
-        let config = QuorumConfig { versions, clock_offset_ms, ..QuorumConfig::single_node() };
+        let config = QuorumConfig { versions, clock_offset_ms, ..crate::fixtures::single_node() };
         VersionGenerator::new(&config, 4)
     }
 
