@@ -69,13 +69,13 @@ fn a_misplaced_argument_gets_the_line_that_works_and_each_list_can_omit_the_node
 
 #[test]
 #[ignore = "slow: runs a real cluster"]
-fn a_campaign_without_a_system_says_first_and_last_that_it_ignores_the_cluster_file() {
+fn a_campaign_without_a_system_does_not_pass_over_a_broken_cluster_file() {
     let Some(squall) = cluster_or_skip() else { return };
     fs::write(squall.dir().join("squall.toml"), "").unwrap();
     let output =
         squall.run(&["fuzz", "--runs=1", "--", "--faults=none", "--time=2s", "--rate=200"]);
-    assert!(output.stderr.starts_with("squall.toml is not tested"), "{}", output.text());
-    assert!(output.stdout.lines().last().unwrap().starts_with("squall.toml was not tested"));
+    assert_eq!(output.status.code(), Some(254), "{}", output.text());
+    assert!(output.stderr.contains("squall.toml: the file is empty"), "{}", output.text());
 }
 
 /// Executes the tour in one shell, in a directory that has only the build. `edit` changes each line.

@@ -139,7 +139,8 @@ fn queues_and_locks_are_checked_against_the_guarantees_of_the_cluster_file() {
     write("each.toml", &file(""));
     let run = |file: &str, workload: &str| {
         let args = ["run", file, "--workload", workload, "--seed", "4", "--time", "4s"];
-        squall.run(&[&args[..], &["--faults", "none"]].concat())
+        // The servers know no peers, so they would be tested as one node.
+        squall.run(&[&args[..], &["--faults", "none", "--nodes", "3"]].concat())
     };
     let queue = run("one.toml", "queue");
     assert_eq!(exit_code(&queue), 0, "{}", queue.text());
