@@ -105,8 +105,10 @@ impl ExitCause {
 
     /// Returns whether the output fits a node that could not join its cluster.
     pub(crate) fn may_be_failed_join(&self) -> bool {
-        let has_named_error = self.has_died_of_report || self.has_unrelated_fatal_line;
-        !self.identity.is_bug() && (self.is_about_joining || !has_named_error)
+        if self.identity.is_bug() || self.has_unrelated_fatal_line {
+            return false;
+        }
+        self.is_about_joining || !self.has_died_of_report
     }
 }
 
@@ -140,7 +142,8 @@ impl CrashScanner {
             let mut later_lines = self.novel_lines.after(report.n_novel_lines, report.began_ns);
             cause.is_about_joining |= later_lines.any(is_about_joining);
         }
-        cause.has_unrelated_fatal_line = self.has_unrelated_fatal_line(time_ns);
+        cause.has_unrelated_fatal_line =
+            report.lines.is_empty() && self.has_unrelated_fatal_line(time_ns);
         if !cause.has_died_of_report && !bare.is_abort {
             cause.identity.is_defect = false;
             cause.identity.is_runtime_error = false;
@@ -157,6 +160,11 @@ impl CrashScanner {
     /// The error that a fatal line follows may be the one that names the cluster.
     fn has_unrelated_fatal_line(&self, exit_ns: u64) -> bool {
         let Some(fatal) = self.novel_lines.marked_fatal(exit_ns) else { return false };
+        let mut recent =
+            self.novel_lines.with_wrappers_since(fatal.began_ns.saturating_sub(CASCADE_NS));
+        if recent.any(|line| mentions_broken_connection(&line.to_lowercase())) {
+            return false;
+        }
         let last_words = self.novel_lines.last_words(exit_ns);
         let mut texts = last_words.iter().chain([&fatal]).map(|it| it.headline().to_lowercase());
         !texts.any(|text| {

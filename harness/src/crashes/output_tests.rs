@@ -155,6 +155,7 @@ fn a_failed_join_has_no_report_or_one_about_a_connection() {
         ("", 1, true),
         ("FATAL: no leader yet", 1, true),
         ("error: connection refused\nFATAL: giving up", 1, true),
+        ("dial n1: connection refused\nFATAL: giving up", 1, true),
         ("joining n1\nFATAL: corrupt snapshot", 1, false),
         (&go_panic("dial tcp 10.0.0.1:80: connect: connection refused"), 2, true),
         (&go_panic("failed to join the cluster"), 2, true),
