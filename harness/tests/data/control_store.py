@@ -326,7 +326,8 @@ class Handler(socketserver.StreamRequestHandler):
         request = json.loads(self.rfile.readline())
         limps = f"limp-{request['f']}" in switches and node.has_restarted
         is_replica = "replicas" in switches and request["f"] != "read"
-        if (limps or is_replica) and node.address != sys.argv[3].split(",")[0]:
+        is_from_client = request.pop("is_from_client", False)
+        if is_from_client and (limps or is_replica) and node.address != node.peers[0]:
             response = {"failed": "not at this node"}
         else:
             response = node.answer(request)
@@ -338,6 +339,7 @@ if sys.argv[1] == "client":
     for line in sys.stdin:
         request = json.loads(line)
         request["holder"] = holder = os.urandom(8).hex() if request["f"] == "acquire" else holder
+        request["is_from_client"] = True
         print(json.dumps(call(request["node"], request, request["timeout"])), flush=True)
 else:
     node = Node(sys.argv[2], sys.argv[3].split(","))

@@ -6,6 +6,7 @@ use crate::common::{Squall, cluster_or_skip};
 const APPENDS: &str = "--workload list-append --faults none --nodes 1";
 const KILLS: &str = "--faults kill --nodes 1";
 
+const WITH_COUNTERS: &str = "every_node_serves = true\npromises.register = 'linearizable'\npromises.counter = 'linearizable'";
 const MANY_KILLS: &str = "--faults kill --fault-every 400ms --fault-for 100ms";
 
 /// The switches of a store, fields of its cluster file, options, the exit code, and a part of the output.
@@ -18,9 +19,9 @@ const CONTROLS: [(&str, &str, &str, i32, &str); 16] = [
     ("read-only", "accepts_writes_again = true", KILLS, 1, "liveness: the store never recovered"),
     ("read-only", "every_node_serves = true", KILLS, 1, "closest to that write was fault"),
     ("limp-write", "every_node_serves = true", MANY_KILLS, 1, "stopped serving writes"),
-    ("limp-cas", "every_node_serves = true\noperations = ['cas']", MANY_KILLS, 1, "`cas` requests"),
+    ("limp-add", WITH_COUNTERS, MANY_KILLS, 1, "`add` requests"),
     ("replicas", "every_node_serves = true", MANY_KILLS, 0, "VALID"),
-    ("", "every_node_serves = true\noperations = ['cas']", MANY_KILLS, 0, "VALID"),
+    ("", WITH_COUNTERS, MANY_KILLS, 0, "VALID"),
     ("read-only", "", KILLS, 3, "add `accepts_writes_again = true`"),
     ("", "accepts_writes_again = true\nreplicas_converge = true", "--faults kill", 0, "VALID"),
     (
