@@ -88,9 +88,13 @@ fn not_ready_finding(
         }
     };
     let node = &readiness.node;
-    let last_check = readiness.reason.as_ref().filter(|_| !readiness.has_exited()).map(|reason| {
-        format!("last readiness check of {node} at {}: {reason}", seconds(readiness.time_ns))
-    });
+    let last_check = match &readiness.reason {
+        Some(reason) if !readiness.has_exited() => Some(format!(
+            "last readiness check of {node} at {}: {reason}",
+            seconds(readiness.time_ns)
+        )),
+        _ => None,
+    };
     let mut evidence = log_evidence(node, &readiness.log_tail);
     let last_words = match (readiness.log_tail.last(), &readiness.reason) {
         (Some(line), _) => line.clone(),
@@ -115,7 +119,9 @@ fn inconclusive_finding(readiness: &NodeReadinessWait, why: &str) -> RuleFinding
 /// Says how the node failed to become ready. `event` names what the wait followed.
 fn describe_failure(readiness: &NodeReadinessWait, event: Option<&str>) -> String {
     let node = &readiness.node;
-    if let Some(reason) = readiness.reason.as_ref().filter(|_| readiness.has_exited()) {
+    if readiness.has_exited()
+        && let Some(reason) = &readiness.reason
+    {
         let after = event.map(|event| format!(" after {event}")).unwrap_or_default();
         return format!("node {node} did not become ready{after}: {reason}");
     }

@@ -365,7 +365,7 @@ pub enum HarnessEvent {
     DriversBegin {},
     /// A command ended.
     DriverExit(DriverExit),
-    /// What the copies of `run` were seen to do. It is missing if Squall could not watch the
+    /// The observed activity of the copies of `run`. It is missing if Squall could not watch the
     /// network.
     DriverActivity {
         /// Whether a copy printed anything.

@@ -8,7 +8,7 @@ pub const REFUSED: &str = "refused";
 /// Error kind of a compare-and-set whose comparison failed.
 pub const MISMATCH: &str = "mismatch";
 
-/// What the outcome of a request says about the node that it was meant for.
+/// Classifies how the addressed node replied to a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ReplyClass {

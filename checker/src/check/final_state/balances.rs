@@ -66,8 +66,10 @@ fn balance_reads(history: &History) -> impl Iterator<Item = (&Operation, Balance
 
 impl TransferLedger {
     pub(super) fn from_history(history: &History) -> Option<TransferLedger> {
-        let total =
-            history.header.as_ref()?.settings.total.filter(|_| history.doubts.is_empty())?;
+        if !history.doubts.is_empty() {
+            return None;
+        }
+        let total = history.header.as_ref()?.settings.total?;
         let changes = history.operations.iter().filter(|it| it.f != OpFunction::Read);
         let first_ns = changes.clone().map(|it| it.invoked_ns).min().unwrap_or(u64::MAX);
         let opening =

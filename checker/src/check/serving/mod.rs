@@ -88,10 +88,13 @@ impl<'a> ServiceHistory<'a> {
             return None;
         }
         let bound_ms = header.recovery_bound_ms;
-        let window = bound_ms.filter(|_| header.every_node_serves).map(|bound_ms| RecoveryWindow {
-            start_ns: recovery_ns,
-            bound_ns: bound_ms.saturating_mul(1_000_000),
-        });
+        let window = match bound_ms {
+            Some(bound_ms) if header.every_node_serves => Some(RecoveryWindow {
+                start_ns: recovery_ns,
+                bound_ns: bound_ms.saturating_mul(1_000_000),
+            }),
+            _ => None,
+        };
         let final_ns = final_reads_start_ns(timeline);
         // A retried operation names only one of the nodes that it tried, so it proves nothing.
         let from_ns = if window.is_some() && header.retries { final_ns } else { 0 };
