@@ -10,6 +10,9 @@ use serde::{Deserialize, Serialize};
 use crate::link_quality::{BurstLoss, CERTAIN_PPM, LinkQuality};
 
 const TOLERANCE_STD_DEVS: f64 = 5.0;
+
+/// One run of losses in three million is this many times as long as the mean run.
+const LOSS_RUN_MEANS_MAX: f64 = 15.0;
 /// Minimum number of datagrams sent to measure a probability, such as a link's loss rate. More are
 /// sent for a low probability, so that about sixty of them are affected.
 const FLOW_LENGTH_MIN: u32 = 1000;
@@ -76,6 +79,12 @@ pub(super) fn binomial_range(
         (trials * share, (trials * share * (1.0 - share) * variance_factor).sqrt());
     let tolerance = TOLERANCE_STD_DEVS * deviation;
     ((mean - tolerance).max(0.0).floor() as u64, Some((mean + tolerance).ceil() as u64))
+}
+
+/// Returns the most datagrams in a row that a link with this loss can be expected to drop.
+pub(super) fn longest_plausible_loss(probability_ppm: u32, variance_factor: f64) -> u64 {
+    let passing_share = 1.0 - f64::from(probability_ppm) / f64::from(CERTAIN_PPM);
+    (LOSS_RUN_MEANS_MAX * variance_factor / passing_share) as u64
 }
 
 /// Returns the factor by which burst loss raises the variance over independent trials. With

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::bound::{
     BoundedMeasurement, binomial_range, burst_variance_factor, has_random_loss,
-    has_unpredictable_delay, latency_range, required_datagram_count,
+    has_unpredictable_delay, latency_range, longest_plausible_loss, required_datagram_count,
 };
 use super::measurement::FlowMeasurement;
 use super::prober::LinkQualityChange;
@@ -137,8 +137,27 @@ impl SmallPacketProbe {
                 add(MEDIAN_LATENCY_LABEL, measured.median_us().unwrap_or(0), delayed, range);
             }
         }
+        if loss != was_loss {
+            bounds.extend(unfinished_flow(now, measured));
+        }
         bounds
     }
+}
+
+/// Returns a failed bound if more datagrams are missing at the end of a flow than the link's random
+/// loss explains. A stalled host still has them in its queues, so they are no proof of loss.
+fn unfinished_flow(
+    quality: &LinkQuality,
+    measured: &FlowMeasurement,
+) -> Option<BoundedMeasurement> {
+    let loss_ppm = quality.mean_loss_ppm();
+    if loss_ppm == 0 || has_unpredictable_delay(quality) {
+        return None;
+    }
+    let most = longest_plausible_loss(loss_ppm, burst_variance_factor(quality.burst));
+    let missing = measured.n_missing_at_end().saturating_sub(measured.n_damaged);
+    let bound = BoundedMeasurement::new("missing at the end", missing.into(), (0, Some(most)));
+    if bound.holds() { None } else { Some(bound) }
 }
 
 /// How to detect that a link periodically drops packets (a flap) or holds them back (a stall): how
@@ -218,4 +237,38 @@ pub(super) fn max_transit_time(quality: &LinkQuality) -> Duration {
         + Duration::from_micros(
             quality.delay_us + 3 * quality.jitter_us + queue_us + reorder_us + stall_us,
         )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::measurement::DatagramArrival;
+    use super::*;
+    use crate::link_quality::{BurstLoss, CERTAIN_PPM};
+
+    fn confirms(now: LinkQuality, is_lost: impl Fn(u32) -> bool) -> bool {
+        let change = LinkQualityChange { before: LinkQuality::default(), now };
+        let n = SmallPacketProbe::from_change(&change).unwrap().n;
+        let arrived = (0..n).filter(|number| !is_lost(*number));
+        let measured = FlowMeasurement {
+            sent_ns: vec![0; n as usize],
+            arrivals: arrived.map(|number| DatagramArrival { number, arrived_ns: 1 }).collect(),
+            n_damaged: 0,
+        };
+        let bounds = SmallPacketProbe::compute_bounds(&change, &measured, 0);
+        bounds.iter().all(BoundedMeasurement::holds)
+    }
+
+    #[test]
+    fn datagrams_that_a_stalled_host_still_holds_confirm_no_loss() {
+        let burst = BurstLoss { enter_ppm: 50_000, leave_ppm: 250_000, loss_ppm: CERTAIN_PPM };
+        let bursts = LinkQuality { burst: Some(burst), ..LinkQuality::default() };
+        assert!(!confirms(bursts.clone(), |number| number >= 1810));
+        assert!(confirms(bursts, |number| number % 24 >= 20));
+        let half = LinkQuality { loss_ppm: 500_000, ..LinkQuality::default() };
+        assert!(!confirms(half.clone(), |number| number >= 500));
+        assert!(confirms(half, |number| number % 2 == 1));
+        assert!(confirms(LinkQuality { loss_ppm: CERTAIN_PPM, ..LinkQuality::default() }, |_| {
+            true
+        }));
+    }
 }

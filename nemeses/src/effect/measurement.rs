@@ -46,6 +46,12 @@ impl FlowMeasurement {
         (self.n_sent() - self.n_arrived()).saturating_sub(self.n_damaged)
     }
 
+    /// Returns the number of datagrams that were sent after the last one that arrived intact.
+    pub(super) fn n_missing_at_end(&self) -> u32 {
+        let last = self.arrivals.iter().map(|arrival| arrival.number).max();
+        self.n_sent() - last.map_or(0, |number| number + 1)
+    }
+
     /// Returns the number of duplicate arrivals.
     #[must_use]
     pub fn n_duplicated(&self) -> u32 {
