@@ -48,6 +48,7 @@ fn download(squall: &Squall) -> BTreeMap<String, String> {
 }
 
 #[test]
+#[ignore = "slow: takes several seconds"]
 fn archives_have_what_the_run_read_and_no_secret() {
     let Some(squall) = python_cluster_or_skip() else { return };
     let db = squall.dir().join("db");

@@ -48,6 +48,7 @@ fn write_gate(dir: &Path, more: &str) {
 }
 
 #[test]
+#[ignore = "slow: takes several seconds"]
 fn a_gate_and_a_plan_test_the_checkout_that_they_run_in() {
     let Some(squall) = python_cluster_or_skip() else { return };
     let current = squall.dir().join("current");

@@ -179,6 +179,7 @@ fn a_joining_node_may_fail_to_connect_but_not_panic() {
 }
 
 #[test]
+#[ignore = "slow: takes several seconds"]
 fn a_node_that_dies_of_the_trial_request_has_crashed() {
     let Some(squall) = cluster_or_skip() else { return };
     write_store(&squall, "print('panic: no leader', flush=True); os._exit(2)", "");

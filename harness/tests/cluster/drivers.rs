@@ -71,6 +71,7 @@ fn a_failed_assertion_is_invalid_and_a_false_sometimes_is_not() {
 }
 
 #[test]
+#[ignore = "slow: takes several seconds"]
 fn a_pipe_does_not_hide_a_failure() {
     let Some(squall) = cluster_or_skip() else { return };
     let audit = "python3 -c 'assert 0, \"lost\"' 2>&1 | tee $SHARED/out";

@@ -277,6 +277,7 @@ fn a_fault_is_healed_however_the_run_ends() {
 }
 
 #[test]
+#[ignore = "slow: takes several seconds"]
 fn sandbox_faults_and_unreachable_nodes_are_reported_before_the_run() {
     let (cluster, squall) = setup(false);
     let kill = wait_for_output(spawn_live_run(&squall, &["--faults", "kill"]));

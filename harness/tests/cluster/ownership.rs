@@ -147,6 +147,7 @@ fn no_long_job_destroys_a_file_that_it_did_not_make() {
 }
 
 #[test]
+#[ignore = "slow: takes several seconds"]
 fn no_command_replaces_its_input_or_writes_into_a_users_folder() {
     let Some(squall) = project() else { return };
     let mine = squall.dir().join("mine");

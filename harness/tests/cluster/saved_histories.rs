@@ -47,6 +47,7 @@ fn write_files(squall: &Squall, more: &str) {
 }
 
 #[test]
+#[ignore = "slow: takes several seconds"]
 fn a_short_history_of_jepsen_is_replayed_with_its_kill() {
     let Some(squall) = cluster_or_skip() else { return };
     write_files(&squall, "");

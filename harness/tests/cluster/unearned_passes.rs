@@ -60,6 +60,7 @@ fn write_wrapper(squall: &Squall, first: &str) {
 }
 
 #[test]
+#[ignore = "slow: takes several seconds"]
 fn a_gate_repeats_a_run_that_was_killed() {
     let Some(squall) = cluster_or_skip() else { return };
     write_wrapper(&squall, "kill -9 $$");

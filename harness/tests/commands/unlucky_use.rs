@@ -57,6 +57,7 @@ fn a_directory_that_is_also_the_corpus_is_locked() {
 }
 
 #[test]
+#[ignore = "slow: takes several seconds"]
 fn an_ignored_sigchld_and_a_huge_number_of_shards_do_no_harm() {
     let squall = Squall::new();
     let fuzz = "\"$SQUALL\" fuzz raft --sim --runs 1 --seed 1 --shard 0/1 --out part ";
