@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+pub use squall_record::rule::Rule;
 
 use crate::escape::printable;
 use crate::history::crashes::CrashIdentity;
@@ -86,8 +87,8 @@ impl ViolationKind {
 /// that prints a finding must escape them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RuleFinding {
-    /// The rule's name: `linearizability`, `crash`, `readiness`, …
-    pub rule: String,
+    /// The rule that made the finding.
+    pub rule: Rule,
     /// The rule's verdict.
     pub verdict: Verdict,
     /// The kind of violation; only set with [`Verdict::Invalid`].
@@ -120,9 +121,9 @@ pub struct RuleFinding {
 
 impl RuleFinding {
     /// Creates a finding with no violation class and no evidence.
-    pub fn new(rule: &str, verdict: Verdict, message: impl Into<String>) -> RuleFinding {
+    pub fn new(rule: Rule, verdict: Verdict, message: impl Into<String>) -> RuleFinding {
         RuleFinding {
-            rule: rule.to_owned(),
+            rule,
             verdict,
             class: None,
             message: message.into(),
@@ -137,12 +138,12 @@ impl RuleFinding {
     }
 
     /// Creates a [`Verdict::Invalid`] finding of the given class.
-    pub fn violation(rule: &str, class: ViolationClass, message: impl Into<String>) -> RuleFinding {
+    pub fn violation(rule: Rule, class: ViolationClass, message: impl Into<String>) -> RuleFinding {
         RuleFinding { class: Some(class), ..RuleFinding::new(rule, Verdict::Invalid, message) }
     }
 
     /// Creates a [`Verdict::Unknown`] finding.
-    pub(crate) fn unknown(rule: &str, message: impl Into<String>) -> RuleFinding {
+    pub(crate) fn unknown(rule: Rule, message: impl Into<String>) -> RuleFinding {
         RuleFinding::new(rule, Verdict::Unknown, message)
     }
 
@@ -283,6 +284,6 @@ pub struct WorkloadGuarantee {
 
 /// Creates a `VACUOUS` finding, which says that the rule had nothing to check. `remedy` tells the
 /// user how to change that.
-pub(crate) fn vacuous_finding(rule: &str, message: &str, remedy: &str) -> RuleFinding {
+pub(crate) fn vacuous_finding(rule: Rule, message: &str, remedy: &str) -> RuleFinding {
     RuleFinding::new(rule, Verdict::Vacuous, message).with_advice(remedy)
 }

@@ -59,7 +59,6 @@ pub(crate) use self::script::{BANK_ACCOUNTS, BANK_OPENING_BALANCE};
 pub(crate) use self::script::{ScriptedFunction, ScriptedOperation};
 
 pub(crate) use self::site::why_links_cannot_degrade;
-pub(crate) use self::timing::FINAL_PHASE;
 pub(crate) use self::timing::RunTiming;
 pub(crate) use self::workload::{RunWorkload, WorkloadInstance};
 pub(crate) use crate::client::NodeBinding;

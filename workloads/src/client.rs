@@ -177,6 +177,21 @@ pub struct OperationError {
     pub seen: Option<ObservedValue>,
     /// The contacted node's hint at the current leader. Untrusted.
     pub leader: Option<String>,
+    /// Set if the client failed, rather than the store.
+    pub client_problem: Option<ClientProblem>,
+}
+
+/// A way in which a client can fail by itself.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ClientProblem {
+    /// Its process ended.
+    Ended,
+    /// It had no process, so the operation was not sent.
+    NoProcess,
+    /// Its new process was too slow, possibly because of machine load.
+    SlowStart,
+    /// Its process did not respond by the operation's deadline.
+    NoResponse,
 }
 
 /// The error kind of a compare-and-set that found another value. The checker matches on this name.
@@ -191,7 +206,7 @@ impl OperationError {
         }
         let mut message = message.into();
         message.truncate(truncate_utf8(&message, ERROR_BYTES_MAX).len());
-        OperationError { kind, message, seen: None, leader: None }
+        OperationError { kind, message, seen: None, leader: None, client_problem: None }
     }
 
     /// Creates the error of a compare-and-set that found the value `observed`.

@@ -35,8 +35,8 @@ mod transactions;
 mod workload;
 
 pub use client::{
-    BoxFuture, ClientFunction, ClientOperation, ClientOutcome, IdempotencyKey, MISMATCH,
-    ObservedValue, OperationArgument, OperationError,
+    BoxFuture, ClientFunction, ClientOperation, ClientOutcome, ClientProblem, IdempotencyKey,
+    MISMATCH, ObservedValue, OperationArgument, OperationError,
 };
 pub use generator::{GeneratorStep, OperationGenerator, final_reads};
 pub use options::Options;

@@ -1,7 +1,7 @@
 //! Decodes the facts about a fault or an error that format 1 of histories stores as fixed phrases.
 //! The phrases belong to the format, and must not be reworded.
 
-use crate::mark::ProbeResult;
+use crate::mark::{FiringEvent, ProbeResult};
 
 /// The reason of a skipped fault for [`FaultRemark::ClusterNotServing`].
 pub const NOT_SERVING: &str = "the cluster served no request before the first fault";
@@ -26,6 +26,9 @@ pub const PROCESS_GONE: &str = "its process ";
 
 /// The word that follows a node's name in [`FaultRemark::Refused`].
 pub const REFUSED: &str = "refused";
+
+/// The starts of a trigger's event if that is a file operation.
+const FILE_OPERATIONS: [&str; 4] = ["sync of ", "write of ", "rename to ", "removal of "];
 
 /// Why a fault proves less than its name says.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,5 +79,12 @@ impl ProbeResult {
     /// Returns the leader that stepped down in a transfer. The answer begins with its name.
     pub fn deposed_leader(&self) -> Option<&str> {
         self.answer()?.split(' ').next()
+    }
+}
+
+impl FiringEvent<'_> {
+    /// Returns whether the event is a write, sync, rename or removal of a file.
+    pub fn is_file_operation(&self) -> bool {
+        FILE_OPERATIONS.iter().any(|start| self.event.starts_with(start))
     }
 }

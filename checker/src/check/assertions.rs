@@ -6,16 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::escape::printable;
-use crate::finding::{RuleFinding, ViolationClass};
+use crate::finding::{Rule, RuleFinding, ViolationClass};
 use crate::history::History;
 use crate::history::driver_events::{AssertionKind, AssertionReport, DriverEnding};
 use crate::history::mark::HarnessEvent;
 use crate::history::timeline::Timeline;
 use crate::seconds::seconds;
 use crate::verdict::Verdict;
-
-/// The rule for lost assertion lines, and the first word of each assertion's own rule.
-const RULE: &str = "assertion";
 
 /// Maximum length of an assertion's message in a rule's name or a sentence, in characters.
 const MESSAGE_CHARS_MAX: usize = 160;
@@ -122,18 +119,13 @@ impl AssertionOutcome {
     }
 }
 
-/// Returns the name of the rule of the assertion with this message. Failure names are separated by
-/// `: `, so the name has none.
-pub fn assertion_rule(message: &str) -> String {
+/// Returns the rule of the assertion with this message. Failure names are separated by
+/// `: `, so its name has none.
+pub fn assertion_rule(message: &str) -> Rule {
     let shown = printable(message, MESSAGE_CHARS_MAX);
     let is_ambiguous = shown != message || shown.contains(": ");
     let suffix = if is_ambiguous { format!(" {:08x}", fnv1a(message)) } else { String::new() };
-    format!("{RULE} \"{}\"{suffix}", shown.replace(": ", " "))
-}
-
-/// Returns whether `rule` is that of one assertion.
-pub fn is_assertion_rule(rule: &str) -> bool {
-    rule.strip_prefix(RULE).is_some_and(|rest| rest.starts_with(" \""))
+    Rule::Assertion(format!("assertion \"{}\"{suffix}", shown.replace(": ", " ")))
 }
 
 fn fnv1a(text: &str) -> u32 {
@@ -159,7 +151,7 @@ pub(super) fn check_assertions(history: &History, timeline: &Timeline) -> Vec<(u
             }
             HarnessEvent::AssertionsLost { source, reason } => {
                 let message = format!("a failed assertion of {source} may be lost: {reason}");
-                RuleFinding::new(RULE, Verdict::Unknown, message)
+                RuleFinding::new(Rule::LostAssertions, Verdict::Unknown, message)
             }
             _ => return None,
         };
@@ -181,7 +173,7 @@ fn describe_failure(report: &AssertionReport, at_ns: u64, timeline: &Timeline) -
         Some(describe_faults_before(timeline, at_ns)),
         (!report.details.is_null()).then(|| format!("details: {}", report.details)),
     ];
-    RuleFinding::violation(&assertion_rule(&report.message), ViolationClass::Safety, message)
+    RuleFinding::violation(assertion_rule(&report.message), ViolationClass::Safety, message)
         .with_evidence(evidence.into_iter().flatten())
 }
 

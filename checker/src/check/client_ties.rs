@@ -10,7 +10,7 @@
 
 use super::linearizable::CheckOptions;
 use super::{CheckResult, check_levels};
-use crate::finding::{RuleFinding, ViolationClass};
+use crate::finding::{Rule, RuleFinding, ViolationClass};
 use crate::history::History;
 use crate::history::ties::ClientTies;
 use crate::linearizability::{ObjectResult, finds_order_of_all_clients};
@@ -135,7 +135,7 @@ fn describe_joint_violation(
     valid: &CheckResult,
 ) -> RuleFinding {
     let model = valid.examination.model;
-    let rule = if model.is_invariant() { model.name() } else { "linearizability" };
+    let rule = if model.is_invariant() { model.name().into() } else { Rule::Linearizability };
     let times_ns = Vec::from_iter(ties.shared_times_ns());
     let tied = history
         .operations
@@ -160,7 +160,7 @@ pub(super) fn doubt_simultaneous_rows(history: &History, mut result: CheckResult
     let note = Note::SimultaneousRows(n_rows);
     if n_rows == history.operations.iter().filter_map(|it| it.returned_ns()).count() {
         let remedy = "export the times with all their digits; to accept them as concurrent, type `--order time`";
-        let finding = RuleFinding::unknown("interpretation", note.to_string());
+        let finding = RuleFinding::unknown(Rule::Interpretation, note.to_string());
         return result.withdrawn(finding.with_evidence([remedy.to_owned()]));
     }
     if n_rows >= MANY_SIMULTANEOUS_ROWS {

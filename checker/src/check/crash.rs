@@ -8,20 +8,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use crate::escape::printable;
-use crate::finding::FindingDetail;
 use crate::finding::ViolationKind;
+use crate::finding::{FindingDetail, Rule};
 use crate::finding::{RuleFinding, ViolationClass};
 use crate::history::History;
 use crate::history::crashes::{CrashContext, CrashIdentity, NodeCrashEvent};
 use crate::history::mark::HarnessEvent;
+use crate::history::mark::ReadinessWaitReason;
 use crate::history::operation::Outcome;
-use crate::history::timeline::{NodeExit, NodeReadinessWait, ReadinessWaitReason, Timeline};
+use crate::history::timeline::{NodeExit, NodeReadinessWait, Timeline};
 use crate::note::{Excuse, Note};
 use crate::seconds::seconds;
 use crate::stored::crash_kinds;
 use crate::verdict::Verdict;
-
-const RULE: &str = "crash";
 
 const NAME_CHARS_MAX: usize = 40;
 const REQUEST_CHARS_MAX: usize = 160;
@@ -39,7 +38,8 @@ struct Crash<'a> {
 }
 
 /// Returns a finding for each crash, in history order.
-pub(super) fn check_crashes(history: &History, timeline: &Timeline) -> Vec<RuleFinding> {
+pub(super) fn check_crashes(history: &History) -> Vec<RuleFinding> {
+    let timeline = history.timeline();
     let has_begun = !history.operations.is_empty()
         || !timeline.phases.is_empty()
         || !timeline.injections.is_empty();
@@ -160,7 +160,7 @@ fn describe_crash(crash: &Crash<'_>, has_begun: bool) -> RuleFinding {
     let finding = if is_failed_start {
         let message = format!("node {node} exited before the first operation: {status}");
         let last_words = exit.log_tail.last().unwrap_or(status).clone();
-        RuleFinding::new(super::readiness::RULE, Verdict::HarnessError, message)
+        RuleFinding::new(Rule::Readiness, Verdict::HarnessError, message)
             .with_detail(FindingDetail::LastWords(last_words))
     } else {
         let mut message = match context {
@@ -178,7 +178,7 @@ fn describe_crash(crash: &Crash<'_>, has_begun: bool) -> RuleFinding {
                 printable(request, REQUEST_CHARS_MAX)
             );
         }
-        RuleFinding::violation(RULE, ViolationClass::Crash, message)
+        RuleFinding::violation(Rule::Crash, ViolationClass::Crash, message)
     };
     let is_silent_child = context == CrashContext::Child && exit.log_tail.is_empty();
     let evidence = if is_silent_child { Vec::new() } else { log_evidence(node, &exit.log_tail) };

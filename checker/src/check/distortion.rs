@@ -3,14 +3,12 @@
 
 use super::doubt::{Doubt, Recheck};
 use crate::escape::printable;
-use crate::finding::RuleFinding;
+use crate::finding::{Rule, RuleFinding};
 use crate::history::History;
 use crate::history::mark::HarnessEvent;
 use crate::note::{Excuse, Note};
 use crate::seconds::seconds;
 use crate::verdict::Verdict;
-
-const RULE: &str = "distortion";
 
 const REASON_CHARS_MAX: usize = 500;
 
@@ -53,8 +51,11 @@ impl Doubt for RunDistortion {
 
     fn explain(&self, withdrawn: &[&RuleFinding], _: &History, _: Recheck<'_>) -> RuleFinding {
         let reason = printable(&self.reason, REASON_CHARS_MAX);
-        RuleFinding::unknown(RULE, format!("Squall may have caused what it found: {reason}"))
-            .with_evidence(withdrawn.iter().map(|it| format!("found: {}", it.message)))
+        RuleFinding::unknown(
+            Rule::Distortion,
+            format!("Squall may have caused what it found: {reason}"),
+        )
+        .with_evidence(withdrawn.iter().map(|it| format!("found: {}", it.message)))
     }
 
     fn revise_notes(&self, notes: &mut Vec<Note>, verdict: Verdict) {

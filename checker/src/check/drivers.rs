@@ -7,7 +7,7 @@ use super::assertions::{self, AssertionOutcome, describe_faults_before, quote_me
 use super::ending;
 use super::normalized_message::normalize_message;
 use crate::escape::printable;
-use crate::finding::ViolationKind;
+use crate::finding::{Rule, ViolationKind};
 use crate::finding::{RuleFinding, ViolationClass};
 use crate::history::History;
 use crate::history::driver_events::{DriverCommand, DriverEnding, DriverExit, HiddenFailure};
@@ -23,29 +23,25 @@ const VERDICTS_BY_EXIT_CODE: [Verdict; 4] =
 
 const NAME_CHARS_MAX: usize = 160;
 
-/// Returns the name of the rule that checks the exit of `command`.
-pub fn command_rule(command: DriverCommand) -> &'static str {
+/// Returns the rule that checks the exit of `command`.
+fn command_rule(command: DriverCommand) -> Rule {
     match command {
-        DriverCommand::Run => "driver",
-        DriverCommand::Finally => "finally",
-        DriverCommand::Check => "check",
-        DriverCommand::First | DriverCommand::Anytime | DriverCommand::Eventually => "test",
+        DriverCommand::Run => Rule::Driver,
+        DriverCommand::Finally => Rule::Finally,
+        DriverCommand::Check => Rule::Check,
+        DriverCommand::First | DriverCommand::Anytime | DriverCommand::Eventually => Rule::Test,
     }
 }
 
-/// Returns whether `rule` checks the exit of a command of the table `[driver]`.
-pub fn is_command_rule(rule: &str) -> bool {
-    [DriverCommand::Run, DriverCommand::Finally, DriverCommand::Check]
-        .map(command_rule)
-        .contains(&rule)
-}
-
-/// Returns the name of the rule that checks `exit`. Each test command is a rule of its own, so that
+/// Returns the rule that checks `exit`. Each test command is a rule of its own, so that
 /// campaigns tell their failures apart.
-pub fn exit_rule(exit: &DriverExit) -> String {
+pub fn exit_rule(exit: &DriverExit) -> Rule {
     match &exit.test {
-        Some(test) => format!("test \"{}\"", printable(test, NAME_CHARS_MAX).replace(": ", " ")),
-        None => command_rule(exit.command).to_owned(),
+        Some(test) => {
+            let name = printable(test, NAME_CHARS_MAX).replace(": ", " ");
+            Rule::TestCommand(format!("test \"{name}\""))
+        }
+        None => command_rule(exit.command),
     }
 }
 
@@ -87,7 +83,8 @@ fn timed_findings(history: &History, timeline: &Timeline) -> Vec<(u64, RuleFindi
 }
 
 /// Returns the findings on drivers and assertions, or none if the run had neither.
-pub(super) fn check_drivers(history: &History, timeline: &Timeline) -> Vec<RuleFinding> {
+pub(super) fn check_drivers(history: &History) -> Vec<RuleFinding> {
+    let timeline = history.timeline();
     let mut findings: Vec<RuleFinding> =
         timed_findings(history, timeline).into_iter().map(|(_, finding)| finding).collect();
     let exits: Vec<DriverExit> = exits(history).map(|(_, exit)| exit).collect();
@@ -117,7 +114,7 @@ fn check_hidden_failure(exit: &DriverExit, timeline: &Timeline) -> Option<(u64, 
     if matches!(exit.ending, DriverEnding::NotStarted | DriverEnding::FailedEarly) {
         return None;
     }
-    let rule = &exit_rule(exit);
+    let rule = exit_rule(exit);
     let subject = name_command(exit);
     let describe_time = |at_ns: u64| {
         let faults = describe_faults_before(timeline, at_ns);
@@ -150,10 +147,11 @@ fn check_hidden_failure(exit: &DriverExit, timeline: &Timeline) -> Option<(u64, 
 
 fn check_exit(exit: &DriverExit, at_ns: u64, timeline: &Timeline) -> Option<RuleFinding> {
     let DriverExit { command, source, seed, code, .. } = exit;
-    let (rule, output) = (&exit_rule(exit), exit.output.iter().cloned());
+    let output = exit.output.iter().cloned();
     let subject = name_command(exit);
-    let finding =
-        |verdict, what: &str| RuleFinding::new(rule, verdict, format!("{subject} {what}"));
+    let finding = |verdict, what: &str| {
+        RuleFinding::new(exit_rule(exit), verdict, format!("{subject} {what}"))
+    };
     let found = match exit.ending {
         DriverEnding::Stopped => return None,
         DriverEnding::NotStarted => finding(Verdict::HarnessError, "cannot start"),
@@ -195,11 +193,13 @@ fn check_exit(exit: &DriverExit, at_ns: u64, timeline: &Timeline) -> Option<Rule
             if let Some(crash) = exit.crash.as_ref().filter(|it| !it.error.is_empty()) {
                 message += &format!(", {}", super::describe_identity(crash));
             }
-            RuleFinding::violation(rule, ViolationClass::Safety, message).with_evidence([format!(
-                "{who} exited at {}; {}",
-                seconds(at_ns),
-                describe_faults_before(timeline, at_ns)
-            )])
+            RuleFinding::violation(exit_rule(exit), ViolationClass::Safety, message).with_evidence(
+                [format!(
+                    "{who} exited at {}; {}",
+                    seconds(at_ns),
+                    describe_faults_before(timeline, at_ns)
+                )],
+            )
         }
     };
     Some(found.with_evidence(output))
@@ -223,7 +223,7 @@ fn relay_verdict(verdict: Verdict, output: &[String]) -> Option<RuleFinding> {
     let separator = if reason.is_empty() { "" } else { ": " };
     let message = format!("the check command says {verdict}{separator}{reason}");
     let class = (verdict == Verdict::Invalid).then_some(ViolationClass::Safety);
-    let finding = RuleFinding::new(command_rule(DriverCommand::Check), verdict, message);
+    let finding = RuleFinding::new(Rule::Check, verdict, message);
     let finding = RuleFinding { class, ..finding }.with_evidence(rest.iter().cloned());
     (verdict != Verdict::Valid).then_some(finding)
 }
@@ -265,6 +265,6 @@ fn summarize(
     ];
     let mut facts: Vec<String> = facts.into_iter().filter(|it| it.0 > 0).map(|it| it.1).collect();
     facts.extend(describe_longest_outage(timeline).filter(|_| !exits.is_empty()));
-    let rule = command_rule(DriverCommand::Run);
-    (!facts.is_empty()).then(|| RuleFinding::new(rule, Verdict::Valid, facts.join("; ")))
+
+    (!facts.is_empty()).then(|| RuleFinding::new(Rule::Driver, Verdict::Valid, facts.join("; ")))
 }

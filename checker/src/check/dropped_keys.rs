@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::value::RawValue;
 
 use super::doubt::{Doubt, Recheck};
-use crate::finding::RuleFinding;
+use crate::finding::{Rule, RuleFinding};
 use crate::history::History;
 use crate::history::mark::{HarnessEvent, KeyDropCause};
 use crate::history::micro_operations::{MicroOpKind, parse_known_micro_ops};
@@ -14,9 +14,6 @@ use crate::history::operation::{
 };
 use crate::history::values::ValueId;
 use crate::seconds::seconds;
-
-/// The name of this rule.
-pub const DROPPED_KEYS: &str = "dropped-keys";
 
 /// The keys that the servers of a run dropped, including those of other users.
 #[derive(Debug, Clone, Copy)]
@@ -95,7 +92,7 @@ impl Doubt for DroppedKeys {
     fn explain(&self, withdrawn: &[&RuleFinding], _: &History, _: Recheck<'_>) -> RuleFinding {
         let message = format!("{}, so a missing key proves nothing", self.describe());
         let evidence = withdrawn.iter().map(|it| format!("if no key was dropped: {}", it.message));
-        RuleFinding::unknown(DROPPED_KEYS, message).with_evidence(evidence)
+        RuleFinding::unknown(Rule::DroppedKeys, message).with_evidence(evidence)
     }
 }
 

@@ -5,14 +5,12 @@
 //! real. A valid prefix, however, says nothing about what was never recorded.
 
 use crate::escape::printable;
-use crate::finding::{Remedy, RuleFinding};
+use crate::finding::{Remedy, Rule, RuleFinding};
 use crate::history::mark::EndReason;
 use crate::history::timeline::{OnlineViolationRecord, Timeline};
 use crate::note::Note;
 use crate::seconds::seconds;
 use crate::verdict::Verdict;
-
-const RULE: &str = "ending";
 
 /// Maximum length of a key or rule name in a message, in characters.
 const KEY_CHARS_MAX: usize = 40;
@@ -38,7 +36,7 @@ pub(super) fn check_how_run_ended(
 ) -> Option<RuleFinding> {
     let Some(end) = &timeline.end else {
         return Some(RuleFinding::new(
-            RULE,
+            Rule::Ending,
             Verdict::Unknown,
             "the history is incomplete: the harness was killed",
         ));
@@ -56,7 +54,7 @@ pub(super) fn check_how_run_ended(
                 Some((summary, rest)) => (summary.to_owned(), rest),
                 None => (format!("the harness failed at {}", seconds(end.time_ns)), detail),
             };
-            let mut finding = RuleFinding::new(RULE, Verdict::HarnessError, message);
+            let mut finding = RuleFinding::new(Rule::Ending, Verdict::HarnessError, message);
             if end.proposes_lines() {
                 finding = finding.with_remedy(Remedy::PasteLines);
             }
@@ -70,7 +68,9 @@ fn unconfirmed_violation_finding(
     confirmation: OnlineViolationConfirmation,
 ) -> RuleFinding {
     let subject = match violation {
-        Some(OnlineViolationRecord { rule: Some(rule), .. }) => printable(rule, KEY_CHARS_MAX),
+        Some(OnlineViolationRecord { rule: Some(rule), .. }) => {
+            printable(rule.as_str(), KEY_CHARS_MAX)
+        }
         Some(OnlineViolationRecord { key: Some(key), .. }) => {
             format!("key `{}`", printable(key, KEY_CHARS_MAX))
         }
@@ -91,7 +91,7 @@ fn unconfirmed_violation_finding(
     let message = format!(
         "the online checker reported a violation ({subject}) that the offline checker {outcome}"
     );
-    RuleFinding::new(RULE, Verdict::Unknown, message).with_evidence([evidence.to_owned()])
+    RuleFinding::new(Rule::Ending, Verdict::Unknown, message).with_evidence([evidence.to_owned()])
 }
 
 /// Returns a note if the online checker stopped the run at a violation. The note says how many
@@ -105,7 +105,7 @@ pub(super) fn stop_at_violation_note(timeline: &Timeline) -> Option<Note> {
     let after = match &violation.rule {
         Some(rule) => format!(
             "(rule: {}) {after_ms} ms after the event that proved the violation",
-            printable(rule, KEY_CHARS_MAX)
+            printable(rule.as_str(), KEY_CHARS_MAX)
         ),
         None => format!("{after_ms} ms after the response that proved the violation"),
     };

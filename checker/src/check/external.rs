@@ -12,7 +12,7 @@ use super::linearizable::{
 use super::recording_doubts::doubt_recording;
 use super::{CheckResult, NodeTraceAvailability, check_remaining_rules, vacuity};
 use crate::escape::printable;
-use crate::finding::vacuous_finding;
+use crate::finding::{Rule, vacuous_finding};
 use crate::formats::interpret::HistoryInterpretations;
 use crate::history::History;
 use crate::history::operation::Outcome;
@@ -103,7 +103,7 @@ fn recheck_vacuity(history: &History, mut result: CheckResult) -> CheckResult {
         if history.operations.iter().all(|operation| operation.outcome != Outcome::Ok) {
             let message = "no operation in this history succeeded";
             let remedy = "the history needs operations that complete with `ok`";
-            findings.push(vacuous_finding(vacuity::RULE, message, remedy));
+            findings.push(vacuous_finding(Rule::Vacuity, message, remedy));
         }
     })
 }

@@ -7,16 +7,13 @@ use std::collections::BTreeMap;
 
 use super::doubt::{Doubt, Recheck};
 use crate::escape::printable;
-use crate::finding::Remedy;
 use crate::finding::RuleFinding;
+use crate::finding::{Remedy, Rule};
 use crate::history::History;
 use crate::history::mark::HarnessEvent;
 use crate::history::responses::{ResponseForm, ResponseMeaning};
 use crate::note::{Excuse, Note};
 use crate::verdict::Verdict;
-
-/// The rule of the finding that replaces such violations.
-pub const GUESS_RULE: &str = "guess";
 
 const RESPONSE_CHARS_MAX: usize = 200;
 const LINE_CHARS_MAX: usize = 2_000;
@@ -104,7 +101,7 @@ fn describe_guess(form: &ResponseForm) -> RuleFinding {
         printable(form.example.trim_end_matches([':', ' ']), RESPONSE_CHARS_MAX),
         printable(&form.request, RESPONSE_CHARS_MAX)
     );
-    let finding = RuleFinding::unknown(GUESS_RULE, message);
+    let finding = RuleFinding::unknown(Rule::Guess, message);
     match form.declarations.clone() {
         Some(lines) => finding.with_remedy(Remedy::DeclareResponse(lines)),
         None => finding,

@@ -16,8 +16,8 @@ use super::{
     CheckAssumptions, CheckResult, NodeTraceAvailability, check_history_with,
     check_with_assumptions, key_value, model_fit, unknown_functions,
 };
-use crate::finding::Remedy;
 use crate::finding::RuleFinding;
+use crate::finding::{Remedy, Rule};
 use crate::formats::EventOrder;
 use crate::formats::interpret::{
     HistoryInterpretations, Interpretation, NullReadSemantics, SetElementOrigin, UnwrittenValue,
@@ -35,8 +35,6 @@ use crate::model::ModelChoice;
 use crate::note::Note;
 use crate::transactions::{IsolationLevel, IsolationReport};
 use crate::verdict::Verdict;
-
-const RULE: &str = "interpretation";
 
 /// Checks a history file in every way that it can be read, such as ordered by timestamp or by line.
 /// If the verdicts differ, the result is unknown and names the command-line option for each.
@@ -239,8 +237,11 @@ fn describe_conflict(reason: &str, alternatives: &[(String, &CheckResult)]) -> R
                 format!("with {flag}: {}{evidence}", finding.message)
             })
         });
-    RuleFinding::unknown(RULE, format!("{reason}; the verdict is {}", verdicts.join(", ")))
-        .with_evidence(reasons)
+    RuleFinding::unknown(
+        Rule::Interpretation,
+        format!("{reason}; the verdict is {}", verdicts.join(", ")),
+    )
+    .with_evidence(reasons)
 }
 
 /// Checks one interpretation of a history file. Where the checker must guess the model, the initial
@@ -355,8 +356,9 @@ fn check_trying_alternative_guesses(
              {}",
             suggest_model_flag(history)
         );
-        return result
-            .withdrawn(RuleFinding::unknown(RULE, message).with_remedy(Remedy::ChooseModel));
+        return result.withdrawn(
+            RuleFinding::unknown(Rule::Interpretation, message).with_remedy(Remedy::ChooseModel),
+        );
     }
     let mut weaker = if is_guessed { weaker_models(history, model) } else { Vec::new() };
     if file.0.ledger.lacks_clients {

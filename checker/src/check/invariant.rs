@@ -39,7 +39,7 @@ pub(super) fn invariant_findings(
             objects.iter().filter(|object| object.verdict() == Verdict::Invalid).count() - 1;
         let others = (others > 0).then(|| report.format_more_invalid_objects(others));
         let message = format!("{} {}", witness.key_name(), witness.violation_phrase());
-        RuleFinding::violation(name, ViolationClass::Safety, message)
+        RuleFinding::violation(name.into(), ViolationClass::Safety, message)
             .with_evidence([witness.sentence.clone()])
             .with_evidence(witness.because.iter().cloned().chain(others))
     });
@@ -48,7 +48,7 @@ pub(super) fn invariant_findings(
     let findings = violation
         .map(|violation| violation.with_evidence(repeated))
         .into_iter()
-        .chain(undecided_objects_finding(name, history, report))
+        .chain(undecided_objects_finding(name.into(), history, report))
         .chain(finding_if_all_valid(history, report, rule))
         .collect();
     (findings, witness)
@@ -103,7 +103,7 @@ fn vacuous_history_finding(
         }
         _ => RECORD_READS_REMEDY,
     };
-    vacuous_finding(report.model.name(), &message, remedy)
+    vacuous_finding(report.model.name().into(), &message, remedy)
 }
 
 /// Returns the finding for a history in which every object is valid, and otherwise `None`.
@@ -147,7 +147,7 @@ fn finding_if_all_valid(
         .into_iter()
         .chain(describe_duplicates(history, report, rule))
         .chain(reliance.flatten());
-    let finding = RuleFinding::new(name, Verdict::Valid, message);
+    let finding = RuleFinding::new(name.into(), Verdict::Valid, message);
     Some(finding.with_detail(FindingDetail::Held(held)).with_evidence(evidence))
 }
 

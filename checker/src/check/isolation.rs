@@ -7,7 +7,7 @@
 use super::linearizable::{CheckOptions, ModelCheckReport};
 use super::vacuity::RECORD_READS_REMEDY;
 use super::{CheckAssumptions, CheckResult, operations};
-use crate::finding::{FindingDetail, ViolationKind};
+use crate::finding::{FindingDetail, Rule, ViolationKind};
 use crate::finding::{RuleFinding, ViolationClass, vacuous_finding};
 use crate::formats::interpret::format_init_option;
 use crate::history::History;
@@ -19,8 +19,6 @@ use crate::transactions::{
     OrderConstraint, SqlCheckOptions, parse_transactions,
 };
 use crate::verdict::Verdict;
-
-pub(super) const RULE: &str = "isolation";
 
 /// Says why the checker could not decide whether `level` holds.
 pub(super) fn why_undecided(levels: &IsolationReport, level: IsolationLevel) -> &str {
@@ -119,9 +117,10 @@ pub(super) fn check_isolation(
     let checked = result_from_levels(config, levels, timeline);
     // No level can be confirmed if the result of some transaction could not be interpreted.
     match history.doubts.first() {
-        Some(doubt) if checked.verdict != Verdict::Invalid => {
-            Some(checked.with_findings(vec![RuleFinding::unknown(RULE, doubt.reason.clone())]))
-        }
+        Some(doubt) if checked.verdict != Verdict::Invalid => Some(
+            checked
+                .with_findings(vec![RuleFinding::unknown(Rule::Isolation, doubt.reason.clone())]),
+        ),
         _ => Some(checked),
     }
 }
@@ -188,7 +187,7 @@ pub(super) fn withdraw_for_weaker_levels(result: CheckResult) -> CheckResult {
     let Some(violation) = result.violations().next().cloned() else { return result };
     let message = "the isolation levels could not be checked, because it is ambiguous which write a \
          read observed; make every written value unique";
-    let finding = RuleFinding::unknown(RULE, message).with_evidence([violation.message]);
+    let finding = RuleFinding::unknown(Rule::Isolation, message).with_evidence([violation.message]);
     result.withdrawn(finding.with_evidence(violation.evidence))
 }
 
@@ -221,7 +220,7 @@ fn isolation_findings(levels: &IsolationReport, timeline: &Timeline) -> Vec<Rule
         }
         _ if levels.n_reads == 0 && found.verdict != Verdict::Invalid => {
             let message = "no committed transaction read anything, so isolation was not tested";
-            vacuous_finding(RULE, message, RECORD_READS_REMEDY)
+            vacuous_finding(Rule::Isolation, message, RECORD_READS_REMEDY)
         }
         _ => found,
     };
@@ -280,7 +279,7 @@ fn finding_for_level(levels: &IsolationReport, level: IsolationLevel) -> RuleFin
                 level_name(level)
             );
             let free = IsolationLevel { order: OrderConstraint::Free, ..level };
-            RuleFinding::new(RULE, Verdict::Unknown, message)
+            RuleFinding::new(Rule::Isolation, Verdict::Unknown, message)
                 .with_evidence([format!("levels that hold: {}", level_name(free))])
         }
         Some(true) => {
@@ -294,15 +293,19 @@ fn finding_for_level(levels: &IsolationReport, level: IsolationLevel) -> RuleFin
             let what =
                 if is_strongest { "other levels that hold" } else { "strongest levels that hold" };
             let more = (!stronger.is_empty()).then(|| format!("{what}: {}", stronger.join(", ")));
-            RuleFinding::new(RULE, Verdict::Valid, format!("{} holds", level_name(level)))
-                .with_detail(FindingDetail::Held(level.title().to_string()))
-                .with_evidence(more)
+            RuleFinding::new(
+                Rule::Isolation,
+                Verdict::Valid,
+                format!("{} holds", level_name(level)),
+            )
+            .with_detail(FindingDetail::Held(level.title().to_string()))
+            .with_evidence(more)
         }
         Some(false) => violation_finding(levels, level),
         None => {
             let why = why_undecided(levels, level);
             let message = format!("{} could not be decided: {why}", level_name(level));
-            RuleFinding::unknown(RULE, message)
+            RuleFinding::unknown(Rule::Isolation, message)
                 .with_detail(FindingDetail::Undecided(why.to_owned()))
                 .with_evidence(describe_satisfied_levels(levels))
         }
@@ -318,7 +321,7 @@ fn finding_when_no_level_is_given(levels: &IsolationReport) -> RuleFinding {
                  invocation and completion times"
             }
         };
-        return RuleFinding::new(RULE, Verdict::Valid, message);
+        return RuleFinding::new(Rule::Isolation, Verdict::Valid, message);
     }
     if levels.holds(IsolationLevel::READ_COMMITTED) == Some(false) {
         return violation_finding(levels, IsolationLevel::READ_COMMITTED);
@@ -328,8 +331,11 @@ fn finding_when_no_level_is_given(levels: &IsolationReport) -> RuleFinding {
         && levels.violations.is_empty()
         && levels.strongest.is_empty()
     {
-        return RuleFinding::unknown(RULE, format!("no isolation level could be decided: {why}"))
-            .with_detail(FindingDetail::Undecided(why.clone()));
+        return RuleFinding::unknown(
+            Rule::Isolation,
+            format!("no isolation level could be decided: {why}"),
+        )
+        .with_detail(FindingDetail::Undecided(why.clone()));
     }
     let message =
         "the isolation level that the store guarantees is unknown: specify it with `--level`";
@@ -339,7 +345,7 @@ fn finding_when_no_level_is_given(levels: &IsolationReport) -> RuleFinding {
             .into_iter()
             .chain(violation_evidence(violation).into_iter().map(|line| format!("  {line}")))
     });
-    RuleFinding::new(RULE, Verdict::Unknown, message)
+    RuleFinding::new(Rule::Isolation, Verdict::Unknown, message)
         .with_evidence(describe_satisfied_levels(levels))
         .with_evidence(violations)
 }
@@ -347,7 +353,7 @@ fn finding_when_no_level_is_given(levels: &IsolationReport) -> RuleFinding {
 fn violation_finding(levels: &IsolationReport, level: IsolationLevel) -> RuleFinding {
     let Some(violation) = levels.violation_of(level) else {
         return RuleFinding::violation(
-            RULE,
+            Rule::Isolation,
             ViolationClass::Safety,
             format!("{} is violated", level_name(level)),
         );
@@ -356,7 +362,7 @@ fn violation_finding(levels: &IsolationReport, level: IsolationLevel) -> RuleFin
     if violation.level != level {
         message += &format!(", which even {} forbids", level_name(violation.level));
     }
-    RuleFinding::violation(RULE, ViolationClass::Safety, message)
+    RuleFinding::violation(Rule::Isolation, ViolationClass::Safety, message)
         .with_detail(FindingDetail::Anomaly(violation.anomaly.to_string()))
         .with_evidence(violation_evidence(violation))
         .with_evidence(describe_satisfied_levels(levels))
@@ -416,5 +422,5 @@ fn unknown_initial_value_finding(assumed: &AssumedInitialValue) -> RuleFinding {
             format_init_option(value)
         )
     };
-    RuleFinding::new(RULE, Verdict::Unknown, message)
+    RuleFinding::new(Rule::Isolation, Verdict::Unknown, message)
 }

@@ -5,7 +5,7 @@ use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::linearizable::{self, CheckOptions, ModelCheckReport};
 use super::{CheckAssumptions, CheckResult, isolation};
-use crate::finding::RuleFinding;
+use crate::finding::{Rule, RuleFinding};
 use crate::formats::FieldMapping;
 use crate::history::History;
 use crate::history::annotations::{HistoryAnnotations, UnsupportedField};
@@ -15,8 +15,6 @@ use crate::linearizability::{ObjectResult, Options, check_objects};
 use crate::model::{ModelChoice, ObjectStoreModel};
 use crate::transactions::IsolationLevel;
 use crate::verdict::Verdict;
-
-const RULE: &str = "interpretation";
 
 /// Checks linearizability of a key-value history that uses conditional writes, expiry times or key
 /// ranges. Returns `None` if the history does not need this checker, or if its model is neither a
@@ -60,7 +58,9 @@ pub(super) fn check_advanced_kv_operations(
             isolation::level_name(level)
         );
         let evidence = result.findings[0].evidence.clone();
-        return Some(result.withdrawn(RuleFinding::unknown(RULE, message).with_evidence(evidence)));
+        return Some(result.withdrawn(
+            RuleFinding::unknown(Rule::Interpretation, message).with_evidence(evidence),
+        ));
     }
     Some(result)
 }
@@ -161,5 +161,5 @@ pub(super) fn downgrade_if_ignored_fields_matter(
             field_names.to_fields_option([format!("ignore={name}")])
         ),
     ];
-    result.withdrawn(RuleFinding::unknown(RULE, reason).with_evidence(evidence))
+    result.withdrawn(RuleFinding::unknown(Rule::Interpretation, reason).with_evidence(evidence))
 }

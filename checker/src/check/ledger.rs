@@ -5,7 +5,7 @@ use super::CheckResult;
 use super::client_ties::doubt_simultaneous_rows;
 use super::interpretations::conflicting_verdicts_result;
 use super::unnamed_clients::doubt_unnamed_clients;
-use crate::finding::RuleFinding;
+use crate::finding::{Rule, RuleFinding};
 use crate::formats::interpret::HistoryInterpretations;
 use crate::formats::ledger::{CandidateEffect, QUEUE_FUNCTIONS, RoleCandidate};
 use crate::formats::{format_name_list, is_known_function};
@@ -140,7 +140,7 @@ fn find_doubt(
         let doubt = describe_doubt(&[candidate]);
         let message = format!("{doubt}; to say whether it is, type {used} or {ignored}");
         let evidence = error.map(|error| format!("with {used}, the file is refused: {error}"));
-        let finding = RuleFinding::unknown("interpretation", message).with_evidence(evidence);
+        let finding = RuleFinding::unknown(Rule::Interpretation, message).with_evidence(evidence);
         return Some(result.clone().withdrawn(finding));
     };
     // The field's true role may be one that leaves the verdict as it is.

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::invariant;
-use crate::finding::FindingDetail;
+use crate::finding::{FindingDetail, Rule};
 use crate::finding::{RuleFinding, ViolationClass};
 use crate::formats::json_to_edn_text;
 use crate::history::History;
@@ -17,8 +17,6 @@ use crate::linearizability::{
 };
 use crate::model::{ModelChoice, RegisterGuarantees};
 use crate::verdict::Verdict;
-
-const RULE: &str = "linearizability";
 
 /// Maximum number of undecided objects that are listed with their reasons.
 const UNDECIDED_SHOWN_MAX: usize = 5;
@@ -199,7 +197,7 @@ pub(super) fn findings_for_witness(
     let violation = witness.map(|witness| violation_finding(witness, report));
     violation
         .into_iter()
-        .chain(undecided_objects_finding(RULE, history, report))
+        .chain(undecided_objects_finding(Rule::Linearizability, history, report))
         .chain(all_objects_valid_finding(report, guarantee))
         .collect()
 }
@@ -208,7 +206,7 @@ fn violation_finding(witness: &LinearizabilityWitness, report: &ModelCheckReport
     let others = report.objects_with_verdict(Verdict::Invalid).count().saturating_sub(1);
     let others = (others > 0).then(|| report.format_more_invalid_objects(others));
     RuleFinding::violation(
-        RULE,
+        Rule::Linearizability,
         ViolationClass::Safety,
         format!("{} {}", witness.key_name(), witness.violation_phrase()),
     )
@@ -220,7 +218,7 @@ fn violation_finding(witness: &LinearizabilityWitness, report: &ModelCheckReport
 /// Returns a finding that lists the objects whose verdict is unknown, each with its reason. Returns
 /// `None` if there are no such objects.
 pub(super) fn undecided_objects_finding(
-    rule: &str,
+    rule: Rule,
     history: &History,
     report: &ModelCheckReport,
 ) -> Option<RuleFinding> {
@@ -263,5 +261,5 @@ fn all_objects_valid_finding(report: &ModelCheckReport, guarantee: &str) -> Opti
         _ => format!("all {} are {guarantee}", report.describe_object_count()),
     };
     let held = FindingDetail::Held(guarantee.to_owned());
-    Some(RuleFinding::new(RULE, Verdict::Valid, message).with_detail(held))
+    Some(RuleFinding::new(Rule::Linearizability, Verdict::Valid, message).with_detail(held))
 }

@@ -3,14 +3,12 @@
 use std::collections::BTreeMap;
 
 use crate::escape::printable;
-use crate::finding::{RuleFinding, ViolationClass};
+use crate::finding::{Rule, RuleFinding, ViolationClass};
 use crate::history::History;
 use crate::history::mark::{HarnessEvent, RecordedRole};
 use crate::history::timeline::Timeline;
 use crate::note::{Excuse, Note};
 use crate::seconds::seconds;
-
-const RULE: &str = "leaders";
 
 /// Maximum length of a replication group's name, in characters.
 const GROUP_CHARS_MAX: usize = 40;
@@ -29,15 +27,16 @@ const ERASING_FAULTS: [&str; 8] = [
 ];
 
 /// Returns a finding if two nodes logged that they led the same term.
-pub(super) fn check_logged_leaders(history: &History, timeline: &Timeline) -> Vec<RuleFinding> {
+pub(super) fn check_logged_leaders(history: &History) -> Vec<RuleFinding> {
+    let timeline = history.timeline();
     let mut conflicts = find_leader_conflicts(history);
     conflicts.retain(|it| it.decides != Some(false));
     conflicts.sort_by_key(|it| it.other_explanation(timeline).is_some());
     let Some(first) = conflicts.first() else { return Vec::new() };
     let message = format!("{}, according to their logs", first.describe());
     let evidence = conflicts.iter().take(EVIDENCE_LINES_MAX).map(LoggedLeaderConflict::describe);
-    let finding =
-        RuleFinding::violation(RULE, ViolationClass::Safety, message).with_evidence(evidence);
+    let finding = RuleFinding::violation(Rule::Leaders, ViolationClass::Safety, message)
+        .with_evidence(evidence);
     let Some(explanation) = first.other_explanation(timeline) else { return vec![finding] };
     let capture = match first.group {
         Some(_) => "",

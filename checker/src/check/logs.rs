@@ -6,16 +6,13 @@
 use super::crash::node_never_became_ready;
 use super::ending;
 use crate::escape::printable;
-use crate::finding::ViolationKind;
+use crate::finding::{Rule, ViolationKind};
 use crate::finding::{RuleFinding, ViolationClass};
 use crate::history::History;
 use crate::history::mark::HarnessEvent;
 use crate::history::timeline::Timeline;
 use crate::note::{Excuse, Note};
 use crate::seconds::seconds;
-
-/// Name of the rule that forbids certain log messages.
-pub const RULE: &str = "log";
 
 /// Maximum length of a log line in a message, in characters. The evidence shows more.
 const LINE_CHARS_MAX: usize = 120;
@@ -84,7 +81,8 @@ pub(super) fn find_forbidden_lines(history: &History, timeline: &Timeline) -> Ve
 }
 
 /// Reports the forbidden messages that nodes logged, once for each pattern.
-pub(super) fn check_logs(history: &History, timeline: &Timeline) -> Vec<RuleFinding> {
+pub(super) fn check_logs(history: &History) -> Vec<RuleFinding> {
+    let timeline = history.timeline();
     let mut by_pattern: Vec<(String, Vec<_>)> = Vec::new();
     let counted = find_forbidden_lines(history, timeline).into_iter().filter(|it| !it.is_excused);
     for ForbiddenLine { node, at_ns, pattern, line, .. } in counted {
@@ -110,7 +108,7 @@ fn quote_lines(logged: &[(String, u64, String)]) -> Option<RuleFinding> {
     let others = logged.len().saturating_sub(EVIDENCE_LINES_MAX);
     let others = (others > 0).then(|| format!("{others} more such lines"));
     let evidence = evidence.chain(others);
-    Some(RuleFinding::violation(RULE, ViolationClass::Safety, message).with_evidence(evidence))
+    Some(RuleFinding::violation(Rule::Log, ViolationClass::Safety, message).with_evidence(evidence))
 }
 
 /// Returns whether `node` passed a readiness check between `from_ns` and `to_ns`. If so, it was

@@ -1,14 +1,11 @@
 //! Checks that every harness event can be parsed, because an unreadable exit, fault stage or end
 //! event might have decided the verdict.
 
-use crate::finding::RuleFinding;
+use crate::finding::{Rule, RuleFinding};
 use crate::history::History;
-use crate::history::timeline::Timeline;
-
-const RULE: &str = "marks";
 
 /// Returns a finding for the first nemesis or harness event that cannot be parsed, if any.
-pub(super) fn check_for_unreadable_events(history: &History, _: &Timeline) -> Vec<RuleFinding> {
+pub(super) fn check_for_unreadable_events(history: &History) -> Vec<RuleFinding> {
     let Some(header) = &history.header else { return Vec::new() };
     let mut unreadable = history.marks.iter().filter(|mark| mark.is_unreadable(&header.requested));
     let Some(first) = unreadable.next() else { return Vec::new() };
@@ -19,5 +16,5 @@ pub(super) fn check_for_unreadable_events(history: &History, _: &Timeline) -> Ve
     );
     let others = unreadable.count();
     let others = (others > 0).then(|| format!("{others} more such lines"));
-    vec![RuleFinding::unknown(RULE, message).with_evidence(others)]
+    vec![RuleFinding::unknown(Rule::Marks, message).with_evidence(others)]
 }

@@ -6,8 +6,8 @@ use std::borrow::Cow;
 use super::linearizable::{CheckOptions, ModelCheckReport, ModelChoiceSource, select_model};
 use super::{CheckAssumptions, CheckResult, check_client_operations};
 use crate::escape::printable;
-use crate::finding::RuleFinding;
 use crate::finding::{FindingDetail, WorkloadGuarantee};
+use crate::finding::{Rule, RuleFinding};
 use crate::history::History;
 use crate::history::mark::ConcurrentWorkload;
 use crate::history::operation::Operation;
@@ -17,8 +17,6 @@ use crate::model::ModelChoice;
 use crate::note::{Excuse, Note};
 use crate::transactions::IsolationLevel;
 use crate::verdict::Verdict;
-
-const RULE: &str = "workloads";
 
 /// Maximum length of a reason in a note, in characters.
 const REASON_CHARS_MAX: usize = 200;
@@ -40,7 +38,7 @@ pub(super) fn check_mixed_workloads(
              client, so the model is unknown";
         return Some(CheckResult::new(
             ModelCheckReport::empty_for_isolation_check(config),
-            vec![RuleFinding::new(RULE, Verdict::Unknown, message)],
+            vec![RuleFinding::new(Rule::Workloads, Verdict::Unknown, message)],
         ));
     };
     let target = workload_for_model(parts, config.model);
@@ -199,7 +197,7 @@ impl MergedWorkloads {
         self.findings.extend(describe_valid_workloads(&self.valid));
         if !self.unchecked.is_empty() {
             let message = format!("no guarantee was checked for {}", self.unchecked.join(", "));
-            self.findings.push(RuleFinding::new(RULE, Verdict::Valid, message));
+            self.findings.push(RuleFinding::new(Rule::Workloads, Verdict::Valid, message));
         }
         main.notes = self.notes;
         main.with_findings(self.findings)
@@ -241,7 +239,7 @@ fn describe_valid_workloads(findings: &[RuleFinding]) -> Option<RuleFinding> {
             format!("{} workloads satisfy their consistency models: {listed}", names.len())
         }
     };
-    let finding = RuleFinding::new(RULE, Verdict::Valid, message)
+    let finding = RuleFinding::new(Rule::Workloads, Verdict::Valid, message)
         .with_evidence(findings.iter().map(|it| it.message.clone()));
     Some(finding.with_detail(FindingDetail::WorkloadsHeld(held)))
 }

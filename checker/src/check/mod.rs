@@ -61,28 +61,25 @@ mod vacuity;
 
 pub use self::crash::{crash_notes, crash_times, describe_identity};
 use self::doubt::reconsider;
-pub use self::dropped_keys::DROPPED_KEYS;
 use self::dropped_keys::DroppedKeys;
 pub use self::evidence::OPERATIONS_MIN;
 pub use self::external::check_with_external_model;
-pub use self::guessed_outcomes::GUESS_RULE;
 pub use self::interpretations::check_and_choose_interpretation;
 pub use self::interpretations::check_interpretations;
 pub use self::invariant::invariant_kind;
 pub use self::isolation::check_levels;
 pub use self::linearizable::{CheckOptions, ModelCheckReport, ModelChoiceSource};
-pub use self::logs::RULE as LOG_RULE;
 pub use self::mixed::checked_history;
 pub use self::normalized_message::normalize_message;
 pub use self::readiness::STALL_MS;
 pub use self::result::CheckResult;
 use self::rules::check_remaining_rules;
-pub use self::traces::{UNUSABLE_TRACES_RULE, unrecorded_trace_violations};
+pub use self::traces::unrecorded_trace_violations;
 pub use self::transactions::check_transaction_file;
 pub use self::transactions::uses_isolation_checker;
 pub use self::vacuity::is_conclusive;
 pub use crate::finding::{
-    CrashNaming, FindingDetail, Remedy, RuleFinding, ViolationClass, ViolationKind,
+    CrashNaming, FindingDetail, Remedy, Rule, RuleFinding, ViolationClass, ViolationKind,
     WorkloadGuarantee,
 };
 use crate::history::History;
@@ -212,7 +209,7 @@ pub fn name_violation_kinds(
         return;
     }
     let kinds = match &result.levels {
-        Some(levels) if result.findings[0].rule == isolation::RULE => {
+        Some(levels) if result.findings[0].rule == Rule::Isolation => {
             isolation::anomaly_kinds(history, levels, options)
         }
         _ if result.witness.is_some() && result.examination.model.is_invariant() => {
@@ -335,7 +332,7 @@ fn check_objects_against_model(
     let has_siblings = crate::siblings::has_sibling_reads(history.header.as_ref());
     let (findings, witness) = if has_siblings && report.model.register_guarantees().is_some() {
         let message = "this guarantee is not defined for reads that return several versions";
-        (vec![RuleFinding::new(report.model.name(), Verdict::Unknown, message)], None)
+        (vec![RuleFinding::new(report.model.name().into(), Verdict::Unknown, message)], None)
     } else if has_siblings {
         (siblings::check_siblings(history), None)
     } else {

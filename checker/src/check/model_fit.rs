@@ -9,7 +9,7 @@ use super::CheckResult;
 use super::doubt::{Doubt, Recheck, reconsider};
 use super::unknown_functions::CUSTOM_MODEL_HINT;
 use crate::escape::printable;
-use crate::finding::RuleFinding;
+use crate::finding::{Rule, RuleFinding};
 use crate::formats::FieldMapping;
 use crate::formats::interpret::{HistoryInterpretations, Interpretation, ValueEquality};
 use crate::history::History;
@@ -17,8 +17,6 @@ use crate::history::operation::{OpFunction, Operation, Outcome};
 use crate::history::value_text::REAL_NULL;
 use crate::history::values::ValueId;
 use crate::model::{ModelChoice, ModelValue};
-
-const RULE: &str = "interpretation";
 
 /// Maximum length of a value in a message, in characters.
 const SHOWN_CHARS_MAX: usize = 40;
@@ -222,7 +220,7 @@ fn describe_doubtful_model(
         model.name()
     );
     let evidence = hint.into_iter().chain([CUSTOM_MODEL_HINT.to_owned(), named]);
-    RuleFinding::unknown(RULE, message).with_evidence(evidence)
+    RuleFinding::unknown(Rule::Interpretation, message).with_evidence(evidence)
 }
 
 /// Returns whether every read in `read_indices` returned a list whose elements were all written by

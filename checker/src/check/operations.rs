@@ -7,11 +7,11 @@
 
 use rustc_hash::FxHashSet;
 
-use super::isolation::{RULE, level_name, result_from_levels, why_undecided};
+use super::isolation::{level_name, result_from_levels, why_undecided};
 use super::linearizable::{CheckOptions, ModelCheckReport, select_model};
 use super::{CheckAssumptions, CheckResult};
-use crate::finding::FindingDetail;
 use crate::finding::RuleFinding;
+use crate::finding::{FindingDetail, Rule};
 use crate::history::History;
 use crate::history::operation::{OpFunction, Operation};
 use crate::history::sessions::Sessions;
@@ -101,7 +101,8 @@ fn check_as_transactions(
     }
     // The history cannot be valid if some operation could not be interpreted.
     if let Some(doubt) = history.doubts.first() {
-        return Ok(checked.with_findings(vec![RuleFinding::unknown(RULE, doubt.reason.clone())]));
+        return Ok(checked
+            .with_findings(vec![RuleFinding::unknown(Rule::Isolation, doubt.reason.clone())]));
     }
     checked.findings[0].evidence.extend(unchecked_cas_note(converted.n_silent));
     Ok(checked)
@@ -126,7 +127,7 @@ pub(super) fn result_with_unknown_verdict(
 ) -> CheckResult {
     CheckResult::new(
         ModelCheckReport::empty_for_isolation_check(config),
-        vec![RuleFinding::new(RULE, Verdict::Unknown, message)],
+        vec![RuleFinding::new(Rule::Isolation, Verdict::Unknown, message)],
     )
 }
 
@@ -145,7 +146,7 @@ fn prove_level_via_linearizability(
     let why = if history.has_real_time() { ": the history is linearizable" } else { "" };
     let message = format!("{} holds{why}", level_name(level));
     let findings = vec![
-        RuleFinding::new(RULE, Verdict::Valid, message)
+        RuleFinding::new(Rule::Isolation, Verdict::Valid, message)
             .with_detail(FindingDetail::Held(level.title().to_string())),
     ];
     is_valid.then_some(CheckResult::new(report, findings))

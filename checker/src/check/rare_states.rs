@@ -14,8 +14,7 @@
 //! Without that counter it reports nothing.
 
 use super::idle::{has_connected_majority, parse_fault_effect};
-use super::vacuity::RULE;
-use crate::finding::{RuleFinding, vacuous_finding};
+use crate::finding::{Rule, RuleFinding, vacuous_finding};
 use crate::history::mark::{FaultEffect, HistoryHeader};
 use crate::history::timeline::{InjectionRecord, Timeline};
 use crate::trace::raft::RaftRules;
@@ -69,7 +68,11 @@ fn no_election_finding(injection: &InjectionRecord, leader: &str) -> RuleFinding
     let message = format!(
         "{name} made the leader {leader} unavailable, and no new leader was elected afterwards"
     );
-    vacuous_finding(RULE, &message, "give the election more time with a longer `--fault-for`")
+    vacuous_finding(
+        Rule::Vacuity,
+        &message,
+        "give the election more time with a longer `--fault-for`",
+    )
 }
 
 /// Returns whether a fault must lead to a new election: it makes `leader` unavailable, and a

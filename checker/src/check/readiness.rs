@@ -6,15 +6,14 @@
 //! any store look dead.
 
 use super::crash::log_evidence;
-use crate::finding::FindingDetail;
+use crate::finding::{FindingDetail, Rule};
 use crate::finding::{RuleFinding, ViolationClass};
 use crate::history::History;
 use crate::history::mark::HarnessEvent;
-use crate::history::timeline::{InjectionRecord, NodeReadinessWait, ReadinessWaitReason, Timeline};
+use crate::history::mark::ReadinessWaitReason;
+use crate::history::timeline::{InjectionRecord, NodeReadinessWait, Timeline};
 use crate::seconds::seconds;
 use crate::verdict::Verdict;
-
-pub(super) const RULE: &str = "readiness";
 
 /// Shortest harness stall that excuses a slow response from the system under test. A stall is a
 /// period in which the harness gets no CPU time. The value equals four heartbeat intervals of 50
@@ -42,7 +41,8 @@ pub(super) fn describe_stall(timeline: &Timeline) -> Option<String> {
 }
 
 /// Returns a finding for each node that was not ready in time, in history order.
-pub(super) fn check_readiness(history: &History, timeline: &Timeline) -> Vec<RuleFinding> {
+pub(super) fn check_readiness(history: &History) -> Vec<RuleFinding> {
+    let timeline = history.timeline();
     let lacks_members = history.has_event(|it| matches!(it, HarnessEvent::NotRejoined(_)));
     let failed = timeline.readiness.iter().filter(|readiness| !readiness.ok);
     failed.filter_map(|readiness| not_ready_finding(readiness, timeline, lacks_members)).collect()
@@ -56,7 +56,7 @@ fn not_ready_finding(
     let found = match readiness.after {
         ReadinessWaitReason::Start => {
             let message = describe_failure(readiness, Some("its start"));
-            RuleFinding::new(RULE, Verdict::HarnessError, message)
+            RuleFinding::new(Rule::Readiness, Verdict::HarnessError, message)
         }
         ReadinessWaitReason::Restart | ReadinessWaitReason::Recovery => {
             match heal_status_during_wait(readiness, timeline) {
@@ -82,7 +82,7 @@ fn not_ready_finding(
                         "the last heal"
                     };
                     let message = describe_failure(readiness, Some(after));
-                    RuleFinding::violation(RULE, ViolationClass::Liveness, message)
+                    RuleFinding::violation(Rule::Readiness, ViolationClass::Liveness, message)
                 }
             }
         }
@@ -110,7 +110,7 @@ fn not_ready_finding(
 fn inconclusive_finding(readiness: &NodeReadinessWait, why: &str) -> RuleFinding {
     let failure = describe_failure(readiness, None);
     RuleFinding::new(
-        RULE,
+        Rule::Readiness,
         Verdict::Unknown,
         format!("{failure}, but liveness cannot be checked: {why}"),
     )

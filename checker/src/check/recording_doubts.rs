@@ -3,7 +3,7 @@
 use super::CheckResult;
 use super::cut_row::CutRow;
 use super::doubt::{Doubt, Recheck, reconsider};
-use crate::finding::RuleFinding;
+use crate::finding::{Rule, RuleFinding};
 use crate::history::History;
 use crate::history::annotations::RoundingError;
 use crate::history::operation::{NEVER_NS, Operation};
@@ -32,7 +32,7 @@ pub(super) fn describe_flaw(
     remedy: &str,
 ) -> RuleFinding {
     let violation = withdrawn.first().map(|it| format!("the violation: {}", it.message));
-    RuleFinding::unknown("interpretation", message)
+    RuleFinding::unknown(Rule::Interpretation, message)
         .with_evidence(violation)
         .with_evidence([remedy.to_owned()])
 }

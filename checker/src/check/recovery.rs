@@ -3,7 +3,7 @@
 //! That is a liveness violation if the store promises to recover, and nothing but the store can have
 //! kept it from doing so.
 
-use crate::finding::{RuleFinding, ViolationClass};
+use crate::finding::{Rule, RuleFinding, ViolationClass};
 use crate::history::History;
 use crate::history::mark::{HarnessEvent, HistoryHeader};
 use crate::history::timeline::{InjectionRecord, Timeline};
@@ -19,7 +19,7 @@ pub(super) struct RecoveryPromise {
     /// The field of the cluster file that makes the promise.
     pub(super) field: &'static str,
     pub(super) is_in_header: fn(&HistoryHeader) -> bool,
-    pub(super) rule: &'static str,
+    pub(super) rule: Rule,
     /// The verdict if the store did not recover, but that is not proved to be a violation.
     pub(super) unproved: Verdict,
 }
@@ -43,7 +43,7 @@ impl RecoveryPromise {
             let field = self.field;
             let advice =
                 format!("to make this a violation, add `{field} = true` to the cluster file");
-            return RuleFinding::new(self.rule, self.unproved, message).with_advice(advice);
+            return RuleFinding::new(self.rule.clone(), self.unproved, message).with_advice(advice);
         }
         let untolerated = history.header.as_ref().map(|it| &it.outside_the_fault_model);
         let is_healed = |it: &InjectionRecord| it.healed == Some(true) || !it.was_applied();
@@ -56,9 +56,9 @@ impl RecoveryPromise {
         } else if !is_proved {
             "fresh clients could not ask every node throughout"
         } else {
-            return RuleFinding::violation(self.rule, ViolationClass::Liveness, message);
+            return RuleFinding::violation(self.rule.clone(), ViolationClass::Liveness, message);
         };
-        RuleFinding::new(self.rule, self.unproved, message)
+        RuleFinding::new(self.rule.clone(), self.unproved, message)
             .with_evidence([format!("liveness cannot be checked: {obstacle}")])
     }
 }

@@ -5,11 +5,11 @@ use super::ending::OnlineViolationConfirmation;
 use super::evidence::RunEvidence;
 use super::logged_leaders;
 use super::{
-    CheckResult, DROPPED_KEYS, NodeTraceAvailability, crash, drivers, ending, fault_notes, heal,
-    logs, marks, mixed, notes, rare_states, readiness, serving, traces, vacuity,
+    CheckResult, NodeTraceAvailability, crash, drivers, ending, fault_notes, heal, logs, marks,
+    mixed, notes, rare_states, readiness, serving, traces, vacuity,
 };
 use crate::feeds;
-use crate::finding::{RuleFinding, ViolationClass};
+use crate::finding::{Rule, RuleFinding, ViolationClass};
 use crate::history::History;
 use crate::history::mark::HistoryHeader;
 use crate::history::timeline::Timeline;
@@ -17,7 +17,7 @@ use crate::transactions::{IsolationLevel, IsolationReport};
 use crate::verdict::Verdict;
 
 /// The rules that need only the records of the run. Findings of equal severity keep this order.
-const RULES: &[fn(&History, &Timeline) -> Vec<RuleFinding>] = &[
+const RULES: &[fn(&History) -> Vec<RuleFinding>] = &[
     crash::check_crashes,
     drivers::check_drivers,
     logs::check_logs,
@@ -43,12 +43,11 @@ pub(super) fn check_remaining_rules(
     let reads_are_valid = findings.iter().all(|finding| finding.verdict == Verdict::Valid)
         && (result.levels.as_ref().is_none_or(meets_strict_serializability)
             || mixed::has_multiple_workloads(history));
-    let slowness =
-        readiness::excuse_for_slow_recovery(timeline, &check_recovery(history, timeline));
+    let slowness = readiness::excuse_for_slow_recovery(timeline, &check_recovery(history));
     let feed_result = feeds::check_feeds(history, reads_are_valid, slowness.as_deref());
     findings.extend(feed_result.findings);
     for rule in RULES {
-        findings.extend(rule(history, timeline));
+        findings.extend(rule(history));
     }
     findings = doubt_liveness(history, timeline, findings);
     result.notes.extend(feed_result.notes);
@@ -57,9 +56,9 @@ pub(super) fn check_remaining_rules(
     check_run_evidence(history, timeline, traces, result.with_findings(findings))
 }
 
-fn check_recovery(history: &History, timeline: &Timeline) -> Vec<RuleFinding> {
-    [readiness::check_readiness(history, timeline), heal::check_faults_were_healed(timeline)]
-        .concat()
+fn check_recovery(history: &History) -> Vec<RuleFinding> {
+    let timeline = history.timeline();
+    [readiness::check_readiness(history), heal::check_faults_were_healed(timeline)].concat()
 }
 
 /// Turns each liveness violation into a suspicion if Squall or its machine may have held up the
@@ -136,7 +135,7 @@ fn confirm_online_violation(
         Some(rule) => result.violations().any(|finding| finding.rule == *rule),
         None => {
             result.witness.is_some()
-                || result.findings.iter().any(|finding| finding.rule == DROPPED_KEYS)
+                || result.findings.iter().any(|finding| finding.rule == Rule::DroppedKeys)
                 || result.levels.is_some() && result.verdict == Verdict::Invalid
         }
     };

@@ -1,6 +1,6 @@
 //! Summarises the check of multi-value keys ([`crate::siblings`]) as findings over all keys.
 
-use crate::finding::ViolationKind;
+use crate::finding::{Rule, ViolationKind};
 use crate::finding::{RuleFinding, ViolationClass};
 use crate::history::History;
 use crate::history::operation::{KeyId, Operation};
@@ -8,8 +8,6 @@ use crate::model::ModelValue;
 use crate::seconds::seconds;
 use crate::siblings::{self, SiblingAnomaly};
 use crate::verdict::Verdict;
-
-pub(super) const RULE: &str = "siblings";
 
 /// Checks a store whose reads return several concurrent values (siblings). The results for all keys
 /// are summarised as at most one finding per verdict.
@@ -38,12 +36,13 @@ pub(super) fn check_siblings(history: &History) -> Vec<RuleFinding> {
     if let Some((key, SiblingAnomaly::Unjudged(reason))) = unchecked.first() {
         let message = format!("{} could not be checked: {reason}", describe_key(history, *key));
         let more = format_total_if_several(unchecked.len(), "keys could not be checked");
-        findings.push(RuleFinding::new(RULE, Verdict::Unknown, message).with_evidence(more));
+        findings
+            .push(RuleFinding::new(Rule::Siblings, Verdict::Unknown, message).with_evidence(more));
     }
     if findings.is_empty() && !history.operations.is_empty() {
         let message = "for every key, each acknowledged value appears in later reads, unless \
             another write could have overwritten it";
-        findings.push(RuleFinding::new(RULE, Verdict::Valid, message));
+        findings.push(RuleFinding::new(Rule::Siblings, Verdict::Valid, message));
     }
     findings
 }
@@ -72,7 +71,7 @@ fn overwritten_sibling_finding(history: &History, operation_indices: [usize; 3])
         describe_key(history, read.key)
     );
     let operations = [("write", older), ("write", newer), ("read", read)];
-    RuleFinding::violation(RULE, ViolationClass::Safety, message)
+    RuleFinding::violation(Rule::Siblings, ViolationClass::Safety, message)
         .with_evidence(operations.map(|(f, operation)| describe_operation(history, f, operation)))
 }
 
@@ -112,7 +111,7 @@ fn anomaly_finding(history: &History, key: Option<KeyId>, anomaly: &SiblingAnoma
         }
         SiblingAnomaly::Unjudged(reason) => (reason.clone(), Vec::new()),
     };
-    RuleFinding::violation(RULE, ViolationClass::Safety, message).with_evidence(evidence)
+    RuleFinding::violation(Rule::Siblings, ViolationClass::Safety, message).with_evidence(evidence)
 }
 
 fn describe_key(history: &History, key: Option<KeyId>) -> String {

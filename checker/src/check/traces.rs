@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use super::NodeTraceAvailability;
 use super::vacuity::is_conclusive;
-use crate::finding::{RuleFinding, ViolationClass};
+use crate::finding::{Rule, RuleFinding, ViolationClass};
 use crate::history::History;
 use crate::history::mark::{HarnessEvent, HistoryHeader};
 use crate::history::timeline::{InjectionRecord, Timeline};
@@ -17,9 +17,6 @@ use crate::trace::{
     FaultFreePeriod, NodeTraces, SafetyOrLiveness, TraceCheckRunInfo, TraceViolation,
 };
 use crate::verdict::Verdict;
-
-/// The rule that reports missing and damaged traces.
-pub const UNUSABLE_TRACES_RULE: &str = "traces";
 
 /// Minimum number of operations that must go unanswered, with none answered, before a liveness
 /// violation is reported. A few could time out by chance.
@@ -41,7 +38,7 @@ pub(super) fn check_traces(
         return recorded_violations(history).collect();
     };
     let mut findings = apply_trace_rules(history, timeline, traces);
-    if findings.iter().any(|finding| finding.rule == UNUSABLE_TRACES_RULE) {
+    if findings.iter().any(|finding| finding.rule == Rule::Traces) {
         let mut recorded = Vec::from_iter(recorded_violations(history));
         recorded.retain(|it| findings.iter().all(|found| found.rule != it.rule));
         findings.extend(recorded);
@@ -55,7 +52,10 @@ fn recorded_violations(history: &History) -> impl Iterator<Item = RuleFinding> {
             return None;
         };
         let class = if *is_liveness { ViolationClass::Liveness } else { ViolationClass::Safety };
-        Some(RuleFinding::violation(rule, class, message).with_evidence(evidence.iter().cloned()))
+        Some(
+            RuleFinding::violation(rule.clone(), class, message)
+                .with_evidence(evidence.iter().cloned()),
+        )
     })
 }
 
@@ -69,7 +69,7 @@ pub fn unrecorded_trace_violations(
         return Vec::new();
     }
     let violations = findings.iter().filter(|finding| {
-        finding.verdict == Verdict::Invalid && finding.rule.starts_with("trace ")
+        finding.verdict == Verdict::Invalid && matches!(finding.rule, Rule::Trace(_))
     });
     let to_event = |finding: &RuleFinding| HarnessEvent::TraceViolation {
         rule: finding.rule.clone(),
@@ -112,12 +112,11 @@ pub(super) fn header_if_traced(history: &History) -> Option<&HistoryHeader> {
 
 fn violation_finding(violation: TraceViolation) -> RuleFinding {
     let TraceViolation { rule, promise: guarantee, message, evidence, neighbourhood } = violation;
-    let finding = match guarantee {
-        SafetyOrLiveness::Safety => RuleFinding::violation(rule, ViolationClass::Safety, message),
-        SafetyOrLiveness::Liveness => {
-            RuleFinding::violation(rule, ViolationClass::Liveness, message)
-        }
+    let class = match guarantee {
+        SafetyOrLiveness::Safety => ViolationClass::Safety,
+        SafetyOrLiveness::Liveness => ViolationClass::Liveness,
     };
+    let finding = RuleFinding::violation(rule.into(), class, message);
     RuleFinding { neighbourhood, ..finding.with_evidence(evidence) }
 }
 
@@ -192,7 +191,7 @@ fn check_client_progress(
         quiet_period.live.len(),
         header.nodes.len()
     );
-    Some(RuleFinding::violation("trace T15", ViolationClass::Liveness, message))
+    Some(RuleFinding::violation("trace T15".into(), ViolationClass::Liveness, message))
 }
 
 /// Returns one finding for all missing or damaged traces. A node that never became ready needs no
@@ -217,5 +216,5 @@ fn report_unusable_traces(
         .map(|doubt| format!("the trace of {} is incomplete: {}", doubt.node, doubt.reason));
     let mut sentences = missing.chain(damaged).chain(incomplete);
     let first = sentences.next()?;
-    Some(RuleFinding::new(UNUSABLE_TRACES_RULE, Verdict::Unknown, first).with_evidence(sentences))
+    Some(RuleFinding::new(Rule::Traces, Verdict::Unknown, first).with_evidence(sentences))
 }

@@ -3,15 +3,13 @@
 
 use super::CheckResult;
 use crate::escape::printable;
-use crate::finding::FindingDetail;
 use crate::finding::RuleFinding;
+use crate::finding::{FindingDetail, Rule};
 use crate::formats::{FieldMapping, guess_function, is_known_function, is_transaction_control};
 use crate::history::History;
 use crate::history::operation::{OpFunction, Outcome};
 use crate::history::values::ValueId;
 use crate::verdict::Verdict;
-
-const RULE: &str = "operations";
 
 /// Advice for histories that no built-in model fits.
 pub(super) const CUSTOM_MODEL_HINT: &str =
@@ -151,7 +149,7 @@ pub(super) fn unknown_functions_finding(
         ));
     }
     suggestions.push(CUSTOM_MODEL_HINT.to_owned());
-    Some(RuleFinding::new(RULE, Verdict::Unknown, message).with_evidence(suggestions))
+    Some(RuleFinding::new(Rule::Operations, Verdict::Unknown, message).with_evidence(suggestions))
 }
 
 /// Adds a hint about `--model-program` to each finding about an unsupported operation.

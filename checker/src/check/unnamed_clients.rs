@@ -1,7 +1,7 @@
 //! Withdraws a verdict that depends on which client did what, if the file does not say that.
 
 use super::CheckResult;
-use crate::finding::RuleFinding;
+use crate::finding::{Rule, RuleFinding};
 use crate::model::ModelChoice;
 use crate::transactions::{IsolationLevel, OrderConstraint};
 use crate::verdict::Verdict;
@@ -36,5 +36,5 @@ pub(super) fn doubt_unnamed_clients(result: CheckResult) -> CheckResult {
     if result.levels.is_none() {
         remedy.push_str("; `--model mutex` checks a lock that never expires without clients");
     }
-    result.withdrawn(RuleFinding::unknown("interpretation", message).with_evidence([remedy]))
+    result.withdrawn(RuleFinding::unknown(Rule::Interpretation, message).with_evidence([remedy]))
 }

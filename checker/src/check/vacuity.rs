@@ -3,7 +3,7 @@
 //! A recorded run must show much more; see [`evidence`](super::evidence).
 
 use super::{assertions, outages};
-use crate::finding::{RuleFinding, vacuous_finding};
+use crate::finding::{Rule, RuleFinding, vacuous_finding};
 use crate::formats::interpret::has_multi_key_operations;
 use crate::history::History;
 use crate::history::micro_operations::contains_read;
@@ -12,8 +12,6 @@ use crate::history::values::ValueId;
 use crate::model::ModelValue;
 use crate::note::Note;
 use crate::verdict::Verdict;
-
-pub(super) const RULE: &str = "vacuity";
 
 /// Returns a finding with the verdict `Vacuous` if the history has no feed event and no operation
 /// that observed the store's state. Used for external histories and interrupted runs.
@@ -25,10 +23,14 @@ pub(super) fn check_has_observations(history: &History) -> Vec<RuleFinding> {
         return Vec::new();
     }
     if history.header.as_ref().is_some_and(|header| header.has_only_drivers()) {
-        return vec![RuleFinding::new(RULE, Verdict::Vacuous, "no assertion was evaluated")];
+        return vec![RuleFinding::new(
+            Rule::Vacuity,
+            Verdict::Vacuous,
+            "no assertion was evaluated",
+        )];
     }
     vec![vacuous_finding(
-        RULE,
+        Rule::Vacuity,
         "no operation in this history returned a result that can be checked",
         RECORD_READS_REMEDY,
     )]

@@ -5,9 +5,9 @@
 use rustc_hash::FxHashMap;
 
 use super::context::FeedContext;
+use super::explain;
 use super::writes::CandidateWrites;
-use super::{FEEDS, explain};
-use crate::finding::{RuleFinding, vacuous_finding};
+use crate::finding::{Rule, RuleFinding, vacuous_finding};
 use crate::history::feeds::{FeedItem, FeedPayload};
 use crate::verdict::Verdict;
 
@@ -104,10 +104,10 @@ impl<'a> FeedCoverage<'a> {
                 .map(|end| format!("line {}: the subscription was closed: {}", end.line, end.why));
             let remedy =
                 "check that the client subscribes to a change feed and that the workload writes";
-            return Some(vacuous_finding(FEEDS, message, remedy).with_evidence(why));
+            return Some(vacuous_finding(Rule::Feeds, message, remedy).with_evidence(why));
         }
         let unknown = |message: String, item: Option<&FeedItem>| {
-            let finding = RuleFinding::new(FEEDS, Verdict::Unknown, message);
+            let finding = RuleFinding::new(Rule::Feeds, Verdict::Unknown, message);
             Some(finding.with_evidence(item.map(|item| explain::format_item(context, item))))
         };
         // A run whose workload uses other objects may open feeds just to compare them.

@@ -45,7 +45,7 @@ use self::missing::MissingEventCheck;
 use self::revisions::RevisionLog;
 use self::search::FeedSearchResult;
 use self::sequence::LastDeliveryTable;
-use crate::finding::ViolationKind;
+use crate::finding::{Rule, ViolationKind};
 use crate::finding::{RuleFinding, ViolationClass};
 use crate::history::History;
 use crate::history::feeds::FeedFilter;
@@ -53,10 +53,6 @@ use crate::history::operation::{KeyId, OpFunction, Outcome};
 use crate::note::{Excuse, Note};
 use crate::sorting::LightSort as _;
 use crate::verdict::Verdict;
-
-/// Name of the change feed check in reports. Also the name of the header field in which a store
-/// declares weaker feed guarantees, such as `at-least-once`.
-pub(crate) const FEEDS: &str = "feeds";
 
 /// A violation of a change feed guarantee.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -185,7 +181,7 @@ fn describe_unfinished_search(
         explain::format_count(searched.n_undecided, "event")
     );
     let advice = "write each value once, and record the value of each event";
-    Some(RuleFinding::unknown(FEEDS, message).with_advice(advice))
+    Some(RuleFinding::unknown(Rule::Feeds, message).with_advice(advice))
 }
 
 /// Returns whether, in a run of Squall, the feeds that asked for a prefix got the other keys as a
@@ -275,15 +271,15 @@ fn one_finding_per_rule(
         let finding = match slowness_reason.filter(|_| rule.assumes_timely_delivery()) {
             Some(why) => {
                 let message = format!("{message}, but liveness cannot be checked: {why}");
-                RuleFinding::new(FEEDS, Verdict::Unknown, message)
+                RuleFinding::new(Rule::Feeds, Verdict::Unknown, message)
             }
             None if *rule == FeedRule::UnderWatchedKey => {
-                RuleFinding::new(FEEDS, Verdict::Unknown, message.clone())
+                RuleFinding::new(Rule::Feeds, Verdict::Unknown, message.clone())
             }
             None if *rule == FeedRule::NeverDelivered => {
-                RuleFinding::violation(FEEDS, ViolationClass::Liveness, message.clone())
+                RuleFinding::violation(Rule::Feeds, ViolationClass::Liveness, message.clone())
             }
-            None => RuleFinding::violation(FEEDS, ViolationClass::Safety, message.clone()),
+            None => RuleFinding::violation(Rule::Feeds, ViolationClass::Safety, message.clone()),
         };
         let finding = finding.with_evidence(evidence.iter().cloned().chain(more));
         findings.push(finding.with_kind(ViolationKind::new(Some(rule.kind()), None)));

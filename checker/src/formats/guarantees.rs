@@ -2,7 +2,7 @@
 //! because ignoring it would silently change the verdict.
 
 use crate::escape::printable;
-use crate::feeds::{FEEDS, guarantees};
+use crate::feeds::guarantees;
 use crate::history::error::{HistoryReadError, ReadErrorKind};
 use crate::history::mark::{HistoryHeader, WorkloadSettings};
 use crate::model::RegisterGuarantees;
@@ -36,7 +36,7 @@ fn describe_unknown_feed_guarantee(header: &HistoryHeader) -> Option<String> {
     let mut words = guarantees::declared_guarantees(header).into_iter();
     let word = words.find(|word| !guarantees::GUARANTEE_NAMES.contains(&word.as_str()))?;
     Some(format!(
-        "the header field `{FEEDS}` has the unknown value `{}`; in this field, type `{}`, or one \
+        "the header field `feeds` has the unknown value `{}`; in this field, type `{}`, or one \
          or more of `{}` separated by spaces",
         printable(&word, WORD_CHARS_MAX),
         guarantees::GUARANTEE_NAMES[0],
@@ -50,7 +50,7 @@ fn isolation_level_error(settings: &WorkloadSettings) -> Option<String> {
     RegisterGuarantees::from_name(word).is_none().then_some(())?;
     let remedy = match guarantees::GUARANTEE_NAMES.contains(&word.as_str()) {
         true => format!(
-            "to declare this change feed guarantee, type `\"{FEEDS}\":\"{word}\"` in the header \
+            "to declare this change feed guarantee, type `\"feeds\":\"{word}\"` in the header \
              instead"
         ),
         false => "if the history has no transactions, type `linearizable` instead".to_owned(),

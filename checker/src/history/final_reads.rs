@@ -13,6 +13,7 @@ use super::interval::interval;
 use super::mark::{EndReason, HarnessEvent};
 use super::operation::{Operation, SmallNameId};
 use super::sessions::{SessionId, Sessions};
+use crate::history::mark::RunPhase;
 use crate::sorting::LightSort as _;
 
 /// The flag that marks a final read, such as `final` or Jepsen's `final?`.
@@ -35,7 +36,7 @@ impl RunExtent {
                 HarnessEvent::End { reason, .. } => is_complete = *reason == EndReason::Complete,
                 HarnessEvent::Phase { name, reads_since_ns } => {
                     let since_ns = reads_since_ns.unwrap_or(time_ns);
-                    let final_reads_ns = if name == "final" { since_ns } else { u64::MAX };
+                    let final_reads_ns = if *name == RunPhase::Final { since_ns } else { u64::MAX };
                     return Some(RunExtent { final_reads_ns, is_complete });
                 }
                 _ => {}

@@ -8,9 +8,11 @@ use super::NonClientEvent;
 use super::fault_remarks::FaultRemark;
 use super::mark::{
     EndReason, FaultEffect, FaultRequest, FaultStageEvent, HarnessEvent, InjectionStage,
-    ProbeResult, Receipt, UncoveredDirectory,
+    ProbeResult, ReadinessWaitReason, Receipt, UncoveredDirectory,
 };
 use crate::history::fault_remarks::{PROCESS_GONE, PROPOSAL_HEAD};
+use crate::history::mark::RunPhase;
+use squall_record::rule::Rule;
 
 /// The non-client events of one history, grouped by kind and in history order.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -22,7 +24,7 @@ pub struct Timeline {
     /// The exits of node processes.
     pub exits: Vec<NodeExit>,
     /// The start time, in nanoseconds, and the name of each phase.
-    pub phases: Vec<(u64, String)>,
+    pub phases: Vec<(u64, RunPhase)>,
     /// The longest time for which the harness was starved of CPU, in milliseconds; 0 if no stall
     /// was recorded.
     pub worst_stall_ms: u64,
@@ -185,17 +187,6 @@ pub struct NodeReadinessWait {
     pub log_tail: Vec<String>,
 }
 
-/// The event after which the harness waited for a node to become ready.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ReadinessWaitReason {
-    /// The start of the cluster.
-    Start,
-    /// The restart of this node, while other faults may be active.
-    Restart,
-    /// All faults were healed at the end of the run, and the final reads come next.
-    Recovery,
-}
-
 /// The exit of a node process: a [`HarnessEvent::Exit`] with its time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeExit {
@@ -221,7 +212,7 @@ pub struct OnlineViolationRecord {
     /// Time of the completion or trace event that proved the violation, in nanoseconds.
     pub completed_ns: u64,
     /// The violated trace rule; `None` if the violation is in the client operations.
-    pub rule: Option<String>,
+    pub rule: Option<Rule>,
 }
 
 /// A report on whether a node reads its wall clock in ways that bypass clock faults, from a
@@ -298,17 +289,12 @@ impl Timeline {
 
     fn record_event(&mut self, time_ns: u64, event: &HarnessEvent) {
         match event {
-            HarnessEvent::Phase { name, .. } => self.phases.push((time_ns, name.clone())),
+            HarnessEvent::Phase { name, .. } => self.phases.push((time_ns, *name)),
             HarnessEvent::Ready { node, at, ok, after_ms, reason, log_tail } => {
-                let after = match at.as_str() {
-                    "start" => ReadinessWaitReason::Start,
-                    "restart" => ReadinessWaitReason::Restart,
-                    _ => ReadinessWaitReason::Recovery,
-                };
                 self.readiness.push(NodeReadinessWait {
                     time_ns,
                     node: node.clone(),
-                    after,
+                    after: *at,
                     ok: *ok,
                     waited_ms: *after_ms,
                     reason: reason.clone(),
@@ -369,9 +355,9 @@ impl Timeline {
         }
     }
 
-    /// Returns the start time of the named phase in nanoseconds, or `None` if it never started.
-    pub fn phase_began_ns(&self, name: &str) -> Option<u64> {
-        self.phases.iter().find(|(_, phase)| phase == name).map(|(time_ns, _)| *time_ns)
+    /// Returns the start time of a phase in nanoseconds, or `None` if it never started.
+    pub fn phase_began_ns(&self, wanted: RunPhase) -> Option<u64> {
+        self.phases.iter().find(|(_, phase)| *phase == wanted).map(|(time_ns, _)| *time_ns)
     }
 
     /// Returns the injections that were not skipped, except the restart that follows the final reads.
@@ -382,7 +368,7 @@ impl Timeline {
 
     /// Returns when the run began to restart its nodes in order to repeat its final reads.
     pub fn last_restart_ns(&self) -> Option<u64> {
-        let final_ns = self.phase_began_ns("final")?;
+        let final_ns = self.phase_began_ns(RunPhase::Final)?;
         self.injected().filter_map(InjectionRecord::began_ns).filter(|it| *it > final_ns).min()
     }
 

@@ -33,7 +33,7 @@ impl ObjectProof {
         options: &Options<'_>,
     ) -> Vec<ObjectProof> {
         let (facts, by_key) = index_history(history, options.threads);
-        let prove = |object: &ObjectResult, options: &Options<'_>| match object {
+        let build = |object: &ObjectResult, options: &Options<'_>| match object {
             ObjectResult::Register(result) => {
                 ObjectProof::Register(build_register_proof(&facts, &by_key, result, options))
             }
@@ -45,19 +45,25 @@ impl ObjectProof {
                 ObjectProof::Other(proof)
             }
         };
+        let prove = |object: &ObjectResult, options: &Options<'_>| {
+            let proof = build(object, options);
+            let lacks_order = object.verdict() == Verdict::Valid
+                && matches!(&proof, ObjectProof::Register(it) if it.order.is_none());
+            (proof, lacks_order)
+        };
         // Report a missing order as a memory cutoff, so that the object is retried once with the
         // full budget.
-        let cutoff = |proof: &ObjectProof, budget: &Budget| {
-            (proof.reason() == Some(ORDER_MISSING_REASON))
-                .then_some(SearchCutoff::Bytes(budget.bytes))
+        let cutoff = |(_, lacks_order): &(ObjectProof, bool), budget: &Budget| {
+            lacks_order.then_some(SearchCutoff::Bytes(budget.bytes))
         };
-        check_with_growing_budgets(
+        let proofs = check_with_growing_budgets(
             objects,
             options,
             |object| object.n_operations() as u64,
             prove,
             cutoff,
-        )
+        );
+        proofs.into_iter().map(|(proof, _)| proof).collect()
     }
 
     /// Returns the verdict that the proof claims.

@@ -8,7 +8,8 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use simulate::{SimulationSize, StoreIsolation, WriteStyle, simulate};
 use squall_checker::check::{
-    CheckOptions, CheckResult, NodeTraceAvailability, check_interpretations, check_transaction_file,
+    CheckOptions, CheckResult, NodeTraceAvailability, Rule, check_interpretations,
+    check_transaction_file,
 };
 use squall_checker::formats::{self, ReadOptions};
 use squall_checker::transactions::IsolationLevel;
@@ -31,7 +32,7 @@ fn check_via_history(text: &[u8], level: Option<IsolationLevel>) -> Option<Strin
     let check_options = CheckOptions::default();
     let all = &read.interpretations;
     let result = check_interpretations(all, NodeTraceAvailability::Missing, &check_options, level);
-    let is_withdrawn = result.findings.iter().any(|it| it.rule == "interpretation");
+    let is_withdrawn = result.findings.iter().any(|it| it.rule == Rule::Interpretation);
     (result.levels.is_some() || is_withdrawn).then(|| summarize(result, &read.notes))
 }
 

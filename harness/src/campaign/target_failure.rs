@@ -5,6 +5,7 @@
 //! where the shapes cannot decide.
 
 use anyhow::Result;
+use squall_checker::check::Rule;
 use squall_checker::check::assertions::{assertion_rule, quote_message};
 
 use crate::exit::usage;
@@ -61,7 +62,7 @@ impl TargetArgs {
         violations: &[RunViolation],
         default: Option<&RunViolation>,
     ) -> Result<Option<TargetFailure>> {
-        let of_rule = |rule: &str| violations.iter().map(|it| &it.key).find(|it| it.rule == rule);
+        let of_rule = |rule: &Rule| violations.iter().map(|it| &it.key).find(|it| it.rule == *rule);
         let named = |key| Ok(Some(TargetFailure { key, is_named: true }));
         if let Some(message) = &self.assertion {
             let what = format!("--assertion: {} did not fail in this run", quote_message(message));

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use squall_checker::check::upgrade::UpgradeRecord;
 use squall_checker::history::History;
-use squall_checker::history::mark::HarnessEvent;
+use squall_checker::history::mark::{HarnessEvent, RunPhase};
 use squall_checker::history::timeline::{self, Timeline};
 use squall_checker::sorting::{self, LightSort as _};
 use squall_nemeses::{FaultReceipt, RecordedTargets};
@@ -99,7 +99,9 @@ impl RunPlan {
     /// the load, moved by an extension of the warm-up and by the earlier steps of an upgrade.
     pub(crate) fn schedule_origin_ns(&self, history: &History, timeline: &Timeline) -> Option<u64> {
         let shifted = |ns: u64| ns.saturating_sub(self.timing.warm_up_ms * NS_PER_MS);
-        faults_began_ns(history, timeline).map(shifted).max(timeline.phase_began_ns("warm-up"))
+        faults_began_ns(history, timeline)
+            .map(shifted)
+            .max(timeline.phase_began_ns(RunPhase::WarmUp))
     }
 
     /// Returns a copy of `planned` with the start time and targets that it had in the recorded run.
@@ -145,7 +147,7 @@ impl RunPlan {
 
 fn faults_began_ns(history: &History, timeline: &Timeline) -> Option<u64> {
     let in_upgrade = UpgradeRecord::from_history(history).and_then(|it| it.faults_began_ns);
-    in_upgrade.or_else(|| timeline.phase_began_ns("storm"))
+    in_upgrade.or_else(|| timeline.phase_began_ns(RunPhase::Storm))
 }
 
 /// Returns the steps of episodes that became due, as they were planned, each with that time in ns.

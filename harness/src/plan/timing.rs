@@ -3,9 +3,6 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Name of the last phase, which performs the final reads.
-pub(crate) const FINAL_PHASE: &str = "final";
-
 /// Durations in milliseconds. The defaults correspond to `--time 15s`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]

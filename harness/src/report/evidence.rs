@@ -3,13 +3,13 @@
 
 use std::collections::BTreeMap;
 
-use squall_checker::check::NodeTraceAvailability;
 use squall_checker::check::assertions::AssertionOutcome;
-use squall_checker::check::drivers::{command_rule, timed_violations};
+use squall_checker::check::drivers::timed_violations;
 use squall_checker::check::evidence::{RunEvidence, fault_rejection_message};
 use squall_checker::check::upgrade::UpgradeRecord;
+use squall_checker::check::{NodeTraceAvailability, Rule};
 use squall_checker::history::History;
-use squall_checker::history::driver_events::DriverCommand;
+
 use squall_checker::history::fault_remarks::FaultRemark;
 use squall_checker::history::mark::{EndReason, HarnessEvent, PowerLoss};
 use squall_checker::history::timeline::Timeline;
@@ -55,7 +55,7 @@ pub(super) struct ReportEvidence {
     pub(super) quotations: Vec<NodeQuotation>,
     pub(super) assertions: Vec<AssertionOutcome>,
     /// The rule and the time of each violation that a driver or a node reported itself.
-    pub(super) reported_violations: Vec<(String, u64)>,
+    pub(super) reported_violations: Vec<(Rule, u64)>,
 }
 
 impl ReportEvidence {
@@ -101,7 +101,7 @@ impl ReportEvidence {
             assertions: AssertionOutcome::from_history(history),
             // `check` runs after the damage, whose time it does not tell.
             reported_violations: reported
-                .filter(|(_, it)| it.rule != command_rule(DriverCommand::Check))
+                .filter(|(_, it)| it.rule != Rule::Check)
                 .map(|(at_ns, finding)| (finding.rule, at_ns))
                 .collect(),
         }

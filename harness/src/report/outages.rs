@@ -12,6 +12,7 @@ use serde::Serialize;
 use squall_checker::check::evidence::WorkloadTable;
 use squall_checker::check::is_conclusive;
 use squall_checker::history::History;
+use squall_checker::history::mark::RunPhase;
 use squall_checker::history::operation::{KeyId, Operation, Outcome};
 use squall_checker::history::timeline::Timeline;
 use squall_checker::sorting::LightSort as _;
@@ -20,7 +21,6 @@ use self::node_health::{NodeHealth, PendingTimes};
 use super::formatting::{format_count, format_ms_as_seconds, percent};
 use super::refusals::ExpectedRefusals;
 use crate::client::EXPECTED_ERRORS;
-use crate::plan::FINAL_PHASE;
 
 /// How many milliseconds beyond the median latency all clients must go without a response for the
 /// gap to count as an outage. It counts even if the responses arrive later.
@@ -90,7 +90,7 @@ impl AnswerRule<'_> {
 
 impl Outages {
     pub(crate) fn from_history(history: &History, timeline: &Timeline) -> Outages {
-        let final_ns = timeline.phase_began_ns(FINAL_PHASE).unwrap_or(u64::MAX);
+        let final_ns = timeline.phase_began_ns(RunPhase::Final).unwrap_or(u64::MAX);
         let header = history.header.as_ref();
         let n_slots = header.and_then(|it| it.process_stride()).unwrap_or(1);
         // A writer pinned to a follower is always refused, which is not an outage.

@@ -1,8 +1,7 @@
 //! Builds the outcome that a run reports to its job.
 
-use squall_checker::check::serving::SERVING_RULE;
-use squall_checker::check::{CheckResult, RuleFinding};
-use squall_checker::check::{FindingDetail, GUESS_RULE, Remedy};
+use squall_checker::check::{CheckResult, Rule, RuleFinding};
+use squall_checker::check::{FindingDetail, Remedy};
 use squall_checker::history::fault_remarks::NOT_SERVING;
 use squall_checker::note::Note;
 use squall_checker::verdict::Verdict;
@@ -38,7 +37,8 @@ pub(crate) fn outcome_of(
     has_reached_end: bool,
 ) -> RunOutcome {
     let error = result.findings.iter().find(|it| it.verdict == Verdict::HarnessError);
-    let stopped = result.findings.iter().find(|it| [SERVING_RULE, "recovery"].contains(&&*it.rule));
+    let stopped =
+        result.findings.iter().find(|it| matches!(it.rule, Rule::Serving | Rule::Recovery));
     let (ending, message) = match (error, stopped.filter(|_| violations.is_empty())) {
         (Some(error), _) => describe_harness_error(error),
         (None, Some(stopped)) => (RunEnding::StoppedServing, stopped.message.clone()),
@@ -60,8 +60,13 @@ pub(crate) fn outcome_of(
         }
         _ => (ending, message),
     };
+    let last_output = match error.and_then(|it| it.detail.as_ref()) {
+        Some(FindingDetail::LastWords(output)) => Some(output.clone()),
+        _ => None,
+    };
     RunOutcome {
         verdict: Some(result.verdict),
+        last_output,
         ending,
         message,
         violations,
@@ -71,7 +76,7 @@ pub(crate) fn outcome_of(
 
 /// Returns whether `finding` may be a violation, which only a line from the user can settle.
 fn is_suspected_violation(finding: &RuleFinding) -> bool {
-    finding.rule == GUESS_RULE || (finding.is_suspected && finding.remedy.is_some())
+    finding.rule == Rule::Guess || (finding.is_suspected && finding.remedy.is_some())
 }
 
 fn describe_harness_error(error: &RuleFinding) -> (RunEnding, String) {
@@ -96,14 +101,14 @@ mod tests {
         let suspected = |remedy| RuleFinding {
             is_suspected: true,
             remedy,
-            ..RuleFinding::new("finally", Verdict::Unknown, "x")
+            ..RuleFinding::new(Rule::Finally, Verdict::Unknown, "x")
         };
         let undecided = RuleFinding { is_suspected: false, ..suspected(advice()) };
         for (finding, expected) in [
             (suspected(advice()), RunEnding::RestsOnGuess),
             (suspected(None), RunEnding::Incomplete),
             (undecided, RunEnding::Incomplete),
-            (RuleFinding::new("recovery", Verdict::Vacuous, "x"), RunEnding::StoppedServing),
+            (RuleFinding::new(Rule::Recovery, Verdict::Vacuous, "x"), RunEnding::StoppedServing),
         ] {
             result.findings = vec![finding];
             assert_eq!(outcome_of(&result, Vec::new(), true).ending, expected);

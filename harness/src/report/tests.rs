@@ -360,7 +360,7 @@ fn a_violation_of_any_rule_has_a_witness_text() {
     assert_eq!(saved_witness(&build_report(&RunFixture::valid())), None);
     for rule in ["logs", "readiness", "trace T4", "feeds", "siblings", "bank", "a future rule"] {
         let mut report = build_report(&RunFixture::valid());
-        let finding = RuleFinding::violation(rule, ViolationClass::Liveness, "it broke");
+        let finding = RuleFinding::violation(rule.into(), ViolationClass::Liveness, "it broke");
         report.judgement.findings.insert(0, finding.with_evidence(["a fact".to_owned()]));
         assert_eq!(saved_witness(&report).unwrap(), format!("{rule}: it broke\n\n  a fact\n"));
     }

@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-use squall_checker::check::CrashNaming;
+use squall_checker::check::{CrashNaming, Rule};
 
 use super::symptom::Symptom;
 use crate::stored::failure_names;
@@ -18,7 +18,7 @@ pub(crate) struct FailureKey {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) settings: String,
     /// Empty if an old corpus has only a hash of the failure's name, which is then in `system`.
-    pub(crate) rule: String,
+    pub(crate) rule: Rule,
     /// The anomaly, crash location or log pattern. A failure with a kind has no shapes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) kind: Option<String>,
@@ -91,7 +91,7 @@ impl FailureKey {
     fn was_called(&self, old: &str) -> bool {
         let earlier = self.crash.0.as_ref().map_or(&self.kind, |it| &it.earlier_kind);
         let is_shown =
-            |kind: &String| kind == old || failure_names::shows_kind(&self.rule, old, kind);
+            |kind: &String| kind == old || failure_names::shows_kind(self.rule.as_str(), old, kind);
         let is_in_file =
             |kind: &String| self.has_place() && failure_names::is_in_file_of(old, kind);
         earlier.as_ref().is_some_and(is_shown) || self.kind.as_ref().is_some_and(is_in_file)
@@ -145,18 +145,15 @@ impl FailureKey {
         // In a name, `: ` ends the system.
         with_settings(&self.system, &self.settings).replace(": ", ":")
     }
-
-    /// Returns whether the rule checks the traces of Squall's own stores.
-    pub(crate) fn is_from_traces(&self) -> bool {
-        self.rule.starts_with("trace")
-    }
 }
 
 /// Renders the failure's name, such as `db: isolation: write skew [needs no fault]`.
 impl fmt::Display for FailureKey {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(&self.system_with_settings())?;
-        for part in [&self.rule].into_iter().chain(&self.kind).filter(|it| !it.is_empty()) {
+        for part in
+            [self.rule.as_str()].into_iter().chain(self.kind.as_deref()).filter(|it| !it.is_empty())
+        {
             write!(formatter, ": {part}")?;
         }
         if self.symptom.is_empty() { Ok(()) } else { write!(formatter, " [{}]", self.symptom) }

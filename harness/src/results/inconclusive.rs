@@ -4,10 +4,9 @@ use std::fs::File;
 use std::io::BufReader;
 
 use serde::{Deserialize, Serialize};
-use squall_checker::check::STALL_MS;
 use squall_checker::check::evidence::{OPERATIONS_MIN, RunEvidence};
-use squall_checker::check::serving::SERVING_RULE;
 use squall_checker::check::upgrade::UpgradeRecord;
+use squall_checker::check::{Rule, STALL_MS};
 use squall_checker::history::History;
 use squall_checker::history::driver_events::DriverCommand;
 use squall_checker::history::mark::HarnessEvent;
@@ -18,12 +17,6 @@ use squall_checker::verdict::Verdict;
 
 use super::RunDirectory;
 use super::saved_verdict::{SavedFinding, SavedVerdict};
-
-/// The rules that give a store seconds to serve. Only long stalls can keep it from that.
-const SERVICE_RULES: [&str; 4] = ["readiness", "recovery", SERVING_RULE, "convergence"];
-
-/// The rules with short deadlines, which any stall can upset.
-const DEADLINE_RULES: [&str; 3] = ["heal", "ending", "feeds"];
 
 /// Stalls are long if they take this share of the time after the last heal, and at least a second.
 const LONG_STALLS_PERCENT: u64 = 10;
@@ -63,12 +56,14 @@ impl InconclusiveCause {
         let has_long_stalls = has_long_stalls(history, timeline);
         let has_served = has_served(history, timeline);
         let cause_of = |finding: &SavedFinding| {
-            let rule = finding.rule.as_str();
-            let is_about_service = SERVICE_RULES.contains(&rule);
+            let rule = &finding.rule;
+            // Only long stalls can keep a store from serving or converging.
+            let is_about_service = rule.is_about_service() || *rule == Rule::Convergence;
+            let has_short_deadline = matches!(rule, Rule::Heal | Rule::Ending | Rule::Feeds);
             if finding.verdict == Verdict::Vacuous && has_served && !is_about_service {
                 return InconclusiveCause::TooLittleTested;
             }
-            let is_explained = if DEADLINE_RULES.contains(&rule) || finding.is_from_traces() {
+            let is_explained = if has_short_deadline || finding.rule.is_about_traces() {
                 timeline.worst_stall_ms >= STALL_MS
             } else {
                 has_long_stalls && (is_about_service || finding.verdict != Verdict::Unknown)
@@ -118,10 +113,8 @@ fn has_served(history: &History, timeline: &Timeline) -> bool {
         && evidence.writes_after_last_heal != Some(0)
         && !mostly_failed(all().filter(|it| Some(it.invoked_ns) < first_fault_ns))
         && !mostly_failed(all().filter(|it| it.invoked_ns >= healed_ns));
-    let lacks_failover = evidence.leader_changes == Some(0)
-        && evidence.leader_faults.as_ref().is_some_and(|count| count.faults > 0);
     (has_served_clients || has_served_drivers)
-        && !lacks_failover
+        && !evidence.has_missed_failover
         && !is_upgrade_stuck
         && skipped_workloads(history).iter().all(|skipped| !skipped.is_named)
 }

@@ -110,7 +110,7 @@ impl RunDirectory {
         }
         let needs_traces =
             super::saved_verdict::SavedVerdict::from_run_dir(self).is_some_and(|it| {
-                it.into_outcome().violations.iter().any(|it| it.key.is_from_traces())
+                it.into_outcome().violations.iter().any(|it| it.key.rule.is_about_traces())
             });
         for node in names_in(&self.nodes()) {
             let dir = self.nodes().join(node);

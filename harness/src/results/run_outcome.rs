@@ -4,6 +4,7 @@
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
+use squall_checker::check::Rule;
 use squall_checker::verdict::Verdict;
 
 use super::failure_key::FailureKey;
@@ -44,6 +45,9 @@ pub(crate) struct RunOutcome {
     /// Explains the ending, or else the verdict.
     #[serde(default)]
     pub(crate) message: String,
+    /// The last output or response of the node that never became ready.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) last_output: Option<String>,
     /// The likeliest root cause comes first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) violations: Vec<RunViolation>,
@@ -79,7 +83,7 @@ pub(crate) struct RunViolation {
 impl RunViolation {
     /// Returns whether the run's report is about it, or about what clients saw of it.
     pub(crate) fn is_in_report(&self) -> bool {
-        self.is_reported || self.key.is_from_traces()
+        self.is_reported || self.key.rule.is_about_traces()
     }
 }
 
@@ -97,7 +101,7 @@ impl RunOutcome {
         let Some((root, others)) = self.violations.split_first() else {
             return self.message.clone();
         };
-        let shown = others.iter().find(|it| it.is_reported && !it.key.is_from_traces());
+        let shown = others.iter().find(|it| it.is_reported && !it.key.rule.is_about_traces());
         root.message.clone() + &String::from_iter(shown.map(|it| format!("; {}", it.message)))
     }
 }
@@ -106,11 +110,12 @@ impl RunOutcome {
 /// `began_ns` first.
 pub(crate) fn put_root_cause_first(
     violations: &mut [RunViolation],
-    began_ns: impl Fn(&str) -> Option<i64>,
+    began_ns: impl Fn(&Rule) -> Option<i64>,
 ) {
-    let rank = |key: &FailureKey| match key.is_from_traces() {
-        true => (1, began_ns(&key.rule)),
-        false => (if key.rule == "crash" { 0 } else { 2 }, None),
+    let rank = |key: &FailureKey| match &key.rule {
+        Rule::Crash => (0, None),
+        rule if rule.is_about_traces() => (1, began_ns(rule)),
+        _ => (2, None),
     };
     if let Some(root) = (0..violations.len()).min_by_key(|at| rank(&violations[*at].key)) {
         violations[..=root].rotate_right(1);
@@ -131,7 +136,7 @@ mod tests {
                 ..RunViolation::default()
             }));
             put_root_cause_first(&mut violations, |rule| {
-                Some(if rule == "trace T6" { 4 } else { 9 })
+                Some(if rule.as_str() == "trace T6" { 4 } else { 9 })
             });
             RunOutcome { violations, ..RunOutcome::default() }.describe()
         };

@@ -1,10 +1,12 @@
 //! Reads back the verdict and findings that a finished run saved in its directory.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
 use serde::Deserialize;
 use serde_json::Value;
+use squall_checker::check::Rule;
 use squall_checker::verdict::Verdict;
 
 use super::run_outcome::{RunOutcome, put_root_cause_first};
@@ -31,13 +33,63 @@ pub(crate) struct SavedVerdict {
     pub(crate) seed: Option<u64>,
     #[serde(default)]
     pub(crate) witness: Option<SavedWitness>,
-    /// The shapes of these differ between releases.
     #[serde(default)]
-    damage: Value,
+    damage: SavedDamage,
     #[serde(default)]
-    cause: Value,
+    cause: SavedCause,
     #[serde(default)]
-    numbers: Value,
+    numbers: SavedNumbers,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+struct SavedDamage {
+    lost_writes: SavedLosses,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+struct SavedLosses {
+    windows: Vec<SavedLossWindow>,
+    counterexample: Option<SavedWitness>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+struct SavedLossWindow {
+    count: u64,
+    found_ns: Option<u64>,
+    #[serde(flatten)]
+    suspects: SavedSuspects,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+struct SavedCause {
+    fault: Option<String>,
+    stage: Vec<String>,
+    #[serde(flatten)]
+    suspects: SavedSuspects,
+}
+
+/// The faults that may have caused some damage. Only their presence matters.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+struct SavedSuspects {
+    likely_fault: Option<Value>,
+    candidate_faults: Option<Value>,
+}
+
+impl SavedSuspects {
+    fn is_empty(&self) -> bool {
+        self.likely_fault.is_none() && self.candidate_faults.is_none()
+    }
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+struct SavedNumbers {
+    outcomes: Option<BTreeMap<String, u64>>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
@@ -51,7 +103,7 @@ pub(crate) struct SavedWitness {
 /// The result of one checker rule, as read from `verdict.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub(crate) struct SavedFinding {
-    pub(crate) rule: String,
+    pub(crate) rule: Rule,
     pub(crate) verdict: Verdict,
     #[serde(default)]
     pub(crate) class: Option<String>,
@@ -96,37 +148,39 @@ impl SavedVerdict {
     }
 
     pub(crate) fn n_operations(&self) -> Option<u64> {
-        Some(self.numbers["outcomes"].as_object()?.values().filter_map(Value::as_u64).sum())
+        Some(self.numbers.outcomes.as_ref()?.values().sum())
     }
 
     /// Says in which stage of an upgrade the violation occurred.
     pub(crate) fn violation_stage(&self) -> Vec<String> {
-        codec::from_value(&self.cause["stage"]).unwrap_or_default()
+        self.cause.stage.clone()
     }
 
     /// Counts the lost writes in the windows for which no fault is even a candidate.
     pub(crate) fn lost_without_fault(&self) -> u64 {
-        let windows = self.damage["lost_writes"]["windows"].as_array().into_iter().flatten();
-        windows.filter(|it| has_no_suspect(it)).filter_map(|it| it["count"].as_u64()).sum()
+        let windows = self.damage.lost_writes.windows.iter();
+        windows.filter(|it| it.suspects.is_empty()).map(|it| it.count).sum()
     }
 
     pub(crate) fn has_begun_before_faults(&self) -> bool {
-        self.cause["fault"].is_string() && has_no_suspect(&self.cause)
+        self.cause.fault.is_some() && self.cause.suspects.is_empty()
             || self.lost_without_fault() > 0
     }
 
     /// Returns when a read first revealed the loss that the witness proves.
     pub(crate) fn loss_found_ns(&self) -> Option<u64> {
-        let lost = &self.damage["lost_writes"];
-        let is_shown = lost["counterexample"]["sentence"].as_str()
-            == self.witness.as_ref().map(|it| &*it.sentence);
-        lost["windows"][0]["found_ns"].as_u64().filter(|_| is_shown)
+        let lost = &self.damage.lost_writes;
+        let shown = self.witness.as_ref().map(|it| &it.sentence);
+        if lost.counterexample.as_ref().map(|it| &it.sentence) != shown {
+            return None;
+        }
+        lost.windows.first()?.found_ns
     }
 
     pub(crate) fn into_outcome(mut self) -> RunOutcome {
         let outcome = self.outcome.take().unwrap_or_else(|| {
             let mut violations = violations_in_verdict(self.violations(), &self.symptoms);
-            let of_rule = |rule: &str| self.violations().find(|it| it.rule == rule);
+            let of_rule = |rule: &Rule| self.violations().find(|it| it.rule == *rule);
             put_root_cause_first(&mut violations, |rule| of_rule(rule)?.first_violation_ns());
             RunOutcome { violations, ..RunOutcome::default() }
         });
@@ -134,26 +188,7 @@ impl SavedVerdict {
     }
 }
 
-fn has_no_suspect(cause: &Value) -> bool {
-    cause["likely_fault"].is_null() && cause["candidate_faults"].is_null()
-}
-
 impl SavedFinding {
-    /// Returns whether the rule checks the nodes' internal event traces rather than the client
-    /// history. Third-party stores write no such traces.
-    pub(crate) fn is_from_traces(&self) -> bool {
-        self.rule.starts_with("trace")
-    }
-
-    /// If this finding says that a node failed to start at the beginning of the run, returns that
-    /// node's last log line.
-    pub(crate) fn startup_failure(&self) -> Option<&str> {
-        let is_startup = self.rule == "readiness" && self.verdict == Verdict::HarnessError;
-        let line = self.evidence.last().filter(|_| is_startup)?;
-        // Strip the node name prefix.
-        Some(line.split_once(": ").map_or(line.as_str(), |(_, message)| message))
-    }
-
     /// Returns the time of the first violating trace event.
     fn first_violation_ns(&self) -> Option<i64> {
         let events = self.neighbourhood.iter().flat_map(|around| &around.events);

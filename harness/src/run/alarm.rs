@@ -1,5 +1,6 @@
 //! Stops a run at a violation that a node or a driver reports itself, for `--stop-on-violation`.
 
+use squall_checker::check::Rule;
 use squall_checker::history::mark::HarnessEvent;
 
 use super::lifeline::{RunStopReason, StopSignal};
@@ -13,7 +14,7 @@ pub(crate) struct ViolationAlarm {
 }
 
 impl ViolationAlarm {
-    pub(super) fn raise(&self, rule: &str, message: &str) {
+    pub(super) fn raise(&self, rule: Rule, message: &str) {
         if self.stop_signal.reason().is_some() {
             return;
         }
@@ -21,7 +22,7 @@ impl ViolationAlarm {
             key: None,
             operations: Vec::new(),
             completed_ns: self.history.clock().now_ns(),
-            rule: Some(rule.into()),
+            rule: Some(rule),
         });
         self.stop_signal.stop(RunStopReason::Violation(message.to_owned()));
     }

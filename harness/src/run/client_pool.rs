@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use anyhow::Context;
-use squall_checker::history::mark::{HarnessEvent, SkippedWorkload};
+use squall_checker::history::mark::{HarnessEvent, RunPhase, SkippedWorkload};
 use squall_nemeses::Capability;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -27,7 +27,7 @@ use crate::client::NodeSelector;
 use crate::plan::FinalReadGenerator;
 use crate::plan::listings::ListingGenerator;
 use crate::plan::skippable::skipped_operation_suffix;
-use crate::plan::{FINAL_PHASE, QuietPeriodWriteFilter, RunPlan, RunWorkload, WorkloadInstance};
+use crate::plan::{QuietPeriodWriteFilter, RunPlan, RunWorkload, WorkloadInstance};
 use crate::report::progress::{ProgressTick, RunProgress};
 use crate::report::stdout;
 use crate::results::RunDirectory;
@@ -97,7 +97,7 @@ impl ClientPool {
             stall: StallMeter::start(history.clone()).context("cannot start the stall meter")?,
             clock: history.clock().clone(),
             assertions: AssertionLog::new(history.clone(), alarm),
-            phase: watch::Sender::new("warm-up"),
+            phase: watch::Sender::new(RunPhase::WarmUp.name()),
             final_read_progress: Arc::default(),
             skipped_workloads: OnceLock::new(),
             lossy_checkpoint_ns: OnceLock::new(),
@@ -120,15 +120,15 @@ impl ClientPool {
         }
     }
 
-    pub(super) fn enter_phase(&self, name: &'static str) {
-        info!(phase = name, "phase");
-        self.phase.send_replace(name);
+    pub(super) fn enter_phase(&self, name: RunPhase) {
+        info!(phase = name.name(), "phase");
+        self.phase.send_replace(name.name());
         self.stall.record_longest_stall_of_phase();
         let reads_since_ns = match name {
-            FINAL_PHASE => self.lossy_checkpoint_ns.get().copied(),
+            RunPhase::Final => self.lossy_checkpoint_ns.get().copied(),
             _ => None,
         };
-        self.history.record(HarnessEvent::Phase { name: name.into(), reads_since_ns });
+        self.history.record(HarnessEvent::Phase { name, reads_since_ns });
     }
 
     /// Prepares the system for each of the run's workloads. `n_clients` is the number of clients
@@ -235,7 +235,7 @@ impl ClientPool {
         n_initial_nodes: usize,
         activity: &Arc<ClientActivity>,
     ) -> RunningLoad {
-        self.enter_phase("warm-up");
+        self.enter_phase(RunPhase::WarmUp);
         let (stop, began_ns) = (watch::Sender::new(false), self.clock.now_ns());
         let reports_leader = self.plan.system.capabilities().contains(&Capability::Leader);
         let has_listings = system.serves_listings().unwrap_or_else(|why| {
@@ -356,8 +356,11 @@ impl ClientPool {
                 ticker.tick().await;
                 let elapsed = began.elapsed();
                 let phase = *current_phase.borrow();
-                let phase =
-                    if phase == FINAL_PHASE { read_count.describe() } else { phase.to_owned() };
+                let phase = if phase == RunPhase::Final.name() {
+                    read_count.describe()
+                } else {
+                    phase.to_owned()
+                };
                 let (operations, n_faults) = (activity.n_completed(), n_faults());
                 progress.tick(ProgressTick {
                     elapsed,

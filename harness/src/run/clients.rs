@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use squall_checker::history::mark::HarnessEvent;
+use squall_workloads::ClientProblem;
 use squall_workloads::{
     ClientOutcome, OperationError, RequestGenerator, RequestResult, RequestStep, RetryPolicy,
     StoreRequest, TransactionPurpose,
@@ -23,7 +24,6 @@ pub use crate::client::{ClientIndex, ClientStats};
 use crate::run::load_gate::LoadGate;
 use crate::run::record::line::fits_in_line;
 use crate::run::record::{RecorderGone, RecorderHandle};
-use crate::systems::cluster_file::{CLIENT_ENDED, NO_PROCESS_READY};
 
 /// How long an operation may be retried, as a multiple of the operation timeout.
 const RETRY_WINDOW_TIMEOUTS: u64 = 3;
@@ -197,7 +197,7 @@ impl ClientDriver {
                 });
             }
             if let ClientOutcome::Unknown(error) | ClientOutcome::Failed(error) = &outcome
-                && error.message.starts_with(CLIENT_ENDED)
+                && error.client_problem == Some(ClientProblem::Ended)
             {
                 let process = self.retry_state.process();
                 history.record(HarnessEvent::ClientCrash { process });
@@ -255,7 +255,7 @@ impl ClientDriver {
 /// Returns whether Squall itself was unable to send an operation. The history omits such an
 /// operation, because its failure says nothing about the store.
 pub(super) fn is_shortage(error: &OperationError) -> bool {
-    error.message == NO_PROCESS_READY
+    error.client_problem == Some(ClientProblem::NoProcess)
 }
 
 /// Returns how long an operation is retried: long enough to give up on a dead node and find its

@@ -14,7 +14,7 @@ use super::clients::{ClientDriver, DriverSettings};
 use super::header::final_readers_per_node;
 use super::phases::ClusterRun;
 use crate::client::final_reads::{NodeFinalReads, OPTIONAL_READS_BUDGET};
-use crate::plan::{FINAL_PHASE, FinalReadGenerator};
+use crate::plan::FinalReadGenerator;
 use crate::run::record::{RecorderGone, RecorderHandle};
 use crate::systems::{Member, System};
 
@@ -59,7 +59,7 @@ impl FinalReadProgress {
     /// Returns the text for the progress line.
     pub(super) fn describe(&self) -> String {
         let (done, all) = (self.done.load(Ordering::Relaxed), self.total.load(Ordering::Relaxed));
-        if all == 0 { FINAL_PHASE.into() } else { format!("{FINAL_PHASE}, {done} of {all} reads") }
+        if all == 0 { "final".into() } else { format!("final, {done} of {all} reads") }
     }
 }
 

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use serde::Deserialize;
+use squall_checker::check::Rule;
 use squall_checker::escape::printable;
 use squall_checker::history::mark::HarnessEvent;
 use squall_checker::online::{OnlineRegisterChecker, OnlineViolation};
@@ -218,7 +219,7 @@ impl OnlineCheckWorker {
             key: None,
             operations: Vec::new(),
             completed_ns: time_ns,
-            rule: Some("isolation".to_owned()),
+            rule: Some(Rule::Isolation),
         });
         if reported_ns.is_some() {
             self.stop_signal.stop(RunStopReason::Violation(format!(

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use squall_checker::history::mark::HarnessEvent;
+use squall_checker::history::mark::{HarnessEvent, ReadinessWaitReason, RunPhase};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::info;
@@ -18,7 +18,6 @@ use super::lifeline::RunStopReason;
 use super::live::RunningCluster;
 use super::recovery::{RecoveryNeeds, UnmetNeed, wait_while};
 use super::start_up::StartedCluster;
-use crate::plan::FINAL_PHASE;
 use crate::results::RunDirectory;
 use crate::systems::Member;
 
@@ -97,7 +96,7 @@ impl ClusterRun {
 
     /// Runs the fault schedule, or the upgrade that contains it.
     async fn inject_faults(&self, load: &ActiveLoad<'_>, origin: Instant) -> PhaseResult {
-        self.pool.enter_phase("storm");
+        self.pool.enter_phase(RunPhase::Storm);
         let phase = async {
             match &self.pool.plan.upgrade {
                 Some(upgrade) => self.run_upgrade(upgrade, load).await,
@@ -153,7 +152,7 @@ impl ClusterRun {
             let deadline = Instant::now() + pool.recovery_bound();
             wait_while(deadline, || cluster.is_reacting_to_descriptor_shortage()).await;
         }
-        pool.enter_phase("recovery");
+        pool.enter_phase(RunPhase::Recovery);
         let began = Instant::now();
         let evidence = RecoveryNeeds::new(&load.activity).evidence_after_faults(&pool.plan);
         let drivers_report = load.drivers.start_recovery();
@@ -166,7 +165,7 @@ impl ClusterRun {
             pool.history.record(HarnessEvent::NodesThatNeedNotServe(exempt));
         }
         self.wait_for_services().await;
-        let mut limits = self.record_readiness("recovery").await;
+        let mut limits = self.record_readiness(ReadinessWaitReason::Recovery).await;
         // Even if the fault phase ran late, clients get at least half of the recovery time.
         let total = Duration::from_millis(pool.plan.timing.total_ms());
         let least = Duration::from_millis(pool.plan.timing.recovery_ms / 2);
@@ -199,7 +198,7 @@ impl ClusterRun {
         keys: &BTreeSet<Arc<str>>,
         limits: Option<ReadLimits>,
     ) -> PhaseResult<bool> {
-        self.pool.enter_phase(FINAL_PHASE);
+        self.pool.enter_phase(RunPhase::Final);
         let mut without_clients = self.cluster.member_names();
         let serving = self.members_serving_clients();
         without_clients.retain(|node| serving.iter().all(|it| it.id != *node));
@@ -236,7 +235,7 @@ impl ClusterRun {
         )
         .await?;
         let checks = async {
-            let limits = self.record_readiness("restart").await;
+            let limits = self.record_readiness(ReadinessWaitReason::Restart).await;
             let checkpoint = self.read_everything(CheckpointPurpose::Restart, keys, limits).await?;
             self.wait_for_services().await;
             if checkpoint.is_in_time {
@@ -249,7 +248,7 @@ impl ClusterRun {
 
     /// Waits for all running members after `event`, and records which became ready. Returns the limits
     /// of the reads that follow.
-    async fn record_readiness(&self, event: &'static str) -> ReadLimits {
+    async fn record_readiness(&self, after: ReadinessWaitReason) -> ReadLimits {
         let bound = self.pool.recovery_bound();
         let mut checks = JoinSet::new();
         let mut nodes = self.cluster.member_names();
@@ -257,11 +256,11 @@ impl ClusterRun {
         for node in nodes {
             let cluster = Arc::clone(&self.cluster);
             if let ClusterSite::Running(hosts) = &self.site {
-                let ready = self.wait_for_host(hosts, node, event, bound);
+                let ready = self.wait_for_host(hosts, node, after, bound);
                 checks.spawn(async move { ready.await.is_ok() });
             } else {
                 checks
-                    .spawn(async move { cluster.wait_ready(&node, event, bound).await.is_some() });
+                    .spawn(async move { cluster.wait_ready(&node, after, bound).await.is_some() });
             }
         }
         if checks.join_all().await.contains(&true) {

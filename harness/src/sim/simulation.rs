@@ -6,7 +6,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use squall_checker::history::History;
-use squall_checker::history::mark::{EndReason, HarnessEvent};
+use squall_checker::history::mark::{EndReason, HarnessEvent, ReadinessWaitReason, RunPhase};
 use squall_checker::sorting;
 use squall_node::members::{NodeIndex, SharedStr};
 use squall_node::sim::{
@@ -183,7 +183,7 @@ impl<S: SimStore> SimRun<'_, S> {
         self.store.members().name(at).to_string()
     }
 
-    fn record_phase_start(&mut self, name: &str) {
+    fn record_phase_start(&mut self, name: RunPhase) {
         self.record(&HarnessEvent::phase(name));
     }
 
@@ -191,9 +191,9 @@ impl<S: SimStore> SimRun<'_, S> {
         let timing = self.plan.timing;
         for at in self.cluster.nodes() {
             self.cluster.start(at);
-            self.record_node_readiness(at, "start");
+            self.record_node_readiness(at, ReadinessWaitReason::Start);
         }
-        self.record_phase_start("warm-up");
+        self.record_phase_start(RunPhase::WarmUp);
         self.began_ns = self.cluster.now_ns();
         let at_ms = |ms: u64| self.began_ns + ms * NS_PER_MS;
         let phases = [
@@ -253,7 +253,7 @@ impl<S: SimStore> SimRun<'_, S> {
             SimTimer::ChangeTimeout { change, request } => {
                 self.on_admin_request_timeout(change, request)
             }
-            SimTimer::WarmUpEnd => self.record_phase_start("storm"),
+            SimTimer::WarmUpEnd => self.record_phase_start(RunPhase::Storm),
             SimTimer::FaultPhaseEnd => {
                 self.phase = SimPhase::Healing;
                 self.begin_recovery_if_healed();
@@ -306,11 +306,11 @@ impl<S: SimStore> SimRun<'_, S> {
     }
 
     /// Records whether a node is ready. A simulated node is ready whenever it is running.
-    fn record_node_readiness(&mut self, node: NodeIndex, phase: &str) {
+    fn record_node_readiness(&mut self, node: NodeIndex, at: ReadinessWaitReason) {
         let ok = self.cluster.is_up(node) && !self.cluster.is_paused(node);
         self.record(&HarnessEvent::Ready {
             node: self.node_name(node),
-            at: phase.into(),
+            at,
             ok,
             after_ms: 0,
             reason: (!ok).then(|| "the node is not running".into()),
@@ -327,10 +327,11 @@ impl<S: SimStore> SimRun<'_, S> {
             return;
         }
         self.phase = SimPhase::Recovery;
-        self.record_phase_start("recovery");
+        self.record_phase_start(RunPhase::Recovery);
         let live: Vec<NodeIndex> =
             self.cluster.nodes().filter(|at| self.cluster.is_up(*at)).collect();
-        live.into_iter().for_each(|at| self.record_node_readiness(at, "recovery"));
+        live.into_iter()
+            .for_each(|at| self.record_node_readiness(at, ReadinessWaitReason::Recovery));
         let timing = self.plan.timing;
         let planned_ns = self.began_ns + timing.total_ms() * NS_PER_MS;
         let earliest_ns = self.cluster.now_ns() + timing.recovery_ms / 2 * NS_PER_MS;
@@ -340,7 +341,7 @@ impl<S: SimStore> SimRun<'_, S> {
     /// Starts the final reads, spreading all keys over the live nodes.
     fn begin_final_reads(&mut self) {
         self.phase = SimPhase::Final;
-        self.record_phase_start("final");
+        self.record_phase_start(RunPhase::Final);
         let keys: BTreeSet<Arc<str>> = sorting::collect_set(
             self.clients.iter().flat_map(|client| client.written_keys().iter().cloned()),
         );

@@ -1,7 +1,7 @@
 //! Reads the names of failures as releases up to 0.2.1 stored them, `system: rule: message [symptom]`.
 //! This is the only code that takes a message apart.
 
-use squall_checker::check::{ViolationKind, invariant_kind, normalize_message};
+use squall_checker::check::{Rule, ViolationKind, invariant_kind, normalize_message};
 use squall_checker::model::ModelChoice;
 use squall_checker::stored::crash_signature;
 
@@ -9,7 +9,7 @@ use crate::results::failure_key::FailureKey;
 use crate::results::run_outcome::RunViolation;
 use crate::results::saved_verdict::SavedFinding;
 use crate::results::symptom::{RunSymptom, Symptom};
-use crate::results::typed_failure_name::{is_driver_rule, split_symptom};
+use crate::results::typed_failure_name::split_symptom;
 
 /// The only anomalies that those releases told apart. Their other names had no kind.
 const ANOMALIES: [&str; 15] = [
@@ -97,7 +97,7 @@ fn kind_in<'a>(rule: &str, text: &'a str) -> Option<&'a str> {
             None => Some(text),
         },
         "feeds" | "siblings" => Some(text),
-        _ if is_driver_rule(rule) => None,
+        _ if Rule::from(rule).is_about_drivers() => None,
         _ => {
             let model = ModelChoice::from_name(rule).filter(|it| it.is_invariant())?;
             let (noun, own) = (model.object_noun(), after(": ").unwrap_or(text));
@@ -121,7 +121,7 @@ fn is_literal_kind(rule: &str, text: &str) -> bool {
                 && !has_form("node ", " ended by itself at ")
         }
         "check" => !text.contains("the check command says"),
-        _ if is_driver_rule(rule) => {
+        _ if Rule::from(rule).is_about_drivers() => {
             let subjects = ["driver failed: its ", "the test command ", "the workload service "];
             !subjects.iter().any(|it| has_form(it, " exited with "))
         }
@@ -170,8 +170,8 @@ pub(crate) fn shows_kind(rule: &str, old: &str, kind: &str) -> bool {
 /// of that failure.
 pub(crate) fn entry_with_kind_of(entry: &FailureKey, name: &str) -> Option<FailureKey> {
     let (shown, (base, symptom)) = (parse_name(name), split_symptom(name));
-    let kind_then = match (&*shown.rule, shown.kind.as_deref()) {
-        ("crash", kind) => kind.filter(|it| !it.starts_with("exit ") && !it.ends_with("Error")),
+    let kind_then = match (&shown.rule, shown.kind.as_deref()) {
+        (Rule::Crash, kind) => kind.filter(|it| !it.starts_with("exit ") && !it.ends_with("Error")),
         _ => ANOMALIES.into_iter().find(|it| base.contains(it)),
     };
     let applied = entry.rule == shown.rule

@@ -7,11 +7,14 @@ use serde::de::value::{MapAccessDeserializer, MapDeserializer};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::{FaultScope, KeyDropCause, PowerLoss, ServiceProbe, UpgradeEvent};
+use super::{
+    FaultScope, KeyDropCause, PowerLoss, ReadinessWaitReason, RunPhase, ServiceProbe, UpgradeEvent,
+};
 use crate::checkpoints::CheckpointRecord;
 use crate::crashes::NodeCrashEvent;
 use crate::driver_events::{AssertionReport, DriverExit};
 use crate::responses::ResponseForm;
+use crate::rule::Rule;
 
 /// Identifies a client operation by its process and the time of its invocation.
 pub type OperationId = (u64, u64);
@@ -22,11 +25,10 @@ pub type OperationId = (u64, u64);
 #[serde(rename_all = "kebab-case")]
 #[strum(serialize_all = "kebab-case")]
 pub enum HarnessEvent {
-    /// The run entered a new phase: `warm-up`, `storm` (in which faults are injected), `recovery`
-    /// or `final`.
+    /// The run entered a new phase.
     Phase {
-        /// The phase's name.
-        name: String,
+        /// The phase.
+        name: RunPhase,
         /// Dates the reads of the final phase back to a checkpoint with losses.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         reads_since_ns: Option<u64>,
@@ -36,8 +38,8 @@ pub enum HarnessEvent {
     Ready {
         /// Name of the polled node.
         node: String,
-        /// The occasion of the check: `start`, `restart` or `recovery`.
-        at: String,
+        /// The occasion of the check.
+        at: ReadinessWaitReason,
         /// Whether the node became ready.
         ok: bool,
         /// Time until the node was ready, or the timeout, in milliseconds.
@@ -88,13 +90,13 @@ pub enum HarnessEvent {
         /// The checker's name for the violated trace rule, such as `trace T4`. `None` if clients
         /// observed the violation.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        rule: Option<String>,
+        rule: Option<Rule>,
     },
     /// The check at the end of the run found a violation in the nodes' traces. It counts wherever
     /// those traces are missing.
     TraceViolation {
         /// The checker's name for the rule, such as `trace T4`.
-        rule: String,
+        rule: Rule,
         /// Whether the rule is about liveness rather than safety.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         is_liveness: bool,
@@ -417,8 +419,8 @@ impl HarnessEvent {
     };
 
     /// Returns the event that begins the phase `name`.
-    pub fn phase(name: &str) -> HarnessEvent {
-        HarnessEvent::Phase { name: name.to_owned(), reads_since_ns: None }
+    pub fn phase(name: RunPhase) -> HarnessEvent {
+        HarnessEvent::Phase { name, reads_since_ns: None }
     }
 
     /// Parses the `f` and the `value` of a line.

@@ -9,11 +9,11 @@ use rustc_hash::FxHashSet;
 use super::fate::FollowedWrite;
 use super::objects::{DataObject, DataObjects, Effect, ObjectAccess};
 use super::{Damage, DamageExample, DamageKind, MissOutcome, shows_all_changes, written_value};
-use crate::check::isolation;
 use crate::check::linearizable::CheckOptions;
 use crate::check::mixed::{WorkloadScope, checked_workloads};
 use crate::check::{CheckAssumptions, CheckResult};
 use crate::escape::printable;
+use crate::finding::Rule;
 use crate::formats::json_to_edn_text;
 use crate::history::History;
 use crate::history::by_key::OperationsByKey;
@@ -81,7 +81,7 @@ impl ViolationAccount<'_> {
         let workloads = checked_workloads(history, config, result.examination.model);
         for (index, workload) in workloads.iter().enumerate() {
             let Some(position) = workload.violation(result) else { continue };
-            let is_isolation = result.findings[position].rule == isolation::RULE;
+            let is_isolation = result.findings[position].rule == Rule::Isolation;
             if workload.is_alone() && !is_isolation && result.witness.is_none() {
                 continue;
             }
@@ -199,7 +199,9 @@ fn check_weaker_guarantees(
         let has_registers = it.model.is_register()
             || it.is_alone() && result.examination.objects.iter().all(is_register);
         has_registers
-            && it.violation(result).is_some_and(|at| result.findings[at].rule == "linearizability")
+            && it
+                .violation(result)
+                .is_some_and(|at| result.findings[at].rule == Rule::Linearizability)
     })?;
     let stop = || workload.options.options.stop.is_some_and(|stop| stop());
     let is_checkable = history.has_real_time() && history.doubts.is_empty();

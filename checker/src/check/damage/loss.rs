@@ -7,6 +7,7 @@ use super::objects::{DataObject, DataObjects, ObjectAccess};
 use super::{MissOutcome, MissedWrite};
 use crate::history::History;
 use crate::history::final_reads::{FinalReadBasis, FinalReads, Replica};
+use crate::history::mark::RunPhase;
 use crate::history::operation::SmallNameId;
 use crate::history::sessions::Sessions;
 use crate::history::timeline::Timeline;
@@ -27,7 +28,7 @@ pub(super) fn measure_lags(timeline: &Timeline, stale: &[MissedWrite<'_>]) -> No
     let restart_ns = timeline.last_restart_ns().unwrap_or(u64::MAX);
     let ready_ns = timeline.readiness.iter().map(|it| it.time_ns).filter(|it| *it < restart_ns);
     let recovered_ns = healed_ns.chain(ready_ns).max();
-    let is_run = timeline.phase_began_ns("final").is_some();
+    let is_run = timeline.phase_began_ns(RunPhase::Final).is_some();
     let mut lags = NodeLags::default();
     for MissedWrite { write, read, .. } in stale.iter().filter(|it| it.outcome == MissOutcome::Kept)
     {

@@ -12,7 +12,7 @@ use crate::check::{assertions, drivers};
 use crate::escape::printable;
 use crate::history::History;
 use crate::history::driver_events::{AssertionReport, DriverCommand, DriverEnding, DriverExit};
-use crate::history::mark::HarnessEvent;
+use crate::history::mark::{HarnessEvent, RunPhase};
 use crate::history::timeline::Timeline;
 
 /// Maximum length of a list of test commands, in characters.
@@ -72,7 +72,7 @@ impl DriverRecords {
         let mut records = DriverRecords {
             reports: assertions::reports(history).collect(),
             exits: drivers::exits(history).collect(),
-            began_ns: timeline.phases.iter().find(|it| it.1 == "warm-up").map_or(0, |it| it.0),
+            began_ns: timeline.phase_began_ns(RunPhase::WarmUp).unwrap_or(0),
             ended_ns: 0,
             activity: None,
             is_refused: false,

@@ -9,13 +9,10 @@ use super::{EvidenceCheckInputs, RunEvidence, format_name_list};
 use crate::check::roles::nodes_with_clients;
 use crate::check::vacuity::observes_state;
 use crate::history::History;
-use crate::history::mark::{HarnessEvent, ObjectKind, REFUSED};
+use crate::history::mark::{HarnessEvent, ObjectKind, REFUSED, RunPhase};
 use crate::history::operation::{OpFunction, Operation, Outcome};
 use crate::history::timeline::Timeline;
 use crate::model::ModelValue;
-
-/// Name of the phase in which every object is read once more.
-const FINAL_PHASE: &str = "final";
 
 const AFTER_RESTART: &str = " after the last restart";
 
@@ -56,7 +53,7 @@ pub struct WorkloadWriteCoverage {
 
 /// Returns the time at which the final reads began, or `u64::MAX` if they never did.
 pub(in crate::check) fn final_reads_start_ns(timeline: &Timeline) -> u64 {
-    timeline.phase_began_ns(FINAL_PHASE).unwrap_or(u64::MAX)
+    timeline.phase_began_ns(RunPhase::Final).unwrap_or(u64::MAX)
 }
 
 /// The writes and final reads of one workload, accumulated over the history.

@@ -135,6 +135,7 @@ fn report_missed_failover(
         let remedy = "check that the group has another replica, or increase `takes_over`";
         evidence.record_missing_minor_evidence(message, remedy);
     } else {
+        evidence.has_missed_failover = true;
         evidence.needs_self_test = true;
         evidence.record_missing_essential_evidence(
             message,

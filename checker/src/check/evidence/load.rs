@@ -6,7 +6,7 @@ use super::{EvidenceCheckInputs, RunEvidence, final_reads_start_ns};
 use crate::check::vacuity::is_conclusive;
 use crate::escape::printable;
 use crate::finding::FindingDetail;
-use crate::history::mark::{HarnessEvent, HistoryHeader};
+use crate::history::mark::{HarnessEvent, HistoryHeader, RunPhase};
 use crate::history::operation::{Operation, Outcome};
 use crate::history::parts::skipped_workloads;
 use crate::history::timeline::{InjectionRecord, Timeline};
@@ -184,7 +184,7 @@ fn has_script_ended_soon_after(context: &EvidenceCheckInputs<'_>, healed_ns: u64
 
 /// A script is as long as the history that it repeats. All of it must be sent, and a good part answered.
 fn check_script(context: &EvidenceCheckInputs<'_>, n_scripted: usize, evidence: &mut RunEvidence) {
-    let began_ns = context.timeline.phase_began_ns("warm-up").unwrap_or(0);
+    let began_ns = context.timeline.phase_began_ns(RunPhase::WarmUp).unwrap_or(0);
     let load_ns = began_ns..final_reads_start_ns(context.timeline);
     let sent = context.history.operations.iter().filter(|it| load_ns.contains(&it.invoked_ns));
     let n_sent = sent.clone().count();

@@ -32,9 +32,8 @@ use self::leader_faults::LeaderFaultCount;
 pub use self::leaders::FailoverCount;
 pub use self::load::OPERATIONS_MIN;
 use super::fault_notes;
-use super::vacuity::RULE;
 
-use crate::finding::{RuleFinding, vacuous_finding};
+use crate::finding::{Rule, RuleFinding, vacuous_finding};
 use crate::history::History;
 use crate::history::mark::HistoryHeader;
 use crate::history::timeline::Timeline;
@@ -78,6 +77,9 @@ pub struct RunEvidence {
     /// The nodes that no effective fault hit, if there was any such fault.
     #[serde(skip)]
     pub spared_nodes: Vec<String>,
+    /// Whether no node took over although a fault disabled the leader for long enough.
+    #[serde(skip)]
+    pub has_missed_failover: bool,
     /// Whether the remedy of some gap is the client self-test.
     #[serde(skip)]
     pub needs_self_test: bool,
@@ -142,7 +144,7 @@ impl RunEvidence {
         let withholding = self.gaps.iter().filter(|gap| gap.withholds_valid);
         withholding.map(|gap| RuleFinding {
             detail: gap.detail.clone(),
-            ..vacuous_finding(RULE, &gap.message, &gap.remedy)
+            ..vacuous_finding(Rule::Vacuity, &gap.message, &gap.remedy)
         })
     }
 

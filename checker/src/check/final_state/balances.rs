@@ -9,14 +9,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Deserialize;
 
 use crate::check::evidence::final_reads_start_ns;
-use crate::finding::{RuleFinding, ViolationClass};
+use crate::finding::{Rule, RuleFinding, ViolationClass};
 use crate::history::History;
 use crate::history::operation::{OpFunction, Operation, Outcome};
 use crate::history::timeline::Timeline;
 use crate::transactions::{IsolationLevel, OrderConstraint};
 use crate::verdict::Verdict;
-
-const RULE: &str = "bank";
 
 /// Limit on the outcomes of indeterminate transfers that are enumerated. Each transfer can double
 /// their number. An account that exceeds the limit makes the verdict unknown.
@@ -119,7 +117,7 @@ impl TransferLedger {
             self.unknown.len()
         );
         let advice = "use a shorter `--time`, or `--workload list-append`";
-        Some(RuleFinding::unknown(RULE, message).with_advice(advice))
+        Some(RuleFinding::unknown(Rule::Bank, message).with_advice(advice))
     }
 
     /// Returns a finding if the reads agree on an unexpected total, and none saw the opening one.
@@ -131,7 +129,7 @@ impl TransferLedger {
             read.invoke_line(),
             self.total
         );
-        (total != self.total).then(|| RuleFinding::new(RULE, Verdict::Unknown, message))
+        (total != self.total).then(|| RuleFinding::new(Rule::Bank, Verdict::Unknown, message))
     }
 
     /// Returns how much more each account has than the acknowledged transfers leave it.
@@ -235,7 +233,7 @@ pub(in crate::check) fn check_final_balances(
         let (message, evidence) = ledger.contradiction(&history.value(read.observed()?))?;
         let line = [format!("the final read is on line {}", read.invoke_line())];
         Some(
-            RuleFinding::violation(RULE, ViolationClass::Safety, message)
+            RuleFinding::violation(Rule::Bank, ViolationClass::Safety, message)
                 .with_evidence(evidence)
                 .with_evidence(line),
         )

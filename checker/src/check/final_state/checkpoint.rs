@@ -10,7 +10,7 @@ use super::commits::LostUpdates;
 use super::{FinalStateDuty, WorkloadAudit, audited_workloads, disclaims_durability};
 use crate::check::DroppedKeys;
 use crate::history::event::HistoryEvent;
-use crate::history::mark::{EndReason, HarnessEvent};
+use crate::history::mark::{EndReason, HarnessEvent, RunPhase};
 use crate::history::{History, NonClientEvent};
 use crate::invariants;
 
@@ -21,7 +21,7 @@ pub fn end_at_checkpoint(history: &mut History, began_ns: u64) {
     };
     let Some(last) = history.marks.iter().rfind(is_phase_or_end).cloned() else { return };
     let events = [
-        HarnessEvent::Phase { name: "final".into(), reads_since_ns: Some(began_ns) },
+        HarnessEvent::Phase { name: RunPhase::Final, reads_since_ns: Some(began_ns) },
         HarnessEvent::End { reason: EndReason::Complete, detail: None },
     ];
     for event in &events {

@@ -4,9 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::forbids_lost_updates;
 use super::readings::{KeyReadings, VALUE_CHARS_MAX, elements};
-use super::{ATOMICITY_RULE, DURABILITY_RULE};
 use crate::escape::printable;
-use crate::finding::{RuleFinding, ViolationClass};
+use crate::finding::{Rule, RuleFinding, ViolationClass};
 use crate::history::History;
 use crate::history::micro_operations::{MicroOpKind, parse_known_micro_ops};
 use crate::history::operation::Outcome;
@@ -171,8 +170,8 @@ impl<'a> CommittedWrites<'a> {
         let (partial, whole): (Vec<_>, Vec<_>) =
             lost.into_values().partition(|it| self.shown.contains_key(&it.0.index));
         let classes = [
-            (DURABILITY_RULE, "the writes of", "acknowledged ", whole),
-            (ATOMICITY_RULE, "a part of", "", partial),
+            (Rule::Durability, "the writes of", "acknowledged ", whole),
+            (Rule::Atomicity, "a part of", "", partial),
         ];
         let findings = classes.into_iter().filter_map(|(rule, extent, adjective, all)| {
             let (write, key) = all.first()?;

@@ -3,18 +3,16 @@
 use super::readings::{KeyReadings, Reading, VALUE_CHARS_MAX, readings, span_ns};
 use crate::check::recovery::{RecoveryPromise, describe_last_fault, recovery_bound_ns};
 use crate::escape::printable;
-use crate::finding::RuleFinding;
+use crate::finding::{Rule, RuleFinding};
 use crate::history::History;
 use crate::history::timeline::Timeline;
 use crate::seconds::seconds;
 use crate::verdict::Verdict;
 
-pub(super) const RULE: &str = "convergence";
-
 pub(super) const PROMISE: RecoveryPromise = RecoveryPromise {
     field: "replicas_converge",
     is_in_header: |header| header.replicas_converge,
-    rule: RULE,
+    rule: Rule::Convergence,
     unproved: Verdict::Unknown,
 };
 

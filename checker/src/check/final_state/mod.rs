@@ -23,7 +23,7 @@ use self::readings::{KeyReadings, Reading};
 use super::dropped_keys::DroppedKeys;
 use super::recovery::recovery_bound_ns;
 use super::{CheckAssumptions, CheckResult, isolation};
-use crate::finding::{RuleFinding, ViolationClass};
+use crate::finding::{Rule, RuleFinding, ViolationClass};
 use crate::history::History;
 use crate::history::final_reads::{FINAL_FIELD, RunExtent};
 use crate::history::mark::HistoryHeader;
@@ -36,12 +36,6 @@ use crate::transactions::{
     Isolation, IsolationLevel, IsolationReport, Options, OrderConstraint, parse_transactions,
 };
 use crate::verdict::Verdict;
-
-/// The rule that an acknowledged commit shows in the end.
-const DURABILITY_RULE: &str = "durability";
-
-/// The rule that a transaction shows entirely or not at all in the end.
-const ATOMICITY_RULE: &str = "atomicity";
 
 /// What the final reads of a workload must show, beyond what its model checks at once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -206,7 +200,7 @@ pub(super) fn audit_final_state(
             if has_loss {
                 // The levels hold only because they let a read miss a commit for any time.
                 findings.retain(|it| {
-                    it.rule != isolation::RULE
+                    it.rule != Rule::Isolation
                         || it.verdict != Verdict::Valid
                         || it.workload != workload
                 });
@@ -316,7 +310,7 @@ impl<'a> WorkloadAudit<'a> {
         let finding = found.map(|(reading, (_, evidence))| {
             let message = "the last balances of every node contradict the acknowledged transfers";
             let read = [reading.describe(self.history)];
-            RuleFinding::violation(DURABILITY_RULE, ViolationClass::Safety, message)
+            RuleFinding::violation(Rule::Durability, ViolationClass::Safety, message)
                 .with_evidence(evidence)
                 .with_evidence(read)
         });
@@ -325,9 +319,9 @@ impl<'a> WorkloadAudit<'a> {
 }
 
 /// Returns whether a run that violates `rule` first repeats its final reads for the recovery bound.
-pub fn is_proved_by_waiting(rule: &str) -> bool {
-    let model = ModelChoice::from_name(rule);
-    [DURABILITY_RULE, ATOMICITY_RULE, convergence::RULE].contains(&rule)
+pub fn is_proved_by_waiting(rule: &Rule) -> bool {
+    let model = ModelChoice::from_name(rule.as_str());
+    matches!(rule, Rule::Durability | Rule::Atomicity | Rule::Convergence)
         || model == Some(ModelChoice::TolerantSet)
         || model
             .and_then(ModelChoice::register_guarantees)

@@ -6,8 +6,9 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::check::{CheckResult, NodeTraceAvailability, check_history};
+use crate::finding::Rule;
 use crate::history::event::HistoryEvent;
-use crate::history::mark::{EndReason, HarnessEvent};
+use crate::history::mark::{EndReason, HarnessEvent, RunPhase};
 use crate::history::{Marks, NonClientEvent};
 
 /// An operation: its start and end in seconds, its node, function, argument and outcome.
@@ -74,7 +75,12 @@ fn check(fields: Value, rows: &[Row]) -> CheckResult {
 }
 
 fn violated(result: &CheckResult) -> Vec<&str> {
-    result.findings.iter().filter(|it| it.verdict == Verdict::Invalid).map(|it| &*it.rule).collect()
+    result
+        .findings
+        .iter()
+        .filter(|it| it.verdict == Verdict::Invalid)
+        .map(|it| it.rule.as_str())
+        .collect()
 }
 
 #[test]
@@ -145,7 +151,7 @@ fn a_missing_append_without_a_concurrent_one_is_suspected_at_a_weak_level() {
         let values = [json!([2]), json!(null)];
         let result =
             check(json!({"promises": "rc"}), &endings(&writes, [values.clone(), values], 72));
-        result.findings.iter().find(|it| it.rule == "durability").map(|it| it.verdict)
+        result.findings.iter().find(|it| it.rule == Rule::Durability).map(|it| it.verdict)
     };
     assert_eq!(verdict_if_second_begins_at(5), Some(Verdict::Unknown));
     assert_eq!(verdict_if_second_begins_at(2), None);
@@ -156,7 +162,7 @@ fn replicas_may_differ_for_ever_unless_they_promise_to_converge() {
     let writes = [txn(1, "n1", json!([["append", "x", 1]]), "ok")];
     let behind = endings(&writes, [[json!([1]), json!(null)], Default::default()], 72);
     let result = check(json!({"promises": "si"}), &behind);
-    assert!(result.findings.iter().all(|it| it.rule != "convergence"), "{:?}", result.findings);
+    assert!(result.findings.iter().all(|it| it.rule != Rule::Convergence), "{:?}", result.findings);
     assert!(
         matches!(
             &result.notes[..],
@@ -178,7 +184,7 @@ fn an_account_on_which_the_search_gives_up_is_unknown() {
         let reads = [51, 72].map(|at| (at, at, "n1", "read", balances.clone(), "ok"));
         let fields = json!({"workload": "bank", "total": 10_000_000, "promises": "si"});
         let findings = check(fields, &Vec::from_iter(transfers.chain(reads))).findings;
-        Vec::from_iter(findings.iter().filter(|it| it.rule == "bank").map(|it| it.verdict))
+        Vec::from_iter(findings.iter().filter(|it| it.rule == Rule::Bank).map(|it| it.verdict))
     };
     assert_eq!(bank_verdicts(6), [Verdict::Valid]);
     assert_eq!(bank_verdicts(7), [Verdict::Unknown, Verdict::Valid], "no subset is odd");
@@ -306,7 +312,7 @@ fn a_total_that_no_read_saw_change_is_not_trusted() {
     let findings = |rows: &[Row]| {
         let result = check(json!({"workload": "bank", "total": 200, "promises": "si"}), rows);
         Vec::from_iter(
-            result.findings.into_iter().filter(|it| it.rule == "bank").map(|it| it.verdict),
+            result.findings.into_iter().filter(|it| it.rule == Rule::Bank).map(|it| it.verdict),
         )
     };
     assert!(findings(&[transfer.clone(), read(51, 56)]).contains(&Verdict::Unknown));
@@ -377,7 +383,8 @@ fn with_event(mark: &NonClientEvent, event: HarnessEvent) -> NonClientEvent {
 /// Returns a run that is still in its fault phase.
 fn unfinished(fields: Value, rows: &[Row]) -> History {
     let mut history = run(fields, rows);
-    history.marks = Marks::from_iter([with_event(&history.marks[0], HarnessEvent::phase("storm"))]);
+    history.marks =
+        Marks::from_iter([with_event(&history.marks[0], HarnessEvent::phase(RunPhase::Storm))]);
     history
 }
 

@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use super::ServiceHistory;
 use super::requests::{RequestToNode, from_operation, write_probes};
 use super::window::RecoveryWindow;
-use super::{SERVING_RULE, ServiceHistory};
 use crate::check::evidence::WorkloadTable;
 use crate::check::recovery::describe_last_fault;
-use crate::finding::{RuleFinding, ViolationClass, ViolationKind};
+use crate::finding::{Rule, RuleFinding, ViolationClass, ViolationKind};
 use crate::history::mark::{ObjectKind, ReplyClass};
 use crate::history::operation::{OpFunction, Outcome};
 use crate::history::values::ValueId;
@@ -162,7 +162,7 @@ impl<'a> RequestsByKind<'a> {
             seconds(self.window.bound_ns)
         );
         let message = self.describe_outage(kind, &by_node[node], node);
-        let finding = RuleFinding::violation(SERVING_RULE, ViolationClass::Liveness, message);
+        let finding = RuleFinding::violation(Rule::Serving, ViolationClass::Liveness, message);
         Some(
             finding
                 .with_kind(ViolationKind::new(Some(&kind.to_string()), None))
@@ -201,7 +201,9 @@ impl<'a> RequestsByKind<'a> {
         );
         let advice = "look for the cause in the node's log; if a healthy node may do this, set \
              `every_node_serves = false`";
-        Some(RuleFinding::unknown(SERVING_RULE, message).with_evidence([doubt]).with_advice(advice))
+        Some(
+            RuleFinding::unknown(Rule::Serving, message).with_evidence([doubt]).with_advice(advice),
+        )
     }
 
     fn describe_outage(

@@ -3,7 +3,7 @@
 //!
 //! That is a liveness violation only if the store declares that every node serves, and the history
 //! proves the outage ([`window`]). Otherwise the run is vacuous. Both findings have the rule
-//! [`SERVING_RULE`], by which campaigns recognise them.
+//! [`Rule::Serving`], by which campaigns recognise them.
 
 mod kinds;
 mod requests;
@@ -18,21 +18,20 @@ use super::evidence::{final_reads_start_ns, nodes_without_clients, redirecting_n
 use super::recovery::describe_last_fault;
 use super::roles::nodes_with_clients;
 use crate::escape::printable;
-use crate::finding::{RuleFinding, ViolationClass, vacuous_finding};
+use crate::finding::{Rule, RuleFinding, ViolationClass, vacuous_finding};
 use crate::history::History;
 use crate::history::mark::{HarnessEvent, HistoryHeader, ReplyClass};
-use crate::history::timeline::{InjectionRecord, ReadinessWaitReason, Timeline};
+use crate::history::mark::{ReadinessWaitReason, RunPhase};
+use crate::history::timeline::{InjectionRecord, Timeline};
 use crate::note::{Excuse, Note};
 use crate::seconds::seconds;
-
-/// The rule of every finding that says that a node stopped serving clients.
-pub const SERVING_RULE: &str = "serving";
 
 /// Maximum length of a client's error message in the evidence, in characters.
 const ERROR_CHARS_MAX: usize = 200;
 
 /// Returns a finding for each node that stopped serving.
-pub(super) fn check_nodes_serve(history: &History, timeline: &Timeline) -> Vec<RuleFinding> {
+pub(super) fn check_nodes_serve(history: &History) -> Vec<RuleFinding> {
+    let timeline = history.timeline();
     let Some(run) = ServiceHistory::new(history, timeline) else { return Vec::new() };
     let obliged = (0..run.nodes.len()).filter(|node| run.must_serve(*node));
     let by_kind = RequestsByKind::new(&run);
@@ -79,7 +78,7 @@ struct ServiceHistory<'a> {
 impl<'a> ServiceHistory<'a> {
     fn new(history: &'a History, timeline: &'a Timeline) -> Option<ServiceHistory<'a>> {
         let header = history.header.as_ref().filter(|_| ending::is_complete(timeline))?;
-        let recovery_ns = timeline.phase_began_ns("recovery")?;
+        let recovery_ns = timeline.phase_began_ns(RunPhase::Recovery)?;
         let is_over = |fault: &InjectionRecord| {
             fault.healed == Some(true) && fault.heal_asked_ns.is_some_and(|ns| ns <= recovery_ns)
         };
@@ -201,7 +200,7 @@ impl<'a> ServiceHistory<'a> {
         let n_requests = window
             .prove_outage(&self.requests[node], Some(self.requests_to_others(node).collect()))?;
         let message = self.describe_outage(node, self.recovery_ns);
-        let finding = RuleFinding::violation(SERVING_RULE, ViolationClass::Liveness, message);
+        let finding = RuleFinding::violation(Rule::Serving, ViolationClass::Liveness, message);
         let name = &self.nodes[node];
         let proof = format!(
             "{name} said that it was ready, but served none of {n_requests} requests in the {} \
@@ -243,7 +242,7 @@ impl<'a> ServiceHistory<'a> {
             blocks_clients || has(responded_ns.max(self.recovery_ns), ReplyClass::Silent)
         };
         let message = has_stopped.then(|| self.describe_outage(node, self.final_ns))?;
-        Some(vacuous_finding(SERVING_RULE, &message, &self.remedy()))
+        Some(vacuous_finding(Rule::Serving, &message, &self.remedy()))
     }
 
     /// Names the node, the last time up to `until_ns` at which it served, and the last fault on it.

@@ -6,7 +6,7 @@ use super::{ERROR_CHARS_MAX, ReplyClass, ServiceHistory};
 use crate::check::evidence::WorkloadTable;
 use crate::check::recovery::{RecoveryPromise, describe_fault_nearest_to, recovery_bound_ns};
 use crate::escape::printable;
-use crate::finding::RuleFinding;
+use crate::finding::{Rule, RuleFinding};
 use crate::history::operation::{Operation, Outcome};
 use crate::seconds::seconds;
 use crate::verdict::Verdict;
@@ -14,7 +14,7 @@ use crate::verdict::Verdict;
 const PROMISE: RecoveryPromise = RecoveryPromise {
     field: "accepts_writes_again",
     is_in_header: |header| header.accepts_writes_again,
-    rule: "recovery",
+    rule: Rule::Recovery,
     unproved: Verdict::Vacuous,
 };
 

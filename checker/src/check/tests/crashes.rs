@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use super::rules::assert_finding;
 use super::{RunHistoryFixture, check_run, valid_run_with};
 use crate::check::ViolationClass;
+use crate::finding::Rule;
 use crate::verdict::Verdict::*;
 
 const MS: u64 = 1_000_000;
@@ -38,7 +39,7 @@ fn the_crash_of_a_child_is_one_violation_however_often_it_recurs() {
     run.add_harness_event("crash-report", 1_900, report("child"));
     assert_crash(&run, "a child process of n2 crashed at 1.400 s: exit status 2, panic: gap");
     let result = check_run(&run);
-    assert_eq!(result.findings.iter().filter(|it| it.rule == "crash").count(), 1);
+    assert_eq!(result.findings.iter().filter(|it| it.rule == Rule::Crash).count(), 1);
     assert!(result.notes.is_empty(), "{:?}", result.notes);
 }
 

@@ -151,7 +151,10 @@ fn a_failure_beside_a_client_shows_its_place_its_faults_and_its_details() {
     (event["location"], event["details"]) = (json!("log.go:7 in append"), json!({"index": 4}));
     let run = valid_run_with(|run| run.add_harness_event("assertion", AFTER_HEAL_MS, event));
     let finding = check_run(&run).findings.remove(0);
-    assert_eq!((&*finding.rule, &*finding.message), ("assertion \"m\"", "assertion failed: `m`"));
+    assert_eq!(
+        (finding.rule.as_str(), &*finding.message),
+        ("assertion \"m\"", "assertion failed: `m`")
+    );
     let evidence = [
         "reported by n2 at 2.600 s, from log.go:7 in append",
         "faults before it, latest first: fault 1 (partition) from 1.000 s to 2.010 s",
@@ -164,9 +167,9 @@ fn a_failure_beside_a_client_shows_its_place_its_faults_and_its_details() {
 fn different_messages_are_different_rules() {
     let long = "x".repeat(300);
     let messages = ["a: b", "a b", "a 1", "a 2", &long, &format!("{long}y")];
-    let rules: std::collections::BTreeSet<String> = messages.map(assertion_rule).into();
+    let rules: std::collections::BTreeSet<_> = messages.map(assertion_rule).into();
     assert_eq!(rules.len(), messages.len());
-    assert!(rules.iter().all(|rule| !rule.contains(": ")));
+    assert!(rules.iter().all(|rule| !rule.as_str().contains(": ")));
 }
 
 #[test]

@@ -7,7 +7,8 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use serde_json::{Value, json};
 
-use crate::check::{CheckResult, DROPPED_KEYS, NodeTraceAvailability, check_history};
+use crate::check::{CheckResult, NodeTraceAvailability, check_history};
+use crate::finding::Rule;
 use crate::history::History;
 use crate::verdict::Verdict::{Invalid, Unknown, Valid};
 
@@ -24,7 +25,7 @@ fn check(workload: &str, mut lines: Vec<Value>, dropped: Option<(&str, u64)>) ->
     }
     lines.sort_by_key(|line| line["time"].as_u64());
     lines.extend(dropped.map(|(cause, since_ns)| {
-        json!({"time": 1 << 20, "type": "info", "process": "harness", "f": DROPPED_KEYS,
+        json!({"time": 1 << 20, "type": "info", "process": "harness", "f": Rule::DroppedKeys,
             "value": {"node": "n1", "cause": cause, "keys": 3, "since_ns": since_ns}})
     }));
     let mut text = format!("{{\"squall_history\":1,{}\n", &header.to_string()[1..]);

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use super::{RunHistoryFixture, valid_run_with};
 use crate::check::{CheckResult, NodeTraceAvailability, ViolationClass, check_history};
+use crate::finding::Rule;
 use crate::history::History;
 use crate::trace::NodeTraces;
 use crate::verdict::Verdict::{Invalid, Unknown, Vacuous, Valid};
@@ -103,7 +104,7 @@ fn a_broken_rule_that_was_seen_online_is_confirmed_by_the_traces() {
     let rows = [election_events("n1", "n2", 1, 1), election_events("n3", "n2", 1, 5)].concat();
     let result = check_with_traces(&stopped_run(), &rows);
     assert_eq!(result.verdict, Invalid);
-    assert!(result.findings.iter().all(|finding| finding.rule != "ending"), "{result:#?}");
+    assert!(result.findings.iter().all(|finding| finding.rule != Rule::Ending), "{result:#?}");
     assert_eq!(
         result.note_texts(),
         ["the run stopped at the first violation, which the online checker detected (rule: \

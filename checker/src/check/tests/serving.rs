@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 
 use crate::check::CheckResult;
-use crate::check::serving::SERVING_RULE;
 use crate::check::{NodeTraceAvailability, RuleFinding, ViolationClass, check_history};
+use crate::finding::Rule;
 use crate::history::History;
 use crate::note::{Excuse, Note};
 use crate::verdict::Verdict;
@@ -135,7 +135,7 @@ impl RestartStory {
     /// Returns the finding about n2, if there is one.
     fn finding(&self) -> Option<RuleFinding> {
         let findings = self.findings(self.lines());
-        findings.into_iter().find(|it| it.rule == SERVING_RULE && it.message.contains("node n2"))
+        findings.into_iter().find(|it| it.rule == Rule::Serving && it.message.contains("node n2"))
     }
 
     fn verdict(&self) -> Option<Verdict> {
@@ -247,7 +247,7 @@ fn a_node_that_only_refused_before_the_faults_excuses_later_refusals_in_a_note()
         ..RestartStory::new()
     };
     let result = story.check(story.lines());
-    assert!(result.findings.iter().all(|it| it.rule != SERVING_RULE), "{:?}", result.findings);
+    assert!(result.findings.iter().all(|it| it.rule != Rule::Serving), "{:?}", result.findings);
     let is_excuse =
         |it: &Note| matches!(it, Note::Excused { excuse: Excuse::RefusedBeforeFaults, .. });
     assert!(result.notes.iter().any(is_excuse), "{:?}", result.notes);
@@ -297,7 +297,7 @@ fn finding_on_writes(changes: &[fn(&mut RestartStory)]) -> Option<RuleFinding> {
     let write =
         |kind| json!({"time": 0, "type": kind, "process": 9, "f": "write", "key": "w", "value": 1});
     let findings = run.findings([write("invoke"), write("ok")].into_iter().chain(run.lines()));
-    findings.into_iter().find(|it| it.rule == "recovery")
+    findings.into_iter().find(|it| it.rule == Rule::Recovery)
 }
 
 #[test]

@@ -5,6 +5,7 @@ use serde_json::json;
 
 use super::{RunHistoryFixture, valid_run_with};
 use crate::check::{CheckResult, NodeTraceAvailability, ViolationClass, check_history};
+use crate::finding::Rule;
 use crate::history::History;
 use crate::trace::NodeTraces;
 use crate::verdict::Verdict::{Invalid, Unknown, Valid};
@@ -91,7 +92,7 @@ fn a_node_that_never_came_up_has_no_trace_to_miss() {
     });
     let result = check_with_traces(&run, &[start_only_trace("n1"), start_only_trace("n2")]);
     assert!(
-        result.findings.iter().all(|finding| finding.rule != "traces"),
+        result.findings.iter().all(|finding| finding.rule != Rule::Traces),
         "{:?}",
         result.findings
     );

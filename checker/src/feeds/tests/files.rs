@@ -3,6 +3,7 @@
 use std::fmt::Write;
 
 use crate::check::{CheckOptions, CheckResult, NodeTraceAvailability, check_interpretations};
+use crate::finding::Rule;
 use crate::formats::{
     EdnValue, IndependentKeyMode, ReadOptions, ValueEquality, read_interpretations,
 };
@@ -193,7 +194,7 @@ fn feeds_of_a_recorded_run_need_not_cover_transaction_keys() {
     assert_verdict(&text, Invalid, "lost `t` = 5");
     let recorded = text.replacen(r#""feeds":"""#, r#""run":"r","nodes":["n1"]"#, 1);
     let findings = check_text(&recorded, &ReadOptions::default()).findings;
-    assert!(findings.iter().all(|finding| finding.rule != "feeds"), "{findings:?}");
+    assert!(findings.iter().all(|finding| finding.rule != Rule::Feeds), "{findings:?}");
 }
 
 #[test]

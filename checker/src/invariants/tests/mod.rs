@@ -147,7 +147,7 @@ fn every_key_is_an_object_of_its_own() {
         result.most_severe_finding().unwrap().message,
         "id generator `b` returned the same id twice"
     );
-    assert_eq!(result.most_severe_finding().unwrap().rule, "unique-ids");
+    assert_eq!(result.most_severe_finding().unwrap().rule.as_str(), "unique-ids");
     let verdicts: Vec<Verdict> =
         result.examination.objects.iter().map(ObjectResult::verdict).collect();
     assert_eq!(verdicts, [Verdict::Valid, Verdict::Invalid]);

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use squall_checker::check::evidence::WorkloadTable;
 use squall_checker::history::History;
 use squall_checker::history::checkpoints::CheckpointRecord;
+use squall_checker::history::mark::RunPhase;
 use squall_checker::history::operation::{Operation, Outcome};
 use squall_checker::history::timeline::Timeline;
 use squall_checker::sorting::LightSort as _;
@@ -135,13 +136,12 @@ impl<'a> WeightedOperations<'a> {
                 by_client.entry(client).or_default().push(operation);
             }
         }
-        let phase_start = |name: &str| {
-            timeline.phases.iter().find(|(_, phase)| phase == name).map(|(time_ns, _)| *time_ns)
-        };
         let ends = history.operations.iter().map(|it| it.returned_ns().unwrap_or(it.invoked_ns));
-        let end_ns = phase_start("final").or(ends.max()).unwrap_or(0);
-        let fault_phase_ns =
-            (phase_start("storm").unwrap_or(0), phase_start("recovery").unwrap_or(end_ns));
+        let end_ns = timeline.phase_began_ns(RunPhase::Final).or(ends.max()).unwrap_or(0);
+        let fault_phase_ns = (
+            timeline.phase_began_ns(RunPhase::Storm).unwrap_or(0),
+            timeline.phase_began_ns(RunPhase::Recovery).unwrap_or(end_ns),
+        );
         let has_faults = timeline.injections.iter().any(|fault| fault.applied_ns.is_some());
         let due_every_ns = interval_ns.filter(|_| has_faults);
         let checkpoints = history.checkpoints();
@@ -267,7 +267,7 @@ impl<'a> WeightedOperations<'a> {
                 *sum = (sum.0 + u64::from(operation.outcome == Outcome::Ok), sum.1 + due);
             };
             if let Some(index) = phase.checked_sub(1) {
-                add(index, &self.timeline.phases[index].1);
+                add(index, self.timeline.phases[index].1.name());
             }
             let node = self.history.node(operation);
             let state = states.faults_at(operation.invoked_ns);

@@ -5,11 +5,11 @@ use std::fs::File;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
-use squall_checker::check::STALL_MS;
 use squall_checker::check::assertions::AssertionOutcome;
 use squall_checker::check::damage::{Damage, MissOutcome};
 use squall_checker::check::evidence::RunEvidence;
 use squall_checker::check::upgrade::UpgradeRecord;
+use squall_checker::check::{Rule, STALL_MS};
 use squall_checker::history::History;
 use squall_checker::history::mark::SystemIdentity;
 use squall_checker::history::operation::OpFunction;
@@ -35,7 +35,7 @@ use crate::results::failure_key::FailureKey;
 use crate::results::fault_family::had_concurrent_kills;
 use crate::results::inconclusive::InconclusiveCause;
 use crate::results::run_outcome::RunEnding;
-use crate::results::saved_verdict::{SavedFinding, SavedVerdict, read_last_error_line};
+use crate::results::saved_verdict::{SavedVerdict, read_last_error_line};
 use crate::results::unverified::{count_effective_faults, is_unverified};
 use crate::results::{self, LATEST, RunDirectory};
 use crate::systems::program::TestedProgram;
@@ -383,9 +383,12 @@ fn measure_run_dir(dir: &RunDirectory) -> Option<RunMeasurements> {
         _ => None,
     };
     let trace_metrics = TraceMetrics::from_run(dir, &history);
-    let startup = file.findings.iter().find(|it| it.startup_failure().is_some());
-    let unstarted = startup.and_then(SavedFinding::startup_failure).map(str::to_owned);
+    let startup = file
+        .findings
+        .iter()
+        .find(|it| it.rule == Rule::Readiness && it.verdict == Verdict::HarnessError);
     let outcome = file.clone().into_outcome();
+    let unstarted = outcome.last_output.clone();
     let guess = match outcome.ending {
         RunEnding::RestsOnGuess => Some(outcome.message),
         _ => None,
@@ -394,7 +397,7 @@ fn measure_run_dir(dir: &RunDirectory) -> Option<RunMeasurements> {
     let reason = startup.or(decisive).filter(|_| violated.is_none()).map(|finding| {
         // A node that never listens often logs nothing, so the last probe is all there is to say.
         match last_readiness_response(&history) {
-            Some(response) if finding.rule == "readiness" => {
+            Some(response) if finding.rule == Rule::Readiness => {
                 format!("{} ({response})", finding.message)
             }
             _ => finding.message.clone(),

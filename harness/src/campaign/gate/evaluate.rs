@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use serde::Serialize;
+use squall_checker::check::Rule;
 use squall_checker::check::assertions::quote_message;
-use squall_checker::check::serving::SERVING_RULE;
 
 use super::file::{ExpectedVerdict, GateCheck, TestedVersion};
 use super::upgrade::check_variants;
@@ -17,8 +17,6 @@ use crate::results::failure_key::FailureKey;
 use crate::results::inconclusive::InconclusiveCause;
 use crate::statistics::{median_interval, rate_upper_bound};
 use crate::systems::program::TestedProgram;
-
-const LIVENESS_RULES: [&str; 3] = ["readiness", "recovery", SERVING_RULE];
 
 const REPETITIONS_MIN: u32 = 2;
 
@@ -132,8 +130,8 @@ impl GateCheckMeasurements {
             self.old.iter().flat_map(|it| &it.failures).any(|it| it.in_system_of(key).is_same(key))
         };
         // A node that has crashed also fails to recover, or not, by chance.
-        let has_crash = run.failures.first().is_some_and(|it| it.rule == "crash");
-        let is_consequence = |key: &FailureKey| has_crash && LIVENESS_RULES.contains(&&*key.rule);
+        let has_crash = run.failures.first().is_some_and(|it| it.rule == Rule::Crash);
+        let is_consequence = |key: &FailureKey| has_crash && key.rule.is_about_service();
         run.failures.iter().find(|key| !is_shared(key) && !is_consequence(key))
     }
 

@@ -5,6 +5,7 @@
 
 use anyhow::Result;
 use squall_checker::history::History;
+use squall_checker::history::mark::RunPhase;
 use squall_checker::history::timeline::Timeline;
 
 use super::omissions::ReplayOmissions;
@@ -146,7 +147,7 @@ impl<'a> ReplayBuilder<'a> {
         let Ok(workload) = name.map(|it| it.parse::<ScriptableWorkload>()).transpose() else {
             return Ok(None);
         };
-        let end_ns = self.timeline.phase_began_ns("final").unwrap_or(u64::MAX);
+        let end_ns = self.timeline.phase_began_ns(RunPhase::Final).unwrap_or(u64::MAX);
         let load = RecordedLoad::read(self.history, end_ns, workload);
         options.test.workload = Some(load.workload.to_string());
         if load.times_ns().is_empty() && header.is_none() {
@@ -167,7 +168,7 @@ impl<'a> ReplayBuilder<'a> {
         nemesis: &NemesisLog,
     ) -> ReplayClock {
         let mut times_ns = load.map(RecordedLoad::times_ns).unwrap_or_default();
-        times_ns.extend(nemesis.times_ns().chain(self.timeline.phase_began_ns("warm-up")));
+        times_ns.extend(nemesis.times_ns().chain(self.timeline.phase_began_ns(RunPhase::WarmUp)));
         times_ns.extend(self.timeline.injected_under_load().filter_map(|it| it.heal_asked_ns));
         let mut clock = ReplayClock::spanning(&times_ns);
         if self.history.header.is_none()
@@ -229,14 +230,14 @@ impl<'a> ReplayBuilder<'a> {
     /// Recovers the duration of each phase from a history of Squall.
     fn recorded_phases(&self, defaults: RunTiming) -> Option<RunTiming> {
         let last_ns = self.history.operations.iter().map(|it| it.invoked_ns).max();
-        let lasted_ms = |from: &str, to: &str| {
+        let lasted_ms = |from: RunPhase, to: RunPhase| {
             let end_ns = self.timeline.phase_began_ns(to).or(last_ns)?;
             Some(end_ns.saturating_sub(self.timeline.phase_began_ns(from)?) / NS_PER_MS)
         };
         Some(RunTiming {
-            warm_up_ms: lasted_ms("warm-up", "storm")?,
-            storm_ms: lasted_ms("storm", "recovery")?.max(1),
-            recovery_ms: lasted_ms("recovery", "final").unwrap_or(SLACK_MS),
+            warm_up_ms: lasted_ms(RunPhase::WarmUp, RunPhase::Storm)?,
+            storm_ms: lasted_ms(RunPhase::Storm, RunPhase::Recovery)?.max(1),
+            recovery_ms: lasted_ms(RunPhase::Recovery, RunPhase::Final).unwrap_or(SLACK_MS),
             ..defaults
         })
     }

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 use squall_checker::history::History;
+use squall_checker::history::mark::RunPhase;
 use squall_checker::history::operation::Operation;
 use squall_checker::sorting;
 use squall_nemeses::FaultMechanism;
@@ -51,7 +52,8 @@ impl RunPlan {
         trigger: LogAppendTrigger,
     ) -> Option<RunPlan> {
         let timeline = history.timeline();
-        let began_ns = timeline.phase_began_ns("warm-up").filter(|_| self.upgrade.is_none())?;
+        let began_ns =
+            timeline.phase_began_ns(RunPhase::WarmUp).filter(|_| self.upgrade.is_none())?;
         let mut plan = self.clone();
         for index in 0..plan.schedule.len() {
             let planned = plan.schedule[index].clone();

@@ -75,9 +75,9 @@ pub(super) fn read_outcome(out: &Path) -> ZooRunOutcome {
     ZooRunOutcome {
         verdict: Some(stored.verdict),
         detectors: stored.violations().map(detector_kind).collect(),
-        rules: stored.violations().map(|finding| finding.rule.clone()).collect(),
+        rules: stored.violations().map(|finding| finding.rule.to_string()).collect(),
         // Only trace rules read the traces.
-        found_without_traces: stored.violations().any(|finding| !finding.is_from_traces()),
+        found_without_traces: stored.violations().any(|finding| !finding.rule.is_about_traces()),
         last_error: String::new(),
     }
 }
@@ -86,7 +86,7 @@ fn detector_kind(finding: &SavedFinding) -> DetectorKind {
     match finding.class.as_deref() {
         Some("liveness") => DetectorKind::Liveness,
         Some("crash") => DetectorKind::Crash,
-        _ if finding.is_from_traces() => DetectorKind::Trace,
+        _ if finding.rule.is_about_traces() => DetectorKind::Trace,
         _ => DetectorKind::History,
     }
 }

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result};
 use serde::Serialize;
+use squall_checker::check::Rule;
 use squall_checker::sorting;
 use squall_checker::verdict::Verdict;
 
@@ -47,10 +48,10 @@ pub(super) fn run_simulations(
                 tally.hits += 1;
                 let violations =
                     result.findings.iter().filter(|finding| finding.verdict == Verdict::Invalid);
-                let rules: BTreeSet<&String> =
+                let rules: BTreeSet<&Rule> =
                     sorting::collect_set(violations.map(|finding| &finding.rule));
                 for rule in rules {
-                    *tally.by_rule.entry(rule.clone()).or_default() += 1;
+                    *tally.by_rule.entry(rule.to_string()).or_default() += 1;
                 }
             }
             other => *tally.undecided.entry(other.to_string()).or_default() += 1,

@@ -7,9 +7,8 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
-use squall_checker::check::UNUSABLE_TRACES_RULE;
 use squall_checker::check::{
-    CheckOptions, ModelChoiceSource, NodeTraceAvailability, check_transaction_file,
+    CheckOptions, ModelChoiceSource, NodeTraceAvailability, Rule, check_transaction_file,
     check_with_external_model, uses_isolation_checker,
 };
 use squall_checker::history::History;
@@ -246,7 +245,7 @@ pub(in crate::cli) fn check_and_print_verdict(
     report_inferred_model(history, &report);
     // The run keeps its own verdict if this one is less complete, or answers another question.
     let has_verdict = input.run_dir().is_some_and(|dir| dir.verdict().exists());
-    let lacks_traces = report.judgement.findings.iter().any(|it| it.rule == UNUSABLE_TRACES_RULE);
+    let lacks_traces = report.judgement.findings.iter().any(|it| it.rule == Rule::Traces);
     let is_worse = is_other_question || lacks_traces || deadline.timeout_note().is_some();
     let is_foreign = input.own_run_dir().is_none();
     let is_read_only = is_foreign || ended_early || command.is_some() || has_verdict && is_worse;

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use squall_checker::check::{
-    CheckOptions, NodeTraceAvailability, RuleFinding, check_interpretations,
+    CheckOptions, NodeTraceAvailability, Rule, RuleFinding, check_interpretations,
 };
 use squall_checker::formats::HistoryInterpretations;
 use squall_checker::history::History;
@@ -82,7 +82,7 @@ pub(in crate::cli) fn describe_other_verdict(
     // The proof replaces a search that gave up.
     let gave_up = |finding: &&RuleFinding| {
         finding.verdict == Verdict::Unknown
-            && (finding.rule == "linearizability" || finding.rule == "isolation" && stop())
+            && (finding.rule == Rule::Linearizability || finding.rule == Rule::Isolation && stop())
     };
     let finding = result.findings.iter().find(|it| !gave_up(it))?;
     let is_open = result.verdict == Verdict::Unknown

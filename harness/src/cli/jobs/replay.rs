@@ -229,7 +229,8 @@ pub(in crate::cli) fn run_replay(args: &ReplayArgs) -> Result<u8> {
     }
     let target = TargetFailure::from_run(&input, (&args.history, &args.target))?;
     let target = target.or_else(|| {
-        Some(TargetFailure::new(known.as_ref()?.1.key.clone())).filter(|it| !it.key.rule.is_empty())
+        Some(TargetFailure::new(known.as_ref()?.1.key.clone()))
+            .filter(|it| !it.key.rule.is_missing())
     });
     if level == ReplayLevel::Simulator {
         let code = levels::replay_in_simulator(&plan, target.as_ref(), args.runs.unwrap_or(100))?;

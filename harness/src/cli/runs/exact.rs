@@ -266,7 +266,7 @@ pub(in crate::cli) fn run_alternative_continuations(
         }
         checking::check_and_store(&dir)?;
         let stored = SavedVerdict::from_run_dir(&dir).context("cannot read the verdict")?;
-        let rules: Vec<&str> = stored.violations().map(|finding| &*finding.rule).collect();
+        let rules: Vec<&str> = stored.violations().map(|finding| finding.rule.as_str()).collect();
         n_invalid += u32::from(!rules.is_empty());
         worst = Verdict::merge([worst, stored.verdict]);
         stdout::print(&format!(

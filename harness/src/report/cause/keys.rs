@@ -64,7 +64,8 @@ pub(crate) fn name_violations(
             own.kinds.iter().filter(|it| it.name.is_some() || shown.is_none() && shaped.len() == 0);
         let named = Vec::from_iter(named.map(|it| {
             let example = it.example.iter().map(|it| format!("; an example: {it}"));
-            let text = format!("the run also shows `{}`", it.name.as_deref().unwrap_or(&key.rule));
+            let text =
+                format!("the run also shows `{}`", it.name.as_deref().unwrap_or(key.rule.as_str()));
             let key = FailureKey {
                 kind: it.name.clone(),
                 crash: CrashAlias(it.crash.clone()),
@@ -89,7 +90,7 @@ pub(crate) fn name_violations(
         }
     }
     put_root_cause_first(&mut all, |rule| {
-        let around = result.findings.iter().find(|it| it.rule == rule)?.neighbourhood.as_ref()?;
+        let around = result.findings.iter().find(|it| it.rule == *rule)?.neighbourhood.as_ref()?;
         around.events.iter().filter(|it| it.breaks).map(|it| it.time_ns).min()
     });
     all

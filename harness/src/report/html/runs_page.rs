@@ -139,7 +139,7 @@ pub(crate) fn render_live_page(name: &str, history: &History) -> String {
         violations: &[],
         show_command: &SquallCommand::new("show").path(name).to_string(),
     };
-    let phase = timeline.phases.last().map_or("start", |(_, phase)| phase.as_str());
+    let phase = timeline.phases.last().map_or("start", |(_, phase)| phase.name());
     let main = html! {
         main {
             @if let Some(header) = &history.header { (breadcrumb(header, &[])) }

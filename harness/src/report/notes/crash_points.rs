@@ -11,10 +11,6 @@ use crate::report::formatting::{escape_text, format_count, truncate_chars};
 use crate::report::stats::FaultStats;
 use crate::report::table::ReportTable;
 
-/// How the description of a file operation begins. A fault that was triggered by such an operation
-/// is listed as a crash point.
-const FILE_EVENT_PREFIXES: [&str; 4] = ["sync of ", "write of ", "rename to ", "removal of "];
-
 /// Maximum length of a crash point's name, in characters.
 const POINT_CHARS_MAX: usize = 90;
 
@@ -23,9 +19,8 @@ pub(in crate::report) const COLUMN_TITLES: [&str; 4] =
 
 /// Returns the crash point at which `fault` was injected, if any.
 fn crash_point(fault: &FaultStats) -> Option<&str> {
-    let event = fault.resolved.as_ref()?.trigger()?.event;
-    let is_file_event = FILE_EVENT_PREFIXES.iter().any(|prefix| event.starts_with(prefix));
-    (is_file_event && fault.skipped.is_none()).then_some(event)
+    let trigger = fault.resolved.as_ref()?.trigger()?;
+    (trigger.is_file_operation() && fault.skipped.is_none()).then_some(trigger.event)
 }
 
 /// Returns whether `fault` took effect on the node that was blocked, before the node went on.

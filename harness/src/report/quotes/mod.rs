@@ -15,10 +15,11 @@ use std::fs;
 use std::path::PathBuf;
 
 use maud::{Markup, html};
+use squall_checker::check::Rule;
 use squall_checker::check::evidence::WorkloadTable;
-use squall_checker::check::serving::SERVING_RULE;
 use squall_checker::escape::printable;
 use squall_checker::history::History;
+use squall_checker::history::mark::RunPhase;
 use squall_checker::seconds::seconds;
 use squall_checker::verdict::Verdict;
 
@@ -145,7 +146,7 @@ impl RunLogs {
 
 /// Returns since when the store has not recovered, and what happened then.
 fn find_lasting_outage(history: &History, report: &Report) -> Option<(u64, &'static str)> {
-    let healed_ns = history.timeline().phase_began_ns("recovery")?;
+    let healed_ns = history.timeline().phase_began_ns(RunPhase::Recovery)?;
     let (workloads, answers) = (WorkloadTable::from_history(history), AnswerRule::new(history));
     let kinds = [(true, "the last successful write"), (false, "the last successful read")];
     let outage = kinds.into_iter().find_map(|(is_write, last)| {
@@ -159,7 +160,7 @@ fn find_lasting_outage(history: &History, report: &Report) -> Option<(u64, &'sta
         (last_ns < healed_ns).then_some((last_ns, last))
     });
     let mut findings = report.judgement.findings.iter().filter(|it| it.verdict != Verdict::Valid);
-    let has_stuck_node = findings.any(|it| [SERVING_RULE, "readiness"].contains(&&*it.rule));
+    let has_stuck_node = findings.any(|it| matches!(it.rule, Rule::Serving | Rule::Readiness));
     outage
         .filter(|_| !report.judgement.interrupted)
         .or(has_stuck_node.then_some((healed_ns, "the end of the faults")))
@@ -174,7 +175,7 @@ impl Report {
         let logs = RunLogs::new(run_dir);
         let outage = find_lasting_outage(history, self);
         let evidence = &self.evidence;
-        let crash = evidence.cause.violations.iter().find(|it| it.key.rule == "crash");
+        let crash = evidence.cause.violations.iter().find(|it| it.key.rule == Rule::Crash);
         let instant_ns =
             evidence.reported_violations.first().map(|it| it.1).or(outage.map(|it| it.0));
         let criteria = stack_trace::TraceCriteria {

@@ -2,6 +2,7 @@
 //! evidence.
 
 use maud::{Markup, html};
+use squall_checker::check::Rule;
 use squall_checker::verdict::Verdict;
 
 use crate::report::isolation;
@@ -129,7 +130,7 @@ fn verdict_reasons(report: &Report) -> Markup {
     html! {
         ul.why {
             li { (to_sentence(&finding.message)) }
-            @if finding.rule == "ending" && finding.evidence.len() > 1 {
+            @if finding.rule == Rule::Ending && finding.evidence.len() > 1 {
                 li { pre { (finding.evidence.join("\n")) } }
             } @else {
                 @for line in evidence.take(20) { li { (line) } }

@@ -47,7 +47,7 @@ impl Report {
     pub(in crate::report) fn have_invariants_held(&self) -> bool {
         self.header.as_ref().is_some_and(|header| header.traces)
             && self.evidence.has_traces
-            && self.judgement.findings.iter().all(|it| !it.rule.starts_with("trace"))
+            && self.judgement.findings.iter().all(|it| !it.rule.is_about_traces())
     }
 
     /// Says that the invariants of a built-in store held in a valid run.

@@ -7,7 +7,7 @@ mod violation;
 
 use std::path::Path;
 
-use squall_checker::check::{FindingDetail, Remedy};
+use squall_checker::check::{FindingDetail, Remedy, Rule};
 use squall_checker::note::Note;
 use squall_checker::verdict::Verdict;
 
@@ -87,12 +87,12 @@ impl Report {
         let (proof, rest) = proof_and_other_evidence(result, &LIMITS);
         let mut lines = [proof, rest].concat();
         lines.extend(self.quotations_beyond(&lines));
-        let first_rule = result.findings.first().map_or("", |it| &it.rule);
+        let first_rule = result.findings.first().map(|it| &it.rule);
         let others = result.findings.iter().skip(1).filter(|it| it.verdict != Verdict::Valid);
         for finding in others {
             let is_implied = match first_rule {
-                "readiness" => finding.rule == "ending",
-                "recovery" => finding.detail == Some(FindingDetail::NoLateWrites),
+                Some(Rule::Readiness) => finding.rule == Rule::Ending,
+                Some(Rule::Recovery) => finding.detail == Some(FindingDetail::NoLateWrites),
                 _ => false,
             };
             if !is_implied {
@@ -137,7 +137,7 @@ impl Report {
             steps.push("next: add `--model` with the model that the store promises; `squall check --help` lists them".into());
         }
         let is_unready = self.judgement.verdict == Verdict::HarnessError
-            && self.judgement.most_severe_finding().is_some_and(|it| it.rule == "readiness");
+            && self.judgement.most_severe_finding().is_some_and(|it| it.rule == Rule::Readiness);
         if is_unready && steps.is_empty() {
             steps.push("next: check `run`, `port` and `ready` in the cluster file; a slow store needs a longer `returns`".into());
         }

@@ -1,8 +1,7 @@
 //! Explains an invalid run: the damage, the counterexample, the other violations and the cause.
 
-use squall_checker::check::FindingDetail;
-use squall_checker::check::assertions::is_assertion_rule;
 use squall_checker::check::{CheckResult, RuleFinding};
+use squall_checker::check::{FindingDetail, Rule};
 use squall_checker::escape::printable;
 use squall_checker::linearizability::LinearizabilityWitness;
 use squall_checker::verdict::Verdict;
@@ -52,7 +51,7 @@ pub(super) fn explain(report: &Report, has_line_numbers: bool, summary: &mut Res
 
 fn counterexample_lines(report: &Report, has_line_numbers: bool) -> Vec<SummaryLine> {
     let result = &report.judgement;
-    let is_crash = result.most_severe_finding().is_some_and(|it| it.rule == "crash");
+    let is_crash = result.most_severe_finding().is_some_and(|it| it.rule == Rule::Crash);
     let quoted = report.quotations_beyond(&[]);
     let is_quoted = is_crash && !quoted.is_empty();
     let (proof, rest) =
@@ -83,7 +82,7 @@ fn counterexample_lines(report: &Report, has_line_numbers: bool) -> Vec<SummaryL
 /// Returns whether the operations speak for themselves: writes to a register, and a read after them.
 fn is_plain_missed_write(result: &CheckResult, witness: &LinearizabilityWitness) -> bool {
     let functions: Vec<&str> = witness.operations.iter().map(|it| it.f.as_str()).collect();
-    result.most_severe_finding().is_some_and(|it| it.rule == "linearizability")
+    result.most_severe_finding().is_some_and(|it| it.rule == Rule::Linearizability)
         && witness.operations.iter().all(|it| it.error_kind.is_none())
         && matches!(functions[..], ["write", "read"] | ["write", "write", "read"])
 }
@@ -156,7 +155,7 @@ impl Report {
             lines.push(sentence.to_owned());
         }
         let assertion =
-            self.judgement.most_severe_finding().filter(|it| is_assertion_rule(&it.rule));
+            self.judgement.most_severe_finding().filter(|it| matches!(it.rule, Rule::Assertion(_)));
         let evidence = assertion.into_iter().flat_map(|it| &it.evidence).take(LIMITS.evidence);
         lines.extend(evidence.map(|it| printable(it, LIMITS.line_chars)));
         lines.extend(describe_other_violations(self));

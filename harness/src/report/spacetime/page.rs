@@ -30,7 +30,7 @@ pub(super) fn build_figure(
     });
     let event_count = plural(layout.points.len() as u64, "event");
     ViolationFigure {
-        title: format!("{} is violated", truncate_long(&finding.rule)),
+        title: format!("{} is violated", truncate_long(finding.rule.as_str())),
         heading: format!("{}: {}", finding.rule, truncate_chars(&finding.message, LINE_CHARS_MAX)),
         explanation: explanation.collect(),
         drawing,

@@ -1,6 +1,6 @@
 //! Tests of the space-time diagram on small traces, including traces with hostile text.
 
-use squall_checker::check::{RuleFinding, ViolationClass};
+use squall_checker::check::{Rule, RuleFinding, ViolationClass};
 use squall_checker::trace::neighbourhood::{
     DiagramEvent, DiagramLane, DiagramMessage, SpaceTimeDiagram,
 };
@@ -59,9 +59,12 @@ fn double_vote_trace(name: &str) -> SpaceTimeDiagram {
 }
 
 fn double_vote_finding(neighbourhood: SpaceTimeDiagram) -> RuleFinding {
-    let mut finding =
-        RuleFinding::violation("trace T2", ViolationClass::Safety, "n2 voted twice in term 2")
-            .with_evidence(["one vote".to_owned()]);
+    let mut finding = RuleFinding::violation(
+        "trace T2".into(),
+        ViolationClass::Safety,
+        "n2 voted twice in term 2",
+    )
+    .with_evidence(["one vote".to_owned()]);
     finding.neighbourhood = Some(neighbourhood);
     finding
 }
@@ -148,7 +151,8 @@ fn twelve_nodes_full_of_events_stay_within_bounds() {
 
 #[test]
 fn the_strongest_broken_rule_that_has_events_is_drawn() {
-    let without = RuleFinding::violation("linearizability", ViolationClass::Safety, "a stale read");
+    let without =
+        RuleFinding::violation(Rule::Linearizability, ViolationClass::Safety, "a stale read");
     let mut weaker = double_vote_finding(double_vote_trace("n2"));
     weaker.rule = "trace T9".into();
     let svg = render_diagram_files(

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use hdrhistogram::Histogram;
 use serde::Serialize;
 use squall_checker::history::History;
+use squall_checker::history::mark::RunPhase;
 use squall_checker::history::operation::{Operation, Outcome};
 
 use super::OutcomeCounts;
@@ -43,8 +44,8 @@ pub(crate) struct LatencyRow {
 /// Builds the latency table. It has a row for each kind of operation in each phase of the run,
 /// sorted by kind and then by time. Empty rows are left out.
 ///
-/// `phases` holds the start time and name of each phase, in chronological order.
-pub(super) fn latency_rows(history: &History, phases: &[(u64, String)]) -> Vec<LatencyRow> {
+/// `phases` holds the start time of each phase, in chronological order.
+pub(super) fn latency_rows(history: &History, phases: &[(u64, RunPhase)]) -> Vec<LatencyRow> {
     let mut cells: BTreeMap<(&str, usize), LatencyAccumulator> = BTreeMap::new();
     for operation in &history.operations {
         // Phase 0 is the time before the first phase.
@@ -58,7 +59,7 @@ pub(super) fn latency_rows(history: &History, phases: &[(u64, String)]) -> Vec<L
         cells.entry(key).or_default().add(operation);
     }
     let name = |phase: usize| match phase.checked_sub(1) {
-        Some(key) => phases[key].1.clone(),
+        Some(key) => phases[key].1.name().to_owned(),
         None if phases.is_empty() => "all".into(),
         None => "before".into(),
     };

@@ -91,7 +91,9 @@ impl RunListEntry {
                 .map(|it| text(&it.key.without_needs().to_string()))
                 // Another tool's history has no keys.
                 .or_else(|| {
-                    decisive.filter(|it| it.verdict == Verdict::Invalid).map(|it| text(&it.rule))
+                    decisive
+                        .filter(|it| it.verdict == Verdict::Invalid)
+                        .map(|it| text(it.rule.as_str()))
                 }),
         }
     }

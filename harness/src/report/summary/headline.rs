@@ -1,6 +1,7 @@
 //! Writes a report's opening sentence in plain language, for database operators who do not know the
 //! names of the rules.
 
+use squall_checker::check::Rule;
 use squall_checker::history::History;
 use squall_checker::history::operation::{OpFunction, Operation, Outcome};
 use squall_checker::history::register_effect::attempted_value;
@@ -117,7 +118,7 @@ pub(super) fn describe_verdict(report: &Report, timeline: &Timeline) -> String {
     if report.has_only_drivers() {
         format!("{message} The run had {faults}.{limit}")
     } else if result.examination.model.is_register()
-        && finding.rule == "linearizability"
+        && finding.rule == Rule::Linearizability
         && !result.notes.contains(&Note::NoRealTime)
     {
         format!(

@@ -172,7 +172,7 @@ impl<'a> ReportSummary<'a> {
         broken.extend(reported.map(|(rule, at_ns)| ViolationInterval {
             from_ns: *at_ns,
             to_ns: *at_ns,
-            label: rule.clone(),
+            label: rule.to_string(),
             operation_index: None,
         }));
         let decisive = result.most_severe_finding();

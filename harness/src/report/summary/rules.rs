@@ -30,7 +30,7 @@ pub(super) fn rule_rows(
     timeline: &Timeline,
 ) -> Vec<RuleResultRow> {
     let found = report.judgement.findings.iter().map(|finding| RuleResultRow {
-        name: finding.rule.clone(),
+        name: finding.rule.to_string(),
         verdict: finding.verdict,
         message: finding.message.clone(),
         evidence: finding.evidence.clone(),

@@ -1,7 +1,7 @@
 //! Identifies the store setting that allows an observed anomaly, and the setting that prevents it.
 
 use serde::Serialize;
-use squall_checker::check::CheckResult;
+use squall_checker::check::{CheckResult, Rule};
 use squall_checker::history::History;
 use squall_checker::history::mark::HistoryHeader;
 use squall_checker::history::operation::OpFunction;
@@ -61,7 +61,7 @@ pub(in crate::report) fn find_permissive_setting(
     let transactions = decisive_transactions(result);
     let mut reported = cause.violations.iter().filter(|it| it.is_reported).map(|it| &it.key);
     let has_missed_sibling =
-        reported.any(|key| key.rule == "siblings" && key.kind.as_deref() == Some("lost write"));
+        reported.any(|key| key.rule == Rule::Siblings && key.kind.as_deref() == Some("lost write"));
     let has_counterexample =
         result.witness.is_some() || transactions.is_some() || has_missed_sibling;
     if result.verdict != Verdict::Invalid || !has_counterexample {

@@ -4,8 +4,7 @@
 use std::fs;
 use std::path::Path;
 
-use squall_checker::check::Remedy;
-use squall_checker::check::drivers::is_command_rule;
+use squall_checker::check::{Remedy, Rule};
 use squall_checker::history::event::{EventType, HistoryEvent};
 use squall_checker::verdict::Verdict;
 use squall_workloads::MISMATCH;
@@ -167,7 +166,7 @@ impl<'a> FollowUpCommands<'a> {
         let mut nodes = fs::read_dir(run_dir.nodes()).into_iter().flatten().flatten();
         let dir = shell_quote_path(self.input);
         let mut errors = result.findings.iter().filter(|it| it.verdict == result.verdict);
-        if errors.any(|it| is_command_rule(&it.rule)) {
+        if errors.any(|it| matches!(it.rule, Rule::Driver | Rule::Finally | Rule::Check)) {
             return Some(("read the drivers' logs", format!("tail {dir}/drivers/*.log")));
         }
         if nodes.any(|node| has_content(&node.path().join("log.txt"))) {

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use squall_checker::check::{CheckResult, RuleFinding, ViolationClass};
+use squall_checker::check::{CheckResult, Rule, RuleFinding, ViolationClass};
 use squall_checker::escape::printable;
 use squall_checker::history::mark::HistoryHeader;
 use squall_checker::linearizability::LinearizabilityWitness;
@@ -118,7 +118,7 @@ pub(in crate::report) fn proof_and_other_evidence(
     let (proof, rest) = evidence.split_at(n_proof.min(evidence.len()));
     let proof = proof.iter().map(|line| evidence_line(printable(line, PROOF_LINE_CHARS)));
     // The message of a harness error ends with its remedy, so it is never cut.
-    let is_message = result.findings.first().is_some_and(|it| it.rule == "ending");
+    let is_message = result.findings.first().is_some_and(|it| it.rule == Rule::Ending);
     (proof.collect(), evidence_lines(rest, if is_message { &MESSAGE_LIMITS } else { limits }))
 }
 
@@ -259,7 +259,9 @@ fn linearizability_explanation(report: &Report) -> Option<&'static str> {
     let is_linearizable = result.verdict == Verdict::Valid
         && !result.interrupted
         && !result.notes.contains(&Note::NoRealTime)
-        && result.most_severe_finding().is_some_and(|finding| finding.rule == "linearizability");
+        && result
+            .most_severe_finding()
+            .is_some_and(|finding| finding.rule == Rule::Linearizability);
     (is_linearizable && result.examination.model.is_register())
         .then_some("every operation appears to take effect atomically, in real-time order")
 }

@@ -1,7 +1,7 @@
 //! Produces `witness.txt` and `witness.jsonl`. A violation without a counterexample of operations,
 //! such as a crash, gets the evidence of its finding, so every rule has a `witness.txt`.
 
-use squall_checker::check::{CheckResult, RuleFinding};
+use squall_checker::check::{CheckResult, Rule, RuleFinding};
 use squall_checker::history::read::FORMAT_VERSION;
 use squall_checker::model::ModelChoice::{CasRegister, Kv, Register, WeakRegister};
 use squall_checker::transactions::IsolationViolation;
@@ -59,7 +59,7 @@ pub(in crate::report) fn decisive_transactions(
     result: &CheckResult,
 ) -> Option<&IsolationViolation> {
     let decisive = result.most_severe_finding().filter(|it| it.verdict == Verdict::Invalid)?;
-    result.levels.as_ref().filter(|_| decisive.rule == "isolation")?.primary_violation()
+    result.levels.as_ref().filter(|_| decisive.rule == Rule::Isolation)?.primary_violation()
 }
 
 fn format_transactions(violation: &IsolationViolation) -> String {

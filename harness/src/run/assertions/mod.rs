@@ -20,6 +20,7 @@ use std::collections::{HashMap, HashSet};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use squall_checker::check::Rule;
 use squall_checker::check::assertions::{assertion_rule, quote_message};
 use squall_checker::history::driver_events::{AssertionKind, AssertionReport};
 use squall_checker::history::mark::HarnessEvent;
@@ -119,13 +120,15 @@ impl AssertionLog {
         self.history.record(HarnessEvent::Assertion(report));
         if is_failure {
             let what = format!("assertion failed: {}", quote_message(&message));
-            self.raise_alarm(&assertion_rule(&message), &what);
+            self.raise_alarm(assertion_rule(&message), &what);
         }
     }
 
     /// Stops the run at a violation of `rule`, if the user asked for that.
-    pub(super) fn raise_alarm(&self, rule: &str, message: &str) {
-        self.alarm.iter().for_each(|alarm| alarm.raise(rule, message));
+    pub(super) fn raise_alarm(&self, rule: Rule, message: &str) {
+        if let Some(alarm) = &self.alarm {
+            alarm.raise(rule, message);
+        }
     }
 
     /// Records that lines of `source` may be lost, which rules out `VALID`.

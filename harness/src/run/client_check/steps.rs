@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use squall_nemeses::Capability;
 use squall_nemeses::deadline::AdaptiveDeadline;
+use squall_workloads::ClientProblem;
 use squall_workloads::{
     ClientOperation, ClientOutcome, IdempotencyKey, ObservedValue, StoreRequest,
 };
@@ -17,7 +18,7 @@ use super::{SelfTestOutcome, SelfTestStep, describe_outcome, describe_value};
 use crate::client::StoreClient;
 use crate::plan::RunPlan;
 use crate::run::cluster::NodeCluster;
-use crate::systems::cluster_file::{CustomFaultRunner, OPERATION_TIMED_OUT};
+use crate::systems::cluster_file::CustomFaultRunner;
 use crate::systems::{Member, SystemPlan};
 
 /// The operation timeout that is passed to the client.
@@ -327,7 +328,7 @@ impl ClientSelfTest<'_> {
                 "the client reported `ok` for a write that received no response".into(),
             ),
             ClientOutcome::Unknown(note)
-                if note.message == OPERATION_TIMED_OUT && took > OP_TIMEOUT =>
+                if note.client_problem == Some(ClientProblem::NoResponse) && took > OP_TIMEOUT =>
             {
                 SelfTestOutcome::Note(
                     "the client ignores the `timeout` of an operation, so Squall has to kill it \

@@ -18,7 +18,6 @@ use super::{ClientDriver, ClientIndex, ClientStats, DriverSettings, drive};
 use crate::client::StoreClient;
 use crate::run::record::Recorder;
 use crate::run::record::test_support::{read_events, temp_recorder};
-use crate::systems::cluster_file::NO_PROCESS_READY;
 
 /// The scripted client's behaviour for one operation.
 #[derive(Clone, Copy)]
@@ -57,7 +56,10 @@ impl StoreClient for ScriptedClient {
         Box::pin(async move {
             match action {
                 ScriptedAction::BeUnreachable => Err(OperationError::new("unreachable", "refused")),
-                ScriptedAction::LackProcess => Err(OperationError::new("client", NO_PROCESS_READY)),
+                ScriptedAction::LackProcess => Err(OperationError {
+                    client_problem: Some(squall_workloads::ClientProblem::NoProcess),
+                    ..OperationError::new("client", "no process")
+                }),
                 ScriptedAction::NeverConnect => std::future::pending().await,
                 _ => Ok(()),
             }

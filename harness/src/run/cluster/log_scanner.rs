@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 
-use squall_checker::check::LOG_RULE;
+use squall_checker::check::Rule;
 use squall_checker::escape::printable;
 use squall_checker::history::mark::HarnessEvent;
 use squall_nemeses::syscalls::UNMOVED_WAIT;
@@ -136,7 +136,7 @@ impl NodeCluster {
                 // line.
                 if let Some(alarm) = alarm.as_ref().filter(|_| !may_exit) {
                     let shown = printable(&line, ALARM_CHARS_MAX);
-                    alarm.raise(LOG_RULE, &format!("node {node} logged: {shown}"));
+                    alarm.raise(Rule::Log, &format!("node {node} logged: {shown}"));
                 }
                 self.history.record(HarnessEvent::LoggedNever {
                     node,

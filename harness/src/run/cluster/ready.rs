@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use squall_checker::history::fault_remarks::PROCESS_GONE;
-use squall_checker::history::mark::HarnessEvent;
+use squall_checker::history::mark::{HarnessEvent, ReadinessWaitReason};
 use squall_nemeses::deadline::AdaptiveDeadline;
 
 use super::NodeCluster;
@@ -71,12 +71,11 @@ impl NodeCluster {
         }
     }
 
-    /// Polls a node until it is ready or `timeout` expires, and records the result. `phase` is
-    /// `start`, `recovery` or `restart`.
+    /// Polls a node until it is ready or `timeout` expires, and records the result.
     pub(crate) async fn wait_ready(
         &self,
         node: &str,
-        phase: &str,
+        after: ReadinessWaitReason,
         timeout: Duration,
     ) -> Option<NodeStatus> {
         let began = Instant::now();
@@ -88,13 +87,13 @@ impl NodeCluster {
         if result.is_err() && self.is_disk_damaged(node) && !self.is_running(node) {
             return None; // The node may refuse to start on a disk that a fault has damaged.
         }
-        if result.is_err() && phase == "start" {
+        if result.is_err() && after == ReadinessWaitReason::Start {
             self.print_start_advice(node);
         }
         let reason = result.as_ref().err().cloned();
         self.history.record(HarnessEvent::Ready {
             node: node.to_owned(),
-            at: phase.to_owned(),
+            at: after,
             ok: result.is_ok(),
             after_ms: u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX),
             log_tail: if reason.is_some() { self.log_tail(node) } else { Vec::new() },
@@ -131,6 +130,7 @@ impl NodeCluster {
 
 #[cfg(test)]
 mod tests {
+    use squall_checker::history::mark::ReadinessWaitReason;
     use std::net::Ipv4Addr;
 
     use super::*;
@@ -150,7 +150,12 @@ mod tests {
             if is_stopped_by_squall {
                 cluster.stop_all().await;
             }
-            assert!(cluster.wait_ready("n1", "recovery", Duration::ZERO).await.is_none());
+            assert!(
+                cluster
+                    .wait_ready("n1", ReadinessWaitReason::Recovery, Duration::ZERO)
+                    .await
+                    .is_none()
+            );
             recorder.close().unwrap();
             assert_eq!(read_events(&dir).len(), n_records);
         }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, bail};
-use squall_checker::history::mark::HarnessEvent;
+use squall_checker::history::mark::{HarnessEvent, ReadinessWaitReason};
 use squall_nemeses::deadline::AdaptiveDeadline;
 use squall_nemeses::process::{Signal, signal};
 use tokio::time::sleep;
@@ -275,7 +275,7 @@ impl NodeCluster {
                     self.with_state(id, |node| node.service.has_given_up = true);
                     self.history.record(HarnessEvent::Ready {
                         node: id.clone(),
-                        at: "recovery".into(),
+                        at: ReadinessWaitReason::Recovery,
                         ok: false,
                         after_ms: u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX),
                         log_tail: self.log_tail(id),

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, bail};
+use squall_checker::history::mark::ReadinessWaitReason;
 use squall_nemeses::deadline::AdaptiveDeadline;
 use tokio::sync::watch;
 
@@ -181,7 +182,9 @@ impl NodeCluster {
             if self.is_auxiliary(node) {
                 return Ok(NodeStatus::default());
             }
-            self.wait_ready(node, "start", timeout).await.ok_or_else(|| self.start_failure(node))
+            self.wait_ready(node, ReadinessWaitReason::Start, timeout)
+                .await
+                .ok_or_else(|| self.start_failure(node))
         };
         tokio::try_join!(ready, self.release_in_order(held)).map(|(status, ())| status)
     }

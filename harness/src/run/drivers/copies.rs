@@ -78,7 +78,7 @@ impl DriverCopies {
                 self.stop_signal.stop(RunStopReason::HarnessError("a driver cannot start".into()));
             }
             DriverEnding::Exited | DriverEnding::Stopped => {
-                self.assertions.raise_alarm(&exit_rule(exit), "a driver failed")
+                self.assertions.raise_alarm(exit_rule(exit), "a driver failed")
             }
             _ => {}
         }

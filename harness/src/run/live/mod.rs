@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use squall_checker::history::fault_remarks::NOT_SERVING;
-use squall_checker::history::mark::HarnessEvent;
+use squall_checker::history::mark::{HarnessEvent, ReadinessWaitReason};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -224,7 +224,12 @@ impl ClusterRun {
         let steps = async {
             let names = cluster.member_names();
             let checks = names.iter().map(|node| {
-                self.wait_for_host(hosts, node.clone(), "start", INITIAL_READY_TIMEOUT)
+                self.wait_for_host(
+                    hosts,
+                    node.clone(),
+                    ReadinessWaitReason::Start,
+                    INITIAL_READY_TIMEOUT,
+                )
             });
             let results = JoinSet::from_iter(checks).join_all().await;
             if let Some(why) = results.into_iter().filter_map(Result::err).min() {
@@ -264,7 +269,7 @@ impl ClusterRun {
         &self,
         hosts: &RunningCluster,
         node: String,
-        event: &'static str,
+        after: ReadinessWaitReason,
         timeout: Duration,
     ) -> impl Future<Output = Result<(), String>> + use<> {
         let cluster = Arc::clone(&self.cluster);
@@ -295,7 +300,7 @@ impl ClusterRun {
                 host_message.unwrap_or("Squall cannot read the log of a running cluster".into());
             history.record(HarnessEvent::Ready {
                 node,
-                at: event.to_owned(),
+                at: after,
                 ok: reason.is_none(),
                 after_ms: u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX),
                 log_tail: if reason.is_some() { vec![log] } else { Vec::new() },

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use serde_json::json;
 use squall_checker::check::{NodeTraceAvailability, check_history};
 use squall_checker::history::History;
-use squall_checker::history::mark::{EndReason, HarnessEvent, ObjectKind};
+use squall_checker::history::mark::{EndReason, HarnessEvent, ObjectKind, RunPhase};
 use squall_checker::verdict::Verdict;
 use squall_workloads::{
     ClientFunction, ClientMicroOp, ClientOutcome, OVERDRAWN, ObservedValue, OperationArgument,
@@ -20,7 +20,7 @@ use squall_workloads::{
 
 use super::handle::RecorderEntry;
 use super::line;
-use crate::plan::{FINAL_PHASE, RunWorkload, WorkloadInstance};
+use crate::plan::{RunWorkload, WorkloadInstance};
 
 const CLIENTS: u32 = 4;
 const OPERATIONS: u64 = 300;
@@ -215,7 +215,7 @@ fn simulate_and_check(
             break;
         }
     }
-    recording.record(HarnessEvent::phase(FINAL_PHASE));
+    recording.record(HarnessEvent::phase(RunPhase::Final));
     for read in
         open.plan_final_reads(&written, &["n1".to_owned()]).iter().flat_map(|share| &share.required)
     {

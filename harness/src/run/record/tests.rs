@@ -6,7 +6,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use squall_checker::history::event::{EventType, HistoryEvent};
-use squall_checker::history::mark::{EndReason, FaultStageEvent, HarnessEvent, InjectionStage};
+use squall_checker::history::mark::{
+    EndReason, FaultStageEvent, HarnessEvent, InjectionStage, RunPhase,
+};
 use squall_workloads::{
     ClientOperation, ClientOutcome, ObservedValue, OperationArgument, OperationError,
 };
@@ -328,9 +330,9 @@ fn a_full_disk_ends_the_recording_with_a_usable_prefix() {
 fn handles_that_outlive_the_recorder_write_nothing() {
     let (dir, recorder) = temp_recorder();
     let handle = recorder.handle();
-    handle.record(HarnessEvent::phase("storm"));
+    handle.record(HarnessEvent::phase(RunPhase::Storm));
     recorder.close().expect("the file can be written");
-    handle.record(HarnessEvent::phase("late"));
+    handle.record(HarnessEvent::phase(RunPhase::Final));
     let late = runtime().block_on(record_operation(
         &handle,
         0,
@@ -344,7 +346,7 @@ fn handles_that_outlive_the_recorder_write_nothing() {
 #[test]
 fn a_recorder_that_is_dropped_still_writes_what_it_has() {
     let (dir, recorder) = temp_recorder();
-    recorder.handle().record(HarnessEvent::phase("storm"));
+    recorder.handle().record(HarnessEvent::phase(RunPhase::Storm));
     drop(recorder);
     assert_eq!(read_events(&dir).len(), 1);
 }

@@ -122,7 +122,7 @@ impl TraceWatchWorker {
             key: None,
             operations: Vec::new(),
             completed_ns,
-            rule: Some(alarm.rule.to_owned()),
+            rule: Some(alarm.rule.into()),
         });
         self.stop_signal.stop(RunStopReason::Violation(format!(
             "{}: {} (detected online, {} ms after the last trace event of the violation)",

@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use anyhow::Context;
 use rand::seq::SliceRandom;
-use squall_checker::history::mark::{HarnessEvent, UpgradeEvent, UpgradeOutage};
+use squall_checker::history::mark::{
+    HarnessEvent, ReadinessWaitReason, UpgradeEvent, UpgradeOutage,
+};
 use squall_workloads::TransactionWorkloadKind;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -183,7 +185,11 @@ impl UpgradeRunner<'_> {
     async fn wait_for_recovery(&self, nodes: &[String], event: &str) -> StageResult {
         let cluster = &self.run.cluster;
         for node in nodes {
-            let ready = self.unless_crashed(cluster.wait_ready(node, "restart", self.bound));
+            let ready = self.unless_crashed(cluster.wait_ready(
+                node,
+                ReadinessWaitReason::Restart,
+                self.bound,
+            ));
             if ready.await?.is_none() {
                 return Err(StageError::Unverified(format!(
                     "{node} did not become ready after {event}"

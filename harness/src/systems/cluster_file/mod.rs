@@ -26,8 +26,8 @@ pub(crate) use self::certificates::CertificateStatus;
 pub(crate) use self::claims::{CONCURRENT_KILLS, OptionalOperation, REMOVED_NODES};
 use self::client_processes::ClientProcessPool;
 use self::clients::{
-    client_processes, exchange, feeds, prefixed, program_client, protocol, redirect_targets,
-    redirects, requests, server_setup,
+    client_processes, exchange, feeds, prefixed, protocol, redirect_targets, redirects, requests,
+    server_setup,
 };
 pub(crate) use self::container::conflicting_image_variables;
 pub(crate) use self::custom_faults::HOST_FAULTS;
@@ -63,7 +63,7 @@ use self::nodes::{
 };
 use self::prefixed::KeyPrefixingClient;
 use self::probe::NodeProber;
-pub(crate) use self::program_client::{CLIENT_ENDED, NO_PROCESS_READY, OPERATION_TIMED_OUT};
+
 pub(crate) use self::protocol::SQL_ISOLATION_VALUES;
 use self::readiness::ClientPortTracker;
 use self::redirect_targets::RedirectTargets;

@@ -121,7 +121,7 @@ impl KnownFailure {
     /// Renames the failure. It keeps its plan files, which are named after the old name.
     pub(crate) fn set_key(&mut self, key: FailureKey) {
         let old = std::mem::replace(&mut self.name, key.to_string());
-        self.add_alias(if self.key.rule.is_empty() && self.key.system == old {
+        self.add_alias(if self.key.rule.is_missing() && self.key.system == old {
             old
         } else {
             coverage::short_hash(&old)
@@ -194,7 +194,7 @@ impl KnownFailure {
     ) {
         let has_hash = |name: &String| self.has_hash(&coverage::short_hash(name));
         let mut hits = records.flat_map(|run| run.violations.iter().map(move |it| (run, it)));
-        let found = hits.find_map(|(run, it)| match self.key.rule.is_empty() {
+        let found = hits.find_map(|(run, it)| match self.key.rule.is_missing() {
             true if self.is_rerun_in(run) || it.earlier_name.iter().any(has_hash) => {
                 it.failure.clone()
             }

@@ -5,8 +5,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use squall_checker::check::LOG_RULE;
-use squall_checker::check::assertions::is_assertion_rule;
+use squall_checker::check::Rule;
 use squall_checker::verdict::Verdict;
 
 use super::store::PLANS;
@@ -175,7 +174,11 @@ impl RunRecord {
     pub(crate) fn count_failures(&mut self, all: bool) {
         let root = self.violations.first().map(|it| it.key.rule.clone()).unwrap_or_default();
         for RunViolation { key, failure, .. } in &mut self.violations {
-            if all || key.rule == root || key.rule == LOG_RULE || is_assertion_rule(&key.rule) {
+            if all
+                || key.rule == root
+                || key.rule == Rule::Log
+                || matches!(key.rule, Rule::Assertion(_))
+            {
                 failure.get_or_insert_with(|| key.clone());
             }
         }
@@ -201,7 +204,7 @@ impl RunRecord {
     pub(crate) fn rules_out(&self, failure: &FailureKey) -> bool {
         let (failure, keys) =
             (failure.without_needs(), || self.violations.iter().map(|it| &it.key));
-        let is_examined = self.ending == RunEnding::Complete && !failure.rule.is_empty()
+        let is_examined = self.ending == RunEnding::Complete && !failure.rule.is_missing()
             || keys().any(|it| it.is_of_rule(&failure) && !it.symptom.is_empty());
         self.verdict == Some(Verdict::Valid)
             || is_examined && !keys().any(|it| it.is_same(&failure))

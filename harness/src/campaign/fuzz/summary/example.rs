@@ -33,7 +33,7 @@ impl ExampleRunReport {
     /// Returns the SVG file that shows this failure, if the run has one.
     pub(super) fn diagram(&self) -> Option<Vec<u8>> {
         let path = match self.violation() {
-            it if it.key.is_from_traces() => self.dir.root().join("spacetime.svg"),
+            it if it.key.rule.is_about_traces() => self.dir.root().join("spacetime.svg"),
             it if it.is_reported => self.dir.root().join("witness.svg"),
             _ => self.dir.violation_diagram(self.index),
         };

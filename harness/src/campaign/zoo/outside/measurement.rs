@@ -43,7 +43,7 @@ impl ZooMeasurement {
         ZooMeasurement {
             seed,
             verdict: saved.as_ref().map(|saved| saved.verdict),
-            rule: decisive.map(|finding| finding.rule.clone()),
+            rule: decisive.map(|finding| finding.rule.to_string()),
             reason: match saved {
                 Some(_) => decisive.map(|finding| finding.message.clone()),
                 None => Some(read_last_error_line(out)),

@@ -95,7 +95,7 @@ impl ReplaySession<'_> {
     pub(super) fn measure_reproduction_rate(&mut self, input: &CheckInput) -> Result<u8> {
         let default_runs = if self.args.until_fail { DEFAULT_ATTEMPTS } else { DEFAULT_RUNS };
         let max_runs = self.args.runs.unwrap_or(default_runs);
-        let target_rule = self.target.as_ref().map(|it| it.key.rule.clone());
+        let target_rule = self.target.as_ref().map(|it| it.key.rule.to_string());
         let signals = self.take_or_install_signal_receiver()?;
         let mut tally = ReplayTally::default();
         let mut open_doubt = None;

@@ -227,7 +227,7 @@ fn find_falsehood(
     }
     for guarantee in json["cause"]["weaker_guarantees"].as_array().into_iter().flatten() {
         let findings = check(&store.text(), guarantee.as_str()).0.judgement.findings;
-        let own = findings.iter().filter(|it| it.rule == *guarantee).map(|it| it.verdict);
+        let own = findings.iter().filter(|it| it.rule.as_str() == *guarantee).map(|it| it.verdict);
         claim("weaker guarantee", true, own.eq([Verdict::Valid]))?;
     }
     Ok(())

@@ -11,6 +11,7 @@ use std::time::Duration;
 use litemap::LiteMap;
 use serde_json::{Value, json};
 use squall_nemeses::deadline::AdaptiveDeadline;
+use squall_workloads::ClientProblem;
 use squall_workloads::{
     ClientMicroOp, ClientOperation, ClientTransaction, TransactionWorkloadKind,
 };
@@ -20,6 +21,7 @@ use tokio::task::{JoinError, JoinSet};
 
 use super::line_process::LineProcess;
 use super::program_client::encode_operation;
+use super::program_error::ClientProgramError;
 use super::response::ProgramResponse;
 use super::transactions;
 use crate::deadline::await_with_deadline;
@@ -31,11 +33,6 @@ use crate::tasks;
 
 /// A key that is never written. A new process reads it to connect before the test starts.
 const UNWRITTEN_KEY: &str = "squall-unwritten";
-
-/// The start of the error message for a client program that starts too slowly, possibly because of
-/// machine load.
-pub(in crate::systems::cluster_file) const START_TIMED_OUT: &str =
-    "a new process of the client program did not";
 
 /// Time for a new process to read its first request; enough to start an interpreter under load.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
@@ -179,7 +176,7 @@ impl ClientProcessPool {
         self: &Arc<Self>,
         nodes: &[Member],
         n: usize,
-    ) -> Result<(), String> {
+    ) -> Result<(), ClientProgramError> {
         let mut starts = JoinSet::new();
         self.nodes.get_or_init(|| nodes.iter().map(|node| node.id.clone()).collect());
         for node in nodes.iter().cycle().take(n) {
@@ -198,9 +195,9 @@ impl ClientProcessPool {
     pub(in crate::systems::cluster_file) fn add_spare_process(
         &self,
         join_result: Option<Result<ProcessStartResult, JoinError>>,
-    ) -> Result<(), String> {
+    ) -> Result<(), ClientProgramError> {
         if let Some(join_result) = join_result {
-            let process = join_result.unwrap_or_else(|panic| Err(panic.to_string()))?;
+            let process = join_result.unwrap_or_else(|panic| Err(panic.to_string().into()))?;
             lock(&self.spare).ready.push(*process);
         }
         Ok(())
@@ -342,7 +339,7 @@ impl ClientProcessPool {
 
     /// Starts a client process and waits until it answers a test request, which reads an unused
     /// key. Also returns whether the outcome of that request is known.
-    async fn start(&self, node: &str) -> Result<(Box<ClientProcess>, bool), String> {
+    async fn start(&self, node: &str) -> Result<(Box<ClientProcess>, bool), ClientProgramError> {
         let mut process = self.spawn()?;
         let (node, timeout) = (self.node_alias(node), self.first_timeout);
         let first = match &self.first_transaction {
@@ -355,16 +352,17 @@ impl ClientProcessPool {
         );
         match await_with_deadline(&limit, process.send_request(&first)).await {
             None => Err(process.diagnose_timeout().await),
-            Some(Err(error)) if error.starts_with(crate::systems::cluster_file::CLIENT_ENDED) => {
+            Some(Err(error)) if error.problem == Some(ClientProblem::Ended) => {
                 let complaint = process.lines.last_complaint().await;
-                Err(complaint.map_or(error.clone(), |it| format!("{error}: {it}")))
+                Err(error.with_complaint(": ", complaint))
             }
             Some(Err(error)) => Err(error),
             Some(Ok(ProgramResponse::Ok(value)))
                 if self.first_transaction.is_none() && !is_empty_value(&value) =>
             {
                 let value = hide(&value.to_string());
-                Err(format!("the client program returned {value} for a key that was never written"))
+                Err(format!("the client program returned {value} for a key that was never written")
+                    .into())
             }
             // Accept errors too: a partitioned node may refuse the read without any client bug.
             Some(Ok(response)) => Ok((process, !matches!(response, ProgramResponse::Unknown(_)))),
@@ -395,7 +393,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// A newly started client process, or the reason why starting it failed.
-pub(in crate::systems::cluster_file) type ProcessStartResult = Result<Box<ClientProcess>, String>;
+pub(in crate::systems::cluster_file) type ProcessStartResult =
+    Result<Box<ClientProcess>, ClientProgramError>;
 
 /// A running client program.
 pub(in crate::systems::cluster_file) struct ClientProcess {
@@ -416,7 +415,7 @@ impl ClientProcess {
     pub(in crate::systems::cluster_file) async fn send_request(
         &mut self,
         line: &str,
-    ) -> Result<ProgramResponse, String> {
+    ) -> Result<ProgramResponse, ClientProgramError> {
         self.keep_alive = false;
         // Output that is already waiting would be mistaken for this request's response.
         let early = tokio::time::timeout(Duration::ZERO, self.lines.next_line()).await;
@@ -425,10 +424,11 @@ impl ClientProcess {
             return Err(format!(
                 "the program responded to request {} more than once: `{early}`",
                 self.n_responses
-            ));
+            )
+            .into());
         }
         let closed = || {
-            format!("{}, or closed its standard input", crate::systems::cluster_file::CLIENT_ENDED)
+            ClientProgramError::new(ClientProblem::Ended, "it ended, or closed its standard input")
         };
         let input = self.lines.input.as_mut().ok_or_else(closed)?;
         input.write_all(format!("{line}\n").as_bytes()).await.map_err(|_| closed())?;
@@ -436,11 +436,11 @@ impl ClientProcess {
         self.read_response().await
     }
 
-    async fn read_response(&mut self) -> Result<ProgramResponse, String> {
+    async fn read_response(&mut self) -> Result<ProgramResponse, ClientProgramError> {
         let response = self.lines.next_line().await;
         self.owes_response = false;
         let response = response.map_err(|error| error.to_string())?.ok_or_else(|| {
-            format!("{} without sending a response", crate::systems::cluster_file::CLIENT_ENDED)
+            ClientProgramError::new(ClientProblem::Ended, "it ended without sending a response")
         })?;
         self.n_responses += 1;
         let (answer, keep_alive) = ProgramResponse::parse(&response)
@@ -449,13 +449,13 @@ impl ClientProcess {
         Ok(answer)
     }
 
-    /// Returns a message that explains why the process has not responded. If it has not read the
+    /// Returns an error that explains why the process has not responded. If it has not read the
     /// request yet, it is just slow. If it responds once its stdin is closed, it failed to flush
     /// its stdout.
-    async fn diagnose_timeout(mut self) -> String {
+    async fn diagnose_timeout(mut self) -> ClientProgramError {
         let unread =
             self.lines.input.as_ref().and_then(|input| rustix::io::ioctl_fionread(input).ok());
-        let mut why = format!("{START_TIMED_OUT} read its first request in time");
+        let mut omission = "read its first request in time".to_owned();
         if unread.is_none_or(|bytes| bytes == 0) {
             self.lines.input = None;
             let pid = self.lines.running.child.id();
@@ -463,12 +463,15 @@ impl ClientProcess {
             if let Some(Ok(Some(_))) = await_with_deadline(&limit, self.lines.next_line()).await {
                 return "the program responded only after its standard input was closed; flush \
                         standard output after each line"
+                    .to_owned()
                     .into();
             }
-            why = format!("{START_TIMED_OUT} respond in time to a read of `{UNWRITTEN_KEY}`");
+            omission = format!("respond in time to a read of `{UNWRITTEN_KEY}`");
         }
         let complaint = self.lines.last_complaint().await;
-        why + &complaint.map(|it| format!("; its last message: {it}")).unwrap_or_default()
+        let message = format!("a new process of the client program did not {omission}");
+        ClientProgramError::new(ClientProblem::SlowStart, message)
+            .with_complaint("; its last message: ", complaint)
     }
 
     pub(in crate::systems::cluster_file) fn is_running(&mut self) -> bool {

@@ -7,6 +7,7 @@ pub(super) mod feeds;
 pub(super) mod line_process;
 pub(super) mod prefixed;
 pub(super) mod program_client;
+mod program_error;
 pub(super) mod protocol;
 pub(super) mod range_requests;
 pub(super) mod redirect_targets;

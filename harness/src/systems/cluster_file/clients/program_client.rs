@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 use squall_checker::history::mark::REFUSED;
+use squall_workloads::ClientProblem;
 use squall_workloads::{
     BoxFuture, ClientFunction, ClientOperation, ClientOutcome, IdempotencyKey, ObservedValue,
     OperationArgument, OperationError, RequestResult, StoreRequest, TransactionWorkloadKind,
@@ -21,6 +22,7 @@ use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
 use super::client_processes::{ClientProcess, ClientProcessPool, ProcessStartResult};
+use super::program_error::ClientProgramError;
 use super::range_requests::TransactionStandIn;
 use super::redirects::redirect_to;
 use super::requests::{add_leader_hint_or_fail_read, parse_json_value};
@@ -31,15 +33,6 @@ use crate::client::raw_exchange::RawExchange;
 use crate::systems::Member;
 use crate::systems::cluster_file::ClusterFileAdapter;
 use crate::tasks;
-
-/// Error message for an operation that the client program did not answer by its deadline.
-pub(crate) const OPERATION_TIMED_OUT: &str = "the client program did not answer in time";
-
-/// Error message for an operation that was not sent, because its client had no process.
-pub(crate) const NO_PROCESS_READY: &str = "Squall had no process of the client program ready";
-
-/// The start of the error message for a process of the client program that ended by itself.
-pub(crate) const CLIENT_ENDED: &str = "it ended";
 
 /// Extra time allowed for a response after the operation's deadline.
 const GRACE_PERIOD: Duration = Duration::from_millis(100);
@@ -121,8 +114,11 @@ impl ProgramClient {
         }
         match answer {
             Ok(Ok(answer)) => Ok(answer),
-            Ok(Err(error)) => Err(OperationError::new("client", error)),
-            Err(_) => Err(OperationError::new("timeout", OPERATION_TIMED_OUT)),
+            Ok(Err(error)) => Err(error.into()),
+            Err(_) => {
+                let message = "the client program did not answer in time";
+                Err(ClientProgramError::new(ClientProblem::NoResponse, message).into())
+            }
         }
     }
 
@@ -158,7 +154,9 @@ impl ProgramClient {
     }
 
     /// Waits until a process is running, starting one if necessary.
-    pub(in crate::systems::cluster_file) async fn ensure_running(&mut self) -> Result<(), String> {
+    pub(in crate::systems::cluster_file) async fn ensure_running(
+        &mut self,
+    ) -> Result<(), ClientProgramError> {
         // A client that moves to another node keeps its process, with its connections.
         if matches!(self.worker, ClientProgramState::Missing)
             && let Some(process) = self.programs.take_idle(&self.name)
@@ -174,7 +172,7 @@ impl ProgramClient {
             self.restart_process();
         }
         if let ClientProgramState::Starting(start) = &mut self.worker {
-            let started = start.await.unwrap_or_else(|panic| Err(panic.to_string()));
+            let started = start.await.unwrap_or_else(|panic| Err(panic.to_string().into()));
             self.worker = ClientProgramState::Missing;
             self.worker = ClientProgramState::Ready(started?);
         }
@@ -279,8 +277,8 @@ impl StoreClient for ProgramClient {
         Box::pin(async move {
             // Give up before the caller does, which would take the node for unreachable.
             let running = tokio::time::timeout(deadline * 9 / 10, self.ensure_running()).await;
-            let running = running.unwrap_or_else(|_| Err(NO_PROCESS_READY.into()));
-            running.map_err(|error| OperationError::new("client", error))
+            let running = running.unwrap_or_else(|_| Err(ClientProgramError::no_process()));
+            running.map_err(OperationError::from)
         })
     }
 

@@ -21,13 +21,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use squall_nemeses::deadline::AdaptiveDeadline;
+use squall_workloads::ClientProblem;
 use squall_workloads::{
     ClientOutcome, IdempotencyKey, ObservedValue, OperationArgument, OperationError, StoreRequest,
 };
 
 pub(crate) use self::operations::{MissingFeature, TrialObject};
 pub(crate) use self::proposals::mentions_timeout;
-use super::client_processes::START_TIMED_OUT;
+
 use crate::client::StoreClient;
 use crate::client::raw_exchange::{RawExchange, RawResponse, describe_value, quote_line};
 use crate::secrets::hide;
@@ -231,12 +232,10 @@ impl<'a> OpeningExchange<'a> {
                 description: format!("{FAILED}: a request is not supported\n{}", attempt.quote()),
                 why: error.message.clone(),
             }),
-            Some(error) if error.kind == "client" && has_program => {
-                match error.message.starts_with(START_TIMED_OUT) {
-                    true => Ok(attempt),
-                    false => bail!("the client program failed: {}", error.message),
-                }
-            }
+            Some(error) if error.kind == "client" && has_program => match error.client_problem {
+                Some(ClientProblem::SlowStart) => Ok(attempt),
+                _ => bail!("the client program failed: {}", error.message),
+            },
             _ => Ok(attempt),
         }
     }

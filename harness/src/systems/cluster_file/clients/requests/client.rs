@@ -25,9 +25,10 @@ use crate::client::raw_exchange::{
     RawExchange, RawResponse, ResponseStatus, cut_body_outcome, request_kind,
 };
 use crate::systems::Member;
+use crate::systems::cluster_file::ClusterFileAdapter;
+use crate::systems::cluster_file::clients::program_error::ClientProgramError;
 use crate::systems::cluster_file::leaders::LeaderTracker;
 use crate::systems::cluster_file::readiness::ClientPortTracker;
-use crate::systems::cluster_file::{ClusterFileAdapter, NO_PROCESS_READY};
 use crate::systems::http::{HttpConnection, HttpError};
 use crate::systems::protocols::UNSUPPORTED;
 
@@ -142,7 +143,7 @@ impl RequestClient {
                 let shell = variables.shell(&line, &self.place.0, &self.place.1);
                 // Give up before the caller does, which would take the node for unreachable.
                 let turn = timeout(deadline * 9 / 10, self.protocol.commands.take_turn()).await;
-                let turn = turn.map_err(|_| OperationError::new("client", NO_PROCESS_READY))?;
+                let turn = turn.map_err(|_| ClientProgramError::no_process())?;
                 Ok((variables.expand(&line), RequestChannel::Command(shell, turn)))
             }
         }
