@@ -267,6 +267,8 @@ pub enum FindingDetail {
     Undecided(String),
     /// The model cannot interpret an operation.
     UnsupportedOperation,
+    /// The run shared a file or port with another.
+    Overlap,
     /// No write was acknowledged after the last heal.
     NoLateWrites,
     /// A node did not become ready, and this was its last output or response.

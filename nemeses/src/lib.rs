@@ -55,6 +55,7 @@ pub mod effect;
 mod error;
 pub mod fabric;
 pub mod fault;
+pub mod group_guard;
 pub mod limits;
 pub mod link_control;
 pub mod link_quality;

@@ -16,6 +16,10 @@ const AUDIT_ARCH: u32 = 62 | 0xC000_0000;
 #[cfg(target_arch = "aarch64")]
 const AUDIT_ARCH: u32 = 183 | 0xC000_0000;
 
+/// `SECCOMP_IOCTL_NOTIF_SET_FLAGS` and its flag, from `linux/seccomp.h`.
+const NOTIF_SET_FLAGS: u32 = 0x4008_2104;
+const SYNC_WAKE_UP: libc::c_ulong = 1;
+
 /// A filter rule: the system call `number` is intercepted if all conditions hold.
 pub(crate) struct SeccompRule {
     pub(crate) number: libc::c_long,
@@ -125,6 +129,46 @@ impl SeccompListener {
         self.0.try_clone()
     }
 
+    /// Makes a caller hand its CPU to the listener's thread. A signal can interrupt a call until it
+    /// is received, and this keeps that time short. Kernels before 6.6 ignore the request.
+    pub(crate) fn wake_on_callers_cpu(&self) {
+        // SAFETY: this request takes an integer, and accesses no memory.
+        unsafe { libc::ioctl(self.0.as_raw_fd(), NOTIF_SET_FLAGS as _, SYNC_WAKE_UP) };
+    }
+
+    /// Makes the caller's descriptor `number` refer to `file`, without completing `call`.
+    pub(crate) fn replace_file(
+        &self,
+        call: &PendingSyscall,
+        number: libc::c_int,
+        file: BorrowedFd<'_>,
+        flags: libc::c_int,
+    ) -> io::Result<()> {
+        self.add_file(call, file, flags, libc::SECCOMP_ADDFD_FLAG_SETFD, number)?;
+        Ok(())
+    }
+
+    fn add_file(
+        &self,
+        call: &PendingSyscall,
+        file: BorrowedFd<'_>,
+        flags: libc::c_int,
+        mode: libc::c_ulong,
+        number: libc::c_int,
+    ) -> nix::Result<i32> {
+        let request = libc::seccomp_notif_addfd {
+            id: call.id,
+            flags: mode as u32,
+            srcfd: file.as_raw_fd().cast_unsigned(),
+            newfd: number.cast_unsigned(),
+            newfd_flags: (flags & libc::O_CLOEXEC).cast_unsigned(),
+        };
+        // SAFETY: the kernel only reads `request`, which outlives the ioctl.
+        Errno::result(unsafe {
+            libc::ioctl(self.0.as_raw_fd(), libc::SECCOMP_IOCTL_NOTIF_ADDFD, &raw const request)
+        })
+    }
+
     /// Blocks until the next system call is intercepted.
     pub(crate) fn receive(&self) -> io::Result<PendingSyscall> {
         // SAFETY: the struct contains only integers, and the kernel requires it to be zeroed.
@@ -154,19 +198,7 @@ impl SeccompListener {
         file: BorrowedFd<'_>,
         flags: libc::c_int,
     ) -> io::Result<()> {
-        let add = |mode: libc::c_ulong| {
-            let request = libc::seccomp_notif_addfd {
-                id: call.id,
-                flags: mode as u32,
-                srcfd: file.as_raw_fd().cast_unsigned(),
-                newfd: 0,
-                newfd_flags: (flags & libc::O_CLOEXEC).cast_unsigned(),
-            };
-            // SAFETY: the kernel only reads `request`, which outlives the ioctl.
-            Errno::result(unsafe {
-                libc::ioctl(self.0.as_raw_fd(), libc::SECCOMP_IOCTL_NOTIF_ADDFD, &raw const request)
-            })
-        };
+        let add = |mode: libc::c_ulong| self.add_file(call, file, flags, mode, 0);
         match add(libc::SECCOMP_ADDFD_FLAG_SEND) {
             Ok(_) => {}
             // Kernels before 5.14 need two steps.

@@ -14,8 +14,8 @@ const REASON_CHARS_MAX: usize = 500;
 
 #[derive(Debug)]
 pub(super) struct RunDistortion {
-    since_ns: u64,
-    reason: String,
+    pub(super) since_ns: u64,
+    pub(super) reason: String,
 }
 
 impl RunDistortion {
@@ -26,7 +26,7 @@ impl RunDistortion {
             }
             _ => None,
         });
-        distortions.min_by_key(|it| it.since_ns)
+        distortions.chain(super::without_sandbox::distortions(history)).min_by_key(|it| it.since_ns)
     }
 
     fn undistorted_prefix(&self, history: &History) -> History {

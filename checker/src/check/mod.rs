@@ -58,6 +58,7 @@ mod unknown_functions;
 mod unnamed_clients;
 pub mod upgrade;
 mod vacuity;
+mod without_sandbox;
 
 pub use self::crash::{crash_notes, crash_times, describe_identity};
 use self::doubt::reconsider;
@@ -153,6 +154,9 @@ fn check_with_assumptions(
         }
     };
     let result = check(history);
+    if let Some(overlap) = without_sandbox::check_overlap(history) {
+        return result.withdrawn(overlap);
+    }
     match distortion::RunDistortion::earliest_in(history) {
         Some(distortion) => reconsider(history, result, &distortion, &mut check),
         None => result,

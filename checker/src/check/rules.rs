@@ -6,7 +6,7 @@ use super::evidence::RunEvidence;
 use super::logged_leaders;
 use super::{
     CheckResult, NodeTraceAvailability, crash, drivers, ending, fault_notes, heal, logs, marks,
-    mixed, notes, rare_states, readiness, serving, traces, vacuity,
+    mixed, notes, rare_states, readiness, serving, traces, vacuity, without_sandbox,
 };
 use crate::feeds;
 use crate::finding::{Rule, RuleFinding, ViolationClass};
@@ -106,7 +106,10 @@ fn check_run_evidence(
         // conclusive operation is still vacuous.
         added.extend(vacuity::check_has_observations(history));
     }
-    let mut result = result.revised(|findings| findings.extend(added));
+    let mut result = result.revised(|findings| {
+        findings.extend(added);
+        without_sandbox::explain_failed_start(history, findings);
+    });
     if result.interrupted && result.verdict == Verdict::Vacuous {
         // The run lacks evidence only because it was stopped.
         for finding in &mut result.findings {

@@ -6,6 +6,7 @@ use std::io::Write;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -17,7 +18,7 @@ use crate::server_url::credentials::pass_to_child;
 use crate::supervise::{ChildExit, SignalReceiver, spawn_unblocked};
 
 /// The arguments and environment of a child `squall run`.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct ChildRunSpec {
     /// Arguments to append to the child's command line, `squall run --supervised --out DIR`.
     pub(crate) args: Vec<OsString>,
@@ -32,7 +33,7 @@ pub(crate) struct ChildRunSpec {
     /// to its time limit.
     pub(crate) freeze_time: Duration,
     /// File for the child's stderr, with stdout discarded; `None` to inherit both.
-    pub(crate) log_file: Option<File>,
+    pub(crate) log_file: Option<Arc<File>>,
 }
 
 /// A running child process of Squall, which exits when this process does.
@@ -67,7 +68,7 @@ impl ChildRun {
             );
         }
         if let Some(log_file) = spec.log_file {
-            command.stdout(Stdio::null()).stderr(log_file);
+            command.stdout(Stdio::null()).stderr(log_file.try_clone()?);
         }
         let mut child = spawn_unblocked(&mut command).context("cannot start a run")?;
         if let (Some(plan), Some(mut stdin)) = (spec.plan, child.stdin.take()) {

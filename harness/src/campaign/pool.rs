@@ -1,17 +1,26 @@
 //! Supervises concurrent runs as child processes. Each run gets its own directory, is stopped
 //! gracefully on a signal, and is killed if it hangs.
+//!
+//! Without the sandbox, runs can meet in a file or port. The pool then repeats them, and starts one
+//! run at a time from then on.
 
+use std::collections::VecDeque;
 use std::fs::{self, File, OpenOptions};
 use std::io::Write;
 use std::path::PathBuf;
 use std::process::ExitStatus;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 
 use super::deadline::{ChildRunDeadline, PLANNING_TIMEOUT};
 use super::{ChildRun, ChildRunSpec};
+use crate::report::formatting::escape_text;
+use crate::report::stdout;
+use crate::results::run_outcome::{RunEnding, RunOutcome};
 use crate::results::saved_verdict::OUTPUT_FILE;
+use crate::sandbox::availability;
 use crate::supervise::SignalReceiver;
 
 /// Time that runs get to shut down gracefully before they are killed.
@@ -33,6 +42,16 @@ pub(crate) struct RunPool<T> {
     cut_off: Option<(Instant, Duration)>,
     /// Whether runs were asked to stop at that time.
     is_cut_off: bool,
+    /// Whether runs have overlapped.
+    is_serial: bool,
+    /// The runs that start, one by one, when no other is running.
+    waiting: VecDeque<WaitingRun<T>>,
+}
+
+struct WaitingRun<T> {
+    tag: T,
+    out: PathBuf,
+    spec: ChildRunSpec,
 }
 
 struct ActiveRun<T> {
@@ -45,6 +64,10 @@ struct ActiveRun<T> {
     deadline: Option<ChildRunDeadline>,
     child: ChildRun,
     missed_limit: Option<Duration>,
+    /// `None` for a child that is no single run.
+    spec: Option<ChildRunSpec>,
+    /// Whether the pool had another child at the same time.
+    had_company: bool,
 }
 
 /// A child run that has exited.
@@ -76,6 +99,8 @@ impl<T> RunPool<T> {
             check_until: None,
             cut_off: None,
             is_cut_off: false,
+            is_serial: false,
+            waiting: VecDeque::new(),
         })
     }
 
@@ -90,14 +115,19 @@ impl<T> RunPool<T> {
         self.signals
     }
 
-    /// Returns the number of runs in progress.
+    /// Returns the number of runs that are in progress, or wait for their turn.
     pub(crate) fn len(&self) -> usize {
-        self.running.len()
+        self.running.len() + self.waiting.len()
+    }
+
+    /// Returns whether another run can start, if the user allows `jobs` at once.
+    pub(crate) fn has_room(&self, jobs: usize) -> bool {
+        self.len() < if self.is_serial { 1 } else { jobs }
     }
 
     /// Iterates over the tags of the running children.
     pub(crate) fn running_tags(&self) -> impl Iterator<Item = &T> {
-        self.running.iter().map(|run| &run.tag)
+        self.running.iter().map(|run| &run.tag).chain(self.waiting.iter().map(|run| &run.tag))
     }
 
     /// Returns the longest time limit that [`RunPool::kill_hung_runs`] has seen for any run.
@@ -117,7 +147,7 @@ impl<T> RunPool<T> {
         self.spawn_with_inherited_output(
             tag,
             output_dir,
-            ChildRunSpec { log_file: Some(output_file), ..spec },
+            ChildRunSpec { log_file: Some(Arc::new(output_file)), ..spec },
         )
     }
 
@@ -131,17 +161,34 @@ impl<T> RunPool<T> {
         output_dir: PathBuf,
         spec: ChildRunSpec,
     ) -> Result<()> {
-        let deadline =
-            ChildRunDeadline::start(&output_dir, self.planning_timeout, spec.freeze_time);
-        let child = ChildRun::spawn(&output_dir, spec)?;
-        self.running.push(ActiveRun::new(tag, output_dir, child, Some(deadline)));
+        self.waiting.push_back(WaitingRun { tag, out: output_dir, spec });
+        self.start_next()
+    }
+
+    fn start_next(&mut self) -> Result<()> {
+        if self.is_serial && !self.running.is_empty() {
+            return Ok(());
+        }
+        let Some(WaitingRun { tag, out, spec }) = self.waiting.pop_front() else { return Ok(()) };
+        let deadline = ChildRunDeadline::start(&out, self.planning_timeout, spec.freeze_time);
+        let child = ChildRun::spawn(&out, spec.clone())?;
+        self.add(ActiveRun { spec: Some(spec), ..ActiveRun::new(tag, out, child, Some(deadline)) });
         Ok(())
+    }
+
+    fn add(&mut self, run: ActiveRun<T>) {
+        self.running.push(run);
+        if self.running.len() > 1 {
+            for run in &mut self.running {
+                run.had_company = true;
+            }
+        }
     }
 
     /// Adds a child that has no plan, and therefore no time limit, such as a batch of simulations.
     /// The caller can enforce its own limit with [`RunPool::kill_if`].
     pub(crate) fn add_without_time_limit(&mut self, tag: T, output_dir: PathBuf, child: ChildRun) {
-        self.running.push(ActiveRun::new(tag, output_dir, child, None));
+        self.add(ActiveRun::new(tag, output_dir, child, None));
     }
 
     /// Waits for the next run to exit, or returns `None` if none is running.
@@ -181,14 +228,42 @@ impl<T> RunPool<T> {
 
     /// Removes and returns a child that has exited, if there is one. Fails if `waitpid` fails.
     pub(crate) fn try_next(&mut self) -> Result<Option<ExitedRun<T>>> {
-        for place in 0..self.running.len() {
-            if let Some(status) = self.running[place].child.try_wait()? {
+        let mut place = 0;
+        while let Some(run) = self.running.get_mut(place) {
+            let Some(status) = run.child.try_wait()? else {
+                place += 1;
+                continue;
+            };
+            let run = self.running.remove(place);
+            let finished = self.repeat_if_overlapped(run);
+            self.start_next()?;
+            if let Some(run) = finished {
                 let interrupted = self.stop_requested_at.is_some();
-                let run = self.running.remove(place);
                 return Ok(Some(run.finish(status, interrupted, self.check_until)));
             }
         }
         Ok(None)
+    }
+
+    /// Returns `run`, unless it met another of this pool and now waits for its repetition.
+    fn repeat_if_overlapped(&mut self, mut run: ActiveRun<T>) -> Option<ActiveRun<T>> {
+        let Some(spec) = run.spec.take() else { return Some(run) };
+        if !run.had_company || !availability::is_turned_off() {
+            return Some(run);
+        }
+        let outcome = RunOutcome::from_latest_run(&run.out);
+        if outcome.ending != RunEnding::Overlapped {
+            return Some(run);
+        }
+        if !self.is_serial {
+            self.is_serial = true;
+            let reason = escape_text(&outcome.message);
+            stdout::print_note(&format!(
+                "going on with one run at a time, as a run reports: {reason}"
+            ));
+        }
+        self.waiting.push_back(WaitingRun { tag: run.tag, out: run.out, spec });
+        None
     }
 
     /// Waits up to half a second for a signal or a child's exit. The first signal interrupts the
@@ -222,8 +297,13 @@ impl<T> RunPool<T> {
 
     /// Sends SIGTERM to all children. At the first, a run stops its cluster in an orderly way, and
     /// at the second it kills its sandbox. Either way it then checks its history.
-    pub(crate) fn request_stop(&self) {
-        self.running.iter().for_each(|run| run.child.request_stop());
+    pub(crate) fn request_stop(&mut self) {
+        self.waiting.clear();
+        for run in &mut self.running {
+            // It is not repeated.
+            run.spec = None;
+            run.child.request_stop();
+        }
     }
 
     /// Makes the pool give up checking the histories of killed runs once `time` has passed.
@@ -261,7 +341,16 @@ impl<T> ActiveRun<T> {
         child: ChildRun,
         deadline: Option<ChildRunDeadline>,
     ) -> ActiveRun<T> {
-        ActiveRun { tag, out, started: Instant::now(), deadline, child, missed_limit: None }
+        ActiveRun {
+            tag,
+            out,
+            started: Instant::now(),
+            deadline,
+            child,
+            missed_limit: None,
+            spec: None,
+            had_company: false,
+        }
     }
 
     fn finish(

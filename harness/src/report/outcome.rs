@@ -60,6 +60,11 @@ pub(crate) fn outcome_of(
         }
         _ => (ending, message),
     };
+    let overlap = result.findings.iter().find(|it| it.detail == Some(FindingDetail::Overlap));
+    let (ending, message) = match overlap {
+        Some(overlap) => (RunEnding::Overlapped, overlap.message.clone()),
+        None => (ending, message),
+    };
     let last_output = match error.and_then(|it| it.detail.as_ref()) {
         Some(FindingDetail::LastWords(output)) => Some(output.clone()),
         _ => None,
@@ -81,7 +86,13 @@ fn is_suspected_violation(finding: &RuleFinding) -> bool {
 
 fn describe_harness_error(error: &RuleFinding) -> (RunEnding, String) {
     if let Some(FindingDetail::LastWords(output)) = &error.detail {
-        return (RunEnding::NotStarted, format!("the program did not start: {output}"));
+        let message = match &error.remedy {
+            Some(Remedy::Advice(advice)) => {
+                format!("the program did not start: {output}; {advice}")
+            }
+            _ => format!("the program did not start: {output}"),
+        };
+        return (RunEnding::NotStarted, message);
     }
     let detail = String::from_iter(error.evidence.first().map(|it| format!(": {it}")));
     (RunEnding::HarnessFailed, error.message.clone() + &detail)

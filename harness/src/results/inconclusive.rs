@@ -30,7 +30,7 @@ const NS_PER_MS: u64 = 1_000_000;
 pub(crate) enum InconclusiveCause {
     /// The store served throughout, but the run tested too little.
     TooLittleTested,
-    /// The machine stalled, or killed the run.
+    /// The machine stalled or killed the run, or another run interfered with it.
     Machine,
     /// The store stopped serving, or a violation is suspected. No other run makes up for that.
     Store,
@@ -51,6 +51,9 @@ impl InconclusiveCause {
     pub(crate) fn from_run(saved: &SavedVerdict, history: &History) -> Option<InconclusiveCause> {
         if matches!(saved.verdict, Verdict::Valid | Verdict::Invalid) {
             return None;
+        }
+        if history.has_event(|it| matches!(it, HarnessEvent::Overlap { .. })) {
+            return Some(InconclusiveCause::Machine);
         }
         let timeline = history.timeline();
         let has_long_stalls = has_long_stalls(history, timeline);

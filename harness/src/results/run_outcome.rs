@@ -24,6 +24,8 @@ pub(crate) enum RunEnding {
     /// A violation rests on a guess, such as what a response or an exit code means. No other run
     /// can make up for that.
     RestsOnGuess,
+    /// The run shared a file or port with another, and so proves nothing.
+    Overlapped,
     /// A node never became ready.
     NotStarted,
     /// A running cluster served no request, so it got no fault.

@@ -355,7 +355,9 @@ async fn run_task(run: &ClusterRun) -> Result<(), RunStopReason> {
 /// Runs the phases, and then stops the nodes and everything that observes them.
 async fn run_and_stop(run: ClusterRun) -> Result<(), RunStopReason> {
     let ClientPool { history, switch, .. } = &run.pool;
-    let watch = relay().map(|relay| RelayWatch::start(relay, history.clone(), switch.clone()));
+    let n_nodes = run.cluster.members().len();
+    let watch =
+        relay().map(|relay| RelayWatch::start(relay, history.clone(), switch.clone(), n_nodes));
     let ended = run_task(&run).await;
     run.cluster.stop_all().await;
     if let Some(watch) = watch {

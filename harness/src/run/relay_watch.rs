@@ -27,7 +27,11 @@ impl RelayWatch {
         relay: &'static LoopbackRelay,
         history: RecorderHandle,
         stop: StopSignal,
+        n_nodes: usize,
     ) -> RelayWatch {
+        if relay.is_intercepting() {
+            history.record(HarnessEvent::WithoutSandbox);
+        }
         let (end, mut ended) = oneshot::channel();
         let task = tasks::spawn(async move {
             let mut recorded = HashSet::new();
@@ -42,6 +46,10 @@ impl RelayWatch {
                 if let Some(failure) = relay.observations().failure {
                     stop.stop(RunStopReason::HarnessError(failure));
                 }
+            }
+            if n_nodes > 1 && !relay.observations().has_peer_traffic {
+                let may_have_contact = relay.may_have_peer_contact();
+                history.record(HarnessEvent::NoPeerTraffic { may_have_contact });
             }
         });
         RelayWatch { end, task }
@@ -68,6 +76,12 @@ fn describe_observations(relay: &LoopbackRelay) -> Vec<HarnessEvent> {
                 path.display()
             ));
         }
+    }
+    if let Some(shared) = seen.shared_socket {
+        distortion.get_or_insert(format!("without the sandbox, {shared}"));
+    }
+    if let Some(resource) = relay.find_overlap() {
+        events.push(HarnessEvent::Overlap { resource: hide_in_file(&resource).to_string() });
     }
     if let Some(reason) = distortion {
         events.push(HarnessEvent::Distortion {

@@ -45,8 +45,8 @@ pub(super) fn define_names(network: &SandboxNetwork, system: &SystemPlan) -> Res
     let lines = lines.iter().filter(|(names, _)| !names.is_empty());
     let hosts = lines.clone().map(|(names, address)| (&**names, *address));
     let mut hosts = user::hosts_file(hosts);
-    if !file.cluster.ports_by_node().is_empty() {
-        // Only the ports of 127.0.0.1 are forwarded.
+    // Only the ports of 127.0.0.1 are forwarded. The relay has no IPv6 addresses.
+    if !file.cluster.ports_by_node().is_empty() || runtime_dir::is_in_unconfined_run() {
         hosts = hosts.replace("::1 localhost\n", "");
     }
     if runtime_dir::is_in_unconfined_run() {

@@ -100,8 +100,7 @@ impl NodeCommandLine {
             .env("PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin")
             .env("HOME", dir)
             .env("LANG", "C.UTF-8")
-            .envs(scratch::temp_variable(&launch.node))
-            .envs(&self.env)
+            .envs(scratch::with_temp_variables(&launch.node, &self.env))
             // These come last, or a service's own variables could divert its assertions.
             .envs(assertions.into_iter().flatten())
             .current_dir(dir)

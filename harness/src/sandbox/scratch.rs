@@ -4,8 +4,11 @@
 //! Each start of a node gets new namespaces, so these directories live on the sandbox's tmpfs and
 //! are reattached every time. Only a power failure empties them.
 
-use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt;
+use std::collections::BTreeMap;
+use std::fs::{self, File, Permissions};
+use std::io;
+use std::os::fd::IntoRawFd;
+use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
@@ -14,6 +17,9 @@ use super::{runtime_dir, user};
 
 /// Each directory's mount point in the node, and its name under [`node_dir`].
 const PERSISTENT_DIRS: [(&str, &str); 2] = [("/tmp", "tmp"), ("/dev/shm", "shm")];
+
+/// The link that tells a run's helpers the result of [`create_short_path`].
+const SHORT_PATH_LINK: &str = "short-scratch";
 
 /// Number of PID ranges that successive starts of a node cycle through.
 const PID_RANGES: u32 = 16;
@@ -35,9 +41,30 @@ pub(super) fn temp_dir(node: &str) -> PathBuf {
     node_dir(node).join("tmp")
 }
 
-/// Without the sandbox, nothing can be mounted on `/tmp`, so programs are asked to avoid it.
-pub(super) fn temp_variable(node: &str) -> Option<(&'static str, PathBuf)> {
-    runtime_dir::is_in_unconfined_run().then(|| ("TMPDIR", temp_dir(node)))
+/// Gives the scratch directories a second path, through a descriptor that this process keeps. The
+/// path of a Unix socket is limited to 108 bytes, which that of a run directory may exceed.
+pub(super) fn create_short_path() -> io::Result<()> {
+    let dir = runtime_dir::path("scratch");
+    fs::create_dir(&dir)?;
+    let descriptor = File::open(dir)?.into_raw_fd();
+    let short = format!("/proc/{}/fd/{descriptor}", std::process::id());
+    symlink(short, runtime_dir::path(SHORT_PATH_LINK))
+}
+
+/// Without the sandbox, nothing can be mounted on `/tmp`, so programs are asked to avoid it. Returns
+/// the node's `own` variables with that request.
+pub(super) fn with_temp_variables(
+    node: &str,
+    own: &BTreeMap<String, String>,
+) -> BTreeMap<String, String> {
+    let mut variables = own.clone();
+    let Ok(scratch) = fs::read_link(runtime_dir::path(SHORT_PATH_LINK)) else { return variables };
+    let dir = format!("{}/{node}/tmp", scratch.display());
+    // Java ignores `TMPDIR`. Of two options, it takes the later.
+    let options = variables.entry("JAVA_TOOL_OPTIONS".into()).or_default();
+    *options = format!("-Djava.io.tmpdir={dir} {options}").trim_end().to_owned();
+    variables.entry("TMPDIR".into()).or_insert(dir);
+    variables
 }
 
 /// Creates a node's scratch directories if necessary, and returns each mount point and backing

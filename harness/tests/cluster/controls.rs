@@ -33,11 +33,20 @@ pub(crate) fn write_store(squall: &Squall, switches: &str, fields: &str) {
     write("store.toml", &format!("port = 7000\nrun = '{run}'\nclient = '{client}'\n{fields}"));
 }
 
+/// With `SQUALL_BOTH_MODES`, the control also runs without the sandbox, and the verdicts must agree.
 fn run_control(squall: &Squall, switches: &str, fields: &str, options: &str) -> CapturedOutput {
     write_store(squall, switches, fields);
     let seed = rand::random::<u32>();
     let args = format!("run store.toml --seed {seed} {options}");
-    squall.run(&Vec::from_iter(args.split_whitespace()))
+    let args = Vec::from_iter(args.split_whitespace());
+    let output = squall.run(&args);
+    if std::env::var_os("SQUALL_BOTH_MODES").is_some() {
+        let without = squall.run(&[&args[..], &["--no-sandbox", "--out=without"]].concat());
+        if let Err(complaint) = crate::modes::compare_verdicts(&output, &without) {
+            panic!("{switches} {options}: {complaint}");
+        }
+    }
+    output
 }
 
 /// Returns a complaint unless the run has the exit `code`, and prints `text`.

@@ -39,6 +39,7 @@ mod live;
 mod manual;
 mod manual_commands;
 mod mixed;
+mod modes;
 mod nights;
 mod no_sandbox;
 mod old_kernel;

@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use serde_json::Value;
 
 use crate::common::{
@@ -37,7 +39,7 @@ fn node_log(squall: &Squall, node: &str) -> String {
 #[test]
 fn a_correct_store_is_valid_and_leaves_nothing_behind() {
     let Some(squall) = cluster_or_skip() else { return };
-    write_store(&squall, "", "daemon");
+    write_store(&squall, "", "daemon brief");
     expect(&run(&squall, "run --faults partition,kill,pause --time 8s"), 0, "no sandbox");
     let resolved = fs::read_to_string(squall.latest().join("resolved.json")).unwrap();
     let resolved: Value = serde_json::from_str(&resolved).unwrap();
@@ -57,6 +59,56 @@ fn no_process_outlives_a_killed_run() {
     child.kill().unwrap();
     child.wait().unwrap();
     squall.wait_for("the end of all processes", || squall.processes().is_empty());
+}
+
+#[test]
+#[ignore = "slow: runs a real cluster"]
+fn no_node_outlives_the_death_of_all_of_squalls_processes() {
+    let Some(squall) = cluster_or_skip() else { return };
+    write_store(&squall, "", "daemon");
+    let mut child = squall.spawn(&["run", "--no-sandbox", "--faults=none", "--time=10m"]);
+    let log = squall.latest().join("history.jsonl");
+    squall.wait_for("the load", || fs::read_to_string(&log).is_ok_and(|it| it.contains("storm")));
+    let program = fs::canonicalize(env!("CARGO_BIN_EXE_squall")).unwrap();
+    let mut own = Vec::from_iter(squall_nemeses::with_descendants(&[child.id()]));
+    own.retain(|pid| fs::read_link(format!("/proc/{pid}/exe")).is_ok_and(|it| it == program));
+    // Stopped processes cannot react to each other's end.
+    for signal in [Signal::SIGSTOP, Signal::SIGKILL] {
+        for pid in &own {
+            let _ = kill(Pid::from_raw(pid.cast_signed()), signal);
+        }
+    }
+    child.wait().unwrap();
+    squall.wait_for("the end of all processes", || squall.processes().is_empty());
+}
+
+#[test]
+#[ignore = "slow: runs four clusters"]
+fn a_difference_that_mattered_is_named() {
+    let Some(squall) = cluster_or_skip() else { return };
+    let port = std::net::UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    for (switch, code, text) in [
+        ("alone", 2, "no node ever contacted another"),
+        ("eintr", 2, "failed with EINTR"),
+        ("local", 255, "share UDP port"),
+    ] {
+        write_store(&squall, &format!("UDP_PORT={port}"), switch);
+        expect(&run(&squall, "run --faults none --time 3s"), code, text);
+        expect(&squall.run(&["check", "results/latest/history.jsonl"]), code, text);
+    }
+    write_store(&squall, "exit 1;", "");
+    expect(&run(&squall, "run"), 255, "possible cause: without the sandbox");
+}
+
+#[test]
+#[ignore = "slow: runs a campaign"]
+fn a_job_whose_runs_meet_in_a_file_goes_on_with_one_at_a_time() {
+    let Some(squall) = cluster_or_skip() else { return };
+    write_store(&squall, "echo started >>$FILES/log;", "");
+    let line = "fuzz --no-sandbox --jobs 2 --runs 3 -- --faults pause --time 4s";
+    let output = squall.run(&Vec::from_iter(line.split(' ')));
+    expect(&output, 0, "going on with one run at a time");
+    assert!(!output.text().contains("inconclusive"), "{}", output.text());
 }
 
 #[test]

@@ -2,6 +2,10 @@
 
 Its switches use what nodes share without the sandbox:
 udp      Each node also has a UDP port.
+local    That port is on localhost, and has the number in $UDP_PORT.
+brief    Each node opens and closes a UDP port at its start.
+alone    A node takes itself for the first if that has a loopback address.
+eintr    The other nodes fail with EINTR after some requests.
 unix     The other nodes also talk to the first through a Unix socket in $FILES.
 file     They also read a file that it writes there.
 fixed    They use its address in the sandbox.
@@ -11,6 +15,7 @@ cache    A node answers from its cache if the first does not respond.
 
 import http.client
 import http.server
+import itertools
 import os
 import socket
 import sqlite3
@@ -20,8 +25,10 @@ import threading
 
 SWITCHES = sys.argv[1:]
 IS_FIRST = socket.gethostname() == "n1"
+IS_FIRST |= "alone" in SWITCHES and socket.gethostbyname("n1").startswith("127.")
 SHARED = os.environ["FILES"] + "/shared"
 lock = threading.Lock()
+requests = itertools.count()
 table = sqlite3.connect(os.environ.get("DB", "db"), check_same_thread=False, isolation_level=None)
 table.execute("pragma synchronous = off")
 table.execute("create table if not exists kv (k primary key, v)")
@@ -40,6 +47,9 @@ def forward(key, value):
             side.connect(SHARED)
     if "file" in SWITCHES:
         open(SHARED).close()
+    if "eintr" in SWITCHES and next(requests) == 30:
+        print("open: Interrupted system call", flush=True)
+        os._exit(1)
     host = "10.77.0.2" if "fixed" in SWITCHES else "n1"
     first = http.client.HTTPConnection(host, 80, timeout=0.3)
     first.request("PUT", key, value)
@@ -73,6 +83,12 @@ admin.accept()
 if "udp" in SWITCHES:
     gossip = socket.socket(type=socket.SOCK_DGRAM)
     gossip.bind(("0.0.0.0", 7946))
+if "local" in SWITCHES:
+    gossip = socket.socket(type=socket.SOCK_DGRAM)
+    gossip.bind(("127.0.0.1", int(os.environ["UDP_PORT"])))
+if "brief" in SWITCHES:
+    with socket.socket(type=socket.SOCK_DGRAM) as brief:
+        brief.bind(("0.0.0.0", 7946))
 if "unix" in SWITCHES and IS_FIRST:
     local = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
     local.bind(SHARED)

@@ -91,7 +91,7 @@ const NEMESES_LAYERS: &[&str] = &[
     "ordered",
     "shorthand",
     "error",
-    "process_table",
+    "group_guard process_table",
     "pidfd",
     "process_exits",
     "program",

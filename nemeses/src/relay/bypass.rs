@@ -8,10 +8,8 @@ use std::path::PathBuf;
 const CHANNELS_MAX: usize = 100_000;
 
 /// A way to communicate other than TCP.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum SideChannel {
-    /// A UDP port at an endpoint's address. Its senders are unknown, as `sendmsg` is not intercepted.
-    UdpPort(u16),
     /// A UDP port of localhost, which all endpoints share.
     LocalUdpPort(u16),
     UnixSocket(PathBuf),
@@ -21,7 +19,6 @@ pub(crate) enum SideChannel {
 impl fmt::Display for SideChannel {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            SideChannel::UdpPort(port) => write!(formatter, "UDP port {port}"),
             SideChannel::LocalUdpPort(port) => write!(formatter, "UDP port {port} of localhost"),
             SideChannel::UnixSocket(path) => {
                 write!(formatter, "the Unix socket {}", path.display())
@@ -55,6 +52,11 @@ impl SideChannelTable {
         }
     }
 
+    /// Returns an endpoint other than `endpoint` that has bound or written `channel`.
+    pub(crate) fn other_owner(&self, channel: &SideChannel, endpoint: &str) -> Option<&str> {
+        self.0.get(channel)?.owners.iter().map(String::as_str).find(|it| *it != endpoint)
+    }
+
     /// Returns the endpoints that own a channel, or `None` if nobody has mentioned it before.
     pub(crate) fn mention(&mut self, channel: SideChannel) -> Option<&BTreeSet<String>> {
         if self.0.len() >= CHANNELS_MAX || self.0.contains_key(&channel) {
@@ -68,13 +70,7 @@ impl SideChannelTable {
     pub(super) fn describe(&self, one: &str, other: &str) -> Option<String> {
         for (channel, ends) in &self.0 {
             for (user, owner) in [(one, other), (other, one)] {
-                if !ends.owners.contains(owner) {
-                    continue;
-                }
-                if matches!(channel, SideChannel::UdpPort(_)) {
-                    return Some(format!("{user} can reach {channel} of {owner}"));
-                }
-                if ends.users.contains(user) {
+                if ends.owners.contains(owner) && ends.users.contains(user) {
                     return Some(format!("{user} and {owner} share {channel}"));
                 }
             }

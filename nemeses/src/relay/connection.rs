@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpStream};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rustix::event::epoll::EventFlags;
 
@@ -19,6 +19,8 @@ const QUEUE_BYTES_MAX: usize = 1 << 20;
 pub(super) struct RelayLink {
     pub(super) quality: LinkQuality,
     pub(super) model: LinkModel,
+    /// When the link last ceased to be healthy.
+    pub(super) degraded_at: Instant,
 }
 
 impl RelayLink {
@@ -130,6 +132,10 @@ pub(super) struct RelayedConnection {
     pub(super) has_response: bool,
     /// Whether a program outside the nodes has opened the connection.
     pub(super) is_from_client: bool,
+    /// Whether it connects two nodes.
+    pub(super) is_between_peers: bool,
+    /// Whether bytes were delivered in either direction.
+    pub(super) has_delivered: bool,
 }
 
 impl RelayedConnection {
@@ -140,6 +146,8 @@ impl RelayedConnection {
             is_reset: false,
             has_response: false,
             is_from_client: false,
+            is_between_peers: false,
+            has_delivered: false,
         }
     }
 
@@ -169,7 +177,7 @@ impl RelayedConnection {
     /// Lets nothing wait for a delay that has been healed.
     pub(super) fn reschedule(&mut self, links: &[RelayLink], now_ns: u64) {
         for side in &mut self.sides {
-            let RelayLink { quality, model } = &links[side.link];
+            let RelayLink { quality, model, .. } = &links[side.link];
             let latest_ns = model.max_delivery_time_ns(quality, now_ns);
             side.queue.iter_mut().for_each(|(due_ns, _)| *due_ns = latest_ns.min(*due_ns));
         }
@@ -217,6 +225,7 @@ impl RelayedConnection {
                     let length = to.write(bytes);
                     from.queued_bytes -= length;
                     self.has_response |= sender == 1;
+                    self.has_delivered = true;
                     if length < bytes.len() {
                         bytes.drain(..length);
                         continue;

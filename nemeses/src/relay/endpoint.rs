@@ -28,16 +28,16 @@ pub struct RelayListener {
 /// Tells whether a socket is open, without keeping it open: an epoll instance forgets a file when
 /// its last descriptor is closed (epoll(7)), and `/proc` lists what it knows.
 #[derive(Debug)]
-struct SocketWatch(OwnedFd);
+pub(super) struct SocketWatch(OwnedFd);
 
 impl SocketWatch {
-    fn new(socket: BorrowedFd<'_>) -> io::Result<SocketWatch> {
+    pub(super) fn new(socket: BorrowedFd<'_>) -> io::Result<SocketWatch> {
         let watch = epoll::create(epoll::CreateFlags::CLOEXEC)?;
         epoll::add(&watch, socket, epoll::EventData::new_u64(0), epoll::EventFlags::empty())?;
         Ok(SocketWatch(watch))
     }
 
-    fn is_open(&self) -> bool {
+    pub(super) fn is_open(&self) -> bool {
         let info = std::fs::read_to_string(format!("/proc/self/fdinfo/{}", self.0.as_raw_fd()));
         info.map_or(true, |text| text.contains("tfd:"))
     }

@@ -18,10 +18,13 @@ use rustix::io::Errno;
 
 use super::addresses::{ENDPOINTS_MAX, LoopbackBlock};
 use super::bypass::SideChannelTable;
+use super::claims::HostClaims;
 use super::connection::{RelayLink, RelayedConnection, reset_on_close};
 use super::endpoint::RelayEndpoint;
 use super::host_files::HostFileTable;
+use super::udp_ports::UdpPortTable;
 use super::{LoopbackRelay, RelayConfig, sockets};
+use crate::group_guard::GuardedGroups;
 use crate::link_quality::{CLIENTS, DirectedLink, LinkQuality};
 use crate::switch::link_model::LinkModel;
 
@@ -38,6 +41,10 @@ const READ_BYTES: usize = 1 << 16;
 pub struct RelayObservations {
     /// Whether a node has tried to reach another.
     pub has_peer_contact: bool,
+    /// Whether bytes were relayed from one node to another.
+    pub has_peer_traffic: bool,
+    /// Names a socket that two endpoints bound. In the sandbox, each has its own.
+    pub shared_socket: Option<String>,
     /// How often bytes were relayed to the clients.
     pub client_responses: u64,
     /// How many connections of the clients were refused.
@@ -74,7 +81,10 @@ pub(crate) struct RelayEngine {
     /// The nodes come first.
     pub(crate) endpoints: Vec<RelayEndpoint>,
     pub(crate) side_channels: SideChannelTable,
+    pub(crate) udp_ports: UdpPortTable,
     pub(crate) host_files: HostFileTable,
+    pub(crate) claims: HostClaims,
+    pub(crate) groups: GuardedGroups,
     pub(crate) observations: RelayObservations,
     /// One row for each sender.
     links: Vec<RelayLink>,
@@ -86,7 +96,9 @@ pub(crate) struct RelayEngine {
     last_token: u64,
     epoll: OwnedFd,
     wakeup: OwnedFd,
-    started: Instant,
+    pub(super) started: Instant,
+    /// It is bound but never listens, so the kernel refuses connections to it.
+    closed_port: OwnedFd,
     _block: LoopbackBlock,
 }
 
@@ -100,17 +112,25 @@ impl RelayEngine {
         if endpoints.len() > ENDPOINTS_MAX {
             return Err(io::Error::other(format!("it serves at most {ENDPOINTS_MAX} endpoints")));
         }
+        let closed_port = sockets::new_tcp_socket()?;
+        let nowhere = block.addresses_of(ENDPOINTS_MAX).unused;
+        sockets::bind(closed_port.as_fd(), SocketAddrV4::new(nowhere, 0))?;
         // The jitter must not depend on the block.
         let link = |index: usize| RelayLink {
             quality: LinkQuality::default(),
             model: LinkModel::new(config.seed, Ipv4Addr::UNSPECIFIED, (index as u32).into()),
+            degraded_at: Instant::now(),
         };
         let engine = RelayEngine {
             links: (0..endpoints.len().pow(2)).map(link).collect(),
             config,
             endpoints,
             side_channels: SideChannelTable::default(),
+            udp_ports: UdpPortTable::default(),
             host_files: HostFileTable::default(),
+            claims: HostClaims::default(),
+            groups: GuardedGroups::default(),
+            closed_port,
             observations: RelayObservations::default(),
             routes: BTreeMap::new(),
             connections: BTreeMap::new(),
@@ -220,6 +240,34 @@ impl RelayEngine {
         sockets::begin_connection(socket, source, address)
     }
 
+    /// Begins a connection of `socket` that the kernel refuses.
+    pub(crate) fn connect_to_closed_port(&self, socket: BorrowedFd<'_>) -> io::Result<()> {
+        let closed = sockets::bound_address(self.closed_port.as_fd()).ok_or(Errno::INVAL)?;
+        sockets::begin_connection(socket, Ipv4Addr::LOCALHOST, closed)
+    }
+
+    /// Says how traffic between two endpoints can have avoided the relay `since` then.
+    pub(super) fn describe_bypass(
+        &self,
+        one: usize,
+        other: usize,
+        since: Instant,
+    ) -> Option<String> {
+        let name = |endpoint: usize| &self.endpoints[endpoint].id;
+        for (sender, owner) in [(one, other), (other, one)] {
+            if let Some(port) = self.udp_ports.find(owner, since) {
+                return Some(format!("{} can reach {port} of {}", name(sender), name(owner)));
+            }
+        }
+        self.side_channels.describe(name(one), name(other))
+    }
+
+    /// Says how traffic can have avoided the current fault on `link`.
+    pub(super) fn describe_bypass_of_fault(&self, link: &DirectedLink) -> Option<String> {
+        let key = self.key_of(link, 0).ok()?;
+        self.describe_bypass(key.from, key.to, self.links[self.links_of(key)[0]].degraded_at)
+    }
+
     fn shares_port(&self, endpoint: usize, port: u16) -> bool {
         self.config
             .localhost_ports
@@ -327,8 +375,12 @@ impl RelayEngine {
                 affected.for_each(RelayedConnection::reset);
             }
             link.model.change_quality(&link.quality, &quality, now_ns);
+            if link.quality.is_healthy() {
+                link.degraded_at = Instant::now();
+            }
             link.quality = quality;
         }
+        self.udp_ports.record_open_ports();
         for route in self.routes.values() {
             sockets::set_dropping(route.listener.as_fd(), self.is_blocked(route.key));
         }
@@ -388,7 +440,10 @@ impl RelayEngine {
         }
         begun?;
         let is_from_client = self.endpoints[key.from].id == CLIENTS;
-        self.add_connection([near, far.into()], key)?.is_from_client = is_from_client;
+        let is_between_peers = self.are_peers(key.from, key.to);
+        let connection = self.add_connection([near, far.into()], key)?;
+        connection.is_from_client = is_from_client;
+        connection.is_between_peers = is_between_peers;
         Ok(())
     }
 
@@ -420,6 +475,8 @@ impl RelayEngine {
         if std::mem::take(&mut connection.has_response) && connection.is_from_client {
             self.observations.client_responses += 1;
         }
+        self.observations.has_peer_traffic |=
+            connection.is_between_peers && connection.has_delivered;
         if connection.is_finished() {
             self.connections.remove(&token);
         } else if let Some(next_ns) = next_ns {

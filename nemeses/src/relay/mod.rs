@@ -6,10 +6,12 @@
 //! - `endpoint`: where an endpoint's sockets are bound, and which of them listen
 //! - `engine`: the routes, and the thread that serves them
 //! - `connection`: the bytes of one connection, which a cut or a delay holds back
-//! - `bypass`: the channels between endpoints that the relay does not carry
+//! - `bypass`, `udp_ports`: the channels between endpoints that the relay does not carry
+//! - `claims`, `host_files`: the files and ports that a run shares with others
 
 mod addresses;
 mod bypass;
+mod claims;
 mod connection;
 mod endpoint;
 mod engine;
@@ -17,6 +19,7 @@ mod host_files;
 pub(crate) mod sockets;
 #[cfg(test)]
 mod tests;
+mod udp_ports;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -30,6 +33,7 @@ use self::endpoint::RelayListener;
 use self::engine::RelayEngine;
 pub use self::engine::RelayObservations;
 pub(crate) use self::host_files::HostFileUse;
+pub(crate) use self::udp_ports::BoundUdpPort;
 use crate::link_control::{BackEnd, LinkChangeSummary, ShapingMechanism};
 use crate::link_quality::{DirectedLink, LinkQuality};
 use crate::network::{Network, summarize_change};
@@ -133,10 +137,27 @@ impl LoopbackRelay {
         engine.index_of(endpoint).map(|it| engine.endpoints[it].listeners()).unwrap_or_default()
     }
 
-    /// Says how traffic over `link` can avoid the relay, if it can.
+    /// Says how traffic over `link` can have avoided the relay since its fault began, if it can.
     #[must_use]
     pub fn describe_bypass(&self, link: &DirectedLink) -> Option<String> {
-        self.engine().side_channels.describe(&link.from, &link.to)
+        self.engine().describe_bypass_of_fault(link)
+    }
+
+    /// Returns whether a node has tried to reach another, or may have done so unseen.
+    #[must_use]
+    pub fn may_have_peer_contact(&self) -> bool {
+        let engine = self.engine();
+        let n_nodes = engine.config.nodes.len();
+        let mut pairs = (0..n_nodes).flat_map(|one| (0..one).map(move |other| (one, other)));
+        engine.observations.has_peer_contact
+            || pairs
+                .any(|(one, other)| engine.describe_bypass(one, other, engine.started).is_some())
+    }
+
+    /// Names a file or port that another run on this machine has used during this one.
+    #[must_use]
+    pub fn find_overlap(&self) -> Option<String> {
+        self.engine().claims.find_overlap().map(|resource| resource.to_string())
     }
 
     /// Returns what the relay has seen so far.

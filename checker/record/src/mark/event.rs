@@ -251,6 +251,19 @@ pub enum HarnessEvent {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         decides: Option<bool>,
     },
+    /// The run has no sandbox, and Squall intercepts the calls of its programs.
+    #[serde(with = "flag")]
+    WithoutSandbox,
+    /// The relay of a run with several nodes never carried a byte between two of them.
+    NoPeerTraffic {
+        /// Whether a node tried to reach another, or could have done so unseen.
+        may_have_contact: bool,
+    },
+    /// Another run without the sandbox used a file or port of this one at the same time.
+    Overlap {
+        /// Its description, such as `the file /tmp/log`.
+        resource: String,
+    },
     /// A node without a sandbox opened a file of the host for writing.
     OutsideWrite {
         /// Name of the node.

@@ -8,6 +8,7 @@ use super::{EvidenceCheckInputs, NAME_CHARS_MAX, NAMES_MAX, RunEvidence};
 use crate::check::roles::timeline_with_scopes;
 use crate::check::{fault_notes, idle, rare_states};
 use crate::history::fault_remarks::FaultRemark;
+use crate::history::mark::HarnessEvent;
 use crate::history::mark::{ProbeResult, RecordedRole};
 use crate::history::timeline::{InjectionRecord, Timeline};
 
@@ -37,6 +38,11 @@ fn relay_bypass(injection: &InjectionRecord) -> Option<String> {
     Some(crate::escape::printable(how, RESPONSE_CHARS_MAX))
 }
 
+fn cuts_between_nodes(injection: &InjectionRecord, nodes: &[String]) -> bool {
+    let is_node = |name: &str| nodes.iter().any(|node| node == name);
+    injection.effect().cuts.iter().any(|(from, to)| is_node(from) && is_node(to))
+}
+
 /// Checks that every requested fault kind was injected, and took effect while clients were active.
 pub(super) fn check_fault_effects(context: &EvidenceCheckInputs<'_>, evidence: &mut RunEvidence) {
     let EvidenceCheckInputs { header, history, timeline, .. } = *context;
@@ -46,6 +52,18 @@ pub(super) fn check_fault_effects(context: &EvidenceCheckInputs<'_>, evidence: &
             format!("{} does not count, as {bypass}", fault.name()),
             "without the sandbox, Squall cuts only TCP connections; enable the sandbox (see \
              `squall doctor`), or use `--faults kill,pause`",
+        );
+    } else if history.has_event(|it| matches!(it, HarnessEvent::NoPeerTraffic { .. }))
+        && let Some(fault) = timeline.injected().find(|it| cuts_between_nodes(it, &header.nodes))
+    {
+        evidence.record_missing_essential_evidence(
+            format!(
+                "{} does not count, as the relay carried no traffic between nodes",
+                fault.name()
+            ),
+            "without the sandbox, Squall cuts only TCP connections, and a store may take every \
+             loopback address for its own; enable the sandbox (see `squall doctor`), or use \
+             `--faults kill,pause`",
         );
     }
     if let Some(wipe) = timeline.injected().find(|it| it.kind == "wipe")

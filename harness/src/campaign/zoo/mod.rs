@@ -147,7 +147,7 @@ impl ZooSession<'_> {
     fn run_all(&mut self) -> Result<bool> {
         let mut pool = RunPool::new()?;
         loop {
-            while pool.len() < self.options.jobs && self.should_continue() {
+            while pool.has_room(self.options.jobs) && self.should_continue() {
                 if !self.start_next_run(&mut pool)? {
                     break;
                 }

@@ -9,6 +9,7 @@ use super::{PlanArgs, Planner};
 use crate::exit::usage;
 use crate::options::run_options::RunOptions;
 use crate::report::stdout;
+use crate::sandbox::availability;
 use crate::systems::SystemPlan;
 use crate::systems::cluster_file::ClusterFileSettings;
 
@@ -90,8 +91,13 @@ pub(super) fn size_by_observation(
     match are_nodes_unrelated(file, options) {
         Some(true) => {
             file.nodes = 1;
+            let doubt = if availability::is_unconfined() {
+                " (without the sandbox, a store may take its peers' addresses for its own)"
+            } else {
+                ""
+            };
             stdout::print_note_once(&format!(
-                "one node: {UNRELATED}, so replication is not tested; `--nodes` sets the number"
+                "one node: {UNRELATED}{doubt}, so replication is not tested; `--nodes` sets the number"
             ));
             PeerKnowledge::Unrelated
         }

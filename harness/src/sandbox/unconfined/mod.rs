@@ -27,7 +27,7 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 use self::subreaper::{END_REQUEST, Subreaper};
 use super::enter::{SandboxArgs, die_with_parent, mark_descriptors_cloexec};
-use super::runtime_dir;
+use super::{runtime_dir, scratch};
 use crate::runner::reaper::IS_UNDER_KEEPER;
 use crate::supervise::spawn_unblocked;
 
@@ -85,6 +85,7 @@ pub(crate) fn become_controller(run_dir: &Path) -> Result<()> {
     let create = || {
         DirBuilder::new().mode(0o700).create(runtime_dir::path(""))?;
         let own_binary = format!("/proc/{}/exe", std::process::id());
+        scratch::create_short_path()?;
         symlink(&own_binary, runtime_dir::squall())?;
         symlink(&own_binary, runtime_dir::launcher())
     };

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use nix::unistd::{getegid, geteuid};
+use squall_nemeses::group_guard::ProcessGroupGuard;
 use squall_nemeses::link_quality::CLIENTS;
 use squall_nemeses::syscalls::relayed::{self, EndpointIdentity};
 
@@ -27,6 +28,8 @@ pub(in crate::sandbox) fn launch(spec_json: &str) -> Result<i32> {
 pub(in crate::sandbox) fn prepare_init(launch: &LaunchSpec) -> Result<()> {
     // One signal then kills the node at once, and no `kill 0` of its own reaches Squall.
     nix::unistd::setsid().context("cannot start a session")?;
+    // The kernel then ends the node with this process. Some container runtimes lack the means.
+    std::mem::forget(ProcessGroupGuard::new(nix::unistd::getpgrp()));
     // `Subreaper` says why a failure is harmless.
     let _ = nix::sys::prctl::set_child_subreaper(true);
     scratch::ensure_dirs(&launch.node)?;
@@ -58,7 +61,9 @@ pub(in crate::sandbox) fn attach_to_node(
 
 /// Gives this process the network of the clients, unless it belongs to a node.
 pub(in crate::sandbox) fn attach_to_clients() -> Result<()> {
-    match relayed::attach(connect_to_relay()?, &identity_of(CLIENTS), None) {
+    let mut identity = identity_of(CLIENTS);
+    identity.own_dirs.extend(runtime_dir::unconfined_run_dir().map(Path::to_owned));
+    match relayed::attach(connect_to_relay()?, &identity, None) {
         Err(error) if error.kind() == std::io::ErrorKind::ResourceBusy => Ok(()),
         attached => attached.context("cannot attach to the relay"),
     }

@@ -29,7 +29,7 @@ pub(super) enum CallAddress {
 }
 
 impl PendingSyscall {
-    fn caller(&self) -> Pid {
+    pub(super) fn caller(&self) -> Pid {
         Pid::from_raw(self.thread.cast_signed())
     }
 
@@ -127,6 +127,17 @@ impl PendingSyscall {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Err(nix::Error::EBADF.into()),
             Err(error) => Err(error),
         }
+    }
+
+    /// Returns the flags of the descriptor in the first argument, with `O_CLOEXEC` (proc(5)).
+    pub(super) fn descriptor_flags(&self) -> io::Result<libc::c_int> {
+        let info = std::fs::read_to_string(format!(
+            "/proc/{}/fdinfo/{}",
+            self.thread,
+            self.int_argument(0)
+        ))?;
+        let flags = info.lines().find_map(|line| line.strip_prefix("flags:")).unwrap_or_default();
+        libc::c_int::from_str_radix(flags.trim(), 8).map_err(io::Error::other)
     }
 
     /// Returns whether the first argument is a UDP socket.

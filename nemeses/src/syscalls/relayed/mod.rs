@@ -43,6 +43,12 @@ pub struct EndpointIdentity {
     pub exposed: Vec<PathBuf>,
 }
 
+impl EndpointIdentity {
+    fn owns(&self, path: &Path) -> bool {
+        self.own_dirs.iter().any(|dir| path.starts_with(dir))
+    }
+}
+
 /// The answer to an intercepted call.
 enum SyscallAnswer {
     Success,
@@ -54,6 +60,7 @@ enum SyscallAnswer {
 
 /// Answers the calls of one process and its descendants.
 struct EndpointSupervisor {
+    listener: SeccompListener,
     relay: LoopbackRelay,
     identity: EndpointIdentity,
     /// The endpoint's index in the relay.
@@ -134,10 +141,18 @@ fn receive_listener(stream: &UnixStream) -> Option<(SeccompListener, EndpointIde
 fn serve_process(relay: LoopbackRelay, mut stream: UnixStream) {
     let Some((listener, identity)) = receive_listener(&stream) else { return };
     let Ok(endpoint) = relay.engine().index_of(&identity.endpoint) else { return };
-    let mut supervisor = EndpointSupervisor { relay, identity, endpoint, held: Default::default() };
+    listener.wake_on_callers_cpu();
+    let mut supervisor = EndpointSupervisor {
+        listener: listener.clone(),
+        relay,
+        identity,
+        endpoint,
+        held: Default::default(),
+    };
     while wait_for_call(&listener) {
         // The caller may have been interrupted or killed meanwhile.
         let Ok(call) = listener.receive() else { continue };
+        supervisor.relay.engine().groups.add_group_of(call.caller());
         match supervisor.answer(&call) {
             Some(answer) => respond(&listener, &call, answer),
             // The node's init process handles timed waits.

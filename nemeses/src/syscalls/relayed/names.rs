@@ -91,10 +91,13 @@ impl EndpointSupervisor {
     fn record_file_access(&self, path: PathBuf, flags: libc::c_int) {
         let access = flags & libc::O_ACCMODE;
         let id = &self.identity.endpoint;
-        if self.identity.own_dirs.iter().any(|dir| path.starts_with(dir)) {
+        if self.identity.owns(&path) {
             return;
         }
         let mut engine = self.relay.engine();
+        if access != libc::O_RDONLY {
+            engine.claims.claim(&SideChannel::File(path.clone()));
+        }
         if !engine.is_node(self.endpoint) {
             return;
         }

@@ -8,19 +8,23 @@ use std::fs;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::os::fd::{AsFd, OwnedFd};
+use std::path::PathBuf;
 
 use rustix::fs::{OFlags, fcntl_getfl, fstat};
 use rustix::io::Errno;
-use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
+use rustix::net::{AddressFamily, SocketFlags, SocketType, getsockname, socket_with};
 
 use super::caller::CallAddress;
 use super::{EndpointSupervisor, SyscallAnswer};
 use crate::process_table::with_descendants;
-use crate::relay::{SideChannel, sockets};
+use crate::relay::{BoundUdpPort, SideChannel, sockets};
 use crate::seccomp::{ArgumentCondition, PendingSyscall, SeccompRule};
 
 /// After this many more held sockets, the supervisor looks for those that the program has closed.
 const SWEEP_INTERVAL: usize = 128;
+
+/// Beyond this many refused sockets, the oldest is forgotten.
+const REFUSED_MAX: usize = 4_096;
 
 /// The bits of the second argument of `socket` that are not flags.
 const SOCKET_TYPE_MASK: libc::c_int = 0xf;
@@ -54,11 +58,20 @@ struct HeldSocket {
     requested: Option<SocketAddr>,
 }
 
+/// A non-blocking socket whose connection was refused. The supervisor keeps no copy of it, because
+/// epoll would go on reporting the socket after the program has closed it (epoll(7)).
+struct RefusedSocket {
+    family: AddressFamily,
+    /// Whether a second `connect` has returned the outcome, so that a third begins anew.
+    is_reported: bool,
+}
+
 /// The supervisor's copies of sockets, by their inodes.
 #[derive(Default)]
 pub(super) struct HeldSockets {
     sockets: BTreeMap<u64, HeldSocket>,
     n_after_sweep: usize,
+    refused: BTreeMap<u64, RefusedSocket>,
 }
 
 impl HeldSockets {
@@ -86,16 +99,25 @@ impl EndpointSupervisor {
             (libc::SOCK_DGRAM, 0 | libc::IPPROTO_UDP) => SocketType::DGRAM,
             _ => return Err(Errno::PROTONOSUPPORT.into()),
         };
+        let family = AddressFamily::from_raw(call.int_argument(0) as u16);
+        Ok(SyscallAnswer::File(self.create_held_socket(family, kind, flags)?, flags))
+    }
+
+    fn create_held_socket(
+        &mut self,
+        family: AddressFamily,
+        kind: SocketType,
+        flags: libc::c_int,
+    ) -> io::Result<OwnedFd> {
         if self.held.sockets.len() >= self.held.n_after_sweep + SWEEP_INTERVAL {
             self.held.sweep();
         }
-        let family = AddressFamily::from_raw(call.int_argument(0) as u16);
         let mut own_flags = SocketFlags::CLOEXEC;
         own_flags.set(SocketFlags::NONBLOCK, flags & libc::SOCK_NONBLOCK != 0);
         let socket = socket_with(family, kind, own_flags, None)?;
         let held = HeldSocket { socket: socket.try_clone()?, requested: None };
         self.held.sockets.insert(fstat(&socket)?.st_ino, held);
-        Ok(SyscallAnswer::File(socket, flags))
+        Ok(socket)
     }
 
     /// A call that cannot be read fails, as it could otherwise listen on any address.
@@ -109,19 +131,11 @@ impl EndpointSupervisor {
         })
     }
 
-    fn record_owner(&self, channel: SideChannel) {
-        self.relay.engine().side_channels.record_owner(channel, &self.identity.endpoint);
-    }
-
-    fn record_user(&self, channel: &SideChannel) {
-        self.relay.engine().side_channels.record_user(channel, &self.identity.endpoint);
-    }
-
     pub(super) fn bind(&mut self, call: &PendingSyscall) -> io::Result<SyscallAnswer> {
         let requested = match self.read_address(call, 1)? {
             CallAddress::Internet(requested) => requested,
             CallAddress::Unix(path) => {
-                self.record_owner(SideChannel::UnixSocket(path));
+                self.record_unix_socket(path);
                 return Ok(SyscallAnswer::Continue);
             }
             CallAddress::Other => return Ok(SyscallAnswer::Continue),
@@ -131,19 +145,56 @@ impl EndpointSupervisor {
             self.bind_held_socket(inode, requested)?;
             return Ok(SyscallAnswer::Success);
         }
-        // Datagrams are not redirected, so they need the real localhost.
-        let ip = requested.ip().to_canonical();
-        if ip.is_loopback() && self.relay.engine().owner_of(ip).is_none() {
-            self.held.sockets.remove(&inode);
-            self.record_owner(SideChannel::LocalUdpPort(requested.port()));
-            return Ok(SyscallAnswer::Continue);
-        }
-        self.bind_held_socket(inode, requested)?;
-        let held = self.held.sockets.remove(&inode);
-        if let Some(address) = held.and_then(|it| sockets::bound_address(it.socket.as_fd())) {
-            self.record_owner(SideChannel::UdpPort(address.port()));
-        }
+        self.bind_udp_socket(inode, requested)?;
         Ok(SyscallAnswer::Success)
+    }
+
+    fn record_unix_socket(&self, path: PathBuf) {
+        let id = &self.identity.endpoint;
+        // A socket without a name gets a unique one.
+        let is_private = self.identity.owns(&path) || path.as_os_str() == "@";
+        let socket = SideChannel::UnixSocket(path);
+        let mut engine = self.relay.engine();
+        if !is_private {
+            engine.claims.claim(&socket);
+            if let Some(other) = engine.side_channels.other_owner(&socket, id) {
+                let shared = format!("{other} and {id} share {socket}");
+                engine.observations.shared_socket.get_or_insert(shared);
+            }
+        }
+        engine.side_channels.record_owner(socket, id);
+    }
+
+    fn bind_udp_socket(&mut self, inode: u64, requested: SocketAddr) -> io::Result<()> {
+        let ip = requested.ip().to_canonical();
+        let is_local = ip.is_loopback() && self.relay.engine().owner_of(ip).is_none();
+        if !is_local {
+            self.bind_held_socket(inode, requested)?;
+        } else if let Some(held) = self.held.sockets.get(&inode) {
+            // Datagrams are not redirected, so they need the real localhost.
+            self.claim_local_udp_port(requested.port());
+            rustix::net::bind(&held.socket, &requested)?;
+        }
+        if let Some(held) = self.held.sockets.remove(&inode) {
+            let port = BoundUdpPort::new(self.endpoint, held.socket.as_fd(), requested, is_local)?;
+            self.relay.engine().udp_ports.add(port);
+        }
+        Ok(())
+    }
+
+    fn claim_local_udp_port(&self, port: u16) {
+        if port == 0 {
+            return;
+        }
+        let channel = SideChannel::LocalUdpPort(port);
+        let mut engine = self.relay.engine();
+        engine.claims.claim(&channel);
+        let other = engine.udp_ports.holders_of_local(port).find(|it| *it != self.endpoint);
+        if let Some(other) = other {
+            let other = &engine.endpoints[other].id;
+            let shared = format!("{other} and {} share {channel}", self.identity.endpoint);
+            engine.observations.shared_socket.get_or_insert(shared);
+        }
     }
 
     /// Succeeds again if a signal has made the program repeat its call.
@@ -189,15 +240,43 @@ impl EndpointSupervisor {
             }
             other => return self.use_side_channel(call, other),
         };
-        let inode = call.socket_inode()?;
+        let mut inode = call.socket_inode()?;
+        if let Some(refused) = self.held.refused.get_mut(&inode) {
+            if !refused.is_reported {
+                refused.is_reported = true;
+                return Ok(SyscallAnswer::Continue);
+            }
+            let family = refused.family;
+            inode = self.replace_socket(call, family)?;
+        }
         let Some(held) = self.held.sockets.get(&inode) else {
             return repeat_connect(inode);
         };
-        self.relay.engine().connect(self.endpoint, held.socket.as_fd(), destination)?;
-        let is_blocking = !fcntl_getfl(&held.socket)?.contains(OFlags::NONBLOCK);
+        let socket = held.socket.as_fd();
+        let is_blocking = !fcntl_getfl(socket)?.contains(OFlags::NONBLOCK);
+        let mut engine = self.relay.engine();
+        match engine.connect(self.endpoint, socket, destination) {
+            Err(error) if !is_blocking && error.kind() == io::ErrorKind::ConnectionRefused => {
+                engine.connect_to_closed_port(socket)?;
+                let family = getsockname(socket)?.address_family();
+                self.held.refused.insert(inode, RefusedSocket { family, is_reported: false });
+                if self.held.refused.len() > REFUSED_MAX {
+                    self.held.refused.pop_first();
+                }
+            }
+            begun => begun?,
+        }
         self.held.sockets.remove(&inode);
         // The kernel ignores the address for a socket that is connecting, and awaits the outcome.
         if is_blocking { Ok(SyscallAnswer::Continue) } else { Err(Errno::INPROGRESS.into()) }
+    }
+
+    /// Puts a new socket in the place of the one in the first argument, and returns its inode.
+    fn replace_socket(&mut self, call: &PendingSyscall, family: AddressFamily) -> io::Result<u64> {
+        let flags = call.descriptor_flags()?;
+        let socket = self.create_held_socket(family, SocketType::STREAM, flags)?;
+        self.listener.replace_file(call, call.int_argument(0), socket.as_fd(), flags)?;
+        Ok(fstat(&socket)?.st_ino)
     }
 
     pub(super) fn send_to(&mut self, call: &PendingSyscall) -> io::Result<SyscallAnswer> {
@@ -217,7 +296,10 @@ impl EndpointSupervisor {
     ) -> io::Result<SyscallAnswer> {
         match address {
             CallAddress::Internet(destination) => return self.address_datagrams(call, destination),
-            CallAddress::Unix(path) => self.record_user(&SideChannel::UnixSocket(path)),
+            CallAddress::Unix(path) => {
+                let socket = SideChannel::UnixSocket(path);
+                self.relay.engine().side_channels.record_user(&socket, &self.identity.endpoint);
+            }
             CallAddress::Other => {}
         }
         Ok(SyscallAnswer::Continue)
@@ -240,8 +322,9 @@ impl EndpointSupervisor {
             sockets::bind(held.socket.as_fd(), SocketAddrV4::new(source, 0))?;
         }
         if is_local {
-            let channel = SideChannel::LocalUdpPort(destination.port());
-            engine.side_channels.record_user(&channel, &self.identity.endpoint);
+            if call.number == libc::SYS_connect {
+                engine.udp_ports.remove_if_own(call.socket_inode()?, destination.port());
+            }
         } else if let Some(owner) = owner {
             // Resolvers connect without sending, in order to sort addresses.
             let is_sent = call.number == libc::SYS_sendto;

@@ -39,6 +39,9 @@ crash-report {"node":"n1","began_ns":1,"context":"exit","crash":{"key":"k","erro
 service-restart {"service":"service-1","why":"exit status 1","name":null,"said":"bye"}
 logged-never {"node":"n1","expression":"FATAL","line":"FATAL x","may_end":true}
 logged-leader {"node":"n1","term":2}
+without-sandbox true
+no-peer-traffic {"may_have_contact":false}
+overlap {"resource":"the file /tmp/log"}
 outside-write {"node":"n1","path":"/tmp/log"}
 dropped-keys {"node":"n1","cause":"volatile-eviction","keys":2,"since_ns":1}
 leader-watch {"takes_over_ms":null,"described":true}

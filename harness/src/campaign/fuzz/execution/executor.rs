@@ -104,7 +104,7 @@ impl<'a> CampaignExecutor<'a> {
         let jobs = self.scheduler.options.jobs;
         loop {
             self.is_search_over |= self.budget.is_search_over(mean_run_duration(&self.store));
-            while pool.len() < jobs
+            while pool.has_room(jobs)
                 && !self.budget.is_spent()
                 && let Some(job) = self.next_job(&pool)?
             {
@@ -115,7 +115,7 @@ impl<'a> CampaignExecutor<'a> {
             }
             // A free slot means that the scheduler has no other job to start.
             self.only_simulations_remain = !self.scheduler.options.simulated
-                && pool.len() < jobs
+                && pool.has_room(jobs)
                 && pool.running_tags().all(FuzzJob::is_exploration_batch);
             if pool.signals().wait()? > 0 {
                 self.stop_all(&mut pool)?;

@@ -192,7 +192,7 @@ impl OutsideZooSession<'_> {
         let n_rounds = self.cases.iter().map(|case| case.n_runs).max().unwrap_or(0);
         let mut queue = (0..n_rounds).flat_map(|round| (0..n_cases).map(move |it| (it, round)));
         loop {
-            while pool.len() < self.options.jobs && self.has_budget_left() {
+            while pool.has_room(self.options.jobs) && self.has_budget_left() {
                 let Some((index, round)) = queue.next() else { break };
                 self.start_run_if_due(pool, index, round)?;
             }

@@ -316,7 +316,12 @@ impl ReplaySession<'_> {
         let (plan, run_args) = (Some(self.plan.to_json()), self.run_args.clone());
         ChildRun::spawn(
             &self.args.out,
-            ChildRunSpec { plan, args: run_args, log_file: output, ..ChildRunSpec::default() },
+            ChildRunSpec {
+                plan,
+                args: run_args,
+                log_file: output.map(std::sync::Arc::new),
+                ..ChildRunSpec::default()
+            },
         )
     }
 
