@@ -1,5 +1,5 @@
-//! Reports a node that serves again after the faults, but not every kind of request that it served
-//! before them.
+//! Reports a node that serves again after the faults, but not every kind of request that was
+//! served earlier.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -124,7 +124,7 @@ impl<'a> RequestsByKind<'a> {
             return None;
         }
         let mut kinds = Vec::from_iter(&self.by_kind);
-        kinds.retain(|(_, by_node)| served_by(&by_node[node], self.run.faults_ns));
+        kinds.retain(|(_, by_node)| by_node.iter().any(|it| served_by(it, self.window.start_ns)));
         // Another rule reports a store that accepts no writes at all.
         if !self.has_written_again() {
             kinds.retain(|(kind, _)| !kind.is_write());
@@ -133,6 +133,13 @@ impl<'a> RequestsByKind<'a> {
         proved.or_else(|| {
             kinds.iter().find_map(|(kind, by_node)| self.suspicion(kind, by_node, node))
         })
+    }
+
+    /// Returns whether the healthy cluster served a kind, and `node` has done so at some time. A
+    /// node may otherwise lack it by design.
+    fn is_known_to_serve(&self, by_node: &[Vec<RequestToNode>], node: usize) -> bool {
+        served_by(&by_node[node], self.window.start_ns)
+            && by_node.iter().any(|it| served_by(it, self.run.faults_ns))
     }
 
     fn is_in_recovery(&self, request: &RequestToNode) -> bool {
@@ -152,6 +159,9 @@ impl<'a> RequestsByKind<'a> {
         by_node: &[Vec<RequestToNode>],
         node: usize,
     ) -> Option<RuleFinding> {
+        if !self.is_known_to_serve(by_node, node) {
+            return None;
+        }
         let others = by_node.iter().enumerate().filter(|(other, _)| *other != node);
         let others = others.flat_map(|(_, requests)| requests).collect();
         let n_requests = self.window.prove_outage(&by_node[node], Some(others))?;
@@ -193,9 +203,13 @@ impl<'a> RequestsByKind<'a> {
             return None;
         }
         let message = self.describe_outage(kind, &by_node[node], node);
+        let obstacle = if self.is_known_to_serve(by_node, node) {
+            "was not asked throughout the recovery bound while other nodes served them"
+        } else {
+            "the records do not show that it serves them when it is healthy"
+        };
         let doubt = format!(
-            "it failed all {} of them in the {} after the last heal, but was not asked throughout \
-             the recovery bound while other nodes served them",
+            "it failed all {} of them in the {} after the last heal, but {obstacle}",
             late.len(),
             seconds(waited_ns)
         );
@@ -215,7 +229,9 @@ impl<'a> RequestsByKind<'a> {
         let name = &self.run.nodes[node];
         let served = requests.iter().filter(|it| it.was_served());
         let served_ns = served.map(|it| it.ended_ns).filter(|ns| *ns <= self.window.start_ns);
-        let since_ns = served_ns.max().unwrap_or_default();
+        let Some(since_ns) = served_ns.max() else {
+            return format!("node {name} served no {kind} after the faults");
+        };
         let fault = describe_last_fault(self.run.timeline, name, since_ns);
         format!("node {name} stopped serving {kind} after {}; {fault}", seconds(since_ns))
     }

@@ -179,6 +179,34 @@ fn a_node_must_serve_each_kind_of_request_again() {
 }
 
 #[test]
+fn a_node_that_was_not_asked_before_the_faults_is_suspected() {
+    let writes = RestartStory::with_writes([""; 3], [""; 3]);
+    let deletes = RestartStory {
+        other: Some(OtherRequest {
+            f: "write",
+            value: Value::Null,
+            before: [""; 3],
+            after: ["", "busy", ""],
+        }),
+        ..writes.clone()
+    };
+    let is_early = |line: &Value| line["time"].as_u64() < Some(2_000_000_000);
+    let mut lines = writes.lines();
+    // Process 8 sends deletes to n2, but only after the faults.
+    for mut line in deletes.lines() {
+        let Some(process @ 4..) = line["process"].as_u64() else { continue };
+        line["process"] = json!(process + 3);
+        if process != 5 || !is_early(&line) {
+            lines.push(line);
+        }
+    }
+    lines.sort_by_key(|line| line["time"].as_u64());
+    let finding = writes.findings(lines).into_iter().find(|it| it.rule == Rule::Serving).unwrap();
+    assert_eq!(finding.verdict, Verdict::Unknown);
+    assert_eq!(finding.message, "node n2 served no `delete` requests after the faults");
+}
+
+#[test]
 fn a_kind_that_some_node_refused_before_the_faults_may_be_refused_afterwards() {
     let failover =
         RestartStory::with_writes(["refused", "", "refused"], ["", "refused", "refused"]);

@@ -1,5 +1,5 @@
-//! Keeps the recovery phase going while a node fails a kind of request that it served before the
-//! faults, so that the checker can tell a slow node from a broken one.
+//! Keeps the recovery phase going while a node fails a kind of request that was served
+//! earlier, so that the checker can tell a slow node from a broken one.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -14,9 +14,11 @@ use super::{POLL_INTERVAL, PROBE_INTERVAL, ServiceWatchState, WARM_UP_REFUSALS_M
 use crate::plan::RunTiming;
 use crate::systems::Member;
 
-/// How long the recovery waits for the next request of a kind that has failed only under faults,
-/// or only once.
+/// How long the recovery waits for the next request of a kind that has failed only under faults.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
+
+/// The same for a kind that has failed once since the last heal.
+const SECOND_TRY_PAUSE_MAX: Duration = Duration::from_secs(10);
 
 /// The warm-up stops writing at a node after so many writes without a response.
 const WARM_UP_SILENCES_MAX: u64 = 2;
@@ -89,6 +91,8 @@ impl ServiceWatchState {
         began: Instant,
         timing: RunTiming,
     ) {
+        // The warm-up may have been too short for a rare kind.
+        self.replies.expect_served_kinds();
         let timeout = Duration::from_millis(timing.operation_timeout_ms);
         let proved = began + Duration::from_millis(timing.recovery_bound_ms) + timeout;
         let is_open = |latest: LatestReplies| {
@@ -97,7 +101,11 @@ impl ServiceWatchState {
                 // The workload may send this kind only rarely.
                 return failed < proved && Instant::now() < proved + PAUSE_MAX;
             }
-            failed.max(began).elapsed() < PAUSE_MAX + timeout
+            if failed > began {
+                failed.elapsed() < SECOND_TRY_PAUSE_MAX + timeout
+            } else {
+                began.elapsed() < PAUSE_MAX + timeout
+            }
         };
         while nodes
             .iter()

@@ -1,7 +1,7 @@
 //! Remembers when each node last served and last refused a client, in all and by kind of request.
 
 use std::mem::{Discriminant, discriminant};
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Mutex, MutexGuard, OnceLock};
 
 use litemap::LiteMap;
 use squall_checker::history::mark::ReplyClass;
@@ -112,7 +112,7 @@ impl NodeReplies {
         self.by_kind.iter().find(|it| it.kind == kind)
     }
 
-    fn record_kind(&mut self, kind: RequestKind, reply: ReplyClass) {
+    fn entry(&mut self, kind: RequestKind) -> &mut KindReplies {
         let index = self.by_kind.iter().position(|it| it.kind == kind).unwrap_or_else(|| {
             let latest = LatestReplies::default();
             self.by_kind.push(KindReplies {
@@ -123,7 +123,11 @@ impl NodeReplies {
             });
             self.by_kind.len() - 1
         });
-        let replies = &mut self.by_kind[index];
+        &mut self.by_kind[index]
+    }
+
+    fn record_kind(&mut self, kind: RequestKind, reply: ReplyClass) {
+        let replies = self.entry(kind);
         replies.has_relapsed |= reply == ReplyClass::Refused && replies.latest.served.is_some();
         replies.latest.record(reply);
     }
@@ -131,7 +135,35 @@ impl NodeReplies {
 
 /// The latest replies of each node.
 #[derive(Debug, Default)]
-pub(crate) struct NodeReplyLog(Mutex<LiteMap<String, NodeReplies>>);
+pub(crate) struct NodeReplyLog {
+    nodes: Mutex<LiteMap<String, NodeReplies>>,
+    exemptions: OnceLock<KindExemptions>,
+}
+
+/// The kinds that healthy nodes need not serve, as the warm-up has shown.
+#[derive(Debug)]
+struct KindExemptions {
+    refused: Vec<RequestKind>,
+    /// Whether some node has acknowledged no write.
+    has_replica: bool,
+}
+
+impl KindExemptions {
+    fn from_replies(nodes: &LiteMap<String, NodeReplies>) -> KindExemptions {
+        let all = nodes.values().flat_map(|node| &node.by_kind);
+        let refused = all.filter(|it| {
+            it.has_relapsed || it.latest.served.is_none() && it.latest.refused.is_some()
+        });
+        let all_write = nodes.values().filter(|node| node.all.served.is_some()).all(|node| {
+            node.with_kind(RequestKind::AnyWrite).is_some_and(|it| it.latest.served.is_some())
+        });
+        KindExemptions { refused: refused.map(|it| it.kind).collect(), has_replica: !all_write }
+    }
+
+    fn contains(&self, kind: RequestKind) -> bool {
+        self.refused.contains(&kind) || (self.has_replica && kind.is_write())
+    }
+}
 
 impl NodeReplyLog {
     /// Records the outcome of a `request` to `node` that has just completed.
@@ -172,22 +204,19 @@ impl NodeReplyLog {
         }
     }
 
-    /// Expects each node to serve again what it has served so far, unless some node has refused
-    /// that kind. Writes are expected only if every node has acknowledged one.
+    /// Expects each node to serve what some node has served so far. The first call, at the end of
+    /// the warm-up, settles the exemptions.
     pub(super) fn expect_served_kinds(&self) {
         let mut nodes = self.lock();
-        let all = nodes.values().flat_map(|node| &node.by_kind);
-        let refused = all.filter(|it| {
-            it.has_relapsed || it.latest.served.is_none() && it.latest.refused.is_some()
-        });
-        let refused = Vec::from_iter(refused.map(|it| it.kind));
-        let all_write = nodes.values().filter(|node| node.all.served.is_some()).all(|node| {
-            node.with_kind(RequestKind::AnyWrite).is_some_and(|it| it.latest.served.is_some())
-        });
-        for replies in nodes.iter_mut().flat_map(|(_, node)| &mut node.by_kind) {
-            replies.is_expected = replies.latest.served.is_some()
-                && !refused.contains(&replies.kind)
-                && (all_write || !replies.kind.is_write());
+        let exemptions = self.exemptions.get_or_init(|| KindExemptions::from_replies(&nodes));
+        let served = nodes.values().flat_map(|node| &node.by_kind);
+        let mut expected =
+            Vec::from_iter(served.filter(|it| it.latest.served.is_some()).map(|it| it.kind));
+        expected.retain(|kind| !exemptions.contains(*kind));
+        for (_, node) in nodes.iter_mut().filter(|(_, node)| node.all.served.is_some()) {
+            for kind in &expected {
+                node.entry(*kind).is_expected = true;
+            }
         }
     }
 
@@ -221,7 +250,7 @@ impl NodeReplyLog {
     }
 
     fn lock(&self) -> MutexGuard<'_, LiteMap<String, NodeReplies>> {
-        self.0.lock().expect("no holder of this lock panics")
+        self.nodes.lock().expect("no holder of this lock panics")
     }
 }
 
