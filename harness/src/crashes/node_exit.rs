@@ -19,8 +19,7 @@ pub(super) const RUST_PANIC_CODE: i32 = 101;
 
 /// Parts of the errors of a node that cannot reach its cluster, or that is turned away, in lower
 /// case.
-const JOIN_ERRORS: [&str; 16] = [
-    "connect",
+const JOIN_ERRORS: [&str; 15] = [
     "dial tcp",
     "no route to host",
     "is unreachable",
@@ -37,6 +36,25 @@ const JOIN_ERRORS: [&str; 16] = [
     "unexpectedeof",
     "incompleteread",
 ];
+/// Beside the noun `connection`, these parts say that one has failed.
+const CONNECTION_FAILURES: [&str; 12] = [
+    "abort",
+    "clos",
+    "connection error",
+    "connection to",
+    "connectionerror",
+    "connectionexception",
+    "drop",
+    "establish",
+    "fail",
+    "loss",
+    "lost",
+    "no connection",
+];
+
+/// An error with one of these parts is about the node's own data.
+const DAMAGE_TERMS: [&str; 2] = ["corrupt", "checksum"];
+
 const JOIN_WORDS: [&str; 4] = ["join", "joining", "rejoin", "eof"];
 
 /// A fatal line with one of these parts may also say that the cluster turned the node away.
@@ -118,8 +136,16 @@ fn is_request_to_end(signal: Signal) -> bool {
 
 fn is_about_joining(text: &str) -> bool {
     let text = text.to_lowercase();
+    if DAMAGE_TERMS.iter().any(|it| text.contains(it)) {
+        return false;
+    }
     let mut words = text.split(|it: char| !it.is_alphabetic());
-    mentions_broken_connection(&text)
+    let has_verb = text.replace("connection", "").contains("connect");
+    let has_failed_connection =
+        text.contains("connection") && CONNECTION_FAILURES.iter().any(|it| text.contains(it));
+    has_verb
+        || has_failed_connection
+        || mentions_broken_connection(&text)
         || JOIN_ERRORS.iter().any(|it| text.contains(it))
         || words.any(|word| JOIN_WORDS.contains(&word))
 }

@@ -92,6 +92,21 @@ fn write_store_with_worker(squall: &Squall, worker: &str) {
 }
 
 #[test]
+#[ignore = "slow: runs two clusters"]
+fn a_custom_fault_excuses_only_the_crash_that_it_asks_for() {
+    let Some(squall) = cluster_or_skip() else { return };
+    let crash_on_request = "import ctypes, os\nflag = os.environ['FILES'] + '/flag'\n\
+                            os.path.exists(flag) and ctypes.string_at(0)";
+    for (word, code, part) in [("compact", 1, "SIGSEGV"), ("crash", 0, "this is no violation")] {
+        write_store_with_worker(&squall, crash_on_request);
+        let file = fs::read_to_string(squall.dir().join("squall.toml")).unwrap();
+        let start = format!("echo {word} >$FILES/flag; sleep 1.5; rm $FILES/flag");
+        write(&squall, "squall.toml", &format!("{file}\n[fault.request]\nstart = '{start}'\n"));
+        expect(&squall, "run --faults request --time 4s --no-sandbox", code, part);
+    }
+}
+
+#[test]
 #[ignore = "nightly: runs six clusters"]
 fn a_worker_has_crashed_only_if_a_bug_has_ended_it() {
     let Some(squall) = cluster_or_skip() else { return };

@@ -141,8 +141,8 @@ impl NodeCluster {
         }
     }
 
-    /// Awaits a custom fault's `command`, which may send any signal to any child process.
-    pub(crate) async fn await_fault_command<T>(&self, command: impl Future<Output = T>) -> T {
+    /// Awaits a custom fault's `command`, which may make any child process crash.
+    pub(crate) async fn await_crashing_command<T>(&self, command: impl Future<Output = T>) -> T {
         let set_end =
             |end_ns| *self.commands_end_ns.lock().expect("no holder of this lock panics") = end_ns;
         set_end(u64::MAX);

@@ -36,7 +36,11 @@ impl CommandInjector {
         for (runner, fault) in self.runner.iter().flat_map(|it| std::iter::repeat(it).zip(faults)) {
             let Some(ledger) = self.ledger.clone().filter(|_| !runner.is_held(&fault.0)) else {
                 let command = runner.apply((&fault.0, &fault.1), step);
-                evidence.push(self.cluster.await_fault_command(command).await);
+                if runner.may_crash_processes(&fault.0) {
+                    evidence.push(self.cluster.await_crashing_command(command).await);
+                } else {
+                    evidence.push(command.await);
+                }
                 continue;
             };
             if step == CustomFaultStep::Start {

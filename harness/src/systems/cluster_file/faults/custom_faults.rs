@@ -2,6 +2,7 @@
 //! fault, heal it, and check the cluster's health.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -9,6 +10,7 @@ use squall_nemeses::fault::command;
 use squall_nemeses::{FAULTS, FaultInfo};
 
 use crate::systems::cluster_file::format::{ClusterFile, CommandVariables};
+use crate::systems::cluster_file::nodes::single_server::read_scripts;
 
 /// The built-in faults that a `hold` command can carry out on a running cluster.
 pub(crate) const HOST_FAULTS: [&str; 3] = ["partition", "kill", "pause"];
@@ -44,7 +46,32 @@ pub(crate) struct CustomFault {
     pub check: Option<String>,
 }
 
+/// The words with which a command asks for a crash, in lower case.
+const CRASH_WORDS: &str = "abort abrt bus crash fpe ill panic quit segfault segv";
+
+/// The numbers of the signals among them.
+const CRASH_SIGNAL_NUMBERS: [&str; 6] = ["3", "4", "6", "7", "8", "11"];
+
+fn asks_for_crash(line: &str) -> bool {
+    let line = line.to_lowercase();
+    let words = Vec::from_iter(line.split(|it: char| !it.is_ascii_alphanumeric()));
+    let is_crash_word = |word: &&str| {
+        let name = word.strip_prefix("sig").unwrap_or(word);
+        CRASH_WORDS.split(' ').any(|it| it == name)
+    };
+    let has_signal_number = words.iter().any(|it| CRASH_SIGNAL_NUMBERS.contains(it));
+    words.iter().any(is_crash_word) || (line.contains("kill") && has_signal_number)
+}
+
 impl CustomFault {
+    /// Returns whether a command, or a script in `files` that it names, asks for a crash.
+    pub(super) fn may_crash_processes(&self, files: &Path) -> bool {
+        let commands = [&self.start, &self.end, &self.hold].into_iter().flatten();
+        let mut texts =
+            commands.flat_map(|it| read_scripts(it, files).into_iter().chain([it.clone()]));
+        texts.any(|text| text.lines().any(asks_for_crash))
+    }
+
     pub(in crate::systems::cluster_file) fn deserialize_all<'de, D: Deserializer<'de>>(
         input: D,
     ) -> Result<BTreeMap<String, CustomFault>, D::Error> {
@@ -210,5 +237,20 @@ mod tests {
         let kinds =
             parse_with_faults("[fault.fail-over]\nstart = 'x'\n").unwrap().custom_fault_kinds();
         assert_eq!(kinds[0].name, "fail-over");
+    }
+
+    #[test]
+    fn only_a_command_that_asks_for_a_crash_may_cause_one() {
+        for line in [
+            "pkill -SEGV worker",
+            "kill -6 $pid",
+            "os.kill(pid, signal.SIGABRT)",
+            "cli debug segfault",
+        ] {
+            assert!(asks_for_crash(line), "{line}");
+        }
+        for line in ["echo $IP; sleep 3", "cli compact", "pkill -KILL worker", "kill -9 $pid"] {
+            assert!(!asks_for_crash(line), "{line}");
+        }
     }
 }

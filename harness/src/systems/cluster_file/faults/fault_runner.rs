@@ -112,6 +112,11 @@ impl CustomFaultRunner {
         self.faults.get(name).is_some_and(|fault| fault.hold.is_some())
     }
 
+    /// Returns whether the commands of the fault `name` ask for the crash of a process.
+    pub(crate) fn may_crash_processes(&self, name: &str) -> bool {
+        self.faults.get(name).is_some_and(|fault| fault.may_crash_processes(&self.files))
+    }
+
     /// Passes the risks that the user accepts to the commands, as `$ALLOW`.
     pub(crate) fn allow(&mut self, effects: &[SideEffect]) {
         let names = Vec::from_iter(effects.iter().map(SideEffect::to_string)).join(",");

@@ -75,7 +75,7 @@ fn names_later_node(text: &str) -> bool {
 }
 
 /// Returns the text of the small files in `dir` that the command `line` names.
-fn read_scripts(line: &str, dir: &Path) -> Vec<String> {
+pub(in crate::systems::cluster_file) fn read_scripts(line: &str, dir: &Path) -> Vec<String> {
     // A node's own file is named as in `$NODE.conf`.
     let line = line.replace("${NODE}", "n2").replace("$NODE", "n2");
     let is_small =
