@@ -34,7 +34,8 @@ pub(super) fn check_logged_leaders(history: &History) -> Vec<RuleFinding> {
     conflicts.sort_by_key(|it| it.other_explanation(timeline).is_some());
     let Some(first) = conflicts.first() else { return Vec::new() };
     let message = format!("{}, according to their logs", first.describe());
-    let evidence = conflicts.iter().take(EVIDENCE_LINES_MAX).map(LoggedLeaderConflict::describe);
+    let evidence =
+        conflicts.iter().skip(1).take(EVIDENCE_LINES_MAX).map(LoggedLeaderConflict::describe);
     let finding = RuleFinding::violation(Rule::Leaders, ViolationClass::Safety, message)
         .with_evidence(evidence);
     let Some(explanation) = first.other_explanation(timeline) else { return vec![finding] };

@@ -41,7 +41,7 @@ pub(crate) fn outcome_of(
         result.findings.iter().find(|it| matches!(it.rule, Rule::Serving | Rule::Recovery));
     let (ending, message) = match (error, stopped.filter(|_| violations.is_empty())) {
         (Some(error), _) => describe_harness_error(error),
-        (None, Some(stopped)) => (RunEnding::StoppedServing, stopped.message.clone()),
+        (None, Some(stopped)) => (RunEnding::StoppedServing, message_with_remedy(stopped)),
         (None, None) => {
             let is_decided =
                 |it: &RuleFinding| matches!(it.verdict, Verdict::Valid | Verdict::Invalid);
@@ -52,11 +52,7 @@ pub(crate) fn outcome_of(
     };
     let (ending, message) = match result.findings.iter().find(|it| is_suspected_violation(it)) {
         Some(suspicion) if error.is_none() && violations.is_empty() => {
-            let message = match &suspicion.remedy {
-                Some(Remedy::Advice(advice)) => format!("{}; {advice}", suspicion.message),
-                _ => suspicion.message_with_choices(),
-            };
-            (RunEnding::RestsOnGuess, message)
+            (RunEnding::RestsOnGuess, message_with_remedy(suspicion))
         }
         _ => (ending, message),
     };
@@ -76,6 +72,13 @@ pub(crate) fn outcome_of(
         message,
         violations,
         ..RunOutcome::default()
+    }
+}
+
+fn message_with_remedy(finding: &RuleFinding) -> String {
+    match &finding.remedy {
+        Some(Remedy::Advice(advice)) => format!("{}; {advice}", finding.message),
+        _ => finding.message_with_choices(),
     }
 }
 

@@ -390,7 +390,7 @@ fn measure_run_dir(dir: &RunDirectory) -> Option<RunMeasurements> {
     let outcome = file.clone().into_outcome();
     let unstarted = outcome.last_output.clone();
     let guess = match outcome.ending {
-        RunEnding::RestsOnGuess => Some(outcome.message),
+        RunEnding::RestsOnGuess => Some(outcome.message.clone()),
         _ => None,
     };
     let decisive = file.findings.iter().find(|it| it.verdict == file.verdict);
@@ -400,6 +400,7 @@ fn measure_run_dir(dir: &RunDirectory) -> Option<RunMeasurements> {
             Some(response) if finding.rule == Rule::Readiness => {
                 format!("{} ({response})", finding.message)
             }
+            _ if outcome.ending == RunEnding::StoppedServing => outcome.message.clone(),
             _ => finding.message.clone(),
         }
     });

@@ -147,9 +147,11 @@ fn check_entry(check: &GateCheckResult) -> SummaryEntry {
     }
     for example in &check.examples {
         for finding in &example.findings {
-            let fact = finding.trim_end_matches('.').to_lowercase();
-            let is_repeated = check.reasons.iter().any(|it| it.to_lowercase().contains(&fact));
-            add(sentence(finding), has_passed || is_repeated);
+            let plain = |text: &str| text.trim_end_matches('.').replace('`', "").to_lowercase();
+            if !has_passed && check.reasons.iter().any(|it| plain(it).contains(&plain(finding))) {
+                continue;
+            }
+            add(sentence(finding), has_passed);
         }
         let next = match &example.replay {
             Some(replay) => command("replay", replay),

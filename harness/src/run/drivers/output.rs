@@ -203,7 +203,11 @@ impl DriverOutput {
         let last = state.crashes.finish();
         state.stack_traces.extend(last);
         let mut errors = HiddenErrors::from_reports(&state.stack_traces, state.stopped_ns);
-        errors.failure = errors.failure.or(state.failed_stage.take());
+        if let Some(stage) = state.failed_stage.take() {
+            errors.failure.get_or_insert(stage);
+            // They may be about that stage, whose finding quotes the output.
+            errors.stack_traces.clear();
+        }
         errors
     }
 

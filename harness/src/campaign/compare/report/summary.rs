@@ -57,7 +57,8 @@ fn describe_example(cell: &ComparisonCell) -> Option<String> {
     if outcome.verdict != Some(Verdict::Invalid) {
         return None;
     }
-    let mut parts = outcome.causes;
+    let mut parts = vec![outcome.describe()];
+    parts.extend(outcome.causes);
     parts.push(format!("see `{}`", SquallCommand::new("check").path(run)));
     Some(escape_text(&format!("an invalid run of {}: {}", cell.setting, parts.join("; "))))
 }
