@@ -79,16 +79,16 @@ pub enum Rule {
 
     /// The invariant of a model, or a rule of a later release.
     #[strum(transparent)]
-    Named(String),
+    Named(Box<str>),
     /// A rule about the traces of the nodes, such as `trace T4`.
     #[strum(transparent)]
-    Trace(String),
+    Trace(Box<str>),
     /// One assertion of a program, such as `assertion "no gaps"`.
     #[strum(transparent)]
-    Assertion(String),
+    Assertion(Box<str>),
     /// One test command, such as `test "main/finally_sum"`.
     #[strum(transparent)]
-    TestCommand(String),
+    TestCommand(Box<str>),
 }
 
 impl Rule {
@@ -120,17 +120,19 @@ impl Rule {
 
 impl Default for Rule {
     fn default() -> Rule {
-        Rule::Named(String::new())
+        Rule::Named(Box::default())
     }
 }
 
 impl From<String> for Rule {
     fn from(name: String) -> Rule {
         match name.split_once(' ') {
-            Some(("trace", _)) => Rule::Trace(name),
-            Some(("assertion", _)) => Rule::Assertion(name),
-            Some(("test", _)) => Rule::TestCommand(name),
-            _ => Rule::iter().find(|rule| rule.as_str() == name).unwrap_or(Rule::Named(name)),
+            Some(("trace", _)) => Rule::Trace(name.into()),
+            Some(("assertion", _)) => Rule::Assertion(name.into()),
+            Some(("test", _)) => Rule::TestCommand(name.into()),
+            _ => {
+                Rule::iter().find(|rule| rule.as_str() == name).unwrap_or(Rule::Named(name.into()))
+            }
         }
     }
 }

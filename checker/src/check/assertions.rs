@@ -125,7 +125,7 @@ pub fn assertion_rule(message: &str) -> Rule {
     let shown = printable(message, MESSAGE_CHARS_MAX);
     let is_ambiguous = shown != message || shown.contains(": ");
     let suffix = if is_ambiguous { format!(" {:08x}", fnv1a(message)) } else { String::new() };
-    Rule::Assertion(format!("assertion \"{}\"{suffix}", shown.replace(": ", " ")))
+    Rule::Assertion(format!("assertion \"{}\"{suffix}", shown.replace(": ", " ")).into())
 }
 
 fn fnv1a(text: &str) -> u32 {

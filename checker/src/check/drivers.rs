@@ -39,7 +39,7 @@ pub fn exit_rule(exit: &DriverExit) -> Rule {
     match &exit.test {
         Some(test) => {
             let name = printable(test, NAME_CHARS_MAX).replace(": ", " ");
-            Rule::TestCommand(format!("test \"{name}\""))
+            Rule::TestCommand(format!("test \"{name}\"").into())
         }
         None => command_rule(exit.command),
     }

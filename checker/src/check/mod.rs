@@ -155,7 +155,7 @@ fn check_with_assumptions(
     };
     let result = check(history);
     if let Some(overlap) = without_sandbox::check_overlap(history) {
-        return result.withdrawn(overlap);
+        return without_sandbox::withdraw_for_overlap(history, result, overlap);
     }
     match distortion::RunDistortion::earliest_in(history) {
         Some(distortion) => reconsider(history, result, &distortion, &mut check),

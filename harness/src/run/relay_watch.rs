@@ -71,7 +71,7 @@ fn describe_observations(relay: &LoopbackRelay) -> Vec<HarnessEvent> {
         events.push(HarnessEvent::OutsideWrite { node: node.to_string(), path });
         if let Some((node, path)) = seen.foreign_file {
             distortion.get_or_insert(format!(
-                "without the sandbox, {node} found data of another node or run in {}; keep the \
+                "without the sandbox, {node} opened {}, which another node or run has written; keep the \
                  node's files in its working directory",
                 path.display()
             ));

@@ -129,11 +129,14 @@ fn what_needs_the_sandbox_is_refused_before_the_start() {
 }
 
 #[test]
-#[ignore = "slow: runs three clusters"]
+#[ignore = "slow: runs four clusters"]
 fn a_partition_that_traffic_can_bypass_does_not_count() {
-    for (switch, channel) in
-        [("udp", "UDP port 7946"), ("unix", "Unix socket"), ("file", "the file")]
-    {
+    for (switch, channel) in [
+        ("udp", "UDP port 7946"),
+        ("sender", "UDP port"),
+        ("unix", "Unix socket"),
+        ("file", "the file"),
+    ] {
         let Some(squall) = cluster_or_skip() else { return };
         write_store(&squall, "", switch);
         let output = run(&squall, "run --faults partition --time 6s");

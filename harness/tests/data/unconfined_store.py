@@ -3,6 +3,7 @@
 Its switches use what nodes share without the sandbox:
 udp      Each node also has a UDP port.
 local    That port is on localhost, and has the number in $UDP_PORT.
+sender   Each node gets a UDP port by sending a datagram.
 brief    Each node opens and closes a UDP port at its start.
 alone    A node takes itself for the first if that has a loopback address.
 eintr    The other nodes fail with EINTR after some requests.
@@ -86,6 +87,9 @@ if "udp" in SWITCHES:
 if "local" in SWITCHES:
     gossip = socket.socket(type=socket.SOCK_DGRAM)
     gossip.bind(("127.0.0.1", int(os.environ["UDP_PORT"])))
+if "sender" in SWITCHES:
+    gossip = socket.socket(type=socket.SOCK_DGRAM)
+    gossip.sendmsg([b"hello"], [], 0, (os.environ["IP"], 9))
 if "brief" in SWITCHES:
     with socket.socket(type=socket.SOCK_DGRAM) as brief:
         brief.bind(("0.0.0.0", 7946))

@@ -1,5 +1,7 @@
 //! Socket calls that the standard library lacks.
 
+use std::collections::BTreeSet;
+use std::fs;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4, UdpSocket};
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
@@ -8,6 +10,8 @@ use nix::sys::socket::{setsockopt, sockopt::IpBindAddressNoPort};
 use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
 use rustix::io::Errno;
 use rustix::net::{self, AddressFamily, SocketFlags, SocketType, sockopt};
+
+use crate::process_table::with_descendants;
 
 pub(super) fn new_tcp_socket() -> io::Result<OwnedFd> {
     let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
@@ -57,6 +61,21 @@ pub(super) fn begin_connection(
         Ok(()) | Err(Errno::INPROGRESS) => Ok(()),
         Err(error) => Err(error.into()),
     }
+}
+
+/// Returns the inodes of the sockets that the descendants of this process have open.
+pub(crate) fn open_in_descendants() -> BTreeSet<u64> {
+    let mut processes = with_descendants(&[std::process::id()]);
+    processes.remove(&std::process::id());
+    let mut open = BTreeSet::new();
+    for pid in processes {
+        for descriptor in fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten() {
+            let target = fs::read_link(descriptor.path()).unwrap_or_default();
+            let inode = target.to_str().and_then(|it| it.strip_prefix("socket:["));
+            open.extend(inode.and_then(|it| it.trim_end_matches(']').parse::<u64>().ok()));
+        }
+    }
+    open
 }
 
 /// Returns whether an interface of this machine has `address`.

@@ -142,6 +142,7 @@ fn serve_process(relay: LoopbackRelay, mut stream: UnixStream) {
     let Some((listener, identity)) = receive_listener(&stream) else { return };
     let Ok(endpoint) = relay.engine().index_of(&identity.endpoint) else { return };
     listener.wake_on_callers_cpu();
+    request_short_time_slice();
     let mut supervisor = EndpointSupervisor {
         listener: listener.clone(),
         relay,
@@ -159,6 +160,25 @@ fn serve_process(relay: LoopbackRelay, mut stream: UnixStream) {
             None => drop(stream.write_all(&call.to_bytes())),
         }
     }
+}
+
+/// Lets this thread preempt busy ones when it wakes up, so that a signal has less time to interrupt
+/// a call. This needs no privilege, and has an effect since Linux 6.12 (sched_setattr(2)).
+#[allow(unsafe_code, reason = "no safe wrapper exists for sched_setattr(2)")]
+fn request_short_time_slice() {
+    const SHORTEST_SLICE_NS: u64 = 100_000;
+    let settings = libc::sched_attr {
+        size: size_of::<libc::sched_attr>() as u32,
+        sched_policy: libc::SCHED_OTHER as u32,
+        sched_flags: 0,
+        sched_nice: rustix::process::getpriority_process(None).unwrap_or(0),
+        sched_priority: 0,
+        sched_runtime: SHORTEST_SLICE_NS,
+        sched_deadline: 0,
+        sched_period: 0,
+    };
+    // SAFETY: the kernel only reads `settings`, which outlives the call.
+    unsafe { libc::syscall(libc::SYS_sched_setattr, 0, &raw const settings, 0) };
 }
 
 /// Returns false once no process has the filter.

@@ -109,8 +109,8 @@ impl EndpointSupervisor {
         let has_content = || path.metadata().is_ok_and(|it| it.is_file() && it.len() > 0);
         let writers = engine.side_channels.mention(SideChannel::File(path.clone()));
         let is_old = writers.is_none() && flags & libc::O_TRUNC == 0 && has_content();
-        let is_of_peer =
-            access != libc::O_WRONLY && writers.into_iter().flatten().any(|it| it != id);
+        // A file that is only written may still be a lock.
+        let is_of_peer = writers.into_iter().flatten().any(|it| it != id);
         let foreign = if self.is_private_in_sandbox(&path) {
             (is_old || is_of_peer).then(|| path.clone())
         } else {

@@ -3,8 +3,7 @@
 //! The supervisor creates each Internet socket itself, and holds a copy until the socket listens or
 //! connects. It can therefore bind and connect it to other addresses than the program named.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
+use std::collections::BTreeMap;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::os::fd::{AsFd, OwnedFd};
@@ -16,7 +15,7 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType, getsockname, socket_wi
 
 use super::caller::CallAddress;
 use super::{EndpointSupervisor, SyscallAnswer};
-use crate::process_table::with_descendants;
+
 use crate::relay::{BoundUdpPort, SideChannel, sockets};
 use crate::seccomp::{ArgumentCondition, PendingSyscall, SeccompRule};
 
@@ -77,16 +76,8 @@ pub(super) struct HeldSockets {
 impl HeldSockets {
     /// Closes the sockets that no process of the run has any more.
     fn sweep(&mut self) {
-        let mut processes = with_descendants(&[std::process::id()]);
-        processes.remove(&std::process::id());
-        let mut open = BTreeSet::new();
-        for pid in processes {
-            let descriptors =
-                fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
-            open.extend(descriptors.filter_map(|it| fs::read_link(it.path()).ok()));
-        }
-        self.sockets
-            .retain(|inode, _| open.contains(std::path::Path::new(&format!("socket:[{inode}]"))));
+        let open = sockets::open_in_descendants();
+        self.sockets.retain(|inode, _| open.contains(inode));
         self.n_after_sweep = self.sockets.len();
     }
 }
@@ -100,7 +91,11 @@ impl EndpointSupervisor {
             _ => return Err(Errno::PROTONOSUPPORT.into()),
         };
         let family = AddressFamily::from_raw(call.int_argument(0) as u16);
-        Ok(SyscallAnswer::File(self.create_held_socket(family, kind, flags)?, flags))
+        let socket = self.create_held_socket(family, kind, flags)?;
+        if kind == SocketType::DGRAM {
+            self.relay.engine().udp_ports.add_unbound(self.endpoint, fstat(&socket)?.st_ino);
+        }
+        Ok(SyscallAnswer::File(socket, flags))
     }
 
     fn create_held_socket(
@@ -321,16 +316,18 @@ impl EndpointSupervisor {
             let source = engine.endpoints[self.endpoint].addresses.public;
             sockets::bind(held.socket.as_fd(), SocketAddrV4::new(source, 0))?;
         }
+        let is_connect = call.number == libc::SYS_connect;
+        engine.udp_ports.record_destination(call.socket_inode()?, is_connect && owner.is_none());
         if is_local {
-            if call.number == libc::SYS_connect {
+            if is_connect {
                 engine.udp_ports.remove_if_own(call.socket_inode()?, destination.port());
             }
         } else if let Some(owner) = owner {
             // Resolvers connect without sending, in order to sort addresses.
-            let is_sent = call.number == libc::SYS_sendto;
+
             engine.observations.has_peer_contact |=
-                is_sent && engine.are_peers(self.endpoint, owner);
-        } else if call.number == libc::SYS_connect {
+                !is_connect && engine.are_peers(self.endpoint, owner);
+        } else if is_connect {
             // This is a common way to learn one's own address. The socket stays unconnected.
             return Ok(SyscallAnswer::Success);
         } else {
