@@ -71,6 +71,18 @@ pub(crate) fn reasons<'de, D: Deserializer<'de>>(
     Ok(stored.into_iter().map(|(key, why)| (key, to_reason(why))).collect())
 }
 
+/// Returns the part of a receipt that says what the fault did. The earliest were not nested.
+pub(crate) fn resolved_part(receipt: &Value) -> &Value {
+    receipt.get("resolved").unwrap_or(receipt)
+}
+
+/// Returns the nodes at which a fault was aimed. The earliest receipts named one `node`.
+pub(crate) fn targets(resolved: &Value) -> Vec<&str> {
+    let mut targets: Vec<&str> = Vec::deserialize(&resolved["nodes"]).unwrap_or_default();
+    targets.extend(resolved["node"].as_str());
+    targets
+}
+
 /// Returns whether a field can be left out, because a reader assumes its value.
 pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()

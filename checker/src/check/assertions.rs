@@ -119,8 +119,8 @@ impl AssertionOutcome {
     }
 }
 
-/// Returns the rule of the assertion with this message. Failure names are separated by
-/// `: `, so its name has none.
+/// Returns the rule of the assertion with this message. Failure names are separated by `: `, so its
+/// name has none.
 pub fn assertion_rule(message: &str) -> Rule {
     let shown = printable(message, MESSAGE_CHARS_MAX);
     let is_ambiguous = shown != message || shown.contains(": ");

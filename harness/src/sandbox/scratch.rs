@@ -51,8 +51,8 @@ pub(super) fn create_short_path() -> io::Result<()> {
     symlink(short, runtime_dir::path(SHORT_PATH_LINK))
 }
 
-/// Without the sandbox, nothing can be mounted on `/tmp`, so programs are asked to avoid it. Returns
-/// the node's `own` variables with that request.
+/// Without the sandbox, nothing can be mounted on `/tmp`, so programs are asked to avoid it.
+/// Returns the node's `own` variables with that request.
 pub(super) fn with_temp_variables(
     node: &str,
     own: &BTreeMap<String, String>,

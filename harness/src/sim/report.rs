@@ -1,13 +1,13 @@
 //! Aggregates the results of many simulated runs and formats the summary.
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
 use std::time::Instant;
 
 use squall_checker::verdict::Verdict;
 
 use crate::command_line::SquallCommand;
 use crate::report::formatting::{escape_text, format_count, format_percent_two_digits, plural};
+use crate::report::result_summary::{ResultSummary, SummaryLine, SummarySection};
 use crate::results::coverage::{RunCoverage, rare_state_display_name, rare_state_names};
 use crate::sim::explore::SimRunSummary;
 use crate::statistics::{rate_upper_bound, wilson_interval};
@@ -134,40 +134,42 @@ impl SimCampaignSummary {
     }
 }
 
-/// Formats the summary for the terminal.
-pub(crate) fn format_summary(summary: &SimCampaignSummary) -> String {
-    let mut text = String::new();
-    let (runs, groups) = (summary.n_runs(), summary.groups.len() as u64);
-    let found =
-        if groups == 0 { "no violation".into() } else { plural(groups, "distinct failure") };
-    let verdict = summary.verdict().to_string().to_uppercase();
-    let _ = writeln!(text, "{verdict}  {found} in {}", plural(runs, "simulated run"));
+/// Returns the verdict, each failure and the statistics.
+pub(crate) fn summarize(summary: &SimCampaignSummary) -> ResultSummary {
+    let found = match summary.groups.len() as u64 {
+        0 => "no violation".into(),
+        n_groups => plural(n_groups, "distinct failure"),
+    };
+    let headline = format!("{found} in {}", plural(summary.n_runs(), "simulated run"));
+    let verdict = summary.verdict();
+    let mut result = ResultSummary::verbatim(verdict, &verdict.to_string(), headline);
     let decided = summary.valid + summary.n_invalid();
     for (name, group) in &summary.groups {
         let (from, to) = wilson_interval(saturating_u32(group.n_runs), saturating_u32(decided));
-        let _ = writeln!(text, "  {}\n    {}", escape_text(name), escape_text(&group.message));
-        let _ = writeln!(
-            text,
-            "    seen in {} (95 % confidence interval: {} to {} of runs)",
-            plural(group.n_runs, "run"),
-            format_percent_two_digits(from),
-            format_percent_two_digits(to)
-        );
         let command = summary.command.clone().option("--seed", group.seed);
-        let _ = writeln!(text, "    reproduce: `{}`", escape_text(&command.to_string()));
+        let mut details = vec![
+            escape_text(&group.message),
+            format!(
+                "seen in {} (95 % confidence interval: {} to {} of runs)",
+                plural(group.n_runs, "run"),
+                format_percent_two_digits(from),
+                format_percent_two_digits(to)
+            ),
+            format!("reproduce: `{}`", escape_text(&command.to_string())),
+        ];
         if !group.other_seeds.is_empty() {
             let seeds: Vec<String> = group.other_seeds.iter().map(ToString::to_string).collect();
-            let _ = writeln!(text, "    other failing seeds: {}", seeds.join(", "));
+            details.push(format!("other failing seeds: {}", seeds.join(", ")));
         }
         if let Some(dir) = &group.run_dir {
-            let _ = writeln!(text, "    run directory: {}", escape_text(dir));
+            details.push(format!("run directory: {}", escape_text(dir)));
         }
+        result.explanation.push(SummaryLine::verbatim(escape_text(name)));
+        result.explanation.extend(details.into_iter().map(|it| SummaryLine::verbatim(it).nested()));
     }
-    text.push('\n');
-    for line in format_statistics(summary, decided) {
-        let _ = writeln!(text, "{line}");
-    }
-    text
+    let statistics = format_statistics(summary, decided).into_iter().map(SummaryLine::verbatim);
+    result.sections.push(SummarySection::new("").with_lines(statistics));
+    result
 }
 
 fn format_statistics(summary: &SimCampaignSummary, n_conclusive_runs: u64) -> Vec<String> {
@@ -247,7 +249,7 @@ mod tests {
             summary.add_run(number, seed, outcome(Verdict::Invalid));
         }
         (10..507).for_each(|number| summary.add_run(number, number, outcome(Verdict::Valid)));
-        let text = format_summary(&summary);
+        let text = summarize(&summary).to_text(crate::report::result_summary::SummaryLength::Long);
         for part in [
             "INVALID  1 distinct failure in 500 simulated runs",
             "seen in 3 runs (95 % confidence interval: 0.20 % to 1.7 % of runs)",
@@ -279,6 +281,10 @@ mod tests {
         assert_eq!(summary.verdict(), Verdict::Valid);
         let bound = "no violation in 99 runs; with 95 % confidence, the violation rate per run is \
                      below 3.0 %";
-        assert!(format_summary(&summary).contains(bound));
+        assert!(
+            summarize(&summary)
+                .to_text(crate::report::result_summary::SummaryLength::Long)
+                .contains(bound)
+        );
     }
 }

@@ -33,7 +33,7 @@ pub(crate) fn write_store(squall: &Squall, switches: &str, fields: &str) {
     write("store.toml", &format!("port = 7000\nrun = '{run}'\nclient = '{client}'\n{fields}"));
 }
 
-/// With `SQUALL_BOTH_MODES`, the control also runs without the sandbox, and the verdicts must agree.
+/// With `SQUALL_BOTH_MODES`, the control must get the same verdict without the sandbox.
 fn run_control(squall: &Squall, switches: &str, fields: &str, options: &str) -> CapturedOutput {
     write_store(squall, switches, fields);
     let seed = rand::random::<u32>();

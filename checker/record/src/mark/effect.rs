@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Deserialize;
 use serde_json::Value;
 
+use crate::stored;
+
 /// What one fault did. A name is that of a node (`n1`) or of one of its programs (`n1/etcd`).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct FaultEffect<'a> {
@@ -28,10 +30,8 @@ impl<'a> FaultEffect<'a> {
     pub fn from_json(receipt: &'a Value) -> FaultEffect<'a> {
         let mut effect = FaultEffect::default();
 
-        // The earliest receipts were not nested, and named one `node`.
-        let resolved = receipt.get("resolved").unwrap_or(receipt);
-        effect.targets = Vec::deserialize(&resolved["nodes"]).unwrap_or_default();
-        effect.targets.extend(resolved["node"].as_str());
+        let resolved = stored::resolved_part(receipt);
+        effect.targets = stored::targets(resolved);
         effect.has_state = resolved["state"].is_object();
         effect.is_complete = effect.has_state;
         for (field, value) in resolved["state"].as_object().into_iter().flatten() {

@@ -180,9 +180,8 @@ impl Receipt {
         }
     }
 
-    /// The earliest receipts were not nested.
     fn resolved(&self) -> &Value {
-        self.0.get("resolved").unwrap_or(&self.0)
+        crate::stored::resolved_part(&self.0)
     }
 }
 

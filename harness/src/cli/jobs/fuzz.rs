@@ -221,7 +221,7 @@ pub(in crate::cli) fn run_fuzz(args: &FuzzArgs) -> Result<u8> {
     let mut campaign = fuzz::run_campaign_since(began, &options, folder.clone(), &publish)?;
     if let Some(shard) = shard {
         json_output::set_document(|| codec::to_pretty_json(&campaign.result));
-        stdout::print(&report::render_shard_summary(&campaign.result, &options.out));
+        report::shard_summary(&campaign.result, &options.out).print();
         let has_no_share = args.runs.is_some_and(|runs| runs <= shard.index.into());
         let is_done = campaign.result.has_conclusive_run() && !campaign.result.account.interrupted;
         let verdict = if has_no_share || is_done { Verdict::Valid } else { Verdict::Unknown };

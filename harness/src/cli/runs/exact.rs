@@ -21,6 +21,7 @@ use crate::options::program;
 use crate::pack;
 use crate::plan::{FaultInjection, RunPlan, node_names};
 use crate::report::formatting::{escape_text, plural};
+use crate::report::result_summary::ResultSummary;
 use crate::report::stdout;
 use crate::results::saved_verdict::SavedVerdict;
 use crate::results::{RunDirectory, results_error_to_anyhow, versioned_json};
@@ -277,8 +278,8 @@ pub(in crate::cli) fn run_alternative_continuations(
         ));
     }
     let branches = if count == 1 { "branch" } else { "branches" };
-    stdout::print(&format!("{n_invalid} of {count} {branches} had a violation\n"));
-    Ok(exit::code_for_verdict(worst, false))
+    let headline = format!("{n_invalid} of {count} {branches} had a violation");
+    Ok(ResultSummary::verbatim(worst, "", headline).conclude())
 }
 
 /// Pauses a recorded run at `at_ms`, so that a debugger can attach on `port`.

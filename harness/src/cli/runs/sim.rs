@@ -191,7 +191,7 @@ pub(in crate::cli) fn run_sim(args: &SimArgs) -> Result<u8> {
         let dir = checking::simulate_and_check(&args.out, &plan)?;
         group.run_dir = Some(dir.display_path().display().to_string());
     }
-    stdout::print(&report::format_summary(&explored));
+    report::summarize(&explored).print();
     Ok(exit::code_for_verdict(explored.verdict(), explored.n_runs() < args.runs))
 }
 

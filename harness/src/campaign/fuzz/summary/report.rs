@@ -15,9 +15,9 @@ use crate::campaign::fuzz::triage::accept_command;
 use crate::campaign::fuzz::{CampaignResult, FailureGroup, RunPurpose, RunRecord, SystemRunStats};
 use crate::command_line::SquallCommand;
 use crate::report::formatting::{
-    confidence_interval, escape_text, format_percent_two_digits, plural, wrap_line,
+    confidence_interval, escape_text, format_percent_two_digits, plural,
 };
-use crate::report::result_summary::SummaryLine;
+use crate::report::result_summary::{ResultSummary, SummaryLine};
 
 pub(crate) use super::overview::{render_junit, render_markdown, render_text, summarize};
 
@@ -77,8 +77,8 @@ pub(super) fn describe_minimised_plan(group: &FailureGroup) -> Vec<SummaryLine> 
     lines
 }
 
-/// Renders the summary of one shard, which has no verdict until all shards are merged.
-pub(crate) fn render_shard_summary(campaign: &CampaignResult, out: &Path) -> String {
+/// Returns the summary of one shard, which has no verdict until all shards are merged.
+pub(crate) fn shard_summary(campaign: &CampaignResult, out: &Path) -> ResultSummary {
     let (runs, groups) = (total_runs(campaign), campaign.groups.len() as u64);
     let next = match find_all_shards(out) {
         Some(dirs) => {
@@ -94,14 +94,21 @@ pub(crate) fn render_shard_summary(campaign: &CampaignResult, out: &Path) -> Str
     if campaign.replays > 0 {
         runs += &format!(" and {} of the corpus", plural(campaign.replays, "conclusive replay"));
     }
-    let faults = wrap_line(&campaign.account.describe_coverage());
-    match (campaign.account.interrupted, campaign.has_conclusive_run()) {
-        (true, _) => format!(
-            "interrupted after {runs}, with {groups} of similar failures; to resume, repeat the command\n{faults}"
-        ),
-        (false, false) => format!("{runs}, of which none was conclusive; to see why, {next}\n"),
-        _ => format!("{runs}, {groups} of similar failures; to get a verdict, {next}\n{faults}"),
+    let is_interrupted = campaign.account.interrupted;
+    let headline = if is_interrupted {
+        format!(
+            "interrupted after {runs}, with {groups} of similar failures; to resume, repeat the command"
+        )
+    } else if campaign.has_conclusive_run() {
+        format!("{runs}, {groups} of similar failures; to get a verdict, {next}")
+    } else {
+        format!("{runs}, of which none was conclusive; to see why, {next}")
+    };
+    let mut summary = ResultSummary::verbatim(Verdict::Unknown, "", headline);
+    if is_interrupted || campaign.has_conclusive_run() {
+        summary.context.push(SummaryLine::new(campaign.account.describe_coverage()));
     }
+    summary
 }
 
 /// Maximum number of error annotations that GitHub shows per step
