@@ -150,8 +150,8 @@ pub(super) fn explain_failed_start(history: &History, findings: &mut [RuleFindin
         Some(distortion) => {
             format!("possible cause: {}", printable(&distortion.reason, REASON_CHARS_MAX))
         }
-        None => "possible cause: without the sandbox, nodes share `/tmp`, and have loopback \
-                 addresses that no interface lists"
+        None => "possible cause: without the sandbox, nodes share `/tmp` and `/run`, and have \
+                 loopback addresses that no interface lists"
             .to_owned(),
     };
     let has_started_node = timeline.readiness.iter().any(|it| it.ok);
