@@ -13,7 +13,8 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Instant;
 
-use squall_checker::check::{CheckOptions, NodeTraceAvailability, check_interpretations};
+use squall_checker::check::{CheckOptions, NodeTraceAvailability};
+use squall_checker::files::check_interpretations;
 use squall_checker::formats::{ReadOptions, read_interpretations};
 use squall_checker::verdict::Verdict;
 

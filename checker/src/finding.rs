@@ -232,6 +232,8 @@ pub enum Remedy {
     ChooseModel,
     /// Paste the lines in the evidence into the cluster file.
     PasteLines,
+    /// Check the file again with this value of `--fields`.
+    MapFields(String),
 
     /// Say in the cluster file what a response means.
     DeclareResponse(ResponseDeclarations),
@@ -241,7 +243,7 @@ impl Remedy {
     fn lines(&self) -> Vec<String> {
         match self {
             Remedy::Advice(advice) => vec![format!("remedy: {advice}")],
-            Remedy::ChooseModel | Remedy::PasteLines => Vec::new(),
+            Remedy::ChooseModel | Remedy::PasteLines | Remedy::MapFields(_) => Vec::new(),
             Remedy::DeclareResponse(ResponseDeclarations { table, definite, unknown }) => {
                 let lines = [
                     format!("set one of these lines in `[{table}]`:"),

@@ -110,6 +110,7 @@
 pub mod check;
 pub mod escape;
 mod feeds;
+pub mod files;
 mod finding;
 pub mod formats;
 pub mod history;

@@ -10,9 +10,9 @@ use anyhow::Result;
 use squall_checker::check::damage::explain_violation;
 use squall_checker::check::name_violation_kinds;
 use squall_checker::check::{
-    CheckOptions, CheckResult, NodeTraceAvailability, check_and_choose_interpretation,
-    unrecorded_trace_violations,
+    CheckOptions, CheckResult, NodeTraceAvailability, unrecorded_trace_violations,
 };
+use squall_checker::files::check_and_choose_interpretation;
 use squall_checker::formats::interpret::HistoryInterpretations;
 use squall_checker::history::History;
 use squall_checker::note::Note;

@@ -8,7 +8,8 @@ use std::path::Path;
 use std::time::Instant;
 
 use serde::{Deserialize, Serialize};
-use squall_checker::check::{CheckOptions, NodeTraceAvailability, check_interpretations};
+use squall_checker::check::{CheckOptions, NodeTraceAvailability};
+use squall_checker::files::check_interpretations;
 use squall_checker::formats::{ReadOptions, read, read_interpretations};
 use squall_checker::linearizability::{Options, check_objects, first_object_violation};
 use squall_checker::model::ModelChoice;

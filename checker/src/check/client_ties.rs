@@ -37,7 +37,7 @@ const FEW_SIMULTANEOUS_ROWS: usize = 3;
 
 /// Returns the result for `history`, which `check` found to be `result`. If that is about separated
 /// ties, also returns the history that has them.
-pub(super) fn check_client_order(
+pub(crate) fn check_client_order(
     history: &History,
     mut result: CheckResult,
     config: &CheckOptions<'_>,
@@ -149,7 +149,7 @@ fn describe_joint_violation(
 }
 
 /// Qualifies a valid result if many rows have one and the same time, as after a spreadsheet's rounding.
-pub(super) fn doubt_simultaneous_rows(history: &History, mut result: CheckResult) -> CheckResult {
+pub(crate) fn doubt_simultaneous_rows(history: &History, mut result: CheckResult) -> CheckResult {
     let n_rows = history.annotations().map_or(0, |it| it.n_simultaneous_rows);
     if n_rows < FEW_SIMULTANEOUS_ROWS
         || result.verdict != Verdict::Valid

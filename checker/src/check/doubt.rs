@@ -10,10 +10,10 @@ use crate::note::Note;
 use crate::verdict::Verdict;
 
 /// Checks a variant of the history in the same way as the history itself.
-pub(super) type Recheck<'a> = &'a mut dyn FnMut(&History) -> CheckResult;
+pub(crate) type Recheck<'a> = &'a mut dyn FnMut(&History) -> CheckResult;
 
 /// A reason for which a correct store may have left a history with a violation.
-pub(super) trait Doubt {
+pub(crate) trait Doubt {
     /// Whether the report may still cite the original records if the violation stands.
     const KEEPS_PROOF: bool = false;
 
@@ -33,7 +33,7 @@ pub(super) trait Doubt {
 }
 
 /// Returns what remains of the `result` of `history` under `doubt`.
-pub(super) fn reconsider<D: Doubt>(
+pub(crate) fn reconsider<D: Doubt>(
     history: &History,
     result: CheckResult,
     doubt: &D,

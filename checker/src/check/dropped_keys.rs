@@ -17,7 +17,7 @@ use crate::seconds::seconds;
 
 /// The keys that the servers of a run dropped, including those of other users.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct DroppedKeys {
+pub(crate) struct DroppedKeys {
     cause: KeyDropCause,
     keys: u64,
     /// No key was dropped before this time.

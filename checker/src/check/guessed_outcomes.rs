@@ -22,10 +22,10 @@ const LINE_CHARS_MAX: usize = 2_000;
 const FORMS_TRIED_MAX: usize = 8;
 
 /// The form of the response to each operation, by its process and start, whose outcome is a guess.
-pub(super) struct GuessedOutcomes(BTreeMap<(u64, u64), u64>);
+pub(crate) struct GuessedOutcomes(BTreeMap<(u64, u64), u64>);
 
 impl GuessedOutcomes {
-    pub(super) fn from_history(history: &History) -> Option<GuessedOutcomes> {
+    pub(crate) fn from_history(history: &History) -> Option<GuessedOutcomes> {
         let guesses = history.events().filter_map(|(_, event)| match event {
             HarnessEvent::Guess { operation, form } => Some((*operation, *form)),
             _ => None,
@@ -35,7 +35,7 @@ impl GuessedOutcomes {
     }
 
     /// Returns `history` with unknown outcomes for all guesses, except those of the `trusted` forms.
-    pub(super) fn withdraw(&self, history: &History, trusted: &[u64]) -> History {
+    pub(crate) fn withdraw(&self, history: &History, trusted: &[u64]) -> History {
         let mut rest = history.clone();
         for operation in &mut rest.operations {
             if self

@@ -34,7 +34,7 @@ pub(super) fn why_undecided(levels: &IsolationReport, level: IsolationLevel) -> 
 
 /// Builds the check result for an isolation report. A violation is annotated with the faults that
 /// were active at the time.
-pub(super) fn result_from_levels(
+pub(crate) fn result_from_levels(
     config: &CheckOptions<'_>,
     levels: IsolationReport,
     timeline: &Timeline,
@@ -210,7 +210,7 @@ fn isolation_findings(levels: &IsolationReport, timeline: &Timeline) -> Vec<Rule
         .assumed_initial_value(level.unwrap_or(IsolationLevel::STRICT_SERIALIZABLE))
     {
         Some(before) if found.verdict == Verdict::Valid => unknown_initial_value_finding(before),
-        Some(before) if found.verdict == Verdict::Unknown => {
+        Some(before) if matches!(found.verdict, Verdict::Unknown | Verdict::Invalid) => {
             let note = format!(
                 "checked with {} as an initial value of `{}`, because it was read before any \
                  transaction wrote it; the history is invalid with `--init nil`",

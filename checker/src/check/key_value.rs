@@ -6,7 +6,7 @@ use rustc_hash::{FxHashMap, FxHashSet};
 use super::linearizable::{self, CheckOptions, ModelCheckReport};
 use super::{CheckAssumptions, CheckResult, isolation};
 use crate::finding::{Rule, RuleFinding};
-use crate::formats::FieldMapping;
+
 use crate::history::History;
 use crate::history::annotations::{HistoryAnnotations, UnsupportedField};
 use crate::history::operation::{KeyId, Operation, Outcome};
@@ -129,9 +129,9 @@ fn check_with_object_store_model(
 
 /// Changes the verdict to unknown if the file has a field that the checker ignored, and that could
 /// hide or explain a violation.
-pub(super) fn downgrade_if_ignored_fields_matter(
+pub(crate) fn downgrade_if_ignored_fields_matter(
     history: &History,
-    field_names: &FieldMapping,
+    option_to_ignore: impl Fn(&str) -> String,
     result: CheckResult,
 ) -> CheckResult {
     let Some(annotations) = history.annotations() else { return result };
@@ -155,11 +155,7 @@ pub(super) fn downgrade_if_ignored_fields_matter(
         result.most_severe_finding().map(|it| format!(": {}", it.message)).unwrap_or_default();
     let evidence = [
         "to check this field, write your own model and pass it with `--model-program`".to_owned(),
-        format!(
-            "the verdict is {} with `{}`{decisive}",
-            result.verdict,
-            field_names.to_fields_option([format!("ignore={name}")])
-        ),
+        format!("the verdict is {} with `{}`{decisive}", result.verdict, option_to_ignore(name)),
     ];
     result.withdrawn(RuleFinding::unknown(Rule::Interpretation, reason).with_evidence(evidence))
 }

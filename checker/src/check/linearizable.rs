@@ -77,7 +77,7 @@ impl ModelCheckReport {
     }
 
     /// Builds a report from objects that have already been checked.
-    pub(super) fn from_objects(
+    pub(crate) fn from_objects(
         history: &History,
         model: ModelChoice,
         source: ModelChoiceSource,
@@ -187,7 +187,7 @@ pub(super) fn model_findings(
 
 /// Summarises `report` as findings, using `witness` to describe the violation, if any. `guarantee`
 /// is the word for a valid object in the message, such as "linearizable".
-pub(super) fn findings_for_witness(
+pub(crate) fn findings_for_witness(
     history: &History,
     report: &ModelCheckReport,
     witness: Option<&LinearizabilityWitness>,

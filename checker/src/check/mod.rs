@@ -8,65 +8,55 @@
 //! `squall check` and another machine all produce the same bytes.
 
 pub mod assertions;
-mod client_ties;
+pub(crate) mod client_ties;
 mod crash;
 mod cut_row;
 pub mod damage;
 mod distortion;
-mod doubt;
+pub(crate) mod doubt;
 pub mod drivers;
 mod dropped_keys;
 
 mod ending;
 pub mod evidence;
-mod external;
 mod fault_notes;
 pub mod final_state;
-mod guessed_outcomes;
+pub(crate) mod guessed_outcomes;
 mod heal;
 mod idle;
-mod interpretations;
 mod invariant;
-mod isolation;
-mod key_value;
+pub(crate) mod isolation;
+pub(crate) mod key_value;
 
-mod ledger;
-mod linearizable;
+pub(crate) mod linearizable;
 mod logged_leaders;
 mod logs;
 mod marks;
 mod mixed;
-mod model_fit;
 mod normalized_message;
 mod notes;
 mod operations;
 mod outages;
 mod rare_states;
 mod readiness;
-mod recording_doubts;
+pub(crate) mod recording_doubts;
 pub mod recovery;
 mod result;
 pub mod roles;
-mod rules;
+pub(crate) mod rules;
 pub mod serving;
 mod siblings;
 #[cfg(test)]
 mod tests;
 mod traces;
-mod transactions;
-mod unknown_functions;
-mod unnamed_clients;
 pub mod upgrade;
-mod vacuity;
+pub(crate) mod vacuity;
 mod without_sandbox;
 
 pub use self::crash::{crash_notes, crash_times, describe_identity};
 use self::doubt::reconsider;
 use self::dropped_keys::DroppedKeys;
 pub use self::evidence::OPERATIONS_MIN;
-pub use self::external::check_with_external_model;
-pub use self::interpretations::check_and_choose_interpretation;
-pub use self::interpretations::check_interpretations;
 pub use self::invariant::invariant_kind;
 pub use self::isolation::check_levels;
 pub use self::linearizable::{CheckOptions, ModelCheckReport, ModelChoiceSource};
@@ -76,8 +66,6 @@ pub use self::readiness::STALL_MS;
 pub use self::result::CheckResult;
 use self::rules::check_remaining_rules;
 pub use self::traces::unrecorded_trace_violations;
-pub use self::transactions::check_transaction_file;
-pub use self::transactions::uses_isolation_checker;
 pub use self::vacuity::is_conclusive;
 pub use crate::finding::{
     CrashNaming, FindingDetail, Remedy, Rule, RuleFinding, ViolationClass, ViolationKind,
@@ -128,18 +116,18 @@ pub fn check_history_with(
 
 /// Facts about the store and the file that the history itself does not record.
 #[derive(Debug, Clone, Copy, Default)]
-struct CheckAssumptions {
+pub(crate) struct CheckAssumptions {
     /// The isolation level that the user specified. It takes precedence over the header.
-    level: Option<IsolationLevel>,
+    pub(crate) level: Option<IsolationLevel>,
     /// Whether the store's contents before the first operation are unknown.
-    initial_state_unknown: bool,
+    pub(crate) initial_state_unknown: bool,
     /// Whether the file lacks the timestamps needed to order its operations in real time.
-    lacks_real_time: bool,
+    pub(crate) lacks_real_time: bool,
     /// The keys that the store dropped by design. A single workload's history has no such events.
-    dropped_keys: Option<DroppedKeys>,
+    pub(crate) dropped_keys: Option<DroppedKeys>,
 }
 
-fn check_with_assumptions(
+pub(crate) fn check_with_assumptions(
     history: &History,
     traces: NodeTraceAvailability<'_>,
     config: &CheckOptions<'_>,
@@ -296,7 +284,7 @@ fn check_consistency(
 }
 
 /// Maximum history size for which a linearizability search over the whole store is tried first.
-const QUICK_SEARCH_OPERATIONS_MAX: usize = 1_000;
+pub(crate) const QUICK_SEARCH_OPERATIONS_MAX: usize = 1_000;
 
 /// Maximum number of states that the quick linearizability check explores. This many take a few
 /// milliseconds.

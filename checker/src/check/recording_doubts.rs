@@ -10,7 +10,7 @@ use crate::history::operation::{NEVER_NS, Operation};
 use crate::verdict::Verdict;
 
 /// Returns what remains of `result` if rounded times or a cut last row may explain its violation.
-pub(super) fn doubt_recording(
+pub(crate) fn doubt_recording(
     history: &History,
     result: CheckResult,
     check: Recheck<'_>,

@@ -34,7 +34,7 @@ pub struct CheckResult {
 
 impl CheckResult {
     /// Returns the result that `findings` imply, without a proof or notes.
-    pub(super) fn new(examination: ModelCheckReport, findings: Vec<RuleFinding>) -> CheckResult {
+    pub(crate) fn new(examination: ModelCheckReport, findings: Vec<RuleFinding>) -> CheckResult {
         let empty = CheckResult {
             verdict: Verdict::Valid,
             interrupted: false,
@@ -49,7 +49,7 @@ impl CheckResult {
 
     /// Replaces the findings, and derives the verdict from them. Those of equal severity keep their
     /// order.
-    pub(super) fn with_findings(mut self, mut findings: Vec<RuleFinding>) -> CheckResult {
+    pub(crate) fn with_findings(mut self, mut findings: Vec<RuleFinding>) -> CheckResult {
         findings.light_sort_by_key(|finding| Reverse(finding.verdict));
         self.verdict = Verdict::merge(findings.iter().map(|finding| finding.verdict));
         self.findings = findings;
@@ -57,19 +57,19 @@ impl CheckResult {
     }
 
     /// Changes the findings with `revise`, and derives the verdict anew.
-    pub(super) fn revised(mut self, revise: impl FnOnce(&mut Vec<RuleFinding>)) -> CheckResult {
+    pub(crate) fn revised(mut self, revise: impl FnOnce(&mut Vec<RuleFinding>)) -> CheckResult {
         let mut findings = std::mem::take(&mut self.findings);
         revise(&mut findings);
         self.with_findings(findings)
     }
 
-    pub(super) fn with_witness(self, witness: Option<LinearizabilityWitness>) -> CheckResult {
+    pub(crate) fn with_witness(self, witness: Option<LinearizabilityWitness>) -> CheckResult {
         CheckResult { witness, ..self }
     }
 
     /// Withdraws the verdict, with everything that supports it, for the unknown finding `doubt`. An
     /// error of the harness stays.
-    pub(super) fn withdrawn(mut self, doubt: RuleFinding) -> CheckResult {
+    pub(crate) fn withdrawn(mut self, doubt: RuleFinding) -> CheckResult {
         self.witness = None;
         self.levels = None;
         self.examination.objects.clear();
@@ -88,6 +88,12 @@ impl CheckResult {
     /// Returns the findings whose verdict is [`Verdict::Invalid`].
     pub fn violations(&self) -> impl Iterator<Item = &RuleFinding> {
         self.findings.iter().filter(|it| it.verdict == Verdict::Invalid)
+    }
+
+    /// Returns whether the keys were checked against different models. The details are then about
+    /// those of one model.
+    pub fn has_several_models(&self) -> bool {
+        self.notes.iter().any(|it| matches!(it, Note::ModelForEachKey(_)))
     }
 
     /// Returns each note as a sentence.

@@ -28,7 +28,7 @@ const RULES: &[fn(&History) -> Vec<RuleFinding>] = &[
 ];
 
 /// Adds the findings and notes of the other rules to the `result` of the client operations.
-pub(super) fn check_remaining_rules(
+pub(crate) fn check_remaining_rules(
     history: &History,
     timeline: &Timeline,
     traces: NodeTraceAvailability<'_>,

@@ -4,7 +4,7 @@
 
 use super::{assertions, outages};
 use crate::finding::{Rule, RuleFinding, vacuous_finding};
-use crate::formats::interpret::has_multi_key_operations;
+
 use crate::history::History;
 use crate::history::micro_operations::contains_read;
 use crate::history::operation::{Operation, Outcome};
@@ -15,7 +15,7 @@ use crate::verdict::Verdict;
 
 /// Returns a finding with the verdict `Vacuous` if the history has no feed event and no operation
 /// that observed the store's state. Used for external histories and interrupted runs.
-pub(super) fn check_has_observations(history: &History) -> Vec<RuleFinding> {
+pub(crate) fn check_has_observations(history: &History) -> Vec<RuleFinding> {
     if history.feeds.event_count() > 0
         || assertions::reports(history).any(|(_, report)| report.condition.is_some())
         || history.operations.iter().any(|operation| observes_state(history, operation))
@@ -78,7 +78,7 @@ pub(super) fn notes_on_coverage_gaps(history: &History) -> Vec<Note> {
 
 /// Returns a note that counts the keys whose operations never observed their state.
 fn unobserved_keys_note(history: &History) -> Option<Note> {
-    if history.keys.len() < 2 || has_multi_key_operations(history) {
+    if history.keys.len() < 2 || history.has_multi_key_operations() {
         return None;
     }
     let (mut used, mut observed) =

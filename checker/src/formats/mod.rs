@@ -19,39 +19,47 @@
 //! [pair](crate::history::values::ValueTable::pair).
 
 mod assemble;
+mod data_types;
 mod detect;
 mod edn;
 mod entry;
 mod etcd;
 pub mod export;
+mod gaps;
 mod guarantees;
 mod header;
 mod independent;
 pub mod interpret;
 mod jepsen_log;
 mod keys;
-pub(crate) mod ledger;
+mod ledger;
 mod non_history;
 mod normalize;
 pub(crate) mod operation_lines;
+mod readings;
 mod records;
 mod rename;
+mod repairs;
 mod route;
+mod saved_file;
 #[cfg(test)]
 mod tests;
 mod text;
 mod transactions;
+mod unread_rows;
 
+use crate::history::time_mapping::TimeMapping;
 use std::cell::RefCell;
 use std::io::{BufReader, Read};
 
+pub(crate) use self::data_types::split_by_data_type;
 pub use self::detect::detect;
 use self::detect::{FileSyntax, has_squall_header};
+pub(crate) use self::gaps::FieldGaps;
 pub use self::independent::IndependentKeyMode;
 use self::interpret::InterpretContext;
 pub use self::interpret::{EventOrder, HistoryInterpretations, ValueEquality};
 use self::ledger::InputLedger;
-pub use self::ledger::ReopenFile;
 pub(crate) use self::normalize::is_transaction_control;
 pub(crate) use self::normalize::unrecognized::format_name_list;
 use self::normalize::{functions, nested, unrecognized};
@@ -59,7 +67,8 @@ pub use self::records::FieldMapping;
 use self::records::{RecordSample, RecordSyntax};
 pub(crate) use self::records::{guess_function, is_known_function};
 use self::route::ReaderChoice;
-use self::text::{FileTail, ImportAmbiguities, PeekedSource, ReadDiagnostics};
+pub use self::saved_file::ReopenFile;
+use self::text::{FileOrigin, FileTail, ImportAmbiguities, PeekedSource, ReadDiagnostics};
 pub use self::transactions::{TransactionFile, read_transactions};
 use crate::history::History;
 use crate::history::binary;
@@ -223,7 +232,7 @@ pub fn read_interpretations(
     options: &ReadOptions,
     order: Option<EventOrder>,
 ) -> Result<HistoryFileInterpretations, HistoryReadError> {
-    enforce_strict_mode(ledger::read_and_keep(&mut source, reopen, options, order)?)
+    enforce_strict_mode(saved_file::read_and_keep(&mut source, reopen, options, order)?)
 }
 
 fn enforce_strict_mode(
@@ -250,10 +259,12 @@ fn read_and_interpret(
     // A format that the user chose is read without a sample.
     ambiguities.has_late_role = (options.format.is_none() || !ambiguities.roles.is_empty())
         && records::has_late_role(&history, &ambiguities, format != HistoryFormat::OperationLines);
+    ambiguities.is_untimed = history.moments == TimeMapping::Counted;
     if ambiguities.roles.is_empty() {
         ambiguities.roles = options.fields.roles_of_fixed_format(!history.keys.is_empty());
         ambiguities.has_implicit_outcomes = format == HistoryFormat::OperationLines;
     }
+    ambiguities.origin = find_origin(&history, format, &ambiguities);
     if ambiguities.lacks_real_time() {
         history.annotations_mut().lacks_real_time = true;
     }
@@ -270,6 +281,7 @@ fn read_and_interpret(
     for name in ambiguities.fields_with_role("index") {
         history.annotations_mut().applied_fields.insert(name.to_owned());
     }
+    let unmatched_items = unrecognized::unmatched_items(&history, fields, &ambiguities);
     let mut words = Vec::new();
     if !history.is_recorded_by_squall() && !fields.keeps_operations_verbatim() {
         functions::standardize_function_names(&mut history, fields, format, &ambiguities);
@@ -283,7 +295,7 @@ fn read_and_interpret(
             format,
             HistoryFormat::Squall | HistoryFormat::OperationLines | HistoryFormat::Edn
         ) {
-            words = records::find_word_candidates(&history, &ambiguities, options);
+            words = records::find_word_doubts(&history, &ambiguities, options);
         }
     }
     if matches!(format, HistoryFormat::Edn | HistoryFormat::PorcupineKv | HistoryFormat::JepsenLog)
@@ -309,8 +321,33 @@ fn read_and_interpret(
     }
     interpretations.ledger =
         InputLedger::from_history(&interpretations.main.history, fields, &ambiguities, dropped);
-    interpretations.ledger.candidates.splice(..0, words);
+    if !fields.keeps_operations_verbatim() {
+        words
+            .extend(records::doubt_unknown_conditions(&interpretations.main.history, &ambiguities));
+    }
+    interpretations.ledger.word_doubts = words;
+    interpretations.ledger.unmatched_items = unmatched_items;
     Ok((HistoryFileInterpretations { interpretations, format, notes }, ambiguities))
+}
+
+/// Tells a file of a known tool from a home-made one.
+fn find_origin(history: &History, format: HistoryFormat, file: &ImportAmbiguities) -> FileOrigin {
+    let has_all =
+        |names: &[&str]| names.iter().all(|name| file.sampled_fields.iter().any(|it| it == name));
+    let has_own_name = |role: &&str| file.fields_with_role(role).all(|name| name == *role);
+    let is_jepsen = ["type", "process", "f", "value"].iter().all(has_own_name)
+        && (file.sampled_fields.is_empty() || has_all(&["type", "process", "f"]));
+    match format {
+        _ if history.is_recorded_by_squall() => FileOrigin::Tool,
+        HistoryFormat::Edn if !is_jepsen => FileOrigin::HomeMade,
+        HistoryFormat::Squall
+            if has_all(&["ClientId", "Call", "Return"]) || has_all(&["ClientId", "Id"]) =>
+        {
+            FileOrigin::Porcupine
+        }
+        HistoryFormat::Squall | HistoryFormat::OperationLines => FileOrigin::HomeMade,
+        _ => FileOrigin::Tool,
+    }
 }
 
 /// A history file as parsed, before guessing what its function names and values mean.

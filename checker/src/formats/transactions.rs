@@ -108,7 +108,7 @@ fn read_transactions_inner(
     let transactions = scan.finish()?.ok()?;
     // Only the general reader lists such lines.
     let file = diagnostics.take_ambiguities();
-    if file.skipped_lines.or(file.comment_lines).is_some() {
+    if file.skipped_lines.or(file.comment_lines).is_some() || !file.unread_rows.is_empty() {
         return None;
     }
     let begun = History { lines: lines.into(), ..History::default() };

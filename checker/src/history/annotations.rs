@@ -171,6 +171,11 @@ impl History {
         Arc::make_mut(self.annotations.get_or_insert_default())
     }
 
+    /// Returns whether the file had range or multi-key operations, which became transactions.
+    pub fn has_multi_key_operations(&self) -> bool {
+        self.annotations().is_some_and(|annotations| annotations.multi_key_field.is_some())
+    }
+
     /// Returns whether the history shows which operations precede others in real time.
     pub fn has_real_time(&self) -> bool {
         self.annotations().is_none_or(|annotations| !annotations.lacks_real_time)

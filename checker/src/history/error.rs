@@ -22,8 +22,10 @@ pub struct HistoryReadError {
 impl fmt::Display for HistoryReadError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // These errors have no line number.
-        if let ReadErrorKind::Binary(_) | ReadErrorKind::Foreign(_) | ReadErrorKind::Meaning(_) =
-            self.kind
+        if let ReadErrorKind::Binary(_)
+        | ReadErrorKind::Foreign(_)
+        | ReadErrorKind::Meaning(_)
+        | ReadErrorKind::Question(_) = self.kind
         {
             return self.kind.fmt(f);
         }
@@ -68,6 +70,9 @@ pub enum ReadErrorKind {
     /// The command-line options that say how to read the file do not match its content.
     #[error("{0}")]
     Meaning(String),
+    /// Only the user knows what some names in the file mean.
+    #[error("{0}")]
+    Question(ReadQuestion),
     /// An operation is longer than [`LINE_BYTES_MAX`](super::read::LINE_BYTES_MAX).
     #[error("the operation is longer than {limit} bytes")]
     OperationTooLong {
@@ -240,6 +245,40 @@ pub enum ReadErrorKind {
         /// Maximum supported count.
         limit: u64,
     },
+}
+
+/// A question about the names in a file, which a `--fields` option answers.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ReadQuestion {
+    /// What is unclear, in lower case and without a full stop.
+    pub problem: String,
+    /// The possible answers.
+    pub answers: Vec<ReadAnswer>,
+}
+
+/// One answer to a [`ReadQuestion`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ReadAnswer {
+    /// When this answer is right. It may be empty.
+    pub purpose: String,
+    /// The items that it adds to the user's `--fields`.
+    pub items: Vec<String>,
+    /// The whole option, quoted for a shell.
+    pub option: String,
+}
+
+impl fmt::Display for ReadQuestion {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.problem)?;
+        for (index, answer) in self.answers.iter().enumerate() {
+            f.write_str(if index == 1 && self.answers.len() == 2 { ", or " } else { "; " })?;
+            if !answer.purpose.is_empty() {
+                write!(f, "for {}, ", answer.purpose)?;
+            }
+            write!(f, "type `{}`", answer.option)?;
+        }
+        Ok(())
+    }
 }
 
 fn event_type_name(kind: EventType) -> &'static str {

@@ -203,8 +203,7 @@ impl<'a> ParsedError<'a> {
             // Object store SDKs put the kind in `code`.
             let code =
                 code.and_then(|code| serde_json::from_str::<StringOrIntName<'_>>(code.get()).ok());
-            let kind = kind
-                .or(code.filter(|code| FieldMeaning::from_response_text(code.as_str()).is_some()));
+            let kind = kind.or_else(|| find_status_word(error)).or(code);
             return ParsedError { kind: kind.map(|kind| kind.0), seen };
         }
         // Jepsen writes `["mismatch", 5]` and `["timeout", "details"]`.
@@ -218,4 +217,19 @@ impl<'a> ParsedError<'a> {
         let is_mismatch = kind.as_deref() == Some(MISMATCH) && items.len() == 2;
         ParsedError { kind, seen: is_mismatch.then(|| EventValue::Text(items[1].get())) }
     }
+}
+
+/// Returns the member of an error object that is a known status, as in `{"name":"NoSuchKey"}`.
+fn find_status_word(error: &str) -> Option<StringOrIntName<'_>> {
+    let members = super::extra_fields::object_fields(error.as_bytes()).ok()?;
+    members.into_iter().find_map(|(name, value)| {
+        if value.get().starts_with('{') {
+            return find_status_word(value.get());
+        }
+        let word: StringOrIntName<'_> = serde_json::from_str(value.get()).ok()?;
+        // Any other number may be a count or a duration.
+        let is_code = ["code", "status"].iter().any(|it| name.as_str().to_lowercase().contains(it));
+        let is_status = FieldMeaning::from_response_text(word.as_str()).is_some();
+        (is_status && (is_code || value.get().starts_with('"'))).then_some(word)
+    })
 }

@@ -6,6 +6,7 @@ mod excuse;
 mod gap;
 mod wording;
 
+use crate::model::ModelChoice;
 use serde::{Serialize, Serializer};
 
 pub use self::excuse::{Excuse, ExcuseKind, ExcuseReason};
@@ -84,8 +85,10 @@ pub enum Note {
     // How the input was understood.
     /// Says what the reader of a file ignored or assumed.
     Import(String),
-    /// Says which role an ignored field could have, and the verdict with it.
-    FieldRole(String),
+    /// Says what the verdict is in another reading of the file.
+    OtherReading(String),
+    /// No one model fits all keys, so each was checked against one of these.
+    ModelForEachKey(Vec<ModelChoice>),
     /// The last line of the file is truncated.
     CutLine {
         /// Its number.

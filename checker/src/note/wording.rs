@@ -16,11 +16,19 @@ impl fmt::Display for Note {
             | Note::FeedCoverage(sentence)
             | Note::TraceCoverage(sentence)
             | Note::Import(sentence)
-            | Note::FieldRole(sentence)
+            | Note::OtherReading(sentence)
             | Note::ClientDiscovery(sentence)
             | Note::KeysDropped(sentence)
             | Note::LostTemporaryFiles(sentence)
             | Note::Layout(sentence) => f.write_str(sentence),
+            Note::ModelForEachKey(models) => {
+                let names = Vec::from_iter(models.iter().map(|it| it.name()));
+                write!(
+                    f,
+                    "no one model fits all keys, so each was checked as one of: {}",
+                    names.join(", ")
+                )
+            }
             Note::Gap(gap) => write!(f, "{}; {}", gap.message, gap.remedy),
             Note::FaultsNotTested { kinds, reason } => {
                 write!(f, "faults not tested: {}: {reason}", kinds.join(", "))

@@ -4,9 +4,8 @@ use std::collections::BTreeSet;
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use squall_checker::check::{
-    CheckOptions, CheckResult, NodeTraceAvailability, check_interpretations,
-};
+use squall_checker::check::{CheckOptions, CheckResult, NodeTraceAvailability};
+use squall_checker::files::check_interpretations;
 use squall_checker::formats::{ReadOptions, read_interpretations};
 use squall_checker::history::History;
 use squall_checker::linearizability::{ObjectProof, Options, ProofConclusion, replay};

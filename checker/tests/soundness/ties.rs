@@ -3,7 +3,8 @@
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use squall_checker::check::{CheckOptions, NodeTraceAvailability, check_interpretations};
+use squall_checker::check::{CheckOptions, NodeTraceAvailability};
+use squall_checker::files::check_interpretations;
 use squall_checker::formats::{EdnValue, EventOrder, ReadOptions, read_interpretations};
 use squall_checker::model::ModelChoice;
 use squall_checker::verdict::Verdict;

@@ -7,10 +7,8 @@ mod simulate;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use simulate::{SimulationSize, StoreIsolation, WriteStyle, simulate};
-use squall_checker::check::{
-    CheckOptions, CheckResult, NodeTraceAvailability, Rule, check_interpretations,
-    check_transaction_file,
-};
+use squall_checker::check::{CheckOptions, CheckResult, NodeTraceAvailability, Rule};
+use squall_checker::files::{check_interpretations, check_transaction_file};
 use squall_checker::formats::{self, ReadOptions};
 use squall_checker::transactions::IsolationLevel;
 use squall_checker::verdict::Verdict;

@@ -81,8 +81,9 @@ const CHECKER_LAYERS: &[&str] = &[
     "finding",
     "note",
     "feeds",
-    "formats",
     "check",
+    "formats",
+    "files",
 ];
 
 /// The top-level modules of `nemeses/src`, lowest layer first.

@@ -1,7 +1,9 @@
 //! Tests files with unfamiliar field names: each suggested `--fields` option must work as printed,
 //! and no unknown name may cause a false positive.
 
-use crate::check::{CheckOptions, NodeTraceAvailability, check_interpretations};
+use super::offered_option;
+use crate::check::{CheckOptions, NodeTraceAvailability};
+use crate::files::check_interpretations;
 use crate::formats::{ReadOptions, read_interpretations};
 use crate::verdict::Verdict::{self, Invalid, Unknown, Valid};
 
@@ -20,7 +22,10 @@ fn check_and_describe(text: &str, fields: &str) -> Result<(Verdict, String), Str
     let messages = result.findings.iter().flat_map(|finding| {
         std::iter::once(finding.message.clone()).chain(finding.evidence.clone())
     });
-    Ok((result.verdict, messages.chain(read.notes).collect::<Vec<_>>().join("\n")))
+    Ok((
+        result.verdict,
+        messages.chain([offered_option(&result)]).chain(read.notes).collect::<Vec<_>>().join("\n"),
+    ))
 }
 
 /// Returns the value of the first `--fields` option that `messages` suggest.
@@ -34,15 +39,15 @@ fn verdict_with_fields(text: &str, fields: &str) -> Verdict {
     check_and_describe(text, fields).unwrap_or_else(|error| panic!("{error}\n{text}")).0
 }
 
-/// Asserts that the verdict is unknown, and that each suggested `--fields` value gives the expected
-/// verdict.
+/// Asserts that the verdict is unknown, that the first of `choices` is suggested, and that each
+/// `--fields` value gives the expected verdict.
 #[track_caller]
 fn assert_suggests(text: &str, choices: &[(&str, Verdict)]) {
     let (actual, messages) =
         check_and_describe(text, "").unwrap_or_else(|error| panic!("{error}\n{text}"));
     assert_eq!(actual, Unknown, "{text}\n{messages}");
+    assert!(messages.contains(&format!("`--fields {}`", choices[0].0)), "{messages}");
     for (fields, expected) in choices {
-        assert!(messages.contains(&format!("`--fields {fields}`")), "{messages}");
         assert_eq!(verdict_with_fields(text, fields), *expected, "{fields}\n{text}");
     }
 }
@@ -75,9 +80,8 @@ fn the_option_is_filled_in_for_names_of_any_language() {
     let option = suggested_fields(&check_and_describe(&table(1), "").unwrap_err());
     assert!(option.contains("begin=von,end=bis") && option.contains("argument=neu"), "{option}");
     assert_eq!(verdict_with_fields(&table(1), &option), Valid);
-    // The remaining field could be the key, and 2 the initial value of another register.
-    assert_eq!(verdict_with_fields(&table(2), &option), Unknown);
-    assert_eq!(verdict_with_fields(&table(2), &format!("{option},process=wer")), Invalid);
+
+    assert_eq!(verdict_with_fields(&table(2), &option), Invalid);
 }
 
 #[test]
@@ -108,11 +112,13 @@ fn an_unknown_field_may_mark_an_operation_as_failed() {
     };
     let remark = [r#","remark":null"#, r#","remark":"timed out""#, r#","remark":null"#];
     assert_suggests(&rows(remark, 1), &[("error=remark", Valid), ("ignore=remark", Invalid)]);
-    assert_eq!(verdict_with_fields(&rows(remark, 2), ""), Valid);
-    // No operation wrote 7, so the read is invalid whichever operations failed.
-    assert_eq!(verdict_with_fields(&rows(remark, 7), ""), Invalid);
+    assert_suggests(&rows(remark, 2), &[("error=remark", Valid)]);
+    assert_suggests(&rows(remark, 7), &[("error=remark", Invalid)]);
     let fine = [r#","fine":true"#, r#","fine":false"#, r#","fine":true"#];
-    assert_suggests(&rows(fine, 1), &[("outcome=fine", Valid), ("ignore=fine", Invalid)]);
+    assert_suggests(
+        &rows(fine, 1),
+        &[("outcome=fine,info=false,ok=true", Valid), ("ignore=fine", Invalid)],
+    );
     // A field with a constant value carries no information.
     assert_eq!(verdict_with_fields(&rows([r#","fine":true"#; 3], 1), ""), Invalid);
     for known in [
@@ -157,10 +163,10 @@ fn an_unknown_field_may_be_the_key_or_a_part_of_it() {
         &[("key=key,key=table", Valid), ("ignore=table", Invalid)],
     );
     let row = [r#","row":{"t":"u"}"#, r#","row":{"t":"v"}"#, r#","row":{"t":"u"}"#];
-    assert_suggests(&lines(row, json), &[("key=row", Valid), ("ignore=row", Invalid)]);
+    assert_suggests(&lines(row, json), &[("key=row.t", Valid), ("ignore=row", Invalid)]);
     let edn = |_: u64, kind: &str, f: &str, value: &str, extra: &str| {
         let value = value.replace("null", "nil");
-        format!("{{:type :{kind}, :process 0, :f :{f}, :value {value}, :shelf {extra}}}\n")
+        format!("{{:type :{kind}, :client 0, :f :{f}, :value {value}, :shelf {extra}}}\n")
     };
     assert_suggests(
         &lines(["3", "4", "3"], edn),

@@ -1,7 +1,8 @@
 //! Tests the heuristics that interpret external histories, each with histories on which it must and
 //! must not fire.
 
-use crate::check::{CheckOptions, CheckResult, NodeTraceAvailability, check_interpretations};
+use crate::check::{CheckOptions, CheckResult, NodeTraceAvailability};
+use crate::files::check_interpretations;
 use crate::formats::{EdnValue, EventOrder, ReadOptions, read_interpretations};
 use crate::model::ModelChoice;
 use crate::verdict::Verdict::{self, Invalid, Unknown, Vacuous, Valid};
@@ -485,10 +486,13 @@ fn a_field_of_an_unknown_name_may_be_the_key() {
     let result = sold("milk", 3);
     let explanation = decisive_message(&result);
     assert_eq!(result.verdict, Unknown, "{explanation}");
-    assert!(explanation.contains("valid with `--fields key=sku`"), "{explanation}");
-    assert!(explanation.contains("invalid with `--fields ignore=sku`"), "{explanation}");
-    // The first case is invalid in both interpretations; in the second, the field is constant.
-    assert_eq!(sold("milk", 9).verdict, Invalid);
+    assert!(
+        explanation.contains("`sku` means; without it, the verdict is invalid"),
+        "{explanation}"
+    );
+    assert_eq!(super::offered_option(&result), "`--fields key=sku`");
+    assert_eq!(sold("milk", 9).verdict, Unknown);
+    // A constant field is harmless.
     assert_eq!(sold("tea", 3).verdict, Invalid);
     // One read of another `sku`'s value may be the store's mistake.
     assert_eq!(sold("milk", 4).verdict, Unknown);

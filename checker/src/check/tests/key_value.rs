@@ -64,7 +64,7 @@ fn conditions_apply_to_changes() {
         (Invalid, &[PUT, r#"delete "expected":"x""#]),
         (Valid, &[PUT, r#"put "value":"b","expected":"x","result":false"#, GET]),
         (Invalid, &[PUT, r#"put "value":"b","nx":true"#]),
-        (Invalid, &[PUT, r#"put "value":"b","headers":{"If-None-Match":"*","Date":1}"#]),
+        (Invalid, &[PUT, r#"put "value":"b","headers":{"If-None-Match":"*","Host":1}"#]),
         (Valid, &[PUT, r#"put "value":"b","options":{"nx":false}"#, r#"get "value":"b""#]),
         (Valid, &[PUT, r#"put "value":"b","nx":false"#, r#"get "value":"b""#]),
         (
@@ -89,7 +89,7 @@ fn conditions_apply_to_changes() {
             ],
         ),
         (Unknown, &[PUT, replaced, r#"get "value":"b""#]),
-        (Valid, &[PUT, r#"get "value":"a","expected":"x""#]),
+        (Unknown, &[PUT, r#"get "value":"a","expected":"x""#]),
     ]);
 }
 
@@ -178,7 +178,8 @@ fn an_ambiguous_field_is_reported_only_if_the_verdicts_differ() {
     let unitless = sequential_file(&[r#"put "value":"a","ttl":1"#, GET, NONE]).replace("_ms", "");
     assert_fields_decide(&unitless, [("unit=ns", Invalid), ("unit=s", Valid)]);
     let failed = sequential_file(&[PUT, GET, r#"get "outcome":"failed","error":"not_found""#]);
-    assert_fields_decide(&failed, [("absent=not_found", Invalid), ("fail=not_found", Valid)]);
+    assert_eq!(check_text(&failed, "").verdict, Invalid);
+    assert_eq!(check_text(&failed, "fail=not_found").verdict, Valid);
 }
 
 #[test]
@@ -249,10 +250,10 @@ fn long_files(put: &str, get: &str) -> [String; 3] {
 
 #[test]
 fn a_field_counts_wherever_in_the_file_it_first_appears() {
-    for text in long_files(r#""value":2,"nx":true,"zone":3"#, r#""value":2"#) {
+    for text in long_files(r#""value":2,"nx":true,"pod":3"#, r#""value":2"#) {
         let result = check_text(&text, "");
         assert_eq!(result.verdict, Invalid, "{}", &text[..200]);
-        assert_eq!(result.note_texts(), ["unrecognized fields were ignored: `zone`"]);
+        assert_eq!(result.note_texts(), ["unrecognized fields were ignored: `pod`"]);
     }
     let [.., rows] = long_files(r#""value":2,"error":"timeout""#, r#""value":1"#);
     assert_eq!(check_text(&rows, "").verdict, Valid);

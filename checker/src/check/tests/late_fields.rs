@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 
-use super::check_file;
-use crate::check::{CheckOptions, CheckResult, NodeTraceAvailability, check_interpretations};
+use super::{check_file, offered_option};
+use crate::check::{CheckOptions, CheckResult, NodeTraceAvailability};
+use crate::files::check_interpretations;
 use crate::formats::{ReadOptions, ReopenFile, read_interpretations};
 use crate::verdict::Verdict::{self, Invalid, Unknown, Valid};
 
@@ -182,8 +183,7 @@ fn a_large_file_is_reopened_and_a_failure_to_do_so_settles_no_doubt() {
     let text = late_timeout(PADDING).replace('\n', &format!("{}\n", " ".repeat(900)));
     let copy = text.clone();
     let result = check_reopenable(&text, Arc::new(move || Ok(Box::new(Cursor::new(copy.clone())))));
-    let message = &result.findings[0].message;
-    assert!(message.contains("valid with `--fields error=indeterminate`"), "{message}");
+    assert_eq!(offered_option(&result), "`--fields outcome=indeterminate,info=true`");
     let result = check_reopenable(&text, Arc::new(|| Err(io::ErrorKind::NotFound.into())));
     assert_eq!(result.verdict, Unknown);
 }
@@ -198,7 +198,7 @@ fn a_rereading_that_is_refused_settles_no_doubt() {
 "#;
     let result = check_file(text.as_bytes(), "").unwrap();
     assert_eq!(result.verdict, Unknown, "{:?}", result.findings);
-    assert!(result.findings[0].evidence[0].contains("the file is refused"));
+    assert_eq!(offered_option(&result), "`--fields ignore=remark`");
 }
 
 #[test]
@@ -207,5 +207,6 @@ fn a_field_that_only_completions_have_is_not_the_key() {
     let lines = text.lines().zip(0..).map(|(line, n)| {
         line.replace(r#""type":"ok""#, &format!(r#""type":"ok","dc":"d{}""#, n / 4)) + "\n"
     });
-    assert_eq!(verdict(&lines.collect::<String>(), ""), Some(Valid));
+    let result = check_file(lines.collect::<String>().as_bytes(), "").unwrap();
+    assert_eq!(offered_option(&result), "`--fields ignore=dc`");
 }

@@ -27,13 +27,13 @@ mod serving;
 mod times;
 mod traces;
 mod unknown_functions;
+mod unknown_parts;
 mod update_fields;
 mod vacuity;
 mod wrapped;
 
-use super::{
-    CheckOptions, CheckResult, NodeTraceAvailability, check_history, check_interpretations,
-};
+use super::{CheckOptions, CheckResult, NodeTraceAvailability, Remedy, check_history};
+use crate::files::check_interpretations;
 use crate::formats::{FieldMapping, ReadOptions, read_interpretations};
 use crate::history::History;
 use crate::trace::NodeTraces;
@@ -74,4 +74,12 @@ fn valid_run_with(change: impl FnOnce(&mut RunHistoryFixture)) -> RunHistoryFixt
     let mut run = RunHistoryFixture::valid();
     change(&mut run);
     run
+}
+
+/// Returns the `--fields` value of the command that `result` offers, in the form that messages have.
+fn offered_option(result: &CheckResult) -> String {
+    match result.most_severe_finding().and_then(|it| it.remedy.as_ref()) {
+        Some(Remedy::MapFields(items)) => format!("`--fields {items}`"),
+        _ => String::new(),
+    }
 }

@@ -2,9 +2,8 @@
 //! ambiguous.
 
 use super::interpretation::{decisive_message, sequential_edn};
-use crate::check::{
-    CheckOptions, CheckResult, NodeTraceAvailability, check_interpretations, check_transaction_file,
-};
+use crate::check::{CheckOptions, CheckResult, NodeTraceAvailability};
+use crate::files::{check_interpretations, check_transaction_file};
 use crate::formats::{self, EdnValue, ReadOptions, read_interpretations};
 use crate::model::ModelChoice;
 use crate::transactions::{extract_transactions, replay};

@@ -1,6 +1,6 @@
 //! Ignored fields that could change what an update did, and the options that decide them.
 
-use super::{check_file, check_file_with};
+use super::{check_file, check_file_with, offered_option};
 use crate::formats::FieldMapping;
 use crate::model::ModelChoice;
 use crate::verdict::Verdict::{self, Invalid, Unknown, Valid};
@@ -37,7 +37,8 @@ fn verdict(text: &str, fields: &str) -> Verdict {
 #[track_caller]
 fn assert_decided_by(text: &str, fields: &str, expected: Verdict) {
     let result = check_file(text.as_bytes(), "").unwrap_or_else(|error| panic!("{error}\n{text}"));
-    let messages = format!("{} {:?}", result.findings[0].message, result.note_texts());
+    let offered = offered_option(&result);
+    let messages = format!("{} {:?} {offered}", result.findings[0].message, result.note_texts());
     assert_eq!(result.verdict, Unknown, "{messages}\n{text}");
     assert!(messages.contains(&format!("`--fields {fields}`")), "{messages}\n{text}");
     assert_eq!(verdict(text, fields), expected, "{fields}\n{text}");
@@ -49,7 +50,7 @@ fn a_field_that_could_say_whether_an_update_applied_is_decided_by_an_option() {
         (r#""swapped":true"#, r#""swapped":false"#, "applied=swapped"),
         (r#""cas_applied":true"#, "", "applied=cas_applied"),
         ("", r#""zork":false"#, "applied=zork"),
-        (r#""cas":"ok""#, r#""cas":"mismatch""#, "applied=cas"),
+        (r#""cas":"ok""#, r#""cas":"mismatch""#, "error=cas"),
         (r#""cas":"hit""#, r#""cas":"miss""#, "applied=cas,fail=miss"),
         (r#""rows":1"#, r#""rows":0"#, "applied=rows"),
         (r#""succeeded":1"#, r#""succeeded":0"#, "applied=succeeded"),
@@ -102,17 +103,18 @@ fn a_single_refusal_and_other_conditions_count_too() {
 }
 
 #[test]
-fn fields_that_vary_for_other_reasons_leave_a_good_file_valid() {
-    let fields: [fn(usize) -> String; 7] = [
-        |n| format!(r#""rid":"r{n}""#),
-        |n| format!(r#""lat":{}"#, n * 7 % 11),
-        |n| format!(r#""attempt":{}"#, n % 2),
-        |n| format!(r#""meta":{{"took":{n},"dc":"{}"}}"#, ["east", "west"][n % 2]),
-        |n| format!(r#""slow":{}"#, n % 2 == 0),
-        |_| r#""dry_run":false"#.into(),
-        |_| r#""sync":true"#.into(),
+fn fields_that_vary_for_other_reasons_are_harmless_or_offered_for_ignoring() {
+    type FieldOfRow = fn(usize) -> String;
+    let fields: [(FieldOfRow, &str); 7] = [
+        (|n| format!(r#""rid":"r{n}""#), "ignore=rid"),
+        (|n| format!(r#""lat":{}"#, n * 7 % 11), "ignore=lat"),
+        (|n| format!(r#""attempt":{}"#, n % 2), "ignore=attempt"),
+        (|n| format!(r#""meta":{{"took":{n},"dc":"d{}"}}"#, n % 2), "ignore=meta.dc"),
+        (|n| format!(r#""slow":{}"#, n % 2 == 0), "ignore=slow"),
+        (|_| r#""dry_run":false"#.into(), ""),
+        (|_| r#""sync":true"#.into(), ""),
     ];
-    for (field, n_rounds) in fields.into_iter().flat_map(|it| [(it, 2), (it, 40)]) {
+    for ((field, option), n_rounds) in fields.into_iter().flat_map(|it| [(it, 2), (it, 40)]) {
         let round = |n: usize| {
             [
                 format!("write {}", 2 * n),
@@ -123,10 +125,14 @@ fn fields_that_vary_for_other_reasons_leave_a_good_file_valid() {
         let operations = (1..=n_rounds).flat_map(round).zip(1..);
         let operations: Vec<_> = operations.map(|(it, n)| format!("{it} {}", field(n))).collect();
         let text = to_file(&operations, false);
-        assert_eq!(verdict(&text, ""), Valid, "{text}");
+        if option.is_empty() {
+            assert_eq!(verdict(&text, ""), Valid, "{text}");
+        } else {
+            assert_decided_by(&text, option, Valid);
+        }
     }
     let synced = (1..20).flat_map(|n| [format!(r#"write {n} "sync":true"#), format!("read {n}")]);
-    assert_eq!(verdict(&to_file(&synced.collect::<Vec<_>>(), false), ""), Valid);
+    assert_decided_by(&to_file(&synced.collect::<Vec<_>>(), false), "ignore=sync", Valid);
 }
 
 #[test]
@@ -149,7 +155,7 @@ fn a_condition_or_expiry_under_an_unknown_name_is_decided_by_an_option() {
     let expired = [r#"write 1 "lifetime":5"#, "read 1", "read null"];
     assert_decided_by(&sequence(&expired), "lease=lifetime", Valid);
     // No expiry brings back an older value.
-    assert_eq!(verdict(&sequence(&["write 7", expired[0], "read 7"]), ""), Invalid);
+    assert_decided_by(&sequence(&["write 7", expired[0], "read 7"]), "lease=lifetime", Invalid);
 }
 
 #[test]
@@ -157,7 +163,8 @@ fn a_write_that_failed_by_a_renamed_status_is_not_in_the_counterexample() {
     let rows = [r#"write 1 "fazit":"ok""#, r#"write 2 "fazit":"fail""#, r#"read 1 "fazit":"ok""#];
     let stale = [r#"write 3 "fazit":"ok""#, r#"write 4 "fazit":"ok""#, r#"read 3 "fazit":"ok""#];
     let text = sequence(&[rows, stale].concat()).replace(r#""outcome":"ok","#, "");
-    let result = check_file(text.as_bytes(), "").unwrap();
+    assert_decided_by(&text, "outcome=fazit", Invalid);
+    let result = check_file(text.as_bytes(), "outcome=fazit").unwrap();
     let evidence = format!("{:?}", result.findings[0].evidence);
     assert!(result.verdict == Invalid && evidence.contains("writing 4"), "{evidence}");
 }
@@ -186,7 +193,7 @@ fn a_failure_in_the_response_of_a_completion_event_is_not_dropped() {
     for (seen, expected) in [(1, Valid), (2, Invalid)] {
         let text = file(r#"{"fazit":"ok"}"#, r#"{"fazit":"fail"}"#, seen);
         assert_decided_by(&text, "outcome=response.fazit", expected);
-        assert_eq!(verdict(&file(r#""ok""#, r#""fail""#, seen), ""), expected);
+        assert_eq!(verdict(&file(r#""ok""#, r#""fail""#, seen), "ignore=response.fazit"), expected);
     }
     // Where reads return their values in the same field, it is not the status.
     let rows = [
@@ -196,7 +203,8 @@ fn a_failure_in_the_response_of_a_completion_event_is_not_dropped() {
         r#"read null "response":2"#,
     ];
     assert_eq!(verdict(&to_file(&rows.map(str::to_owned), true), ""), Unknown);
-    assert_eq!(verdict(&file(r#"{"rev":"403"}"#, r#"{"rev":"404"}"#, 2), ""), Valid);
+    let revisions = file(r#"{"rev":"403"}"#, r#"{"rev":"404"}"#, 2);
+    assert_eq!(verdict(&revisions, "ignore=response.rev,ignore=response.fazit"), Valid);
 }
 
 #[test]
@@ -285,6 +293,6 @@ fn a_status_in_unknown_words_inside_a_response_is_decided_by_an_option() {
         let write = |value, rv| format!(r#"write {value} "response":{{"rv":{rv},"value":null}}"#);
         sequence(&[&write(1, 0), &write(2, 7), &read]).replace(r#""outcome":"ok","#, "")
     };
-    assert_decided_by(&file(1), "outcome=response.rv,ok=0,fail=7", Valid);
-    assert_decided_by(&file(2), "outcome=response.rv,ok=0,fail=7", Invalid);
+    assert_decided_by(&file(1), "error=response.rv", Valid);
+    assert_eq!(verdict(&file(2), "outcome=response.rv,ok=0,fail=7"), Invalid);
 }

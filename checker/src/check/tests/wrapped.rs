@@ -2,7 +2,8 @@
 //! with results that must be blamed on the store.
 
 use super::interpretation::{assert_verdict, check_text, decisive_message, sequential_edn};
-use crate::check::{CheckOptions, NodeTraceAvailability, check_interpretations};
+use crate::check::{CheckOptions, NodeTraceAvailability};
+use crate::files::check_interpretations;
 use crate::formats::{ReadOptions, ValueEquality, read_interpretations};
 use crate::verdict::Verdict::{self, Invalid, Unknown, Valid};
 

@@ -2,7 +2,8 @@
 
 use std::fmt::Write;
 
-use crate::check::{CheckOptions, CheckResult, NodeTraceAvailability, check_interpretations};
+use crate::check::{CheckOptions, CheckResult, NodeTraceAvailability};
+use crate::files::check_interpretations;
 use crate::finding::Rule;
 use crate::formats::{
     EdnValue, IndependentKeyMode, ReadOptions, ValueEquality, read_interpretations,

@@ -123,7 +123,7 @@ impl KeyTupleLikelihood {
 }
 
 /// Returns whether this is the history of a single set: it has only adds and reads, and every read
-/// returns a plain list rather than `[key list]`. Its values must then not be split into key and
+/// returns a plain list rather than `[key value]`. Its values must then not be split into key and
 /// value.
 fn is_set_without_keys(history: &History) -> bool {
     let is_list = |value: ValueId| {
@@ -131,7 +131,7 @@ fn is_set_without_keys(history: &History) -> bool {
         json.starts_with('[') || json.starts_with("{\"set\":")
     };
     let is_plain_list = |seen: ValueId| {
-        let is_tuple = |(key, rest)| can_be_key(history, key) && !can_be_key(history, rest);
+        let is_tuple = |(key, _)| can_be_key(history, key);
         is_list(seen) && !history.values.pair(seen).is_some_and(is_tuple)
     };
     let operations = || history.operations.iter();

@@ -37,7 +37,7 @@ pub(super) use self::results::is_acknowledgement;
 pub use self::results::use_add_results_as_elements;
 pub(crate) use self::results::{SetElementOrigin, infer_element_origin};
 pub(super) use self::ties::interpret_ties;
-pub(crate) use self::unwritten::has_multi_key_operations;
+
 pub use self::unwritten::{UnwrittenValue, with_initial_writes};
 use super::ledger::InputLedger;
 use super::normalize::{self, AlternativeFieldMappings, NormalizeOptions};
@@ -59,6 +59,33 @@ pub struct Interpretation {
     pub history: History,
     /// The options that select this interpretation over the others, such as `--independent yes`.
     pub flags: Vec<&'static str>,
+    /// How this reading differs from the main one, if `flags` do not say that.
+    pub(crate) question: Option<ReadingQuestion>,
+}
+
+/// A question about a file that two of its readings answer differently.
+#[derive(Debug, Clone)]
+pub(crate) struct ReadingQuestion {
+    /// Says what is unclear.
+    pub(crate) reason: String,
+    /// The option in backticks, or else the description, that selects the other reading.
+    pub(crate) answer: String,
+    /// The same for the main reading.
+    pub(crate) main_answer: String,
+    pub(crate) relevance: Relevance,
+}
+
+/// The verdicts of a file's main reading that another reading can put in doubt.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Relevance {
+    /// Any verdict.
+    Always,
+    /// The reading has more evidence, so it can only reveal a violation.
+    IfValid,
+    /// The reading can only explain a violation.
+    IfInvalid,
+    /// None: the reading is a hint for a file that gets no verdict.
+    IfUndecided,
 }
 
 /// All possible interpretations of a history file.
@@ -81,7 +108,12 @@ pub struct HistoryInterpretations {
 }
 
 impl HistoryInterpretations {
-    /// Returns the unrecognised operation fields, on which no verdict depends.
+    /// Returns all readings, the likeliest first.
+    pub fn readings(&self) -> impl Iterator<Item = &Interpretation> + Clone {
+        std::iter::once(&self.main).chain(&self.others)
+    }
+
+    /// Returns the fields that Squall did not interpret.
     pub fn ignored_fields(&self) -> &[String] {
         &self.ledger.ignored_fields
     }
@@ -129,7 +161,7 @@ fn enumerate_interpretations(
         has_value_options: context.options.values.is_some() || context.options.initial.is_some(),
         ledger: InputLedger::default(),
     };
-    let alone = |history| with_main(Interpretation { history, flags: Vec::new() });
+    let alone = |history| with_main(Interpretation { history, flags: Vec::new(), question: None });
     let has_options = context.options.independent != IndependentKeyMode::Auto
         || context.options.initial.is_some()
         || context.order.is_some();

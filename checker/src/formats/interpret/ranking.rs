@@ -32,7 +32,11 @@ pub(super) fn rank_interpretations(
         let has_both = variants.exact.is_some() && variants.alike.is_some();
         let interpretation = |history: History, equality: ValueEquality| {
             let equality = has_both.then(|| equality.cli_option());
-            Interpretation { history, flags: flags.iter().copied().chain(equality).collect() }
+            Interpretation {
+                history,
+                flags: flags.iter().copied().chain(equality).collect(),
+                question: None,
+            }
         };
         exact.extend(variants.exact.map(|history| interpretation(history, ValueEquality::Exact)));
         alike.extend(variants.alike.map(|history| interpretation(history, ValueEquality::Alike)));

@@ -50,7 +50,7 @@ impl UnwrittenValue {
     /// values are sorted by the time of the read.
     pub fn find_all(history: &History) -> Vec<UnwrittenValue> {
         let is_txn = |operation: &Operation| history.function(operation) == TXN;
-        let has_ranges = has_multi_key_operations(history);
+        let has_ranges = history.has_multi_key_operations();
         if history.functions.find(TXN).is_some()
             && !has_ranges
             && !history.operations.iter().all(is_txn)
@@ -134,12 +134,6 @@ impl UnwrittenValue {
             .map(|(returned_ns, (key, value))| UnwrittenValue { returned_ns, key, value });
         from_registers.chain(from_transactions).collect()
     }
-}
-
-/// Returns whether the file had range or multi-key operations, which were converted to transactions
-/// on import.
-pub(crate) fn has_multi_key_operations(history: &History) -> bool {
-    history.annotations().is_some_and(|annotations| annotations.multi_key_field.is_some())
 }
 
 /// The time of the first write, and the times of all reads, of each key-value pair.

@@ -82,12 +82,7 @@ impl Normalizer<'_> {
         written_values: &FxHashSet<(Option<KeyId>, ValueId)>,
         sets_found: bool,
     ) -> bool {
-        if let Some((FieldMeaning::Absent, word)) = self.classify_status_or_error(operation) {
-            // Ambiguous: `fail` says that the operation did not happen, but its error reports an
-            // observation.
-            if operation.outcome == Outcome::Fail && !self.is_defined_by_fields_option(&word) {
-                self.record_ambiguity(format!("absent={word}"), format!("fail={word}"));
-            }
+        if let Some((FieldMeaning::Absent, _)) = self.classify_status_or_error(operation) {
             return true;
         }
         let found =

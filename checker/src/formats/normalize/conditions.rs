@@ -308,6 +308,7 @@ impl<'a> Normalizer<'a> {
         if !is_conditional {
             return Ok(());
         }
+        let status = self.classify_status_or_error(operation).map(|(meaning, _)| meaning);
         self.set_conditional_write_outcome(operation, context);
         let is_pair = self.history.values.pair(operation.argument).is_some();
         if let Some(expected) = expected.filter(|_| operation.f != OpFunction::Cas || !is_pair) {
@@ -319,6 +320,9 @@ impl<'a> Normalizer<'a> {
             operation.f = OpFunction::Cas;
             operation.argument = self.history.values.intern_pair(expected, new);
             self.history.annotations_mut().has_converted_conditional_write = true;
+            if status == Some(FieldMeaning::Absent) && expected != absent {
+                self.mark_failed_on_missing_key(operation);
+            }
         }
         if operation.outcome == Outcome::Ok {
             operation.observed = operation.argument;

@@ -4,7 +4,7 @@
 use crate::formats::records::{is_known_function, translate_function_names};
 use crate::formats::text::ImportAmbiguities;
 use crate::formats::{FieldMapping, HistoryFormat};
-use crate::history::operation::OpFunction;
+use crate::history::operation::{OpFunction, Operation};
 use crate::history::{History, pairing};
 
 /// Names of the key-value operations that Squall knows, other than `read`, `write` and `cas`.
@@ -32,27 +32,41 @@ pub(in crate::formats) fn drop_ignored_operations(
     if ignored.is_empty() {
         return dropped;
     }
-    let mut operations = std::mem::take(&mut history.operations);
-    let mut new_indices = Vec::with_capacity(operations.len());
-    let mut n_kept = 0;
-    operations.retain(|operation| {
+    retain_operations(history, |history, operation| {
         let name = history.function(operation);
-        let is_kept = ignored.iter().all(|it| it != name);
+        if ignored.iter().all(|it| it != name) {
+            return true;
+        }
         let name = name.strip_prefix(IGNORED_PREFIX).unwrap_or(name);
-        new_indices.push(is_kept.then_some(n_kept));
         match dropped.iter_mut().find(|(known, _)| known == name) {
-            _ if is_kept => n_kept += 1,
             Some((_, count)) => *count += 1,
             None => dropped.push((name.to_owned(), 1)),
         }
-        is_kept
+        false
     });
-    history.operations = operations;
+    dropped
+}
+
+/// Keeps only the operations for which `is_kept` holds, with their doubts and function names.
+pub(in crate::formats) fn retain_operations(
+    history: &mut History,
+    mut is_kept: impl FnMut(&History, &Operation) -> bool,
+) {
+    let mut kept = Vec::new();
+    let mut new_indices = Vec::with_capacity(history.operations.len());
+    for operation in &history.operations {
+        if is_kept(history, operation) {
+            new_indices.push(Some(kept.len()));
+            kept.push(*operation);
+        } else {
+            new_indices.push(None);
+        }
+    }
+    history.operations = kept;
     history
         .doubts
         .retain_mut(|doubt| new_indices[doubt.place].map(|it| doubt.place = it).is_some());
     drop_unused_function_names(history);
-    dropped
 }
 
 /// Replaces another tool's operation names (`f`) with Squall's, unless the parser has already done
@@ -81,20 +95,10 @@ pub(in crate::formats) fn standardize_function_names(
     }
 }
 
-/// Renames `get` and `put` to `read` and `write` in key-value histories and counters. In other models these
-/// names may mean something else.
+/// Renames `get` and `put` to `read` and `write`. Those of a queue have been renamed before.
 pub(in crate::formats) fn rename_get_put_to_read_write(history: &mut History) {
-    if is_key_value_history(history) {
-        let pair =
-            |(external, canonical): (&str, &str)| (external.to_owned(), canonical.to_owned());
-        rename_functions(history, &[("get", "read"), ("put", "write")].map(pair));
-    } else if history
-        .functions
-        .iter()
-        .all(|it| matches!(it, "get" | "inc" | "dec" | "increment" | "decrement"))
-    {
-        rename_functions(history, &[("get".into(), "read".into())]);
-    }
+    let pair = |(external, canonical): (&str, &str)| (external.to_owned(), canonical.to_owned());
+    rename_functions(history, &[("get", "read"), ("put", "write")].map(pair));
 }
 
 /// Returns whether the history has only key-value operations, such as `get` and `put`. Operation

@@ -7,18 +7,28 @@ use crate::history::operation::{MISMATCH, OpFunction, Operation, Outcome, UNSPEC
 use crate::history::vocabulary::FieldMeaning;
 
 impl Normalizer<'_> {
-    /// Makes each row of a compare-and-set whose status is a mismatch a definite failure.
+    /// Makes each compare-and-set whose status is a mismatch or a missing key a definite failure.
     pub(super) fn apply_mismatches(&mut self) {
         for index in 0..self.history.operations.len() {
-            let mut row = self.history.operations[index];
-            if row.f == OpFunction::Cas
-                && row.outcome == Outcome::Unknown
-                && row.complete_line == row.invoke_line
-                && let Some((FieldMeaning::Mismatch, _)) = self.classify_status_or_error(&row)
+            let mut cas = self.history.operations[index];
+            if cas.f != OpFunction::Cas || cas.outcome == Outcome::Fail && cas.observed().is_some()
             {
-                self.mark_failed(&mut row, MISMATCH);
-                self.history.operations[index] = row;
+                continue;
             }
+            match self.classify_status_or_error(&cas) {
+                Some((FieldMeaning::Mismatch, _)) => self.mark_failed(&mut cas, MISMATCH),
+                Some((FieldMeaning::Absent, _)) => self.mark_failed_on_missing_key(&mut cas),
+                _ => {}
+            }
+            self.history.operations[index] = cas;
+        }
+    }
+
+    /// Records that a compare-and-set found no key.
+    pub(super) fn mark_failed_on_missing_key(&mut self, cas: &mut Operation) {
+        self.mark_failed(cas, UNSPECIFIED_ERROR);
+        if cas.outcome == Outcome::Fail {
+            cas.observed = self.absent_value();
         }
     }
 

@@ -3,14 +3,15 @@
 use super::{SHOWN_CHARS_MAX, classify_response_text, is_status_or_error_field};
 use crate::escape::printable;
 use crate::formats::FieldMapping;
-use crate::formats::interpret::HistoryInterpretations;
+use crate::formats::interpret::{HistoryInterpretations, ReadingQuestion, Relevance};
 use crate::formats::records::{is_known_function, json_to_name};
 use crate::formats::text::ImportAmbiguities;
 use crate::history::error::{HistoryReadError, ReadErrorKind};
 use crate::history::micro_operations::SQL_FUNCTION;
-use crate::history::vocabulary::same_name;
+use crate::history::vocabulary::{response_codes, same_name};
 use crate::history::{History, NonClientEvent};
 use crate::model::ModelChoice;
+use std::borrow::Cow;
 
 /// Non-standard event fields that the consistency models use or that `witness.jsonl` has, and that
 /// are therefore not reported as unrecognised.
@@ -126,10 +127,7 @@ fn first_strict_mode_error(
     let fields: Vec<&str> = fields.filter(|name| mapping.meaning_of(name).is_none()).collect();
     if !fields.is_empty() {
         let (names, option) = (format_name_list(&fields), ignoring(&fields));
-        let ledger = &interpretations.ledger;
-        let mut candidates = ledger.candidates.iter();
-        let role = candidates
-            .find(|it| matches!(ledger.read_with(mapping.with_items(&it.items)), Some(Ok(_))));
+        let role = interpretations.ledger.gaps.proposals.first();
         let role = role.map_or_else(String::new, |it| {
             let option = mapping.to_fields_option(it.items.clone());
             format!("; for {} as {}, type `{option}`", format_name_list(&it.fields), it.role)
@@ -196,6 +194,11 @@ fn describe_interpretation_choice(interpretations: &HistoryInterpretations) -> O
         flags.iter().filter(|flag| !others.contains(flag)).copied().collect()
     };
     interpretations.others.iter().find_map(|other| {
+        if let Some(question) = &other.question {
+            let ReadingQuestion { reason, answer, main_answer, relevance } = question;
+            let choice = format!("{reason}; to choose, type {main_answer} or {answer}");
+            return (*relevance == Relevance::Always).then_some(choice);
+        }
         let (one, two) = (
             only_in(&interpretations.main.flags, &other.flags),
             only_in(&other.flags, &interpretations.main.flags),
@@ -218,4 +221,32 @@ fn describe_interpretation_choice(interpretations: &HistoryInterpretations) -> O
             }
         })
     })
+}
+
+/// Returns the items of `--fields` whose status or function is on no line of the file.
+pub(in crate::formats) fn unmatched_items(
+    history: &History,
+    mapping: &FieldMapping,
+    file: &ImportAmbiguities,
+) -> Vec<String> {
+    let mut unmatched = Vec::from_iter(mapping.words());
+    // `absent=null` says what an expected value of null means.
+    unmatched
+        .retain(|(_, word)| *word != "null" && !file.matched_words.iter().any(|it| it == word));
+    let errors = history.error_kinds.iter().map(Cow::Borrowed);
+    let fields = history
+        .operations
+        .iter()
+        .flat_map(|it| history.extra_fields(it))
+        .map(|(_, json)| json.into());
+    let results =
+        history.operations.iter().filter_map(|it| it.observed()).map(|it| history.value(it));
+    for json in errors.chain(fields).chain(results) {
+        if unmatched.is_empty() {
+            break;
+        }
+        let text = json_to_name(&json);
+        unmatched.retain(|(_, word)| *word != json && !response_codes(&text).any(|it| it == *word));
+    }
+    unmatched.into_iter().map(|(ours, word)| format!("{ours}={word}")).collect()
 }

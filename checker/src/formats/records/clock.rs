@@ -15,6 +15,8 @@ pub(super) struct TimeNotation {
     is_day_first: bool,
     /// Whether `1,250` is more than a thousand.
     groups_digits: bool,
+    /// Whether `1.250` is more than a thousand, because the decimal sign is a comma.
+    groups_with_dots: bool,
 }
 
 impl TimeNotation {
@@ -28,10 +30,16 @@ impl TimeNotation {
             it.matches([',', '.']).count() > 1
                 || it.parse::<f64>().is_ok_and(|it| (100.0..1e3).contains(&it))
         };
+        let numbers = texts.clone().filter(|it| !it.contains([':', '{', '[']));
+        let shows_dots = numbers.clone().any(shows_groups_with_dots);
+        let groups_digits = !shows_dots
+            && texts.clone().all(has_groups_of_three)
+            && texts.clone().any(shows_groups);
+        let has_commas = numbers.clone().any(|it| it.contains(','));
         TimeNotation {
             is_day_first: texts.clone().any(needs_day_first),
-            groups_digits: texts.clone().all(has_groups_of_three)
-                && texts.clone().any(shows_groups),
+            groups_digits,
+            groups_with_dots: shows_dots || has_commas && !groups_digits,
         }
     }
 
@@ -63,7 +71,13 @@ impl TimeNotation {
             return parse_date_ns(unescaped.as_deref().unwrap_or(text), self.is_day_first)
                 .map(RawTimestamp::Date);
         }
-        if !text.contains(',') {
+        if shows_groups_with_dots(text) || self.groups_with_dots && has_groups_with_dots(text) {
+            // In a file that groups with commas, the other times could not be told apart.
+            if self.groups_digits {
+                return None;
+            }
+            parse_decimal(&text.replace('.', "").replace(',', "."))
+        } else if !text.contains(',') {
             parse_decimal(text).or_else(|| parse_duration_ns(text).map(RawTimestamp::Date))
         } else if !self.groups_digits {
             parse_decimal(&text.replace(',', "."))
@@ -73,6 +87,21 @@ impl TimeNotation {
             None
         }
     }
+}
+
+/// Returns whether `text` can be read as `1.250` or `1.250,5` in German.
+fn has_groups_with_dots(text: &str) -> bool {
+    let whole = text.split(',').next().unwrap_or_default();
+    let Some((first, rest)) = whole.split_once('.') else { return false };
+    let is_digits = |group: &str| group.bytes().all(|it| it.is_ascii_digit());
+    (1..=3).contains(&first.len())
+        && first != "0"
+        && rest.split('.').all(|it| it.len() == 3 && is_digits(it))
+}
+
+/// Returns whether `text` can be read only so.
+fn shows_groups_with_dots(text: &str) -> bool {
+    has_groups_with_dots(text) && text.matches([',', '.']).count() > 1
 }
 
 fn has_groups_of_three(text: &str) -> bool {
@@ -165,7 +194,8 @@ impl RawTimestamp {
         if json.starts_with('[') {
             return None;
         }
-        let other = TimeNotation { is_day_first: true, groups_digits: true };
+        let other =
+            TimeNotation { is_day_first: true, groups_digits: true, groups_with_dots: false };
         TimeNotation::default().parse(json).or_else(|| other.parse(json))
     }
 

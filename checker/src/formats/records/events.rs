@@ -1,6 +1,8 @@
 //! Converts records to events. An event is an invocation, a completion, or a whole operation on one
 //! line.
 
+use super::key_spellings::KeySpellings;
+use crate::formats::unread_rows::UnreadRow;
 use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
@@ -81,6 +83,9 @@ pub(super) struct EventCollector<'a> {
     pub(super) values: ValueTable,
     pub(super) extra_fields: ExtraFields,
     pub(super) feed_lines: Vec<RawFeedRecord>,
+    pub(super) key_spellings: KeySpellings,
+    /// The statuses and functions of the file that `--fields` names.
+    pub(super) matched_words: Vec<String>,
     /// Multipliers that bring all time fields to the same unit, such as 1,000 for a field in
     /// milliseconds when another is in microseconds.
     pub(super) time_unit_factors: Vec<(FieldRole, i128)>,
@@ -109,6 +114,8 @@ impl<'a> EventCollector<'a> {
             functions,
             extra_fields: ExtraFields::default(),
             feed_lines: Vec::new(),
+            key_spellings: KeySpellings::default(),
+            matched_words: Vec::new(),
             empty_is_null,
             events: Vec::new(),
             names: NameTable::default(),
@@ -138,6 +145,7 @@ impl<'a> EventCollector<'a> {
         let mut values = self.layout.values_by_role(record);
         if self.is_no_operation(&values) {
             self.diagnostics.skip_line(line, SkippedLineKind::PossibleOperation);
+            self.diagnostics.keep_unread_row(self.to_unread_row(record, &values));
             return Ok(());
         }
         let process = values.non_null(FieldRole::Process).map(plain_text);
@@ -170,6 +178,12 @@ impl<'a> EventCollector<'a> {
             self.save_unmapped_fields(record, f, phase);
         }
         let name = |role: FieldRole| values.non_null(role).map(plain_text);
+        let is_composite = self.layout.names(FieldRole::Key).nth(1).is_some();
+        let respelled = match values.non_null(FieldRole::Key) {
+            Some(json) if !is_composite => self.key_spellings.name(json, self.mapping.key_equality),
+            _ => None,
+        };
+        let key = respelled.or_else(|| self.layout.key(record, values));
         let mut intern =
             |name: Option<&str>| name.map_or(NO_NAME, |name| self.names.intern(name) as u32);
         self.events.push(RecordEvent {
@@ -181,13 +195,27 @@ impl<'a> EventCollector<'a> {
             process: intern(process.as_deref()),
             id: intern(name(FieldRole::Id).as_deref()),
             f: function.map_or(NO_NAME, |it| it.id),
-            key: intern(self.layout.key(record, values).as_deref()),
+            key: intern(key.as_deref()),
             node: intern(name(FieldRole::Node).as_deref()),
             error: intern(values.non_null(FieldRole::Error)),
             argument,
             result,
         });
         Ok(())
+    }
+
+    /// A row that lacks only its function may be a write. Of any other, only the text is known.
+    fn to_unread_row(&self, record: &RawRecord, values: &RoleValues<'_>) -> UnreadRow {
+        use FieldRole::{Argument, Begin, Key, Result, Time, Value};
+        let value = [Value, Argument, Result].into_iter().find_map(|role| values.non_null(role));
+        let is_timed = values.non_null(Begin).or(values.non_null(Time)).is_some();
+        let text = match value {
+            Some(value) if is_timed => {
+                format!("write {} {value}", values.non_null(Key).unwrap_or_default())
+            }
+            _ => Vec::from_iter(record.fields.iter().map(|(_, json)| json.as_str())).join(" "),
+        };
+        UnreadRow { is_echo_possible: value.is_none(), ..UnreadRow::from_text(self.line, &text) }
     }
 
     /// Only a completion or a transaction can do without a function.
@@ -212,6 +240,7 @@ impl<'a> EventCollector<'a> {
         if !is_mark && let Some(known) = self.known_functions.get(json) {
             return Ok(Arc::clone(known));
         }
+        self.note_mapped_word(&unquote(json));
         let name = match unquote(json) {
             // Nemesis events have their own function names, which are not translated.
             name if is_mark => name,

@@ -373,7 +373,7 @@ fn to_non_client_event(
         kind: EventType::Info,
         process: EventProcess::Named(name(record.process)),
         f: name(record.f),
-        key: None,
+        key: collector.names.get(record.key as usize).map(str::to_owned),
         value: serde_json::from_str(&values.text(value)).unwrap_or_default(),
         node: None,
         error: None,

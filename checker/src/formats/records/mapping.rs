@@ -1,6 +1,7 @@
 //! The user's `--fields` mapping of the names in a file, such as
 //! `time=t_ns,process=worker,write=set`.
 
+use crate::formats::ValueEquality;
 use std::str::FromStr;
 
 use super::question::format_fields_option;
@@ -32,6 +33,10 @@ pub struct FieldMapping {
     model: Option<ModelChoice>,
     is_verbatim: bool,
     is_strict: bool,
+    /// Whether the keys `7`, `7.0` and `"7"` are one key, if the file has several spellings.
+    pub(in crate::formats) key_equality: Option<ValueEquality>,
+    /// Whether a whole row that begins with `#` and no space is an operation.
+    pub(in crate::formats) reads_commented_rows: bool,
 }
 
 /// Function names that `--fields` accepts in addition to those of the models. These operations are
@@ -115,6 +120,7 @@ impl FieldMapping {
         let hides_a_column =
             |name: &str| EVENT_FIELDS.contains(&name) || ROW_FIELDS.contains(&name);
         self.assigns_field_roles()
+            || self.key_equality.is_some()
             || !(self.types.is_empty() && self.functions.is_empty())
             || self.fields.iter().any(|(_, name)| hides_a_column(name))
             || self.field_names().any(|name| name.contains('.'))
@@ -137,7 +143,8 @@ impl FieldMapping {
         }
         renames.paths_to_hoist =
             self.field_names().filter(|name| name.contains('.')).map(str::to_owned).collect();
-        let only_renames = self.types.is_empty() && self.functions.is_empty();
+        let only_renames =
+            self.key_equality.is_none() && self.types.is_empty() && self.functions.is_empty();
         (only_renames && !(renames.names.is_empty() && renames.paths_to_hoist.is_empty()))
             .then_some(renames)
     }
@@ -231,6 +238,11 @@ impl FieldMapping {
         fields.chain(terms.map(|(term, name)| (term.option_name(), name.as_str()))).collect()
     }
 
+    /// Returns whether the user has said anything about this field.
+    pub(in crate::formats) fn mentions(&self, name: &str) -> bool {
+        self.field_names().any(|it| it == name)
+    }
+
     /// Returns whether the user asked to ignore this field or function.
     pub(in crate::formats) fn ignores(&self, name: &str) -> bool {
         self.role(name) == Some(FieldRole::Ignore)
@@ -257,6 +269,11 @@ impl FieldMapping {
 
     /// Formats a shell-quoted `--fields` option with this mapping plus more `OURS=THEIRS` items.
     pub(crate) fn to_fields_option(&self, extra_items: impl IntoIterator<Item = String>) -> String {
+        format_fields_option(&self.items_with(extra_items))
+    }
+
+    /// Returns the items of this mapping that `extra_items` do not replace, and then those.
+    pub(crate) fn items_with(&self, extra_items: impl IntoIterator<Item = String>) -> Vec<String> {
         let extra_items: Vec<String> = extra_items.into_iter().collect();
         let extra = FieldMapping::parse(extra_items.iter().map(String::as_str)).unwrap_or_default();
         let mut kept = self.clone();
@@ -265,7 +282,7 @@ impl FieldMapping {
             !extra.ignores(&it.1)
                 && (it.0 != FieldMeaning::Array || extra.name_with_meaning(it.0).is_none())
         });
-        format_fields_option(&[kept.to_option_items(), extra_items].concat())
+        [kept.to_option_items(), extra_items].concat()
     }
 
     /// Returns this mapping plus more `OURS=THEIRS` items, which Squall generated.
@@ -287,6 +304,23 @@ impl FieldMapping {
             .map(|(role, name)| (role.option_name(), name.clone()))
             .chain(key)
             .collect()
+    }
+
+    /// Returns the statuses and functions that the mapping names, each after Squall's name for it.
+    pub(in crate::formats) fn words(&self) -> impl Iterator<Item = (&'static str, &str)> {
+        let is_status = |(term, _): &&(FieldMeaning, String)| {
+            matches!(term, FieldMeaning::Absent | FieldMeaning::Mismatch)
+        };
+        let statuses = self
+            .terms
+            .iter()
+            .filter(is_status)
+            .map(|(term, word)| (term.option_name(), word.as_str()));
+        self.types
+            .iter()
+            .chain(&self.functions)
+            .map(|(ours, word)| (*ours, word.as_str()))
+            .chain(statuses)
     }
 
     /// Returns whether the mapping names a field for `role`.

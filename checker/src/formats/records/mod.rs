@@ -6,7 +6,9 @@
 //! mapping          the user's names for the rest, `--fields time=t_ns,write=set`
 //! source           JSON lines, EDN maps, tables and calls as name-value records
 //! layout           the role of each field
-//! candidates       roles that the ignored fields could have
+//! harmless         the other fields that cannot change a verdict, judged by their `columns`
+//! field_roles      proposals for the remaining fields
+//! key_spellings    keys such as `7` and `7.0`
 //! result_words     meanings that words such as `timeout` could have as results
 //! clock, dates     timestamps from numbers, strings and dates
 //! durations        the rounding error of a time and a duration
@@ -23,17 +25,20 @@
 
 mod access_sets;
 mod calls;
-mod candidates;
 mod cells;
 mod clock;
+mod columns;
 mod content;
 mod dates;
 mod durations;
 mod event_times;
 mod events;
 mod feed;
+mod field_roles;
 mod functions;
+mod harmless;
 mod join;
+mod key_spellings;
 mod last_row;
 mod layout;
 mod lines;
@@ -60,22 +65,27 @@ use std::io::Cursor;
 
 use rustc_hash::{FxBuildHasher, FxHashMap};
 
-pub(crate) use self::candidates::{CandidateEffect, RoleCandidate};
-pub(super) use self::candidates::{
-    collect_update_results, count_distinct_results, count_reads_of_written_values,
-    find_role_candidates,
-};
 use self::clock::RawTimestamp;
+pub(super) use self::columns::{
+    FieldColumn, collect_update_results, count_distinct_results, count_reads_of_written_values,
+};
 pub(super) use self::content::DURATION_NAMES;
 use self::events::EventCollector;
+pub(crate) use self::field_roles::RoleProposal;
+pub(super) use self::field_roles::propose_roles;
 use self::functions::FunctionMap;
+pub(super) use self::harmless::has_harmless_name;
+pub(super) use self::key_spellings::has_quoted_and_bare_keys;
 pub(super) use self::last_row::find_function_in_text;
 use self::layout::FieldLayout;
 pub use self::mapping::FieldMapping;
 pub(crate) use self::name_words::guess_function;
+pub(super) use self::question::complete_answers;
 use self::record::{RawRecord, unquote};
-pub(crate) use self::result_words::QUEUE_FUNCTIONS;
-pub(super) use self::result_words::{COUNTER_RESULT, find_word_candidates, looks_like_failure};
+pub(crate) use self::result_words::WordDoubt;
+pub(super) use self::result_words::{
+    doubt_unknown_conditions, find_word_doubts, looks_like_failure,
+};
 use self::roles::FieldRole;
 pub(super) use self::roles::is_request_wrapper;
 pub(super) use self::source::RecordSyntax;
@@ -112,6 +122,14 @@ pub(super) fn translate_function_names(
         FunctionMap::resolve(names.iter().map(|&name| name.to_owned()), mapping, returns_lists)
             .ok()?;
     Some(names.iter().map(|name| functions.get(name).unwrap_or(name).to_owned()).collect())
+}
+
+/// Returns Squall's function for a word of a line that could not be read.
+pub(super) fn function_for_word(word: &str, mapping: &FieldMapping) -> Option<&'static str> {
+    match (mapping.canonical_function(word), synonyms::FunctionMeaning::from_name(word)) {
+        (Some(function), _) | (None, synonyms::FunctionMeaning::Known(function)) => Some(function),
+        _ => None,
+    }
 }
 
 /// Converts JSON text to a name: a string loses its quotes and any leading colon.
@@ -463,6 +481,11 @@ pub(super) fn read(
     }
     let is_table = matches!(sample.syntax, RecordSyntax::Table(_) | RecordSyntax::Logfmt(_));
     let mut syntax = sample.syntax.clone();
+    if let RecordSyntax::Table(table) = &mut syntax
+        && mapping.reads_commented_rows
+    {
+        table.allows_leading_hash = true;
+    }
     // Elsewhere, `NULL` may mean that a row has no key.
     if let RecordSyntax::Table(table) = &mut syntax
         && !only_completions_lack_keys(&sample.records, &layout, mapping)
@@ -502,6 +525,8 @@ pub(super) fn read(
         ambiguities.has_implicit_outcomes = !collector.layout.has_role(FieldRole::Outcome)
             && collector.events.iter().any(|event| event.phase == EventPhase::Returned);
         ambiguities.has_translated_functions = true;
+        ambiguities.has_key_spellings = collector.key_spellings.are_mixed;
+        ambiguities.matched_words = std::mem::take(&mut collector.matched_words);
         ambiguities.lacks_processes = !layout.has_role(FieldRole::Process);
     });
     join::build_history(collector, &layout, lines, diagnostics)

@@ -103,7 +103,7 @@ fn is_listed(list: &str, word: &str) -> bool {
     list.split_whitespace().any(|it| it == word)
 }
 
-fn split_words(name: &str) -> Vec<String> {
+pub(super) fn split_words(name: &str) -> Vec<String> {
     let mut spaced = String::new();
     let mut follows_lowercase = false;
     for letter in name.chars() {

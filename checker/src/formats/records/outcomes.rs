@@ -5,10 +5,11 @@ use super::layout::RoleValues;
 use super::question::{FieldMappingAmbiguity, quote_name};
 use super::record::{plain_text, unquote};
 use super::result_words::{may_report_absence, option_word};
-use super::roles::FieldRole;
+use super::roles::{FieldRole, normalize_name};
 use super::synonyms::{EventPhase, RESULT_FUNCTIONS, is_ambiguous_status, means_no_error};
 use crate::history::error::HistoryReadError;
 use crate::history::event::EventType;
+use crate::history::line::ParsedError;
 use crate::history::vocabulary::FieldMeaning;
 
 /// The meaning of a value in the type or outcome field.
@@ -69,6 +70,7 @@ impl EventCollector<'_> {
         if let Some(known) = self.known_statuses.get(json) {
             return Ok(Some(known.phase));
         }
+        self.note_mapped_word(&unquote(json));
         let phase = self.parse_status(unquote(json), role)?;
         let is_definite_response = self.means_not_found_or_mismatch(json);
         self.known_statuses.insert(json.into(), StatusMeaning { phase, is_definite_response });
@@ -116,6 +118,11 @@ impl EventCollector<'_> {
         values: &RoleValues<'_>,
     ) -> Result<EventPhase, HistoryReadError> {
         let phase = self.phase_in_field(values, FieldRole::Type)?;
+        if phase != Some(EventPhase::Invoked)
+            && let Some(declared) = self.declared_failure(values)
+        {
+            return Ok(declared);
+        }
         let error = || {
             let error = values.non_null(FieldRole::Error).map(plain_text);
             error.filter(|error| !means_no_error(error))
@@ -136,6 +143,12 @@ impl EventCollector<'_> {
                 _ => {
                     self.diagnostics.update_ambiguities(|it| {
                         it.first_error.get_or_insert_with(|| error.to_string());
+                        if matches!(
+                            normalize_name(&error).as_str(),
+                            "rejected" | "refused" | "aborted"
+                        ) {
+                            it.definite_error.get_or_insert_with(|| error.to_string());
+                        }
                         if it.absence_error.is_none() && may_report_absence(&error, self.mapping) {
                             it.absence_error = Some(error.to_string());
                         }
@@ -147,10 +160,41 @@ impl EventCollector<'_> {
         })
     }
 
+    /// Returns the outcome that the user has given to the record's error or status, unless that is a
+    /// success. It holds whatever the other fields say.
+    fn declared_failure(&mut self, values: &RoleValues<'_>) -> Option<EventPhase> {
+        let mapping = self.mapping;
+        if mapping.types.is_empty() {
+            return None;
+        }
+        for role in [FieldRole::Error, FieldRole::Outcome] {
+            let Some(json) = values.non_null(role) else { continue };
+            let text = ParsedError::parse(json).kind.unwrap_or_else(|| plain_text(json));
+            let mut declared = mapping.types.iter();
+            let Some((meaning, word)) =
+                declared.find(|(_, word)| *word == text || word == option_word(&text))
+            else {
+                continue;
+            };
+            self.note_mapped_word(word);
+            if matches!(*meaning, "fail" | "info") {
+                return EventPhase::from_option_name(meaning);
+            }
+        }
+        None
+    }
+
+    pub(super) fn note_mapped_word(&mut self, word: &str) {
+        let is_new = !self.matched_words.iter().any(|it| it == word);
+        if is_new && self.mapping.words().any(|(_, it)| it == word) {
+            self.matched_words.push(word.to_owned());
+        }
+    }
+
     /// Applies the user's `ok`, `fail` and `info` to a word that a successful operation returned. For
     /// a read, `ok` says that the word is a value.
     pub(super) fn apply_declared_result(
-        &self,
+        &mut self,
         values: &mut RoleValues<'_>,
         function: Option<&RecordFunction>,
         phase: EventPhase,
@@ -179,6 +223,9 @@ impl EventCollector<'_> {
         let text = plain_text(json);
         let declared =
             self.mapping.types.iter().find(|it| it.1 == text || it.1 == option_word(&text));
+        if let Some((_, word)) = declared {
+            self.note_mapped_word(word);
+        }
         match declared.and_then(|it| EventPhase::from_option_name(it.0)) {
             Some(outcome @ EventPhase::Completed(_)) => {
                 if !returns_value && !self.mapping.keeps_operations_verbatim() {

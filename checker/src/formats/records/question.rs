@@ -4,7 +4,7 @@ use super::mapping::FieldMapping;
 use super::source::error_at_line;
 use crate::escape::printable;
 use crate::formats::format_name_list;
-use crate::history::error::{HistoryReadError, ReadErrorKind};
+use crate::history::error::{HistoryReadError, ReadAnswer, ReadErrorKind, ReadQuestion};
 
 /// Maximum length of a name from the file when it is quoted in a message.
 const SHOWN_CHARS_MAX: usize = 40;
@@ -54,27 +54,20 @@ impl FieldMappingAmbiguity {
     /// Converts the question to an error that suggests a `--fields` option for each answer. Each
     /// suggestion includes the user's current `mapping`.
     pub(super) fn into_error(self, line: Option<u64>, mapping: &FieldMapping) -> HistoryReadError {
-        let answers = self.answers.into_iter().map(|(purpose, items)| {
-            let purpose = if purpose.is_empty() { purpose } else { format!("for {purpose}, ") };
-            format!("{purpose}type `{}`", mapping.to_fields_option(items))
-        });
         let mut length = 0;
-        let fits = |answer: &String| {
-            length += answer.len();
-            length <= ANSWERS_BYTES_MAX
-        };
-        let answers: Vec<String> = answers.take_while(fits).collect();
-        let message = match answers.is_empty() {
-            true => self.problem,
-            false => format!(
-                "{}; {}",
-                self.problem,
-                answers.join(if answers.len() > 2 { "; " } else { ", or " })
-            ),
-        };
+        let mut answers = Vec::new();
+        for (purpose, items) in self.answers {
+            let option = mapping.to_fields_option(items.clone());
+            length += purpose.len() + option.len();
+            if length > ANSWERS_BYTES_MAX {
+                break;
+            }
+            answers.push(ReadAnswer { purpose, items, option });
+        }
+        let question = ReadQuestion { problem: self.problem, answers };
         match line {
-            Some(line) => error_at_line(line, ReadErrorKind::Operation(message)),
-            None => error_at_line(1, ReadErrorKind::Meaning(message)),
+            Some(line) => error_at_line(line, ReadErrorKind::Operation(question.to_string())),
+            None => error_at_line(1, ReadErrorKind::Question(question)),
         }
     }
 }
@@ -93,6 +86,18 @@ pub(super) fn format_fields_option(items: &[String]) -> String {
 /// Formats a name from the file for a message: escaped, truncated and in backticks.
 pub(super) fn quote_name(name: &str) -> String {
     format!("`{}`", printable(name, SHOWN_CHARS_MAX))
+}
+
+/// Replaces the items of each answer with what `complete` makes of them.
+pub(in crate::formats) fn complete_answers(
+    question: &mut ReadQuestion,
+    mapping: &FieldMapping,
+    complete: impl Fn(Vec<String>) -> Vec<String>,
+) {
+    for answer in question.answers.iter_mut().filter(|it| !it.option.contains('…')) {
+        answer.items = complete(std::mem::take(&mut answer.items));
+        answer.option = mapping.to_fields_option(answer.items.clone());
+    }
 }
 
 #[cfg(test)]

@@ -1,34 +1,49 @@
 //! Finds the results that may be no values, but words for an outcome or a missing key, such as `timeout`,
-//! `STORED` or `(nil)`. Like all [candidates](super::candidates), they can only raise a doubt.
+//! `STORED` or `(nil)`. Each becomes another reading of the file.
 
+use crate::formats::format_name_list;
 use std::borrow::Cow;
 use std::cmp::Reverse;
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
-use super::candidates::{CandidateEffect, RoleCandidate};
+use super::columns::is_conditional;
+use super::field_roles::CONDITION_RESULT;
 use super::mapping::FieldMapping;
 use super::record::unquote;
 use super::roles::{FieldRole, normalize_name};
 use super::synonyms::EventPhase;
 use crate::formats::ReadOptions;
 use crate::formats::edn::json::form_to_json;
+use crate::formats::interpret::Relevance;
 use crate::formats::interpret::is_acknowledgement;
 use crate::formats::normalize::functions::is_key_value_history;
 use crate::formats::normalize::{is_set_history, needs_normalization};
-use crate::formats::text::ImportAmbiguities;
+use crate::formats::text::{FileOrigin, ImportAmbiguities};
 use crate::history::History;
 use crate::history::event::EventType;
-use crate::history::operation::{Operation, Outcome};
+use crate::history::operation::{Operation, Outcome, UNSPECIFIED_ERROR};
 use crate::history::values::ValueId;
 use crate::history::vocabulary::FieldMeaning;
 use crate::sorting::LightSort as _;
 
-/// The roles of such candidates.
+/// Another meaning that some words of a file could have.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct WordDoubt {
+    /// Says which words could mean what.
+    pub(crate) reason: String,
+    /// The `--fields` items that give the words this meaning, and those that deny it.
+    pub(crate) items: Vec<String>,
+    pub(crate) denial: Vec<String>,
+    /// With [`Relevance::Always`], this meaning is the likelier one.
+    pub(crate) relevance: Relevance,
+}
+
+// The meanings that words can have.
 const OUTCOME_OR_ABSENCE: &str = "an outcome or a missing key, instead of a value";
 const UPDATE_OUTCOME: &str = "the outcome of an update";
-pub(in crate::formats) const COUNTER_RESULT: &str = "the result of an increment, not its amount";
-pub(crate) const QUEUE_FUNCTIONS: &str = "those of a queue";
+const COUNTER_RESULT: &str = "the result of an increment, not its amount";
+const QUEUE_FUNCTIONS: &str = "those of a queue";
 const ABSENCE: &str = "a missing key, instead of a failure";
 const NO_ERROR: &str = "the word for a success";
 
@@ -186,29 +201,42 @@ impl<'h> UnwrittenResults<'h> {
     }
 }
 
-/// Returns the candidate with a meaning for each word, unless the user has given them one.
+/// Returns the doubt with a meaning for each word, unless the user has given them one.
 fn candidate<'w>(
-    words: impl Iterator<Item = (&'static str, &'w Cow<'w, str>)>,
+    meanings: impl Iterator<Item = (&'static str, &'w Cow<'w, str>)>,
     mapping: &FieldMapping,
-    (role, effect): (&'static str, CandidateEffect),
-) -> Option<RoleCandidate> {
-    let mut found = RoleCandidate { fields: Vec::new(), role, items: Vec::new(), effect };
-    for (meaning, json) in words {
+    role: &str,
+    relevance: Relevance,
+) -> Option<WordDoubt> {
+    let mut words = Vec::new();
+    let mut items = Vec::new();
+    for (meaning, json) in meanings {
         let word = option_word(&unquote(json)).to_owned();
-        if mapping.event_phase_of(&word).is_none() && !found.fields.contains(&word) {
-            found.items.push(format!("{meaning}={word}"));
-            found.fields.push(word);
+        if mapping.event_phase_of(&word).is_none() && !words.contains(&word) {
+            items.push(format!("{meaning}={word}"));
+            words.push(word);
         }
     }
-    (1..=WORDS_MAX).contains(&found.items.len()).then_some(found)
+    if !(1..=WORDS_MAX).contains(&words.len()) {
+        return None;
+    }
+    let (noun, otherwise) = match relevance {
+        Relevance::IfValid => ("status", "info"),
+        Relevance::IfInvalid => ("error", "fail"),
+        Relevance::Always | Relevance::IfUndecided => ("result", "ok"),
+    };
+    let plural = if words.len() == 1 { "" } else { "s" };
+    let reason = format!("the {noun}{plural} {} could be {role}", format_name_list(&words));
+    let denial = words.iter().map(|word| format!("{otherwise}={word}")).collect();
+    Some(WordDoubt { reason, items, denial, relevance })
 }
 
 /// Returns the meanings that the results in an uninterpreted history could have.
-pub(in crate::formats) fn find_word_candidates(
+pub(in crate::formats) fn find_word_doubts(
     history: &History,
     file: &ImportAmbiguities,
     options: &ReadOptions,
-) -> Vec<RoleCandidate> {
+) -> Vec<WordDoubt> {
     let mapping = &options.fields;
     let mut candidates = Vec::from_iter(doubt_put_and_get(history, file, mapping));
     if let Some(mut results) = UnwrittenResults::from_history(history) {
@@ -227,11 +255,7 @@ pub(in crate::formats) fn find_word_candidates(
         for otherwise in ["info", "fail"] {
             let meanings =
                 words.clone().map(|it| (if Some(it) == success { "ok" } else { otherwise }, it));
-            candidates.extend(candidate(
-                meanings,
-                mapping,
-                (UPDATE_OUTCOME, CandidateEffect::Decides),
-            ));
+            candidates.extend(candidate(meanings, mapping, UPDATE_OUTCOME, Relevance::IfUndecided));
         }
     }
     // If every operation has an error, it may be the recorder's word for none.
@@ -243,7 +267,8 @@ pub(in crate::formats) fn find_word_candidates(
             candidates.extend(candidate(
                 meaning.into_iter(),
                 mapping,
-                (NO_ERROR, CandidateEffect::Decides),
+                NO_ERROR,
+                Relevance::IfUndecided,
             ));
         }
     }
@@ -260,17 +285,23 @@ pub(in crate::formats) fn find_word_candidates(
         candidates.extend(candidate(
             meaning.into_iter(),
             mapping,
-            (UPDATE_OUTCOME, CandidateEffect::Decides),
+            UPDATE_OUTCOME,
+            Relevance::IfUndecided,
         ));
     }
     candidates.extend(doubt_increments(history, file, mapping));
     candidates.extend(doubt_failed_reads(history, file, mapping));
-    candidates.extend(file.absence_error.iter().map(|error| RoleCandidate {
-        fields: vec![error.clone()],
-        role: ABSENCE,
-        items: vec![format!("absent={error}")],
-        effect: CandidateEffect::Answers,
-    }));
+    if let Some(error) = &file.absence_error {
+        candidates.push(WordDoubt {
+            reason: format!("the status {} could be {ABSENCE}", format_name_list(&[error])),
+            items: vec![format!("absent={error}")],
+            denial: vec![format!("info={error}")],
+            relevance: Relevance::IfValid,
+        });
+    }
+    if file.origin == FileOrigin::HomeMade {
+        candidates.extend(doubt_errors(history, file, mapping));
+    }
     candidates.dedup();
     candidates
 }
@@ -281,7 +312,7 @@ fn doubt_failed_reads(
     history: &History,
     file: &ImportAmbiguities,
     mapping: &FieldMapping,
-) -> Option<RoleCandidate> {
+) -> Option<WordDoubt> {
     let word = file.ambiguous_status.as_deref().filter(|it| it.eq_ignore_ascii_case("false"))?;
     let fits = |it: &Operation| {
         if matches!(history.function(it), "read" | "get" | "dequeue") {
@@ -298,7 +329,7 @@ fn doubt_failed_reads(
         return None;
     }
     let meaning = [("absent", &Cow::from(word))];
-    candidate(meaning.into_iter(), mapping, (ABSENCE, CandidateEffect::Answers))
+    candidate(meaning.into_iter(), mapping, ABSENCE, Relevance::IfValid)
 }
 
 /// Doubts that the only value in the row of an increment is its amount, if the values count up as
@@ -307,7 +338,7 @@ fn doubt_increments(
     history: &History,
     file: &ImportAmbiguities,
     mapping: &FieldMapping,
-) -> Option<RoleCandidate> {
+) -> Option<WordDoubt> {
     history.functions.find("inc").or(history.functions.find("increment"))?;
     let name = file.fields_with_role("value").next()?;
     if mapping.has_role(FieldRole::Value) || file.fields_with_role("result").next().is_some() {
@@ -325,11 +356,11 @@ fn doubt_increments(
     let mut totals = reads.iter().filter_map(|it| it.observed()?.integer());
     let counts_up = (1..=updates.len() as i64).contains(&(most - least))
         && totals.all(|it| it <= most + n_unknown);
-    counts_up.then(|| RoleCandidate {
-        fields: vec![name.to_owned()],
-        role: COUNTER_RESULT,
+    counts_up.then(|| WordDoubt {
+        reason: format!("the field {} could be {COUNTER_RESULT}", format_name_list(&[name])),
         items: vec![format!("result={name}")],
-        effect: CandidateEffect::Likely,
+        denial: vec![format!("value={name}")],
+        relevance: Relevance::Always,
     })
 }
 
@@ -339,7 +370,7 @@ fn doubt_put_and_get(
     history: &History,
     file: &ImportAmbiguities,
     mapping: &FieldMapping,
-) -> Option<RoleCandidate> {
+) -> Option<WordDoubt> {
     const ITEMS_MIN: usize = 5;
     let is_unmapped = |name: &&str| {
         history.functions.find(name).is_some() && mapping.canonical_function(name).is_none()
@@ -355,11 +386,11 @@ fn doubt_put_and_get(
     let n_items = gets.filter_map(Operation::observed).filter(|it| *it != ValueId::NULL).count();
     let is_plausible = file.sampled_fields.iter().any(is_of_queue)
         || n_items >= ITEMS_MIN && super::count_distinct_results(history) == n_items;
-    is_plausible.then(|| RoleCandidate {
-        fields: names.map(String::from).into(),
-        role: QUEUE_FUNCTIONS,
+    is_plausible.then(|| WordDoubt {
+        reason: format!("the functions `put`, `get` could be {QUEUE_FUNCTIONS}"),
         items: vec!["enqueue=put".into(), "dequeue=get".into()],
-        effect: CandidateEffect::Excuses,
+        denial: vec!["write=put".into(), "read=get".into()],
+        relevance: Relevance::IfInvalid,
     })
 }
 
@@ -369,7 +400,7 @@ fn doubt_results(
     history: &History,
     file: &ImportAmbiguities,
     mapping: &FieldMapping,
-) -> Option<RoleCandidate> {
+) -> Option<WordDoubt> {
     // Reads of appended texts return what nobody wrote as a whole.
     let has_appends = history.functions.find("append").is_some();
     // A bank or a set that returns nothing has lost its contents.
@@ -402,9 +433,58 @@ fn doubt_results(
             looks_like_failure(it).then_some(("info", it))
         }
     });
-    candidate(
-        reads.chain(dequeues).chain(others),
-        mapping,
-        (OUTCOME_OR_ABSENCE, CandidateEffect::Reinterprets),
-    )
+    candidate(reads.chain(dequeues).chain(others), mapping, OUTCOME_OR_ABSENCE, Relevance::Always)
+}
+
+/// Doubts the outcomes of updates whose errors would mean another outcome in a status field.
+fn doubt_errors(
+    history: &History,
+    file: &ImportAmbiguities,
+    mapping: &FieldMapping,
+) -> Vec<WordDoubt> {
+    let is_timeout = |error: &&str| {
+        let plain = normalize_name(error);
+        ["timeout", "timedout", "deadline", "indeterminate"].iter().any(|it| plain.contains(it))
+            && !error.contains(',')
+    };
+    let failed = history.operations.iter().filter(|it| it.outcome == Outcome::Fail);
+    let updates = failed.filter(|it| !super::is_read_only_function(history.function(it)));
+    let timeouts = Vec::from_iter(
+        updates.filter_map(|it| history.error_kind(it)).filter(is_timeout).map(Cow::from),
+    );
+    let as_unknown = timeouts.iter().map(|error| ("info", error));
+    let refusal = file.definite_error.as_deref().map(Cow::from);
+    let as_failure = refusal.iter().map(|error| ("fail", error));
+    let doubts = [
+        candidate(
+            as_unknown,
+            mapping,
+            "an unknown outcome, instead of a failure",
+            Relevance::IfInvalid,
+        ),
+        candidate(as_failure, mapping, "a definite failure", Relevance::IfValid),
+    ];
+    doubts.into_iter().flatten().collect()
+}
+
+/// Doubts that `false` is an unknown outcome if only conditional updates have it without an error,
+/// as with etcd's `"succeeded":false`. `history` must be normalised.
+pub(in crate::formats) fn doubt_unknown_conditions(
+    history: &History,
+    file: &ImportAmbiguities,
+) -> Option<WordDoubt> {
+    file.ambiguous_status.as_ref().filter(|word| *word == "false")?;
+    let field = file.fields_with_role("outcome").next()?;
+    let unknown = history.operations.iter().filter(|it| it.outcome == Outcome::Unknown);
+    let mut unexplained = unknown.filter(|it| {
+        it.complete_line().is_some()
+            && history.error_kind(it).is_none_or(|it| it == UNSPECIFIED_ERROR)
+    });
+    unexplained.clone().next()?;
+    unexplained.all(|it| is_conditional(history, it)).then(|| WordDoubt {
+        reason: format!("the field {} could be {CONDITION_RESULT}", format_name_list(&[field])),
+        items: vec![format!("applied={field}")],
+        denial: vec!["info=false".to_owned()],
+        relevance: Relevance::IfValid,
+    })
 }

@@ -1,5 +1,6 @@
 //! Reads the lines or EDN maps of a file sequentially as [`RawRecord`]s.
 
+use crate::formats::unread_rows::UnreadRow;
 use std::borrow::Cow;
 use std::io::{BufRead, BufReader, Read};
 
@@ -112,6 +113,7 @@ fn for_each_logfmt_line(
             }
             None if logfmt::is_log_message(&text) => {
                 diagnostics.skip_line(line, SkippedLineKind::PossibleOperation);
+                diagnostics.keep_unread_row(UnreadRow::from_text(line, &text));
                 Ok(())
             }
             None => {
@@ -146,9 +148,18 @@ fn for_each_row(
                 visit(&record)
             }
             Ok(TableLine::Frame) => Ok(()),
+            Ok(TableLine::CommentedRow) => {
+                diagnostics.skip_line(line, SkippedLineKind::PossibleOperation);
+                diagnostics.update_ambiguities(|it| _ = it.commented_row.get_or_insert(line));
+                Ok(())
+            }
             // A cut row that begins with `#` has too few cells to be told from a comment.
             Ok(TableLine::Skipped(kind)) if !is_unterminated || row.starts_with("# ") => {
                 diagnostics.skip_line(line, kind);
+                if kind == SkippedLineKind::PossibleOperation && !row.trim_start().starts_with('#')
+                {
+                    diagnostics.keep_unread_row(UnreadRow::from_text(line, &row));
+                }
                 Ok(())
             }
             Err(message) if !is_unterminated => {

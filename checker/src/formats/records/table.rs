@@ -16,13 +16,11 @@ pub(in crate::formats) struct TableFormat {
     /// Number of the last line before the data rows; 0 if there is none.
     header: u64,
     /// Whether a row may begin with `#`, as with the key `#general`.
-    allows_leading_hash: bool,
+    pub(super) allows_leading_hash: bool,
     /// Whether the last column has `""`, so that a final quote may be half of one.
     has_inner_quotes: bool,
     /// The columns in which words such as `NA` and `true` are plain text.
     literal_columns: Vec<usize>,
-    /// The columns in which `7.0` stands for 7.
-    integer_columns: Vec<usize>,
 }
 
 /// The kind of a line in a table.
@@ -31,6 +29,8 @@ pub(super) enum TableLine {
     Row,
     /// The header, a rule, or a row without content.
     Frame,
+    /// A whole row that begins with `#` and no space. That may be part of its first cell.
+    CommentedRow,
     Skipped(SkippedLineKind),
 }
 
@@ -140,9 +140,7 @@ impl TableFormat {
             None => others.all(|it| it.parse::<f64>().is_err()),
         };
         let has_inner_quotes = rows.iter().filter_map(|it| it.1.last()).any(|it| it.contains('"'));
-        let data_rows = &rows[rows.partition_point(|it| it.0 <= header)..];
-        let integer_columns =
-            (0..names.len()).filter(|it| holds_integers(data_rows, *it)).collect();
+
         TableFormat {
             separator,
             names,
@@ -150,7 +148,6 @@ impl TableFormat {
             allows_leading_hash,
             has_inner_quotes,
             literal_columns: Vec::new(),
-            integer_columns,
         }
     }
 
@@ -208,6 +205,13 @@ impl TableFormat {
             let has_function = self.separator != ' '
                 && n_cells > 1
                 && text.split(self.separator).any(is_function_name);
+            if has_function
+                && is_whole
+                && line > self.header
+                && !comment.is_some_and(|it| it.starts_with(' '))
+            {
+                return Ok(TableLine::CommentedRow);
+            }
             let may_be_row = has_function || is_whole && line > self.header;
             return Ok(TableLine::Skipped(if may_be_row {
                 SkippedLineKind::PossibleOperation
@@ -235,12 +239,7 @@ impl TableFormat {
             name.clone_from(&self.names[column]);
         }
         json.clear();
-        let is_json = || {
-            cell.starts_with(['[', '{'])
-                || is_integer(cell)
-                || cell.strip_suffix(".0").is_some_and(is_integer)
-                    && self.integer_columns.contains(&column)
-        };
+        let is_json = || cell.starts_with(['[', '{']) || is_integer(cell);
         if self.literal_columns.contains(&column) && !is_json() {
             push_string(cell, json);
         } else {
@@ -262,15 +261,6 @@ fn is_row_count(line: &str) -> bool {
 
 fn is_integer(cell: &str) -> bool {
     cell.strip_prefix('-').unwrap_or(cell).bytes().all(|it| it.is_ascii_digit())
-}
-
-/// pandas writes a whole column of integers as `7` or as `7.0`, so the spelling changes only where
-/// two files were joined.
-fn holds_integers(rows: &[NumberedCells], column: usize) -> bool {
-    let cells = rows.iter().filter_map(|it| it.1.get(column)).filter(|it| !it.is_empty());
-    let mut spellings = Vec::from_iter(cells.clone().map(|it| it.ends_with(".0")));
-    spellings.dedup();
-    spellings.len() <= 2 && cells.map(|it| it.strip_suffix(".0").unwrap_or(it)).all(is_integer)
 }
 
 /// Returns whether a cell is an unambiguous function name.

@@ -1,5 +1,6 @@
 //! Collects the notes, ambiguities and errors that arise while a file is read.
 
+use crate::formats::unread_rows::UnreadRow;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -28,9 +29,34 @@ pub(in crate::formats) enum SkippedLineKind {
     PossibleOperation,
 }
 
+/// Who defines what the fields of a file mean.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(in crate::formats) enum FileOrigin {
+    /// The user's recorder, so any field may matter.
+    #[default]
+    HomeMade,
+    /// Porcupine, except for the contents of each operation's input and output.
+    Porcupine,
+    /// Squall, Jepsen, Maelstrom or etcd.
+    Tool,
+}
+
 /// Missing or ambiguous information in a file from another tool.
 #[derive(Debug, Default)]
 pub(in crate::formats) struct ImportAmbiguities {
+    pub(in crate::formats) origin: FileOrigin,
+    /// Whether the events are ordered only by their lines.
+    pub(in crate::formats) is_untimed: bool,
+    /// The lines that could not be read as operations, apart from comments.
+    pub(in crate::formats) unread_rows: Vec<UnreadRow>,
+    /// The first whole row of a table that was skipped because it begins with `#`.
+    pub(in crate::formats) commented_row: Option<u64>,
+    /// Whether one number is a key in several spellings.
+    pub(in crate::formats) has_key_spellings: bool,
+    /// The statuses and functions in `--fields` that the reader met.
+    pub(in crate::formats) matched_words: Vec<String>,
+    /// The first error that would mean a definite failure in a status field.
+    pub(in crate::formats) definite_error: Option<String>,
     /// Whether some operations have no invocation time.
     pub(in crate::formats) lacks_invocations: bool,
     /// Whether no operation has a completion time.
@@ -136,6 +162,10 @@ impl ReadDiagnostics {
         };
         let (first, count) = lines.unwrap_or((line, 0));
         *lines = Some((first.min(line), count + 1));
+    }
+
+    pub(in crate::formats) fn keep_unread_row(&self, row: UnreadRow) {
+        self.lock_state().ambiguities.unread_rows.push(row);
     }
 
     /// Records that the last line is truncated and was dropped.

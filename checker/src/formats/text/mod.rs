@@ -16,7 +16,9 @@ mod wrapper;
 use std::io::{self, Cursor, Read};
 
 pub(super) use self::decode::decoder;
-pub(super) use self::diagnostics::{ImportAmbiguities, ReadDiagnostics, SkippedLineKind};
+pub(super) use self::diagnostics::{
+    FileOrigin, ImportAmbiguities, ReadDiagnostics, SkippedLineKind,
+};
 use self::forms::TruncatedEdnFilter;
 
 pub(super) use self::numbered::strip_line_numbers;

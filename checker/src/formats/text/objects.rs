@@ -14,6 +14,7 @@ mod numbers;
 mod scan;
 mod untimed;
 
+use crate::formats::unread_rows::UnreadRow;
 use std::io::{self, Read};
 
 use serde::de::IgnoredAny;
@@ -276,6 +277,8 @@ impl<S: Read> JsonLinesAdapter<S> {
             }
             NonObjectText::LogLine if self.is_log || has_log_prefix(rest) => {
                 self.n_skipped_lines += 1;
+                let text = String::from_utf8_lossy(&rest[..length]);
+                self.diagnostics.keep_unread_row(UnreadRow::from_text(self.line, &text));
                 self.offset += length;
             }
             NonObjectText::LogLine | NonObjectText::Broken if !self.is_line_start => {

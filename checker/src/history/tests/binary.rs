@@ -5,7 +5,8 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::chunking::{describe_result, random_native_lines};
-use crate::check::{CheckOptions, NodeTraceAvailability, check_interpretations};
+use crate::check::{CheckOptions, NodeTraceAvailability};
+use crate::files::check_interpretations;
 use crate::formats::{HistoryFormat, ReadOptions, detect, read, read_interpretations};
 use crate::history::History;
 use crate::history::binary::{self, write_binary};

@@ -1,6 +1,7 @@
 //! Tests that files from other tools can be checked with no option other than `--model`.
 
-use crate::check::{CheckOptions, NodeTraceAvailability, check_interpretations};
+use crate::check::{CheckOptions, NodeTraceAvailability};
+use crate::files::check_interpretations;
 use crate::formats::{FieldMapping, ReadOptions, read_interpretations};
 use crate::linearizability::Options;
 use crate::model::ModelChoice;

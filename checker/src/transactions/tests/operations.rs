@@ -5,7 +5,8 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::reference;
-use crate::check::{CheckOptions, CheckResult, NodeTraceAvailability, check_interpretations};
+use crate::check::{CheckOptions, CheckResult, NodeTraceAvailability};
+use crate::files::check_interpretations;
 use crate::formats::{EdnValue, ReadOptions, read_interpretations};
 use crate::history::History;
 use crate::history::operation::{OpFunction, Operation, Outcome};

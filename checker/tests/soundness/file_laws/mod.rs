@@ -1,6 +1,7 @@
 //! Writes histories whose truth is known in many ways, and checks the laws of
 //! `checker/docs/formats.md` on each file.
 
+mod columns;
 mod durations;
 mod losses;
 mod recording;
@@ -8,9 +9,8 @@ mod writer;
 
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
-use squall_checker::check::{
-    CheckOptions, CheckResult, NodeTraceAvailability, check_interpretations,
-};
+use squall_checker::check::{CheckOptions, CheckResult, NodeTraceAvailability, Remedy};
+use squall_checker::files::check_interpretations;
 use squall_checker::formats::{
     EventOrder, FieldMapping, HistoryInterpretations, ReadOptions, read_interpretations,
 };
@@ -69,7 +69,13 @@ fn check(file: &HistoryInterpretations, guarantee: &str) -> CheckResult {
 fn output_of(result: &CheckResult) -> String {
     let findings =
         result.findings.iter().flat_map(|it| [&it.message].into_iter().chain(&it.evidence));
-    Vec::from_iter(findings.chain(&result.note_texts()).cloned()).join("\n")
+    let mut lines = Vec::from_iter(findings.chain(&result.note_texts()).cloned());
+    if let Some(Remedy::MapFields(items)) =
+        result.findings.first().and_then(|it| it.remedy.as_ref())
+    {
+        lines.push(format!("`--fields {items}`"));
+    }
+    lines.join("\n")
 }
 
 fn require(holds: bool, law: &str) -> Result<(), String> {

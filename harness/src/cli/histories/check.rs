@@ -7,9 +7,9 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
-use squall_checker::check::{
-    CheckOptions, ModelChoiceSource, NodeTraceAvailability, Rule, check_transaction_file,
-    check_with_external_model, uses_isolation_checker,
+use squall_checker::check::{CheckOptions, ModelChoiceSource, NodeTraceAvailability, Rule};
+use squall_checker::files::{
+    check_transaction_file, check_with_external_model, uses_isolation_checker,
 };
 use squall_checker::history::History;
 use squall_checker::note::Note;
@@ -268,6 +268,12 @@ pub(in crate::cli) fn check_and_print_verdict(
         &outputs.report,
     )?;
     if let Some(path) = &outputs.proof {
+        if report.judgement.has_several_models() {
+            return Err(usage(
+                "a proof cannot cover keys of different data types",
+                "check the keys of each type in a file of their own",
+            ));
+        }
         proof::write_proof(path, &input.history_path(), history, &report.judgement, &check_args)?;
     }
     json_output::set_document(|| report.verdict_json());
@@ -400,7 +406,9 @@ fn files_to_read(args: &CheckArgs, input: &CheckInput) -> Vec<PathBuf> {
 /// Prints which model was used, if it was inferred from the operation names.
 fn report_inferred_model(history: &History, report: &Report) {
     let checked = &report.judgement.examination;
-    let is_inferred = checked.chosen == ModelChoiceSource::Guessed && !report.asks_for_model();
+    let is_inferred = checked.chosen == ModelChoiceSource::Guessed
+        && !report.asks_for_model()
+        && !report.judgement.has_several_models();
     if is_inferred && !history.operations.is_empty() {
         let name = checked.model.name();
         stdout::print_note(&format!(

@@ -2,9 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use squall_checker::check::{
-    CheckOptions, NodeTraceAvailability, Rule, RuleFinding, check_interpretations,
-};
+use squall_checker::check::{CheckOptions, NodeTraceAvailability, Rule, RuleFinding};
+use squall_checker::files::check_interpretations;
 use squall_checker::formats::HistoryInterpretations;
 use squall_checker::history::History;
 use squall_checker::history::operation::OpFunction;

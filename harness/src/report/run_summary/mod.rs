@@ -147,8 +147,12 @@ impl Report {
             steps.push(format!("hint: find the faults that the violation needs: `{shrink}`"));
         }
         let mut lines = Vec::from_iter(steps.iter().map(|it| SummaryLine::new(escape_text(it))));
-        if let Some(replay) = commands.exact_replay().or_else(|| commands.replay()) {
-            lines.push(SummaryLine::verbatim(escape_text(&format!("next: `{replay}`"))));
+        let next = commands
+            .check_with_fields()
+            .or_else(|| commands.exact_replay())
+            .or_else(|| commands.replay());
+        if let Some(next) = next {
+            lines.push(SummaryLine::verbatim(escape_text(&format!("next: `{next}`"))));
         }
         lines
     }

@@ -61,6 +61,14 @@ impl<'a> FollowUpCommands<'a> {
         self.check_with(&self.report.objects.check_options)
     }
 
+    /// Repeats the check with a meaning for each field that Squall does not know.
+    pub(in crate::report) fn check_with_fields(&self) -> Option<SquallCommand> {
+        let finding = self.report.judgement.most_severe_finding()?;
+        let Some(Remedy::MapFields(items)) = &finding.remedy else { return None };
+        let options = self.report.objects.check_options.clone().with("--fields", items);
+        Some(SquallCommand::new("check").path(self.input).typed(&options))
+    }
+
     /// Repeats the check with the limits `budget`.
     pub(in crate::report) fn check_with_budget(&self, budget: &str) -> Option<SquallCommand> {
         self.check_with(&self.report.objects.check_options.clone().with("--budget", budget))

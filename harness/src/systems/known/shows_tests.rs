@@ -1,8 +1,7 @@
 //! The `shows` phrases of released cluster files must keep matching the checker's messages.
 
-use squall_checker::check::{
-    CheckOptions, NodeTraceAvailability, ViolationClass, check_interpretations,
-};
+use squall_checker::check::{CheckOptions, NodeTraceAvailability, ViolationClass};
+use squall_checker::files::check_interpretations;
 use squall_checker::formats::{ReadOptions, read_interpretations};
 use squall_checker::history::mark::SystemIdentity;
 use squall_checker::verdict::Verdict;

@@ -50,7 +50,7 @@ fn a_whole_number_may_be_written_as_a_float() {
         formats::read_interpretations(floats.as_bytes(), None, &ReadOptions::default(), None);
     let (traces, options) = (crate::check::NodeTraceAvailability::Missing, Default::default());
     let result =
-        crate::check::check_interpretations(&read.unwrap().interpretations, traces, &options, None);
+        crate::files::check_interpretations(&read.unwrap().interpretations, traces, &options, None);
     assert!(floats != text && result.verdict == Verdict::Valid, "{:?}", result.findings);
 }
 

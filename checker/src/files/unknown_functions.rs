@@ -1,7 +1,7 @@
 //! Handles operations that no built-in model supports, such as a turnstile's `coin` and `push`.
 //! Guesses which standard operations they may be, and suggests the option that maps them.
 
-use super::CheckResult;
+use crate::check::CheckResult;
 use crate::escape::printable;
 use crate::finding::RuleFinding;
 use crate::finding::{FindingDetail, Rule};

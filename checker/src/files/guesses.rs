@@ -1,28 +1,22 @@
-//! Checks a file that has several plausible interpretations, and reports only a verdict that holds
-//! in all of them.
+//! Checks one reading of a file. Where that needs a guess, such as the model or the initial value, the
+//! other possibilities must give the same verdict.
 
-use std::borrow::Cow;
 use std::num::NonZeroU8;
 
 use rustc_hash::FxHashMap;
 
-use super::client_ties::check_client_order;
-use super::guessed_outcomes::GuessedOutcomes;
-use super::ledger::check_accounting_for_input;
-use super::linearizable::{CheckOptions, ModelChoiceSource};
-use super::recording_doubts::doubt_recording;
+use super::agreement::{conflicting_verdicts_result, describe_conflict};
+use super::unknown_functions;
 use super::unnamed_clients::has_owners;
-use super::{
-    CheckAssumptions, CheckResult, NodeTraceAvailability, check_history_with,
-    check_with_assumptions, key_value, model_fit, unknown_functions,
+use crate::check::{
+    CheckAssumptions, CheckOptions, CheckResult, ModelChoiceSource, NodeTraceAvailability,
+    check_history_with, check_with_assumptions,
 };
-use crate::finding::RuleFinding;
-use crate::finding::{Remedy, Rule};
-use crate::formats::EventOrder;
+use crate::finding::{Remedy, Rule, RuleFinding};
 use crate::formats::interpret::{
-    HistoryInterpretations, Interpretation, NullReadSemantics, SetElementOrigin, UnwrittenValue,
-    format_init_option, has_multi_key_operations, infer_element_origin, with_initial_count,
-    with_initial_value, with_initial_writes,
+    HistoryInterpretations, NullReadSemantics, SetElementOrigin, UnwrittenValue,
+    format_init_option, infer_element_origin, with_initial_count, with_initial_value,
+    with_initial_writes,
 };
 use crate::history::History;
 use crate::history::operation::{KeyId, OpFunction, Operation, Outcome};
@@ -33,221 +27,13 @@ use crate::invariants::{
 };
 use crate::model::ModelChoice;
 use crate::note::Note;
-use crate::transactions::{IsolationLevel, IsolationReport};
+
 use crate::verdict::Verdict;
-
-/// Checks a history file in every way that it can be read, such as ordered by timestamp or by line.
-/// If the verdicts differ, the result is unknown and names the command-line option for each.
-/// A given `level` overrides the isolation level in the history's header.
-pub fn check_interpretations(
-    interpretations: &HistoryInterpretations,
-    traces: NodeTraceAvailability<'_>,
-    config: &CheckOptions<'_>,
-    level: Option<IsolationLevel>,
-) -> CheckResult {
-    check_and_choose_interpretation(interpretations, traces, config, level).0
-}
-
-/// Like [`check_interpretations`], and also returns the history that an invalid result is
-/// about.
-pub fn check_and_choose_interpretation<'a>(
-    interpretations: &'a HistoryInterpretations,
-    traces: NodeTraceAvailability<'_>,
-    config: &CheckOptions<'_>,
-    level: Option<IsolationLevel>,
-) -> (CheckResult, Cow<'a, History>) {
-    let history = &interpretations.main.history;
-    if history.operations.is_empty() && history.header.iter().any(|it| it.has_only_drivers()) {
-        return (super::check_history_with(history, traces, config), Cow::Borrowed(history));
-    }
-    let mut chosen = Cow::Borrowed(history);
-    let result = check_accounting_for_input(interpretations, |file| {
-        // Another reading of the file can only raise a doubt.
-        if !std::ptr::eq(file, interpretations) {
-            return check_all_interpretations(file, traces, config, level).0;
-        }
-        let result;
-        (result, chosen) = check_all_interpretations(interpretations, traces, config, level);
-        result
-    });
-    // No counterexample or count may rest on a guess either.
-    if result.verdict == Verdict::Invalid
-        && let Some(guesses) = GuessedOutcomes::from_history(&chosen)
-    {
-        chosen = Cow::Owned(guesses.withdraw(&chosen, &[]));
-    }
-    (result, chosen)
-}
-
-fn check_all_interpretations<'a>(
-    interpretations: &'a HistoryInterpretations,
-    traces: NodeTraceAvailability<'_>,
-    config: &CheckOptions<'_>,
-    level: Option<IsolationLevel>,
-) -> (CheckResult, Cow<'a, History>) {
-    let assumptions = CheckAssumptions {
-        dropped_keys: None,
-        level,
-        initial_state_unknown: !interpretations.initial_is_known,
-        lacks_real_time: !interpretations.main.history.has_real_time(),
-    };
-    let check_by_time = |history: &History, rewritten: &mut Option<History>| {
-        let result = check_interpretation(
-            history,
-            traces,
-            config,
-            assumptions,
-            (interpretations, rewritten),
-        );
-        key_value::downgrade_if_ignored_fields_matter(history, &interpretations.fields, result)
-    };
-    let check = |history: &History, rewritten: &mut Option<History>| {
-        let result = check_by_time(history, rewritten);
-        let (result, separated) =
-            check_client_order(history, result, config, |it| check_by_time(it, rewritten));
-        if result.verdict == Verdict::Invalid && rewritten.is_none() {
-            *rewritten = separated;
-        }
-        result
-    };
-    let mut candidates: Vec<&Interpretation> =
-        std::iter::once(&interpretations.main).chain(&interpretations.others).collect();
-    // `[7]` may be a set or a counter value in brackets; the requested model decides.
-    if let Some(model) = config.model.filter(|_| candidates.len() > 1) {
-        let fits = |one: &&Interpretation| match ModelChoice::infer(&one.history) {
-            guessed @ (ModelChoice::Set | ModelChoice::Counter) => {
-                guessed.object_noun() == model.object_noun()
-            }
-            _ => true,
-        };
-        if candidates.iter().any(fits) {
-            candidates.retain(fits);
-        }
-    }
-    let flags: Vec<&[&'static str]> = candidates.iter().map(|one| &one.flags[..]).collect();
-    let breaks_ties = matches!(candidates[..], [main, other]
-        if other.history.breaks_ties_by_line()
-            && main.flags == [EventOrder::Time.flag()]);
-    let mut rewritten = vec![None; candidates.len()];
-    let (index, result) = check_each_interpretation(&flags, breaks_ties, |index| {
-        let history = &candidates[index].history;
-        let result = check(history, &mut rewritten[index]);
-        doubt_recording(history, result, &mut |it| check(it, &mut None))
-    });
-    let chosen = rewritten.swap_remove(index);
-    let chosen = chosen.map_or(Cow::Borrowed(&candidates[index].history), Cow::Owned);
-    let is_guessed =
-        result.examination.chosen == ModelChoiceSource::Guessed && result.levels.is_none();
-    let check = |history: &History| check(history, &mut None);
-    let result = match result.verdict {
-        Verdict::Invalid if is_guessed => {
-            model_fit::downgrade_if_model_guess_is_doubtful(interpretations, result, check)
-        }
-        _ => result,
-    };
-    (result, chosen)
-}
-
-/// Checks each way of reading a history file, by calling `check` with its index, and merges the
-/// verdicts. `flags[i]` holds the command-line options that select reading `i`; the most likely
-/// comes first. Also returns the index of the reading that the result is about.
-///
-/// Set `differ_only_in_tie_order` if there are just two readings, by timestamp and by line, which
-/// disagree only on events with equal timestamps.
-pub(super) fn check_each_interpretation(
-    flags: &[&[&'static str]],
-    differ_only_in_tie_order: bool,
-    mut check: impl FnMut(usize) -> CheckResult,
-) -> (usize, CheckResult) {
-    let undecided = |main: &CheckResult, index: usize, other: &CheckResult| {
-        let differs = |flags: &[&'static str], than: &[&'static str]| {
-            // An interpretation that no option selects has a description instead of a flag.
-            let differing = flags.iter().filter(|flag| !than.contains(flag)).copied();
-            let (options, mut parts): (Vec<&str>, Vec<&str>) =
-                differing.partition(|flag| flag.starts_with("--"));
-            let quoted = format!("`{}`", options.join(" "));
-            if !options.is_empty() {
-                parts.push(&quoted);
-            }
-            if parts.is_empty() { "no extra options".to_owned() } else { parts.join(" and ") }
-        };
-        let one = (differs(flags[0], flags[index]), main);
-        let two = (differs(flags[index], flags[0]), other);
-        conflicting_verdicts_result(
-            "this history can be interpreted in two ways",
-            &[one, two],
-            main.clone(),
-        )
-    };
-    if differ_only_in_tie_order {
-        // Line order is stricter than timestamp order: valid by lines implies valid by timestamps,
-        // and invalid by timestamps implies invalid by lines.
-        let by_lines = check(1);
-        let holds = |levels: &IsolationReport| {
-            levels.holds(IsolationLevel::STRICT_SERIALIZABLE) == Some(true)
-        };
-        if by_lines.verdict == Verdict::Valid && by_lines.levels.as_ref().is_none_or(holds) {
-            return (1, by_lines);
-        }
-        let by_time = check(0);
-        return match by_time.verdict {
-            Verdict::Invalid => (0, by_time),
-            verdict if verdict == by_lines.verdict => (0, by_time),
-            _ => (0, undecided(&by_time, 1, &by_lines)),
-        };
-    }
-    let main = check(0);
-    let mut by_time = None;
-    for (index, flags) in flags.iter().enumerate().skip(1) {
-        let result = check(index);
-        if result.verdict != main.verdict {
-            return (0, undecided(&main, index, &result));
-        }
-        if *flags == [EventOrder::Time.flag()] && main.verdict == Verdict::Invalid {
-            by_time = Some((index, result));
-        }
-    }
-    // If both orders are invalid, timestamp order gives the clearer explanation.
-    by_time.unwrap_or((0, main))
-}
-
-/// Builds an unknown result for a history whose verdict depends on an option that the user did not
-/// give. `alternatives` pairs each possible option, such as `--init 0`, with its result.
-pub(super) fn conflicting_verdicts_result(
-    reason: &str,
-    alternatives: &[(String, &CheckResult)],
-    result: CheckResult,
-) -> CheckResult {
-    result.withdrawn(describe_conflict(reason, alternatives))
-}
-
-fn describe_conflict(reason: &str, alternatives: &[(String, &CheckResult)]) -> RuleFinding {
-    let verdicts: Vec<String> = alternatives
-        .iter()
-        .map(|(flag, alternative)| format!("{} with {flag}", alternative.verdict))
-        .collect();
-    let reasons = alternatives
-        .iter()
-        .filter(|(_, alternative)| alternative.verdict == Verdict::Invalid)
-        .flat_map(|(flag, alternative)| {
-            let decisive = alternative.most_severe_finding();
-            decisive.map(|finding| {
-                let evidence =
-                    finding.evidence.first().map_or_else(String::new, |first| format!(": {first}"));
-                format!("with {flag}: {}{evidence}", finding.message)
-            })
-        });
-    RuleFinding::unknown(
-        Rule::Interpretation,
-        format!("{reason}; the verdict is {}", verdicts.join(", ")),
-    )
-    .with_evidence(reasons)
-}
 
 /// Checks one interpretation of a history file. Where the checker must guess the model, the initial
 /// state or what an `add` returns, it also tries the alternatives, so that a wrong guess is not
 /// reported as a violation. If the result is about such an alternative, that is put in `rewritten`.
-fn check_interpretation(
+pub(super) fn check_interpretation(
     history: &History,
     traces: NodeTraceAvailability<'_>,
     config: &CheckOptions<'_>,
@@ -514,7 +300,7 @@ fn recheck_registers_with_inferred_start(
     let unwritten = UnwrittenValue::find_all(history);
     let Some(first) = unwritten.first() else { return result };
     let as_null = ("`--init nil`".to_owned(), &result);
-    let (flag, other) = if !has_multi_key_operations(history)
+    let (flag, other) = if !history.has_multi_key_operations()
         && unwritten.iter().all(|one| one.value == first.value)
     {
         (format_init_option(&first.value), with_initial_value(history, &first.value, nulls))

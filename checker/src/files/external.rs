@@ -3,14 +3,15 @@
 
 use std::collections::BTreeSet;
 
-use super::client_ties::check_client_order;
-use super::interpretations::check_each_interpretation;
-use super::ledger::check_accounting_for_input;
-use super::linearizable::{
+use super::accounting::account_for_input;
+use super::agreement::{ReadingLabel, check_readings};
+use crate::check::client_ties::check_client_order;
+use crate::check::linearizable::{
     CheckOptions, ModelCheckReport, ModelChoiceSource, findings_for_witness,
 };
-use super::recording_doubts::doubt_recording;
-use super::{CheckResult, NodeTraceAvailability, check_remaining_rules, vacuity};
+use crate::check::recording_doubts::doubt_recording;
+use crate::check::rules::check_remaining_rules;
+use crate::check::{CheckResult, NodeTraceAvailability, vacuity};
 use crate::escape::printable;
 use crate::finding::{Rule, vacuous_finding};
 use crate::formats::interpret::HistoryInterpretations;
@@ -32,18 +33,16 @@ pub fn check_with_external_model(
     model: &mut dyn ExternalModel,
     options: &Options<'_>,
 ) -> CheckResult {
-    check_accounting_for_input(interpretations, |file| {
-        let candidates: Vec<_> = std::iter::once(&file.main).chain(&file.others).collect();
-        let flags: Vec<&[&'static str]> = candidates.iter().map(|one| &one.flags[..]).collect();
-        check_each_interpretation(&flags, false, |index| {
-            let history = &candidates[index].history;
-            let config = &CheckOptions { model: None, options: *options };
-            let mut check = |it: &History| check_interpretation(it, traces, model, options);
-            let (result, _) = check_client_order(history, check(history), config, &mut check);
-            doubt_recording(history, result, &mut check)
-        })
-        .1
-    })
+    let readings = Vec::from_iter(interpretations.readings());
+    let labels = Vec::from_iter(readings.iter().map(|it| ReadingLabel::new(it)));
+    let (_, result) = check_readings(&labels, false, |index| {
+        let history = &readings[index].history;
+        let config = &CheckOptions { model: None, options: *options };
+        let mut check = |it: &History| check_interpretation(it, traces, model, options);
+        let (result, _) = check_client_order(history, check(history), config, &mut check);
+        doubt_recording(history, result, &mut check)
+    });
+    account_for_input(interpretations, result)
 }
 
 fn check_interpretation(

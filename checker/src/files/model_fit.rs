@@ -5,9 +5,9 @@
 
 use rustc_hash::FxHashSet;
 
-use super::CheckResult;
-use super::doubt::{Doubt, Recheck, reconsider};
 use super::unknown_functions::CUSTOM_MODEL_HINT;
+use crate::check::CheckResult;
+use crate::check::doubt::{Doubt, Recheck, reconsider};
 use crate::escape::printable;
 use crate::finding::{Rule, RuleFinding};
 use crate::formats::FieldMapping;
@@ -145,7 +145,7 @@ pub(super) fn downgrade_if_model_guess_is_doubtful(
         );
         return result.withdrawn(describe_doubtful_model(model, message, None));
     }
-    let candidates = || std::iter::once(&interpretations.main).chain(&interpretations.others);
+    let candidates = || interpretations.readings().filter(|it| it.question.is_none());
     let is_unwrapped = |interpretation: &&Interpretation| {
         interpretation.flags.contains(&ValueEquality::Alike.cli_option())
     };

@@ -1,6 +1,6 @@
 //! Withdraws a verdict that depends on which client did what, if the file does not say that.
 
-use super::CheckResult;
+use crate::check::CheckResult;
 use crate::finding::{Rule, RuleFinding};
 use crate::model::ModelChoice;
 use crate::transactions::{IsolationLevel, OrderConstraint};

@@ -1,12 +1,10 @@
 //! Checks a transaction file that was parsed without building its full history. The verdict is the
 //! same as for the history, in every interpretation that the file allows.
 
-use super::interpretations::check_each_interpretation;
-use super::isolation::result_from_levels;
-use super::linearizable::CheckOptions;
-use super::{
-    CheckResult, NodeTraceAvailability, QUICK_SEARCH_OPERATIONS_MAX, check_remaining_rules,
-};
+use super::agreement::{ReadingLabel, check_readings};
+use crate::check::isolation::result_from_levels;
+use crate::check::rules::check_remaining_rules;
+use crate::check::{CheckOptions, CheckResult, NodeTraceAvailability, QUICK_SEARCH_OPERATIONS_MAX};
 use crate::formats::{EventOrder, TransactionFile, ValueEquality};
 use crate::history::History;
 use crate::model::ModelChoice;
@@ -35,10 +33,10 @@ pub fn check_transaction_file(
     let level = level.or(config.model.map(|_| IsolationLevel::STRICT_SERIALIZABLE));
     let mut interpretations = TxnInterpretations::from_file(&mut file);
     let flags: Vec<Vec<&'static str>> = interpretations.cli_options_for_each();
-    let flags: Vec<&[&'static str]> = flags.iter().map(|flags| &flags[..]).collect();
+    let labels = Vec::from_iter(flags.iter().map(|flags| ReadingLabel { flags, question: None }));
     let breaks_ties = interpretations.time_variants.len() == 2 && flags.len() == 2;
     let mut main = None;
-    let (_, result) = check_each_interpretation(&flags, breaks_ties, |index| {
+    let (_, result) = check_readings(&labels, breaks_ties, |index| {
         let transactions = interpretations.transactions_for(index);
         let options = Options::default().with_stop(config.options.stop);
         let mut levels = IsolationReport::from_history(transactions, &options);

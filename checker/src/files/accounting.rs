@@ -1,0 +1,78 @@
+//! Withdraws a verdict that may depend on a part of the file that Squall does not understand.
+
+use super::agreement::is_relevant;
+use super::unnamed_clients::doubt_unnamed_clients;
+use crate::check::CheckResult;
+use crate::check::client_ties::doubt_simultaneous_rows;
+use crate::finding::{Remedy, Rule, RuleFinding};
+use crate::formats::{FieldGaps, FieldMapping, HistoryInterpretations, format_name_list};
+use crate::note::Note;
+use crate::verdict::Verdict;
+
+/// Qualifies the `result` on which the readings of `file` agree.
+pub(super) fn account_for_input(
+    file: &HistoryInterpretations,
+    mut result: CheckResult,
+) -> CheckResult {
+    let ledger = &file.ledger;
+    if ledger.lacks_clients {
+        result = doubt_unnamed_clients(result);
+    }
+    let is_decided = matches!(result.verdict, Verdict::Valid | Verdict::Invalid);
+    if is_decided
+        && let Some(doubt) =
+            ledger.row_doubts.iter().find(|it| is_relevant(it.relevance, result.verdict))
+    {
+        let message = format!("{}; otherwise, the verdict is {}", doubt.reason, result.verdict);
+        let finding = RuleFinding::unknown(Rule::Interpretation, message)
+            .with_evidence(describe_failure(&result));
+        result = result.withdrawn(finding.with_advice(doubt.remedy));
+    }
+    result = doubt_simultaneous_rows(&file.main.history, result);
+    if !ledger.gaps.fields.is_empty() {
+        let finding = describe_gaps(&ledger.gaps, &file.fields, &result);
+        result.notes.retain(|it| !matches!(it, Note::OtherReading(_)));
+        result = result.withdrawn(finding);
+    }
+    if !file.main.history.has_real_time() {
+        result.notes.push(Note::NoRealTime);
+    }
+    result.notes.extend(ledger.notes().into_iter().map(Note::Import));
+    result
+}
+
+fn describe_failure(result: &CheckResult) -> Option<String> {
+    let finding = result.violations().next()?;
+    Some(format!("the violation: {}", finding.message))
+}
+
+fn describe_gaps(gaps: &FieldGaps, mapping: &FieldMapping, without: &CheckResult) -> RuleFinding {
+    let names = format_name_list(&gaps.fields);
+    let verdict = without.verdict;
+    let message = match gaps.fields.len() {
+        1 => format!(
+            "Squall does not know what the field {names} means; without it, the verdict is {verdict}"
+        ),
+        _ => format!(
+            "Squall does not know what the fields {names} mean; without them, the verdict is {verdict}"
+        ),
+    };
+    let mut evidence = Vec::from_iter(describe_failure(without));
+    for proposal in &gaps.proposals {
+        evidence.push(format!(
+            "the command below reads {} as {}",
+            format_name_list(&proposal.fields),
+            proposal.role
+        ));
+    }
+    let ignored = Vec::from_iter(gaps.items.iter().filter_map(|it| it.strip_prefix("ignore=")));
+    if !ignored.is_empty() {
+        evidence.push(format!(
+            "the command below ignores {}; a field that changes what an operation means needs a role \
+             from docs/formats.md, or a model of your own",
+            format_name_list(&ignored)
+        ));
+    }
+    let remedy = Remedy::MapFields(mapping.items_with(gaps.items.clone()).join(","));
+    RuleFinding::unknown(Rule::Interpretation, message).with_evidence(evidence).with_remedy(remedy)
+}
