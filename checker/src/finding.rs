@@ -239,11 +239,18 @@ pub enum Remedy {
     DeclareResponse(ResponseDeclarations),
 }
 
+/// The longest value of `--fields` that a remedy shows.
+const FIELDS_CHARS_MAX: usize = 1_000;
+
 impl Remedy {
-    fn lines(&self) -> Vec<String> {
+    /// Returns the lines that the remedy adds to the evidence.
+    pub fn lines(&self) -> Vec<String> {
         match self {
             Remedy::Advice(advice) => vec![format!("remedy: {advice}")],
-            Remedy::ChooseModel | Remedy::PasteLines | Remedy::MapFields(_) => Vec::new(),
+            Remedy::ChooseModel | Remedy::PasteLines => Vec::new(),
+            Remedy::MapFields(items) => {
+                vec![format!("remedy: set `--fields` to `{}`", printable(items, FIELDS_CHARS_MAX))]
+            }
             Remedy::DeclareResponse(ResponseDeclarations { table, definite, unknown }) => {
                 let lines = [
                     format!("set one of these lines in `[{table}]`:"),

@@ -108,28 +108,25 @@
 #![forbid(unsafe_code)]
 
 pub mod check;
-pub mod escape;
 mod feeds;
 pub mod files;
 mod finding;
-pub mod formats;
-pub mod history;
 pub mod invariants;
 pub mod linearizability;
 pub mod model;
-mod model_detection;
 pub mod note;
 pub mod online;
-pub mod parallel;
-mod scanner;
-pub mod seconds;
 pub mod siblings;
-pub mod sorting;
 pub mod staleness;
 pub mod stored;
 pub mod trace;
 pub mod transactions;
 pub mod verdict;
+
+pub use squall_history as history;
+use squall_history::scanner;
+pub use squall_history::{escape, parallel, seconds, sorting};
+pub use squall_import as formats;
 
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]

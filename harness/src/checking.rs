@@ -6,7 +6,6 @@ use std::path::Path;
 use std::time::Instant;
 
 use anyhow::Result;
-
 use squall_checker::check::damage::explain_violation;
 use squall_checker::check::name_violation_kinds;
 use squall_checker::check::{

@@ -23,16 +23,45 @@ use std::path::{Path, PathBuf};
 const ALLOWED: &[(&str, &[&str], &[&str])] = &[
     ("checker/record", &[], &["serde", "serde_json", "strum"]),
     (
-        "checker",
+        "checker/history",
         &["squall-record"],
+        &[
+            "hashbrown",
+            "insta",
+            "memchr",
+            "rand",
+            "rand_chacha",
+            "rustc-hash",
+            "serde",
+            "serde_json",
+            "thiserror",
+        ],
+    ),
+    (
+        "checker/import",
+        &["squall-history"],
         &[
             "base64",
             "chrono",
-            "divan",
             "encoding_rs_io",
             "flate2",
-            "hashbrown",
             "hex",
+            "insta",
+            "memchr",
+            "rand",
+            "rand_chacha",
+            "rustc-hash",
+            "serde",
+            "serde_json",
+        ],
+    ),
+    (
+        "checker",
+        &["squall-history", "squall-import", "squall-record"],
+        &[
+            "chrono",
+            "divan",
+            "flate2",
             "insta",
             "memchr",
             "rand",
@@ -176,7 +205,7 @@ const FORBIDDEN_IN_CHECKER: &[&str] = &[
 ];
 
 /// The only checker file that may start threads. Its results do not depend on scheduling.
-const MAY_START_THREADS: &str = "checker/src/parallel.rs";
+const MAY_START_THREADS: &str = "checker/history/src/parallel.rs";
 
 /// The only directories allowed at the top level, apart from hidden ones.
 const TOP_LEVEL_DIRS: &[&str] =
@@ -262,7 +291,9 @@ fn crates_have_only_the_dependencies_that_the_architecture_allows() {
 fn the_checker_uses_no_clock_file_network_or_thread() {
     let mut problems = Vec::new();
     let mut sources = find_files(&workspace_root().join("checker/src"), "rs");
-    sources.extend(find_files(&workspace_root().join("checker/record/src"), "rs"));
+    for part in ["history", "import", "record"] {
+        sources.extend(find_files(&workspace_root().join("checker").join(part).join("src"), "rs"));
+    }
     assert!(sources.len() > 5, "the test must see the checker's sources");
     for path in sources {
         let text = read(&path);

@@ -9,7 +9,7 @@ mod simulate;
 use std::time::Instant;
 
 use simulate::{SimulationSize, StoreIsolation, WriteStyle, simulate};
-use squall_checker::formats::read_transactions;
+use squall_checker::files::read_transactions;
 use squall_checker::transactions::{IsolationLevel, IsolationReport, Options};
 
 /// Number of blind-write histories sampled to measure the share of unknown results.

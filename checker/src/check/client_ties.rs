@@ -13,6 +13,7 @@ use super::{CheckResult, check_levels};
 use crate::finding::{Rule, RuleFinding, ViolationClass};
 use crate::history::History;
 use crate::history::ties::ClientTies;
+use crate::invariants::is_invariant;
 use crate::linearizability::{ObjectResult, finds_order_of_all_clients};
 use crate::model::RegisterGuarantees;
 use crate::note::Note;
@@ -95,7 +96,7 @@ fn orders_by_time(result: &CheckResult) -> bool {
             levels.promised.or(levels.asked).is_none_or(|it| it.order == OrderConstraint::RealTime)
         }
         (None, Some(guarantees)) => guarantees.implies(RegisterGuarantees::REGULAR),
-        (None, None) => !model.is_invariant(),
+        (None, None) => !is_invariant(model),
     }
 }
 
@@ -135,7 +136,7 @@ fn describe_joint_violation(
     valid: &CheckResult,
 ) -> RuleFinding {
     let model = valid.examination.model;
-    let rule = if model.is_invariant() { model.name().into() } else { Rule::Linearizability };
+    let rule = if is_invariant(model) { model.name().into() } else { Rule::Linearizability };
     let times_ns = Vec::from_iter(ties.shared_times_ns());
     let tied = history
         .operations

@@ -9,8 +9,8 @@ use super::vacuity::RECORD_READS_REMEDY;
 use super::{CheckAssumptions, CheckResult, operations};
 use crate::finding::{FindingDetail, Rule, ViolationKind};
 use crate::finding::{RuleFinding, ViolationClass, vacuous_finding};
-use crate::formats::interpret::format_init_option;
 use crate::history::History;
+use crate::history::edn::json::json_to_edn_text;
 use crate::history::operation::Operation;
 use crate::history::timeline::{InjectionRecord, Timeline};
 use crate::model::ModelChoice;
@@ -423,4 +423,15 @@ fn unknown_initial_value_finding(assumed: &AssumedInitialValue) -> RuleFinding {
         )
     };
     RuleFinding::new(Rule::Isolation, Verdict::Unknown, message)
+}
+
+/// Returns the shell-quoted `--init` option that sets this initial value.
+pub(crate) fn format_init_option(initial: &str) -> String {
+    let text = json_to_edn_text(initial);
+    if text.chars().all(|character| character.is_ascii_alphanumeric() || "-_.:".contains(character))
+    {
+        format!("--init {text}")
+    } else {
+        format!("--init '{}'", text.replace('\'', "'\\''"))
+    }
 }

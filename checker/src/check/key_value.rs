@@ -6,7 +6,6 @@ use rustc_hash::{FxHashMap, FxHashSet};
 use super::linearizable::{self, CheckOptions, ModelCheckReport};
 use super::{CheckAssumptions, CheckResult, isolation};
 use crate::finding::{Rule, RuleFinding};
-
 use crate::history::History;
 use crate::history::annotations::{HistoryAnnotations, UnsupportedField};
 use crate::history::operation::{KeyId, Operation, Outcome};

@@ -73,6 +73,7 @@ pub use crate::finding::{
 };
 use crate::history::History;
 use crate::history::timeline::Timeline;
+use crate::invariants::is_invariant;
 use crate::linearizability::model_variants::has_lists;
 use crate::model::ModelChoice;
 use crate::trace::NodeTraces;
@@ -204,7 +205,7 @@ pub fn name_violation_kinds(
         Some(levels) if result.findings[0].rule == Rule::Isolation => {
             isolation::anomaly_kinds(history, levels, options)
         }
-        _ if result.witness.is_some() && result.examination.model.is_invariant() => {
+        _ if result.witness.is_some() && is_invariant(result.examination.model) => {
             invariant::invariant_kinds(history, &result.examination)
         }
         _ => return,

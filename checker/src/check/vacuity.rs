@@ -4,7 +4,6 @@
 
 use super::{assertions, outages};
 use crate::finding::{Rule, RuleFinding, vacuous_finding};
-
 use crate::history::History;
 use crate::history::micro_operations::contains_read;
 use crate::history::operation::{Operation, Outcome};

@@ -1,13 +1,9 @@
 //! Parses the header field that relaxes the delivery guarantees of a store's change feeds.
 
 use crate::history::mark::HistoryHeader;
-
-const AT_LEAST_ONCE: &str = "at-least-once";
-const COALESCED: &str = "coalesced";
-const PER_KEY: &str = "per-key";
-
-/// All guarantee names that a header may use. The first, `exactly-once`, relaxes nothing.
-pub(crate) const GUARANTEE_NAMES: [&str; 4] = ["exactly-once", AT_LEAST_ONCE, COALESCED, PER_KEY];
+use crate::history::models::feed_guarantees::{
+    AT_LEAST_ONCE, COALESCED, PER_KEY, declared_guarantees,
+};
 
 /// The ways in which a store's feeds may deviate from exactly-once, totally ordered delivery.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -36,10 +32,4 @@ impl FeedRelaxations {
     pub(super) fn ordering_scope_of_key(self, key: u32) -> u32 {
         if self.per_key { key } else { 0 }
     }
-}
-
-/// Returns the guarantee names in the header field `feeds`.
-pub(crate) fn declared_guarantees(header: &HistoryHeader) -> Vec<String> {
-    let words = header.feeds.as_deref().unwrap_or_default().split([',', ' ']);
-    words.filter(|word| !word.is_empty()).map(str::to_owned).collect()
 }

@@ -60,7 +60,7 @@ fn describe_gaps(gaps: &FieldGaps, mapping: &FieldMapping, without: &CheckResult
     let mut evidence = Vec::from_iter(describe_failure(without));
     for proposal in &gaps.proposals {
         evidence.push(format!(
-            "the command below reads {} as {}",
+            "proposal: read {} as {}",
             format_name_list(&proposal.fields),
             proposal.role
         ));
@@ -68,8 +68,8 @@ fn describe_gaps(gaps: &FieldGaps, mapping: &FieldMapping, without: &CheckResult
     let ignored = Vec::from_iter(gaps.items.iter().filter_map(|it| it.strip_prefix("ignore=")));
     if !ignored.is_empty() {
         evidence.push(format!(
-            "the command below ignores {}; a field that changes what an operation means needs a role \
-             from docs/formats.md, or a model of your own",
+            "proposal: ignore {}; a field that changes what an operation means needs a role from \
+             docs/formats.md instead, or a model of your own",
             format_name_list(&ignored)
         ));
     }

@@ -8,6 +8,7 @@ use rustc_hash::FxHashMap;
 use super::agreement::{conflicting_verdicts_result, describe_conflict};
 use super::unknown_functions;
 use super::unnamed_clients::has_owners;
+use crate::check::isolation::format_init_option;
 use crate::check::{
     CheckAssumptions, CheckOptions, CheckResult, ModelChoiceSource, NodeTraceAvailability,
     check_history_with, check_with_assumptions,
@@ -15,8 +16,7 @@ use crate::check::{
 use crate::finding::{Remedy, Rule, RuleFinding};
 use crate::formats::interpret::{
     HistoryInterpretations, NullReadSemantics, SetElementOrigin, UnwrittenValue,
-    format_init_option, infer_element_origin, with_initial_count, with_initial_value,
-    with_initial_writes,
+    infer_element_origin, with_initial_count, with_initial_value, with_initial_writes,
 };
 use crate::history::History;
 use crate::history::operation::{KeyId, OpFunction, Operation, Outcome};
@@ -27,7 +27,6 @@ use crate::invariants::{
 };
 use crate::model::ModelChoice;
 use crate::note::Note;
-
 use crate::verdict::Verdict;
 
 /// Checks one interpretation of a history file. Where the checker must guess the model, the initial

@@ -8,13 +8,16 @@
 //! | `agreement` | merges the verdicts of the readings |
 //! | `guesses`, `model_fit` | tries the other models and initial values that one reading allows |
 //! | `accounting` | withdraws a verdict for unknown fields and skipped rows |
-//! | `external`, `transactions` | the same for a model program, and for the fast path of transactions |
+//! | `external`, `transactions` | the same for a model program, and for a `transaction_file` |
 
 mod accounting;
 mod agreement;
 mod external;
 mod guesses;
 mod model_fit;
+#[cfg(test)]
+mod tests;
+mod transaction_file;
 mod transactions;
 mod unknown_functions;
 mod unnamed_clients;
@@ -24,6 +27,7 @@ use std::borrow::Cow;
 use self::accounting::account_for_input;
 use self::agreement::{ReadingLabel, check_readings};
 pub use self::external::check_with_external_model;
+pub use self::transaction_file::{TransactionFile, read_transactions};
 pub use self::transactions::{check_transaction_file, uses_isolation_checker};
 use crate::check::client_ties::check_client_order;
 use crate::check::guessed_outcomes::GuessedOutcomes;

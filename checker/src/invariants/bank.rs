@@ -9,12 +9,14 @@
 //! have been opened. They are valid if transfers explain the difference: one into each new account,
 //! and one out of each account that disappeared.
 
-use serde_json::value::RawValue;
 use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::value::RawValue;
 
 use super::object::{ObjectHistory, TimedOperation};
 use super::violation::{OperationFormatter, display_value};
 use super::{InvariantResult, InvariantRule, InvariantViolation, WitnessOperation};
+use crate::history::models::{account_name, transfer_accounts};
 use crate::history::value_text::unquote_scalar;
 use crate::history::values::ValueId;
 use crate::sorting::LightSort as _;
@@ -157,21 +159,6 @@ impl TransferAccounts {
         };
         all_in(before, after, &self.sources) && all_in(after, before, &self.targets)
     }
-}
-
-/// Strips the quotes and the keyword colon that some formats add to an account name.
-fn account_name(text: &str) -> &str {
-    text.trim_matches('"').trim_start_matches(':')
-}
-
-/// Returns the JSON text of `from` and `to` in `{from, to, amount}`, or `None` for any other value.
-pub(crate) fn transfer_accounts(json: &str) -> Option<[&str; 2]> {
-    let fields: BTreeMap<String, &RawValue> = serde_json::from_str(json).ok()?;
-    let field = |name: &str| {
-        let found = fields.iter().find(|(field, _)| account_name(field) == name);
-        found.map(|(_, &value)| value.get()).filter(|value| *value != "null")
-    };
-    field("amount").and(Some([field("from")?, field("to")?]))
 }
 
 fn single_read_violation(

@@ -24,7 +24,6 @@ mod parser;
 
 use self::messages::LogMessageIndex;
 use self::operations::ParsedLog;
-pub(crate) use self::parser::is_log_transaction;
 use super::object::ObjectHistory;
 use super::violation::OperationFormatter;
 use super::{InvariantResult, InvariantRule, InvariantViolation, WitnessOperation};

@@ -48,9 +48,8 @@ mod upsert;
 mod violation;
 mod weak_register;
 
-pub(crate) use self::bank::transfer_accounts;
 pub(crate) use self::counter_results::{find_counter_violation, results_look_unrelated_to_counter};
-pub(crate) use self::log::{SEEK_TO_BEGINNING, count_unpolled_messages, is_log_transaction};
+pub(crate) use self::log::{SEEK_TO_BEGINNING, count_unpolled_messages};
 use self::object::{ObjectHistory, TimedOperation};
 pub(crate) use self::owned_lock::{has_fencing_tokens, has_stale_fencing_token};
 pub(crate) use self::semaphore::max_permits_held;
@@ -178,10 +177,8 @@ impl InvariantRule {
     }
 }
 
-impl ModelChoice {
-    /// Returns whether histories of this model are checked against a simple invariant, such as a
-    /// bank's constant total, instead of for linearizability.
-    pub fn is_invariant(self) -> bool {
-        InvariantRule::for_model(self).is_some()
-    }
+/// Returns whether histories of `model` are checked against a simple invariant, such as a bank's
+/// constant total, instead of for linearizability.
+pub fn is_invariant(model: ModelChoice) -> bool {
+    InvariantRule::for_model(model).is_some()
 }

@@ -76,9 +76,9 @@ impl<'a> RegisterHistory<'a> {
     }
 }
 
-impl RegisterEffect {
-    pub(super) fn from_op_ref(history: &History, op_ref: RegisterOpRef) -> RegisterEffect {
-        match op_ref.operation_index() {
+impl RegisterOpRef {
+    pub(super) fn effect(self, history: &History) -> RegisterEffect {
+        match self.operation_index() {
             Some(op_ref) => RegisterEffect::from_operation(history, &history.operations[op_ref]),
             None => RegisterEffect::Wrote(ValueId::NULL),
         }

@@ -245,7 +245,7 @@ impl<'a> CertificateVerifier<'a> {
 
     fn effect(&self, op_ref: RegisterOpRef) -> Result<RegisterEffect, RegisterProofError> {
         self.operation(op_ref)?;
-        Ok(RegisterEffect::from_op_ref(self.history, op_ref))
+        Ok(op_ref.effect(self.history))
     }
 
     /// Returns the value that the operation observed, or an error if it observed none.

@@ -118,7 +118,7 @@ pub(super) fn find_failing_window_near(
 /// Returns the register's value just after the operation took effect, if the operation determines
 /// it.
 pub(super) fn register_value_after(history: &History, op_ref: RegisterOpRef) -> Option<ValueId> {
-    let effect = RegisterEffect::from_op_ref(history, op_ref);
+    let effect = op_ref.effect(history);
     effect.written().or(effect.observed())
 }
 
@@ -246,9 +246,7 @@ impl RegisterShrinker<'_> {
 
     /// Drops as many reads and failed compare-and-sets as possible, in chunks of halving size.
     fn drop_reads(&self, mut window: RegisterWindow) -> RegisterWindow {
-        let is_read = |op_ref: &RegisterOpRef| {
-            RegisterEffect::from_op_ref(self.history, *op_ref).written().is_none()
-        };
+        let is_read = |op_ref: &RegisterOpRef| op_ref.effect(self.history).written().is_none();
         let mut attempts = 0;
         let reads = window.operations.iter().filter(|op_ref| is_read(op_ref)).count();
         let mut chunk_len = reads;
@@ -273,17 +271,14 @@ impl RegisterShrinker<'_> {
     /// compare-and-sets link to it, as long as the rest is still not linearizable.
     fn drop_operations_by_value(&self, mut window: RegisterWindow) -> RegisterWindow {
         let is_failed_cas = |op_ref: &RegisterOpRef| {
-            matches!(
-                RegisterEffect::from_op_ref(self.history, *op_ref),
-                RegisterEffect::ObservedOther(_)
-            )
+            matches!(op_ref.effect(self.history), RegisterEffect::ObservedOther(_))
         };
         if window.operations.iter().any(is_failed_cas) {
             return window;
         }
         for value in self.group_values_linked_by_cas(&window).into_iter().take(ATTEMPTS_MAX) {
             let belongs = |op_ref: &&RegisterOpRef| {
-                written_or_observed_values(RegisterEffect::from_op_ref(self.history, **op_ref))
+                written_or_observed_values(op_ref.effect(self.history))
                     .any(|other_value| value.contains(&other_value))
             };
             let dropped = window.operations.iter().filter(belongs).copied().collect();
@@ -300,10 +295,7 @@ impl RegisterShrinker<'_> {
             .indices
             .iter()
             .map(|&op_ref| {
-                (
-                    RegisterOpRef::new(op_ref),
-                    RegisterEffect::from_op_ref(self.history, RegisterOpRef::new(op_ref)),
-                )
+                (RegisterOpRef::new(op_ref), RegisterOpRef::new(op_ref).effect(self.history))
             })
             .collect();
         for (&op_ref, &effect) in &effects {

@@ -15,7 +15,6 @@ use std::hash::Hash;
 use crate::history::History;
 use crate::history::operation::{Operation, Outcome};
 
-mod choice;
 mod counter;
 mod external;
 mod kv;
@@ -24,14 +23,12 @@ mod mutex;
 mod object_store;
 mod queue;
 mod register;
-mod register_guarantees;
+
 mod reporting_set;
 mod returning_counter;
-mod semaphores;
-mod set;
-mod value;
 
-pub use self::choice::ModelChoice;
+mod set;
+
 pub use self::counter::{CounterModel, CounterOp};
 pub use self::external::ExternalModel;
 pub(crate) use self::external::{
@@ -44,16 +41,13 @@ pub use self::mutex::{MutexModel, MutexOp};
 pub(crate) use self::object_store::ObjectStoreModel;
 pub use self::queue::{QueueModel, QueueOp};
 pub use self::register::{CasRegisterModel, RegisterModel, RegisterOp};
-pub use self::register_guarantees::RegisterGuarantees;
-pub(crate) use self::reporting_set::{
-    ReportingSetModel, SET_CHANGED, SET_UNCHANGED, has_set_change_results, is_set_update,
-    parse_set_change,
-};
+
+pub(crate) use self::reporting_set::{ReportingSetModel, has_set_change_results};
 pub(crate) use self::returning_counter::{
     AdditionResultClassifier, FetchAddCounterModel, result_differs_from_argument,
 };
 pub use self::set::{SetModel, SetOp};
-pub use self::value::ModelValue;
+pub use crate::history::models::{ModelChoice, ModelValue, RegisterGuarantees};
 
 /// Error for an operation whose function or value shape the model does not support. The verdict on
 /// its object is `unknown`.

@@ -4,25 +4,8 @@ use std::collections::BTreeSet;
 
 use super::{Model, ModelCall, ModelValue, OperationScope, SetModel, SetOp, UnsupportedOperation};
 use crate::history::History;
-use crate::history::operation::{Operation, Outcome};
-
-/// The result of an `add` or `remove` that changed its set, and of one that found nothing to do.
-/// Unlike `true` and `false`, they cannot be taken for an acknowledgement or a refusal.
-pub(crate) const SET_CHANGED: &str = r#"{"changed":true}"#;
-pub(crate) const SET_UNCHANGED: &str = r#"{"changed":false}"#;
-
-/// Returns whether an update with the result `json` changed its set, if the result says so.
-pub(crate) fn parse_set_change(json: &str) -> Option<bool> {
-    match json {
-        SET_CHANGED => Some(true),
-        SET_UNCHANGED => Some(false),
-        _ => None,
-    }
-}
-
-pub(crate) fn is_set_update(history: &History, operation: &Operation) -> bool {
-    matches!(history.function(operation), "add" | "remove")
-}
+use crate::history::models::{is_set_update, parse_set_change};
+use crate::history::operation::Outcome;
 
 /// Returns whether any update of `history` says if it changed its set.
 pub(crate) fn has_set_change_results(history: &History) -> bool {
@@ -34,7 +17,7 @@ pub(crate) fn has_set_change_results(history: &History) -> bool {
     })
 }
 
-/// A [`SetModel`] that also checks the results [`SET_CHANGED`] and [`SET_UNCHANGED`].
+/// A [`SetModel`] that also checks whether its updates changed it.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ReportingSetModel;
 

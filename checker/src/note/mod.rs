@@ -6,11 +6,11 @@ mod excuse;
 mod gap;
 mod wording;
 
-use crate::model::ModelChoice;
 use serde::{Serialize, Serializer};
 
 pub use self::excuse::{Excuse, ExcuseKind, ExcuseReason};
 pub use self::gap::EvidenceGap;
+use crate::model::ModelChoice;
 
 /// A remark on a verdict. It is displayed as one sentence, in lower case and without a full stop.
 /// Text from the user or the store must already be printable.

@@ -1,7 +1,7 @@
 //! Checks a history of transactions against all isolation levels in one pass.
 //!
 //! ```
-//! use squall_checker::formats::read_transactions;
+//! use squall_checker::files::read_transactions;
 //! use squall_checker::transactions::{IsolationReport, Options};
 //!
 //! // Two clients read the same list and both append to it.
@@ -50,8 +50,7 @@ mod initial;
 mod interned;
 mod interpret;
 mod json_lines;
-pub mod level;
-mod levels;
+pub mod levels;
 pub mod online;
 mod precedence;
 mod proof;
@@ -87,6 +86,7 @@ pub(crate) use self::scan::{RawEventsAndErrors, TxnScanner};
 pub(crate) use self::sql::SqlCheckOptions;
 use self::sql::SqlResults;
 pub use self::sql::{SqlIsolationSurvey, SqlLevelProof, SqlLevelTally};
+use crate::history::models::level;
 use crate::sorting::LightSort as _;
 
 /// Maximum number of keys to report as the cause of an undecided level.

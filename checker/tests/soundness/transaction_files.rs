@@ -36,7 +36,7 @@ fn check_via_history(text: &[u8], level: Option<IsolationLevel>) -> Option<Strin
 
 /// Checks a file through the fast path. Returns `None` if it needs the general parsers.
 fn check_via_fast_path(text: &[u8], level: Option<IsolationLevel>) -> Option<(Verdict, String)> {
-    let file = formats::read_transactions(text, false)?;
+    let file = squall_checker::files::read_transactions(text, false)?;
     let notes = file.notes.clone();
     let (result, _) = check_transaction_file(file, &CheckOptions::default(), level);
     Some((result.verdict, summarize(result, &notes)))

@@ -2,7 +2,6 @@
 
 mod source;
 
-use squall_checker::history::error::ReadErrorKind;
 use std::cell::Cell;
 use std::fs::File;
 use std::io;
@@ -10,11 +9,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Result;
+use squall_checker::files::TransactionFile;
 use squall_checker::formats::{
     self, ChunkOptions, EdnValue, EventOrder, FieldMapping, HistoryFormat, HistoryInterpretations,
-    IndependentKeyMode, ReadOptions, TransactionFile, ValueEquality,
+    IndependentKeyMode, ReadOptions, ValueEquality,
 };
 use squall_checker::history::History;
+use squall_checker::history::error::ReadErrorKind;
 use squall_checker::model::ModelChoice;
 
 use self::source::{BoxedReader, RewindableReader};
@@ -107,11 +108,12 @@ pub(crate) struct HistorySemanticsArgs {
 
     /// Names of fields and operations that Squall does not recognize, as comma-separated pairs of
     /// Squall's name and the file's name, such as `time=t_ns,process=worker,write=set`.
-    /// `ignore=trace_id` ignores the field `trace_id`
+    /// `ignore=note` ignores the field `note`; in a home-made file, a field that is neither
+    /// recognized, harmless nor ignored makes the verdict unknown
     #[arg(long, value_name = "NAME=NAME_IN_FILE,…", help_heading = "History file")]
     fields: Vec<FieldMapping>,
 
-    /// Whether `1`, `1.0`, `"1"` and `[1]` count as the same value [default: Squall checks both
+    /// Whether `1`, `1.0`, `"1"` and `[1]` count as the same value or key [default: Squall checks both
     /// interpretations, and reports unknown if the verdicts differ]
     #[arg(long, value_name = "exact|alike", value_enum, help_heading = "History file")]
     values: Option<ValueEqualityArg>,
@@ -297,8 +299,9 @@ pub(crate) fn read_history_or_transactions(
 ) -> Result<HistoryFileContents> {
     let mut source = RewindableReader::open(path).map_err(|error| read_error(path, &error))?;
     if args.is_default()
-        && let Some(file) = formats::read_transactions(&mut source, args.is_initial_value_nil())
-            .filter(can_check_directly)
+        && let Some(file) =
+            squall_checker::files::read_transactions(&mut source, args.is_initial_value_nil())
+                .filter(can_check_directly)
     {
         print_import_notes(file.format, &file.notes);
         return Ok(HistoryFileContents::Transactions(

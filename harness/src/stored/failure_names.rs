@@ -2,6 +2,7 @@
 //! This is the only code that takes a message apart.
 
 use squall_checker::check::{Rule, ViolationKind, invariant_kind, normalize_message};
+use squall_checker::invariants::is_invariant;
 use squall_checker::model::ModelChoice;
 use squall_checker::stored::crash_signature;
 
@@ -99,7 +100,7 @@ fn kind_in<'a>(rule: &str, text: &'a str) -> Option<&'a str> {
         "feeds" | "siblings" => Some(text),
         _ if Rule::from(rule).is_about_drivers() => None,
         _ => {
-            let model = ModelChoice::from_name(rule).filter(|it| it.is_invariant())?;
+            let model = ModelChoice::from_name(rule).filter(|it| is_invariant(*it))?;
             let (noun, own) = (model.object_noun(), after(": ").unwrap_or(text));
             let subjects = [format!("{noun} … "), format!("the {noun} "), "key … ".into()];
             let phrase = subjects.iter().find_map(|it| own.strip_prefix(it));

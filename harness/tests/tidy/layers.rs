@@ -60,18 +60,12 @@ const HARNESS_LAYERS: &[&str] = &[
     "cli",
 ];
 
-/// The top-level modules of `checker/src`, lowest layer first.
+/// The top-level modules of `checker/src` and the crates that it re-exports, lowest layer first.
 const CHECKER_LAYERS: &[&str] = &[
-    "escape",
-    "scanner",
-    "seconds",
-    "sorting",
-    "parallel",
+    "squall_history",
     "verdict",
-    "history",
     "model",
     "invariants",
-    "model_detection",
     "linearizability",
     "siblings",
     "staleness",
@@ -82,7 +76,7 @@ const CHECKER_LAYERS: &[&str] = &[
     "note",
     "feeds",
     "check",
-    "formats",
+    "squall_import",
     "files",
 ];
 
@@ -217,12 +211,23 @@ fn modules_use_only_those_below_them() {
         let violations = layer_violations(&sources, layers);
         wrong.extend(violations.iter().map(|violation| format!("{directory}/src: {violation}")));
         for layer in *layers {
-            if !sources.iter().any(|(file, _)| module_path(file).starts_with(&[layer])) {
+            let is_module = sources.iter().any(|(file, _)| module_path(file).starts_with(&[layer]));
+            if !is_module && !layer.starts_with("squall_") {
                 wrong.push(format!("{directory}/src: the module `{layer}` does not exist"));
             }
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+#[test]
+fn the_rules_do_not_name_the_crate_of_the_import() {
+    for (file, text) in library_sources("checker") {
+        assert!(
+            file == "lib.rs" || !text.contains("squall_import"),
+            "{file}: use `crate::formats`"
+        );
+    }
 }
 
 #[test]

@@ -14,11 +14,12 @@ use crate::check::mixed::{WorkloadScope, checked_workloads};
 use crate::check::{CheckAssumptions, CheckResult};
 use crate::escape::printable;
 use crate::finding::Rule;
-use crate::formats::json_to_edn_text;
 use crate::history::History;
 use crate::history::by_key::OperationsByKey;
+use crate::history::edn::json::json_to_edn_text;
 use crate::history::operation::{OpFunction, Operation, Outcome};
 use crate::history::register_effect::attempted_value;
+use crate::invariants::is_invariant;
 use crate::invariants::object::ObjectHistory;
 use crate::invariants::{
     InvariantRule, InvariantViolation, OperationFormatter, WitnessOperation, kept_guarantees,
@@ -150,7 +151,7 @@ pub fn explain_violation<'a>(
         && result
             .witness
             .as_ref()
-            .is_some_and(|it| is_plain(it) && !result.examination.model.is_invariant())
+            .is_some_and(|it| is_plain(it) && !is_invariant(result.examination.model))
         && let Some(example) = explainer.best_example(DamageKind::StaleRead)
         && workloads[objects.all[example.object].workload].violation(result) == Some(0)
         && explainer.replace_witness(result, example, &mut explainer.prove(example).0)
@@ -318,7 +319,7 @@ impl<'a> Explainer<'_, 'a> {
         };
         let own = match workload.model {
             ModelChoice::WeakRegister(_) => by_invariant(ModelChoice::WeakRegister(needed)),
-            model if model.is_invariant() => {
+            model if is_invariant(model) => {
                 by_invariant(model).filter(|_| kind != DamageKind::StaleRead)
             }
             _ if object.is_collection || object.has_transactions => None,
@@ -368,11 +369,11 @@ impl<'a> Explainer<'_, 'a> {
         };
         let fails_there =
             old.heart.as_ref().is_some_and(|it| it.line == example.read.operation.invoke_line());
-        if example.write.is_none() && fails_there && !workload.model.is_invariant() {
+        if example.write.is_none() && fails_there && !is_invariant(workload.model) {
             found.witness = old.clone();
             return true;
         }
-        if !workload.model.is_invariant() {
+        if !is_invariant(workload.model) {
             found.witness.set_violation_phrase(old.violation_phrase());
         }
         let (finding, new) = (&mut result.findings[at], &found.witness);

@@ -11,6 +11,7 @@ use crate::history::mark::RunPhase;
 use crate::history::operation::SmallNameId;
 use crate::history::sessions::Sessions;
 use crate::history::timeline::Timeline;
+use crate::invariants::is_invariant;
 use crate::model::ModelChoice;
 
 /// A pause between a set's last add and its first read that suggests a wait for the replicas.
@@ -73,7 +74,7 @@ impl<'o, 'a> FinalState<'o, 'a> {
         let mut finals = select(written_ns);
         let is_relied_on = model
             .register_guarantees()
-            .map_or(model.is_invariant(), |it| it.relies_on_final_reads());
+            .map_or(is_invariant(model), |it| it.relies_on_final_reads());
         // A read of a set shows all earlier adds, even if others follow.
         if object.is_collection && finals.reads.is_empty() {
             finals = select(None);

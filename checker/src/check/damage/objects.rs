@@ -14,6 +14,7 @@ use crate::history::names::NameTable;
 use crate::history::operation::{OpFunction, Operation, Outcome};
 use crate::history::register_effect::RegisterEffect;
 use crate::history::values::{ValueId, ValueTable};
+use crate::invariants::is_invariant;
 use crate::linearizability::LinearizabilityWitness;
 use crate::model::{ModelChoice, ModelValue};
 use crate::sorting::LightSort as _;
@@ -251,7 +252,7 @@ impl<'a> DataObjects<'a> {
         model: ModelChoice,
     ) -> Option<Vec<ModelValue>> {
         match read.saw()? {
-            ValueId::NULL => (!model.is_invariant()).then(Vec::new),
+            ValueId::NULL => (!is_invariant(model)).then(Vec::new),
             value => self.value(value).members(),
         }
     }

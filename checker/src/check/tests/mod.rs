@@ -32,13 +32,14 @@ mod update_fields;
 mod vacuity;
 mod wrapped;
 
+use fixture::RunHistoryFixture;
+
 use super::{CheckOptions, CheckResult, NodeTraceAvailability, Remedy, check_history};
 use crate::files::check_interpretations;
 use crate::formats::{FieldMapping, ReadOptions, read_interpretations};
 use crate::history::History;
 use crate::trace::NodeTraces;
 use crate::transactions::IsolationLevel;
-use fixture::RunHistoryFixture;
 
 fn check_run(run: &RunHistoryFixture) -> CheckResult {
     check_history(

@@ -4,7 +4,7 @@
 use super::interpretation::{decisive_message, sequential_edn};
 use crate::check::{CheckOptions, CheckResult, NodeTraceAvailability};
 use crate::files::{check_interpretations, check_transaction_file};
-use crate::formats::{self, EdnValue, ReadOptions, read_interpretations};
+use crate::formats::{EdnValue, ReadOptions, read_interpretations};
 use crate::model::ModelChoice;
 use crate::transactions::{extract_transactions, replay};
 use crate::verdict::Verdict::{self, Invalid, Unknown, Valid};
@@ -27,7 +27,8 @@ pub(super) fn check_with_args(text: &str, options: &str) -> CheckResult {
     let result =
         check_interpretations(&read, NodeTraceAvailability::Missing, &check_options, level);
     let is_plain = model.is_none() && read_options.initial.is_none();
-    if let Some(file) = formats::read_transactions(text.as_bytes(), false).filter(|_| is_plain) {
+    if let Some(file) = crate::files::read_transactions(text.as_bytes(), false).filter(|_| is_plain)
+    {
         assert_eq!(
             check_transaction_file(file, &check_options, level).0.verdict,
             result.verdict,

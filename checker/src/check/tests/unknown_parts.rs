@@ -93,7 +93,13 @@ fn spellings_of_a_key_are_read_both_ways() {
              {{\"client\":2,\"op\":\"read\",\"key\":{key},\"value\":{seen},\"start\":5,\"end\":6}}\n"
         )
     };
-    for text in [table("7.0", ""), table("7.0", "1"), json("\"7\"", "null"), json("\"7\"", "1")] {
+    for text in [
+        table("7.0", ""),
+        table("7.0", "1"),
+        json("\"7\"", "null"),
+        json("\"7\"", "1"),
+        json("7.0", "null"),
+    ] {
         assert_eq!(verdict(&text, ""), Unknown, "{text}");
     }
     assert_eq!(verdict(&(table("7.0", "1") + "2,read,7,,7,8\n"), ""), Invalid);

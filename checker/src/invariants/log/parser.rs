@@ -20,12 +20,6 @@ pub(super) fn has_polled_message(op: &TimedOperation<'_>) -> bool {
     op.is_ok() && parser.parse_operation(op).is_some() && !parser.tables.polled.is_empty()
 }
 
-/// Returns whether a transaction's value is a non-empty list of sends and polls.
-pub(crate) fn is_log_transaction(json: &str) -> bool {
-    let mut parser = LogParser::default();
-    parser.parse_steps(json).is_some() && !parser.tables.steps.is_empty()
-}
-
 /// The unread rest of a canonical JSON text.
 #[derive(Clone, Copy)]
 struct CanonicalJson<'a>(&'a str);

@@ -24,7 +24,7 @@ impl SweepOperation {
         let times = OperationTimes::new(history);
         let operation = RegisterOpRef::new(index);
         SweepOperation {
-            effect: RegisterEffect::from_op_ref(history, operation),
+            effect: operation.effect(history),
             invoked_ns: times.invoked_ns(operation),
             returned_ns: times.returned_ns(operation),
             history_index: Some(index),

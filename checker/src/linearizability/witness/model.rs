@@ -9,6 +9,7 @@ use super::{
 use crate::history::History;
 use crate::history::operation::{Operation, Outcome};
 use crate::invariants;
+use crate::invariants::is_invariant;
 use crate::linearizability::general::extend_counterexample_for_increment_results;
 use crate::linearizability::general::{
     EXTERNAL_ALGORITHM, ModelResult, ModelVerdict, Refutation, ViolationClaim, invariant,
@@ -34,7 +35,7 @@ impl LinearizabilityWitness {
         let key = result.key.and_then(|key| history.keys.get(key.index()));
         let describe =
             |it| LinearizabilityWitness::from_violation(history, choice, (key, &result.name), it);
-        if choice.is_invariant() {
+        if is_invariant(choice) {
             return invariant::describe_violation(history, choice, result).map(describe);
         }
         if choice == ModelChoice::Counter

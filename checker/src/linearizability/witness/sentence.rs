@@ -6,7 +6,6 @@ use super::{Certificate, RegisterOpRef, SHOWN_CHARS_MAX, value_json};
 use crate::escape::printable;
 use crate::history::History;
 use crate::history::operation::{OpFunction, Operation};
-use crate::history::register_effect::RegisterEffect;
 use crate::history::values::ValueId;
 use crate::seconds::fewest_digits;
 use crate::sorting::LightSort as _;
@@ -187,7 +186,7 @@ impl CertificateExplainer<'_> {
             let value = self.format_value(old);
             // The edge may end or begin at another link of a chain of compare-and-sets.
             let is_initial = earlier.first == RegisterOpRef::INITIAL;
-            let effect = |it| RegisterEffect::from_op_ref(self.history, it);
+            let effect = |it: RegisterOpRef| it.effect(self.history);
             let first = effect(earlier.first);
             let is_linked = ![first.written(), first.observed()].contains(&old.observed());
             because.push(match (old.f == OpFunction::Read, is_initial) {

@@ -15,7 +15,7 @@ pub(super) mod reference;
 mod sessions;
 mod simulated;
 
-use crate::formats::read_transactions;
+use crate::files::read_transactions;
 use crate::transactions::TxnHistory;
 
 /// Reads the history of a store that started empty with the fast parser.

@@ -18,6 +18,7 @@ use squall_checker::check::{CheckOptions, CheckResult, NodeTraceAvailability, ch
 use squall_checker::formats::interpret::use_add_results_as_elements;
 use squall_checker::history::History;
 use squall_checker::history::parts::covers_all_operations;
+use squall_checker::invariants::is_invariant;
 use squall_checker::linearizability::{ObjectProof, ProofConclusion, replay};
 use squall_checker::model::ModelChoice;
 use squall_checker::stored::with_ties_in_row_order;
@@ -133,7 +134,7 @@ impl WorkloadProof {
         let (checked, options) = (&result.examination, &check_options.options);
         let model = checked.model;
         let section = |proofs| WorkloadProof { model: model.name().into(), named: None, proofs };
-        if model.is_invariant() {
+        if is_invariant(model) {
             return section(Vec::new());
         }
         let returned = rewrite_store_assigned_elements(history, model);
@@ -201,7 +202,7 @@ pub(in crate::cli) fn write_proof(
         }
         None => WorkloadProof::from_result(history, result, check_options),
     };
-    if ModelChoice::from_name(&model).is_some_and(ModelChoice::is_invariant) {
+    if ModelChoice::from_name(&model).is_some_and(is_invariant) {
         return Err(usage(
             format!(
                 "`--proof` is not supported for the model `{model}`, which checks invariants \
@@ -335,7 +336,7 @@ fn verify_all_workload_proofs(
     let (mut verdicts, mut what) = (Vec::new(), plural(lines.len() as u64, "workload"));
     for (number, ((name, own), section)) in (2..).zip(workloads.iter().zip(sections)) {
         let declared = ModelChoice::from_header(own).filter(|model| model.name() == section.model);
-        let (verdict, detail) = match declared.filter(|model| model.is_invariant()) {
+        let (verdict, detail) = match declared.filter(|it| is_invariant(*it)) {
             // An invariant needs no search, so it is simply checked again.
             Some(model) => {
                 let result = check_history_with(

@@ -86,6 +86,12 @@ impl Report {
         let result = &self.judgement;
         let (proof, rest) = proof_and_other_evidence(result, &LIMITS);
         let mut lines = [proof, rest].concat();
+        // The next step shows this remedy as a whole command.
+        if let Some(remedy @ Remedy::MapFields(_)) =
+            result.findings.first().and_then(|it| it.remedy.as_ref())
+        {
+            lines.retain(|line| !remedy.lines().contains(&line.text));
+        }
         lines.extend(self.quotations_beyond(&lines));
         let first_rule = result.findings.first().map(|it| &it.rule);
         let others = result.findings.iter().skip(1).filter(|it| it.verdict != Verdict::Valid);

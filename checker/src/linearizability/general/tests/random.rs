@@ -6,6 +6,7 @@ use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;
 
 use super::oracle::{OracleAction, TimedOracleAction, apply_action};
+use crate::invariants::is_invariant;
 use crate::linearizability::general::ModelChoice;
 
 /// Parameters of a random history.
@@ -26,7 +27,7 @@ pub(super) struct ModelHistoryParams {
 /// checked as a counter.
 pub(super) fn linearizability_models() -> Vec<ModelChoice> {
     let is_ordered =
-        |model: &ModelChoice| !model.is_invariant() && *model != ModelChoice::PlainCounter;
+        |model: &ModelChoice| !is_invariant(*model) && *model != ModelChoice::PlainCounter;
     ModelChoice::ALL.into_iter().filter(is_ordered).collect()
 }
 

@@ -1,0 +1,117 @@
+//! Proposes a role for a field that Squall does not understand, judging by its values.
+//!
+//! A proposal is printed for the user to confirm. It never decides a verdict.
+
+mod outcomes;
+mod times;
+mod values;
+
+pub(super) use self::outcomes::CONDITION_RESULT;
+use super::columns::FieldColumn;
+use super::mapping::FieldMapping;
+use super::roles::FieldRole;
+use crate::text::ImportAmbiguities;
+
+/// Parts of names that describe the request, the client or the log line.
+const METADATA_NAMES: [&str; 25] = [
+    "latency",
+    "duration",
+    "elapsed",
+    "attempt",
+    "retry",
+    "retrie",
+    "version",
+    "revision",
+    "seq",
+    "offset",
+    "level",
+    "logger",
+    "message",
+    "msg",
+    "comment",
+    "note",
+    "trace",
+    "span",
+    "region",
+    "zone",
+    "address",
+    "port",
+    "size",
+    "bytes",
+    "consistency",
+];
+
+/// A role that some fields could have.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RoleProposal {
+    pub fields: Vec<String>,
+    /// The role, such as "the invocation time".
+    pub role: &'static str,
+    /// The `--fields` items that assign the role.
+    pub(crate) items: Vec<String>,
+}
+
+impl RoleProposal {
+    /// The first of `roles` describes the proposal.
+    fn new(roles: &[(FieldRole, &str)]) -> RoleProposal {
+        let (role, field) = roles[0];
+        RoleProposal {
+            fields: vec![field.to_owned()],
+            role: role.description(),
+            items: roles
+                .iter()
+                .map(|(role, name)| format!("{}={name}", role.option_name()))
+                .collect(),
+        }
+    }
+
+    /// Returns whether one of the items assigns `role`, such as `key`.
+    pub(crate) fn assigns(&self, role: &str) -> bool {
+        self.items.iter().any(|item| item.split('=').next() == Some(role))
+    }
+}
+
+/// Returns the roles that `fields` could have, the likeliest of each field first.
+pub(crate) fn propose_roles(
+    fields: &[FieldColumn<'_>],
+    file: &ImportAmbiguities,
+    mapping: &FieldMapping,
+) -> Vec<RoleProposal> {
+    let mut proposals = times::propose_times(fields, file);
+    for field in fields {
+        proposals.extend(field.as_status(file));
+        // A model program interprets conditions and results itself.
+        if !mapping.keeps_operations_verbatim() {
+            proposals.extend(field.as_condition_result(mapping));
+            proposals.extend(field.as_error(file));
+            proposals.extend(field.as_value(file));
+            proposals.extend(field.as_write_option(mapping));
+        }
+        proposals.extend(field.as_key_or_process(file, mapping));
+    }
+    proposals
+}
+
+impl FieldColumn<'_> {
+    fn name_contains(&self, parts: &[&str]) -> bool {
+        let name = self.plain_name();
+        parts.iter().any(|part| name.contains(part))
+    }
+
+    fn is_metadata(&self) -> bool {
+        self.name_contains(&METADATA_NAMES)
+    }
+
+    fn propose(&self, role: FieldRole) -> RoleProposal {
+        RoleProposal::new(&[(role, &self.name)])
+    }
+
+    /// Proposes the `--fields` keyword `meaning`, which `role` describes.
+    fn propose_meaning(&self, meaning: &str, role: &'static str) -> RoleProposal {
+        RoleProposal {
+            fields: vec![self.name.clone()],
+            role,
+            items: vec![format!("{meaning}={}", self.name)],
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! Turns a transaction's list of objects, as in `"ops":[{"op":"read","key":"x","value":1}]`, into its
+//! steps.
+
+use serde_json::value::RawValue;
+use squall_history::extra_fields::object_fields;
+use squall_history::micro_operations::MicroOpKind;
+use squall_history::vocabulary::FieldMeaning;
+
+use super::mapping::FieldMapping;
+use super::record::{RawRecord, unquote};
+use super::roles::FieldRole;
+use super::synonyms::FunctionMeaning;
+
+/// Under these names, even an empty list holds steps.
+const LIST_NAMES: [&str; 3] = ["ops", "operations", "steps"];
+
+/// Returns the step `[f, key, value]`, unless the object has other fields, which it would drop.
+fn parse_step(object: &RawValue) -> Option<String> {
+    let (mut function, mut key, mut value) = (None, None, None);
+    for (name, json) in object_fields(object.get().as_bytes()).ok()? {
+        let slot = match FieldRole::from_field_name(name.as_str())? {
+            FieldRole::F | FieldRole::Type => &mut function,
+            FieldRole::Key => &mut key,
+            FieldRole::Value | FieldRole::Result => &mut value,
+            _ => return None,
+        };
+        if slot.replace(json.get()).is_some() {
+            return None;
+        }
+    }
+    let (function, key) = (function?, key?);
+    MicroOpKind::from_json(function)?;
+    Some(format!("[{function},{key},{}]", value.unwrap_or("null")))
+}
+
+fn parse_steps(name: &str, json: &str) -> Option<Vec<String>> {
+    // Most lists hold other things, and are not worth parsing.
+    if !json.strip_prefix('[')?.trim_start().starts_with(['{', ']']) {
+        return None;
+    }
+    let objects: Vec<&RawValue> = serde_json::from_str(json).ok()?;
+    if objects.is_empty() && !LIST_NAMES.contains(&name) {
+        return None;
+    }
+    objects.into_iter().map(parse_step).collect()
+}
+
+/// Returns `record` as a `txn`, if it has such a list. The operations of one client could be listed
+/// alike, so the record must also have an outcome, a transaction's ID or the function `txn`.
+pub(super) fn with_listed_steps(record: &RawRecord, mapping: &FieldMapping) -> Option<RawRecord> {
+    let mut fields = record.fields.iter();
+    let (list, steps) = fields.find_map(|(name, json)| Some((name, parse_steps(name, json)?)))?;
+    if mapping.keeps_operations_verbatim() || mapping.role(list).is_some() {
+        return None;
+    }
+    let (mut is_transaction, mut has_function) = (false, false);
+    for (name, json) in record.fields.iter().filter(|it| it.0 != *list) {
+        match mapping.role(name).or(FieldRole::from_field_name(name)) {
+            Some(FieldRole::F) => match FunctionMeaning::from_name(&unquote(json)) {
+                FunctionMeaning::Known("txn") => has_function = true,
+                _ => return None,
+            },
+            Some(FieldRole::Value | FieldRole::Key) => return None,
+            Some(FieldRole::Outcome | FieldRole::Type) => is_transaction = true,
+            _ => {
+                is_transaction |= FieldMeaning::from_field(name) == Some(FieldMeaning::Transaction)
+            }
+        }
+    }
+    if !is_transaction && !has_function {
+        return None;
+    }
+    let mut rewritten = RawRecord { needs_general_reader: true, ..record.clone() };
+    rewritten.fields.retain(|it| it.0 != *list);
+    if !has_function {
+        rewritten.fields.push(("f".to_owned(), "\"txn\"".to_owned()));
+    }
+    rewritten.fields.push(("value".to_owned(), format!("[{}]", steps.join(","))));
+    Some(rewritten)
+}

@@ -1,7 +1,0 @@
-//! Tests the history reader on valid, truncated and malformed files, and against the writer.
-
-mod binary;
-mod chunking;
-mod malformed;
-mod round_trip;
-mod valid;
