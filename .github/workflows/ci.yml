@@ -9,6 +9,9 @@ jobs:
     steps:
       - uses: actions/checkout@v7
       - run: rustup toolchain install stable --profile minimal --component rustfmt,clippy && rustup default stable
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 26
       # .ci/docs installs mdBook and lychee with it, instead of compiling them.
       - uses: mamba-org/setup-micromamba@v3
       - run: bash .ci/run
@@ -32,5 +35,5 @@ jobs:
     steps:
       - uses: actions/checkout@v7
       # `rust-version` in Cargo.toml: newer syntax compiles everywhere else.
-      - run: rustup toolchain install 1.88 --profile minimal
-      - run: cargo +1.88 check --workspace
+      - run: rustup toolchain install 1.100 --profile minimal
+      - run: cargo +1.100 check --workspace

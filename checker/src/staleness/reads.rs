@@ -165,7 +165,7 @@ fn count_missed_writes(
             let mut at = begins.partition_point(|it| *it < acknowledged[ended].begun_ns) + 1;
             while at < tree.len() {
                 tree[at] += 1;
-                at += at & at.wrapping_neg();
+                at += at.isolate_lowest_one();
             }
             ended += 1;
         }
@@ -174,7 +174,7 @@ fn count_missed_writes(
         let mut older = 0;
         while at > 0 {
             older += tree[at];
-            at -= at & at.wrapping_neg();
+            at -= at.isolate_lowest_one();
         }
         ended - older
     };

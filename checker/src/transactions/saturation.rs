@@ -258,7 +258,7 @@ impl ResolvedReads {
         let outcome = |txn: usize| history.transactions[txn].outcome;
         let mut written: FxHashMap<(TxnKey, TxnValue), Option<usize>> = FxHashMap::default();
         for (txn, key, value) in all_writes(history) {
-            let writer = Some(txn).filter(|_| outcome(txn) != Outcome::Fail);
+            let writer = (outcome(txn) != Outcome::Fail).then_some(txn);
             written.entry((key, value)).and_modify(|twice| *twice = None).or_insert(writer);
         }
         let starts = infer_initial_states(history);

@@ -113,8 +113,8 @@ impl ClockParams {
             self.drift_q32.cast_unsigned(),
             self.phases_q64,
         ];
-        for (chunk, field) in bytes.chunks_exact_mut(8).zip(fields) {
-            chunk.copy_from_slice(&field.to_le_bytes());
+        for (chunk, field) in bytes.as_chunks_mut().0.iter_mut().zip(fields) {
+            *chunk = field.to_le_bytes();
         }
         bytes
     }

@@ -4,13 +4,12 @@ use std::ffi::OsStr;
 use std::io;
 use std::path::Path;
 use std::sync::PoisonError;
-use std::time::SystemTime;
 
 use fuser::{
-    BsdFileFlags, Errno, FileHandle, Filesystem, FopenFlags, Generation, INodeNo, InitFlags,
-    KernelConfig, LockOwner, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData,
-    ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr,
-    Request, TimeOrNow, WriteFlags,
+    Errno, FallocateFlags, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo,
+    InitFlags, KernelConfig, LockOwner, Mode, OpenFlags, Owner, RenameFlags, ReplyAttr,
+    ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs,
+    ReplyWrite, ReplyXattr, Request, SecurityContext, SetAttr, TimeOrNow, WriteFlags, XattrFlags,
 };
 
 use super::core::{BLOCK_BYTES, CrashSimulatingFs, errno};
@@ -28,12 +27,18 @@ use super::write::WriteRequest;
 /// Maximum size of a FUSE write request.
 const WRITE_BYTES_MAX: u32 = 1 << 20;
 
+fn permission_bits(mode: Mode, umask: Mode) -> u32 {
+    mode.difference(umask).bits().into()
+}
+
 impl Filesystem for FuseHandler {
     fn init(&mut self, _request: &Request, config: &mut KernelConfig) -> io::Result<()> {
         let _ = config.set_max_write(WRITE_BYTES_MAX);
         // Without this flag, the kernel queries `security.capability` before every write. The mount
         // is `nosuid`, so there are no privileges to drop.
         let _ = config.add_capabilities(InitFlags::FUSE_HANDLE_KILLPRIV_V2);
+        // The parts of a direct write must arrive in order, and a fault may cut one short.
+        config.remove_capabilities(InitFlags::FUSE_ASYNC_DIO);
         if self.caching == WriteCaching::Back {
             let refused = config.add_capabilities(InitFlags::FUSE_WRITEBACK_CACHE);
             refused.map_err(|_| {
@@ -62,13 +67,15 @@ impl Filesystem for FuseHandler {
         ino: INodeNo,
         name: &OsStr,
         value: &[u8],
-        flags: i32,
+        flags: XattrFlags,
         _position: u32,
+        _kill_sgid: bool,
         reply: ReplyEmpty,
     ) {
         let (name, value) = (name.to_owned(), value.to_vec());
-        let work =
-            move |core: &mut CrashSimulatingFs| core.set_xattr(ino.0, &name, Some(value), flags);
+        let work = move |core: &mut CrashSimulatingFs| {
+            core.set_xattr(ino.0, &name, Some(value), flags.bits())
+        };
         self.run_with_faults(request, DiskOpDescriptor::for_new_dir_entry(), work, |set| {
             reply_empty(reply, set)
         });
@@ -113,29 +120,20 @@ impl Filesystem for FuseHandler {
         &self,
         request: &Request,
         ino: INodeNo,
-        mode: Option<u32>,
-        uid: Option<u32>,
-        gid: Option<u32>,
-        size: Option<u64>,
-        accessed: Option<TimeOrNow>,
-        modified: Option<TimeOrNow>,
-        _changed: Option<SystemTime>,
+        changes: SetAttr,
         _handle: Option<FileHandle>,
-        _created: Option<SystemTime>,
-        _flags_changed: Option<SystemTime>,
-        _backed_up: Option<SystemTime>,
-        _flags: Option<BsdFileFlags>,
         _kill_suid_gid: bool,
         reply: ReplyAttr,
     ) {
+        let SetAttr { mode, uid, gid, size, atime, mtime, .. } = changes;
         let time = |time: TimeOrNow| match time {
             TimeOrNow::SpecificTime(time) => time,
             TimeOrNow::Now => now(),
         };
-        let (accessed, modified) = (accessed.map(time), modified.map(time));
+        let (accessed, modified) = (atime.map(time), mtime.map(time));
         let work = move |core: &mut CrashSimulatingFs| {
             if let Some(mode) = mode {
-                core.set_mode(ino.0, mode)?;
+                core.set_mode(ino.0, mode.bits().into())?;
             }
             if let Some(size) = size {
                 core.resize(ino.0, size)?;
@@ -166,18 +164,28 @@ impl Filesystem for FuseHandler {
         request: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
+        kind: FileType,
+        mode: Mode,
+        umask: Mode,
         _device: u32,
         owner: Owner,
+        _labels: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
-        let kind = match mode & libc::S_IFMT {
-            libc::S_IFREG => InodeKind::File,
-            kind @ (libc::S_IFIFO | libc::S_IFSOCK) => InodeKind::Special(kind),
+        let kind = match kind {
+            FileType::RegularFile => InodeKind::File,
+            FileType::NamedPipe => InodeKind::Special(libc::S_IFIFO),
+            FileType::Socket => InodeKind::Special(libc::S_IFSOCK),
             _ => return reply.error(Errno::EPERM),
         };
-        self.create_entry((request, owner), parent, name, kind, mode & !umask, reply);
+        self.create_entry(
+            (request, owner),
+            parent,
+            name,
+            kind,
+            permission_bits(mode, umask),
+            reply,
+        );
     }
 
     fn mkdir(
@@ -185,9 +193,10 @@ impl Filesystem for FuseHandler {
         request: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
+        mode: Mode,
+        umask: Mode,
         owner: Owner,
+        _labels: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         self.create_entry(
@@ -195,7 +204,7 @@ impl Filesystem for FuseHandler {
             parent,
             name,
             InodeKind::Directory,
-            mode & !umask,
+            permission_bits(mode, umask),
             reply,
         );
     }
@@ -207,6 +216,7 @@ impl Filesystem for FuseHandler {
         name: &OsStr,
         target: &Path,
         owner: Owner,
+        _labels: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         self.create_entry(
@@ -316,28 +326,30 @@ impl Filesystem for FuseHandler {
         request: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
-        _flags: i32,
+        mode: Mode,
+        umask: Mode,
+        _flags: OpenFlags,
         _kill_suid_gid: bool,
         owner: Owner,
+        _labels: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
-        self.create_file((request, owner), parent, Some(name), mode & !umask, reply);
+        self.create_file((request, owner), parent, Some(name), permission_bits(mode, umask), reply);
     }
 
     fn tmpfile(
         &self,
         request: &Request,
         parent: INodeNo,
-        mode: u32,
-        umask: u32,
-        _flags: i32,
+        mode: Mode,
+        umask: Mode,
+        _flags: OpenFlags,
         _kill_suid_gid: bool,
         owner: Owner,
+        _labels: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
-        self.create_file((request, owner), parent, None, mode & !umask, reply);
+        self.create_file((request, owner), parent, None, permission_bits(mode, umask), reply);
     }
 
     fn read(
@@ -389,9 +401,10 @@ impl Filesystem for FuseHandler {
         _handle: FileHandle,
         offset: u64,
         length: u64,
-        mode: i32,
+        flags: FallocateFlags,
         reply: ReplyEmpty,
     ) {
+        let mode = flags.bits();
         let work = move |core: &mut CrashSimulatingFs| core.allocate(ino.0, offset, length, mode);
         let grows = mode & libc::FALLOC_FL_PUNCH_HOLE == 0;
         let op = DiskOpDescriptor {

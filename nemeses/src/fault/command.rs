@@ -80,7 +80,8 @@ pub fn find_user_fault(name: &str) -> Option<&'static FaultInfo> {
 /// numbers.
 pub(super) fn generate_user_fault(name: &str, rng: &mut super::FaultRng<'_>) -> Option<Fault> {
     let is_per_node = lock_user_faults().get(name)?.is_per_node;
-    let target = Some(rng.random_target_node()).filter(|_| is_per_node);
+    let node = rng.random_target_node();
+    let target = is_per_node.then_some(node);
     Some(Fault::Command(CommandFault { name: name.to_owned(), target }))
 }
 

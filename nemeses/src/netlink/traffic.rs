@@ -389,7 +389,7 @@ mod tests {
         let encoded = netem.encode(NetlinkMessage::new(0, 0)).finish(0, 0);
         let options = attributes(&encoded[HEADER_BYTES + 24..]);
         let table = options.find(NETEM_DELAY_TABLE).unwrap_or_default();
-        table.chunks_exact(2).map(|entry| i16::from_ne_bytes([entry[0], entry[1]])).collect()
+        table.as_chunks().0.iter().map(|entry| i16::from_ne_bytes(*entry)).collect()
     }
 
     #[test]

@@ -183,13 +183,13 @@ fn write_checksum(field: &mut [u8], checksum: u16, udp: bool) {
 /// Adds the 16-bit words of `bytes` to `start` (RFC 1071). It reads eight bytes at a time, because
 /// an offload frame has up to 64 KiB.
 fn ones_complement_sum(bytes: &[u8], start: u64) -> u64 {
-    let mut words = bytes.chunks_exact(8);
+    let (words, rest) = bytes.as_chunks();
     let mut sum = u128::from(start);
-    for word in &mut words {
-        sum += u128::from(u64::from_be_bytes(word.try_into().expect("chunks have eight bytes")));
+    for word in words {
+        sum += u128::from(u64::from_be_bytes(*word));
     }
     let mut last = [0; 8];
-    let rest = words.remainder();
+
     last[..rest.len()].copy_from_slice(rest);
     sum += u128::from(u64::from_be_bytes(last));
     // Because 2^16 is 1 modulo 65535, halves of any width can be added together.

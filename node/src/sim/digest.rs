@@ -33,11 +33,11 @@ impl Hasher for RunDigest {
     }
 
     fn write(&mut self, bytes: &[u8]) {
-        let mut chunks = bytes.chunks_exact(8);
-        for chunk in &mut chunks {
-            self.mix_word(u64::from_le_bytes(chunk.try_into().expect("chunks have eight bytes")));
+        let (chunks, rest) = bytes.as_chunks();
+        for chunk in chunks {
+            self.mix_word(u64::from_le_bytes(*chunk));
         }
-        let rest = chunks.remainder();
+
         if !rest.is_empty() {
             let mut word = [0; 8];
             word[..rest.len()].copy_from_slice(rest);

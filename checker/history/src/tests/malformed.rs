@@ -137,7 +137,7 @@ fn too_many_nodes() {
 
 #[test]
 fn a_line_without_end_is_refused_before_it_is_stored() {
-    for byte in [b'a', b' '] {
+    for byte in *b"a " {
         let endless = INVOKE.as_bytes().chain(&b"\n"[..]).chain(io::repeat(byte));
         let error = History::read(BufReader::new(endless)).unwrap_err();
         assert_eq!(

@@ -78,7 +78,7 @@ impl UnwrittenValue {
                         registers.record_write(invoked_ns, (key, new));
                         registers.record_read(
                             returned_ns,
-                            Some((key, expected)).filter(|_| expected != ValueId::NULL),
+                            (expected != ValueId::NULL).then_some((key, expected)),
                         );
                     }
                 }

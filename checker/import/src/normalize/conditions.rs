@@ -243,8 +243,10 @@ impl<'a> Normalizer<'a> {
         };
         let field =
             self.fields.find_by_name(operation, field_name).filter(|field| !is_blank(field))?;
-        let tag =
-            Some(parse_etag(field)).filter(|_| has_value && operation.outcome == Outcome::Ok)?;
+        if !has_value || operation.outcome != Outcome::Ok {
+            return None;
+        }
+        let tag = parse_etag(field);
         // Where versions count the writes, no value has the version 0. Go writes it for a missing one.
         if &*tag == "0" && self.fields.has_any_meaning(&[FieldMeaning::IfVersion]) {
             return None;

@@ -116,7 +116,7 @@ pub(crate) fn looks_like_failure(json: &str) -> bool {
         EventPhase::from_synonym(&plain),
         Some(EventPhase::Completed(EventType::Fail | EventType::Info))
     );
-    // A message begins with a word, a code or the name of an exception. Markup is data.
+    // A message begins with a word, a code or the name of an exception. Html is data.
     json.starts_with('"')
         && !option_word(&unquote(json)).contains("</")
         && plain.contains(char::is_alphabetic)

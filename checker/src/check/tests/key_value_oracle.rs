@@ -134,7 +134,8 @@ fn simulate(rng: &mut ChaCha8Rng) -> Vec<OracleKvCall> {
         }
         let is_timeout = rng.random_bool(0.1);
         if !is_timeout || rng.random_bool(0.5) {
-            call.response = Some(apply(&mut store, &call)).filter(|_| !is_timeout);
+            let response = apply(&mut store, &call);
+            call.response = (!is_timeout).then_some(response);
         }
         calls.push(call);
     }

@@ -44,7 +44,7 @@ pub(super) fn for_each_element<'t>(
         return Some(());
     };
     let (mut begin, mut number) = (0, 0_i64);
-    for (index, byte) in inner.bytes().chain([b',']).enumerate() {
+    for (index, byte) in inner.bytes().chain(*b",").enumerate() {
         if byte.is_ascii_digit() {
             // This wraps for long numbers, but those are parsed again below.
             number = number.wrapping_mul(10).wrapping_add(i64::from(byte - b'0'));

@@ -34,7 +34,7 @@ pub(super) struct RefutationExplainer<'a> {
 /// Returns the runs of consecutive versions in `versions`.
 fn runs(mut versions: VersionMask) -> impl Iterator<Item = VersionMask> {
     std::iter::from_fn(move || {
-        let run = versions & !versions.wrapping_add(versions & versions.wrapping_neg());
+        let run = versions & !versions.wrapping_add(versions.isolate_lowest_one());
         versions &= !run;
         (run != 0).then_some(run)
     })

@@ -7,7 +7,7 @@ use anyhow::Result;
 use chrono::{DateTime, Utc};
 use squall_checker::verdict::Verdict;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::file::ExpectedVerdict;
 use crate::build;
@@ -251,7 +251,7 @@ pub(crate) fn render_html(checks: &[GateCheckResult], title: &str, report_dir: &
     render_document("squall gate", PageKind::Static, &main)
 }
 
-fn render_runs_table(check: &GateCheckResult) -> Markup {
+fn render_runs_table(check: &GateCheckResult) -> Html {
     let row = |(version, number, run): (&str, usize, &RunMeasurements)| {
         let ms = |value: Option<f64>| match value {
             Some(value) if value.is_finite() => format!("{value:.1}"),

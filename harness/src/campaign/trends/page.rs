@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use squall_checker::verdict::Verdict;
 
 use super::digest::CampaignDigest;
@@ -73,7 +73,7 @@ pub(crate) fn render_html(
     render_document("squall: fuzzing campaigns", PageKind::Static, &main)
 }
 
-fn render_heading(campaigns: &[CampaignDigest], history: &FailureTrends) -> Markup {
+fn render_heading(campaigns: &[CampaignDigest], history: &FailureTrends) -> Html {
     let is_new = |it: &&FailureTrend| it.state <= FailureStatus::BackAgain && it.accepted.is_none();
     let n_new = history.failures.iter().filter(is_new).count();
     let open = history.failures.len() - history.count(FailureStatus::Gone);
@@ -100,7 +100,7 @@ fn title(state: FailureStatus) -> String {
     word[..1].to_uppercase() + &word[1..]
 }
 
-fn render_failure(root: &Path, campaigns: &[CampaignDigest], failure: &FailureTrend) -> Markup {
+fn render_failure(root: &Path, campaigns: &[CampaignDigest], failure: &FailureTrend) -> Html {
     let example = &failure.example;
     let plan = example.plan.as_ref();
     let plan = plan.and_then(|(plan, size)| Some((relative_url(root, &root.join(plan))?, size)));
@@ -165,7 +165,7 @@ fn rate_chart(failure: &FailureTrend, campaigns: &[CampaignDigest]) -> SvgDrawin
 }
 
 /// Renders the table of campaigns, newest first, with the number of new failures in each.
-fn campaign_table(root: &Path, campaigns: &[CampaignDigest], history: &FailureTrends) -> Markup {
+fn campaign_table(root: &Path, campaigns: &[CampaignDigest], history: &FailureTrends) -> Html {
     let row = |(number, campaign): (usize, &CampaignDigest)| {
         let dir = root.join(&campaign.folder);
         let page = relative_url(root, &dir.join("fuzz.html"));

@@ -12,7 +12,7 @@ pub(super) mod logs;
 pub(super) mod rows;
 mod static_svg;
 
-use maud::Markup;
+use maud::Html;
 use serde::Serialize;
 use squall_checker::escape::printable;
 use squall_checker::history::History;
@@ -259,7 +259,7 @@ impl TimeAxis {
     }
 
     /// Renders the timeline as a static SVG image, for viewing without JavaScript.
-    pub(super) fn static_picture(&self) -> Markup {
+    pub(super) fn static_picture(&self) -> Html {
         static_svg::draw_static_chart(self).to_inline_svg()
     }
 

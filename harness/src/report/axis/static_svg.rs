@@ -3,7 +3,7 @@
 
 use std::fmt::Write;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use squall_checker::history::operation::Outcome;
 use squall_checker::sorting::LightSort as _;
 
@@ -71,7 +71,7 @@ fn time_to_x(axis: &TimeAxis, at_us: u64) -> f64 {
     SPAN_PX.0 + (SPAN_PX.1 - SPAN_PX.0) * at_us as f64 / axis.length as f64
 }
 
-fn draw_time_ruler(axis: &TimeAxis, height: f64) -> Markup {
+fn draw_time_ruler(axis: &TimeAxis, height: f64) -> Html {
     let step = tick_step_us(axis.length);
     let first = axis.origin.next_multiple_of(step) - axis.origin;
     html! {
@@ -91,7 +91,7 @@ fn tick_step_us(length_us: u64) -> u64 {
     steps.find(|step| step.saturating_mul(10) >= length_us).unwrap_or(length_us)
 }
 
-fn draw_lane(axis: &TimeAxis, lane: &AxisLane) -> Markup {
+fn draw_lane(axis: &TimeAxis, lane: &AxisLane) -> Html {
     let top = f64::from(lane.top);
     let counted = match lane.draws {
         Some(LaneChart::Throughput) => draw_throughput(axis, lane),
@@ -108,7 +108,7 @@ fn time_bucket_positions() -> impl Iterator<Item = (f64, f64, usize)> {
     (0..N_BUCKETS).map(move |part| (SPAN_PX.0 + width * part as f64, width, part))
 }
 
-fn draw_throughput(axis: &TimeAxis, lane: &AxisLane) -> Markup {
+fn draw_throughput(axis: &TimeAxis, lane: &AxisLane) -> Html {
     let max_count =
         axis.counts.iter().map(|counts| counts.iter().sum::<u64>()).max().unwrap_or(1).max(1);
     let mut stacks = [const { String::new() }; 3];
@@ -137,7 +137,7 @@ fn draw_throughput(axis: &TimeAxis, lane: &AxisLane) -> Markup {
 }
 
 /// Draws the median and p99 latency of the successful operations in each time bucket.
-fn draw_latency(axis: &TimeAxis, lane: &AxisLane) -> Markup {
+fn draw_latency(axis: &TimeAxis, lane: &AxisLane) -> Html {
     let mut took_us: Vec<Vec<u64>> = vec![Vec::new(); N_BUCKETS];
     for row in axis.rows.rows.iter().filter(|row| row.outcome == Outcome::Ok) {
         took_us[axis.bucket_index(row.at_us)].push(row.duration_us);
@@ -166,7 +166,7 @@ fn draw_latency(axis: &TimeAxis, lane: &AxisLane) -> Markup {
 }
 
 /// Draws one row per node, in which a time bucket has the colour of its least certain outcome.
-fn draw_availability(axis: &TimeAxis, lane: &AxisLane) -> Markup {
+fn draw_availability(axis: &TimeAxis, lane: &AxisLane) -> Html {
     let mut counts = vec![[0_u32; 3]; N_BUCKETS * axis.n_nodes];
     for row in axis.rows.rows.iter().filter(|row| usize::from(row.node) < axis.n_nodes) {
         let index = axis.bucket_index(row.at_us) * axis.n_nodes + usize::from(row.node);
@@ -196,7 +196,7 @@ fn draw_availability(axis: &TimeAxis, lane: &AxisLane) -> Markup {
     html! { @for (row, class) in rows.iter().zip(OUTCOME_CLASSES) { (path(row, class)) } }
 }
 
-fn draw_bar(axis: &TimeAxis, bar: &AxisBar) -> Markup {
+fn draw_bar(axis: &TimeAxis, bar: &AxisBar) -> Html {
     let (from, to) = (time_to_x(axis, bar.from), time_to_x(axis, bar.to));
     let (y, height) = (f64::from(bar.y), f64::from(bar.height));
     let is_instant = bar.from == bar.to;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Component, Path};
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC};
 use squall_checker::sorting::LightSort as _;
 
@@ -54,7 +54,7 @@ pub(in crate::report) fn program_logs(
 }
 
 /// Renders links to a run's report page and node logs, omitting those that do not exist.
-pub(crate) fn run_links(from: &Path, run: &Path) -> Markup {
+pub(crate) fn run_links(from: &Path, run: &Path) -> Html {
     let run_dir = RunDirectory::from_path(run.to_owned());
     let page = relative_url(from, &run_dir.report_page());
     let names = fs::read_dir(run_dir.nodes()).into_iter().flatten().flatten();
@@ -89,6 +89,9 @@ mod tests {
         assert_eq!(relative_url(&campaign, &run).as_deref(), Some(url));
         assert_eq!(relative_url(&campaign, &root.path().join("latest")).as_deref(), Some(url));
         assert_eq!(relative_url(&campaign, &root.path().join("missing")), None);
-        assert!(run_links(&campaign, &run).0.is_empty(), "it left neither a page nor logs");
+        assert!(
+            run_links(&campaign, &run).into_string().is_empty(),
+            "it left neither a page nor logs"
+        );
     }
 }

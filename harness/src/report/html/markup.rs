@@ -3,25 +3,25 @@
 
 use std::borrow::Cow;
 
-use maud::{Markup, PreEscaped, html};
+use maud::{Html, html};
 use squall_checker::escape::printable;
 
 use crate::report::formatting::is_inside_number;
 
 /// Returns a `<style>` element. `css` is not escaped and must be trusted.
-pub(in crate::report) fn style_element(css: &str) -> Markup {
+pub(in crate::report) fn style_element(css: &str) -> Html {
     debug_assert!(!css.contains('<'), "a style sheet of ours holds no markup");
-    html! { style { (PreEscaped(css)) } }
+    html! { style { (Html::from_already_escaped(css.to_owned())) } }
 }
 
 /// Returns a `<script>` element. `text` is not escaped and must be trusted.
-pub(in crate::report) fn script_element(text: &str) -> Markup {
+pub(in crate::report) fn script_element(text: &str) -> Html {
     debug_assert!(!text.contains("</"), "a script of ours ends no element");
-    html! { script { (PreEscaped(text)) } }
+    html! { script { (Html::from_already_escaped(text.to_owned())) } }
 }
 
 /// Returns a non-executable `<script>` element that carries data. `text` must be JSON or ASCII.
-pub(in crate::report) fn data_element(id: &str, mime_type: &str, text: &str) -> Markup {
+pub(in crate::report) fn data_element(id: &str, mime_type: &str, text: &str) -> Html {
     // HTML escapes do not work inside a script and `<` could end it, so use JSON's `\u` escapes.
     let is_plain = |c: char| c.is_ascii() && c != '<' && c != '\u{7f}';
     let text: Cow<'_, str> = if text.chars().all(is_plain) {
@@ -35,7 +35,7 @@ pub(in crate::report) fn data_element(id: &str, mime_type: &str, text: &str) -> 
         };
         text.chars().map(escape).collect()
     };
-    html! { script id=(id) type=(mime_type) { (PreEscaped(text)) } }
+    html! { script id=(id) type=(mime_type) { (Html::from_already_escaped(text.into_owned())) } }
 }
 
 /// Elements whose text is shown or run exactly as written, backticks included.
@@ -46,11 +46,12 @@ const TEXT_ONLY_ELEMENTS: [&str; 2] = ["svg", "title"];
 
 /// Turns each `` `quotation` `` in the text of `markup` into a `<code>` element, so that a message
 /// written for the terminal can appear on a page. In SVG and titles, the backticks are dropped.
-pub(in crate::report) fn backticks_to_code(markup: &Markup) -> Markup {
-    let mut out = String::with_capacity(markup.0.len());
+pub(in crate::report) fn backticks_to_code(markup: Html) -> Html {
+    let markup = markup.into_string();
+    let mut out = String::with_capacity(markup.len());
     let (mut verbatim_depth, mut text_only_depth) = (0_u32, 0_u32);
     // `<` and `>` occur only in tags, because they are escaped in text and attributes.
-    for piece in markup.0.split_inclusive('>') {
+    for piece in markup.split_inclusive('>') {
         let (text, tag) = piece.split_at(piece.find('<').unwrap_or(piece.len()));
         match (verbatim_depth, text_only_depth) {
             (0, 0) => push_with_quotations(&mut out, text, ("<code>", "</code>"), join_numbers),
@@ -66,7 +67,7 @@ pub(in crate::report) fn backticks_to_code(markup: &Markup) -> Markup {
             text_only_depth = text_only_depth.saturating_add_signed(step);
         }
     }
-    PreEscaped(out)
+    Html::from_already_escaped(out)
 }
 
 /// Returns `text` without the backticks around its quotations, for attributes and for scripts.
@@ -117,14 +118,20 @@ pub(in crate::report) fn split_quotation(text: &str) -> Option<(&str, &str)> {
 
 /// Keeps the backticks of `values`, which are a user's text, wherever they appear in `markup`.
 pub(crate) fn keep_backticks<'a>(
-    mut markup: Markup,
+    markup: Html,
     values: impl IntoIterator<Item = &'a String>,
-) -> Markup {
+) -> Html {
+    let mut markup = markup.into_string();
     for value in values.into_iter().filter(|value| value.contains('`')) {
-        let shown = html! { (printable(value, usize::MAX)) }.0;
-        markup.0 = markup.0.replace(&shown, &shown.replace('`', "&#96;"));
+        let shown = html! { (printable(value, usize::MAX)) }.into_string();
+        markup = markup.replace(&shown, &shown.replace('`', "&#96;"));
     }
-    markup
+    Html::from_already_escaped(markup)
+}
+
+/// Returns whether `markup` shows anything.
+pub(crate) fn has_content(markup: &Html) -> bool {
+    !markup.clone().into_string().is_empty()
 }
 
 /// Replaces the spaces inside numbers such as `8 271` with non-breaking ones.
@@ -143,9 +150,10 @@ fn join_numbers(text: &str) -> String {
 const SVG_SHAPES: [&str; 6] = ["circle", "line", "path", "polygon", "polyline", "rect"];
 
 /// Serialises `markup` with one element per line and invisible characters escaped as in `\u{202e}`.
-pub(in crate::report) fn serialize_markup(markup: &Markup) -> String {
-    let mut out = String::with_capacity(markup.0.len() + markup.0.len() / 16);
-    let mut rest = markup.0.as_str();
+pub(in crate::report) fn serialize_markup(markup: Html) -> String {
+    let markup = markup.into_string();
+    let mut out = String::with_capacity(markup.len() + markup.len() / 16);
+    let mut rest = markup.as_str();
     // `><` occurs only between tags, because `>` is escaped in text.
     while let Some(end) = rest.find("><") {
         let tag = &rest[..end];
@@ -186,7 +194,7 @@ mod tests {
 
     #[test]
     fn text_never_becomes_markup() {
-        let text = serialize_markup(&html! { text title=(HOSTILE) { (HOSTILE) } });
+        let text = serialize_markup(html! { text title=(HOSTILE) { (HOSTILE) } });
         assert_eq!(text.matches('<').count(), 2, "{text}");
         assert_eq!(text.matches('"').count(), 2, "{text}");
         assert!(!text.contains(['\u{202e}', '\u{0}', '\u{ffff}']), "{text}");
@@ -203,7 +211,7 @@ mod tests {
             p { "`last`" }
         };
         assert_eq!(
-            backticks_to_code(&page).0,
+            backticks_to_code(page).into_string(),
             "<title>use a</title><p>add <code>--runs &lt;5&gt;</code> (<code>x</code>), not it`s \
              &quot;`v`&quot;; see <code>squall repl…</code></p><pre>echo `date`</pre>\
              <svg><text>no fsync</text></svg><p><code>last</code></p>"
@@ -214,7 +222,7 @@ mod tests {
     fn a_value_keeps_its_backticks_and_a_number_its_digits() {
         let page = html! { p { "mode=`a` had 8 271 of 1 000 000 in 3 runs; use `--seed 1 200`" } };
         assert_eq!(
-            backticks_to_code(&keep_backticks(page, [&"`a`".to_owned()])).0,
+            backticks_to_code(keep_backticks(page, [&"`a`".to_owned()])).into_string(),
             "<p>mode=&#96;a&#96; had 8&nbsp;271 of 1&nbsp;000&nbsp;000 in 3 runs; use \
              <code>--seed 1 200</code></p>"
         );
@@ -223,7 +231,7 @@ mod tests {
     #[test]
     fn data_cannot_end_its_element() {
         let json = serde_json::to_string(HOSTILE).unwrap();
-        let text = serialize_markup(&data_element("d", "application/json", &json));
+        let text = serialize_markup(data_element("d", "application/json", &json));
         assert_eq!(text.matches('<').count(), 2, "{text}");
         let inside = text.split_once('>').unwrap().1.rsplit_once("</script>").unwrap().0;
         assert_eq!(serde_json::from_str::<String>(inside).unwrap(), HOSTILE);
@@ -232,6 +240,6 @@ mod tests {
     #[test]
     fn elements_stand_on_lines_of_their_own_and_text_stays_together() {
         let tree = html! { g { rect x="1" {} text { "a " b { "b" } } } };
-        assert_eq!(serialize_markup(&tree), "<g>\n<rect x=\"1\"/>\n<text>a <b>b</b></text></g>\n");
+        assert_eq!(serialize_markup(tree), "<g>\n<rect x=\"1\"/>\n<text>a <b>b</b></text></g>\n");
     }
 }

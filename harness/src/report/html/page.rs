@@ -5,7 +5,7 @@
 
 use std::sync::LazyLock;
 
-use maud::{Markup, Render, html};
+use maud::{Html, ToHtml, html};
 use squall_checker::history::mark::HistoryHeader;
 
 use super::markup::{backticks_to_code, serialize_markup, style_element};
@@ -34,7 +34,7 @@ pub(crate) enum PageKind {
 }
 
 /// Wraps `body` in a complete HTML document. Text in backticks is set as code.
-pub(crate) fn render_document(title: &str, kind: PageKind, body: &Markup) -> String {
+pub(crate) fn render_document(title: &str, kind: PageKind, body: &Html) -> String {
     let (script, form, refresh_s) = match kind {
         PageKind::Static => (String::new(), "'none'", None),
         PageKind::Scripted(hash) => (format!(" script-src 'sha256-{hash}';"), "'none'", None),
@@ -57,7 +57,7 @@ pub(crate) fn render_document(title: &str, kind: PageKind, body: &Markup) -> Str
             body { (body) }
         }
     };
-    format!("<!doctype html>\n{}", serialize_markup(&backticks_to_code(&page)))
+    format!("<!doctype html>\n{}", serialize_markup(backticks_to_code(page)))
 }
 
 /// A diagram of a violation with its explanation, used as a page of its own or a report section.
@@ -71,14 +71,14 @@ pub(crate) struct ViolationFigure {
     pub(crate) explanation: Vec<String>,
     pub(crate) drawing: SvgDrawing,
     /// Explanation of the diagram's symbols.
-    pub(crate) legend: Markup,
+    pub(crate) legend: Html,
     /// HTML tables that list the data shown in the diagram.
-    pub(crate) evidence: Markup,
+    pub(crate) evidence: Html,
 }
 
 impl ViolationFigure {
     /// Renders the diagram, legend and tables, without the heading and explanation.
-    pub(crate) fn render_body(&self) -> Markup {
+    pub(crate) fn render_body(&self) -> Html {
         html! {
             div.panel { (self.drawing.to_inline_svg()) }
             (self.legend)
@@ -87,7 +87,7 @@ impl ViolationFigure {
     }
 
     /// Renders stand-alone SVG and HTML files. `breadcrumb` identifies the run.
-    pub(crate) fn to_files(&self, breadcrumb: &Markup) -> DiagramFiles {
+    pub(crate) fn to_files(&self, breadcrumb: &Html) -> DiagramFiles {
         let main = html! {
             main {
                 (breadcrumb)
@@ -104,7 +104,7 @@ impl ViolationFigure {
 }
 
 /// Renders the line that identifies a run (name, system, workload, seed), followed by `extra`.
-pub(crate) fn breadcrumb(header: &HistoryHeader, extra: &[String]) -> Markup {
+pub(crate) fn breadcrumb(header: &HistoryHeader, extra: &[String]) -> Html {
     let facts = [
         truncate_long(&header.run),
         truncate_long(&header.system),
@@ -116,16 +116,16 @@ pub(crate) fn breadcrumb(header: &HistoryHeader, extra: &[String]) -> Markup {
 }
 
 /// Renders a legend from `(is_present, text)` pairs, listing only the symbols that are present.
-pub(crate) fn render_legend(entries: &[(bool, &str)]) -> Markup {
+pub(crate) fn render_legend(entries: &[(bool, &str)]) -> Html {
     let present = entries.iter().filter(|(is_present, _)| *is_present);
     html! { ul.legend { @for (_, text) in present { li { (text) } } } }
 }
 
 /// Renders an HTML table. A row whose flag is `true` is highlighted as part of a violation.
 pub(crate) fn html_table<const N: usize>(
-    titles: [impl Render; N],
-    rows: impl Iterator<Item = ([Markup; N], bool)>,
-) -> Markup {
+    titles: [impl ToHtml; N],
+    rows: impl Iterator<Item = ([Html; N], bool)>,
+) -> Html {
     html! {
         div.panel {
             table {
@@ -141,7 +141,7 @@ pub(crate) fn html_table<const N: usize>(
 }
 
 /// Converts strings into escaped table cells.
-pub(crate) fn text_cells<const N: usize>(texts: [String; N]) -> [Markup; N] {
+pub(crate) fn text_cells<const N: usize>(texts: [String; N]) -> [Html; N] {
     texts.map(|text| html! { (text) })
 }
 

@@ -2,7 +2,7 @@
 //! so that it can be shared.
 
 use chrono::{DateTime, Utc};
-use maud::{Markup, html};
+use maud::{Html, html};
 use squall_checker::history::History;
 
 use super::links::served_dir_url;
@@ -83,7 +83,7 @@ impl RunListing<'_> {
         render_document("Squall: results", PageKind::Served(any_running.then_some(5)), &main)
     }
 
-    fn render_table(&self) -> Markup {
+    fn render_table(&self) -> Html {
         let rows = self.rows.iter().map(
             |RunListRow {
                  card,

@@ -5,7 +5,7 @@ mod draw;
 
 use std::iter;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Serialize;
 use squall_checker::transactions::{
     Isolation, IsolationLevel, IsolationReport, IsolationViolation, OrderConstraint, SqlLevelTally,
@@ -125,7 +125,7 @@ pub(super) fn build_violation_section(report: &IsolationReport) -> Option<Violat
 }
 
 /// Renders the transactions of a violation, with their history line numbers.
-fn transaction_table(violation: &IsolationViolation) -> Markup {
+fn transaction_table(violation: &IsolationViolation) -> Html {
     let rows = (1..).zip(&violation.transactions).map(|(number, shown)| {
         let [begin, end] = shown.transaction.lines;
         let lines = if end == 0 { begin.to_string() } else { format!("{begin}, {end}") };
@@ -148,7 +148,7 @@ fn transaction_table(violation: &IsolationViolation) -> Markup {
 }
 
 /// Renders a table that shows whether each isolation level holds, under each ordering constraint.
-pub(super) fn levels_table(levels: &IsolationReport) -> Markup {
+pub(super) fn levels_table(levels: &IsolationReport) -> Html {
     let cell = |isolation: Isolation, order: OrderConstraint| {
         let level = IsolationLevel { isolation, order };
         let sign = match levels.is_confirmed(level) {

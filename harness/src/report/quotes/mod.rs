@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use squall_checker::check::Rule;
 use squall_checker::check::evidence::WorkloadTable;
 use squall_checker::escape::printable;
@@ -68,7 +68,7 @@ impl NodeQuotation {
         format!("\n{}:\n  {}\n", self.title, self.lines.join("\n  "))
     }
 
-    pub(super) fn to_markup(&self) -> Markup {
+    pub(super) fn to_markup(&self) -> Html {
         let title = to_sentence(&self.title);
         html! { p { (title.trim_end_matches('.')) ":" } pre { (self.lines.join("\n")) } }
     }

@@ -63,7 +63,7 @@ fn the_earliest_trace_is_quoted_as_text_and_ordinary_lines_are_not() {
     let found = first_trace(&[(5, "panic: late"), (2, "panic: <b>\x1b[31mearly\u{202e}")]).unwrap();
     assert_eq!(found.title, "a stack trace that n2 first logged at 2.000 s");
     assert_eq!(found.lines, [r"panic: <b>early\u{202e}"]);
-    assert!(found.to_markup().0.contains("&lt;b&gt;"));
+    assert!(found.to_markup().into_string().contains("&lt;b&gt;"));
     let ordinary =
         "no panic: all is well\nelected\n  at term 7 (of 9)\n  at 12:00:01\nERROR timeout";
     assert_eq!(first_trace(&[(1, ordinary)]), None);

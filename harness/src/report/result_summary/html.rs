@@ -1,6 +1,6 @@
 //! Renders a summary as the top of a page.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{EntryOutcome, ResultSummary, SummaryEntry, SummaryLine, SummaryLineKind};
 use crate::report::page::to_sentence;
@@ -9,7 +9,7 @@ use crate::report::run_page::verdict_style;
 impl ResultSummary {
     /// Renders the short form under the heading `word`, with the cause first. The page places the
     /// entries and the evidence itself, beside their diagrams.
-    pub(crate) fn to_html(&self, word: &str) -> Markup {
+    pub(crate) fn to_html(&self, word: &str) -> Html {
         let (symbol, class) = verdict_style(self.verdict);
         let lines = || self.explanation.iter().chain(&self.context).filter(|it| !it.is_detail);
         let causes = lines().filter(|it| it.kind == SummaryLineKind::Cause);
@@ -26,7 +26,7 @@ impl ResultSummary {
 
 impl SummaryEntry {
     /// Renders the short form, then `figure`, and folds the rest.
-    pub(crate) fn to_html(&self, figure: &Markup) -> Markup {
+    pub(crate) fn to_html(&self, figure: &Html) -> Html {
         let class = match self.outcome {
             EntryOutcome::Passed => "pill good",
             EntryOutcome::Accepted | EntryOutcome::Inconclusive => "pill unknown",
@@ -48,7 +48,7 @@ impl SummaryEntry {
 }
 
 impl SummaryLine {
-    fn to_html(&self) -> Markup {
+    fn to_html(&self) -> Html {
         html! { li { (self.text) } }
     }
 }

@@ -1,7 +1,7 @@
 //! Renders the report section that justifies the verdict: a counterexample or the supporting
 //! evidence.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use squall_checker::check::Rule;
 use squall_checker::verdict::Verdict;
 
@@ -26,7 +26,7 @@ pub(super) fn render_section(
     report: &Report,
     inputs: &HtmlReportInputs<'_>,
     summary: &ReportSummary<'_>,
-) -> Markup {
+) -> Html {
     html! {
         // Unless the verdict is invalid, show its reasons even if some object has a violation.
         @match summary.violations.split_first() {
@@ -46,7 +46,7 @@ pub(super) fn render_section(
 }
 
 /// Renders the isolation levels and the violation that decided the verdict, if any.
-fn isolation_section(report: &Report) -> Markup {
+fn isolation_section(report: &Report) -> Html {
     let Some(levels) = &report.judgement.levels else { return html! {} };
     html! {
         @if let Some(figure) = isolation::build_violation_section(levels) { (figure.render_body()) }
@@ -54,7 +54,7 @@ fn isolation_section(report: &Report) -> Markup {
     }
 }
 
-fn render_witness(inputs: &HtmlReportInputs<'_>, violation: &ObjectViolation) -> Markup {
+fn render_witness(inputs: &HtmlReportInputs<'_>, violation: &ObjectViolation) -> Html {
     let Some(witness) = &violation.witness else { return html! {} };
     html! {
         @if let Some(exhibit) = witness_figure(inputs.history, witness) { (exhibit.render_body()) }
@@ -74,7 +74,7 @@ fn other_violations(
     inputs: &HtmlReportInputs<'_>,
     others: &[ObjectViolation],
     n_omitted: usize,
-) -> Markup {
+) -> Html {
     let (proved, unproved): (Vec<_>, Vec<_>) =
         others.iter().partition(|violation| violation.witness.is_some());
     html! {
@@ -108,7 +108,7 @@ fn other_violations(
     }
 }
 
-fn collapsible_violation(violation: &ObjectViolation, proof: Markup) -> Markup {
+fn collapsible_violation(violation: &ObjectViolation, proof: Html) -> Html {
     html! {
         details {
             summary {
@@ -121,7 +121,7 @@ fn collapsible_violation(violation: &ObjectViolation, proof: Markup) -> Markup {
 }
 
 /// Renders the message and evidence of the finding that decided the verdict.
-fn verdict_reasons(report: &Report) -> Markup {
+fn verdict_reasons(report: &Report) -> Html {
     let Some(finding) = report.judgement.most_severe_finding() else { return html! {} };
     // The diagram of an isolation violation lists its own transactions and numbered reasons.
     let drawn = report.judgement.levels.as_ref().and_then(|levels| levels.primary_violation());
@@ -143,7 +143,7 @@ fn verdict_reasons(report: &Report) -> Markup {
     }
 }
 
-fn suggested_commands(summary: &ReportSummary<'_>) -> Markup {
+fn suggested_commands(summary: &ReportSummary<'_>) -> Html {
     html! {
         dl.commands {
             @for next in &summary.next {

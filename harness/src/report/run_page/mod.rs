@@ -10,7 +10,7 @@ mod tests;
 
 use std::path::Path;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use squall_checker::history::mark::SystemIdentity;
 use squall_checker::verdict::Verdict;
 
@@ -21,6 +21,7 @@ use super::markup::{data_element, script_element};
 use super::page::{PageKind, breadcrumb, html_table, render_document, text_cells, to_sentence};
 use super::summary::ReportSummary;
 use super::{HtmlReportInputs, Report, account, known_bugs, losses, spacetime, stats_text, text};
+use crate::report::html::markup::has_content;
 use crate::report::roles::report_timeline;
 use crate::results::RenderedReport;
 
@@ -82,7 +83,7 @@ pub(crate) fn render_run_page(report: &Report, inputs: &HtmlReportInputs<'_>) ->
     if report.judgement.most_severe_finding().is_some_and(|it| it.neighbourhood.is_some()) {
         sections.sort_by_key(|(_, id, _)| *id != "messages");
     }
-    let sections: Vec<_> = sections.into_iter().filter(|(.., body)| !body.0.is_empty()).collect();
+    let sections: Vec<_> = sections.into_iter().filter(|(.., body)| has_content(body)).collect();
     let body = html! {
         main {
             (page_header(report, inputs))
@@ -130,12 +131,12 @@ pub(crate) fn verdict_style(verdict: Verdict) -> (&'static str, &'static str) {
 }
 
 /// Renders a verdict as a small badge.
-pub(crate) fn verdict_badge(verdict: Verdict) -> Markup {
+pub(crate) fn verdict_badge(verdict: Verdict) -> Html {
     let (symbol, class) = verdict_style(verdict);
     html! { span class=(format!("pill {class}")) { (symbol) " " (verdict.label()) } }
 }
 
-fn page_header(report: &Report, inputs: &HtmlReportInputs<'_>) -> Markup {
+fn page_header(report: &Report, inputs: &HtmlReportInputs<'_>) -> Html {
     let summary = report.summary(Path::new(inputs.named), inputs.folder);
     let until = if report.judgement.interrupted { ", interrupted" } else { "" };
     html! {
@@ -145,7 +146,7 @@ fn page_header(report: &Report, inputs: &HtmlReportInputs<'_>) -> Markup {
 }
 
 /// Renders a row for each period in which writes were lost or reads were stale.
-fn damage_section(summary: &ReportSummary<'_>) -> Markup {
+fn damage_section(summary: &ReportSummary<'_>) -> Html {
     let damage = &summary.cause.damage;
     let rows = damage.window_rows();
     let shown = rows.iter().take(WINDOWS_MAX).map(|row| (text_cells(row.clone()), false));
@@ -165,7 +166,7 @@ fn details_section(
     report: &Report,
     inputs: &HtmlReportInputs<'_>,
     summary: &ReportSummary<'_>,
-) -> Markup {
+) -> Html {
     html! {
         ul.lead {
             li { (summary.sentence) }
@@ -208,7 +209,7 @@ fn details_section(
 }
 
 /// Renders a bug reference, as a link if it is a URL or a GitHub issue like `etcd-io/etcd#14370`.
-fn bug_link(reference: &str) -> Markup {
+fn bug_link(reference: &str) -> Html {
     let issue = reference.split_once('#').filter(|(project, number)| {
         let is_number = !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit());
         is_number && project.split('/').count() == 2 && !project.contains(' ')
@@ -282,7 +283,7 @@ fn headline_figures(
 }
 
 /// Renders the timeline section: a static chart that the script replaces with an interactive one.
-fn timeline_section(axis: &TimeAxis) -> Markup {
+fn timeline_section(axis: &TimeAxis) -> Html {
     let keys = [
         ("v", "✕ Violation", axis.has_violation_markers()),
         ("0", "Whole run", true),
@@ -331,7 +332,7 @@ fn timeline_section(axis: &TimeAxis) -> Markup {
 }
 
 /// Renders a link that zooms the timeline to an interval, with half a second of margin.
-fn timeline_link(from_ns: u64, to_ns: u64, text: &str) -> Markup {
+fn timeline_link(from_ns: u64, to_ns: u64, text: &str) -> Html {
     let seconds = |time_ns: u64| format!("{:.3}", time_ns as f64 / 1e9);
     let link = format!(
         "#t={}-{}",

@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::Path;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use squall_checker::history::mark::RecordedRole;
 use squall_checker::sorting::LightSort as _;
 use squall_checker::verdict::Verdict;
@@ -29,7 +29,7 @@ const ROWS_MAX: usize = 1_000;
 /// Maximum number of characters shown of an embedded file.
 const FILE_CHARS_MAX: usize = 20_000;
 
-pub(super) fn render_rule_verdicts_table(summary: &ReportSummary<'_>) -> Markup {
+pub(super) fn render_rule_verdicts_table(summary: &ReportSummary<'_>) -> Html {
     let rows = summary.rules.iter().map(|rule| {
         let found = html! {
             (rule.message)
@@ -41,7 +41,7 @@ pub(super) fn render_rule_verdicts_table(summary: &ReportSummary<'_>) -> Markup 
     html_table(["rule", "verdict", "evidence"], rows)
 }
 
-pub(super) fn assertions_table(summary: &ReportSummary<'_>) -> Markup {
+pub(super) fn assertions_table(summary: &ReportSummary<'_>) -> Html {
     let mut assertions = Vec::from_iter(summary.assertions);
     assertions.sort_by_key(|it| (!it.failed, !it.is_untested()));
     let rows = assertions.iter().take(ROWS_MAX).map(|it| {
@@ -50,7 +50,7 @@ pub(super) fn assertions_table(summary: &ReportSummary<'_>) -> Markup {
     html! { @if !assertions.is_empty() { (html_table(["message", "kind", "in this run"], rows)) } }
 }
 
-pub(super) fn faults_table(summary: &ReportSummary<'_>) -> Markup {
+pub(super) fn faults_table(summary: &ReportSummary<'_>) -> Html {
     if summary.faults.is_empty() {
         return html! {};
     }
@@ -78,7 +78,7 @@ pub(super) fn faults_table(summary: &ReportSummary<'_>) -> Markup {
     }
 }
 
-fn fault_row(row: &FaultStats) -> ([Markup; 9], bool) {
+fn fault_row(row: &FaultStats) -> ([Html; 9], bool) {
     let verified = match (row.bit, row.healed) {
         (true, true) if row.is_unverified() => "not verified",
         (true, false) if row.is_unverified() => "not verified, not healed",
@@ -101,7 +101,7 @@ fn fault_row(row: &FaultStats) -> ([Markup; 9], bool) {
     (cells, false)
 }
 
-fn fault_impact_cells(impact: &FaultImpact) -> [Markup; 4] {
+fn fault_impact_cells(impact: &FaultImpact) -> [Html; 4] {
     let first = |first: TimeToFirstSuccess| match first {
         TimeToFirstSuccess::NothingTried => "-".to_owned(),
         TimeToFirstSuccess::AfterMs(time_ms) => format_count(time_ms),
@@ -116,7 +116,7 @@ fn fault_impact_cells(impact: &FaultImpact) -> [Markup; 4] {
 }
 
 /// Renders the leader changes of each role and group, if the cluster has any roles or groups.
-pub(super) fn failovers_table(summary: &ReportSummary<'_>) -> Markup {
+pub(super) fn failovers_table(summary: &ReportSummary<'_>) -> Html {
     let Some(account) = summary.account.filter(|it| !it.failovers.is_empty()) else {
         return html! {};
     };
@@ -128,7 +128,7 @@ pub(super) fn failovers_table(summary: &ReportSummary<'_>) -> Markup {
     html_table(["role", "group", "leader changes"], rows)
 }
 
-pub(super) fn latency_table(summary: &ReportSummary<'_>) -> Markup {
+pub(super) fn latency_table(summary: &ReportSummary<'_>) -> Html {
     if summary.latency.is_empty() {
         return html! {};
     }
@@ -159,7 +159,7 @@ pub(super) fn latency_table(summary: &ReportSummary<'_>) -> Markup {
 }
 
 /// Renders the last section: notes, the plan, node start commands, and links to logs and files.
-pub(super) fn files_section(report: &Report, inputs: &HtmlReportInputs<'_>) -> Markup {
+pub(super) fn files_section(report: &Report, inputs: &HtmlReportInputs<'_>) -> Html {
     let header = inputs.history.header.as_ref();
     html! {
         @for note in report.notes_beyond_scope() { p.note { "Note: " (note.to_string()) "." } }
@@ -190,7 +190,7 @@ pub(super) fn files_section(report: &Report, inputs: &HtmlReportInputs<'_>) -> M
 }
 
 /// Renders links to the logs of a role's nodes and of their programs.
-fn log_links(run_dir: &RunDirectory, role: &RecordedRole) -> Markup {
+fn log_links(run_dir: &RunDirectory, role: &RecordedRole) -> Html {
     let has_log = |node: &&String| run_dir.node(node).log().is_file();
     let nodes: Vec<&String> = role.nodes.iter().filter(has_log).take(100).collect();
     html! {
@@ -208,7 +208,7 @@ fn log_links(run_dir: &RunDirectory, role: &RecordedRole) -> Markup {
     }
 }
 
-fn collapsible_file(title: &str, path: &Path, conceal: &dyn Fn(String) -> String) -> Markup {
+fn collapsible_file(title: &str, path: &Path, conceal: &dyn Fn(String) -> String) -> Html {
     let Ok(text) = fs::read_to_string(path).map(conceal) else { return html! {} };
     html! { details { summary { (title) } pre { (truncate_chars(&text, FILE_CHARS_MAX)) } } }
 }
@@ -217,7 +217,7 @@ fn collapsible_file(title: &str, path: &Path, conceal: &dyn Fn(String) -> String
 const WRITTEN_AFTER_PAGE: [&str; 3] = ["report.html", "report.json", "history.sqh"];
 
 /// Renders the list of files in the run directory.
-fn file_list(dir: &Path) -> Markup {
+fn file_list(dir: &Path) -> Html {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     let names = entries.map(|entry| entry.file_name().to_string_lossy().into_owned());
     let mut names: Vec<String> =

@@ -1,6 +1,6 @@
 //! Draws a laid-out space-time diagram as SVG.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use squall_checker::check::RuleFinding;
 use squall_checker::seconds::seconds_with_digits;
 use squall_checker::sorting::LightSort as _;
@@ -45,7 +45,7 @@ pub(super) fn draw_diagram(layout: &SpacetimeLayout<'_>, finding: &RuleFinding) 
 }
 
 /// Draws the heading: the violation and the statement of the rule.
-fn draw_heading(layout: &SpacetimeLayout<'_>, finding: &RuleFinding) -> Markup {
+fn draw_heading(layout: &SpacetimeLayout<'_>, finding: &RuleFinding) -> Html {
     let fit =
         |text: &str, char_px: f64| truncate_chars(text, ((layout.width - 24.0) / char_px) as usize);
     let violation = fit(&format!("✕ {}: {}", finding.rule, finding.message), CHAR_PX);
@@ -57,7 +57,7 @@ fn draw_heading(layout: &SpacetimeLayout<'_>, finding: &RuleFinding) -> Markup {
     }
 }
 
-fn draw_lanes(layout: &SpacetimeLayout<'_>) -> Markup {
+fn draw_lanes(layout: &SpacetimeLayout<'_>) -> Html {
     let (left, right) = layout.span;
     html! {
         @for (index, lane) in layout.neighbourhood.lanes.iter().enumerate() {
@@ -71,7 +71,7 @@ fn draw_lanes(layout: &SpacetimeLayout<'_>) -> Markup {
 }
 
 /// Shades the range from the first to the last event that violates the rule.
-fn draw_violation_range(layout: &SpacetimeLayout<'_>) -> Markup {
+fn draw_violation_range(layout: &SpacetimeLayout<'_>) -> Html {
     let Some((x0, x1)) = layout.violation_range() else { return html! {} };
     let edge = |x: f64| line(x, TOP_PX, x, layout.bottom, "edge");
     html! {
@@ -82,7 +82,7 @@ fn draw_violation_range(layout: &SpacetimeLayout<'_>) -> Markup {
 }
 
 /// Draws a break in all lanes wherever more than a second passed.
-fn draw_pauses(layout: &SpacetimeLayout<'_>) -> Markup {
+fn draw_pauses(layout: &SpacetimeLayout<'_>) -> Html {
     let gap = |x: f64, y: f64| {
         html! {
             (rect(x - 3.0, y - 3.0, 6.0, 6.0, "gap"))
@@ -97,7 +97,7 @@ fn draw_pauses(layout: &SpacetimeLayout<'_>) -> Markup {
     }
 }
 
-fn draw_message(layout: &SpacetimeLayout<'_>, arrow: &MessageArrow<'_>) -> Markup {
+fn draw_message(layout: &SpacetimeLayout<'_>, arrow: &MessageArrow<'_>) -> Html {
     let class = match (arrow.delivery, arrow.is_violating || arrow.is_backwards) {
         (MessageDelivery::Lost, _) => "lost",
         (_, true) => "mark",
@@ -130,7 +130,7 @@ fn draw_message(layout: &SpacetimeLayout<'_>, arrow: &MessageArrow<'_>) -> Marku
 }
 
 /// Draws a triangular arrowhead with its tip at `(x, y)`.
-fn draw_arrowhead(arrow: &MessageArrow<'_>, (x, y): PixelPoint) -> Markup {
+fn draw_arrowhead(arrow: &MessageArrow<'_>, (x, y): PixelPoint) -> Html {
     let ((x0, y0), (x1, y1)) = (arrow.from, arrow.to);
     let length = (x1 - x0).hypot(y1 - y0).max(1.0);
     let (dx, dy) = ((x1 - x0) / length, (y1 - y0) / length);
@@ -175,7 +175,7 @@ fn message_tooltip(layout: &SpacetimeLayout<'_>, arrow: &MessageArrow<'_>) -> St
     )
 }
 
-fn draw_event(layout: &SpacetimeLayout<'_>, index: usize) -> Markup {
+fn draw_event(layout: &SpacetimeLayout<'_>, index: usize) -> Html {
     let event = &layout.neighbourhood.events[index];
     let (x, y) = layout.points[index];
     let mark = if is_send_or_receive(&event.kind) && !event.breaks {
@@ -207,7 +207,7 @@ fn event_tooltip(layout: &SpacetimeLayout<'_>, event: &DiagramEvent) -> String {
     )
 }
 
-fn draw_labels(layout: &SpacetimeLayout<'_>) -> Markup {
+fn draw_labels(layout: &SpacetimeLayout<'_>) -> Html {
     let zone = layout.violation_range();
     html! {
         @for label in place_labels(layout) {
@@ -222,7 +222,7 @@ fn draw_labels(layout: &SpacetimeLayout<'_>) -> Markup {
 
 /// Draws the time axis with as many timestamps as fit. Violating events have priority, then the two
 /// ends of the axis.
-fn draw_time_axis(layout: &SpacetimeLayout<'_>) -> Markup {
+fn draw_time_axis(layout: &SpacetimeLayout<'_>) -> Html {
     let (left, right) = layout.span;
     let y = layout.bottom + 4.0;
     let mut moments: Vec<(f64, i64, bool)> =

@@ -1,7 +1,7 @@
 //! Builds the text that accompanies the space-time diagram: the violation, the legend and a table
 //! of the events.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use squall_checker::check::RuleFinding;
 use squall_checker::trace::neighbourhood::DiagramEvent;
 
@@ -45,7 +45,7 @@ pub(super) fn build_figure(
     }
 }
 
-fn diagram_legend(layout: &SpacetimeLayout<'_>) -> Markup {
+fn diagram_legend(layout: &SpacetimeLayout<'_>) -> Html {
     let events = &layout.neighbourhood.events;
     let has =
         |delivery: MessageDelivery| layout.arrows.iter().any(|arrow| arrow.delivery == delivery);
@@ -88,7 +88,7 @@ fn how_to_read_note(layout: &SpacetimeLayout<'_>) -> String {
     text
 }
 
-fn event_table(layout: &SpacetimeLayout<'_>, include: impl Fn(&DiagramEvent) -> bool) -> Markup {
+fn event_table(layout: &SpacetimeLayout<'_>, include: impl Fn(&DiagramEvent) -> bool) -> Html {
     let rows = layout.neighbourhood.events.iter().filter(|event| include(event)).map(|event| {
         let text = truncate_chars(&event.text, LINE_CHARS_MAX);
         let texts = [

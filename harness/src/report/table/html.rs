@@ -1,12 +1,12 @@
 //! Renders a table for a page.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{ReportTable, TableCell, TableCellStyle};
 
 impl ReportTable {
     /// Renders the table in a panel, and its legends below it.
-    pub(crate) fn to_html(&self) -> Markup {
+    pub(crate) fn to_html(&self) -> Html {
         let legends = self.legends();
         html! {
             div.panel { (self.to_bare_html()) }
@@ -15,7 +15,7 @@ impl ReportTable {
     }
 
     /// Renders only the `table` element.
-    pub(crate) fn to_bare_html(&self) -> Markup {
+    pub(crate) fn to_bare_html(&self) -> Html {
         html! {
             table {
                 thead { tr { @for it in &self.columns { th scope="col" { (it.one_line_heading()) } } } }
@@ -26,7 +26,7 @@ impl ReportTable {
 }
 
 impl TableCell {
-    fn to_html(&self) -> Markup {
+    fn to_html(&self) -> Html {
         match self.style {
             TableCellStyle::Plain => html! { td { (self.text) } },
             TableCellStyle::Bad => html! { td.wrong { (self.text) } },

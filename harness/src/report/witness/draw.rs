@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use squall_checker::history::History;
 use squall_checker::history::operation::Outcome;
 use squall_checker::seconds::digits_to_distinguish;
@@ -53,7 +53,7 @@ struct WitnessCanvas<'a> {
 
 impl WitnessCanvas<'_> {
     /// Draws each fault as a bar above the rows and a tint behind them.
-    fn draw_faults(&self) -> Markup {
+    fn draw_faults(&self) -> Html {
         let right = self.layout.x_range().1;
         let bar = |(lane, fault): (usize, &FaultBar)| {
             let x0 = self.fault_start_x(fault);
@@ -71,7 +71,7 @@ impl WitnessCanvas<'_> {
     }
 
     /// Draws the fault labels on opaque backgrounds, because connector lines pass through them.
-    fn draw_fault_labels(&self) -> Markup {
+    fn draw_fault_labels(&self) -> Html {
         let (left, right) = self.layout.x_range();
         let name = |(lane, fault): (usize, &FaultBar)| {
             let y = FAULTS_TOP_PX + FAULT_LANE_PX * lane as f64 + 15.5;
@@ -94,7 +94,7 @@ impl WitnessCanvas<'_> {
         }
     }
 
-    fn draw_rows(&self) -> Markup {
+    fn draw_rows(&self) -> Html {
         let (left, right) = self.layout.x_range();
         html! {
             @for (row, name) in self.content.rows.iter().enumerate() {
@@ -107,7 +107,7 @@ impl WitnessCanvas<'_> {
         }
     }
 
-    fn draw_real_time_gap(&self) -> Markup {
+    fn draw_real_time_gap(&self) -> Html {
         let Some((x0, x1)) = self.real_time_gap_x_range() else { return html! {} };
         let (top, bottom) = (self.layout.top - 2.0, self.layout.bottom);
         html! {
@@ -122,7 +122,7 @@ impl WitnessCanvas<'_> {
     }
 
     /// Draws a pair of zigzags through all rows wherever time or operations are omitted.
-    fn draw_axis_breaks(&self) -> Markup {
+    fn draw_axis_breaks(&self) -> Html {
         let (top, bottom) = (self.layout.top - 2.0, self.layout.bottom);
         html! {
             @for axis_break in &self.layout.breaks {
@@ -134,7 +134,7 @@ impl WitnessCanvas<'_> {
 
     /// Draws a vertical line from each linearization point to the strip that shows the register's
     /// value. The lines go behind the boxes so as not to cross text.
-    fn draw_connectors(&self) -> Markup {
+    fn draw_connectors(&self) -> Html {
         let bottom = VALUE_STRIP_PX.0 + VALUE_STRIP_PX.1;
         html! {
             @for (index, x) in self.linearization_points() {
@@ -143,7 +143,7 @@ impl WitnessCanvas<'_> {
         }
     }
 
-    fn draw_linearization_points(&self) -> Markup {
+    fn draw_linearization_points(&self) -> Html {
         let radius = |index: usize| match self.content.boxes[index].role {
             OperationRole::Context => 3.2,
             _ => 4.6,
@@ -165,7 +165,7 @@ impl WitnessCanvas<'_> {
         self.content.order.iter().copied().zip(self.layout.points.iter().copied())
     }
 
-    fn draw_operation(&self, index: usize) -> Markup {
+    fn draw_operation(&self, index: usize) -> Html {
         let op_box = &self.content.boxes[index];
         let (x0, x1) = self.layout.box_edges(self.content, index);
         let y = self.layout.row_y(op_box.row);
@@ -198,7 +198,7 @@ impl WitnessCanvas<'_> {
     }
 
     /// Marks the operation that cannot be linearized with a cross and the reason.
-    fn draw_conflict(&self) -> Markup {
+    fn draw_conflict(&self) -> Html {
         let Some(conflict) = &self.content.conflict else { return html! {} };
         let (failing, sentence) = (conflict.impossible, conflict.sentence.as_str());
         let row = self.content.boxes[failing].row;
@@ -234,7 +234,7 @@ impl WitnessCanvas<'_> {
     }
 
     /// Draws the horizontal strip that shows the register's value over time.
-    fn draw_register_value_strip(&self) -> Markup {
+    fn draw_register_value_strip(&self) -> Html {
         let (left, right) = self.layout.x_range();
         let (top, height) = VALUE_STRIP_PX;
         let mut states: Vec<(f64, &DiagramOperationBox<'_>)> = Vec::new();
@@ -268,7 +268,7 @@ impl WitnessCanvas<'_> {
         }
     }
 
-    fn draw_time_axis(&self) -> Markup {
+    fn draw_time_axis(&self) -> Html {
         let (left, right) = self.layout.x_range();
         let y = self.layout.bottom + 4.0;
         let times_ns = self.content.boxes.iter().flat_map(|op_box| {
@@ -293,7 +293,7 @@ impl WitnessCanvas<'_> {
 
     /// Labels the time axis with the invocations and completions of the witness's operations,
     /// skipping labels that would overlap. The two times that cause the violation take priority.
-    fn draw_time_labels(&self, y: f64) -> Markup {
+    fn draw_time_labels(&self, y: f64) -> Html {
         let conflict = self.content.conflict.as_ref();
         let mut times_ns: Vec<u64> = conflict
             .and_then(|conflict| conflict.gap_ns)
@@ -323,7 +323,7 @@ impl WitnessCanvas<'_> {
         }
     }
 
-    fn draw_axis_break_labels(&self, y: f64) -> Markup {
+    fn draw_axis_break_labels(&self, y: f64) -> Html {
         // A label that would overlap the previous one goes on the second line.
         let mut ends = [f64::MIN; 2];
         let draw_label = |axis_break: &AxisBreak| {
@@ -342,7 +342,7 @@ impl WitnessCanvas<'_> {
     }
 }
 
-fn draw_double_arrow(from: f64, to: f64, y: f64) -> Markup {
+fn draw_double_arrow(from: f64, to: f64, y: f64) -> Html {
     let arrow = format!(
         "M{} {y}H{}M{} {up}l-7 5l7 5M{} {up}l7 5l-7 5",
         coord(from),
@@ -355,7 +355,7 @@ fn draw_double_arrow(from: f64, to: f64, y: f64) -> Markup {
     path(&arrow, "mark")
 }
 
-fn draw_zigzag(x: f64, top: f64, bottom: f64) -> Markup {
+fn draw_zigzag(x: f64, top: f64, bottom: f64) -> Html {
     let turns = 2 * ((bottom - top) / ROW_PX * 2.0).ceil() as usize;
     let points: Vec<String> = (0..=turns)
         .map(|turn| {

@@ -1,7 +1,7 @@
 //! Builds the text that accompanies the witness diagram: the explanation, the legend and a table of
 //! the operations.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use squall_checker::history::History;
 use squall_checker::history::operation::Outcome;
 use squall_checker::linearizability::LinearizabilityWitness;
@@ -49,7 +49,7 @@ fn describe_checked_object(witness: &LinearizabilityWitness) -> String {
     }
 }
 
-fn diagram_legend(content: &DiagramContent<'_>) -> Markup {
+fn diagram_legend(content: &DiagramContent<'_>) -> Html {
     let has = |role: OperationRole| content.boxes.iter().any(|op_box| op_box.role == role);
     let has_indeterminate =
         content.boxes.iter().any(|op_box| op_box.operation.outcome == Outcome::Unknown);
@@ -94,7 +94,7 @@ fn operations_title(witness: &LinearizabilityWitness) -> String {
     }
 }
 
-fn operations_table(history: &History, content: &DiagramContent<'_>) -> Markup {
+fn operations_table(history: &History, content: &DiagramContent<'_>) -> Html {
     let witness_boxes: Vec<&DiagramOperationBox<'_>> =
         content.boxes.iter().filter(|op_box| op_box.role != OperationRole::Context).collect();
     let times_ns: Vec<u64> = witness_boxes

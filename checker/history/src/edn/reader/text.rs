@@ -107,7 +107,7 @@ impl<R: BufRead> EdnReader<R> {
         if let Some(character) = char::from_u32(first) {
             return Ok(character);
         }
-        for expected in [b'\\', b'u'] {
+        for expected in *b"\\u" {
             match self.peek()? {
                 Some(byte) if byte == expected => self.bump(byte)?,
                 _ => {

@@ -225,7 +225,7 @@ fn assert_decided_by(rows: &[(&str, &str, u64, u64)], algorithm: &str, verdict: 
             f,
             key: Some("k"),
             argument: if f == "read" { "null".to_owned() } else { format!("{text:?}") },
-            observed: Some(format!("{text:?}")).filter(|_| returned_ns > 0),
+            observed: (returned_ns > 0).then(|| format!("{text:?}")),
             invoked_ns,
             returned_ns: returned_ns.max(invoked_ns),
             outcome: if returned_ns > 0 { Outcome::Ok } else { Outcome::Unknown },

@@ -1,7 +1,7 @@
 //! Draws the SVG charts of a comparison: latency versus staleness, staleness over time, and
 //! availability over time.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use squall_checker::sorting::LightSort as _;
 
 use super::format_percent;
@@ -232,7 +232,7 @@ pub(super) fn draw_availability_chart(cells: &[ComparisonCell]) -> Option<SvgDra
         .filter_map(|cell| Some((cell, &cell.timed_runs().next()?.details.over_time)))
         .filter(|(_, windows)| windows.iter().any(|it| it.is_faulty))
         .collect();
-    let bar = |share: Option<f64>, x: f64, width: f64, middle: f64, up: bool| -> Markup {
+    let bar = |share: Option<f64>, x: f64, width: f64, middle: f64, up: bool| -> Html {
         let height = share.unwrap_or(0.0) * (ROW / 2.0 - 5.0);
         let y = if up { middle - 1.0 - height } else { middle + 1.0 };
         html! { (rect(x, y, width, height, if up { "reads" } else { "writes" })) }

@@ -1,7 +1,7 @@
 //! Draws a heat map of the violation rate for each R and W, labelled with latencies. A border marks
 //! the settings that are linearizable in theory.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{format_number, format_percent};
 use crate::campaign::compare::{ComparisonCell, MetricRange};
@@ -92,7 +92,7 @@ fn are_both_some_and_unequal(one: Option<bool>, other: Option<bool>) -> bool {
 
 /// Draws one square of a heat map at `(x, y)`. It shows the violation rate and latencies of all
 /// runs in `cells`, which share their read and write quorum sizes.
-fn draw_tile(cells: &[&ComparisonCell], x: f64, y: f64) -> Markup {
+fn draw_tile(cells: &[&ComparisonCell], x: f64, y: f64) -> Html {
     let (n_violations, n_runs) = cells.iter().fold((0, 0), |(n_violations, n_runs), cell| {
         let (more_violations, more) = cell.count_violating_and_conclusive_runs();
         (n_violations + more_violations, n_runs + more)

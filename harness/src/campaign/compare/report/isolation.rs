@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::ComparisonReport;
 use crate::campaign::compare::isolation::MeasuredIsolation;
@@ -102,7 +102,7 @@ pub(super) fn summary_section(report: &ComparisonReport<'_>) -> Option<SummarySe
     Some(section.with_lines(notes.into_iter().map(line)))
 }
 
-pub(super) fn section(report: &ComparisonReport<'_>) -> Markup {
+pub(super) fn section(report: &ComparisonReport<'_>) -> Html {
     let all = &report.results.isolation();
     html! {
         @if !all.is_empty() {

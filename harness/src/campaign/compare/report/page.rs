@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use squall_checker::sorting::LightSort as _;
 
 use super::table::{new_cell_table, row_names};
@@ -17,6 +17,7 @@ use crate::campaign::compare::{
 use crate::report::RunListEntry;
 use crate::report::formatting::{escape_text, plural};
 use crate::report::links::run_links;
+use crate::report::markup::has_content;
 use crate::report::markup::keep_backticks;
 use crate::report::page::{
     PageKind, html_table, render_document, render_legend, text_cells, to_sentence,
@@ -87,7 +88,7 @@ pub(super) fn render_html(report: &ComparisonReport<'_>) -> String {
                 .unwrap_or_default(),
         ),
     ];
-    let sections: Vec<_> = sections.into_iter().filter(|(.., body)| !body.0.is_empty()).collect();
+    let sections: Vec<_> = sections.into_iter().filter(|(.., body)| has_content(body)).collect();
     let has = |wanted: &&str| sections.iter().any(|(_, id, _)| id == wanted);
     let open_id = ["isolation", "staleness", "availability"].into_iter().find(has);
     let (open, folded): (Vec<_>, Vec<_>) =
@@ -109,7 +110,7 @@ pub(super) fn render_html(report: &ComparisonReport<'_>) -> String {
     render_document("squall compare", PageKind::Static, &body)
 }
 
-fn headline(report: &ComparisonReport<'_>) -> Markup {
+fn headline(report: &ComparisonReport<'_>) -> Html {
     let recommendation = &report.recommendation;
     let title = match &recommendation.setting {
         Some(setting) => escape_text(setting),
@@ -133,11 +134,11 @@ fn headline(report: &ComparisonReport<'_>) -> Markup {
     }
 }
 
-fn setting_and_faults_columns(cell: &ComparisonCell) -> [Markup; 2] {
+fn setting_and_faults_columns(cell: &ComparisonCell) -> [Html; 2] {
     text_cells([escape_text(&cell.setting), escape_text(cell.faults_label())])
 }
 
-fn measurements_section(report: &ComparisonReport<'_>) -> Markup {
+fn measurements_section(report: &ComparisonReport<'_>) -> Html {
     let cells = &report.results.cells;
     let example = |cell: &ComparisonCell| {
         describe_example(cell).map(|text| text + ".").or_else(|| {
@@ -166,7 +167,9 @@ fn measurements_section(report: &ComparisonReport<'_>) -> Markup {
 
 /// Returns whether any of `drawings` has an element of this CSS class.
 fn has_class<'a>(mut drawings: impl Iterator<Item = &'a SvgDrawing>, class: &str) -> bool {
-    drawings.any(|drawing| drawing.elements.0.contains(&format!("class=\"{class}\"")))
+    drawings.any(|drawing| {
+        drawing.elements.clone().into_string().contains(&format!("class=\"{class}\""))
+    })
 }
 
 /// Returns a one-sentence description of the violation found in `cell`. It is taken from the report
@@ -177,7 +180,7 @@ fn violation_summary(cell: &ComparisonCell, fallback: &str) -> String {
     card.map_or_else(|| to_sentence(&escape_text(fallback)), |card| escape_text(&card.sentence))
 }
 
-fn quorums_section(all_cells: &[ComparisonCell]) -> Markup {
+fn quorums_section(all_cells: &[ComparisonCell]) -> Html {
     let maps = heat_map::draw_heat_maps(all_cells);
     html! {
         @for (name, map) in &maps { h3 { (name) } div.panel { (map.to_inline_svg()) } }
@@ -195,7 +198,7 @@ fn quorums_section(all_cells: &[ComparisonCell]) -> Markup {
 
 /// Renders a table that shows what N, R and W correspond to in other databases, with a warning on
 /// how far the results carry over.
-fn equivalent_settings_table() -> Markup {
+fn equivalent_settings_table() -> Html {
     let rows = OTHER_STORES.iter().map(|row| (text_cells(row.map(str::to_owned)), false));
     html! {
         details open {
@@ -228,7 +231,7 @@ fn draw_pareto_charts(all_cells: &[ComparisonCell]) -> Vec<(&str, SvgDrawing)> {
     charts.collect()
 }
 
-fn staleness_section(charts: &[(&str, SvgDrawing)]) -> Markup {
+fn staleness_section(charts: &[(&str, SvgDrawing)]) -> Html {
     html! {
         @if !charts.is_empty() {
             div.curves {
@@ -248,7 +251,7 @@ fn staleness_section(charts: &[(&str, SvgDrawing)]) -> Markup {
     }
 }
 
-fn visibility_section(all_cells: &[ComparisonCell]) -> Markup {
+fn visibility_section(all_cells: &[ComparisonCell]) -> Html {
     let mut stale: Vec<&ComparisonCell> =
         all_cells.iter().filter(|cell| cell.stale_read_share() > Some(0.0)).collect();
     // Only registers have these curves.
@@ -288,7 +291,7 @@ fn visibility_section(all_cells: &[ComparisonCell]) -> Markup {
     }
 }
 
-fn availability_section(all_cells: &[ComparisonCell]) -> Markup {
+fn availability_section(all_cells: &[ComparisonCell]) -> Html {
     html! {
         @if let Some(drawing) = charts::draw_availability_chart(all_cells) {
             div.panel { (drawing.to_inline_svg()) }
@@ -302,7 +305,7 @@ fn availability_section(all_cells: &[ComparisonCell]) -> Markup {
 
 /// Renders the table of success rates, by phase of the run and by the side of a partition to which
 /// the request was sent.
-fn availability_table(all_cells: &[ComparisonCell]) -> Markup {
+fn availability_table(all_cells: &[ComparisonCell]) -> Html {
     let mut kinds: Vec<&str> = Vec::new();
     for share in all_cells.iter().flat_map(ComparisonCell::timed_runs).flat_map(|run| &run.shares) {
         if !kinds.contains(&share.of.as_str()) {
@@ -330,7 +333,7 @@ fn availability_table(all_cells: &[ComparisonCell]) -> Markup {
     table.to_html()
 }
 
-fn theory_section(report: &ComparisonReport<'_>) -> Markup {
+fn theory_section(report: &ComparisonReport<'_>) -> Html {
     let all_cells = report.results.cells.iter().zip(&report.comparisons);
     let rows: Vec<_> = all_cells
         .flat_map(|(cell, comparisons)| comparisons.iter().map(move |it| (cell, it)))
@@ -354,7 +357,7 @@ fn theory_section(report: &ComparisonReport<'_>) -> Markup {
     }
 }
 
-fn comparison_table(rows: &[(&ComparisonCell, &MetricComparison)]) -> Markup {
+fn comparison_table(rows: &[(&ComparisonCell, &MetricComparison)]) -> Html {
     let row = |(cell, comparison): &(&ComparisonCell, &MetricComparison)| {
         let [setting, faults] = setting_and_faults_columns(cell);
         let (measured, predicted) = format_measured_and_predicted(comparison);
@@ -375,7 +378,7 @@ fn comparison_table(rows: &[(&ComparisonCell, &MetricComparison)]) -> Markup {
     html_table(["setting", "faults", "metric", "measured", "predicted", ""], rows.iter().map(row))
 }
 
-fn tradeoffs_section(all_cells: &[ComparisonCell]) -> Markup {
+fn tradeoffs_section(all_cells: &[ComparisonCell]) -> Html {
     let mut settings: Vec<&ComparisonCell> =
         all_cells.iter().filter(|cell| cell.theory.has_model()).collect();
     settings.dedup_by(|one, other| one.setting == other.setting);
@@ -420,7 +423,7 @@ fn tradeoffs_section(all_cells: &[ComparisonCell]) -> Markup {
     }
 }
 
-fn scaling_section(report: &ComparisonReport<'_>) -> Markup {
+fn scaling_section(report: &ComparisonReport<'_>) -> Html {
     html! {
         @for scaling in &report.results.scaling {
             h3 { (escape_text(&scaling.setting)) }

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use maud::{Markup, html};
+use maud::{Html, html};
 use squall_checker::verdict::Verdict;
 
 use super::example::ExampleRunReport;
@@ -14,6 +14,7 @@ use crate::campaign::fuzz::report::{describe_canary_detection, describe_joint_ac
 use crate::campaign::fuzz::{CampaignResult, FailureGroup, SystemRunStats};
 use crate::report::formatting::{escape_text, format_count, format_percent_two_digits, plural};
 use crate::report::links::{relative_url, run_links};
+use crate::report::markup::has_content;
 use crate::report::markup::keep_backticks;
 use crate::report::page::{PageKind, html_table, render_document, text_cells, to_sentence};
 use crate::report::result_summary::SummaryEntry;
@@ -35,7 +36,7 @@ pub(crate) fn render_html(campaign: &CampaignResult, out: &Path) -> String {
         ("Inconclusive runs", "undecided", inconclusive_section(campaign)),
         ("Repeated runs", "repeated", repeated_section(campaign)),
     ];
-    let sections: Vec<_> = sections.into_iter().filter(|(.., body)| !body.0.is_empty()).collect();
+    let sections: Vec<_> = sections.into_iter().filter(|(.., body)| has_content(body)).collect();
     let (word, verdict) = (campaign.outcome_word(), campaign.effective_verdict());
     let is_accepted = word != verdict.to_string();
     if is_accepted {
@@ -67,7 +68,7 @@ pub(crate) fn render_html(campaign: &CampaignResult, out: &Path) -> String {
     )
 }
 
-fn failures_section(campaign: &CampaignResult, entries: &[SummaryEntry], out: &Path) -> Markup {
+fn failures_section(campaign: &CampaignResult, entries: &[SummaryEntry], out: &Path) -> Html {
     html! {
         @for (group, entry) in campaign.groups.iter().zip(entries) {
             (entry.to_html(&diagram_and_links(group, out)))
@@ -76,7 +77,7 @@ fn failures_section(campaign: &CampaignResult, entries: &[SummaryEntry], out: &P
     }
 }
 
-fn diagram_and_links(group: &FailureGroup, out: &Path) -> Markup {
+fn diagram_and_links(group: &FailureGroup, out: &Path) -> Html {
     let minimised = group.small.as_ref();
     let plan = minimised.and_then(|it| relative_url(out, Path::new(&it.plan)));
     let run = group.folder.as_deref().or(minimised.and_then(|it| it.example.as_deref()));
@@ -104,7 +105,7 @@ fn system_label(runs: &SystemRunStats) -> String {
 }
 
 /// Renders the table of upper bounds on each system's violation rate.
-fn violation_rates_section(campaign: &CampaignResult) -> Markup {
+fn violation_rates_section(campaign: &CampaignResult) -> Html {
     let titles = [
         "system",
         "valid",
@@ -145,7 +146,7 @@ fn violation_rates_section(campaign: &CampaignResult) -> Markup {
     }
 }
 
-fn faults_section(campaign: &CampaignResult) -> Markup {
+fn faults_section(campaign: &CampaignResult) -> Html {
     let rows = campaign.systems.iter().map(|runs| {
         let kinds =
             runs.faults.iter().map(|(kind, number)| format!("{kind} {}", format_count(*number)));
@@ -157,7 +158,7 @@ fn faults_section(campaign: &CampaignResult) -> Markup {
 }
 
 /// Renders, for each system, a matrix of the number of runs in which two fault kinds overlapped.
-fn pairs_section(campaign: &CampaignResult) -> Markup {
+fn pairs_section(campaign: &CampaignResult) -> Html {
     html! {
         @for runs in &campaign.systems {
             @if let Some(summary) = runs.pairs.describe() {
@@ -183,7 +184,7 @@ fn pairs_table(runs: &SystemRunStats) -> ReportTable {
     table
 }
 
-fn assertions_section(campaign: &CampaignResult) -> Markup {
+fn assertions_section(campaign: &CampaignResult) -> Html {
     html! {
         @for runs in &campaign.systems {
             @if let Some((heading, lines)) = AssertionCounts::summarize(&runs.assertions) {
@@ -195,8 +196,8 @@ fn assertions_section(campaign: &CampaignResult) -> Markup {
     }
 }
 
-fn rare_states_section(campaign: &CampaignResult) -> Markup {
-    let rows_for = |runs: &SystemRunStats| -> Vec<([Markup; 3], bool)> {
+fn rare_states_section(campaign: &CampaignResult) -> Html {
+    let rows_for = |runs: &SystemRunStats| -> Vec<([Html; 3], bool)> {
         let row = |state: &&str| {
             let times = match runs.rare.get(*state) {
                 Some(times) => format!("in {}", plural(*times, "run")),
@@ -211,14 +212,14 @@ fn rare_states_section(campaign: &CampaignResult) -> Markup {
     };
     let rows: Vec<_> = campaign.systems.iter().flat_map(rows_for).collect();
     if rows.is_empty() {
-        return Markup::default();
+        return Html::default();
     }
     html_table(["system", "state", "reached"], rows.into_iter())
 }
 
-fn inconclusive_section(campaign: &CampaignResult) -> Markup {
+fn inconclusive_section(campaign: &CampaignResult) -> Html {
     if campaign.undecided.is_empty() {
-        return Markup::default();
+        return Html::default();
     }
     let rows = campaign.undecided.iter();
     html_table(
@@ -229,8 +230,8 @@ fn inconclusive_section(campaign: &CampaignResult) -> Markup {
     )
 }
 
-fn stopped_serving_section(campaign: &CampaignResult, out: &Path) -> Markup {
-    let Some(runs) = &campaign.stopped_serving else { return Markup::default() };
+fn stopped_serving_section(campaign: &CampaignResult, out: &Path) -> Html {
+    let Some(runs) = &campaign.stopped_serving else { return Html::default() };
     html! {
         h3 { (to_sentence(&runs.describe())) }
         @if let Some(folder) = &runs.folder { p.links { (run_links(out, Path::new(folder))) } }
@@ -244,9 +245,9 @@ fn stopped_serving_section(campaign: &CampaignResult, out: &Path) -> Markup {
     }
 }
 
-fn repeated_section(campaign: &CampaignResult) -> Markup {
+fn repeated_section(campaign: &CampaignResult) -> Html {
     if campaign.repeated.is_empty() {
-        return Markup::default();
+        return Html::default();
     }
     let rows = campaign.repeated.iter().map(|it| {
         let (runs, why) = (format_count(it.runs.into()), escape_text(&it.reason));

@@ -180,15 +180,15 @@ impl BucketResponse {
         loop {
             match reader.read_event().ok()? {
                 Event::Start(start) if path.len() < DEPTH_MAX && start.name().0.len() < 100 => {
-                    path.push(String::from_utf8_lossy(start.local_name().as_ref()).into_owned());
+                    path.push(start.local_name().as_ref().to_owned());
                     text.clear();
                 }
                 Event::Start(_) => return None,
                 Event::End(_) if elements.len() == XML_ELEMENTS_MAX => return None,
-                Event::Text(part) => text += &part.decode().ok()?,
-                Event::CData(part) => text += &part.decode().ok()?,
+                Event::Text(part) => text += &part,
+                Event::CData(part) => text += &part,
                 Event::GeneralRef(name) => {
-                    let reference = format!("&{};", name.decode().ok()?);
+                    let reference = format!("&{};", &*name);
                     text += &quick_xml::escape::unescape(&reference).ok()?;
                 }
                 Event::End(_) => {
