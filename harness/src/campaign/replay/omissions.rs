@@ -13,10 +13,15 @@ pub(crate) struct ReplayOmissions {
     pub(crate) essential: Vec<String>,
     /// Sentences on other differences.
     pub(crate) minor: Vec<String>,
+    /// Sentences on what each operation of another tool's nemesis has become.
+    pub(crate) translations: Vec<String>,
 }
 
 impl ReplayOmissions {
     pub(crate) fn print(&self) {
+        for translation in &self.translations {
+            stdout::print_note(translation);
+        }
         let left_out = self.essential.iter().map(|what| format!("it omits {what}"));
         for difference in left_out.chain(self.minor.iter().cloned()) {
             stdout::print_note(&format!("the replay differs from the original run: {difference}"));

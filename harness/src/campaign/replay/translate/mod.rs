@@ -14,6 +14,7 @@ pub(super) mod clock;
 pub(super) mod nemesis;
 mod nemesis_operation;
 pub(super) mod nodes;
+mod operation_name;
 mod partitions;
 pub(super) mod requests;
 pub(super) mod schedule;

@@ -7,6 +7,7 @@ use squall_nemeses::partition::NodeCuts;
 
 use super::clock::time_of_mark;
 use super::nemesis_operation::{NemesisAction, NemesisOperation, is_result_of};
+use super::operation_name::OperationName;
 use super::requests::name_of;
 
 /// Stands for every node.
@@ -24,7 +25,13 @@ pub(super) enum NemesisFaultKind {
 pub(super) struct NemesisFault {
     pub(super) kind: NemesisFaultKind,
     pub(super) nodes: BTreeSet<String>,
+    /// The exceptions, if `nodes` stands for all.
+    pub(super) spared: BTreeSet<String>,
     pub(super) cuts: NodeCuts,
+    /// The name of the operation that began it.
+    pub(super) name: String,
+    pub(super) has_unknown_part: bool,
+    role: Option<String>,
     pub(super) from_ns: u64,
     /// `None` if it lasted to the end.
     pub(super) to_ns: Option<u64>,
@@ -40,6 +47,37 @@ pub(in crate::campaign::replay) struct NemesisLog {
     pub(in crate::campaign::replay) knows_all_nodes: bool,
     /// The number of operations that cannot be translated, by their name and the reason.
     pub(super) untranslated: BTreeMap<(String, String), u64>,
+    /// The operations that ended a fault.
+    pub(super) endings: BTreeSet<FaultEnding>,
+}
+
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct FaultEnding {
+    pub(super) name: String,
+    pub(super) kind: NemesisFaultKind,
+    pub(super) has_unknown_part: bool,
+}
+
+impl NemesisFault {
+    fn hits(&self, node: &str) -> bool {
+        self.nodes.contains(node) || self.nodes.contains(ALL_NODES) && !self.spared.contains(node)
+    }
+
+    /// Ends the fault on the `named` nodes, or else on all. Returns the part that lasts.
+    fn end_on(&mut self, named: Option<&BTreeSet<String>>, time_ns: u64) -> Option<NemesisFault> {
+        let mut lasting = None;
+        if let Some(named) = named.filter(|it| !it.contains(ALL_NODES)) {
+            let (nodes, spared) = (&self.nodes - named, &self.spared | named);
+            lasting = Some(NemesisFault { nodes, spared, ..self.clone() });
+            self.nodes = named.iter().filter(|node| self.hits(node)).cloned().collect();
+        }
+        self.to_ns = Some(time_ns);
+        lasting
+    }
+
+    fn has_targets(&self) -> bool {
+        !self.nodes.is_empty() || !self.cuts.is_empty()
+    }
 }
 
 impl NemesisLog {
@@ -56,7 +94,13 @@ impl NemesisLog {
             let result = entries
                 .next_if(|next| is_result_of(request, &next.event))
                 .map_or(request, |it| &it.event);
-            log.apply(&NemesisOperation { request, result, time_ns: time_of_mark(history, first) });
+            let name = OperationName::parse(&request.f);
+            log.apply(&NemesisOperation {
+                request,
+                result,
+                name,
+                time_ns: time_of_mark(history, first),
+            });
         }
         log.nodes.remove(ALL_NODES);
         log
@@ -100,14 +144,21 @@ impl NemesisLog {
             NemesisAction::Nothing => return,
             NemesisAction::Unknown => "as only partitions, kills and pauses are translated",
         };
-        *self.untranslated.entry((operation.request.f.clone(), reason.into())).or_default() += 1;
+        *self
+            .untranslated
+            .entry((OperationName::display(&operation.request.f), reason.into()))
+            .or_default() += 1;
     }
 
     fn begin(&mut self, kind: NemesisFaultKind, operation: &NemesisOperation<'_>) -> Option<()> {
         let mut fault = NemesisFault {
             kind,
             nodes: BTreeSet::new(),
+            spared: BTreeSet::new(),
             cuts: NodeCuts::new(),
+            name: OperationName::display(&operation.request.f),
+            has_unknown_part: operation.has_unknown_part(kind),
+            role: operation.name.role.clone(),
             from_ns: operation.time_ns,
             to_ns: None,
             id: operation.exported_id(),
@@ -118,19 +169,21 @@ impl NemesisLog {
                 let others = senders.into_iter().filter(|sender| *sender != receiver);
                 fault.cuts.extend(others.map(|sender| (sender, receiver.clone())));
             }
-            self.knows_all_nodes = !self.nodes.is_empty();
+            self.knows_all_nodes = !self.nodes.is_empty() && fault.role.is_none();
         } else {
             fault.nodes = self.learn_nodes(operation)?;
         }
         for active in self.faults.iter().filter(|it| it.to_ns.is_none()) {
             // Nothing can happen to a dead node.
             if active.kind == kind || active.kind == NemesisFaultKind::Kill {
-                fault.nodes.retain(|node| {
-                    !active.nodes.contains(node) && !active.nodes.contains(ALL_NODES)
-                });
+                fault.nodes.retain(|node| !active.hits(node));
             }
         }
-        if !fault.nodes.is_empty() || !fault.cuts.is_empty() {
+        if kind == NemesisFaultKind::Kill {
+            let is_pause = |it: &NemesisFault| it.kind == NemesisFaultKind::Pause;
+            self.end_active(is_pause, Some(&fault.nodes), operation.time_ns);
+        }
+        if fault.has_targets() {
             self.faults.push(fault);
         }
         Some(())
@@ -139,21 +192,40 @@ impl NemesisLog {
     fn end(&mut self, kind: Option<NemesisFaultKind>, operation: &NemesisOperation<'_>) {
         let is_of_nodes = matches!(kind, Some(NemesisFaultKind::Kill | NemesisFaultKind::Pause));
         let named = if is_of_nodes { self.learn_nodes(operation) } else { None };
-        let named = named.filter(|it| !it.contains(ALL_NODES));
+        let is_meant = |it: &NemesisFault| {
+            let is_other_role = matches!((&it.role, &operation.name.role), (Some(one), Some(other)) if one != other);
+            it.id == operation.exported_id()
+                && kind.is_none_or(|kind| kind == it.kind)
+                && !is_other_role
+        };
+        for kind in self.end_active(is_meant, named.as_ref(), operation.time_ns) {
+            let name = OperationName::display(&operation.request.f);
+            self.endings.insert(FaultEnding {
+                name,
+                kind,
+                has_unknown_part: operation.has_unknown_part(kind),
+            });
+        }
+    }
+
+    /// Ends the active faults that are meant, on the `named` nodes or else on all. Returns their kinds.
+    fn end_active(
+        &mut self,
+        is_meant: impl Fn(&NemesisFault) -> bool,
+        named: Option<&BTreeSet<String>>,
+        time_ns: u64,
+    ) -> Vec<NemesisFaultKind> {
         let mut lasting = Vec::new();
-        let active = self
-            .faults
-            .iter_mut()
-            .filter(|it| it.to_ns.is_none() && it.id == operation.exported_id());
-        for fault in active.filter(|it| kind.is_none_or(|kind| kind == it.kind)) {
-            if let Some(named) = named.as_ref().filter(|_| !fault.nodes.contains(ALL_NODES)) {
-                lasting.push(NemesisFault { nodes: &fault.nodes - named, ..fault.clone() });
-                fault.nodes = &fault.nodes & named;
+        let mut kinds = Vec::new();
+        for fault in self.faults.iter_mut().filter(|it| it.to_ns.is_none() && is_meant(it)) {
+            lasting.extend(fault.end_on(named, time_ns));
+            if fault.has_targets() {
+                kinds.push(fault.kind);
             }
-            fault.to_ns = Some(operation.time_ns);
         }
         self.faults.extend(lasting);
-        self.faults.retain(|it| !it.nodes.is_empty() || !it.cuts.is_empty());
+        self.faults.retain(NemesisFault::has_targets);
+        kinds
     }
 
     fn has_dead_nodes(&self) -> bool {
@@ -163,8 +235,9 @@ impl NemesisLog {
     fn learn_nodes(&mut self, operation: &NemesisOperation<'_>) -> Option<BTreeSet<String>> {
         let nodes = operation.nodes()?;
         self.nodes.extend(nodes.iter().cloned());
-        self.knows_all_nodes |=
-            name_of(&operation.request.value) == ALL_NODES && !nodes.contains(ALL_NODES);
+        self.knows_all_nodes |= name_of(&operation.request.value) == ALL_NODES
+            && !nodes.contains(ALL_NODES)
+            && operation.name.role.is_none();
         Some(nodes)
     }
 }

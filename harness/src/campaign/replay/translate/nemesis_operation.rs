@@ -10,6 +10,7 @@ use squall_checker::history::event::HistoryEvent;
 use squall_checker::history::mark::FaultEffect;
 
 use super::nemesis::{ALL_NODES, NemesisFaultKind};
+use super::operation_name::{OperationName, reports_unknown_action};
 use super::requests::{elements, name_of};
 
 /// Requests that leave the choice of nodes to the nemesis.
@@ -27,6 +28,7 @@ pub(super) enum NemesisAction {
 pub(super) struct NemesisOperation<'a> {
     pub(super) request: &'a HistoryEvent,
     pub(super) result: &'a HistoryEvent,
+    pub(super) name: OperationName,
     pub(super) time_ns: u64,
 }
 
@@ -70,10 +72,8 @@ impl NemesisOperation<'_> {
     pub(super) fn action(&self) -> NemesisAction {
         use NemesisAction::{Begin, End, EndAll, Nothing, Unknown};
         use NemesisFaultKind::{Kill, Partition, Pause};
-        let name = self.request.f.to_lowercase();
-        let words =
-            Vec::from_iter(name.split(|it: char| !it.is_alphabetic()).filter(|it| !it.is_empty()));
-        let has = |wanted: &[&str]| words.iter().any(|it| wanted.contains(it));
+        let words = Vec::from_iter(self.name.words.iter().map(String::as_str));
+        let has = |wanted: &[&str]| self.name.has_any(wanted);
         let is_end = has(&["stop", "heal", "end", "recover"]);
         // These also end a process, but do more than that.
         if has(&["wipe", "corrupt", "truncate", "bitflip", "power", "clock", "storm"]) {
@@ -113,10 +113,16 @@ impl NemesisOperation<'_> {
 
     /// Returns whether it only makes sure that the nodes run, as Jepsen does at the end of a test.
     pub(super) fn is_plain_start(&self) -> bool {
-        let is_start = self.request.f == "start" && read_nodes(&self.request.value).is_some();
+        let is_start = self.name.words == ["start"] && read_nodes(&self.request.value).is_some();
         is_start
-            || !self.request.f.contains("start")
+            || !self.name.words.iter().any(|it| it.contains("start"))
             || self.result.value.to_string().contains("already-running")
+    }
+
+    /// Returns whether the name or the result of a fault of `kind` has a part that is not understood.
+    pub(super) fn has_unknown_part(&self, kind: NemesisFaultKind) -> bool {
+        let lists_nodes = kind == NemesisFaultKind::Partition || self.exported_id().is_some();
+        self.name.has_unknown_part() || !lists_nodes && reports_unknown_action(&self.result.value)
     }
 
     pub(super) fn exported_id(&self) -> Option<u64> {
@@ -133,7 +139,9 @@ impl NemesisOperation<'_> {
             return (!effect.targets.is_empty())
                 .then(|| effect.targets.into_iter().map(str::to_owned).collect());
         }
-        read_nodes(&self.result.value).or_else(|| read_nodes(&self.request.value))
+        let nodes = read_nodes(&self.result.value).or_else(|| read_nodes(&self.request.value))?;
+        // The history does not say which nodes have a role.
+        if self.name.role.is_some() && nodes.contains(ALL_NODES) { None } else { Some(nodes) }
     }
 
     pub(super) fn grudge(&self) -> Option<Grudge> {

@@ -28,13 +28,33 @@ impl NemesisLog {
         let mut omitted: BTreeMap<(String, String), u64> = self.untranslated.clone();
         let mut faults = Vec::from_iter(&self.faults);
         faults.light_sort_by_key(|it| it.from_ns);
+        let mut translations = BTreeSet::new();
         for fault in faults {
-            if let Err(why) = schedule_fault(plan, fault, nodes, clock) {
-                *omitted
-                    .entry((<&str>::from(fault.kind).into(), format!("as {why}")))
-                    .or_default() += 1;
+            let kind = <&str>::from(fault.kind);
+            match schedule_fault(plan, fault, nodes, clock) {
+                Ok(()) => {
+                    translations.insert((&fault.name, format!("a {kind}"), fault.has_unknown_part));
+                }
+                Err(why) => *omitted.entry((kind.into(), format!("as {why}"))).or_default() += 1,
             }
         }
+        for ending in &self.endings {
+            let kind = <&str>::from(ending.kind);
+            if plan.schedule.iter().any(|it| it.fault.kind() == kind) {
+                translations.insert((
+                    &ending.name,
+                    format!("the end of a {kind}"),
+                    ending.has_unknown_part,
+                ));
+            }
+        }
+        for (name, action, has_unknown_part) in translations {
+            omissions.translations.push(format!("`{name}` is replayed as {action}"));
+            if has_unknown_part {
+                omissions.essential.push(format!("whatever `{name}` does other than {action}"));
+            }
+        }
+        omissions.translations.dedup();
         for ((name, reason), count) in omitted {
             omissions
                 .essential
@@ -58,13 +78,17 @@ fn schedule_fault(
     }
     let members = node_names(plan.system.nodes());
     let targets = if fault.nodes.contains(ALL_NODES) {
-        members.clone()
+        let spared = Vec::from_iter(fault.spared.iter().map(|it| nodes.stand_in(it)));
+        Vec::from_iter(members.iter().filter(|it| !spared.contains(it)).cloned())
     } else {
         fault.nodes.iter().map(|it| nodes.stand_in(it)).collect()
     };
     let cuts = NodeCuts::from_iter(
         fault.cuts.iter().map(|(from, to)| (nodes.stand_in(from), nodes.stand_in(to))),
     );
+    if targets.is_empty() && cuts.is_empty() {
+        return Ok(());
+    }
     // A further node would be a bridge.
     if targets.iter().any(|it| !members.contains(it))
         || !cuts.is_empty() && nodes.count() != plan.system.nodes()
@@ -122,7 +146,9 @@ fn check_concurrent_kills(plan: &RunPlan, targets: &[String], at_ms: u64) -> Res
 
 /// A pause ends with its process, just after the kill.
 fn end_pauses(plan: &mut RunPlan, killed: &[String], at_ms: u64) {
-    for pause in plan.schedule.iter_mut().filter(|it| is_active(it, "pause", at_ms)) {
+    let lasts_until_kill =
+        |it: &FaultInjection| it.fault.kind() == "pause" && at_ms <= it.at_ms + it.for_ms;
+    for pause in plan.schedule.iter_mut().filter(|it| lasts_until_kill(it)) {
         if pause.struck.iter().flat_map(|it| &it.nodes).all(|node| killed.contains(node)) {
             pause.for_ms = at_ms - pause.at_ms + 1;
         }

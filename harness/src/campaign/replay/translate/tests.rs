@@ -96,6 +96,75 @@ fn each_form_of_a_fault_keeps_its_targets_and_times() {
     }
 }
 
+fn describe_schedule(plan: &RunPlan) -> Vec<String> {
+    Vec::from_iter(plan.schedule.iter().map(describe_fault))
+}
+
+#[test]
+fn each_translation_is_printed_and_an_unknown_part_is_an_omission() {
+    for (name, result, is_understood) in [
+        ("kill", ":killed", true),
+        ("crash-primary", r#"[:killed "db"]"#, true),
+        ("crash-drop-unsynced", ":killed", false),
+        ("kill-connections", "nil", false),
+        ("kill", "[:killed :wiped]", false),
+    ] {
+        let kill = format!(r#"{name}|nil|{{"n1" {result}}}"#);
+        let replay = with_faults(&[&kill, r#"start|nil|{"n1" :started}"#], "raft");
+        assert_eq!(describe_schedule(&replay.plan), ["kill n1 at 1.0 s for 1.0 s"]);
+        let expected = [
+            format!("`{name}` is replayed as a kill"),
+            "`start` is replayed as the end of a kill".into(),
+        ];
+        assert_eq!(replay.omissions.translations, expected);
+        assert_eq!(replay.omissions.essential.is_empty(), is_understood, "{kill}");
+    }
+}
+
+#[test]
+fn a_kill_ends_the_pause_of_its_node() {
+    for paused in [r#"{"n1" nil, "n2" nil, "n3" nil}"#, ":all"] {
+        let pause = format!("pause|:all|{paused}");
+        let faults = [
+            &pause,
+            r#"kill|:one|{"n2" nil}"#,
+            r#"start|:one|{"n2" nil}"#,
+            r#"pause|:one|{"n2" nil}"#,
+            "resume|:all|:all",
+        ];
+        let mut schedule = describe_schedule(&with_faults(&faults, "raft --nodes 3").plan);
+        schedule.sort();
+        let expected = [
+            "kill n2 at 2.0 s for 1.0 s",
+            "pause n1, n3 at 1.0 s for 4.0 s",
+            "pause n2 at 1.0 s for 1.0 s",
+            "pause n2 at 4.0 s for 1.0 s",
+        ];
+        assert_eq!(schedule, expected, "{paused}");
+    }
+}
+
+#[test]
+fn the_operations_of_a_role_are_understood() {
+    let mut text = edn(&[
+        "0|write|1|1",
+        r#":nemesis|R-kill|:one|{"n2" ""}"#,
+        r#":nemesis|R-start|:all|{"n1" "", "n2" ""}"#,
+        r#":nemesis|R-pause|:one|{"n2" ""}"#,
+        r#":nemesis|R-resume|:all|{"n1" "", "n2" ""}"#,
+        "0|read|nil|1",
+    ]);
+    for name in ["kill", "start", "pause", "resume"] {
+        text = text.replace(&format!(":R-{name}"), &format!("[:clock-server :{name}]"));
+    }
+    let replay = translate(&text, "raft");
+    assert_eq!(
+        describe_schedule(&replay.plan),
+        ["kill n2 at 1.0 s for 1.0 s", "pause n2 at 3.0 s for 1.0 s"]
+    );
+    assert_eq!((replay.omissions.essential, replay.plan.system.nodes()), (Vec::new(), 3));
+}
+
 #[test]
 fn no_fault_is_dropped_silently() {
     for (fault, args, reason) in [
