@@ -5,7 +5,8 @@
 //! - a `:fail` repeats its invocation's value, so the value that a failed compare-and-set saw goes
 //!   in `:error [:mismatch 5]`;
 //! - keys go in the value as tuples, `[:k3 17]`. The text cannot mark them as such, so the Jepsen
-//!   side must apply `independent/tuple`;
+//!   side must apply `independent/tuple`. Knossos alone needs [one key](select_key);
+//! - the steps of a transaction are keywords, and all their keys have one type;
 //! - a nemesis operation is two consecutive `:info` lines, because they are paired by alternation;
 //! - a process is single-threaded, so at equal times its completion precedes its next invocation;
 //! - a pending operation has no completion, and `:info` completions come last, because their
@@ -21,14 +22,19 @@ use std::io::{self, Write};
 
 use squall_history::event::{EventProcess, EventType, HistoryEvent};
 use squall_history::mark::{HarnessEvent, InjectionStage};
-use squall_history::operation::{MISMATCH, OpFunction, Operation, Outcome};
+use squall_history::micro_operations::{MicroOpKind, parse_known_micro_ops, parse_micro_ops};
+use squall_history::operation::{KeyId, MISMATCH, OpFunction, Operation, Outcome};
+use squall_history::value_text::unquote_name;
 use squall_history::values::ValueId;
 use squall_history::{History, NonClientEvent};
 
 use super::EdnValue;
 use super::edn::EdnForm;
 use super::edn::json::{is_keyword, json_to_form};
-use super::keys::name_to_key;
+use super::keys::{name_to_key, unquote_key};
+use super::normalize::functions::retain_operations;
+
+const TXN: &str = "txn";
 
 /// Options for exporting a history as EDN.
 #[derive(Debug, Clone, Default)]
@@ -47,7 +53,14 @@ pub fn write_edn(
     out: &mut impl Write,
 ) -> io::Result<()> {
     let absent = options.absent.as_ref().map_or(EdnForm::Nil, |absent| absent.0.clone());
-    let mut writer = EdnWriter { history, absent, index: 0, last_ns: 0, out };
+    let mut writer = EdnWriter {
+        history,
+        absent,
+        has_mixed_step_keys: has_mixed_step_keys(history),
+        index: 0,
+        last_ns: 0,
+        out,
+    };
     // The pending operation of each process in the output so far.
     let mut pending: BTreeMap<u64, usize> = BTreeMap::new();
     for event in sorted_events(history) {
@@ -80,6 +93,33 @@ pub fn write_edn(
         writer.write_operation(operation, last_ns, EventType::Info)?;
     }
     Ok(())
+}
+
+/// Reduces `history` to the operations on the key `name`, as if they had no key. Returns `None` if it
+/// has no such operation.
+pub fn select_key(mut history: History, name: &str) -> Option<History> {
+    let is_other_spelling = |key: &str| unquote_key(key) == name.trim_start_matches(':');
+    let index = history.keys.find(name).or_else(|| history.keys.iter().position(is_other_spelling));
+    let key = KeyId::new(index?);
+    retain_operations(&mut history, |_, operation| operation.key == key);
+    for operation in &mut history.operations {
+        operation.key = None;
+    }
+    if history.operations.is_empty() { None } else { Some(history) }
+}
+
+/// Returns whether the keys in the transactions of `history` differ in their types.
+fn has_mixed_step_keys(history: &History) -> bool {
+    let mut first_type = None;
+    for operation in history.operations.iter().filter(|it| history.function(it) == TXN) {
+        for [_, key, _] in parse_micro_ops(&history.value(operation.argument)).unwrap_or_default() {
+            let key_type = std::mem::discriminant(&json_to_form(key));
+            if *first_type.get_or_insert(key_type) != key_type {
+                return true;
+            }
+        }
+    }
+    false
 }
 
 /// An event to export, ordered by time. It becomes one line, or two for a nemesis action.
@@ -120,6 +160,7 @@ fn sorted_events(history: &History) -> Vec<ExportEvent> {
 struct EdnWriter<'a, W> {
     history: &'a History,
     absent: EdnForm,
+    has_mixed_step_keys: bool,
     index: u64,
     last_ns: u64,
     out: &'a mut W,
@@ -141,12 +182,19 @@ impl<W: Write> EdnWriter<'_, W> {
         time_ns: u64,
         kind: EventType,
     ) -> io::Result<()> {
-        let payload = match (kind, operation.f) {
-            (EventType::Ok, f) if f != OpFunction::Write => {
-                operation.observed().map_or(EdnForm::Nil, |seen| self.value_form(operation.f, seen))
+        let result =
+            operation.observed().filter(|it| kind == EventType::Ok && *it != ValueId::NULL);
+        let payload = match (operation.f, result) {
+            (OpFunction::Read, None) if kind == EventType::Ok => self.absent.clone(),
+            (OpFunction::Read, None) => EdnForm::Nil,
+            (OpFunction::Write | OpFunction::Cas, _) => {
+                self.value_form(operation.f, operation.argument)
             }
-            (_, OpFunction::Read) => EdnForm::Nil,
-            _ => self.value_form(operation.f, operation.argument),
+            (f, _) if self.history.function(operation) == TXN => {
+                self.transaction_form(f, result.unwrap_or(operation.argument))
+            }
+            (OpFunction::Other(_), None) if kind == EventType::Ok => EdnForm::Nil,
+            (f, _) => self.value_form(f, result.unwrap_or(operation.argument)),
         };
         let value = match self.history.key(operation) {
             Some(key) => EdnForm::Vector(vec![name_to_key(key), payload]),
@@ -196,6 +244,25 @@ impl<W: Write> EdnWriter<'_, W> {
             (OpFunction::Read | OpFunction::Write, _) => self.register_value_to_edn(value),
             _ => json_to_form(&self.history.value(value)),
         }
+    }
+
+    fn transaction_form(&self, f: OpFunction, value: ValueId) -> EdnForm {
+        let json = self.history.value(value);
+        let Some(steps) = parse_known_micro_ops(&json) else { return self.value_form(f, value) };
+        let steps = steps.into_iter().map(|[step, key, value]| {
+            let name = match MicroOpKind::from_json(step) {
+                Some(MicroOpKind::Read) => "r",
+                Some(MicroOpKind::Write) => "w",
+                Some(MicroOpKind::Append) => "append",
+                _ => unquote_name(step).unwrap_or(step),
+            };
+            let mut key = json_to_form(key);
+            if self.has_mixed_step_keys {
+                key = EdnForm::Text(key.to_string());
+            }
+            EdnForm::Vector(vec![keyword_or_string(name), key, json_to_form(value)])
+        });
+        EdnForm::Vector(steps.collect())
     }
 
     /// Converts a register value to EDN. Null becomes the configured value of an unwritten

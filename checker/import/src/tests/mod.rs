@@ -6,6 +6,7 @@ mod export;
 mod fuzz;
 mod json_layouts;
 mod operation_lines;
+mod peers;
 mod porcupine;
 
 use super::{ImportedHistory, ReadOptions, read};

@@ -1,12 +1,13 @@
 //! Implements `squall export`, which converts a saved history to EDN for other checkers, or to
 //! Squall's fast-loading binary format.
 
+use std::collections::BTreeSet;
 use std::io::{BufWriter, ErrorKind, Write};
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 use squall_checker::formats::EdnValue;
-use squall_checker::formats::export::{ExportOptions, write_edn};
+use squall_checker::formats::export::{ExportOptions, select_key, write_edn};
 use squall_checker::history::History;
 use squall_checker::history::binary::write_binary;
 use squall_checker::history::operation::Operation;
@@ -14,6 +15,8 @@ use squall_checker::history::operation::Operation;
 use crate::exit::{self, usage};
 use crate::options::history_file::{self, HistoryArgs, HistorySemanticsArgs, parse_edn_value};
 use crate::report::stdout;
+
+const LISTED_KEYS_MAX: usize = 3;
 
 /// Arguments of `squall export`.
 #[derive(Debug, clap::Args)]
@@ -38,6 +41,11 @@ pub(in crate::cli) struct ExportArgs {
     /// Workload to export, if the run had several [default: all for sqh, the first for edn]
     #[arg(long, value_name = "NAME")]
     workload: Option<String>,
+
+    /// Key whose operations to export, without the key in their values. Knossos checks one key at a
+    /// time [default: all keys, in `[key value]` pairs]
+    #[arg(long, value_name = "KEY")]
+    key: Option<String>,
 
     #[command(flatten)]
     meaning: HistorySemanticsArgs,
@@ -66,6 +74,7 @@ pub(in crate::cli) fn run_export(args: &ExportArgs) -> Result<u8> {
         ));
     }
     let history = select_workload(history, args)?;
+    let history = select_exported_key(history, args)?;
     let options = ExportOptions { absent: args.absent.clone() };
     let mut out = BufWriter::new(std::io::stdout().lock());
     let written = match args.format {
@@ -111,6 +120,42 @@ fn select_workload(history: History, args: &ExportArgs) -> Result<History> {
         (None, _) => return Ok(history),
     };
     Ok(History { marks: history.marks.clone(), ..history.extract_workload(part) })
+}
+
+/// Reduces a history to the key of `--key`.
+fn select_exported_key(history: History, args: &ExportArgs) -> Result<History> {
+    if let ExportFormat::Sqh = args.format {
+        return match args.key {
+            Some(_) => {
+                Err(usage("`--key` applies only to EDN", "remove `--key` or `--format sqh`"))
+            }
+            None => Ok(history),
+        };
+    }
+    let keys = BTreeSet::from_iter(history.operations.iter().map(|it| history.key(it)));
+    let names = Vec::from_iter(
+        keys.iter().flatten().take(LISTED_KEYS_MAX).map(|it| format!("`{}`", it.escape_debug())),
+    );
+    let choice = format!("`--key` selects one key, such as {}", names.join(" or "));
+    let name = match (&args.key, Vec::from_iter(keys).as_slice()) {
+        (Some(_), [] | [None]) => {
+            return Err(usage(
+                "the operations of this history have no key of their own",
+                "remove `--key`",
+            ));
+        }
+        (Some(name), _) => name.clone(),
+
+        (None, [] | [None]) => return Ok(history),
+        (None, _) => {
+            stdout::print_note(&format!(
+                "the values are `[key value]` pairs, which Knossos would misread; {choice}"
+            ));
+            return Ok(history);
+        }
+    };
+    let message = format!("no operation has the key `{}`", name.escape_debug());
+    select_key(history, &name).ok_or_else(|| usage(message, choice))
 }
 
 /// Returns whether `history` has both transactions and single-key operations. Such a history is
