@@ -37,7 +37,7 @@ use flate2::read::MultiGzDecoder;
 
 pub(crate) use self::error::ResultsError;
 pub(crate) use self::error::results_error_to_anyhow;
-pub(crate) use self::external::history_files;
+pub(crate) use self::external::{count_jepsen_runs, history_files};
 pub(crate) use self::input::{CheckInput, STANDARD_INPUT, open};
 pub(crate) use self::output_folder::OutputFolder;
 pub(crate) use self::page::{DiagramFiles, RenderedReport};

@@ -23,6 +23,7 @@ use crate::command_line::shell_quote_path;
 use crate::exit::usage;
 use crate::options::checking::thread_count;
 use crate::pack::{self, UnpackedRun};
+use crate::report::formatting::plural;
 use crate::report::stdout;
 use crate::results::results_error_to_anyhow;
 use crate::results::{self, CheckInput, STANDARD_INPUT};
@@ -201,10 +202,16 @@ pub(crate) fn resolve_input(location: &Path, out_dir: &Path) -> Result<CheckInpu
     if let CheckInput::File(path) = &input
         && path.file_name() != location.file_name()
     {
-        stdout::print_note(&format!(
-            "using the history file found in the directory: `{}`",
-            path.display()
-        ));
+        let mut note =
+            format!("using the history file found in the directory: `{}`", path.display());
+        let n_others = results::count_jepsen_runs(location).saturating_sub(1);
+        if n_others > 0 {
+            note += &format!(
+                "; choosing the latest run leaves out {}",
+                plural(n_others as u64, "other run")
+            );
+        }
+        stdout::print_note(&note);
     }
     Ok(input)
 }

@@ -42,6 +42,14 @@ pub(crate) enum ResultsError {
         /// The directory that was given.
         path: PathBuf,
     },
+    /// The directory contains the histories of several tests.
+    #[error("`{}` has the histories of {} tests", path.display(), histories.len())]
+    SeveralTests {
+        /// The directory that was given.
+        path: PathBuf,
+        /// The newest history of each test.
+        histories: Vec<PathBuf>,
+    },
     /// Any other file system error, such as a full disk.
     #[error("cannot write `{path}`: {cause}", path = path.display())]
     Io {
@@ -109,10 +117,17 @@ impl ResultsError {
                     None => "specify a run directory or a history file".into(),
                 }
             }
+            ResultsError::SeveralTests { histories, .. } => {
+                let names =
+                    histories.iter().take(LISTED_TESTS_MAX).map(|it| format!("`{}`", it.display()));
+                format!("specify one at a time, such as {}", Vec::from_iter(names).join(" or "))
+            }
             ResultsError::Io { .. } => "check whether the disk is full or failing".into(),
         }
     }
 }
+
+const LISTED_TESTS_MAX: usize = 3;
 
 /// Converts a [`ResultsError`] for reporting: as a usage error if different arguments can fix it.
 pub(crate) fn results_error_to_anyhow(error: ResultsError) -> anyhow::Error {

@@ -1,14 +1,22 @@
 //! Locates histories in other tools' output: Jepsen's `store` directory, and the report of etcd's
 //! robustness tests.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use chrono::NaiveDate;
 use squall_checker::sorting::LightSort as _;
 
 /// Jepsen's history files in order of preference. Only `history.edn` has timestamps.
-const JEPSEN_FILES: [&str; 5] =
-    ["history.edn", "history.edn.gz", "history.txt", "history.txt.gz", "jepsen.log"];
+const JEPSEN_FILES: [&str; 6] = [
+    "history.edn",
+    "history.edn.gz",
+    "history.txt",
+    "history.txt.gz",
+    "jepsen.log",
+    "jepsen.log.gz",
+];
 
 /// The file in which etcd's robustness tests save each client's operations.
 const ETCD_OPERATIONS_FILE: &str = "operations.json";
@@ -16,26 +24,33 @@ const ETCD_OPERATIONS_FILE: &str = "operations.json";
 /// The file in which etcd's robustness tests save each client's watch events.
 const ETCD_WATCH_FILE: &str = "watch.json";
 
-/// Search depth needed to reach `store/TEST/TIME/history.edn`.
-const DEPTH_MAX: usize = 3;
+/// Reaches `store/TEST/TIME/history.edn`, also in a directory for each CI job.
+const DEPTH_MAX: usize = 5;
 
-/// Returns the path of the history in another tool's output directory. For Jepsen, this is the
-/// history file of the latest test. For an etcd robustness report, which has one file per client,
-/// it is `dir` itself.
-pub(super) fn find_history(dir: &Path) -> Option<PathBuf> {
+/// Returns the history of each test in another tool's output directory. Of Jepsen's runs, that is the
+/// one that `latest` points to, or else the newest of those that are named by their times. For an
+/// etcd robustness report, which has one file per client, it is `dir` itself.
+pub(super) fn find_histories(dir: &Path) -> Vec<PathBuf> {
     if !etcd_operation_files(dir).is_empty() {
-        return Some(dir.to_path_buf());
+        return vec![dir.to_path_buf()];
     }
     let alone = dir.join(ETCD_OPERATIONS_FILE);
     if alone.is_file() {
-        return Some(alone);
+        return vec![alone];
     }
-    let mut found = Vec::new();
-    collect_jepsen_histories(dir, DEPTH_MAX, &mut found);
-    // A Jepsen test's directory is named after its start time.
-    found
-        .into_iter()
-        .max_by_key(|path| path.parent().and_then(Path::file_name).map(ToOwned::to_owned))
+    newest_histories(dir, DEPTH_MAX)
+}
+
+/// Counts the runs of Jepsen in `dir`, whether they are the newest or not.
+pub(crate) fn count_jepsen_runs(dir: &Path) -> usize {
+    fn count(dir: &Path, depth: usize) -> usize {
+        if own_history(dir).is_some() {
+            return 1;
+        }
+        let inner = subdirectories(dir).into_iter().filter(|it| depth > 0 && !it.is_symlink());
+        inner.map(|it| count(&it, depth - 1)).sum()
+    }
+    count(dir, DEPTH_MAX)
 }
 
 /// Returns the files that make up the history at `path`, which is usually just `path`.
@@ -62,25 +77,50 @@ pub(crate) fn history_files(path: &Path) -> Vec<PathBuf> {
     clients
 }
 
-fn collect_jepsen_histories(dir: &Path, depth: usize, found: &mut Vec<PathBuf>) {
-    let files = JEPSEN_FILES.iter().map(|name| dir.join(name));
+fn own_history(dir: &Path) -> Option<PathBuf> {
     // An interrupted test leaves an empty history file beside its log.
     let is_history =
-        |path: &PathBuf| fs::metadata(path).is_ok_and(|found| found.is_file() && found.len() > 0);
-    if let Some(history) = files.into_iter().find(is_history) {
-        found.push(history);
-    } else if dir.join("latest").is_dir() {
-        let latest = dir.join("latest");
-        collect_jepsen_histories(
-            &latest.canonicalize().unwrap_or(latest),
-            depth.saturating_sub(1),
-            found,
-        );
-    } else if depth > 0 {
-        for inner in subdirectories(dir) {
-            collect_jepsen_histories(&inner, depth - 1, found);
+        |path: &PathBuf| fs::metadata(path).is_ok_and(|it| it.is_file() && it.len() > 0);
+    JEPSEN_FILES.iter().map(|name| dir.join(name)).find(is_history)
+}
+
+fn newest_histories(dir: &Path, depth: usize) -> Vec<PathBuf> {
+    if let Some(history) = own_history(dir) {
+        return vec![history];
+    }
+    if depth == 0 {
+        return Vec::new();
+    }
+    let latest = dir.join("latest");
+    if latest.is_dir() {
+        return newest_histories(&latest.canonicalize().unwrap_or(latest), depth - 1);
+    }
+    let mut found = Vec::new();
+    let mut of_newest_run = Vec::new();
+    for inner in subdirectories(dir) {
+        let histories = newest_histories(&inner, depth - 1);
+        if !is_named_by_time(&inner) {
+            found.extend(histories);
+        } else if !histories.is_empty() {
+            of_newest_run = histories;
         }
     }
+    found.extend(of_newest_run);
+    // Links such as `current` lead to the same runs.
+    let mut seen = BTreeSet::new();
+    found.retain(|path| seen.insert(path.canonicalize().unwrap_or_else(|_| path.clone())));
+    found
+}
+
+/// Recognises names such as `20260131T120000.000Z` and `2026-01-31_12-00`.
+fn is_named_by_time(dir: &Path) -> bool {
+    let name = dir.file_name().unwrap_or_default().to_string_lossy();
+    let digits = name.replace(|it| "TZ+-_.: ".contains(it), "");
+    let starts_with_date =
+        digits.get(..8).is_some_and(|it| NaiveDate::parse_from_str(it, "%Y%m%d").is_ok());
+    let is_unix_time = name.starts_with('1') && matches!(name.len(), 10 | 13) && name == digits;
+    digits.bytes().all(|it| it.is_ascii_digit())
+        && (starts_with_date && name.starts_with("20") || is_unix_time)
 }
 
 fn is_etcd_client_dir(dir: &Path) -> bool {
@@ -107,4 +147,40 @@ fn subdirectories(dir: &Path) -> Vec<PathBuf> {
         entries.map(|entry| entry.path()).filter(|path| path.is_dir()).collect();
     dirs.light_sort();
     dirs
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn found_among(files: &[&str], latest: Option<&str>) -> Vec<String> {
+        let temp = tempfile::tempdir().unwrap();
+        let dir = temp.path().canonicalize().unwrap();
+        for file in files {
+            fs::create_dir_all(dir.join(file).parent().unwrap()).unwrap();
+            fs::write(dir.join(file), "{}").unwrap();
+        }
+        if let Some(target) = latest {
+            std::os::unix::fs::symlink(target, dir.join("latest")).unwrap();
+        }
+        assert_eq!(count_jepsen_runs(&dir), files.len());
+        let run = |path: PathBuf| {
+            path.parent().unwrap().strip_prefix(&dir).unwrap().display().to_string()
+        };
+        find_histories(&dir).into_iter().map(run).collect()
+    }
+
+    #[test]
+    fn only_latest_and_times_choose_among_runs() {
+        let [old, new] = ["20260131T120000.000Z", "20260201T080000.000+0100"];
+        let file = |run: &str| format!("{run}/history.edn");
+        assert_eq!(found_among(&[&file(old), &file(new)], None), [new]);
+        assert_eq!(found_among(&[&file("faulty"), &file("healthy")], None), ["faulty", "healthy"]);
+        assert_eq!(found_among(&[&file("1"), &file("2")], None), ["1", "2"]);
+        assert_eq!(found_among(&[&file("20260131-bank"), &file(new)], None).len(), 2);
+        let [bank, set] = [format!("bank/{new}"), format!("set/{old}")];
+        assert_eq!(found_among(&[&file(&bank), &file(&set)], None), [&*bank, &*set]);
+        assert_eq!(found_among(&[&file(&bank), &file(&set)], Some(&set)), [&*set]);
+        assert_eq!(found_among(&["only/jepsen.log.gz"], None), ["only"]);
+    }
 }

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::external::find_history;
+use super::external::find_histories;
 use super::{LATEST, ResultsError, RunDirectory};
 
 /// An input of `squall check`.
@@ -45,7 +45,7 @@ pub(crate) const STANDARD_INPUT: &str = "-";
 /// the name of a run in `out_dir`, `latest` or `-`.
 ///
 /// # Errors
-/// [`ResultsError::NotFound`] and [`ResultsError::NotARun`].
+/// [`ResultsError::NotFound`], [`ResultsError::NotARun`] and [`ResultsError::SeveralTests`].
 pub(crate) fn open(input: &Path, out_dir: &Path) -> Result<CheckInput, ResultsError> {
     if input == Path::new(STANDARD_INPUT) {
         return Ok(CheckInput::File(input.to_path_buf()));
@@ -69,10 +69,12 @@ pub(crate) fn open(input: &Path, out_dir: &Path) -> Result<CheckInput, ResultsEr
     }
     let run_dir = RunDirectory { root: resolve_latest(found) };
     if !run_dir.history().is_file() {
-        if let Some(history) = find_history(found) {
-            return Ok(CheckInput::File(history));
-        }
-        return Err(ResultsError::NotARun { path: found.to_path_buf() });
+        let path = found.to_path_buf();
+        return match &find_histories(found)[..] {
+            [] => Err(ResultsError::NotARun { path }),
+            [history] => Ok(CheckInput::File(history.clone())),
+            several => Err(ResultsError::SeveralTests { path, histories: several.to_vec() }),
+        };
     }
     Ok(CheckInput::Folder(run_dir))
 }
