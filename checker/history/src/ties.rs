@@ -6,6 +6,7 @@
 //! all ties gives one of the orders that the file allows.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use super::History;
 use super::operation::{NEVER_NS, Operation};
@@ -122,13 +123,55 @@ impl<'a> ClientTies<'a> {
         })
     }
 
-    /// Returns a history for each way in which the clients' ties can interleave.
-    pub fn possible_orders(&self) -> impl Iterator<Item = History> {
-        let next = |ties: &Vec<ClientTie>| {
-            let mut ties = ties.clone();
-            ties.chunk_by_mut(have_same_time).any(advance_interleaving).then_some(ties)
-        };
-        std::iter::successors(Some(self.ties.clone()), next).map(|ties| self.separate(&ties))
+    /// Returns the histories in which the ties follow the rows, if those were logged when their
+    /// operations began, or when they ended. The file allows both.
+    pub fn likely_orders(&self) -> impl Iterator<Item = History> {
+        [true, false].into_iter().map(|is_logged_at_start| {
+            let mut last_lines = vec![0; self.clients.len()];
+            let mut numbered = Vec::with_capacity(self.ties.len());
+            for ties in self.ties.chunk_by(have_same_time) {
+                for tie in ties {
+                    last_lines[tie.client as usize] = 0;
+                }
+                for tie in ties {
+                    let line = if is_logged_at_start {
+                        self.operation(tie.client, tie.after.start).invoke_line
+                    } else {
+                        self.operation(tie.client, tie.before.start).complete_line
+                    };
+                    // A client's ties keep their order even if its rows do not.
+                    let last_line = &mut last_lines[tie.client as usize];
+                    *last_line = line.max(*last_line);
+                    numbered.push((*last_line, tie.clone()));
+                }
+            }
+            numbered.sort_by_key(|(line, tie)| (tie.time_ns, *line));
+            self.separate(&Vec::from_iter(numbered.into_iter().map(|(_, tie)| tie)))
+        })
+    }
+
+    /// Returns the operations that a tie puts directly before each operation, as indices.
+    pub fn predecessors(&self) -> Vec<Arc<[u32]>> {
+        let mut predecessors = vec![Arc::<[u32]>::default(); self.history.operations.len()];
+        for tie in &self.ties {
+            let own = &self.clients[tie.client as usize];
+            let has_ended =
+                |place: &u32| self.operation(tie.client, *place).returned_ns != NEVER_NS;
+            let ended = tie.before.clone().filter(has_ended).map(|place| own[place as usize]);
+            let mut ended = Arc::<[u32]>::from_iter(ended);
+            // An operation of unknown outcome precedes nothing, but those before it do.
+            if ended.is_empty() {
+                ended = predecessors[own[tie.before.start as usize] as usize].clone();
+            }
+            for place in tie.after.clone() {
+                predecessors[own[place as usize] as usize] = ended.clone();
+            }
+        }
+        predecessors
+    }
+
+    fn operation(&self, client: u32, place: u32) -> &Operation {
+        &self.history.operations[self.clients[client as usize][place as usize] as usize]
     }
 
     /// Lets one more nanosecond pass at each of `ties`.
@@ -160,21 +203,4 @@ impl<'a> ClientTies<'a> {
         history.annotations_mut().has_client_ties = false;
         history
     }
-}
-
-/// Puts the ties of one time into the next interleaving, in the lexicographic order of their clients.
-/// After the last one, restores the first and returns false.
-fn advance_interleaving(ties: &mut [ClientTie]) -> bool {
-    let in_client_order =
-        |ties: &mut [ClientTie]| ties.sort_by_key(|it| (it.client, it.after.start));
-    let Some(pivot) = ties.windows(2).rposition(|two| two[0].client < two[1].client) else {
-        in_client_order(ties);
-        return false;
-    };
-    let rest = &mut ties[pivot..];
-    let client = rest[0].client;
-    in_client_order(rest);
-    let next = rest.partition_point(|it| it.client <= client);
-    rest[..=next].rotate_right(1);
-    true
 }

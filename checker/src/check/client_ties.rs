@@ -4,9 +4,10 @@
 //! | step | decides |
 //! |---|---|
 //! | one sweep over all keys | most valid histories of reads and unique writes |
+//! | the order of the rows | most other valid histories that were logged in their true order |
 //! | the isolation checker, which knows sessions | most other histories of registers |
 //! | the orders that the file proves | every history without a shared tie, and the violations of one client |
-//! | all possible orders | the remaining histories, if they are short |
+//! | a search over all objects at once | the remaining histories, within the budget |
 
 use super::linearizable::CheckOptions;
 use super::{CheckResult, check_levels};
@@ -14,16 +15,14 @@ use crate::finding::{Rule, RuleFinding, ViolationClass};
 use crate::history::History;
 use crate::history::ties::ClientTies;
 use crate::invariants::is_invariant;
+use crate::linearizability::general::JointOrder;
 use crate::linearizability::{ObjectResult, finds_order_of_all_clients};
-use crate::model::RegisterGuarantees;
+use crate::model::{ModelChoice, RegisterGuarantees};
 use crate::note::Note;
 use crate::transactions::{
     IsolationLevel, IsolationReport, Options, OrderConstraint, convert_operations,
 };
 use crate::verdict::Verdict;
-
-/// The number of operations that are checked in all possible orders together.
-const ENUMERATED_OPERATIONS_MAX: usize = 20_000;
 
 /// The isolation checker's budget: a fixed part, and a part for each operation.
 const SEARCH_STEPS_MIN: u64 = 2_000_000;
@@ -36,13 +35,27 @@ const ORDERED_PAIRS_MAX: usize = 10_000_000;
 const MANY_SIMULTANEOUS_ROWS: usize = 50;
 const FEW_SIMULTANEOUS_ROWS: usize = 3;
 
-/// Returns the result for `history`, which `check` found to be `result`. If that is about separated
+/// The model that a history is checked against.
+pub(crate) trait TiedHistoryChecker {
+    /// Checks a history, with equal times as concurrent.
+    fn check(&mut self, history: &History) -> CheckResult;
+
+    /// Searches a history whose objects are each valid under `model`.
+    fn search(
+        &mut self,
+        history: &History,
+        ties: &ClientTies<'_>,
+        model: ModelChoice,
+    ) -> JointOrder;
+}
+
+/// Returns the result for `history`, which `checker` found to be `result`. If that is about separated
 /// ties, also returns the history that has them.
 pub(crate) fn check_client_order(
     history: &History,
-    mut result: CheckResult,
+    result: CheckResult,
     config: &CheckOptions<'_>,
-    mut check: impl FnMut(&History) -> CheckResult,
+    checker: &mut dyn TiedHistoryChecker,
 ) -> (CheckResult, Option<History>) {
     let is_due = matches!(result.verdict, Verdict::Valid | Verdict::Vacuous)
         && result.levels.is_none()
@@ -53,13 +66,16 @@ pub(crate) fn check_client_order(
     }
     let Some(ties) = ClientTies::from_history(history) else { return (result, None) };
     let is_shared = ties.shared_times_ns().next().is_some();
+    if is_shared && ties.likely_orders().any(|it| checker.check(&it).verdict == result.verdict) {
+        return (result, None);
+    }
     let as_sessions =
         if is_shared { check_as_sessions(history, &ties, &result, config) } else { None };
     if as_sessions.as_ref().is_some_and(|it| it.verdict == Verdict::Valid) {
         return (result, None);
     }
     for separated in ties.proved_orders() {
-        let mut checked = check(&separated);
+        let mut checked = checker.check(&separated);
         if checked.verdict != result.verdict {
             checked.notes.push(Note::ClientOrderKept);
             return (checked, Some(separated));
@@ -68,23 +84,26 @@ pub(crate) fn check_client_order(
     if let Some(violated) = as_sessions {
         return (CheckResult { notes: result.notes, ..violated }, None);
     }
-    if !is_shared {
+    // An invariant asks only which operations precede which, and the proved orders say that.
+    let model = result.examination.model;
+    if !is_shared || is_invariant(model) || result.verdict != Verdict::Valid {
         return (result, None);
     }
-    let mut orders = ties.possible_orders();
-    let n_tries = ENUMERATED_OPERATIONS_MAX / history.operations.len();
-    let other = orders
-        .by_ref()
-        .take(n_tries)
-        .map(|it| check(&it).verdict)
-        .find(|it| *it != Verdict::Invalid);
-    if other.is_none() && orders.next().is_none() {
-        let violation = describe_joint_violation(history, &ties, &result);
-        result = result.with_findings(vec![violation]);
-        result.examination.objects.clear();
-    } else if other != Some(result.verdict) {
-        result.notes.push(Note::JointTiesUnchecked);
-    }
+    let result = match checker.search(history, &ties, model) {
+        JointOrder::Exists => result,
+        JointOrder::Impossible { at_ns } => {
+            let mut violated = result.with_findings(vec![describe_joint_violation(history, at_ns)]);
+            violated.examination.objects.clear();
+            violated
+        }
+        JointOrder::Undecided(cutoff) => {
+            let message = format!(
+                "no order was found that keeps the order of every client at equal times: {cutoff}"
+            );
+            let finding = RuleFinding::unknown(Rule::Linearizability, message);
+            result.withdrawn(finding.with_advice("record finer times, or raise `--budget`"))
+        }
+    };
     (result, None)
 }
 
@@ -130,23 +149,16 @@ fn check_as_sessions(
         .then_some(checked)
 }
 
-fn describe_joint_violation(
-    history: &History,
-    ties: &ClientTies<'_>,
-    valid: &CheckResult,
-) -> RuleFinding {
-    let model = valid.examination.model;
-    let rule = if is_invariant(model) { model.name().into() } else { Rule::Linearizability };
-    let times_ns = Vec::from_iter(ties.shared_times_ns());
-    let tied = history
-        .operations
-        .iter()
-        .filter(|it| times_ns.contains(&it.invoked_ns) || times_ns.contains(&it.returned_ns));
+fn describe_joint_violation(history: &History, at_ns: u64) -> RuleFinding {
+    let tied =
+        history.operations.iter().filter(|it| it.invoked_ns == at_ns || it.returned_ns == at_ns);
     let lines = Vec::from_iter(tied.map(|it| it.invoke_line().to_string())).join(", ");
     let message = "no valid order of the operations keeps the order of every client";
-    RuleFinding::violation(rule, ViolationClass::Safety, message).with_evidence([format!(
-        "the operations on lines {lines} meet at equal times, and each way to interleave them has a violation"
-    )])
+    let evidence = format!(
+        "every attempt fails by the time at which the operations on these lines meet: {lines}"
+    );
+    RuleFinding::violation(Rule::Linearizability, ViolationClass::Safety, message)
+        .with_evidence([evidence])
 }
 
 /// Qualifies a valid result if many rows have one and the same time, as after a spreadsheet's rounding.

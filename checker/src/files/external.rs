@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use super::accounting::account_for_input;
 use super::agreement::{ReadingLabel, check_readings};
-use crate::check::client_ties::check_client_order;
+use crate::check::client_ties::{TiedHistoryChecker, check_client_order};
 use crate::check::linearizable::{
     CheckOptions, ModelCheckReport, ModelChoiceSource, findings_for_witness,
 };
@@ -17,7 +17,10 @@ use crate::finding::{Rule, vacuous_finding};
 use crate::formats::interpret::HistoryInterpretations;
 use crate::history::History;
 use crate::history::operation::Outcome;
-use crate::linearizability::general::{EXTERNAL_ALGORITHM, check_external};
+use crate::history::ties::ClientTies;
+use crate::linearizability::general::{
+    EXTERNAL_ALGORITHM, JointOrder, check_external, search_joint_order_externally,
+};
 use crate::linearizability::{LinearizabilityWitness, ObjectResult, Options};
 use crate::model::{ExternalModel, ModelChoice};
 use crate::note::Note;
@@ -35,14 +38,31 @@ pub fn check_with_external_model(
 ) -> CheckResult {
     let readings = Vec::from_iter(interpretations.readings());
     let labels = Vec::from_iter(readings.iter().map(|it| ReadingLabel::new(it)));
+    let mut checker = ProgramTieChecker { traces, model, options };
     let (_, result) = check_readings(&labels, false, |index| {
         let history = &readings[index].history;
         let config = &CheckOptions { model: None, options: *options };
-        let mut check = |it: &History| check_interpretation(it, traces, model, options);
-        let (result, _) = check_client_order(history, check(history), config, &mut check);
-        doubt_recording(history, result, &mut check)
+        let checked = checker.check(history);
+        let (result, _) = check_client_order(history, checked, config, &mut checker);
+        doubt_recording(history, result, &mut |it| checker.check(it))
     });
     account_for_input(interpretations, result)
+}
+
+struct ProgramTieChecker<'a> {
+    traces: NodeTraceAvailability<'a>,
+    model: &'a mut dyn ExternalModel,
+    options: &'a Options<'a>,
+}
+
+impl TiedHistoryChecker for ProgramTieChecker<'_> {
+    fn check(&mut self, history: &History) -> CheckResult {
+        check_interpretation(history, self.traces, self.model, self.options)
+    }
+
+    fn search(&mut self, history: &History, ties: &ClientTies<'_>, _: ModelChoice) -> JointOrder {
+        search_joint_order_externally(history, ties, self.model, self.options)
+    }
 }
 
 fn check_interpretation(

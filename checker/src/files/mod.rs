@@ -29,7 +29,7 @@ use self::agreement::{ReadingLabel, check_readings};
 pub use self::external::check_with_external_model;
 pub use self::transaction_file::{TransactionFile, read_transactions};
 pub use self::transactions::{check_transaction_file, uses_isolation_checker};
-use crate::check::client_ties::check_client_order;
+use crate::check::client_ties::{TiedHistoryChecker, check_client_order};
 use crate::check::guessed_outcomes::GuessedOutcomes;
 use crate::check::key_value::downgrade_if_ignored_fields_matter;
 use crate::check::recording_doubts::doubt_recording;
@@ -40,6 +40,8 @@ use crate::check::{
 use crate::formats::interpret::{HistoryInterpretations, Interpretation};
 use crate::formats::{EventOrder, split_by_data_type};
 use crate::history::History;
+use crate::history::ties::ClientTies;
+use crate::linearizability::general::{JointOrder, search_joint_order};
 use crate::model::ModelChoice;
 use crate::note::Note;
 use crate::transactions::IsolationLevel;
@@ -137,7 +139,8 @@ impl ReadingChecker<'_> {
     fn check_reading(&self, history: &History, rewritten: &mut Option<History>) -> CheckResult {
         let is_model_open = self.config.model.is_none()
             && self.level.is_none()
-            && ModelChoice::from_header(history).is_none();
+            && ModelChoice::from_header(history).is_none()
+            && history.header.as_ref().is_none_or(|it| it.workload_parts().is_none());
         let parts = if is_model_open { split_by_data_type(history) } else { None };
         let Some(parts) = parts else { return self.check_recording(history, rewritten) };
         let mut models = Vec::new();
@@ -172,11 +175,15 @@ impl ReadingChecker<'_> {
 
     fn check_with_ties(&self, history: &History, rewritten: &mut Option<History>) -> CheckResult {
         let result = self.check_by_time(history, rewritten);
-        let (result, separated) = check_client_order(history, result, self.config, |it| {
-            self.check_by_time(it, rewritten)
-        });
-        if result.verdict == Verdict::Invalid && rewritten.is_none() {
-            *rewritten = separated;
+        let mut checker = BuiltInTieChecker { reading: self, rewritten: rewritten.as_ref() };
+        let (result, separated) = check_client_order(history, result, self.config, &mut checker);
+        if result.verdict == Verdict::Invalid
+            && let Some(separated) = separated
+        {
+            // The check may rewrite the separated history in turn.
+            *rewritten = None;
+            self.check_by_time(&separated, rewritten);
+            rewritten.get_or_insert(separated);
         }
         result
     }
@@ -197,5 +204,33 @@ impl ReadingChecker<'_> {
         );
         let option = |name: &str| self.file.fields.to_fields_option([format!("ignore={name}")]);
         downgrade_if_ignored_fields_matter(history, option, result)
+    }
+}
+
+struct BuiltInTieChecker<'a> {
+    reading: &'a ReadingChecker<'a>,
+    rewritten: Option<&'a History>,
+}
+
+impl TiedHistoryChecker for BuiltInTieChecker<'_> {
+    fn check(&mut self, history: &History) -> CheckResult {
+        self.reading.check_by_time(history, &mut None)
+    }
+
+    fn search(
+        &mut self,
+        history: &History,
+        ties: &ClientTies<'_>,
+        model: ModelChoice,
+    ) -> JointOrder {
+        let options = &self.reading.config.options;
+        // The result is about the rewritten history, such as one with initial values.
+        let Some(rewritten) = self.rewritten else {
+            return search_joint_order(history, ties, model, options);
+        };
+        match ClientTies::from_history(rewritten) {
+            Some(ties) => search_joint_order(rewritten, &ties, model, options),
+            None => JointOrder::Exists,
+        }
     }
 }

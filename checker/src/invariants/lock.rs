@@ -8,7 +8,7 @@
 //! indeterminate `acquire` is ignored, since it may never have taken effect.
 //!
 //! **Without a header** it is unknown whether the lock expires, so only a successful `release`
-//! proves that the client still held it.
+//! proves that the client still held it. Failed requests before that `release` changed nothing.
 //!
 //! **Leases.** If the header gives a lease duration (`lease_ms`), a hold ends at most that long
 //! after the invocation of its `acquire`, because only the store knows when the lease was granted.
@@ -19,6 +19,7 @@ use super::object::{ObjectHistory, TimedOperation};
 use super::violation::OperationFormatter;
 use super::{InvariantResult, InvariantRule, InvariantViolation, WitnessOperation};
 use crate::history::History;
+use crate::history::operation::Outcome;
 use crate::sorting::LightSort as _;
 
 pub(super) static RULE: InvariantRule = InvariantRule {
@@ -87,11 +88,19 @@ fn definitely_held_intervals(object: &ObjectHistory<'_>) -> Vec<LockHold> {
     let mut holds = Vec::new();
     for ops in by_process.values_mut() {
         ops.light_sort_by_key(|op| op.start_ns);
-        for (op, next) in ops.iter().zip(ops.iter().skip(1)) {
-            let is_proved = keeps_locks || next.f == "release" && next.is_ok();
-            if op.f != "acquire" || !op.is_ok() || !is_proved {
+        for (place, op) in ops.iter().enumerate() {
+            if op.f != "acquire" || !op.is_ok() {
                 continue;
             }
+            let later = &ops[place + 1..];
+            let has_failed = |it: &&TimedOperation<'_>| {
+                object.history.operations[it.index].outcome == Outcome::Fail
+            };
+            let next = match later.iter().find(|it| !has_failed(it)) {
+                Some(release) if release.f == "release" && release.is_ok() => release,
+                _ if keeps_locks && !later.is_empty() => &later[0],
+                _ => continue,
+            };
             let expires_ns = lease_ns.map_or(i64::MAX, |lease| op.start_ns.saturating_add(lease));
             let until_ns = next.start_ns.min(expires_ns);
             // The lease may have expired before the client learned that it was granted.

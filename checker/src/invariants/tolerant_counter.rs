@@ -53,7 +53,10 @@ fn check_final_read(
     additions: &[CounterAddition<'_>],
     (read, why_final): &(TimedOperation<'_>, &str),
 ) -> InvariantResult {
-    let result = i128::from(read.result().integer().ok_or_else(|| read.describe_invalid_value())?);
+    let result = match read.result_id() {
+        ValueId::NULL => 0,
+        _ => i128::from(read.result().integer().ok_or_else(|| read.describe_invalid_value())?),
+    };
     let invoked = additions.iter().filter(|addition| addition.op.start_ns <= read.end_ns);
     let (certain, pending): (Vec<&CounterAddition<'_>>, Vec<&CounterAddition<'_>>) =
         invoked.partition(|addition| addition.op.end_ns < read.start_ns);

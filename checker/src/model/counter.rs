@@ -4,6 +4,7 @@ use super::{Model, ModelCall, ModelValue, UnsupportedOperation};
 
 /// A counter that starts at 0. `add` adds a signed integer, and `read` returns the sum. `inc` and
 /// `dec` (or `increment` and `decrement`) add or subtract their argument, which defaults to 1.
+/// `write` sets the counter. Until its first change, and after a `delete`, it may also be read as null.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct CounterModel;
 
@@ -14,12 +15,16 @@ pub enum CounterOp {
     Add(i64),
     /// A read that returned this value.
     Read(i128),
+    /// A read that returned null.
+    ReadNothing,
+    /// Sets the counter, or deletes it.
+    Set(Option<i64>),
 }
 
 impl Model for CounterModel {
     type Op = CounterOp;
-    /// The counter's value. It is an `i128` so that adding up a whole history cannot overflow.
-    type State = i128;
+    /// The counter's value, if it has one. Adding up a whole history cannot overflow an `i128`.
+    type State = Option<i128>;
 
     fn name(&self) -> &'static str {
         "counter"
@@ -36,8 +41,15 @@ impl Model for CounterModel {
                 Ok(Some(CounterOp::Add(step()?.checked_neg().ok_or(UnsupportedOperation)?)))
             }
             "add" => Ok(Some(CounterOp::Add(call.argument.integer().ok_or(UnsupportedOperation)?))),
+            "delete" => Ok(Some(CounterOp::Set(None))),
+            "write" => match call.argument {
+                ModelValue::Null => Ok(Some(CounterOp::Set(None))),
+                ModelValue::Integer(count) => Ok(Some(CounterOp::Set(Some(count)))),
+                ModelValue::Json(_) => Err(UnsupportedOperation),
+            },
             "read" => match &call.seen {
                 None => Ok(None),
+                Some(ModelValue::Null) => Ok(Some(CounterOp::ReadNothing)),
                 Some(seen) => {
                     Ok(Some(CounterOp::Read(seen.integer().ok_or(UnsupportedOperation)?.into())))
                 }
@@ -46,18 +58,21 @@ impl Model for CounterModel {
         }
     }
 
-    fn initial(&self) -> i128 {
-        0
+    fn initial(&self) -> Option<i128> {
+        None
     }
 
-    fn step(&self, state: &i128, op: &CounterOp) -> Option<i128> {
+    fn step(&self, state: &Option<i128>, op: &CounterOp) -> Option<Option<i128>> {
+        let count = state.unwrap_or(0);
         match *op {
-            CounterOp::Add(amount) => Some(state + i128::from(amount)),
-            CounterOp::Read(seen) => (seen == *state).then_some(*state),
+            CounterOp::Add(amount) => Some(Some(count + i128::from(amount))),
+            CounterOp::Read(seen) => (seen == count).then_some(*state),
+            CounterOp::ReadNothing => state.is_none().then_some(None),
+            CounterOp::Set(new) => Some(new.map(i128::from)),
         }
     }
 
     fn observes(&self, op: &CounterOp) -> bool {
-        matches!(op, CounterOp::Read(_))
+        matches!(op, CounterOp::Read(_) | CounterOp::ReadNothing)
     }
 }

@@ -111,7 +111,7 @@ pub(crate) fn result_differs_from_argument(call: &ModelCall<'_>) -> bool {
 
 impl Model for FetchAddCounterModel {
     type Op = FetchAddCounterOp;
-    type State = i128;
+    type State = Option<i128>;
 
     fn name(&self) -> &'static str {
         CounterModel.name()
@@ -125,14 +125,16 @@ impl Model for FetchAddCounterModel {
         Ok(CounterModel.read(call)?.map(|counter_op| FetchAddCounterOp { counter_op, returned }))
     }
 
-    fn initial(&self) -> i128 {
+    fn initial(&self) -> Option<i128> {
         CounterModel.initial()
     }
 
-    fn step(&self, state: &i128, op: &FetchAddCounterOp) -> Option<i128> {
+    fn step(&self, state: &Option<i128>, op: &FetchAddCounterOp) -> Option<Option<i128>> {
         let after = CounterModel.step(state, &op.counter_op)?;
         let expected = if self.returns_new_value { after } else { *state };
-        op.returned.is_none_or(|returned| i128::from(returned) == expected).then_some(after)
+        op.returned
+            .is_none_or(|returned| i128::from(returned) == expected.unwrap_or(0))
+            .then_some(after)
     }
 
     fn observes(&self, op: &FetchAddCounterOp) -> bool {

@@ -67,8 +67,7 @@ pub enum Note {
     NoRealTime,
     /// This many operations of a file have the same time.
     SimultaneousRows(usize),
-    /// At equal times, the orders of several clients were not checked together.
-    JointTiesUnchecked,
+
     /// The run wrote traces, but the check has only the history.
     TracesMissing,
     /// The nodes may still have been writing their traces.

@@ -59,10 +59,7 @@ impl fmt::Display for Note {
                 "{count} operations have one and the same time, which shows no real-time order \
                  among them"
             ),
-            Note::JointTiesUnchecked => f.write_str(
-                "at equal times, each client's own order was checked, but not those of several \
-                 clients together; record finer times to check that too",
-            ),
+
             Note::TracesMissing => {
                 f.write_str("the trace rules were not checked, because the node traces are missing")
             }

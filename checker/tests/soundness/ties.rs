@@ -1,5 +1,7 @@
 //! Compares the order of a client's operations at equal times with brute force, for several models.
 
+use std::collections::VecDeque;
+
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -41,11 +43,7 @@ fn random_action(model: ModelChoice, rng: &mut ChaCha8Rng) -> (SoundnessAction, 
     }
 }
 
-fn check_rows(
-    rows: &[String],
-    model: ModelChoice,
-    order: Option<EventOrder>,
-) -> (Verdict, Vec<String>) {
+fn check_rows(rows: &[String], model: ModelChoice, order: Option<EventOrder>) -> Verdict {
     let text = format!("client;start;end;op;key;value;status\n{}", rows.concat());
     let options = ReadOptions { initial: EdnValue::parse("nil"), ..ReadOptions::default() };
     let file =
@@ -56,7 +54,7 @@ fn check_rows(
         &CheckOptions { model: Some(model), ..CheckOptions::default() },
         None,
     );
-    (result.verdict, result.note_texts())
+    result.verdict
 }
 
 fn compare_with_brute_force(n_seeds: u64) {
@@ -94,7 +92,7 @@ fn compare_with_brute_force(n_seeds: u64) {
                     || intervals_prove_order(&operations[first], &operations[then]);
                 clients[first] == clients[then] && first < then && is_known
             });
-            let (verdict, _) = check_rows(&rows, model, Some(order));
+            let verdict = check_rows(&rows, model, Some(order));
             let expected: &[Verdict] =
                 if is_valid { &[Verdict::Valid, Verdict::Vacuous] } else { &[Verdict::Invalid] };
             assert!(
@@ -141,8 +139,72 @@ fn a_long_correct_history_stays_valid_with_any_clock() {
                 it.key
             )
         }));
-        let (verdict, notes) = check_rows(&rows, ModelChoice::Register, None);
-        assert_eq!(verdict, Verdict::Valid);
-        assert!(!notes.concat().contains("finer times"), "{notes:?}");
+        assert_eq!(check_rows(&rows, ModelChoice::Register, None), Verdict::Valid);
+    }
+}
+
+/// Runs five clients against three correct counters or queues, and rounds the times. The rows are
+/// grouped by client, so their order says nothing about ties.
+fn coarse_rows(model: ModelChoice, n_operations: usize, rng: &mut ChaCha8Rng) -> Vec<String> {
+    let mut calls = Vec::new();
+    for client in 0..5 {
+        let mut now = 100;
+        for _ in 0..n_operations / 5 {
+            let effect = now + rng.random_range(1..12);
+            let end = effect + rng.random_range(1..12);
+            calls.push((effect, client, now, end));
+            now = end + 1;
+        }
+    }
+    calls.sort_unstable();
+    let mut objects: [VecDeque<usize>; 3] = Default::default();
+    let mut rows = Vec::new();
+    for (element, (_, client, start, end)) in calls.into_iter().enumerate() {
+        let key = rng.random_range(0..3);
+        let object = &mut objects[key];
+        let is_update = rng.random();
+        if is_update {
+            object.push_back(element + 1);
+        }
+        let (f, value) = match (model, is_update) {
+            (ModelChoice::Counter, true) => ("add", Some(1)),
+            (ModelChoice::Counter, false) => ("read", Some(object.len())),
+            (_, true) => ("enqueue", Some(element + 1)),
+            (_, false) => ("dequeue", object.pop_front()),
+        };
+        let value = value.map_or("null".to_owned(), |it| it.to_string());
+        rows.push((
+            client,
+            format!("{client};{};{};{f};k{key};{value};ok\n", start / 10, end / 10),
+        ));
+    }
+    rows.sort_by_key(|(client, _)| *client);
+    rows.into_iter().map(|(_, row)| row).collect()
+}
+
+#[test]
+fn a_violation_among_shared_ties_is_found_however_long_the_history_is() {
+    for (seed, model) in (0..4).zip([ModelChoice::Counter, ModelChoice::Queue].into_iter().cycle())
+    {
+        let mut rows = coarse_rows(model, 1_000, &mut ChaCha8Rng::seed_from_u64(seed));
+        assert_eq!(
+            check_rows(&rows, model, Some(EventOrder::Lines)),
+            Verdict::Valid,
+            "seed {seed}"
+        );
+        let [update, look] = match model {
+            ModelChoice::Counter => [["add", "1"], ["read", "0"]],
+            _ => [["enqueue", "1"], ["dequeue", "null"]],
+        };
+        // Each client misses the update that the other one has made before it looks.
+        for (client, own, other) in [(8, "x", "y"), (9, "y", "x")] {
+            rows.push(format!("{client};199;200;{};{own};{};ok\n", update[0], update[1]));
+            rows.push(format!("{client};200;201;{};{other};{};ok\n", look[0], look[1]));
+        }
+        assert_eq!(
+            check_rows(&rows, model, Some(EventOrder::Lines)),
+            Verdict::Invalid,
+            "seed {seed}"
+        );
     }
 }

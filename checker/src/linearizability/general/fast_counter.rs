@@ -22,7 +22,9 @@ pub(super) fn check_counter_read_bounds(problem: &SearchProblem<CounterOp>) -> F
                 }
             }
             CounterOp::Read(observed) if item.must_take_effect() => reads.push((number, observed)),
-            CounterOp::Read(_) => {}
+            CounterOp::ReadNothing if item.must_take_effect() => reads.push((number, 0)),
+            CounterOp::Read(_) | CounterOp::ReadNothing => {}
+            CounterOp::Set(_) => return FastResult::Unknown,
         }
     }
     let (invoked, completed) = (RunningSums::new(invoked), RunningSums::new(completed));

@@ -28,6 +28,7 @@ mod fast;
 mod fast_counter;
 mod fast_queue;
 pub(crate) mod invariant;
+mod joint;
 mod parts;
 mod pending;
 mod problem;
@@ -46,7 +47,9 @@ mod texts;
 pub use self::claim::ViolationClaim;
 pub(crate) use self::external::{
     ALGORITHM as EXTERNAL_ALGORITHM, ExternalCounterexample, check_external,
+    search_joint_order_externally,
 };
+pub(crate) use self::joint::{JointOrder, search_joint_order};
 pub(super) use self::problem::to_model_op;
 pub use self::proof::ModelProof;
 pub(super) use self::proof::extend_counterexample_for_increment_results;

@@ -119,12 +119,12 @@ pub(super) struct CounterSearch<'a> {
 }
 
 /// Returns a linearization or a refutation, or [`FastResult::Unknown`] if the work limit is reached
-/// or an add is negative.
+/// or the counter can fall.
 pub(super) fn check_counter_by_beam_search(
     problem: &SearchProblem<CounterOp>,
     meter: &BudgetMeter<'_>,
 ) -> FastResult {
-    if problem.ops.iter().any(|op| matches!(*op, CounterOp::Add(amount) if amount < 0)) {
+    if problem.ops.iter().any(|op| matches!(*op, CounterOp::Add(..0) | CounterOp::Set(_))) {
         return FastResult::Unknown;
     }
     let work = WORK_MIN + WORK_PER_ITEM * problem.items.len() as u64;
@@ -142,7 +142,8 @@ impl<'a> CounterSearch<'a> {
             let (invoked_ns, returned_ns) = (entry.invoked_ns, entry.returned_ns);
             match *problem.op(item) {
                 CounterOp::Read(seen) if entry.must_take_effect() => reads.push((seen, item)),
-                CounterOp::Read(_) => {}
+                CounterOp::ReadNothing if entry.must_take_effect() => reads.push((0, item)),
+                CounterOp::Read(_) | CounterOp::ReadNothing | CounterOp::Set(_) => {}
                 CounterOp::Add(0) if entry.must_take_effect() => zero_adds.push(item),
                 CounterOp::Add(0) => {}
                 CounterOp::Add(amount) => {

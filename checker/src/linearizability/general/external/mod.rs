@@ -6,6 +6,7 @@
 //! a hard partition does not hide a violation in an easy one.
 
 mod counterexample;
+mod joint;
 mod partitions;
 mod search;
 #[cfg(test)]
@@ -13,6 +14,7 @@ mod tests;
 mod transitions;
 
 pub(crate) use self::counterexample::ExternalCounterexample;
+pub(crate) use self::joint::search_joint_order_externally;
 use self::partitions::ModelPartition;
 use self::search::{ExternalProgress, ExternalSearchResult, LinearizedStep, search};
 use self::transitions::{INITIAL_STATE, TransitionCache};

@@ -4,6 +4,7 @@
 mod cases;
 mod claims;
 mod fuzz;
+mod joint;
 mod known_answers;
 mod large;
 mod oracle;

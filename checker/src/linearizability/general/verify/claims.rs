@@ -195,6 +195,9 @@ pub(in super::super) fn is_read_out_of_bounds(
 ) -> Option<bool> {
     let read_index = find_op(items, read_index)?;
     let CounterOp::Read(observed) = read_index.op else { return None };
+    if items.iter().any(|item| matches!(item.op, CounterOp::Set(_))) {
+        return None;
+    }
     let (mut lower, mut upper) = (0_i128, 0_i128);
     for item in items.iter().filter(|item| item.invoked_ns <= read_index.returned_ns) {
         let CounterOp::Add(amount) = item.op else { continue };
