@@ -89,7 +89,7 @@ fn select_fw_cfg_item(_selector_key: u16) {}
 
 /// Writes a line to the host's status file through QEMU's debug console port.
 pub(super) fn send_status_to_host(line: &str) {
-    line.bytes().chain([b'\n']).for_each(|byte| write(DEBUGCON_PORT, byte));
+    line.bytes().chain(*b"\n").for_each(|byte| write(DEBUGCON_PORT, byte));
 }
 
 /// Stops the VM from inside the guest. The call returns only if the host takes a snapshot of the

@@ -120,7 +120,7 @@ pub(in crate::cli) fn missing_unit_warning(argv: &[String]) -> Option<String> {
     let next = argv.iter().skip(1).map(String::as_str).chain(std::iter::repeat(""));
     let typed = argv.iter().zip(next).filter_map(|(arg, next)| {
         let (name, value) = arg.split_once('=').unwrap_or((arg, next));
-        Some((name.strip_prefix("--")?, value)).filter(|_| is_number(value))
+        is_number(value).then_some((name.strip_prefix("--")?, value))
     });
     let mut typed = typed.peekable();
     typed.peek()?;

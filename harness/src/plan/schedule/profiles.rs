@@ -265,8 +265,7 @@ impl FaultProfile {
         let rank = |injection: &FaultInjection| {
             self.kinds.iter().position(|kind| *kind == injection.fault.kind())
         };
-        for pair in schedule.chunks_exact_mut(2) {
-            let [first, second] = pair else { continue };
+        for [first, second] in schedule.as_chunks_mut().0 {
             if rank(first) > rank(second) {
                 std::mem::swap(&mut first.fault, &mut second.fault);
             }

@@ -171,7 +171,7 @@ fn faults_in_pairs_begin_almost_at_once_and_in_their_order() {
     profile.align_fault_pairs(5, &mut plan.schedule);
     plan.validate().expect("it is still valid");
     assert!(plan.schedule.len() > 10, "{:?}", plan.schedule);
-    for pair in plan.schedule.chunks_exact(2) {
+    for pair in plan.schedule.as_chunks::<2>().0 {
         assert_eq!(pair[0].fault.kind(), "partition", "{pair:?}");
         assert_eq!(pair[1].fault.kind(), "membership", "{pair:?}");
         assert!(pair[1].at_ms - pair[0].at_ms <= 120, "{pair:?}");

@@ -130,6 +130,8 @@ pub(super) fn quote_lines_with_values(report: &Report, logs: &RunLogs) -> Option
     let lines = found.iter().map(|(.., time_ns, node, line)| {
         format!("{} {node}: {line}", seconds_with_digits(*time_ns, 6))
     });
+    if n_lines == 0 {
+        return None;
+    }
     Some(NodeQuotation { title, lines: lines.collect(), excerpt: Vec::new() })
-        .filter(|_| n_lines > 0)
 }

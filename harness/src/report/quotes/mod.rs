@@ -126,7 +126,9 @@ impl RunLogs {
                     && (forms.len() < FORMS_MAX || forms.contains_key(&form))
                 {
                     let (count, nodes, latest) = forms.entry(form).or_default();
-                    nodes.extend(Some(node).filter(|_| nodes.last() != Some(&node)));
+                    if nodes.last() != Some(&node) {
+                        nodes.push(node);
+                    }
                     line = if line.len() > LINE_CHARS_MAX { self.quote(&line) } else { line };
                     (*count, *latest) = (*count + 1, line);
                 }

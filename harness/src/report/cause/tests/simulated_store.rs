@@ -212,7 +212,7 @@ impl SimulatedStore {
 
     fn write(&mut self, key: &str) {
         let fresh = self.lines.len() as u64 + 100;
-        let value = Some(fresh).filter(|_| self.is_collection() || self.rng.random_bool(0.88));
+        let value = (self.is_collection() || self.rng.random_bool(0.88)).then_some(fresh);
         let held = self.values(key, self.log.len()).pop();
         let mut outcome = ["info", "fail", "ok"][self.rng.random_range(0..16).min(2)];
         let txn = |f: &str| json!({"f": "txn", "value": [[f, key, value]]});

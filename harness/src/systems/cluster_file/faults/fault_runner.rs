@@ -250,7 +250,7 @@ impl CustomFaultRunner {
             Healed => HEAL_TIMEOUT + self.extra_timeout,
         };
         let (began, seconds) = (Instant::now(), timeout.as_secs());
-        let mut notice = Some(SLOW_HEAL_NOTICE).filter(|_| *expected == Healed);
+        let mut notice = (*expected == Healed).then_some(SLOW_HEAL_NOTICE);
         loop {
             let is_last = began.elapsed() >= timeout;
             let location = (&*self.path, &*self.files);

@@ -48,7 +48,7 @@ impl EpisodeWalk<'_> {
         let kill = self.steps.add("kill", StepScope::One(StepTarget::Leader), after);
         self.steps.end_after(&kill, WITHIN_LEASE_MS);
         let starting = self.steps.moment(&kill, Healed, 10..=50);
-        self.last_crash = Some(kill).filter(|_| !self.recipe.concurrent_kills);
+        self.last_crash = (!self.recipe.concurrent_kills).then_some(kill);
         Some((aim, starting))
     }
 

@@ -215,7 +215,7 @@ impl EpisodeWalk<'_> {
         }
         // The steps around a failover stay with the node whose loss caused it.
         if matches!(relation, Leader | All) || (is_calm && n_nodes > 1) {
-            self.victim = Some(node).filter(|_| scope != StepScope::All);
+            self.victim = (scope != StepScope::All).then_some(node);
         }
     }
 
