@@ -64,6 +64,13 @@ impl ExtraFields {
         self.info_completion_times.iter_mut().for_each(|(_, time_ns)| *time_ns += delay_ns);
     }
 
+    /// Returns the JSON text of the field `name` on each line that has it.
+    pub fn values(&self, name: &str) -> impl Iterator<Item = &str> {
+        let name = self.names.find(name);
+        let entries = self.entries.iter().filter(move |it| Some(it.name) == name);
+        entries.map(|it| &self.texts[it.start..it.end])
+    }
+
     /// The names of all fields, in the order of their first appearance.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.names.iter()

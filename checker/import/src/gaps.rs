@@ -9,6 +9,7 @@ use super::interpret::{HistoryInterpretations, Relevance};
 use super::records::{
     FieldColumn, RoleProposal, guess_function, has_harmless_name, is_known_function, propose_roles,
 };
+use super::repairs::find_repair_items;
 use super::saved_file::SavedFile;
 use super::text::{FileOrigin, ImportAmbiguities};
 use super::{FieldMapping, is_transaction_control};
@@ -95,10 +96,8 @@ pub(crate) fn complete_items(saved: &SavedFile, items: Vec<String>) -> FieldGaps
     let mut n_trials = 0;
     let mut file = loop {
         n_trials += 1;
-        match saved
-            .read_with(saved.options.fields.with_items(&complete.items))
-            .map_err(|error| error.kind)
-        {
+        let mapping = saved.options.fields.with_items(&complete.items);
+        match saved.read_with(mapping.clone()).map_err(|error| error.kind) {
             Ok(file) => break file.interpretations,
             Err(ReadErrorKind::Question(next)) if n_trials < TRIALS_MAX => {
                 match &next.answers[..] {
@@ -108,7 +107,10 @@ pub(crate) fn complete_items(saved: &SavedFile, items: Vec<String>) -> FieldGaps
                     _ => return complete,
                 }
             }
-            Err(_) => return complete,
+            Err(_) => match &find_repair_items(saved, &mapping)[..] {
+                [only] if n_trials < TRIALS_MAX => complete.items.push(only.clone()),
+                _ => return complete,
+            },
         }
     };
     if file.fields.keeps_operations_verbatim() {

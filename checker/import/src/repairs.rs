@@ -1,7 +1,10 @@
 //! Finds the `--fields` options with which a refused file can be read. Each has been tried.
 
+use std::cmp::Reverse;
+
 use squall_history::error::{HistoryReadError, ReadErrorKind};
 
+use super::FieldMapping;
 use super::gaps::complete_items;
 use super::records::{
     DURATION_NAMES, RecordSample, complete_answers, count_distinct_results,
@@ -51,39 +54,7 @@ pub(crate) fn add_repairs(mut error: HistoryReadError, saved: &SavedFile) -> His
         }
         return error;
     }
-    let value_names = sample.as_ref().map(|it| it.names_of_results(mapping)).unwrap_or_default();
-    let mut names = sample.map(|it| it.unrecognized_names(mapping)).unwrap_or_default();
-    // Durations repeat, so reads would seem to return what was written.
-    names.retain(|name| !DURATION_NAMES.iter().any(|it| name.to_lowercase().contains(it)));
-    // As the named result, the value may be left out when it is empty.
-    let values = value_names.iter().map(|name| (&**name, &REPAIR_ROLES[..1]));
-    let fields = names.iter().take(REPAIR_FIELDS_MAX).map(|name| (&**name, &REPAIR_ROLES[..]));
-    let items = values.chain(fields).filter_map(|(name, roles)| {
-        let read_as = |role: &&str| {
-            let item = format!("{role}={name}");
-            let file = saved.read_with(mapping.with_items(std::slice::from_ref(&item))).ok()?;
-            let history = &file.interpretations.main.history;
-            let is_word = |name: &str| name.starts_with(char::is_alphabetic) && name != "true";
-            if *role == "f" && !history.functions.iter().all(is_word) {
-                return None;
-            }
-            let n_results = count_distinct_results(history);
-            // In a field that never changes, every read seems to return a written value.
-            let n_matches = count_reads_of_written_values(history).min(n_results);
-            Some(((n_matches, n_results > 0, history.has_real_time()), item))
-        };
-        // Of equally good roles, the first one wins.
-        roles.iter().rev().filter_map(read_as).max_by_key(|(fit, _)| *fit)
-    });
-    let items: Vec<((usize, bool, bool), String)> = items.collect();
-    let most = items.iter().map(|(fit, _)| *fit).max();
-    let mut best = Vec::from_iter(items.into_iter().filter(|it| Some(it.0) == most).map(|it| it.1));
-    // Beside the field that holds the values, any field that reads lack would fit as their result.
-    let is_value = |item: &String| value_names.iter().any(|name| *item == format!("result={name}"));
-    if best.iter().any(is_value) {
-        best.retain(|item| is_value(item) || !item.starts_with("result="));
-    }
-    best.truncate(REPAIRS_MAX);
+    let best = find_repair_items(saved, mapping);
     let options: Vec<String> = best
         .into_iter()
         .map(|item| {
@@ -106,4 +77,46 @@ pub(crate) fn add_repairs(mut error: HistoryReadError, saved: &SavedFile) -> His
         _ => ReadErrorKind::OfClient(message),
     };
     HistoryReadError { kind, ..error }
+}
+
+/// Returns the single items that make the file readable with `mapping`, and that fit its values best.
+pub(crate) fn find_repair_items(saved: &SavedFile, mapping: &FieldMapping) -> Vec<String> {
+    let sample = (saved.open)().ok().and_then(|it| route::sample_start(it, mapping));
+    let value_names = sample.as_ref().map(|it| it.names_of_results(mapping)).unwrap_or_default();
+    let mut names = sample.map(|it| it.unrecognized_names(mapping)).unwrap_or_default();
+    // Durations repeat, so reads would seem to return what was written.
+    names.retain(|name| !DURATION_NAMES.iter().any(|it| name.to_lowercase().contains(it)));
+    // As the named result, the value may be left out when it is empty.
+    let values = value_names.iter().map(|name| (&**name, &REPAIR_ROLES[..1]));
+    let fields = names.iter().take(REPAIR_FIELDS_MAX).map(|name| (&**name, &REPAIR_ROLES[..]));
+    let items = values.chain(fields).filter_map(|(name, roles)| {
+        let read_as = |role: &&str| {
+            let item = format!("{role}={name}");
+            let file = saved.read_with(mapping.with_items(std::slice::from_ref(&item))).ok()?;
+            let history = &file.interpretations.main.history;
+            let is_word = |name: &str| name.starts_with(char::is_alphabetic) && name != "true";
+            if *role == "f" && !history.functions.iter().all(is_word) {
+                return None;
+            }
+            let n_results = count_distinct_results(history);
+            // In a field that never changes, every read seems to return a written value.
+            let n_matches = count_reads_of_written_values(history).min(n_results);
+            let n_gaps = file.interpretations.ledger.gaps.fields.len();
+            Some((Reverse(n_gaps), (n_matches, n_results > 0, history.has_real_time()), item))
+        };
+        // Of equally good roles, the first one wins.
+        let readings = roles.iter().rev().filter_map(read_as);
+        let (_, fit, item) = readings.max_by_key(|(n_gaps, fit, _)| (*n_gaps, *fit))?;
+        Some((fit, item))
+    });
+    let items: Vec<((usize, bool, bool), String)> = items.collect();
+    let most = items.iter().map(|(fit, _)| *fit).max();
+    let mut best = Vec::from_iter(items.into_iter().filter(|it| Some(it.0) == most).map(|it| it.1));
+    // Beside the field that holds the values, any field that reads lack would fit as their result.
+    let is_value = |item: &String| value_names.iter().any(|name| *item == format!("result={name}"));
+    if best.iter().any(is_value) {
+        best.retain(|item| is_value(item) || !item.starts_with("result="));
+    }
+    best.truncate(REPAIRS_MAX);
+    best
 }

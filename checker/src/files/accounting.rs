@@ -49,15 +49,21 @@ fn describe_failure(result: &CheckResult) -> Option<String> {
 fn describe_gaps(gaps: &FieldGaps, mapping: &FieldMapping, without: &CheckResult) -> RuleFinding {
     let names = format_name_list(&gaps.fields);
     let verdict = without.verdict;
-    let message = match gaps.fields.len() {
-        1 => format!(
-            "Squall does not know what the field {names} means; without it, the verdict is {verdict}"
-        ),
-        _ => format!(
-            "Squall does not know what the fields {names} mean; without them, the verdict is {verdict}"
-        ),
+    let (subject, pronoun) = match gaps.fields.len() {
+        1 => (format!("the field {names} means"), "it"),
+        _ => (format!("the fields {names} mean"), "them"),
     };
+    let message =
+        format!("Squall does not know what {subject}; without {pronoun}, the verdict is {verdict}");
     let mut evidence = Vec::from_iter(describe_failure(without));
+    let names_functions = gaps.proposals.iter().any(|it| !gaps.fields.contains(&it.fields[0]));
+    if verdict == Verdict::Unknown
+        && !names_functions
+        && let Some(doubt) = without.most_severe_finding()
+    {
+        evidence.push(format!("without {pronoun}: {}", doubt.message));
+        evidence.extend(doubt.evidence.first().cloned());
+    }
     for proposal in &gaps.proposals {
         evidence.push(format!(
             "proposal: read {} as {}",

@@ -49,7 +49,7 @@ const CASES: &[(&str, i32, &str)] = &[
     ("no-clients-lock-bad.csv --model mutex", 1, "4 ok"),
     ("no-clients-lock-good.csv --model owner-lock", 2, "no field names it"),
     ("no-clients-bad.csv --level session-ser", 2, "no field names it"),
-    ("reply-bad.csv", 2, "`--fields add=SADD,contains=SISMEMBER`"),
+    ("reply-bad.csv", 2, "reply-bad.csv --fields add=SADD,contains=SISMEMBER`"),
     ("reply-bad.csv --fields add=SADD,contains=SISMEMBER", 1, "result=reply"),
     ("java-map-bad.csv --values alike", 1, "1 of 2 reads"),
     ("psql-good.txt", 2, "`--fields read=SELECT`"),
@@ -65,7 +65,7 @@ const CASES: &[(&str, i32, &str)] = &[
     ),
     ("rust-events-bad.jsonl", 1, "2 ok"),
     ("lock-owners-bad.csv --model lock", 1, "lock `db` was held by two"),
-    ("statements-good.csv", 2, "is valid with `--fields key=acct`"),
+    ("statements-good.csv", 2, "csv --fields key=acct`"),
     ("slog-bad.jsonl --fields f=msg,ignore=starting,duration=took", 254, "duration_unit=ns`"),
     (
         "slog-bad.jsonl --fields f=msg,ignore=starting,duration=took,duration_unit=ns",
@@ -77,15 +77,15 @@ const CASES: &[(&str, i32, &str)] = &[
     ("returned-bad.csv", 1, "result=returned"),
     ("delta-good.csv", 0, "result=value,argument=delta"),
     ("no-header.txt", 254, "header row"),
-    ("rows-affected-good.csv", 2, "is valid with `--fields applied=rows_affected`"),
-    ("tenants-good.csv", 2, "is valid with `--fields key=key,key=tenant`"),
-    ("constant-duration-bad.csv", 2, "invalid with `--fields duration=elapsed,end=ts`"),
+    ("rows-affected-good.csv", 2, "csv --fields applied=rows_affected`"),
+    ("tenants-good.csv", 2, "csv --fields key=key,key=tenant`"),
+    ("constant-duration-bad.csv", 2, "csv --fields duration=elapsed,end=ts`"),
     ("new-count-bad.csv", 1, "result=new_value"),
     ("dashes-good.csv --fields absent=-", 0, "4 ok"),
     ("bare-transactions-bad.jsonl --level strong-ser", 1, "2 ok"),
     ("printed.log", 254, "json.dumps"),
-    ("two-key-parts-good.csv", 2, "is valid with `--fields key=tenant,key=slot`"),
-    ("comma-ok-bad.jsonl", 2, "absent=false`, valid with `--fields info=false`"),
+    ("two-key-parts-good.csv", 2, "csv --fields key=tenant,key=slot`"),
+    ("comma-ok-bad.jsonl", 2, "info=false`, invalid with `--fields absent=false`"),
     ("comma-ok-bad.jsonl --fields absent=false", 1, "4 ok"),
     ("comma-ok-bad.jsonl --fields found=ok", 1, "4 ok"),
     ("comma-ok-bad.jsonl --fields info=false", 0, "2 unknown"),
@@ -106,7 +106,8 @@ const CASES: &[(&str, i32, &str)] = &[
     ("units-in-brackets-bad.csv", 1, "3 ok"),
     ("return-good.csv --fields begin=Before,end=After", 0, "2 ok"),
     ("returned-good.csv", 0, "2 ok"),
-    ("swapped-bad.csv", 1, "1 failed"),
+    ("swapped-bad.csv", 2, "csv --fields applied=swapped`"),
+    ("swapped-bad.csv --fields applied=swapped", 1, "1 failed"),
     ("python-queue-good.csv --fields enqueue=put,dequeue=get", 0, "4 ok"),
     ("rust-debug-good.log", 2, "info=Err(Timeout)"),
     ("rust-debug-good.log --fields info=Err(Timeout)", 0, "3 ok, 0 failed, 1 unknown"),
@@ -130,7 +131,7 @@ const CASES: &[(&str, i32, &str)] = &[
     ("empty-item-good.log", 2, r#"valid with `--fields 'absent=""'`"#),
     (r#"empty-item-good.log --fields absent="""#, 0, "7 ok"),
     ("amounts-good.csv --fields begin=t0,end=t1", 0, "argument=amount"),
-    ("step-sizes-good.csv", 2, "valid with `--fields argument=stride`"),
+    ("step-sizes-good.csv", 2, "csv --fields argument=stride`"),
     ("passed-good.csv", 254, "`--fields ok=Pass`"),
     ("passed-good.csv --fields ok=Pass", 0, "6 ok"),
     (
@@ -139,8 +140,8 @@ const CASES: &[(&str, i32, &str)] = &[
         "queue",
     ),
     ("send-receive-good.jsonl --fields value=message,process=actor,absent=empty", 0, "as queue"),
-    ("swapped-twice-bad.json", 1, "two compare-and-sets"),
-    ("grpc-codes-good.csv", 2, "valid with `--fields outcome=code,info=Unavailable`"),
+    ("swapped-twice-bad.json --fields applied=swapped", 1, "two compare-and-sets"),
+    ("grpc-codes-good.csv", 2, "csv --fields outcome=code,info=Unavailable`"),
     ("grpc-codes-good.csv --fields outcome=code,info=Unavailable", 0, "1 unknown"),
     ("rust-set-good.csv", 0, "8 ok"),
     ("log4j-bad.log", 1, "read -> "),
@@ -151,15 +152,16 @@ const CASES: &[(&str, i32, &str)] = &[
     ("java-set-bad.csv", 2, "invalid with `--fields applied=result`, valid with"),
     ("java-set-bad.csv --fields applied=result", 1, r#"add 7 -> {"changed":true}"#),
     ("java-set-bad.csv --fields ack=result", 0, "1 unknown"),
-    ("set-flags-bad.jsonl --model set", 2, "invalid with `--fields applied=added`"),
+    ("set-flags-bad.jsonl --model set", 2, "set --fields applied=added`"),
     ("set-flags-bad.jsonl --model set --fields applied=added", 1, "4 ok"),
-    ("call-duration-bad.csv", 2, "invalid with `--fields duration=call_ms`"),
+    ("call-duration-bad.csv", 2, "csv --fields duration=call_ms`"),
     ("pandas-columns.json", 254, "orient="),
-    ("version-keys-good.csv", 0, "4 keys"),
-    ("joined-floats-good.csv", 0, "2 keys"),
+    ("version-keys-good.csv", 2, "valid with `--values exact`"),
+    ("version-keys-good.csv --values exact", 0, "4 keys"),
+    ("joined-floats-good.csv --values alike", 0, "2 keys"),
     ("replies-good.tsv", 2, "absent=(nil)"),
     ("replies-good.tsv --fields result=reply,absent=(nil)", 0, "6 ok"),
-    ("replies-bad.tsv --fields absent=(nil)", 1, "read -> 1 line 5"),
+    ("replies-bad.tsv --fields result=reply,absent=(nil)", 1, "read -> 1 line 5"),
     ("mysql-box-bad.txt", 254, "f=stmt"),
     ("mysql-box-bad.txt --fields f=stmt,process=conn --level strong-ser", 1, "key=k,value=v"),
     ("unknown-box.txt", 254, "a table separated by bars"),
@@ -177,7 +179,7 @@ const CASES: &[(&str, i32, &str)] = &[
     (
         "midnight-bad.tsv --fields value=valeur",
         2,
-        "invalid with `--fields 'value=valeur,begin=début,end=fin'`",
+        "tsv --fields 'value=valeur,begin=début,end=fin'`",
     ),
     ("js-queue-bad.jsonl --fields enqueue=push,dequeue=shift", 254, "result=returned"),
     ("js-queue-bad.jsonl --fields enqueue=push,dequeue=shift,result=returned", 1, "7 ok"),
@@ -185,7 +187,7 @@ const CASES: &[(&str, i32, &str)] = &[
     ("jackson-dates-bad.jsonl", 1, "read -> 1 line 3"),
     ("jobs-counter-bad.csv", 1, "counter `stock`"),
     ("access-sets-good.jsonl", 0, "3 ok"),
-    ("access-sets-bad.jsonl --level strong-ser", 1, "5 ok, 1 failed"),
+    ("access-sets-bad.jsonl --level strong-ser --fields end=commit_ts", 1, "5 ok, 1 failed"),
     ("final-reads-in-turn.edn", 1, "INVALID 1 of 3 reads was stale"),
     ("writes-initial-value.edn --init 0 --promises regular", 1, "process 0 write 0 line 3"),
     ("exit-code-good.csv hash-key-bad.csv", 254, "one clock, and a distinct name"),
@@ -198,9 +200,13 @@ fn each_file_gets_its_verdict_or_the_option_that_leads_to_it() {
         let file = file.unwrap();
         fs::copy(file.path(), squall.dir().join(file.file_name())).unwrap();
     }
+    let mut wrong = Vec::new();
     for (arguments, code, part) in CASES {
         let output = squall.run(&Vec::from_iter(["check"].into_iter().chain(arguments.split(' '))));
         let text = Vec::from_iter(output.text().split_whitespace()).join(" ");
-        assert!(exit_code(&output) == *code && text.contains(part), "{arguments}: {text}");
+        if exit_code(&output) != *code || !text.contains(part) {
+            wrong.push(format!("{arguments}: {text}"));
+        }
     }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }

@@ -25,16 +25,12 @@ fn pasting_the_suggested_fields_options_makes_the_file_readable() {
     let path = file.to_str().unwrap();
     let first = squall.run(&["check", path]);
     assert_eq!(exit_code(&first), 254, "{}", first.text());
-    let clock = suggested_fields(&first.stderr);
-    assert_eq!(clock, "time=my_clock");
-    let second = squall.run(&["check", path, "--fields", &clock]);
-    assert_eq!(exit_code(&second), 254, "{}", second.text());
-    let all = suggested_fields(&second.stderr);
+    let all = suggested_fields(&first.stderr);
     assert_eq!(all, "time=my_clock,dequeue=pop,enqueue=push");
     let checked = squall.run(&["check", path, "--fields", &all]);
     assert_eq!(exit_code(&checked), 0, "{}", checked.text());
-    // The suggestion also works when it is appended to the earlier option.
-    let checked = squall.run(&["check", path, "--fields", &clock, "--fields", &all]);
+    // The suggestion also works when it is appended to an earlier option.
+    let checked = squall.run(&["check", path, "--fields", "time=my_clock", "--fields", &all]);
     assert_eq!(exit_code(&checked), 0, "{}", checked.text());
     let exported = squall.run(&["export", path, "--fields", &all]);
     assert!(exported.stdout.contains(":f :enqueue"), "{}", exported.text());

@@ -13,6 +13,9 @@ use super::{find_files, read, workspace_root};
 const LAYERED_CRATES: &[(&str, &[&str])] =
     &[("harness", HARNESS_LAYERS), ("checker", CHECKER_LAYERS), ("nemeses", NEMESES_LAYERS)];
 
+/// The names under which `checker` re-exports the crates below it.
+const REEXPORTED_CRATES: &[&str] = &["squall_history", "history", "formats"];
+
 /// The module that reads the data of earlier releases. Any layer may call it to get its own types.
 const STORED: &str = "stored";
 
@@ -63,6 +66,7 @@ const HARNESS_LAYERS: &[&str] = &[
 /// The top-level modules of `checker/src` and the crates that it re-exports, lowest layer first.
 const CHECKER_LAYERS: &[&str] = &[
     "squall_history",
+    "history",
     "verdict",
     "model",
     "invariants",
@@ -76,7 +80,7 @@ const CHECKER_LAYERS: &[&str] = &[
     "note",
     "feeds",
     "check",
-    "squall_import",
+    "formats",
     "files",
 ];
 
@@ -212,7 +216,7 @@ fn modules_use_only_those_below_them() {
         wrong.extend(violations.iter().map(|violation| format!("{directory}/src: {violation}")));
         for layer in *layers {
             let is_module = sources.iter().any(|(file, _)| module_path(file).starts_with(&[layer]));
-            if !is_module && !layer.starts_with("squall_") {
+            if !is_module && !REEXPORTED_CRATES.contains(layer) {
                 wrong.push(format!("{directory}/src: the module `{layer}` does not exist"));
             }
         }

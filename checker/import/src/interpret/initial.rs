@@ -129,7 +129,8 @@ fn has_only_counter_operations(history: &History) -> bool {
             .observed()
             .is_none_or(|seen| seen == ValueId::NULL || seen.integer().is_some()),
         OpFunction::Other(_) => COUNTER_FUNCTIONS.contains(&history.function(operation)),
-        OpFunction::Write | OpFunction::Cas => false,
+        OpFunction::Write => operation.argument.integer().is_some(),
+        OpFunction::Cas => false,
     };
     !history.functions.is_empty() && history.operations.iter().all(is_counter_operation)
 }

@@ -21,6 +21,8 @@ pub(crate) struct FieldColumn<'h> {
     pub(super) history: &'h History,
     /// The first and the last value of each operation.
     pub(super) values: Vec<Option<[&'h str; 2]>>,
+    /// Whether the inner rows of a transaction have values that `values` lacks.
+    has_other_values: bool,
 }
 
 impl<'h> FieldColumn<'h> {
@@ -31,11 +33,21 @@ impl<'h> FieldColumn<'h> {
             let (_, first) = values.next()?;
             Some([first, values.last().map_or(first, |(_, json)| json)])
         });
-        FieldColumn { name: name.to_owned(), history, values: values.collect() }
+        let values = Vec::from_iter(values);
+        let mut has_other_values = false;
+        if history.functions.find("txn").is_some() {
+            let known = FxHashSet::from_iter(values.iter().flatten().flatten().copied());
+            has_other_values =
+                table.values(name).any(|json| json != "null" && !known.contains(json));
+        }
+        FieldColumn { name: name.to_owned(), history, values, has_other_values }
     }
 
     /// Returns the fields inside the values, with dotted names, if all values are records.
     pub(crate) fn inner_fields(&self) -> Option<Vec<FieldColumn<'h>>> {
+        if self.has_other_values {
+            return None;
+        }
         let mut fields: BTreeMap<String, Vec<Option<[&'h str; 2]>>> = BTreeMap::new();
         for (index, objects) in self.values.iter().enumerate() {
             for object in objects.iter().flatten() {
@@ -59,7 +71,12 @@ impl<'h> FieldColumn<'h> {
         Some(
             fields
                 .into_iter()
-                .map(|(name, values)| FieldColumn { name, history, values })
+                .map(|(name, values)| FieldColumn {
+                    name,
+                    history,
+                    values,
+                    has_other_values: false,
+                })
                 .collect(),
         )
     }
@@ -81,10 +98,17 @@ impl<'h> FieldColumn<'h> {
 
     /// Returns whether no two operations differ in this field. One that never completed may lack it.
     pub(super) fn is_constant(&self) -> bool {
+        if self.has_other_values {
+            return false;
+        }
         let Some(first) = self.values.iter().flatten().max_by_key(|[one, other]| one != other)
         else {
             return true;
         };
+        // Elsewhere, the two lines of an operation may differ as `request` and `response` do.
+        if first[0] != first[1] && self.history.functions.find("txn").is_some() {
+            return false;
+        }
         self.history.operations.iter().zip(&self.values).all(|(operation, values)| match values {
             Some(values) if operation.is_open() => values[0] == first[0],
             Some(values) => values == first,

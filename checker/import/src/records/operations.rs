@@ -18,6 +18,7 @@ use squall_history::vocabulary::FieldMeaning;
 use super::events::{EventCollector, NO_NAME, RecordEvent};
 use super::question::quote_name;
 use super::record::unquote;
+use super::result_words::looks_like_failure;
 use super::source::error_at_line;
 use super::synonyms::{EventPhase, means_no_error};
 
@@ -224,7 +225,8 @@ fn to_history_event<'s>(
             EventType::Invoke => false,
             EventType::Ok => {
                 !means_no_error(error)
-                    && FieldMeaning::from_response_text(&unquote(error)).is_some()
+                    && (FieldMeaning::from_response_text(&unquote(error)).is_some()
+                        || looks_like_failure(error))
             }
             EventType::Fail | EventType::Info => true,
         }),

@@ -453,6 +453,15 @@ fn doubt_errors(
         updates.filter_map(|it| history.error_kind(it)).filter(is_timeout).map(Cow::from),
     );
     let as_unknown = timeouts.iter().map(|error| ("info", error));
+    let successes = history.operations.iter().filter(|it| it.outcome == Outcome::Ok);
+    let mut contradictions = Vec::from_iter(successes.filter_map(|it| history.error_kind(it)));
+    contradictions.sort_unstable();
+    contradictions.dedup();
+    contradictions.retain(|it| {
+        looks_like_failure(&format!("\"{it}\"")) && mapping.response_meaning(it).is_none()
+    });
+    let contradictions = Vec::from_iter(contradictions.into_iter().map(Cow::from));
+    let despite_success = contradictions.iter().map(|error| ("info", error));
     let refusal = file.definite_error.as_deref().map(Cow::from);
     let as_failure = refusal.iter().map(|error| ("fail", error));
     let doubts = [
@@ -460,6 +469,12 @@ fn doubt_errors(
             as_unknown,
             mapping,
             "an unknown outcome, instead of a failure",
+            Relevance::IfInvalid,
+        ),
+        candidate(
+            despite_success,
+            mapping,
+            "an unknown outcome, instead of a success",
             Relevance::IfInvalid,
         ),
         candidate(as_failure, mapping, "a definite failure", Relevance::IfValid),

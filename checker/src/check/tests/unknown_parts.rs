@@ -1,6 +1,8 @@
 //! Fields, rows, keys and words that a reader could misunderstand never decide a verdict.
 
-use super::{check_file, offered_option};
+use super::{check_file, check_file_with, offered_option};
+use crate::formats::FieldMapping;
+use crate::model::ModelChoice;
 use crate::verdict::Verdict::{self, Invalid, Unknown, Valid};
 
 #[track_caller]
@@ -166,4 +168,51 @@ fn a_time_with_grouped_digits_and_a_decimal_comma_is_not_misread() {
     let text = "client;op;value;start;end\n1;write;1;900,5;901,5\n1;write;2;950,5;951,5\n\
                 2;read;1;1.000,5;1.001,5\n";
     assert_eq!(verdict(text, ""), Invalid);
+}
+
+#[test]
+fn a_counter_may_be_null_at_first_and_may_be_set() {
+    let table = |rows: &[&str]| {
+        let rows = (1..).zip(rows).map(|(n, row)| format!("1,c,{n}0,{n}5,{row}\n"));
+        format!("client,key,start,end,op,value\n{}", String::from_iter(rows))
+    };
+    for (rows, expected) in [
+        (&["get,nil", "incr,1", "get,1"][..], Valid),
+        (&["get,nil", "incr,1", "get,nil"], Invalid),
+        (&["set,10", "incr,1", "get,11"], Valid),
+        (&["incr,1", "set,10", "incr,1", "get,12"], Invalid),
+        (&["incr,1", "get,1", "delete,", "get,nil", "incr,1", "get,1"], Valid),
+    ] {
+        assert_eq!(verdict(&table(rows), ""), expected, "{rows:?}");
+    }
+}
+
+#[test]
+fn a_failed_request_does_not_end_the_hold_of_a_lock() {
+    for (request, release, expected) in
+        [("acquire", "ok", Invalid), ("release", "ok", Invalid), ("acquire", "fail", Valid)]
+    {
+        let text = format!(
+            "client,op,start,end,outcome\n1,acquire,1,2,ok\n1,{request},3,4,fail\n2,acquire,5,6,ok\n\
+             2,release,7,8,ok\n1,release,9,10,{release}\n"
+        );
+        let fields = FieldMapping::default().for_model(ModelChoice::Lock);
+        assert_eq!(
+            check_file_with(text.as_bytes(), fields, None).unwrap().verdict,
+            expected,
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn a_success_with_an_error_may_have_an_unknown_outcome() {
+    let table = |seen: u8| {
+        format!(
+            "client,op,value,start,end,status,error\n1,write,1,1,2,ok,\n1,write,2,3,4,ok,timeout\n1,read,{seen},5,6,ok,\n"
+        )
+    };
+    let verdicts = ["", "info=timeout", "ok=timeout"].map(|fields| verdict(&table(1), fields));
+    assert_eq!(verdicts, [Unknown, Valid, Invalid]);
+    assert_eq!(verdict(&table(2), ""), Valid);
 }

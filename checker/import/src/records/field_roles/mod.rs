@@ -79,12 +79,17 @@ pub(crate) fn propose_roles(
 ) -> Vec<RoleProposal> {
     let mut proposals = times::propose_times(fields, file);
     for field in fields {
-        proposals.extend(field.as_status(file));
         // A model program interprets conditions and results itself.
-        if !mapping.keeps_operations_verbatim() {
+        let interprets_results = !mapping.keeps_operations_verbatim();
+        let as_value = if interprets_results { field.as_value(file) } else { None };
+        // The results of reads may be few words too.
+        if file.has_implicit_outcomes && as_value.is_none() {
+            proposals.extend(field.as_status());
+        }
+        if interprets_results {
             proposals.extend(field.as_condition_result(mapping));
             proposals.extend(field.as_error(file));
-            proposals.extend(field.as_value(file));
+            proposals.extend(as_value);
             proposals.extend(field.as_write_option(mapping));
         }
         proposals.extend(field.as_key_or_process(file, mapping));

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use squall_history::event::EventType;
 use squall_history::models::is_set_update;
-use squall_history::operation::{Operation, Outcome};
+use squall_history::operation::{OpFunction, Operation, Outcome};
 use squall_history::sorting::collect_set;
 use squall_history::values::ValueId;
 use squall_history::vocabulary::FieldMeaning;
@@ -66,29 +66,16 @@ impl FieldColumn<'_> {
     }
 
     /// Considers the field as a status, with a meaning for each of its words.
-    pub(super) fn as_status(&self, file: &ImportAmbiguities) -> Option<RoleProposal> {
+    pub(super) fn as_status(&self) -> Option<RoleProposal> {
         let mut words = self.words()?;
         words.remove("");
-        let meanings =
-            self.meanings_as_flag(&words, file).or_else(|| self.meanings_as_status(&words))?;
-        let role = if file.has_implicit_outcomes {
-            FieldRole::Outcome
-        } else if file.fields_with_role("error").next().is_none() {
-            FieldRole::Error
-        } else {
-            return None;
-        };
-        let mut proposal = self.propose(role);
-        proposal.role = FieldRole::Outcome.description();
+        let meanings = self.meanings_as_flag(&words).or_else(|| self.meanings_as_status(&words))?;
+        let mut proposal = self.propose(FieldRole::Outcome);
         proposal.items.extend(meanings);
         Some(proposal)
     }
 
-    fn meanings_as_flag(
-        &self,
-        words: &BTreeSet<String>,
-        file: &ImportAmbiguities,
-    ) -> Option<Vec<String>> {
+    fn meanings_as_flag(&self, words: &BTreeSet<String>) -> Option<Vec<String>> {
         let is_on_plain_updates = self.present().any(|(it, _)| !is_conditional(self.history, it));
         let [if_set, otherwise] = if self.name_contains(&UNKNOWN_FLAGS) {
             ["info", "ok"]
@@ -100,7 +87,7 @@ impl FieldColumn<'_> {
             ["ok", "info"]
         } else if self.name_contains(&SUCCESS_FLAGS) {
             ["ok", "fail"]
-        } else if file.has_implicit_outcomes && self.is_true_on_all_reads() {
+        } else if self.is_true_on_all_reads() {
             ["ok", "info"]
         } else {
             return None;
@@ -207,7 +194,11 @@ impl FieldColumn<'_> {
         let values = |is_conditional: bool| -> BTreeSet<&str> {
             let answered = self.present().filter(|(it, _)| it.outcome == Outcome::Ok);
             let own = answered.filter(|(it, _)| {
-                may_not_apply(it) == is_conditional && !is_completed_read(history, it)
+                // A delete may report whether it found the key.
+                let is_delete = it.f == OpFunction::Write && it.argument == ValueId::NULL;
+                may_not_apply(it) == is_conditional
+                    && !is_completed_read(history, it)
+                    && (is_conditional || !is_delete)
             });
             collect_set(own.map(|(_, json)| json))
         };
@@ -220,7 +211,7 @@ impl FieldColumn<'_> {
         let is_flag = |json: &&str| parse_flag(json).is_some() || says_no(json) || !applies(json);
         // A field that also varies among the other updates has another cause.
         if self.is_metadata()
-            || !results.iter().any(is_flag)
+            || !results.iter().any(|json| is_flag(json) || self.name_contains(&["why", "reason"]))
             || results.len() > 4
             || values(false).len() > 1
         {
@@ -232,7 +223,8 @@ impl FieldColumn<'_> {
         let is_negative = is_code
             || self.name_contains(&FAILURE_FLAGS)
             || self.name_contains(&["mismatch", "fail", "code", "errno"])
-            || self.plain_name() == "rc";
+            || self.plain_name() == "rc"
+            || results.iter().all(|json| json.starts_with('"') && json.contains(' '));
         let mut proposal =
             self.propose_meaning(if is_negative { "refused" } else { "applied" }, CONDITION_RESULT);
         let refusals = results.iter().filter(|json| says_no(json) && applies(json));

@@ -31,8 +31,10 @@ const KEY_PART_NAMES: [&str; 14] = [
     "attr",
     "partition",
 ];
-/// So many reads that agree with a field show that it is part of the key, whatever its name.
-const AGREEING_READS_MIN: usize = 8;
+/// So many reads that agree with a field suggest that it is part of the key.
+const KEY_READS_MIN: usize = 3;
+/// So many writes that name an earlier value suggest a condition, whatever the field's name.
+const CONDITIONS_MIN: usize = 8;
 
 /// The reads of values that only one key was given, if a field is part of the key.
 #[derive(Default)]
@@ -62,11 +64,9 @@ impl<'h> FieldColumn<'h> {
         }
         let is_client = could_field_have_role(&self.name, FieldRole::Process, &[])
             || self.name_contains(&["who"]);
-        if !(file.lacks_processes && is_client)
-            && !mapping.has_role(FieldRole::Key)
-            && self.could_be_key(file)
-        {
-            let parts = file.fields_with_role("key").chain([self.name.as_str()]);
+        if !(file.lacks_processes && is_client) && self.could_be_key(file) {
+            let unmapped = file.fields_with_role("key").filter(|name| !mapping.mentions(name));
+            let parts = unmapped.chain([self.name.as_str()]);
             let items = parts.map(|name| format!("key={name}")).collect();
             return Some(RoleProposal { items, ..self.propose(FieldRole::Key) });
         }
@@ -95,7 +95,7 @@ impl<'h> FieldColumn<'h> {
         if 10 * evidence.n_from_other_keys > evidence.n_from_own_key {
             return false;
         }
-        evidence.n_from_own_key >= AGREEING_READS_MIN
+        evidence.n_from_own_key >= KEY_READS_MIN && !self.is_metadata()
             || if has_key { self.name_contains(&KEY_PART_NAMES) } else { !self.is_metadata() }
     }
 
@@ -199,8 +199,7 @@ impl<'h> FieldColumn<'h> {
         let is_named = self.name_contains(&[
             "prev", "old", "if", "expect", "when", "match", "cond", "from", "was", "cmp", "compare",
         ]);
-        self.present().all(is_other_value)
-            && (is_named || self.present().count() >= AGREEING_READS_MIN)
+        self.present().all(is_other_value) && (is_named || self.present().count() >= CONDITIONS_MIN)
     }
 
     /// Considers a field that only writes have as their expiry or condition.
