@@ -8,7 +8,8 @@
 //!   side must apply `independent/tuple`. Knossos alone needs [one key](select_key);
 //! - the steps of a transaction are keywords, and all their keys have one type;
 //! - a nemesis operation is two consecutive `:info` lines, because they are paired by alternation;
-//! - a process is single-threaded, so at equal times its completion precedes its next invocation;
+//! - they go by the order of the lines, and a process is single-threaded. So where several clients end
+//!   one operation and begin the next at one time, all but one continue as new processes;
 //! - a pending operation has no completion, and `:info` completions come last, because their
 //!   operations remain concurrent with everything after them;
 //! - integers beyond 63 bits end in `N`.
@@ -17,9 +18,9 @@
 //! a stand-in value ([`ExportOptions::absent`]) and start Knossos' model with it. Harness findings
 //! and the header are not exported.
 
-use std::collections::BTreeMap;
 use std::io::{self, Write};
 
+use rustc_hash::FxHashMap;
 use squall_history::event::{EventProcess, EventType, HistoryEvent};
 use squall_history::mark::{HarnessEvent, InjectionStage};
 use squall_history::micro_operations::{MicroOpKind, parse_known_micro_ops, parse_micro_ops};
@@ -61,25 +62,19 @@ pub fn write_edn(
         last_ns: 0,
         out,
     };
-    // The pending operation of each process in the output so far.
-    let mut pending: BTreeMap<u64, usize> = BTreeMap::new();
-    for event in sorted_events(history) {
+    let ExportedOperations { operations, events } = ExportedOperations::new(history);
+    for event in events {
         match event.source {
             ExportSource::Invocation(index) => {
-                let operation = &history.operations[index];
-                if let Some(previous) = pending.insert(operation.process, index) {
-                    writer.write_completion(&history.operations[previous])?;
-                }
+                let operation = &operations[index];
                 writer.write_operation(operation, operation.invoked_ns, EventType::Invoke)?;
             }
             ExportSource::Completion(index) => {
-                let operation = &history.operations[index];
-                // If it is not pending, the completion was written before its process's next
-                // invocation.
-                if pending.get(&operation.process) == Some(&index) {
-                    pending.remove(&operation.process);
-                    writer.write_completion(operation)?;
-                }
+                writer.write_completion(&operations[index])?;
+            }
+            ExportSource::Tie { ended, begun, .. } => {
+                writer.write_completion(&operations[ended])?;
+                writer.write_operation(&operations[begun], event.time_ns, EventType::Invoke)?;
             }
             ExportSource::NonClient(index) => {
                 writer.write_non_client_event(&history.marks[index])?
@@ -88,7 +83,7 @@ pub fn write_edn(
     }
     let ended =
         |operation: &&Operation| operation.outcome == Outcome::Unknown && !operation.is_open();
-    for operation in history.operations.iter().filter(ended) {
+    for operation in operations.iter().filter(ended) {
         let last_ns = writer.last_ns;
         writer.write_operation(operation, last_ns, EventType::Info)?;
     }
@@ -134,27 +129,70 @@ struct ExportEvent {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum ExportSource {
     Invocation(usize),
+    /// The completion of `ended`, and then the invocation of the same process's next operation.
+    Tie {
+        number: usize,
+        ended: usize,
+        begun: usize,
+    },
     NonClient(usize),
     Completion(usize),
 }
 
-fn sorted_events(history: &History) -> Vec<ExportEvent> {
-    let mut events = Vec::with_capacity(2 * history.operations.len() + history.marks.len());
-    for (index, operation) in history.operations.iter().enumerate() {
-        events.push(ExportEvent {
-            time_ns: operation.invoked_ns,
-            source: ExportSource::Invocation(index),
-        });
-        if let Some(time_ns) = operation.returned_ns() {
-            events.push(ExportEvent { time_ns, source: ExportSource::Completion(index) });
+/// The operations under the processes that the export gives them, and the lines in their order.
+struct ExportedOperations {
+    operations: Vec<Operation>,
+    events: Vec<ExportEvent>,
+}
+
+impl ExportedOperations {
+    fn new(history: &History) -> ExportedOperations {
+        let mut operations = history.operations.clone();
+        let mut order = Vec::from_iter(0..operations.len());
+        let position = |index: usize| history.client_position(&history.operations[index]);
+        order.sort_by_key(|index| position(*index));
+        let mut highest_process = operations.iter().map(|it| it.process).max().unwrap_or_default();
+        let mut last_by_process: FxHashMap<u64, usize> = FxHashMap::default();
+        let mut ends_in_tie = vec![false; operations.len()];
+        // The time and the client of the last tie that kept its process.
+        let mut last_tie = None;
+        let mut events = Vec::with_capacity(2 * operations.len() + history.marks.len());
+        for index in order {
+            let time_ns = operations[index].invoked_ns;
+            let mut source = ExportSource::Invocation(index);
+            let client = operations[index].process;
+            if let Some(last) = last_by_process.insert(client, index) {
+                let previous = operations[last];
+                operations[index].process = previous.process;
+                let is_free =
+                    last_tie.is_none_or(|(at_ns, other)| at_ns < time_ns || other == client);
+                if previous.returned_ns == time_ns && position(last) < position(index) && is_free {
+                    last_tie = Some((time_ns, client));
+                    ends_in_tie[last] = true;
+                    source = ExportSource::Tie { number: events.len(), ended: last, begun: index };
+                } else if previous.returned_ns >= time_ns {
+                    highest_process += 1;
+                    operations[index].process = highest_process;
+                }
+            }
+            events.push(ExportEvent { time_ns, source });
         }
+        for (index, operation) in operations.iter().enumerate() {
+            if let Some(time_ns) = operation.returned_ns()
+                && !ends_in_tie[index]
+            {
+                events.push(ExportEvent { time_ns, source: ExportSource::Completion(index) });
+            }
+        }
+        for (index, mark) in history.marks.iter().enumerate() {
+            events.push(ExportEvent {
+                time_ns: mark.event.time,
+                source: ExportSource::NonClient(index),
+            });
+        }
+        events.sort_unstable();
+        ExportedOperations { operations, events }
     }
-    for (index, mark) in history.marks.iter().enumerate() {
-        events
-            .push(ExportEvent { time_ns: mark.event.time, source: ExportSource::NonClient(index) });
-    }
-    events.sort_unstable();
-    events
 }
 
 struct EdnWriter<'a, W> {
@@ -193,7 +231,7 @@ impl<W: Write> EdnWriter<'_, W> {
             (f, _) if self.history.function(operation) == TXN => {
                 self.transaction_form(f, result.unwrap_or(operation.argument))
             }
-            (OpFunction::Other(_), None) if kind == EventType::Ok => EdnForm::Nil,
+
             (f, _) => self.value_form(f, result.unwrap_or(operation.argument)),
         };
         let value = match self.history.key(operation) {

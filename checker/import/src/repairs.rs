@@ -55,12 +55,16 @@ pub(crate) fn add_repairs(mut error: HistoryReadError, saved: &SavedFile) -> His
         return error;
     }
     let best = find_repair_items(saved, mapping);
-    let options: Vec<String> = best
-        .into_iter()
-        .map(|item| {
-            format!("`{}`", mapping.to_fields_option(complete_items(saved, vec![item]).items))
-        })
-        .collect();
+    let mut completed =
+        Vec::from_iter(best.into_iter().map(|item| complete_items(saved, vec![item]).items));
+    // An option that explains more fields is the likelier one.
+    let count_ignored =
+        |items: &Vec<String>| items.iter().filter(|it| it.starts_with("ignore=")).count();
+    let n_fewest = completed.iter().map(count_ignored).min();
+    completed.retain(|items| Some(count_ignored(items)) == n_fewest);
+    let options = Vec::from_iter(
+        completed.into_iter().map(|items| format!("`{}`", mapping.to_fields_option(items))),
+    );
     let mut repairs = Vec::new();
     if !options.is_empty() {
         repairs.push(format!("if it fits the field's meaning, type {}", options.join(" or ")));

@@ -23,6 +23,10 @@ pub(super) fn is_logfmt(head: &str) -> bool {
         lines.pop();
     }
     lines.retain(|line| !is_log_message(line));
+    // Other text may stand among the records, if they are the majority.
+    if 2 * lines.iter().filter(|line| line.contains('=')).count() > lines.len() {
+        lines.retain(|line| line.contains('='));
+    }
     let records: Option<Vec<RawRecord>> =
         lines.into_iter().map(|line| parse_line(line, 0)).collect();
     let has_function = |record: &RawRecord| {

@@ -2,6 +2,7 @@
 //! optional header line.
 
 use super::cells::{RowJoiner, for_each_cell, push_cell, push_string, split_cells};
+use super::logfmt::is_log_message;
 use super::record::RawRecord;
 use super::roles::FieldRole;
 use super::synonyms::FunctionMeaning;
@@ -221,6 +222,11 @@ impl TableFormat {
         }
         if n_cells == 1 && is_row_count(text) {
             return Ok(TableLine::Skipped(SkippedLineKind::Comment));
+        }
+        let begins_with_level =
+            || ["DEBUG", "INFO", "WARN", "ERROR"].iter().any(|it| text.starts_with(it));
+        if n_cells == 1 && !is_whole && (begins_with_level() || is_log_message(text)) {
+            return Ok(TableLine::Skipped(SkippedLineKind::PossibleOperation));
         }
         if !is_whole {
             return Err(format!(

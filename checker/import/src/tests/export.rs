@@ -41,9 +41,9 @@ fn an_export_keeps_what_knossos_and_elle_are_strict_about() {
     {:index 1, :time 1, :type :invoke, :process 1, :f :read, :value [:k3 nil]}
     {:index 2, :time 3, :type :info, :process :nemesis, :f :start-partition, :value nil}
     {:index 3, :time 3, :type :info, :process :nemesis, :f :start-partition, :value {"id" 4, "stage" "applied"}}
-    {:index 4, :time 5, :type :ok, :process 1, :f :read, :value [:k3 nil]}
-    {:index 5, :time 5, :type :invoke, :process 1, :f :cas, :value [:k3 [17 9223372036854775808N]]}
-    {:index 6, :time 5, :type :invoke, :process 2, :f :write, :value [17 "a\nb"]}
+    {:index 4, :time 5, :type :invoke, :process 2, :f :write, :value [17 "a\nb"]}
+    {:index 5, :time 5, :type :ok, :process 1, :f :read, :value [:k3 nil]}
+    {:index 6, :time 5, :type :invoke, :process 1, :f :cas, :value [:k3 [17 9223372036854775808N]]}
     {:index 7, :time 6, :type :fail, :process 1, :f :cas, :value [:k3 [17 9223372036854775808N]], :error [:mismatch 5]}
     {:index 8, :time 7, :type :invoke, :process 1, :f :append, :value ["a b" {"x" []}]}
     {:index 9, :time 9, :type :info, :process :nemesis, :f :stop-partition, :value nil}

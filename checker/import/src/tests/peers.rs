@@ -9,6 +9,8 @@
 
 use std::collections::{BTreeMap, HashSet};
 
+use rand::{RngExt, SeedableRng};
+use rand_chacha::ChaCha8Rng;
 use squall_history::History;
 
 use super::import;
@@ -110,5 +112,44 @@ fn elle_gets_keywords_for_steps_and_one_type_of_keys() {
             key_types.insert(std::mem::discriminant(&step[1]));
         }
         assert_eq!(key_types.len(), 1);
+    }
+}
+
+#[test]
+fn a_completion_without_a_result_repeats_its_argument() {
+    let lines = export(&history(&["enqueue - 7 ok null"]));
+    assert_eq!(lines[1]["value"], EdnForm::Integer(7));
+}
+
+#[test]
+fn the_lines_order_no_operations_of_different_clients_that_meet_at_one_time() {
+    for seed in 0..200 {
+        let rng = &mut ChaCha8Rng::seed_from_u64(seed);
+        let mut text = "client,start,end,op,value\n".to_owned();
+        let mut times = [1; 3];
+        let mut rows = Vec::new();
+        for value in 0..10 {
+            let client = rng.random_range(0..3);
+            let start = times[client];
+            times[client] += rng.random_range(0..2);
+            text += &format!("{client},{start},{},write,{value}\n", times[client]);
+            rows.push((client, start, times[client]));
+        }
+        let mut pending = HashSet::new();
+        let mut completed: Vec<(usize, u64, u64)> = Vec::new();
+        for line in export(&import(&text).history) {
+            let EdnForm::Integer(value) = line["value"] else { panic!("{line:?}") };
+            let row @ (client, start, end) = rows[value as usize];
+            if line["type"].as_name() == Some("invoke") {
+                assert!(pending.insert(line["process"].to_string()), "{text}");
+                let precedes = |it: &(usize, u64, u64)| {
+                    it.2 < start || it.0 == client && (it.1, it.2) < (start, end)
+                };
+                assert!(completed.iter().all(precedes), "{text}");
+            } else {
+                assert!(pending.remove(&line["process"].to_string()), "{text}");
+                completed.push(row);
+            }
+        }
     }
 }

@@ -78,6 +78,10 @@ fn a_skipped_operation_decides_nothing_but_chatter_needs_no_option() {
     assert_eq!(verdict(&log("INFO compaction has finished", 1), ""), Valid);
     assert_eq!(verdict(&log("INFO compaction has finished", 2), ""), Invalid);
     let table = "client,op,key,value,start,end\n1,write,a,1,1,2\n1,write,a,2,3,4\n1,read,a,2,5,6\n";
+    assert_eq!(verdict(&format!("{table}WARN retrying the connection\n"), ""), Valid);
+    assert_eq!(verdict(&format!("{table}ERROR read a 1\n"), ""), Valid);
+    assert_eq!(verdict(&format!("{table}INFO read a 1\n"), ""), Unknown);
+    assert_eq!(verdict(&(log("INFO started", 1) + "done in 3.1s\n"), ""), Valid);
     assert_eq!(verdict(&format!("{table}#2,read,a,1,7,8\n"), ""), Unknown);
     assert_eq!(verdict(&format!("{table}# 2,read,a,1,7,8\n"), ""), Valid);
 }

@@ -8,6 +8,7 @@ mod values;
 
 pub(super) use self::outcomes::CONDITION_RESULT;
 use super::columns::FieldColumn;
+use super::content::could_field_have_role;
 use super::mapping::FieldMapping;
 use super::roles::FieldRole;
 use crate::text::ImportAmbiguities;
@@ -79,6 +80,9 @@ pub(crate) fn propose_roles(
 ) -> Vec<RoleProposal> {
     let mut proposals = times::propose_times(fields, file);
     for field in fields {
+        if file.lacks_processes && field.is_named_like_client() {
+            proposals.push(field.propose(FieldRole::Process));
+        }
         // A model program interprets conditions and results itself.
         let interprets_results = !mapping.keeps_operations_verbatim();
         let as_value = if interprets_results { field.as_value(file) } else { None };
@@ -101,6 +105,10 @@ impl FieldColumn<'_> {
     fn name_contains(&self, parts: &[&str]) -> bool {
         let name = self.plain_name();
         parts.iter().any(|part| name.contains(part))
+    }
+
+    fn is_named_like_client(&self) -> bool {
+        could_field_have_role(&self.name, FieldRole::Process, &[]) || self.name_contains(&["who"])
     }
 
     fn is_metadata(&self) -> bool {

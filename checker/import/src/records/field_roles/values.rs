@@ -7,7 +7,7 @@ use squall_history::operation::{KeyId, OpFunction, Operation};
 use squall_history::values::ValueId;
 
 use super::super::columns::{FieldColumn, is_completed_read, written_value};
-use super::super::content::could_field_have_role;
+
 use super::super::mapping::FieldMapping;
 use super::super::record::unquote;
 use super::super::roles::{FieldRole, value_role_in_wrapper};
@@ -62,9 +62,8 @@ impl<'h> FieldColumn<'h> {
         if !self.values.iter().all(is_name) || self.count_distinct() == self.values.len() {
             return None;
         }
-        let is_client = could_field_have_role(&self.name, FieldRole::Process, &[])
-            || self.name_contains(&["who"]);
-        if !(file.lacks_processes && is_client) && self.could_be_key(file) {
+
+        if !(file.lacks_processes && self.is_named_like_client()) && self.could_be_key(file) {
             let unmapped = file.fields_with_role("key").filter(|name| !mapping.mentions(name));
             let parts = unmapped.chain([self.name.as_str()]);
             let items = parts.map(|name| format!("key={name}")).collect();
