@@ -162,6 +162,11 @@ impl SavedVerdict {
         windows.filter(|it| it.suspects.is_empty()).map(|it| it.count).sum()
     }
 
+    /// Returns the number in the plan of the fault that the report names as the likely cause.
+    pub(crate) fn likely_fault_id(&self) -> Option<u64> {
+        self.cause.suspects.likely_fault.as_ref()?["id"].as_u64()
+    }
+
     pub(crate) fn has_begun_before_faults(&self) -> bool {
         self.cause.fault.is_some() && self.cause.suspects.is_empty()
             || self.lost_without_fault() > 0

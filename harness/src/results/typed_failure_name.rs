@@ -1,6 +1,8 @@
 //! Reads the names of failures that users copy into triage files and options.
 
 use squall_checker::check::Rule;
+use squall_checker::model::ModelChoice;
+use squall_checker::transactions::IsolationLevel;
 
 use super::failure_key::FailureKey;
 use super::symptom::Symptom;
@@ -26,6 +28,25 @@ pub(crate) fn parse_typed_name(name: &str) -> Result<FailureKey, String> {
         rule if rule.is_about_drivers() => Ok(key),
         _ if has_brackets => Err(format!("`{name}` ends with a symptom that does not exist")),
         _ => Ok(key),
+    }
+}
+
+/// Checks that some run could have the failure `key`. Stored names need not pass this test.
+///
+/// # Errors
+/// If its rule does not exist, or its kind is only a placeholder.
+pub(crate) fn ensure_can_occur(key: &FailureKey) -> Result<(), String> {
+    if let Rule::Named(name) = &key.rule
+        && ModelChoice::from_name(name).is_none()
+        && name.parse::<IsolationLevel>().is_err()
+    {
+        return Err(format!("`{name}` is not the name of a rule"));
+    }
+    match key.kind.as_deref() {
+        Some("…" | "..." | "*") => {
+            Err(format!("`{key}` has a placeholder instead of the failure's kind"))
+        }
+        _ => Ok(()),
     }
 }
 

@@ -24,7 +24,7 @@ pub(crate) struct FailureGroup {
     /// The extent of the damage in the run that `folder` has, such as `14 acknowledged writes lost`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) damage: Option<String>,
-    /// The other violations of its runs, which do not count as failures until this one is accepted.
+    /// Its consequences, which do not count as failures until this one is accepted.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) accompanied_by: BTreeSet<FailureKey>,
     /// The violation message of the group's first failure.
@@ -220,11 +220,11 @@ fn build_group(
     for fault in real_faults.chain(occurrences.simulated.iter().flat_map(|hit| &hit.scene)) {
         *active_faults.entry(fault.clone()).or_default() += 1;
     }
-    let beside = records
-        .iter()
-        .filter(|run| run.why != RunPurpose::Canary && run.violation_of(key).is_some());
+    // Only the first violation of a run has consequences.
+    let is_root = |run: &RunRecord| run.failures().next() == Some(key);
+    let rooted = records.iter().filter(|run| run.why != RunPurpose::Canary && is_root(run));
     let beside =
-        beside.flat_map(|run| &run.violations).filter(|it| it.failure.is_none()).map(|it| &it.key);
+        rooted.flat_map(|run| &run.violations).filter(|it| it.failure.is_none()).map(|it| &it.key);
     let beside = beside.chain(occurrences.simulated.iter().flat_map(|hit| &hit.others));
     let message = example.map(|(_, it)| &it.message).or(simulated.map(|hit| &hit.message));
     let sim_command = simulated.map(|hit| hit.command());

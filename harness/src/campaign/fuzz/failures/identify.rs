@@ -157,8 +157,7 @@ pub(in crate::campaign::fuzz) fn must_be_named<'a>(
     run: Option<&RunRecord>,
     mut all: impl Iterator<Item = &'a FailureKey>,
 ) -> bool {
-    let is_first = |run: &RunRecord| {
-        run.failures().next() == Some(failure) && run.violations[0].is_in_report()
-    };
+    let is_first =
+        |run: &RunRecord| run.failures().next() == Some(failure) && run.violations[0].is_reported;
     !run.is_none_or(is_first) || all.any(|other| other != failure && other.is_of_rule(failure))
 }

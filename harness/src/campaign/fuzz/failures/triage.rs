@@ -14,7 +14,7 @@ use crate::command_line::SquallCommand;
 use crate::exit::usage;
 use crate::files;
 use crate::results::failure_key::FailureKey;
-use crate::results::typed_failure_name::parse_typed_name;
+use crate::results::typed_failure_name::{ensure_can_occur, parse_typed_name};
 use crate::stored::campaign_names::EarlierNames;
 
 /// The format version that this release reads.
@@ -164,7 +164,10 @@ impl TriageFile {
         other: Option<&str>,
     ) -> Result<TriageFile> {
         let listed = |name: &str| {
-            ListedFailure::try_from(name.to_owned()).map_err(|why| usage(why, NAME_HINT))
+            let listed =
+                ListedFailure::try_from(name.to_owned()).map_err(|why| usage(why, NAME_HINT))?;
+            ensure_can_occur(&listed.keys[0]).map_err(|why| usage(why, NAME_HINT))?;
+            Ok::<_, anyhow::Error>(listed)
         };
         let since = Some(Utc::now().to_rfc3339_opts(SecondsFormat::Secs, true));
         let mut file = TriageFile::default();

@@ -169,16 +169,12 @@ impl RunRecord {
         }
     }
 
-    /// Decides which violations count as failures. One bug often violates several rules, so these are
-    /// the first violated rule, assertions and log patterns, unless `all` must count.
+    /// Decides which violations count as failures. The consequences of the first one do not, unless
+    /// `all` must count.
     pub(crate) fn count_failures(&mut self, all: bool) {
         let root = self.violations.first().map(|it| it.key.rule.clone()).unwrap_or_default();
         for RunViolation { key, failure, .. } in &mut self.violations {
-            if all
-                || key.rule == root
-                || key.rule == Rule::Log
-                || matches!(key.rule, Rule::Assertion(_))
-            {
+            if all || !is_consequence(&key.rule, &root) {
                 failure.get_or_insert_with(|| key.clone());
             }
         }
@@ -297,4 +293,15 @@ pub(in crate::campaign::fuzz) struct RunExampleKind {
     failure: Option<FailureKey>,
     stopped_serving: bool,
     rests_on_guess: bool,
+}
+
+/// Returns whether a violation of `rule` follows from that of `root` in the same run.
+fn is_consequence(rule: &Rule, root: &Rule) -> bool {
+    match root {
+        _ if rule == root => false,
+        Rule::Crash | Rule::Readiness | Rule::Recovery => rule.is_about_service(),
+        // The traces of a built-in store show the cause of what its clients saw.
+        _ if root.is_about_traces() => !matches!(rule, Rule::Log | Rule::Assertion(_)),
+        _ => false,
+    }
 }

@@ -84,12 +84,8 @@ fn with_an_ample_budget_new_runs_alternate_with_reruns() {
 
 #[test]
 fn an_accepted_failure_gets_at_most_a_fifth_of_the_runs_at_any_time() {
-    let triage = crate::campaign::fuzz::triage::TriageFile::deciding(
-        &["raft: rule".into()],
-        Some("known"),
-        None,
-    )
-    .ok();
+    let entry = "[[accept]]\nfailure = 'raft: rule'\nnote = 'known'";
+    let triage = Some(toml::from_str(entry).unwrap());
     let options = FuzzOptions { triage, ..options() };
     let order = run_scheduler_with(&options, 40, &[], |_| true);
     let n_reruns = |runs: &[RunId]| runs.iter().filter(|id| id.0 == RunPurpose::Again).count();

@@ -108,6 +108,22 @@ fn a_run_is_accepted_only_if_all_its_violations_are() {
 }
 
 #[test]
+fn the_command_for_a_crash_accepts_its_consequences_and_no_other_violation() {
+    let names = ["store: crash: exit status 3", "store: readiness", "store: isolation: phantom"];
+    let result = night("", run(&[STALE]).with_violations(&names), None);
+    let mut failures = Vec::from_iter(result.groups.iter().map(|it| it.key.to_string()));
+    failures.sort();
+    assert_eq!(failures, [names[0], names[2]]);
+    let text = render_text(&result);
+    let command =
+        text.lines().find(|it| it.contains("to accept it:") && it.contains("crash")).unwrap();
+    assert!(command.contains("readiness") && !command.contains("phantom"), "{text}");
+    let other =
+        text.lines().find(|it| it.contains("to accept it:") && it.contains("phantom")).unwrap();
+    assert!(!other.contains("readiness"), "{text}");
+}
+
+#[test]
 fn an_old_entry_without_a_kind_covers_only_what_its_name_or_the_corpus_shows() {
     let old = "store: isolation: serializability (ser) is violated: phantom [needs no fault]";
     let (short, corpus) = ("store: isolation [needs no fault]", [old_line(old)]);
@@ -138,11 +154,12 @@ fn an_old_entry_without_a_kind_covers_only_what_its_name_or_the_corpus_shows() {
 
 #[test]
 fn entries_that_apply_to_nothing_are_reported() {
-    let entries =
-        accept(STALE, "") + &accept_all(&["store: crash: SIGSEGV"]) + &same("a: b", "a: c");
+    let entries = accept(STALE, "")
+        + &accept_all(&["store: crash: SIGSEGV"])
+        + &same("a: readiness", "a: recovery");
     assert_eq!(
         night(&entries, run(&[STALE]), None).unused_triage_entries,
-        ["a: b", "store: crash: SIGSEGV"]
+        ["a: readiness", "store: crash: SIGSEGV"]
     );
 }
 
@@ -203,7 +220,13 @@ fn the_command_keeps_comments_and_refuses_what_names_no_failure() {
     std::fs::write(&path, "# ours").unwrap();
     let name = format!("new: {SAMPLE_FAILURE} [{STALE}]");
     TriageFile::deciding(&[name], Some("a \"b\""), None).unwrap().append_to(&path).unwrap();
-    for wrong in ["stale", "store: linearizability [stale reed]", "store: rule [stale read"] {
+    for wrong in [
+        "stale",
+        "store: linearizability [stale reed]",
+        "store: rule [stale read",
+        "store: linearizabilty",
+        "store: crash: …",
+    ] {
         assert!(TriageFile::deciding(&[wrong.into()], Some("x"), None).is_err(), "{wrong}");
     }
     assert!(std::fs::read_to_string(&path).unwrap().starts_with("# ours\n[[accept]]"));
