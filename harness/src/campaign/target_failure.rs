@@ -9,6 +9,8 @@ use squall_checker::check::Rule;
 use squall_checker::check::assertions::{assertion_rule, quote_message};
 
 use crate::exit::usage;
+use crate::report::formatting::escape_text;
+use crate::report::stdout;
 use crate::results::failure_key::{FOREIGN_SYSTEM, FailureKey};
 use crate::results::run_outcome::{RunOutcome, RunViolation};
 use crate::results::symptom::{AnomalyShape, Symptom};
@@ -121,6 +123,14 @@ fn resembles_foreign_failure(observed: &FailureKey, foreign: &FailureKey) -> boo
 impl TargetFailure {
     pub(crate) fn new(key: FailureKey) -> TargetFailure {
         TargetFailure { key, is_named: false }
+    }
+
+    /// Tells the user which failure the job aims at.
+    pub(crate) fn announce(&self) {
+        stdout::print_note(&format!(
+            "the failure to reproduce: {}",
+            escape_text(&self.key.to_string())
+        ));
     }
 
     /// Returns the violation in `outcome` that reproduces the failure.

@@ -85,12 +85,23 @@ impl fmt::Display for PlanReduction {
     }
 }
 
-/// Returns the large steps to try before the search, best first. The faults after the witness
-/// cannot have caused it, and many violations need no fault at all.
+/// Returns the large steps to try before the search, best first. The suspected fault often
+/// suffices, those after the witness cannot have caused it, and many violations need no fault at all.
 pub(crate) fn opening_reductions(plan: &RunPlan, hint: &ShrinkHint) -> Vec<Vec<PlanReduction>> {
     let end = hint.proved_ms.and_then(|at_ms| end_at(plan, at_ms + MARGIN_MS));
     let no_faults = (!plan.schedule.is_empty()).then_some(PlanReduction::AllFaults);
     let mut steps = Vec::new();
+    if let Some(suspect) = hint.suspected_fault
+        && plan.schedule.len() > 1
+        && plan.schedule.iter().any(|it| it.id == suspect)
+    {
+        let others = plan.schedule.iter().filter(|it| it.id != suspect);
+        steps.push(
+            others
+                .map(|it| PlanReduction::Fault { kind: it.fault.kind().to_owned(), id: it.id })
+                .collect(),
+        );
+    }
     if let Some(end) = &end {
         // Without faults, there is nothing to recover from.
         let recovery =

@@ -316,7 +316,7 @@ impl ShrinkSession {
         }
         // If the first runs refuse to start, so will all others.
         if self.runs == 0
-            && attempts.iter().all(|attempt| attempt.dir.is_none())
+            && attempts.iter().all(|attempt| attempt.dir.is_none() && attempt.run.verdict.is_none())
             && let Some(why) = attempts.iter().map(|it| &it.run.message).find(|it| !it.is_empty())
         {
             self.reproducer.remove_run_dirs();

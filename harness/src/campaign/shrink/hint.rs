@@ -26,6 +26,9 @@ pub(crate) struct ShrinkHint {
     /// Whether the violation began before any fault.
     #[serde(skip)]
     pub(crate) is_before_faults: bool,
+    /// The fault that the report names as the likely cause.
+    #[serde(skip)]
+    pub(crate) suspected_fault: Option<u64>,
 }
 
 impl ShrinkHint {
@@ -49,6 +52,7 @@ impl ShrinkHint {
             proved_ms,
             key: verdict.and_then(|it| it.witness.as_ref()?.key.clone()),
             is_before_faults: verdict.is_some_and(SavedVerdict::has_begun_before_faults),
+            suspected_fault: verdict.and_then(SavedVerdict::likely_fault_id),
         }
     }
 
@@ -63,7 +67,7 @@ impl ShrinkHint {
         let first_fault = history.marks.iter().find(|mark| mark.is_of_nemesis());
         let is_before_faults =
             last_ns.zip(first_fault).is_some_and(|(last_ns, it)| last_ns < it.event.time);
-        ShrinkHint { proved_ms, key: None, is_before_faults }
+        ShrinkHint { proved_ms, is_before_faults, ..ShrinkHint::default() }
     }
 }
 

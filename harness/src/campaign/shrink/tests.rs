@@ -125,3 +125,14 @@ fn the_first_runs_end_the_plan_after_the_witness_and_drop_all_faults() {
         assert_eq!(shrink(None, |_| true, 1), (true, end_ms));
     }
 }
+
+#[test]
+fn the_suspected_fault_is_first_tried_alone() {
+    let plan = faulty_plan(1);
+    let suspect = plan.schedule[2].id;
+    let hint = ShrinkHint { suspected_fault: Some(suspect), ..ShrinkHint::default() };
+    let first = &opening_reductions(&plan, &hint)[0];
+    let (smaller, removed) = apply_reductions(&plan, first);
+    assert_eq!(removed, *first);
+    assert_eq!(Vec::from_iter(smaller.schedule.iter().map(|it| it.id)), [suspect]);
+}

@@ -232,6 +232,9 @@ pub(in crate::cli) fn run_replay(args: &ReplayArgs) -> Result<u8> {
         Some(TargetFailure::new(known.as_ref()?.1.key.clone()))
             .filter(|it| !it.key.rule.is_missing())
     });
+    if let Some(target) = &target {
+        target.announce();
+    }
     if level == ReplayLevel::Simulator {
         let code = levels::replay_in_simulator(&plan, target.as_ref(), args.runs.unwrap_or(100))?;
         return Ok(original.omissions.qualify(code));

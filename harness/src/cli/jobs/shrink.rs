@@ -18,6 +18,7 @@ use crate::options::program::ProgramArgs;
 use crate::parse::duration::parse_time_ms;
 use crate::report::stdout;
 use crate::results::coverage::short_hash;
+use crate::results::failure_key::FailureKey;
 use crate::results::run_outcome::{RunOutcome, RunViolation};
 use crate::sandbox::enter::die_with_parent;
 use crate::sim;
@@ -130,18 +131,21 @@ pub(in crate::cli) fn run_shrink(args: &ShrinkArgs) -> Result<u8> {
     let name = format!("shrink-{run}{}", suffix.unwrap_or_default());
     let to = args.to.clone().unwrap_or_else(|| args.out.join(name));
     let violations = read_violations(&input, &args.history)?;
-    let root = args.target.select(&violations, violations.first())?;
+
+    let is_other_failure_of_run = |saved: &TargetFailure| {
+        let is_saved = |key: &FailureKey| saved.key.is_of_kind(&key.in_system_of(&saved.key));
+        !is_saved(&reported.key) && violations.iter().any(|it| is_saved(&it.key))
+    };
     let target = match shrink::read_target(&to) {
         // A shrink resumes with the target that it began with.
         Some(saved)
-            if !reported.is_named
-                && (saved.is_named
-                    || saved.key.is_of_kind(&reported.key.in_system_of(&saved.key))) =>
+            if !reported.is_named && (saved.is_named || is_other_failure_of_run(&saved)) =>
         {
-            if saved.is_named { saved } else { reported }
+            saved
         }
-        _ => root.unwrap_or(reported),
+        _ => reported,
     };
+    target.announce();
     let original_run = RunOutcome { violations, ..RunOutcome::default() };
     let mut triggered_variants = match args.simulator || args.live || !original.is_original {
         // Neither the simulator nor a running cluster supports event-triggered faults.
