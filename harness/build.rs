@@ -31,9 +31,9 @@ fn main() {
     compile_sdk_library();
 }
 
-/// Compiles the shared library that `src/sandbox/sdk.rs` embeds.
+/// Compiles the shared library that `src/host/sandbox/sdk.rs` embeds.
 fn compile_sdk_library() {
-    const SOURCE: &str = "src/sandbox/voidstar.c";
+    const SOURCE: &str = "src/host/sandbox/voidstar.c";
     println!("cargo::rerun-if-changed={SOURCE}");
     let library = Path::new(&var("OUT_DIR").expect("Cargo sets OUT_DIR")).join("libvoidstar.so");
     let mut build = cc::Build::new();

@@ -7,64 +7,35 @@
 //! crashed daemon would leak them. Data flows one way from the plan, and each stage can be rerun
 //! alone from its input file.
 
-mod bounded_tar;
-mod build;
-mod cache_dir;
-mod campaign;
-mod checking;
 mod cli;
-mod client;
-mod codec;
-mod command_line;
-mod crashes;
-mod deadline;
-mod doctor;
-mod download;
-mod exact;
-mod exit;
-mod files;
-mod hash;
-mod image;
-mod log;
-mod memory;
-mod model_program;
-mod options;
-mod pack;
-mod parse;
+mod host;
+mod jobs;
 mod plan;
 mod report;
 mod results;
 mod run;
-mod runner;
-mod sandbox;
-mod secrets;
-mod seed;
-mod server_url;
-mod sim;
-mod spelling;
-mod statistics;
 mod stored;
-mod supervise;
-mod systems;
-mod tasks;
-mod text_form;
+mod stores;
+mod support;
 
 pub use cli::main;
-pub use memory::OomReportingAllocator;
+pub use host::memory::OomReportingAllocator;
 
 /// The items for this package's tests and benchmarks. Every other module is private, so that the
 /// compiler finds dead code.
 pub mod testing {
-    pub use crate::client::StoreClient;
-    pub use crate::doctor::{DoctorReport, Feature, FeatureFinding, Options as DoctorOptions};
-    pub use crate::doctor::{probe_machine, render, run_probe};
-    pub use crate::options::plan::plan_from_args;
+    pub use crate::host::doctor::{
+        DoctorReport, Feature, FeatureFinding, Options as DoctorOptions,
+    };
+    pub use crate::host::doctor::{probe_machine, render, run_probe};
     pub use crate::plan::RunPlan;
+    pub use crate::plan::options::plan::plan_from_args;
     pub use crate::plan::schedule::profiles::PROFILES;
     pub use crate::run::client_thread::ClientThread;
     pub use crate::run::clients::{ClientDriver, ClientIndex, ClientStats, DriverSettings, drive};
     pub use crate::run::record::{
         Recorder, RecorderHandle, RunClock, TapReceiver, TappedLine, tap,
     };
-    pub use crate::sim::{Options as SimOptions, SimCheckMode, SimReport, simulate_plan};
+    pub use crate::run::sim::{Options as SimOptions, SimCheckMode, SimReport, simulate_plan};
+    pub use crate::stores::client::StoreClient;
 }

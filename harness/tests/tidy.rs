@@ -309,20 +309,20 @@ fn the_checker_uses_no_clock_file_network_or_thread() {
 }
 
 #[test]
-fn only_the_command_line_and_the_report_print_to_stdout() {
+fn only_the_command_line_and_the_console_print_to_stdout() {
     let mut problems = Vec::new();
     for path in find_files(&workspace_root().join("harness/src"), "rs") {
         let name = relative_path(&path);
         let text = read(&path);
         let code = imports::non_test_tokens(&text).concat();
         // The sandbox's processes communicate through their standard output, which is a pipe.
-        let may_print = ["harness/src/cli", "harness/src/report", "harness/src/sandbox"]
-            .iter()
-            .any(|prefix| name.starts_with(prefix));
+        let may_print =
+            ["harness/src/cli", "harness/src/support/console", "harness/src/host/sandbox"]
+                .iter()
+                .any(|prefix| name.starts_with(prefix));
         if !may_print && ["println!", "print!(", "stdout()"].iter().any(|word| code.contains(word))
         {
-            problems
-                .push(format!("{name}: prints; only harness/src/cli and harness/src/report may"));
+            problems.push(format!("{name}: prints; only the command line and the console may"));
         }
     }
     assert!(problems.is_empty(), "{}", problems.join("\n"));

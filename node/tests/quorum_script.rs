@@ -1,5 +1,5 @@
 //! Tests one quorum core with scripted peers. Each test sends a few messages and checks the core's
-//! decision. The simulator in `harness/src/sim` covers the interleavings that no script does.
+//! decision. The simulator in `harness/src/run/sim` covers the interleavings that no script does.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 

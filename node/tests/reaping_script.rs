@@ -1,5 +1,5 @@
 //! Tests tombstone removal on one core, the key's first home replica, with scripted peers. The
-//! simulator in `harness/src/sim` covers the interleavings that no script does.
+//! simulator in `harness/src/run/sim` covers the interleavings that no script does.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 

@@ -1,1 +1,1 @@
-../../src/systems/templates/etcd-client.py
+../../src/stores/templates/etcd-client.py

@@ -14,14 +14,14 @@ use clap::ValueEnum;
 use clap::builder::{EnumValueParser, PossibleValue, TypedValueParser};
 use squall_checker::escape::printable;
 
-use crate::codec;
-use crate::command_line::{SquallCommand, shell_quote_path};
-use crate::exit::{self, usage};
-use crate::files;
-use crate::options::init_template::InitTemplate;
-use crate::options::usual::cluster_file_schema;
-use crate::report::stdout;
-use crate::systems::cluster_file::ClusterFile;
+use crate::plan::options::init_template::InitTemplate;
+use crate::plan::options::usual::cluster_file_schema;
+use crate::stores::cluster_file::ClusterFile;
+use crate::support::codec;
+use crate::support::command_line::{SquallCommand, shell_quote_path};
+use crate::support::console::stdout;
+use crate::support::exit::{self, usage};
+use crate::support::files;
 
 /// The cluster file that `squall run` finds by itself.
 const DEFAULT_FILE: &str = "squall.toml";
@@ -71,7 +71,9 @@ impl TypedValueParser for InitSourceParser {
         let template = EnumValueParser::<InitTemplate>::new().parse_ref(command, argument, word);
         match (template, word.to_str()) {
             (Ok(template), _) => Ok(InitSource::Template(template)),
-            (Err(_), Some(word)) if crate::server_url::ServerUrl::has_known_scheme(word) => {
+            (Err(_), Some(word))
+                if crate::support::server_url::ServerUrl::has_known_scheme(word) =>
+            {
                 Err(clap::Error::raw(
                     clap::error::ErrorKind::InvalidValue,
                     "a running server needs no cluster file; use `squall run URL --live`\n",
@@ -100,7 +102,7 @@ type TemplateFile = (&'static str, &'static str);
 
 macro_rules! file {
     ($name:literal) => {
-        ($name, include_str!(concat!("../systems/templates/", $name)))
+        ($name, include_str!(concat!("../stores/templates/", $name)))
     };
 }
 
@@ -125,7 +127,7 @@ fn template_files(template: Option<InitTemplate>) -> Vec<TemplateFile> {
         None => {
             vec![
                 file!("squall.toml"),
-                ("store.py", include_str!("../systems/templates/broken-store.py")),
+                ("store.py", include_str!("../stores/templates/broken-store.py")),
             ]
         }
         Some(InitTemplate::Etcd) => vec![file!("etcd.toml"), file!("etcd-client.py")],
@@ -294,7 +296,7 @@ fn cannot_write_error(path: &Path, error: &std::io::Error) -> anyhow::Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::systems::cluster_file::ClusterFileSettings;
+    use crate::stores::cluster_file::ClusterFileSettings;
 
     #[test]
     fn every_template_is_a_cluster_file_with_all_that_it_names() {

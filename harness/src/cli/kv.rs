@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 
-use crate::exit;
-use crate::report::stdout;
-use crate::systems::wire::{WireReply, WireRequest, WireSibling, request_once};
+use crate::stores::wire::{WireReply, WireRequest, WireSibling, request_once};
+use crate::support::console::stdout;
+use crate::support::exit;
 
 /// Arguments of `squall kv`.
 #[derive(Debug, clap::Args)]

@@ -3,9 +3,9 @@
 
 use anyhow::Result;
 
-use crate::exit;
-use crate::report::stdout;
-use crate::systems::maelstrom::{DEFAULT_PORT, SET_VARIABLE, bridge, client};
+use crate::stores::maelstrom::{DEFAULT_PORT, SET_VARIABLE, bridge, client};
+use crate::support::console::stdout;
+use crate::support::exit;
 
 /// Arguments of `squall maelstrom`.
 #[derive(Debug, clap::Args)]

@@ -25,22 +25,23 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
-use crate::codec;
-use crate::doctor;
-use crate::exit;
-use crate::image;
-use crate::options::program::program_arg;
-use crate::report::{json_output, stdout};
-use crate::runner::reaper;
-use crate::sandbox::enter::SandboxArgs;
-use crate::sandbox::unconfined::{self, UnconfinedRole};
-use crate::sandbox::{availability, groups};
+use crate::host::doctor;
+use crate::host::image;
+use crate::host::runner::reaper;
+use crate::host::sandbox::enter::SandboxArgs;
+use crate::host::sandbox::unconfined::{self, UnconfinedRole};
+use crate::host::sandbox::{availability, groups};
+use crate::plan::options::program::program_arg;
+use crate::report::json_output;
+use crate::support::codec;
+use crate::support::console::stdout;
+use crate::support::exit;
 
 /// Jepsen-style testing for distributed databases: inject faults and check consistency
 #[derive(Debug, Parser)]
 #[command(
     name = "squall",
-    version = crate::build::ID,
+    version = crate::support::build::ID,
     propagate_version = true,
     max_term_width = 100,
     help_expected = true,
@@ -194,7 +195,7 @@ enum CliCommand {
         end: bool,
         /// The risks that the user accepts
         #[arg(long)]
-        allow: Vec<crate::systems::SideEffect>,
+        allow: Vec<crate::stores::SideEffect>,
         /// The run directory or, with `--end`, the nodes of the cluster
         place: Vec<String>,
     },
@@ -291,7 +292,7 @@ struct DoctorArgs {
     #[
         arg(
             long, value_name = "TIME", requires = "file",
-            value_parser = crate::parse::duration::parse_time_ms
+            value_parser = crate::support::parse::duration::parse_time_ms
         )
     ]
     wait: Option<u64>,
@@ -309,7 +310,7 @@ struct DoctorArgs {
     live: bool,
     /// For those hosts: the risks to accept, as for `squall run`
     #[arg(long, value_name = "EFFECTS", value_delimiter = ',', requires = "file")]
-    allow: Vec<crate::systems::SideEffect>,
+    allow: Vec<crate::stores::SideEffect>,
     /// Exit when the parent process exits
     #[arg(long, hide = true)]
     of_run: bool,
@@ -320,7 +321,8 @@ struct DoctorArgs {
 
 /// Parses the command line, runs the subcommand and returns the exit code.
 pub fn main() -> ExitCode {
-    let argv: Vec<std::ffi::OsString> = crate::server_url::credentials::process_arguments();
+    let argv: Vec<std::ffi::OsString> =
+        crate::support::server_url::credentials::process_arguments();
     if let Some(args) = check::CheckArgs::parse_fast_path(&argv) {
         return run_and_report(|| check::run_check(&args));
     }
@@ -348,7 +350,7 @@ pub fn main() -> ExitCode {
     if let Some(note) = usage_tips::missing_unit_warning(&argv) {
         stdout::print_note(&note);
     }
-    crate::supervise::keep_exit_statuses();
+    crate::host::supervise::keep_exit_statuses();
     image::set_progress_callback(stdout::print_note);
     image::users::allow_self_reexec();
     reaper::HAS_SUBCOMMANDS.store(true, std::sync::atomic::Ordering::Relaxed);
@@ -374,7 +376,7 @@ fn run_and_report(
 
 fn dispatch(subcommand: CliCommand) -> anyhow::Result<u8> {
     if subcommand.may_start_nodes() {
-        crate::options::plan::peer_trial::allow_trials();
+        crate::plan::options::plan::peer_trial::allow_trials();
     }
     match subcommand {
         CliCommand::Run(args) => run::run_test(&args),
@@ -406,7 +408,7 @@ fn dispatch(subcommand: CliCommand) -> anyhow::Result<u8> {
         CliCommand::Completions { shell } => print_completions(shell),
         CliCommand::Man { directory } => man::write_man_pages(&directory),
         CliCommand::Enter { user_namespace, orders, folder: dir } => {
-            forward_exit_code(crate::sandbox::enter::enter(&dir, &orders, user_namespace))
+            forward_exit_code(crate::host::sandbox::enter::enter(&dir, &orders, user_namespace))
         }
         CliCommand::Inside { orders, folder: dir } => {
             forward_exit_code(crate::run::run_in_sandbox(&dir, &orders))
@@ -433,39 +435,41 @@ fn dispatch(subcommand: CliCommand) -> anyhow::Result<u8> {
             Ok(exit::VALID)
         }
         CliCommand::Launch { spec } => {
-            forward_exit_code(crate::sandbox::launch::run_node_launcher(&spec))
+            forward_exit_code(crate::host::sandbox::launch::run_node_launcher(&spec))
         }
         CliCommand::Init { spec } => {
-            forward_exit_code(crate::sandbox::launch::run_node_init(&spec))
+            forward_exit_code(crate::host::sandbox::launch::run_node_init(&spec))
         }
         CliCommand::User { task } => {
-            forward_exit_code(crate::sandbox::user::exec_as_node_user(&task))
+            forward_exit_code(crate::host::sandbox::user::exec_as_node_user(&task))
         }
         CliCommand::Programs { spec } => {
-            forward_exit_code(crate::sandbox::programs::run_programs(&spec))
+            forward_exit_code(crate::host::sandbox::programs::run_programs(&spec))
         }
         CliCommand::Program { name, command } => {
-            forward_exit_code(crate::sandbox::programs::supervise_program(&name, &command))
+            forward_exit_code(crate::host::sandbox::programs::supervise_program(&name, &command))
         }
         CliCommand::Container { spec } => {
-            forward_exit_code(Ok(crate::sandbox::container::exec_container(&spec)))
+            forward_exit_code(Ok(crate::host::sandbox::container::exec_container(&spec)))
         }
-        CliCommand::Exec { spec } => forward_exit_code(Ok(crate::sandbox::exec::run_exec(&spec))),
+        CliCommand::Exec { spec } => {
+            forward_exit_code(Ok(crate::host::sandbox::exec::run_exec(&spec)))
+        }
         CliCommand::IdNamespace => {
-            forward_exit_code(crate::sandbox::id_namespace::hold_new_namespace())
+            forward_exit_code(crate::host::sandbox::id_namespace::hold_new_namespace())
         }
-        CliCommand::ReleaseFiles { nodes_dir } => {
-            forward_exit_code(crate::sandbox::node_files::release_after_parent_exits(&nodes_dir))
-        }
+        CliCommand::ReleaseFiles { nodes_dir } => forward_exit_code(
+            crate::host::sandbox::node_files::release_after_parent_exits(&nodes_dir),
+        ),
         CliCommand::Clocks => {
             stdout::print(&crate::run::faults::mechanism::clocks::read_and_format_clocks());
             Ok(exit::VALID)
         }
         CliCommand::Exact { what, words: argv } => {
-            crate::exact::run_internal_subcommand(&what, &argv)
+            crate::run::exact::run_internal_subcommand(&what, &argv)
         }
         CliCommand::Version { program } => {
-            stdout::print(&crate::systems::version_query::enter_sandbox_and_query(&program)?);
+            stdout::print(&crate::stores::version_query::enter_sandbox_and_query(&program)?);
             Ok(exit::VALID)
         }
         CliCommand::StoreClient(args) => store_client::run_store_client(&args),
@@ -501,7 +505,7 @@ fn print_completions(shell: clap_complete::Shell) -> anyhow::Result<u8> {
 
 fn run_doctor(args: &DoctorArgs) -> anyhow::Result<u8> {
     if args.of_run {
-        crate::sandbox::enter::die_with_parent()?;
+        crate::host::sandbox::enter::die_with_parent()?;
     }
     if let Some(file) = &args.file {
         let nodes = args.nodes.iter().map(|nodes| format!("--nodes={nodes}"));
@@ -559,7 +563,7 @@ fn run_probe_child(name: &str) -> anyhow::Result<u8> {
 }
 
 fn run_node(command: &squall_node::cli::RunNodeCommand) -> anyhow::Result<u8> {
-    crate::log::to_stderr();
+    crate::support::log::to_stderr();
     match squall_node::cli::run(command) {
         Ok(()) => Ok(exit::VALID),
         Err(squall_node::error::NodeError::Usage(message)) => {

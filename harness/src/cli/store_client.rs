@@ -5,9 +5,9 @@ use std::net::Ipv4Addr;
 
 use anyhow::Result;
 
-use crate::exit;
-use crate::report::stdout;
-use crate::systems::store_client;
+use crate::stores::store_client;
+use crate::support::console::stdout;
+use crate::support::exit;
 
 /// Arguments of `squall __store-client`.
 #[derive(Debug, clap::Args)]

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use squall_workloads::WorkloadKind;
 
 use super::{RunPlan, RunWorkload};
-use crate::systems::cluster_file::OptionalOperation;
+use crate::stores::cluster_file::OptionalOperation;
 
 /// Maximum number of nodes that get a reader and a writer of their own.
 const NODES_MAX: u32 = 9;

@@ -4,7 +4,7 @@
 use serde_json::Value;
 
 use super::{LASTING_KEYS_DEFAULT, NodeBinding, RunPlan, RunTiming, RunWorkload};
-use crate::systems::{SystemPlan, quorum};
+use crate::stores::{SystemPlan, quorum};
 
 /// Default of `--time`.
 const DEFAULT_TIME_MS: u64 = 15_000;
@@ -116,7 +116,7 @@ fault = { kill = { target = "majority" } }
         };
         assert_eq!(requested("requested = []"), ["kill"]);
         assert_eq!(
-            requested(&format!("requested = []\nversion = '{}'", crate::build::ID)),
+            requested(&format!("requested = []\nversion = '{}'", crate::support::build::ID)),
             ["kill"]
         );
         assert_eq!(requested("requested = ['pause']"), ["pause"]);
@@ -127,7 +127,7 @@ fault = { kill = { target = "majority" } }
     fn a_minimal_plan_gets_the_defaults_of_the_command_line() {
         let plan = RunPlan::from_toml(MINIMAL_PLAN).expect("all else has a usual value");
         let args = ["raft", "--seed=7", "--faults=none", "--workload=register"].map(String::from);
-        let mut generated = crate::options::plan::plan_from_args(&args).expect("a plan");
+        let mut generated = crate::plan::options::plan::plan_from_args(&args).expect("a plan");
         generated.requested = vec!["kill".into()];
         generated.schedule.clone_from(&plan.schedule);
         assert_eq!(plan, generated);

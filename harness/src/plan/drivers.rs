@@ -6,8 +6,8 @@ use squall_checker::history::driver_events::DriverCommand;
 use squall_workloads::Options;
 
 use super::{RunPlan, RunWorkload};
-use crate::systems::SystemPlan;
-use crate::systems::cluster_file::DriverTable;
+use crate::stores::SystemPlan;
+use crate::stores::cluster_file::DriverTable;
 
 /// The workload of a cluster file that has drivers but no client. It has no settings.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]

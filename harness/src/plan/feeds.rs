@@ -3,7 +3,7 @@
 use squall_workloads::WorkloadInfo;
 
 use super::{MIXED, RunPlan};
-use crate::systems::SystemPlan;
+use crate::stores::SystemPlan;
 
 /// Maximum number of change feeds; each runs in its own process.
 pub(crate) const FEEDS_MAX: u32 = 100;

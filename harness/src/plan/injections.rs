@@ -6,7 +6,7 @@ use squall_nemeses::{Capability, ClusterLayout, FaultMechanism, NodeRoleQuery};
 use super::kinds::unsupported_reason;
 use super::{FaultInjection, RunPlan};
 use crate::plan::schedule::trigger::FaultTrigger;
-use crate::systems::roles::NodeRole;
+use crate::stores::roles::NodeRole;
 
 impl FaultInjection {
     /// Returns the information, such as the leader, that must be looked up to choose this

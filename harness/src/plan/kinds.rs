@@ -2,8 +2,8 @@
 
 use squall_nemeses::{Capability, DeploymentFeatures, FaultInfo, FaultMechanism};
 
-use crate::systems::SystemPlan;
-use crate::systems::cluster_file::HOST_FAULTS;
+use crate::stores::SystemPlan;
+use crate::stores::cluster_file::HOST_FAULTS;
 
 impl SystemPlan {
     /// Returns whether a cluster file's commands carry out the built-in fault `kind`.

@@ -2,7 +2,7 @@
 //! fault. They are generated from the seed when the plan is read, and stored with the run.
 
 use super::RunPlan;
-use crate::seed::{generator, shuffle};
+use crate::support::seed::{generator, shuffle};
 
 impl RunPlan {
     /// Generates each omitted node order from the seed and the injection's ID alone, so that other

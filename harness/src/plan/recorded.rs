@@ -8,9 +8,9 @@ use squall_checker::history::mark::HistoryHeader;
 use squall_nemeses::disk::DurabilityRules;
 
 use super::{NodeBinding, RunPlan};
-use crate::codec;
-use crate::systems::SystemPlan;
-use crate::systems::cluster_file::ClusterFileSettings;
+use crate::stores::SystemPlan;
+use crate::stores::cluster_file::ClusterFileSettings;
+use crate::support::codec;
 
 /// The plan that a run executed, without its schedule and its script.
 ///

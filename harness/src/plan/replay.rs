@@ -15,7 +15,7 @@ use squall_checker::sorting::{self, LightSort as _};
 use squall_nemeses::{FaultReceipt, RecordedTargets};
 
 use super::{FaultInjection, RunPlan};
-use crate::codec;
+use crate::support::codec;
 
 pub(crate) const NS_PER_MS: u64 = 1_000_000;
 

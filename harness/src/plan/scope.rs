@@ -15,9 +15,9 @@ use squall_nemeses::{
 };
 
 use super::{FaultInjection, is_wipe};
-use crate::codec;
-use crate::spelling::suggest_or_list;
-use crate::systems::roles::NodeRole;
+use crate::stores::roles::NodeRole;
+use crate::support::codec;
+use crate::support::spelling::suggest_or_list;
 
 /// Separates the node from the program in a name such as `n1/etcd`.
 pub(crate) const PROGRAM_SEPARATOR: char = '/';

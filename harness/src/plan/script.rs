@@ -259,7 +259,7 @@ mod tests {
         let args = ["raft", "--workload=register"].map(String::from);
         let plan = RunPlan {
             script: steps.into(),
-            ..crate::options::plan::plan_from_args(&args).unwrap()
+            ..crate::plan::options::plan::plan_from_args(&args).unwrap()
         };
         let mut script = plan.request_generator(&plan.open_workload().unwrap(), 0);
         assert_eq!(script.next(0, None), RequestStep::WaitUntil(1_000));

@@ -11,8 +11,8 @@ use squall_checker::history::mark::HarnessEvent;
 
 use super::RunPlan;
 use super::recorded::RecordedPlan;
-use crate::codec;
-use crate::exit::usage;
+use crate::support::codec;
+use crate::support::exit::usage;
 
 /// Field that holds the plan's format version inside a history header. A plan file calls this field
 /// `squall_plan`, but a history that contained that name would be mistaken for a plan file.

@@ -7,9 +7,9 @@ use squall_checker::sorting;
 use squall_nemeses::{Capability, DeploymentFeatures, FaultMechanism, NetworkKind};
 
 use super::{RunPlan, SPARES_MAX, node_names};
-use crate::sandbox::overlay::{OVERLAY, Overlay};
-use crate::systems::SystemPlan;
-use crate::systems::cluster_file::ClusterService;
+use crate::host::sandbox::overlay::{OVERLAY, Overlay};
+use crate::stores::SystemPlan;
+use crate::stores::cluster_file::ClusterService;
 
 /// Returns a message if this network setup supports only cutting links, not degrading them with
 /// delay or loss. `None` means that the setup allows it, though the host may not.

@@ -7,8 +7,8 @@ use squall_checker::history::History;
 use squall_checker::history::parts::skipped_workloads;
 
 use super::RunPlan;
-use crate::systems::SystemPlan;
-use crate::systems::cluster_file::StoreGuarantee;
+use crate::stores::SystemPlan;
+use crate::stores::cluster_file::StoreGuarantee;
 
 /// Returns the end of the name under which a history lists a workload that lacked `operation`.
 pub(crate) fn skipped_operation_suffix(operation: &str) -> String {

@@ -2,7 +2,7 @@
 //! locations.
 
 use super::*;
-use crate::systems::quorum::{QuorumSettings, VersionSchemeOption};
+use crate::stores::quorum::{QuorumSettings, VersionSchemeOption};
 
 fn sample_plan() -> RunPlan {
     plan_with_faults(&["partition", "kill", "pause"])
@@ -131,7 +131,7 @@ fn a_hand_written_plan_may_omit_fields_with_defaults() {
         RunPlan::from_toml(&text).expect("all else has a usual value")
     };
     let from_args = |name: &str| {
-        crate::options::plan::plan_from_args(&[
+        crate::plan::options::plan::plan_from_args(&[
             name.to_owned(),
             "--seed=7".into(),
             "--faults=none".into(),

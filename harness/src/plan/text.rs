@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::RunPlan;
-use crate::codec::{self, SCHEMA, SourceDocument};
+use crate::support::codec::{self, SCHEMA, SourceDocument};
 
 impl RunPlan {
     /// Serialises the plan as pretty JSON. Equal plans give identical bytes.

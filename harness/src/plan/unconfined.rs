@@ -7,9 +7,9 @@ use squall_nemeses::relay::{LoopbackRelay, RelayConfig};
 use squall_nemeses::{Fault, FaultMechanism};
 
 use super::RunPlan;
-use crate::codec;
-use crate::sandbox::availability::{remedy, why_unconfined_clocks_fail};
-use crate::systems::SystemPlan;
+use crate::host::sandbox::availability::{remedy, why_unconfined_clocks_fail};
+use crate::stores::SystemPlan;
+use crate::support::codec;
 
 const TUN_DEVICE: &str = " --device /dev/net/tun";
 

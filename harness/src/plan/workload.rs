@@ -13,11 +13,11 @@ use squall_workloads::{
 
 use super::DriverWorkloadPlan;
 use super::mixed::{MIXED, MixedWorkload, WorkloadInMix};
-use crate::client::final_reads::{
+use crate::stores::SystemPlan;
+use crate::stores::client::final_reads::{
     NodeFinalReads, assign_reads, assign_transactions, readiness_requests,
 };
-use crate::systems::SystemPlan;
-use crate::systems::cluster_file::OptionalOperation;
+use crate::stores::cluster_file::OptionalOperation;
 
 /// The workload that clients run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]

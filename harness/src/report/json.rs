@@ -15,10 +15,10 @@ use super::outages::Outages;
 use super::stats::RunStats;
 use super::violation_time::violation_span_ns;
 use super::{Report, isolation, known_bugs};
-use crate::codec;
 use crate::results::run_outcome::RunOutcome;
 use crate::results::symptom::RunSymptom;
-use crate::systems::known::KnownBugMatch;
+use crate::stores::known::KnownBugMatch;
+use crate::support::codec;
 
 /// Format version. Fields may be added without changing it, so readers must skip unknown fields.
 const FORMAT_VERSION: u32 = 1;

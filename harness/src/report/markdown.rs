@@ -1,7 +1,7 @@
 //! Escapes text for GitHub Flavored Markdown, so that names and messages never become markup.
 
-use super::formatting::escape_text;
 use super::markup::split_quotation;
+use crate::support::console::formatting::escape_text;
 
 /// Escapes a line for a paragraph, a list item or a table cell. A Squall command in backticks
 /// becomes code, and any other backtick stays visible.

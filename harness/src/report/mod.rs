@@ -1,5 +1,4 @@
-//! Presents the results of a run to people and programs. Apart from the command line, only this
-//! module prints.
+//! Presents the results of a run to people and programs.
 //!
 //! [`Report`] holds a check result and the history's statistics; `text` renders it for people and
 //! `json` for programs. A report depends only on the files of the run, so
@@ -8,7 +7,6 @@
 mod axis;
 pub(crate) mod cause;
 mod evidence;
-pub(crate) mod formatting;
 mod html;
 mod isolation;
 mod json;
@@ -55,15 +53,15 @@ use self::objects::CheckedObjects;
 use self::result_summary::SummaryLength;
 use self::stats::RunStats;
 pub(crate) use self::summary::RunListEntry;
+pub(crate) use self::terminal::hints;
 use self::terminal::{follow_up, stats_text, text};
-pub(crate) use self::terminal::{hints, progress, stdout};
 pub(crate) use self::terminal::{json_output, rerun};
-use crate::exit;
-use crate::files;
 use crate::results::DiagramFiles;
 use crate::results::RenderedReport;
 use crate::results::exit_notes::describe_restarts;
 use crate::results::{CheckResultFiles, ResultsError, RunDirectory};
+use crate::support::exit;
+use crate::support::files;
 
 /// The result of checking a history, with its statistics and diagrams.
 #[derive(Debug)]

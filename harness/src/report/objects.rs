@@ -9,8 +9,8 @@ use squall_checker::history::History;
 use squall_checker::sorting::LightSort as _;
 use squall_checker::verdict::Verdict;
 
-use super::formatting::{format_count, plural};
-use crate::command_line::TypedArguments;
+use crate::support::command_line::TypedArguments;
+use crate::support::console::formatting::{format_count, plural};
 
 /// Maximum number of objects listed individually; a history may have a million keys.
 const LISTED_MAX: usize = 1_000;

@@ -18,9 +18,9 @@ use squall_checker::history::timeline::Timeline;
 use squall_checker::sorting::LightSort as _;
 
 use self::node_health::{NodeHealth, PendingTimes};
-use super::formatting::{format_count, format_ms_as_seconds, percent};
 use super::refusals::ExpectedRefusals;
-use crate::client::EXPECTED_ERRORS;
+use crate::stores::client::EXPECTED_ERRORS;
+use crate::support::console::formatting::{format_count, format_ms_as_seconds, percent};
 
 /// How many milliseconds beyond the median latency all clients must go without a response for the
 /// gap to count as an outage. It counts even if the responses arrive later.

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use super::{RunDirectory, versioned_json};
-use crate::command_line::TypedArguments;
+use crate::support::command_line::TypedArguments;
 
 const FORMAT_FIELD: &str = "squall_arguments";
 

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use thiserror::Error;
 
-use crate::command_line::SquallCommand;
-use crate::exit::usage;
+use crate::support::command_line::SquallCommand;
+use crate::support::exit::usage;
 
 /// An error from creating, finding or writing a run directory.
 #[derive(Debug, Error)]

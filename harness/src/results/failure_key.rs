@@ -12,7 +12,7 @@ use crate::stored::failure_names;
 /// What tells a failure from others. It has no message, so rewording changes no job's decision.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct FailureKey {
-    /// See [`system_identity`](crate::systems::identity::system_identity).
+    /// See [`system_identity`](crate::stores::identity::system_identity).
     pub(crate) system: String,
     /// The values of a cluster file's settings, such as `sync=off`.
     #[serde(default, skip_serializing_if = "String::is_empty")]

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use squall_checker::history::timeline::Timeline;
 use squall_nemeses::FaultMechanism;
 
-use crate::parse::fault::fault_info;
+use crate::support::parse::fault::fault_info;
 
 pub(crate) const PARTITIONS: &str = "partitions";
 pub(crate) const NODE_CRASHES: &str = "node crashes";

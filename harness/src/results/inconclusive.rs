@@ -141,9 +141,9 @@ mod tests {
 
     use super::InconclusiveCause::{Machine, Store, TooLittleTested};
     use super::*;
-    use crate::codec;
-    use crate::options::plan::plan_from_args;
-    use crate::sim::export::write_run;
+    use crate::plan::options::plan::plan_from_args;
+    use crate::run::sim::export::write_run;
+    use crate::support::codec;
 
     /// Returns the history of a correct store, with a stall of `stall_ms` at its end.
     fn history_with_stall(stall_ms: u64) -> anyhow::Result<History> {

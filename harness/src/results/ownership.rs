@@ -9,8 +9,8 @@ use regex::Regex;
 
 use super::saved_verdict::OUTPUT_FILE;
 use super::{LATEST, ResultsError, RunDirectory, results_error_to_anyhow};
-use crate::exit::usage;
-use crate::files::{DRAFT_PREFIX, is_same_file, names_in, starts_with_signature};
+use crate::support::exit::usage;
+use crate::support::files::{DRAFT_PREFIX, is_same_file, names_in, starts_with_signature};
 
 /// The subdirectory of a job for its runs in progress.
 pub(crate) const RUNNING: &str = "running";

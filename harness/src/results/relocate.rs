@@ -6,8 +6,8 @@ use std::io;
 use std::path::Path;
 
 use super::RunDirectory;
-use crate::codec;
-use crate::files;
+use crate::support::codec;
+use crate::support::files;
 
 impl RunDirectory {
     /// Moves the directory to `to`, where other files may be, and updates the paths in its reports.

@@ -11,9 +11,9 @@ use squall_checker::verdict::Verdict;
 
 use super::run_outcome::{RunOutcome, put_root_cause_first};
 use super::symptom::RunSymptom;
-use crate::codec;
 use crate::results::{self, LATEST, RunDirectory};
 use crate::stored::failure_names::violations_in_verdict;
+use crate::support::codec;
 
 /// The fields of `verdict.json` that other commands base decisions on.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]

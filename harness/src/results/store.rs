@@ -8,9 +8,9 @@ use squall_checker::history::History;
 use squall_checker::history::binary::write_binary;
 
 use super::{ResultsError, RunDirectory};
-use crate::files;
 use crate::results::{DiagramFiles, RenderedReport};
-use crate::secrets::RunSecrets;
+use crate::support::files;
+use crate::support::secrets::RunSecrets;
 
 /// Buffer size for writing the binary history.
 const WRITE_BYTES: usize = 1 << 20;

@@ -59,7 +59,9 @@ impl FaultNeed {
     pub(crate) fn candidates_for(fault_kind: &str) -> &'static [FaultNeed] {
         use FaultNeed::{Clock, Crash, Disk, Network, Other, Pause, Reconfiguration};
         use squall_nemeses::FaultMechanism as Mechanism;
-        let Ok(info) = crate::parse::fault::fault_info(fault_kind) else { return &[Other] };
+        let Ok(info) = crate::support::parse::fault::fault_info(fault_kind) else {
+            return &[Other];
+        };
         match (info.mechanism, fault_kind) {
             (Mechanism::Life, _) | (Mechanism::Limits, "memory") => &[Crash],
             (Mechanism::Motion, _)

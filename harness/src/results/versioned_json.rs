@@ -10,8 +10,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
-use crate::codec;
-use crate::files;
+use crate::support::codec;
+use crate::support::files;
 
 /// The current format version of these files.
 const FORMAT_VERSION: u64 = 1;
@@ -23,7 +23,7 @@ const BUILD_FIELD: &str = "build";
 pub(crate) fn versioned_fields<T: Serialize>(version_field: &str, value: &T) -> Map<String, Value> {
     let mut fields = Map::new();
     fields.insert(version_field.into(), FORMAT_VERSION.into());
-    fields.insert(BUILD_FIELD.into(), crate::build::ID.into());
+    fields.insert(BUILD_FIELD.into(), crate::support::build::ID.into());
     match codec::to_value(value) {
         Value::Object(own) => fields.extend(own),
         other => unreachable!("stored types are structs, not {other}"),
@@ -80,7 +80,10 @@ mod tests {
         assert_eq!(read().unwrap(), None);
         write(&path, "squall_rate", &SampleRecord { runs: 7 }).unwrap();
         let text = std::fs::read_to_string(&path).unwrap();
-        assert!(text.contains(r#""squall_rate": 1"#) && text.contains(crate::build::ID), "{text}");
+        assert!(
+            text.contains(r#""squall_rate": 1"#) && text.contains(crate::support::build::ID),
+            "{text}"
+        );
         assert_eq!(read().unwrap(), Some(SampleRecord { runs: 7 }));
         std::fs::write(&path, r#"{"runs":3}"#).unwrap();
         assert_eq!(read().unwrap(), Some(SampleRecord { runs: 3 }));

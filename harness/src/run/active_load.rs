@@ -24,7 +24,7 @@ use super::start_up::load_custom_faults;
 use crate::run::faults::FaultEngine;
 use crate::run::faults::activity::ClientActivity;
 use crate::run::faults::mechanism::commands::CommandInjector;
-use crate::systems::Member;
+use crate::stores::Member;
 
 /// The load of a run, with its faults and its observers.
 pub(super) struct ActiveLoad<'a> {

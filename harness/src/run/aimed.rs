@@ -42,9 +42,9 @@ use super::clients::{
 use super::faults::activity::ClientActivity;
 use super::faults::cues::FaultCue;
 use super::record::RecorderHandle;
-use crate::client::{NodeBinding, NodeSelector};
 use crate::plan::AimedClientLayout;
-use crate::systems::{Member, System};
+use crate::stores::client::{NodeBinding, NodeSelector};
+use crate::stores::{Member, System};
 
 /// The first value that aimed clients write. Ordinary clients stay below it, and the values still
 /// fit into a 32-bit column.

@@ -9,11 +9,11 @@ use squall_workloads::{
 };
 use tokio::time::Instant;
 
-use crate::client::StoreClient;
-use crate::client::raw_exchange::RawExchange;
-use crate::client::{NextNode, NodeSelector};
 use crate::run::faults::activity::ClientActivity;
-use crate::systems::{Member, System};
+use crate::stores::client::StoreClient;
+use crate::stores::client::raw_exchange::RawExchange;
+use crate::stores::client::{NextNode, NodeSelector};
+use crate::stores::{Member, System};
 
 /// Node name recorded for operations sent through the load balancer, whose real node is unknown.
 pub(super) const BALANCER: &str = "lb";

@@ -22,9 +22,9 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::final_reads::ReadRound;
 use super::phases::ClusterRun;
-use crate::client::final_reads::NodeFinalReads;
 use crate::plan::FinalReadGenerator;
-use crate::tasks;
+use crate::stores::client::final_reads::NodeFinalReads;
+use crate::support::tasks;
 
 /// The pause between two rounds of reads doubles from the first of these to the second.
 const PAUSE_MIN: Duration = Duration::from_millis(100);

@@ -23,19 +23,19 @@ use super::header::total_client_count;
 use super::lifeline::{RunStopReason, StopSignal};
 use super::metrics;
 use super::stall::StallMeter;
-use crate::client::NodeSelector;
 use crate::plan::FinalReadGenerator;
 use crate::plan::listings::ListingGenerator;
 use crate::plan::skippable::skipped_operation_suffix;
 use crate::plan::{QuietPeriodWriteFilter, RunPlan, RunWorkload, WorkloadInstance};
-use crate::report::progress::{ProgressTick, RunProgress};
-use crate::report::stdout;
 use crate::results::RunDirectory;
 use crate::run::faults::activity::ClientActivity;
 use crate::run::record::{Recorder, RecorderHandle, RunClock};
-use crate::systems::cluster_file::MissingFeature;
-use crate::systems::{Member, System, WorkloadRequirements};
-use crate::tasks;
+use crate::stores::client::NodeSelector;
+use crate::stores::cluster_file::MissingFeature;
+use crate::stores::{Member, System, WorkloadRequirements};
+use crate::support::console::progress::{ProgressTick, RunProgress};
+use crate::support::console::stdout;
+use crate::support::tasks;
 
 /// The clients of a run, with the plan, workload and recorder that they share.
 pub(super) struct ClientPool {

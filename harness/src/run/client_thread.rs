@@ -12,7 +12,7 @@ use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
-use crate::tasks::BoxedTask;
+use crate::support::tasks::BoxedTask;
 
 /// A thread that runs client tasks. Dropping it cancels the tasks that are still running.
 ///

@@ -1,5 +1,5 @@
 //! Drives one client: takes a request from the generator, prepares it, records the invocation,
-//! performs it and records the completion. The [`client`](crate::client) module decides how to
+//! performs it and records the completion. The [`client`](crate::stores::client) module decides how to
 //! react to each outcome.
 
 mod listing;
@@ -16,14 +16,14 @@ use squall_workloads::{
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::client::StoreClient;
-pub(crate) use crate::client::fail_indeterminate_read;
-use crate::client::raw_exchange::{RawExchange, cut_body_outcome};
-use crate::client::{AttemptDecision, ClientOperationTracker};
-pub use crate::client::{ClientIndex, ClientStats};
 use crate::run::load_gate::LoadGate;
 use crate::run::record::line::fits_in_line;
 use crate::run::record::{RecorderGone, RecorderHandle};
+use crate::stores::client::StoreClient;
+pub(crate) use crate::stores::client::fail_indeterminate_read;
+use crate::stores::client::raw_exchange::{RawExchange, cut_body_outcome};
+use crate::stores::client::{AttemptDecision, ClientOperationTracker};
+pub use crate::stores::client::{ClientIndex, ClientStats};
 
 /// How long an operation may be retried, as a multiple of the operation timeout.
 const RETRY_WINDOW_TIMEOUTS: u64 = 3;

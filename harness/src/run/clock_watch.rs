@@ -9,8 +9,8 @@ use squall_nemeses::clock::{ClockBypasses, count_bypasses};
 
 use crate::run::cluster::NodeCluster;
 use crate::run::record::RecorderHandle;
-use crate::systems::Member;
-use crate::tasks;
+use crate::stores::Member;
+use crate::support::tasks;
 
 /// How long each node's system calls are traced: enough for dozens of status replies and some
 /// heartbeats.

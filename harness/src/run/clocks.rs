@@ -12,9 +12,9 @@ use anyhow::{Context, Result};
 use litemap::LiteMap;
 use squall_nemeses::clock::{ClockBypasses, ClockChange, ClockPage, ClockParams, ClockSkew};
 
+use crate::host::sandbox::launch::NodeClockSpec;
+use crate::host::sandbox::runtime_dir;
 use crate::plan::monotonic_clock_offsets_s;
-use crate::sandbox::launch::NodeClockSpec;
-use crate::sandbox::runtime_dir;
 
 /// Returns whether the kernel has time namespaces (Linux 5.6, if configured). Without them, all
 /// monotonic clocks have the same offset.

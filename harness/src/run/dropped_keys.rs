@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::client_pool::ClientPool;
-use crate::systems::{Member, System};
+use crate::stores::{Member, System};
 
 /// A restart resets a server's count, so the count is read during the run too.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -13,10 +13,10 @@ use tokio::task::JoinSet;
 use super::clients::{ClientDriver, DriverSettings};
 use super::header::final_readers_per_node;
 use super::phases::ClusterRun;
-use crate::client::final_reads::{NodeFinalReads, OPTIONAL_READS_BUDGET};
 use crate::plan::FinalReadGenerator;
 use crate::run::record::{RecorderGone, RecorderHandle};
-use crate::systems::{Member, System};
+use crate::stores::client::final_reads::{NodeFinalReads, OPTIONAL_READS_BUDGET};
+use crate::stores::{Member, System};
 
 /// Delay before retrying a failed final read. It gives a node time to notice that a peer is back.
 pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(20);

@@ -16,12 +16,12 @@ use tracing::warn;
 
 use super::faults::FaultEngine;
 use super::phases::ClusterRun;
-use crate::codec;
-use crate::report::stdout;
+use crate::host::sandbox::enter;
 use crate::results::RunDirectory;
 use crate::run::cluster::NodeCluster;
 use crate::run::record::RecorderHandle;
-use crate::sandbox::enter;
+use crate::support::codec;
+use crate::support::console::stdout;
 
 /// Timeout for asking a node for its status, which a paused or partitioned node never answers.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(500);

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use squall_checker::history::mark::{HistoryHeader, RecordedRole, SystemIdentity};
 
-use crate::codec;
 use crate::plan::RunPlan;
 use crate::plan::upgrade::versions::RollingUpgrade;
-use crate::report::formatting::inflect;
 use crate::results::RunDirectory;
 use crate::run::faults::network::RunNetwork;
-use crate::systems::roles::NodeRole;
-use crate::systems::{System, SystemPlan};
+use crate::stores::roles::NodeRole;
+use crate::stores::{System, SystemPlan};
+use crate::support::codec;
+use crate::support::console::formatting::inflect;
 
 /// Builds the history header. `description` describes the system for humans, and
 /// `unsupported_faults` maps each fault kind that this machine cannot inject to the reason.

@@ -9,8 +9,8 @@ use tokio::task::JoinHandle;
 
 use crate::run::cluster::NodeCluster;
 use crate::run::faults::network::RunNetwork;
-use crate::systems::Member;
-use crate::tasks;
+use crate::stores::Member;
+use crate::support::tasks;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 

@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 
 use super::record::RecorderHandle;
 use crate::plan::RunPlan;
-use crate::systems::{Member, System};
+use crate::stores::{Member, System};
 
 /// Interval between leader polls of a node. A shorter term of leadership can go unnoticed.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

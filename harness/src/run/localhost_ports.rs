@@ -11,10 +11,10 @@ use squall_nemeses::balancer::localhost::forward_localhost_ports;
 use tokio::time::{Instant, sleep};
 
 use super::phases::ClusterRun;
+use crate::host::sandbox::{SandboxNetwork, runtime_dir};
 use crate::plan::RunPlan;
-use crate::report::stdout;
-use crate::sandbox::{SandboxNetwork, runtime_dir};
-use crate::systems::SystemPlan;
+use crate::stores::SystemPlan;
+use crate::support::console::stdout;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 

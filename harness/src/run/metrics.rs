@@ -12,7 +12,7 @@ use tokio::task::JoinHandle;
 use crate::run::cluster::NodeCluster;
 use crate::run::faults::network::RunNetwork;
 use crate::run::record::RecorderHandle;
-use crate::tasks;
+use crate::support::tasks;
 
 /// Interval between status polls. If a node is killed, its metrics since the last poll are lost.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

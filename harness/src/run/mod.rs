@@ -17,8 +17,10 @@ pub(crate) mod clients;
 mod clock_watch;
 pub(crate) mod clocks;
 pub(crate) mod cluster;
+pub(crate) mod crashes;
 mod drivers;
 mod dropped_keys;
+pub(crate) mod exact;
 pub(crate) mod faults;
 mod feeds;
 pub(crate) mod final_reads;
@@ -39,6 +41,7 @@ mod recovery;
 mod relay_watch;
 mod services;
 mod serving;
+pub(crate) mod sim;
 pub(crate) mod stall;
 mod start_up;
 mod stray_writes;
@@ -66,8 +69,13 @@ use self::relay_watch::RelayWatch;
 use self::services::RunVolumes;
 use self::start_up::StartedCluster;
 use self::trace_watch::RaftTraceMonitor;
-use crate::codec;
+use crate::host::sandbox::disks::NodeDisks;
+use crate::host::sandbox::enter::{self, SandboxArgs};
+use crate::host::sandbox::exposed::paths_to_expose;
+use crate::host::sandbox::groups::HostResources;
+use crate::host::sandbox::{SandboxNetwork, relay, runtime_dir, unconfined};
 use crate::plan::RunPlan;
+use crate::plan::options::plan::peer_trial::TRIAL_VARIABLE;
 use crate::plan::upgrade::versions::RollingUpgrade;
 use crate::results::{RunDirectory, versioned_json};
 use crate::run::clocks::NodeClocks;
@@ -75,14 +83,10 @@ use crate::run::cluster::NodeCluster;
 use crate::run::faults::network::RunNetwork;
 use crate::run::faults::triggers::gate::{self, TriggerWatcher};
 use crate::run::faults::triggers::{held_fsync, held_packet};
-use crate::sandbox::disks::NodeDisks;
-use crate::sandbox::enter::{self, SandboxArgs};
-use crate::sandbox::exposed::paths_to_expose;
-use crate::sandbox::groups::HostResources;
-use crate::sandbox::{SandboxNetwork, relay, runtime_dir, unconfined};
-use crate::systems::program::{PROGRAM_FORMAT, TestedProgram};
-use crate::systems::{System, SystemPlan};
-use crate::tasks;
+use crate::stores::program::{PROGRAM_FORMAT, TestedProgram};
+use crate::stores::{System, SystemPlan};
+use crate::support::codec;
+use crate::support::tasks;
 
 /// Interval between checks of the free disk space.
 const DISK_POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -113,12 +117,12 @@ pub(crate) fn run_in_sandbox(run_dir: &Path, args: &SandboxArgs) -> Result<i32> 
         enter::init_sandbox(run_dir.root(), &paths_to_expose(binaries), &provided.cgroup_dirs())
             .context("cannot isolate the sandbox's file system")?;
     }
-    crate::log::to_file(&run_dir.log())?;
+    crate::support::log::to_file(&run_dir.log())?;
     let volumes = match RunVolumes::create(&plan, &run_dir) {
         Ok(volumes) => volumes,
         Err(error) => {
             enter::report_fatal_error(&format!("{error:#}"));
-            return Ok(crate::exit::HARNESS_ERROR.into());
+            return Ok(crate::support::exit::HARNESS_ERROR.into());
         }
     };
     let star = build_network(&plan).context("cannot set up the sandbox's network")?;
@@ -338,7 +342,7 @@ fn install_triggers(
 
 /// Runs the phases, unless the cluster is started only to examine it.
 async fn run_task(run: &ClusterRun) -> Result<(), RunStopReason> {
-    if std::env::var_os(peer_trial::TRIAL_VARIABLE).is_some() {
+    if std::env::var_os(TRIAL_VARIABLE).is_some() {
         return run.pool.await_unless_run_stops(run.run_peer_trial()).await?;
     }
     if run.is_self_test() && run.pool.plan.system.has_client() {

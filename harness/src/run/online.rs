@@ -232,7 +232,7 @@ impl OnlineCheckWorker {
 
     fn give_up(&self, why: &str) {
         tracing::warn!(why, "the online checker stopped");
-        crate::report::stdout::print_note(&format!(
+        crate::support::console::stdout::print_note(&format!(
             "the online checker stopped: {why}; the full history will be checked at the end of \
              the run"
         ));

@@ -19,15 +19,10 @@ use super::client_pool::workload_requirements;
 use super::cluster::NodeCluster;
 use super::lifeline::RunStopReason;
 use super::phases::ClusterRun;
-use crate::codec;
-use crate::systems::Member;
-use crate::systems::cluster_file::TrialObject;
-
-/// If this variable is set, a run makes the trial instead of testing the store.
-pub(crate) const TRIAL_VARIABLE: &str = "SQUALL_PEER_TRIAL";
-
-/// The file in the run directory that says whether the nodes were unrelated.
-pub(crate) const RESULT_FILE: &str = "unrelated.json";
+use crate::plan::options::plan::peer_trial::RESULT_FILE;
+use crate::stores::Member;
+use crate::stores::cluster_file::TrialObject;
+use crate::support::codec;
 
 /// How long the nodes have to pass a write on.
 const TRIAL_TIME: Duration = Duration::from_secs(6);
@@ -69,7 +64,7 @@ impl PeerPacketWatch {
 
 /// Returns a function that tells whether a node has tried to reach another.
 fn watch_for_contact(cluster: &NodeCluster) -> Result<Box<dyn Fn() -> bool>> {
-    if let Some(relay) = crate::sandbox::relay() {
+    if let Some(relay) = crate::host::sandbox::relay() {
         return Ok(Box::new(|| relay.observations().has_peer_contact));
     }
     let watches = cluster.members().iter().map(|it| PeerPacketWatch::open(cluster, it));

@@ -19,7 +19,7 @@ use super::live::RunningCluster;
 use super::recovery::{RecoveryNeeds, UnmetNeed, wait_while};
 use super::start_up::StartedCluster;
 use crate::results::RunDirectory;
-use crate::systems::Member;
+use crate::stores::Member;
 
 /// Time allowed for recovery, and again for final reads, once a node has crashed. The system's
 /// failover time is added.

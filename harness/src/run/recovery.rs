@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::cluster::NodeCluster;
 use super::faults::activity::ClientActivity;
 use crate::plan::RunPlan;
-use crate::tasks;
+use crate::support::tasks;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 

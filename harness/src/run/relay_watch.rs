@@ -11,8 +11,8 @@ use tokio::task::JoinHandle;
 
 use super::lifeline::{RunStopReason, StopSignal};
 use super::record::RecorderHandle;
-use crate::secrets::hide_in_file;
-use crate::tasks;
+use crate::support::secrets::hide_in_file;
+use crate::support::tasks;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 

@@ -5,14 +5,14 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 
+use crate::host::sandbox::dns::{self, DnsRecords};
+use crate::host::sandbox::network::ServiceEndpoints;
+use crate::host::sandbox::volumes::{VOLUMES_DIR, create_dir};
+use crate::host::sandbox::{NetworkEndpoint, SandboxNetwork, runtime_dir, unconfined, user};
 use crate::plan::RunPlan;
 use crate::results::RunDirectory;
-use crate::sandbox::dns::{self, DnsRecords};
-use crate::sandbox::network::ServiceEndpoints;
-use crate::sandbox::volumes::{VOLUMES_DIR, create_dir};
-use crate::sandbox::{NetworkEndpoint, SandboxNetwork, runtime_dir, unconfined, user};
-use crate::systems::SystemPlan;
-use crate::systems::cluster_file::{ClusterService, MountLayout};
+use crate::stores::SystemPlan;
+use crate::stores::cluster_file::{ClusterService, MountLayout};
 
 /// The default name of the directory of all runs.
 const RESULTS_DIR: &str = "results";

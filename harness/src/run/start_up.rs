@@ -15,18 +15,18 @@ use super::lifeline::RunStopReason;
 use super::phases::ClusterRun;
 use super::services::RunVolumes;
 use super::stray_writes::FileBaseline;
-use crate::codec;
-use crate::deadline::await_with_deadline;
 use crate::plan::{RunPlan, is_wipe};
-use crate::report::stdout;
 use crate::results::{RunDirectory, versioned_json};
 use crate::run::client_check;
 use crate::run::faults::network::RunNetwork;
 use crate::run::faults::triggers::gate::TriggerWatcher;
-use crate::systems::cluster_file::CustomFaultRunner;
-use crate::systems::program::SERVING_FORMAT;
-use crate::systems::{Member, SystemPlan};
-use crate::tasks;
+use crate::stores::cluster_file::CustomFaultRunner;
+use crate::stores::program::SERVING_FORMAT;
+use crate::stores::{Member, SystemPlan};
+use crate::support::codec;
+use crate::support::console::stdout;
+use crate::support::deadline::await_with_deadline;
+use crate::support::tasks;
 
 /// How long other nodes may continue starting after one has crashed, so that all errors are
 /// recorded.

@@ -11,13 +11,13 @@ use std::sync::Arc;
 
 use squall_checker::history::mark::{HarnessEvent, UncoveredDirectory};
 
-use crate::hash::sha256;
+use crate::host::sandbox::container::{WRITABLE_LAYER_DIR, upper_dir};
 use crate::results::RunDirectory;
 use crate::run::cluster::NodeCluster;
 use crate::run::record::RecorderHandle;
 use crate::run::services::RunVolumes;
-use crate::sandbox::container::{WRITABLE_LAYER_DIR, upper_dir};
-use crate::tasks;
+use crate::support::hash::sha256;
+use crate::support::tasks;
 
 /// Prefix of the JVM's performance data files, which a killed JVM leaves in `/tmp`.
 const JVM_PERF_DATA_PREFIX: &str = "tmp/hsperfdata_";

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::campaign::fuzz::CampaignRecords;
-use crate::campaign::fuzz::known::KnownFailure;
+use crate::jobs::fuzz::CampaignRecords;
+use crate::jobs::fuzz::known::KnownFailure;
 use crate::results::failure_key::FailureKey;
 use crate::stored::failure_names::entry_with_kind_of;
-use crate::systems::identity::{DEFAULT_FILE, system_identity};
+use crate::stores::identity::{DEFAULT_FILE, system_identity};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct EarlierNames {

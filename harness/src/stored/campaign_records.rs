@@ -6,16 +6,16 @@ use serde::Deserialize;
 use squall_checker::verdict::Verdict;
 
 use super::failure_names::{name_with_message, parse_name, violations_of};
-use crate::campaign::fuzz::RunRecord;
-use crate::campaign::fuzz::known::KnownFailure;
-use crate::codec;
-use crate::options::plan::is_cluster_file;
+use crate::jobs::fuzz::RunRecord;
+use crate::jobs::fuzz::known::KnownFailure;
 use crate::plan::RunPlan;
+use crate::plan::options::plan::is_cluster_file;
 use crate::results::failure_key::FailureKey;
 use crate::results::run_outcome::RunViolation;
 use crate::results::symptom::RunSymptom;
-use crate::systems::SystemPlan;
-use crate::systems::identity::{DEFAULT_FILE, system_identity};
+use crate::stores::SystemPlan;
+use crate::stores::identity::{DEFAULT_FILE, system_identity};
+use crate::support::codec;
 
 /// What releases up to 0.2.1 stored beside `group`, instead of `violations`.
 #[derive(Deserialize)]

@@ -11,14 +11,14 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use squall_checker::verdict::Verdict;
 
-use crate::campaign::JobAccount;
-use crate::campaign::trends::digest::{CampaignDigest, FailureExample, relative_path};
-use crate::codec;
-use crate::exit::usage;
-use crate::report::formatting::plural;
+use crate::jobs::JobAccount;
+use crate::jobs::trends::digest::{CampaignDigest, FailureExample, relative_path};
 use crate::results::failure_key::{self, FailureKey, with_settings};
 use crate::stored::campaign_names::EarlierNames;
-use crate::systems::identity::{DEFAULT_FILE, system_identity};
+use crate::stores::identity::{DEFAULT_FILE, system_identity};
+use crate::support::codec;
+use crate::support::console::formatting::plural;
+use crate::support::exit::usage;
 
 /// File name of a campaign summary.
 pub(crate) const SUMMARY: &str = "summary.json";

@@ -7,11 +7,11 @@ use std::sync::LazyLock;
 
 use regex::Regex;
 
-use crate::files::names_in;
-use crate::hash::sha256;
 use crate::results::output_folder::record::{EntryState, OwnershipRecord};
 use crate::results::ownership::{RUNNING, whole_name};
 use crate::results::saved_verdict::OUTPUT_FILE;
+use crate::support::files::names_in;
+use crate::support::hash::sha256;
 
 /// A file that only Squall writes, and the names that come with it. Both patterns are regular
 /// expressions.

@@ -5,10 +5,10 @@ use squall_checker::history::History;
 use squall_checker::history::timeline::Timeline;
 use squall_nemeses::FaultReceipt;
 
-use crate::codec;
 use crate::plan::replay::{NS_PER_MS, recorded_episode_steps};
 use crate::plan::scope::recorded_scopes;
 use crate::plan::{FaultInjection, RunPlan};
+use crate::support::codec;
 
 impl RunPlan {
     /// Returns whether an empty `requested` means that no fault must take effect, as it did up to

@@ -18,8 +18,8 @@ fn write_store(squall: &Squall, fields: &str) {
         "port = 8080\nrun = 'exec python3 $FILES/store.py $IP $PEERS'\nclient = 'python3 client.py'\n{fields}"
     );
     for (name, text) in [
-        ("store.py", include_str!("../../src/systems/templates/store.py")),
-        ("client.py", include_str!("../../src/systems/templates/client.py")),
+        ("store.py", include_str!("../../src/stores/templates/store.py")),
+        ("client.py", include_str!("../../src/stores/templates/client.py")),
         ("store.toml", &file),
     ] {
         fs::write(squall.dir().join(name), text).expect("a file of the test");
@@ -148,7 +148,7 @@ fn a_wipe_erases_the_disk_and_keeps_other_faults_away() {
 fn a_new_client_process_gets_the_operation_timeout_and_slow_operations_get_a_hint() {
     let Some(squall) = cluster_or_skip() else { return };
     write_store(&squall, "");
-    let client = include_str!("../../src/systems/templates/client.py").replace(
+    let client = include_str!("../../src/stores/templates/client.py").replace(
         "    op = json.loads(line)\n",
         "    op = json.loads(line)\n    print('timeout', op['timeout'], file=sys.stderr, flush=True)\n    \
          if op['key'][0] == 'k' and __import__('random').random() < 0.05:\n        __import__('time').sleep(9)\n",

@@ -13,7 +13,7 @@ use crate::common::require_python;
 
 /// Returns the path of a client program among the `squall init` templates.
 fn template_path(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("src/systems/templates").join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("src/stores/templates").join(name)
 }
 
 /// Returns a client program's response to one operation.

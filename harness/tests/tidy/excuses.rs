@@ -48,8 +48,7 @@ fn only_the_result_of_a_check_sets_its_verdict() {
 
 #[test]
 fn no_rule_or_report_searches_a_message_or_a_note() {
-    let dirs =
-        ["checker/src/check", "checker/src/feeds", "harness/src/report", "harness/src/campaign"];
+    let dirs = ["checker/src/check", "checker/src/feeds", "harness/src/report", "harness/src/jobs"];
     for (path, code) in dirs.into_iter().flat_map(product_code) {
         for text in ["message", "note", "remedy", "headline"] {
             for search in ["contains", "starts_with", "ends_with", "split_once", "strip_prefix"] {

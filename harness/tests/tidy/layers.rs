@@ -20,48 +20,8 @@ const REEXPORTED_CRATES: &[&str] = &["squall_history", "history", "formats"];
 const STORED: &str = "stored";
 
 /// The modules of `harness/src`, lowest layer first. Each may use only those before it.
-const HARNESS_LAYERS: &[&str] = &[
-    "build",
-    "cache_dir",
-    "bounded_tar",
-    "files",
-    "hash",
-    "spelling",
-    "text_form",
-    "codec",
-    "crashes",
-    "secrets",
-    "server_url",
-    "command_line",
-    "exit",
-    "statistics",
-    "supervise",
-    "tasks",
-    "log",
-    "memory",
-    "deadline",
-    "runner",
-    "parse",
-    "seed",
-    "client",
-    "results",
-    "image",
-    "download",
-    "sandbox",
-    "systems",
-    "plan",
-    "report",
-    "run",
-    "sim",
-    "exact",
-    "pack",
-    "options",
-    "model_program",
-    "checking",
-    "campaign",
-    "doctor",
-    "cli",
-];
+const HARNESS_LAYERS: &[&str] =
+    &["support", "host", "results", "stores", "plan", "run", "report", "jobs", "cli"];
 
 /// The top-level modules of `checker/src` and the crates that it re-exports, lowest layer first.
 const CHECKER_LAYERS: &[&str] = &[
@@ -123,10 +83,13 @@ const NEMESES_LAYERS: &[&str] = &[
     "receipt",
 ];
 
-/// Allowed dependencies between the engines in `harness/src/campaign`, as (user, used). An engine
-/// that no other uses can be removed by deleting its directory.
-const ENGINE_DEPENDENCIES: &[(&str, &str)] =
+/// Allowed dependencies between the jobs in `harness/src/jobs`, as (user, used). A job that no other
+/// uses can be removed by deleting its directory.
+const JOB_DEPENDENCIES: &[(&str, &str)] =
     &[("fuzz", "shrink"), ("gate", "compare"), ("trends", "fuzz")];
+
+/// The directories of `harness/src/jobs` that every job may use.
+const SHARED_BY_JOBS: &[&str] = &["checking", "pack", "sim"];
 
 /// A source file: its path relative to the crate's `src` directory, and its text.
 type SourceFile = (String, String);
@@ -235,19 +198,20 @@ fn the_rules_do_not_name_the_crate_of_the_import() {
 }
 
 #[test]
-fn campaign_engines_depend_on_each_other_only_as_listed() {
-    let campaign = workspace_root().join("harness/src/campaign");
+fn jobs_depend_on_each_other_only_as_listed() {
+    let jobs = workspace_root().join("harness/src/jobs");
     let sources = library_sources("harness");
     let mut uses = BTreeSet::new();
     for ItemDependency { module, target, .. } in item_dependencies(&sources) {
-        if let (["campaign", inner @ ..], ["campaign", used, ..]) = (&module[..], &target[..])
+        if let (["jobs", inner @ ..], ["jobs", used, ..]) = (&module[..], &target[..])
             && inner.first() != Some(used)
-            && campaign.join(used).is_dir()
+            && jobs.join(used).is_dir()
+            && !SHARED_BY_JOBS.contains(used)
         {
-            uses.insert((inner.first().copied().unwrap_or("campaign"), *used));
+            uses.insert((inner.first().copied().unwrap_or("jobs"), *used));
         }
     }
-    assert_eq!(uses, ENGINE_DEPENDENCIES.iter().copied().collect());
+    assert_eq!(uses, JOB_DEPENDENCIES.iter().copied().collect());
 }
 
 /// Returns the violations in a crate with the layers `low`, `middle` and `high`, in which

@@ -3,16 +3,16 @@
 
 use super::{find_files, read, relative_path, workspace_root};
 
-const READERS: &[&str] = &["checker/src/check", "harness/src/report", "harness/src/campaign"];
+const READERS: &[&str] = &["checker/src/check", "harness/src/report", "harness/src/jobs"];
 
 /// The paths among the readers that handle JSON which is not the record of a run.
 const OTHER_JSON: &[&str] = &[
     // Other tools' histories.
-    "harness/src/campaign/replay/translate",
+    "harness/src/jobs/replay/translate",
     // The files of jobs.
     "harness/src/report/serve/jobs.rs",
     // Documents that are being written.
-    "harness/src/campaign/compare/report/mod.rs",
+    "harness/src/jobs/compare/report/mod.rs",
     "harness/src/report/terminal/json_output.rs",
 ];
 

@@ -1,6 +1,6 @@
 //! Tests clusters of Raft cores with scripts that include their expected output (`scripts/*.txt`,
 //! modelled on etcd-io/raft's `testdata`). Randomised fault testing needs the checker and is in
-//! `harness/src/sim`.
+//! `harness/src/run/sim`.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 

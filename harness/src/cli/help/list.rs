@@ -5,13 +5,13 @@ mod needs;
 
 use squall_node::bugs::{BUGS, BugInfo, HARMLESS_CONTROL};
 
-use crate::exit;
 use crate::plan::feeds;
 use crate::plan::schedule::episode::EPISODES;
 use crate::plan::schedule::episode::mix::COMMON_KINDS;
 use crate::plan::schedule::profiles::{FaultProfile, PROFILES};
-use crate::report::stdout;
-use crate::systems::SYSTEMS;
+use crate::stores::SYSTEMS;
+use crate::support::console::stdout;
+use crate::support::exit;
 
 /// Arguments of `squall list`.
 #[derive(Debug, clap::Args)]

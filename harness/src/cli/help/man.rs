@@ -8,10 +8,10 @@ use clap::{Command, CommandFactory};
 use clap_mangen::Man;
 
 use crate::cli::Cli;
-use crate::exit::{self, usage};
-use crate::files;
-use crate::report::stdout;
 use crate::results::ownership;
+use crate::support::console::stdout;
+use crate::support::exit::{self, usage};
+use crate::support::files;
 
 /// Version shown in the man pages. It omits the build details, so that the pages are the same for
 /// all targets.

@@ -3,10 +3,10 @@
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 use crate::cli::Cli;
-use crate::command_line::SquallCommand;
-use crate::options::near_misses::{intended_argument, remove_suggestions};
-use crate::options::plan::PlanArgs;
-use crate::parse::database;
+use crate::plan::options::near_misses::{intended_argument, remove_suggestions};
+use crate::plan::options::plan::PlanArgs;
+use crate::support::command_line::SquallCommand;
+use crate::support::parse::database;
 
 /// Tips for options that users pass to a command that does not have them, such as `--budget` to
 /// `run`. Each entry is `(command, option, tip)`.

@@ -18,21 +18,22 @@ use squall_checker::transactions::IsolationLevel;
 use squall_checker::verdict::Verdict;
 
 use super::interrupt::InterruptHandler;
-use crate::checking::{
+use crate::cli::{page, proof};
+use crate::host::memory;
+use crate::jobs::checking::history_file::{self, HistoryArgs, HistoryFileContents};
+use crate::jobs::checking::model_program::{self, ModelProgram};
+use crate::jobs::checking::{
     note_if_server_is_child_process, read_traces, record_trace_violations, write_replay_plan,
 };
-use crate::cli::{page, proof};
-use crate::command_line::{TypedArguments, shell_quote_path};
-use crate::exit::usage;
-use crate::memory;
-use crate::model_program::{self, ModelProgram};
-use crate::options::checking::{CheckDeadline, CheckerArgs};
-use crate::options::history_file::{self, HistoryArgs, HistoryFileContents};
+use crate::plan::options::checking::{CheckDeadline, CheckerArgs};
 use crate::report::hints::{self, ReportingSubcommand};
 use crate::report::json_output::{self, JsonArgs};
 use crate::report::result_summary::SummaryLength;
-use crate::report::{Report, ReportSections, TextReportLimits, WitnessLocation, stdout};
+use crate::report::{Report, ReportSections, TextReportLimits, WitnessLocation};
 use crate::results::{CheckInput, RunDirectory, STANDARD_INPUT, history_files, ownership};
+use crate::support::command_line::{TypedArguments, shell_quote_path};
+use crate::support::console::stdout;
+use crate::support::exit::usage;
 
 /// Arguments of `squall check`.
 #[derive(Debug, clap::Args)]

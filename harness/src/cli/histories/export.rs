@@ -12,9 +12,11 @@ use squall_checker::history::History;
 use squall_checker::history::binary::write_binary;
 use squall_checker::history::operation::Operation;
 
-use crate::exit::{self, usage};
-use crate::options::history_file::{self, HistoryArgs, HistorySemanticsArgs, parse_edn_value};
-use crate::report::stdout;
+use crate::jobs::checking::history_file::{
+    self, HistoryArgs, HistorySemanticsArgs, parse_edn_value,
+};
+use crate::support::console::stdout;
+use crate::support::exit::{self, usage};
 
 const LISTED_KEYS_MAX: usize = 3;
 

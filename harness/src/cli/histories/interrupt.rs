@@ -12,9 +12,9 @@ use std::thread;
 
 use anyhow::Result;
 
-use crate::exit;
-use crate::memory;
-use crate::supervise::SignalReceiver;
+use crate::host::memory;
+use crate::host::supervise::SignalReceiver;
+use crate::support::exit;
 
 /// The flags shared between the checker and the signal thread.
 #[derive(Debug, Default)]

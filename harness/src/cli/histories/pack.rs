@@ -6,27 +6,28 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 
-use crate::campaign::replay::location::{ClusterDirArgs, ClusterDirNeeds};
-use crate::campaign::replay::original::RunToReplay;
-use crate::codec;
-use crate::command_line::SquallCommand;
-use crate::exact::{self, VmRecording};
-use crate::exit::{self, UsageError, usage};
-use crate::files::parent_of;
-use crate::hash::sha256;
-use crate::image::CachedImage;
-use crate::options::checking::parse_byte_size;
-use crate::options::history_file::{self, HistoryArgs};
-use crate::pack::{
+use crate::host::image::CachedImage;
+use crate::jobs::checking::history_file::{self, HistoryArgs};
+use crate::jobs::pack::{
     self, ArchiveMask, BuiltArchive, ClusterFilesToPack, FileRequest, ImportedClusterFiles,
     OmittedFile, format_size,
 };
-use crate::report::formatting::{escape_text, plural};
-use crate::report::stdout;
+use crate::jobs::replay::location::{ClusterDirArgs, ClusterDirNeeds};
+use crate::jobs::replay::original::RunToReplay;
+use crate::plan::options::checking::parse_byte_size;
 use crate::results::{CheckInput, RunDirectory, ownership};
-use crate::systems::SystemPlan;
-use crate::systems::cluster_file::{ClusterFile, ClusterFileSettings};
-use crate::systems::program::TestedProgram;
+use crate::run::exact::{self, VmRecording};
+use crate::stores::SystemPlan;
+use crate::stores::cluster_file::location::find_cluster_file;
+use crate::stores::cluster_file::{ClusterFile, ClusterFileSettings};
+use crate::stores::program::TestedProgram;
+use crate::support::codec;
+use crate::support::command_line::SquallCommand;
+use crate::support::console::formatting::{escape_text, plural};
+use crate::support::console::stdout;
+use crate::support::exit::{self, UsageError, usage};
+use crate::support::files::parent_of;
+use crate::support::hash::sha256;
 
 /// Arguments of `squall pack`.
 #[derive(Debug, clap::Args)]
@@ -270,7 +271,7 @@ fn choose_cluster_files(
 
 /// Returns the name and the text of the cluster file as the run used it.
 fn cluster_file_to_pack(recorded: &ClusterFileSettings, dir: &Path) -> (PathBuf, String) {
-    let found = pack::find_cluster_file(recorded, dir);
+    let found = find_cluster_file(recorded, dir);
     let name = found.as_ref().and_then(|(path, _)| path.file_name());
     let default = || format!("{}.toml", recorded.name.replace('/', "-")).into();
     let name = name.map_or_else(default, PathBuf::from);

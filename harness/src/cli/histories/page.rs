@@ -8,19 +8,20 @@ use anyhow::Result;
 use squall_checker::history::History;
 use squall_checker::trace::NodeTraces;
 
-use crate::campaign::fuzz::triage::TriageFile;
-use crate::campaign::trends::{self, CampaignArchive};
-use crate::checking::check_run_then;
-use crate::command_line::SquallCommand;
-use crate::exit::{self, usage};
-use crate::files;
-use crate::options::history_file::{self};
-use crate::report::formatting::escape_text;
-use crate::report::{HtmlReportInputs, Report, stdout};
+use crate::jobs::checking::check_run_then;
+use crate::jobs::checking::history_file::{self};
+use crate::jobs::fuzz::triage::TriageFile;
+use crate::jobs::trends::{self, CampaignArchive};
+use crate::report::{HtmlReportInputs, Report};
 use crate::results::OutputFolder;
 use crate::results::RenderedReport;
 use crate::results::RunDirectory;
 use crate::results::results_error_to_anyhow;
+use crate::support::command_line::SquallCommand;
+use crate::support::console::formatting::escape_text;
+use crate::support::console::stdout;
+use crate::support::exit::{self, usage};
+use crate::support::files;
 
 const TRENDS_PAGE: &str = "nights.html";
 

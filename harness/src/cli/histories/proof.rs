@@ -27,11 +27,11 @@ use squall_checker::verdict::Verdict;
 
 use self::levels::{verify_isolation_proofs, verify_sql_proofs};
 use super::proof_gaps::{coverage_gaps, describe_cas_not_covered, describe_other_verdict};
-use crate::codec;
-use crate::exit::{self, usage};
-use crate::options::history_file::{self, HistoryArgs};
-use crate::report::formatting::{escape_text, plural};
-use crate::report::stdout;
+use crate::jobs::checking::history_file::{self, HistoryArgs};
+use crate::support::codec;
+use crate::support::console::formatting::{escape_text, plural};
+use crate::support::console::stdout;
+use crate::support::exit::{self, usage};
 
 /// Format version of proof files.
 const FORMAT: u32 = 1;

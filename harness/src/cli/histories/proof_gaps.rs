@@ -11,8 +11,8 @@ use squall_checker::model::ModelChoice;
 use squall_checker::transactions::{IsolationLevel, convert_operations};
 use squall_checker::verdict::Verdict;
 
-use crate::options::checking::CheckerArgs;
-use crate::report::formatting::{escape_text, plural};
+use crate::plan::options::checking::CheckerArgs;
+use crate::support::console::formatting::{escape_text, plural};
 
 /// How long the checker may search while it looks for what a proof does not cover.
 const SEARCH_TIME: Duration = Duration::from_secs(10);

@@ -5,10 +5,10 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 
-use crate::campaign::trends;
-use crate::exit;
+use crate::jobs::trends;
 use crate::report::serve::{self, SiteSources};
-use crate::report::stdout;
+use crate::support::console::stdout;
+use crate::support::exit;
 
 /// Arguments of `squall serve`.
 #[derive(Debug, clap::Args)]

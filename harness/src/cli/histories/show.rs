@@ -8,12 +8,13 @@ use squall_checker::history::History;
 use squall_checker::history::operation::{Operation, Outcome};
 
 use crate::cli::exact;
-use crate::exit::{self, usage};
-use crate::options::history_file::{self, HistoryArgs};
-use crate::report::formatting::{escape_text, format_count, ns_as_seconds};
+use crate::jobs::checking::history_file::{self, HistoryArgs};
+use crate::report::operation_at;
 use crate::report::roles::node_with_role;
-use crate::report::{operation_at, stdout};
 use crate::results::RunDirectory;
+use crate::support::console::formatting::{escape_text, format_count, ns_as_seconds};
+use crate::support::console::stdout;
+use crate::support::exit::{self, usage};
 
 /// Arguments of `squall show`.
 #[derive(Debug, clap::Args)]

@@ -4,9 +4,9 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 
-use crate::command_line::shell_quote;
-use crate::image::{self, ImageConfig};
-use crate::systems::cluster_file::conflicting_image_variables;
+use crate::host::image::{self, ImageConfig};
+use crate::stores::cluster_file::conflicting_image_variables;
+use crate::support::command_line::shell_quote;
 
 /// Returns the name and contents of the cluster file to be written to `out` for an image.
 ///
@@ -111,7 +111,7 @@ fn render_cluster_file(source: &str, config: &ImageConfig) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::systems::cluster_file::ClusterFile;
+    use crate::stores::cluster_file::ClusterFile;
 
     #[test]
     fn any_image_config_gives_a_valid_cluster_file() {

@@ -5,17 +5,17 @@ use std::path::PathBuf;
 use anyhow::Result;
 use squall_checker::verdict::Verdict;
 
-use crate::campaign::bisect::{self, BisectOptions, BisectOutcome};
-use crate::campaign::replay::levels;
-use crate::campaign::replay::location::{ClusterDirArgs, ClusterDirNeeds};
-use crate::campaign::replay::original::RunToReplay;
-use crate::campaign::{TargetArgs, TargetFailure};
 use crate::cli::no_sandbox;
-use crate::exit::{self, usage};
-use crate::options::history_file::{self, HistoryArgs};
-use crate::options::program::ProgramArgs;
-use crate::report::formatting::escape_text;
+use crate::jobs::bisect::{self, BisectOptions, BisectOutcome};
+use crate::jobs::checking::history_file::{self, HistoryArgs};
+use crate::jobs::replay::levels;
+use crate::jobs::replay::location::{ClusterDirArgs, ClusterDirNeeds};
+use crate::jobs::replay::original::RunToReplay;
+use crate::jobs::{TargetArgs, TargetFailure};
+use crate::plan::options::program::ProgramArgs;
 use crate::report::result_summary::{ResultSummary, SummaryLine};
+use crate::support::console::formatting::escape_text;
+use crate::support::exit::{self, usage};
 
 /// Arguments of `squall bisect`.
 #[derive(Debug, clap::Args)]
@@ -136,7 +136,7 @@ fn summarize(outcome: BisectOutcome) -> Option<ResultSummary> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::campaign::bisect::GitRevision;
+    use crate::jobs::bisect::GitRevision;
 
     #[test]
     fn a_skipped_revision_makes_the_result_unknown_only_if_it_is_a_candidate() {

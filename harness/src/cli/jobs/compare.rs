@@ -7,27 +7,27 @@ use clap::ValueEnum;
 use squall_checker::verdict::Verdict;
 
 use super::job;
-use crate::campaign::compare::JOURNAL_FILE;
-use crate::campaign::compare::report::{self, ComparisonReport};
-use crate::campaign::compare::{
+use crate::jobs::compare::JOURNAL_FILE;
+use crate::jobs::compare::report::{self, ComparisonReport};
+use crate::jobs::compare::{
     self, CompareOptions, ComparedConfiguration, ComparisonGoal, ComparisonResults, JobJournal,
     MeasuringRunner, RequiredGuarantee, WantedGuarantees,
 };
 use crate::results::OutputFolder;
 
 use crate::cli::no_sandbox;
-use crate::exit::{self, usage};
-use crate::options::plan::parse_setting;
-use crate::options::program::ProgramArgs;
-use crate::options::run_options::RunOptions;
-use crate::parse::duration::parse_time_ms;
+use crate::host::sandbox::disks;
+use crate::plan::options::plan::parse_setting;
+use crate::plan::options::program::ProgramArgs;
+use crate::plan::options::run_options::RunOptions;
 use crate::plan::schedule::profiles;
-use crate::report::formatting::plural;
 use crate::report::json_output::{self, JsonArgs};
-use crate::report::stdout;
-use crate::sandbox::disks;
-use crate::systems::quorum::VersionSchemeOption;
-use crate::systems::{BUILT_IN_HEADING, SystemPlan};
+use crate::stores::quorum::VersionSchemeOption;
+use crate::stores::{BUILT_IN_HEADING, SystemPlan};
+use crate::support::console::formatting::plural;
+use crate::support::console::stdout;
+use crate::support::exit::{self, usage};
+use crate::support::parse::duration::parse_time_ms;
 
 /// Arguments of `squall compare`.
 #[derive(Debug, clap::Args)]

@@ -12,18 +12,18 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 
 use self::built_in::DEMOS;
-use crate::campaign::compare::MeasuringRunner;
-use crate::campaign::gate::{
+use crate::cli::no_sandbox;
+use crate::jobs::compare::MeasuringRunner;
+use crate::jobs::gate::{
     BugDemoInfo, ExpectedVerdict, GateFile, GateOutcome, GatePurpose, gate_account, run_checks,
 };
-use crate::cli::no_sandbox;
-use crate::codec;
-use crate::command_line::{SquallCommand, shell_quote_path};
-use crate::exit::{self, UsageError, usage};
-use crate::report::formatting::{escape_text, wrap_text};
-use crate::report::stdout;
 use crate::results::OutputFolder;
-use crate::seed::random_seed;
+use crate::support::codec;
+use crate::support::command_line::{SquallCommand, shell_quote_path};
+use crate::support::console::formatting::{escape_text, wrap_text};
+use crate::support::console::stdout;
+use crate::support::exit::{self, UsageError, usage};
+use crate::support::seed::random_seed;
 
 /// Name of the file in each demo directory that lists the checks to run.
 const GATE_FILE: &str = "gate.toml";

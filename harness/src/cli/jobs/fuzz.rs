@@ -10,33 +10,33 @@ use anyhow::Result;
 use squall_checker::verdict::Verdict;
 
 use super::triage::TriageFileArgs;
-use crate::campaign::fuzz::triage::TriageFile;
-use crate::campaign::fuzz::{
+use crate::jobs::fuzz::triage::TriageFile;
+use crate::jobs::fuzz::{
     self, CampaignRecords, CampaignResult, CampaignShard, FuzzOptions, SHARDS_MAX,
 };
-use crate::campaign::fuzz::{page as fuzz_page, report};
-use crate::campaign::trends::{PriorFailures, find_returned_failures};
+use crate::jobs::fuzz::{page as fuzz_page, report};
+use crate::jobs::trends::{PriorFailures, find_returned_failures};
 use crate::results::OutputFolder;
 
 use crate::cli::live::{LiveJobArgs, allow_environment_credentials};
 use crate::cli::no_sandbox;
-use crate::codec;
-use crate::command_line::SquallCommand;
-use crate::download::limit_downloads_to;
-use crate::exit::{self, usage};
-use crate::options::checking::parse_byte_size;
-use crate::options::plan::{is_cluster_file, parse_setting};
-use crate::options::program::ProgramArgs;
-use crate::options::run_options::RunOptions;
-use crate::parse::database;
-use crate::parse::duration::parse_time_ms;
-use crate::report::formatting::escape_text;
+use crate::host::download::limit_downloads_to;
+use crate::plan::options::checking::parse_byte_size;
+use crate::plan::options::plan::{is_cluster_file, parse_setting};
+use crate::plan::options::program::ProgramArgs;
+use crate::plan::options::run_options::RunOptions;
 use crate::report::json_output::{self, JsonArgs};
 use crate::report::result_summary::{SummaryLength, SummaryLine};
-use crate::report::stdout;
-use crate::seed::random_seed;
-use crate::systems::SYSTEMS;
-use crate::systems::identity::DEFAULT_FILE;
+use crate::stores::SYSTEMS;
+use crate::stores::identity::DEFAULT_FILE;
+use crate::support::codec;
+use crate::support::command_line::SquallCommand;
+use crate::support::console::formatting::escape_text;
+use crate::support::console::stdout;
+use crate::support::exit::{self, usage};
+use crate::support::parse::database;
+use crate::support::parse::duration::parse_time_ms;
+use crate::support::seed::random_seed;
 
 /// Arguments of `squall fuzz`.
 #[derive(Debug, clap::Args)]
@@ -159,7 +159,7 @@ pub(in crate::cli) struct MergeArgs {
 /// once this machine has finished its share and had a conclusive run, even if it found violations.
 pub(in crate::cli) fn run_fuzz(args: &FuzzArgs) -> Result<u8> {
     args.json.apply()?;
-    if args.systems.iter().any(|system| crate::server_url::is_url(system)) {
+    if args.systems.iter().any(|system| crate::support::server_url::is_url(system)) {
         return Err(usage(
             "a campaign needs a cluster file, not a URL",
             "to repeat runs against a running server, use `squall run URL --live --runs 100`",

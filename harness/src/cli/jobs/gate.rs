@@ -6,27 +6,27 @@ use anyhow::Result;
 use squall_checker::verdict::Verdict;
 
 use super::job;
-use crate::campaign::compare::{JOURNAL_FILE, JobJournal, MeasuringRunner};
-use crate::campaign::expected_duration;
-use crate::campaign::gate::report;
-use crate::campaign::gate::{
+use crate::cli::live::LiveJobArgs;
+use crate::cli::no_sandbox;
+use crate::jobs::compare::{JOURNAL_FILE, JobJournal, MeasuringRunner};
+use crate::jobs::expected_duration;
+use crate::jobs::gate::report;
+use crate::jobs::gate::{
     ExpectedVerdict, GateCheck, GateCheckResult, GateFile, GatePurpose, TestedVersion,
     gate_account, needs_download, run_checks,
 };
-use crate::cli::live::LiveJobArgs;
-use crate::cli::no_sandbox;
-use crate::codec;
-use crate::exit::{self, usage};
-use crate::files::parent_of;
-use crate::options::init_template::init_command;
-use crate::options::program::ProgramArgs;
 use crate::plan::RunTiming;
-use crate::report::formatting::{escape_text, plural};
+use crate::plan::options::init_template::init_command;
+use crate::plan::options::program::ProgramArgs;
 use crate::report::json_output::{self, JsonArgs};
 use crate::report::result_summary::SummaryLength;
-use crate::report::stdout;
 use crate::results::{OutputFolder, versioned_json};
-use crate::seed::seed_for_run;
+use crate::support::codec;
+use crate::support::console::formatting::{escape_text, plural};
+use crate::support::console::stdout;
+use crate::support::exit::{self, usage};
+use crate::support::files::parent_of;
+use crate::support::seed::seed_for_run;
 
 /// Arguments of `squall gate`.
 #[derive(Debug, clap::Args)]

@@ -4,12 +4,12 @@ use std::path::Path;
 
 use anyhow::Result;
 
-use crate::campaign::JobAccount;
-use crate::campaign::compare::{JobJournal, MeasuringRunner};
-use crate::report::formatting::escape_text;
-use crate::report::stdout;
+use crate::jobs::JobAccount;
+use crate::jobs::compare::{JobJournal, MeasuringRunner};
+use crate::support::console::formatting::escape_text;
+use crate::support::console::stdout;
 
-use crate::seed::random_seed;
+use crate::support::seed::random_seed;
 
 /// Returns the seed that is `given`, or else that of the unfinished job in `out`, or else a random
 /// one.

@@ -11,10 +11,10 @@ use serde_json::{Value, json};
 use squall_checker::verdict::Verdict;
 
 use super::job_tests::{parse, text};
-use crate::campaign::compare::{JOURNAL_FILE, RunMeasurements, format_run, samples};
-use crate::campaign::fuzz::{CampaignShard, RunRecord, sample};
-use crate::exit;
-use crate::supervise::SignalReceiver;
+use crate::host::supervise::SignalReceiver;
+use crate::jobs::compare::{JOURNAL_FILE, RunMeasurements, format_run, samples};
+use crate::jobs::fuzz::{CampaignShard, RunRecord, sample};
+use crate::support::exit;
 
 /// Number of runs that each job needs.
 const RUNS: usize = 4;

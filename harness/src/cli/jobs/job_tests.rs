@@ -7,20 +7,20 @@ use std::process::Command;
 
 use clap::{Args, FromArgMatches};
 
-use crate::campaign::bisect::{BuildOutcome, BuildWorktree, list_revisions};
-use crate::campaign::fuzz::generate::RunGenerator;
-use crate::campaign::gate::{GateFile, TestedVersion};
-use crate::campaign::replay::location::{ClusterDirArgs, ClusterDirNeeds};
-use crate::campaign::replay::original::RunToReplay;
-use crate::campaign::shrink::{ShrinkHint, apply_reductions, candidate_reductions};
-use crate::command_line::shell_quote_path;
-use crate::options::history_file::{self, HistoryArgs};
-use crate::options::plan::plan_from_args;
+use crate::host::supervise::SignalReceiver;
+use crate::jobs::bisect::{BuildOutcome, BuildWorktree, list_revisions};
+use crate::jobs::checking::history_file::{self, HistoryArgs};
+use crate::jobs::fuzz::generate::RunGenerator;
+use crate::jobs::gate::{GateFile, TestedVersion};
+use crate::jobs::replay::location::{ClusterDirArgs, ClusterDirNeeds};
+use crate::jobs::replay::original::RunToReplay;
+use crate::jobs::shrink::{ShrinkHint, apply_reductions, candidate_reductions};
 use crate::plan::RunPlan;
+use crate::plan::options::plan::plan_from_args;
 use crate::results::RunDirectory;
-use crate::supervise::SignalReceiver;
-use crate::systems::SystemPlan;
-use crate::systems::cluster_file::ClusterFileSettings;
+use crate::stores::SystemPlan;
+use crate::stores::cluster_file::ClusterFileSettings;
+use crate::support::command_line::shell_quote_path;
 
 /// A kind of cluster file: its directory, its text, and what every plan of it must have.
 type FileKind = (&'static str, &'static str, fn(&ClusterFileSettings) -> bool);
@@ -216,7 +216,7 @@ fn every_job_honours_every_kind_of_cluster_file() {
         match (kind, job) {
             ("survives", "run" | "compare") => assert_eq!(n_with_power, plans.len()),
             ("survives", "gate") => assert_eq!(n_with_power, 1, "the check without limits"),
-            ("survives", "fuzz") if !crate::campaign::fuzz::generate::has_simulated_disks() => {}
+            ("survives", "fuzz") if !crate::jobs::fuzz::generate::has_simulated_disks() => {}
             ("survives", _) => assert!(n_with_power > 0),
             ("hosts", _) => assert!(plans.iter().all(|plan| {
                 plan.fault_kinds().iter().all(|kind| *kind == "kill")

@@ -5,23 +5,23 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
-use crate::campaign::replay::levels;
-use crate::campaign::replay::location::{ClusterDirArgs, ClusterDirNeeds};
-use crate::campaign::replay::original::{RunToReplay, read_violations};
-use crate::campaign::shrink::report;
-use crate::campaign::shrink::{self, Options, ShrinkHint};
-use crate::campaign::{TargetArgs, TargetFailure};
 use crate::cli::no_sandbox;
-use crate::exit::{self, usage};
-use crate::options::history_file::{self, HistoryArgs};
-use crate::options::program::ProgramArgs;
-use crate::parse::duration::parse_time_ms;
-use crate::report::stdout;
+use crate::host::sandbox::enter::die_with_parent;
+use crate::jobs::checking::history_file::{self, HistoryArgs};
+use crate::jobs::replay::levels;
+use crate::jobs::replay::location::{ClusterDirArgs, ClusterDirNeeds};
+use crate::jobs::replay::original::{RunToReplay, read_violations};
+use crate::jobs::shrink::report;
+use crate::jobs::shrink::{self, Options, ShrinkHint};
+use crate::jobs::{TargetArgs, TargetFailure};
+use crate::plan::options::program::ProgramArgs;
 use crate::results::coverage::short_hash;
 use crate::results::failure_key::FailureKey;
 use crate::results::run_outcome::{RunOutcome, RunViolation};
-use crate::sandbox::enter::die_with_parent;
-use crate::sim;
+use crate::run::sim;
+use crate::support::console::stdout;
+use crate::support::exit::{self, usage};
+use crate::support::parse::duration::parse_time_ms;
 
 /// Arguments of `squall shrink`.
 #[derive(Debug, clap::Args)]
@@ -173,7 +173,7 @@ pub(in crate::cli) fn run_shrink(args: &ShrinkArgs) -> Result<u8> {
         run_args.extend(args.allow.live_run_args(args.live).into_iter().map(Into::into));
         run_args.extend(args.server.iter().map(|url| format!("--server={url}").into()));
         // The original run has the tables to inspect.
-        run_args.extend(args.live.then(|| crate::campaign::live::REMOVE_DATA.into()));
+        run_args.extend(args.live.then(|| crate::jobs::live::REMOVE_DATA.into()));
     }
     let options = Options {
         target,

@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use anyhow::Result;
 use clap::builder::NonEmptyStringValueParser;
 
-use crate::campaign::fuzz::triage::{DEFAULT_PATH, TriageFile};
-use crate::exit;
-use crate::report::formatting::escape_text;
-use crate::report::stdout;
+use crate::jobs::fuzz::triage::{DEFAULT_PATH, TriageFile};
+use crate::support::console::formatting::escape_text;
+use crate::support::console::stdout;
+use crate::support::exit;
 
 /// Arguments of `squall triage`.
 #[derive(Debug, clap::Args)]

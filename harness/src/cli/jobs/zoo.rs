@@ -6,15 +6,15 @@ use std::time::Duration;
 use anyhow::Result;
 use chrono::Utc;
 
-use crate::campaign::zoo::outside::{
+use crate::cli::no_sandbox;
+use crate::jobs::zoo::outside::{
     self, OutsideZooOptions, ZooBugSelector, ZooSearchMethod, ZooSelection, ZooStore,
 };
-use crate::campaign::zoo::{self, Options};
-use crate::cli::no_sandbox;
-use crate::exit::{self, usage};
-use crate::parse::duration::parse_time_ms;
-use crate::report::stdout;
-use crate::seed::random_seed;
+use crate::jobs::zoo::{self, Options};
+use crate::support::console::stdout;
+use crate::support::exit::{self, usage};
+use crate::support::parse::duration::parse_time_ms;
+use crate::support::seed::random_seed;
 
 /// The default of `--budget` without `--outside`.
 const DEFAULT_BUDGET: Duration = Duration::from_secs(30 * 60);

@@ -6,16 +6,16 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 
 use super::live::confirm_servers;
-use crate::command_line::SquallCommand;
-use crate::exit::{self, usage};
-use crate::options::plan::{cluster_file_path, read_plan, with_cluster_file};
-use crate::report::formatting::plural;
-use crate::report::stdout;
+use crate::plan::options::plan::{cluster_file_path, read_plan, with_cluster_file};
 use crate::results::{self, RunDirectory};
 use crate::run::live::existing_cluster_settings;
 use crate::run::live::servers::{LockHolder, NodeLocks};
-use crate::server_url::credentials::{look_up, password_variable};
-use crate::systems::cluster_file::ClusterFile;
+use crate::stores::cluster_file::ClusterFile;
+use crate::support::command_line::SquallCommand;
+use crate::support::console::formatting::plural;
+use crate::support::console::stdout;
+use crate::support::exit::{self, usage};
+use crate::support::server_url::credentials::{look_up, password_variable};
 
 /// Arguments of `squall clean`.
 #[derive(Debug, clap::Args)]
@@ -85,7 +85,7 @@ pub(in crate::cli) fn removal_advice(dir: &Path, cluster: &ClusterFile) -> Strin
     let variable = password_variable(login.0);
     let has_password = cluster.server_addresses().iter().any(|it| !look_up(login, it).is_empty());
     match has_password && std::env::var_os(variable).is_none() {
-        true if login.0 == crate::server_url::WireProtocol::S3 => {
+        true if login.0 == crate::support::server_url::WireProtocol::S3 => {
             format!("remove them with `{command}`, with `AWS_ACCESS_KEY_ID` and `{variable}` set")
         }
         true => {

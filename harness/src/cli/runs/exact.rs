@@ -10,23 +10,23 @@ use anyhow::{Context, Result};
 use serde_json::{Value, json};
 use squall_checker::verdict::Verdict;
 
-use crate::campaign::{AttemptOutcome, TargetFailure};
-use crate::checking;
-use crate::codec;
-use crate::command_line::SquallCommand;
-use crate::exact::{self, GuestJob, VmInterrupted, VmRecording, WithheldFilesOpened};
-use crate::exit::{self, UsageError, usage};
-use crate::options::plan::read_plan;
-use crate::options::program;
-use crate::pack;
+use crate::jobs::checking;
+use crate::jobs::pack;
+use crate::jobs::{AttemptOutcome, TargetFailure};
+use crate::plan::options::plan::read_plan;
+use crate::plan::options::program;
 use crate::plan::{FaultInjection, RunPlan, node_names};
-use crate::report::formatting::{escape_text, plural};
 use crate::report::result_summary::ResultSummary;
-use crate::report::stdout;
 use crate::results::saved_verdict::SavedVerdict;
 use crate::results::{RunDirectory, results_error_to_anyhow, versioned_json};
-use crate::systems::SystemPlan;
-use crate::systems::program::{PROGRAM_FORMAT, TestedProgram};
+use crate::run::exact::{self, GuestJob, VmInterrupted, VmRecording, WithheldFilesOpened};
+use crate::stores::SystemPlan;
+use crate::stores::program::{PROGRAM_FORMAT, TestedProgram};
+use crate::support::codec;
+use crate::support::command_line::SquallCommand;
+use crate::support::console::formatting::{escape_text, plural};
+use crate::support::console::stdout;
+use crate::support::exit::{self, UsageError, usage};
 
 /// Default operations per second. The emulated machine is about twenty times slower than a real
 /// one.

@@ -1,9 +1,9 @@
 //! Prints instructions for inspecting the nodes while they are held frozen.
 
-use crate::codec;
-use crate::report::stdout;
+use crate::host::sandbox::pids;
 use crate::run::freeze::FrozenCluster;
-use crate::sandbox::pids;
+use crate::support::codec;
+use crate::support::console::stdout;
 
 /// Prints, for each frozen node, the command that opens a shell in it. `frozen_cluster_json` is a
 /// serialised `FrozenCluster`. `sandbox_pid` is the PID of the process that started the run's

@@ -9,21 +9,21 @@ use anyhow::{Context, Result};
 use squall_checker::history::mark::EndReason;
 
 use super::clean::removal_advice;
-use crate::exit::{self, usage};
-use crate::files;
-use crate::pack::OpenedFilesWatch;
+use crate::host::supervise::{SignalReceiver, spawn_unblocked};
+use crate::jobs::pack::OpenedFilesWatch;
 use crate::plan::RunPlan;
-use crate::report::stdout;
 use crate::results::{RunDirectory, results_error_to_anyhow};
 use crate::run::client_pool::workload_requirements;
 use crate::run::live::ledger::{FaultLedger, UnhealedFaults, find_unhealed_clusters};
 use crate::run::live::servers::{LockHolder, NodeLocks};
 use crate::run::live::{describe_fault, existing_cluster_settings};
 use crate::run::record::seal;
-use crate::server_url::{ServerUrl, credentials};
-use crate::supervise::{SignalReceiver, spawn_unblocked};
-use crate::systems::cluster_file::ClusterFileSettings;
-use crate::systems::{LiveTerms, SideEffect, SystemPlan};
+use crate::stores::cluster_file::ClusterFileSettings;
+use crate::stores::{LiveTerms, SideEffect, SystemPlan};
+use crate::support::console::stdout;
+use crate::support::exit::{self, usage};
+use crate::support::files;
+use crate::support::server_url::{ServerUrl, credentials};
 
 const DRIVER_WARNING: &str = "Squall can neither prefix the keys of a driver nor limit its rate, and removes none of its data";
 

@@ -12,12 +12,12 @@ use squall_nemeses::NetworkKind;
 use squall_nemeses::link_control::{ShapingCapabilities, ShapingMechanism};
 
 use super::unsupported_faults::FaultRequestSource;
-use crate::campaign::replay::original::RunToReplay;
-use crate::doctor;
-use crate::exit::usage;
+use crate::host::doctor;
+use crate::host::sandbox::availability;
+use crate::jobs::replay::original::RunToReplay;
 use crate::plan::{RunPlan, why_links_cannot_degrade};
-use crate::report::stdout;
-use crate::sandbox::availability;
+use crate::support::console::stdout;
+use crate::support::exit::usage;
 
 /// Probes of the machine's networking support, evaluated only when the result matters.
 struct NetworkSupportChecks<A, S> {

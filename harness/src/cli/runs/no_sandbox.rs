@@ -3,12 +3,12 @@
 use anyhow::{Result, bail};
 
 use super::unsupported_faults::FaultRequestSource;
-use crate::command_line::repeat_no_sandbox_flag;
-use crate::exit::usage;
-use crate::options::plan::Planner;
-use crate::options::run_options::RunOptions;
+use crate::host::sandbox::availability::{self, NO_SANDBOX_VARIABLE};
 use crate::plan::RunPlan;
-use crate::sandbox::availability::{self, NO_SANDBOX_VARIABLE};
+use crate::plan::options::plan::Planner;
+use crate::plan::options::run_options::RunOptions;
+use crate::support::command_line::repeat_no_sandbox_flag;
+use crate::support::exit::usage;
 
 /// The `--no-sandbox` option. It is no part of `RunOptions`, which files can set.
 #[derive(Debug, Clone, Default, clap::Args)]

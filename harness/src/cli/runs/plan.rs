@@ -3,14 +3,16 @@
 use anyhow::Result;
 
 use crate::cli::exact;
-use crate::exit;
-use crate::options::plan::{PlanArgs, Planner, UsualScope, plan_argument_ids, print_plan_warnings};
-use crate::options::program::ProgramArgs;
-use crate::options::run_options::RunOptions;
-use crate::options::upgrade::UpgradeArgs;
-use crate::parse::duration::format_time_ms;
+use crate::plan::options::plan::{
+    PlanArgs, Planner, UsualScope, plan_argument_ids, print_plan_warnings,
+};
+use crate::plan::options::program::ProgramArgs;
+use crate::plan::options::run_options::RunOptions;
+use crate::plan::options::upgrade::UpgradeArgs;
 use crate::plan::{RunPlan, RunWorkload};
-use crate::report::stdout;
+use crate::support::console::stdout;
+use crate::support::exit;
+use crate::support::parse::duration::format_time_ms;
 
 /// Arguments of `squall plan`.
 #[derive(Debug, clap::Args)]

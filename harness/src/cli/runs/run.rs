@@ -18,35 +18,35 @@ use super::self_test::warn_if_self_test_not_passed;
 use super::series::RunSeries;
 use super::tally::VerdictTally;
 use super::unsupported_faults::FaultRequestSource;
-use crate::campaign::{ChildRunSpec, RunPool};
 use crate::cli::no_sandbox;
 use crate::cli::{check, exact, hold, live, network};
-use crate::codec;
-use crate::command_line::TypedArguments;
-use crate::exit::{self, UsageError, usage};
-use crate::files;
-use crate::options::checking::CheckerArgs;
-use crate::options::history_file::HistoryArgs;
-use crate::options::plan::{PlanArgs, Planner, UsualScope, print_plan_warnings};
-use crate::options::run_options::RunOptions;
-use crate::pack::{HostMachineInfo, MACHINE_FORMAT_FIELD, OpenedFilesWatch};
+use crate::host::sandbox::enter::{self, SandboxArgs, SandboxHandle};
+use crate::host::sandbox::groups::{CgroupManagerProcess, HostResources};
+use crate::host::sandbox::node_files::NodeFilesGuard;
+use crate::host::sandbox::{availability, disks};
+use crate::jobs::checking::history_file::HistoryArgs;
+use crate::jobs::pack::{HostMachineInfo, MACHINE_FORMAT_FIELD, OpenedFilesWatch};
+use crate::jobs::{ChildRunSpec, RunPool};
+use crate::plan::options::checking::CheckerArgs;
+use crate::plan::options::plan::{PlanArgs, Planner, UsualScope, print_plan_warnings};
+use crate::plan::options::run_options::RunOptions;
 use crate::plan::upgrade::versions::{RollingUpgrade, UPGRADE_FORMAT};
 use crate::plan::{RunPlan, fault_info};
-use crate::report::formatting::inflect;
 use crate::report::hints::ReportingSubcommand;
 use crate::report::json_output::JsonArgs;
-use crate::report::stdout;
 use crate::results::ownership;
 use crate::results::results_error_to_anyhow;
 use crate::results::versioned_json;
 use crate::results::{CheckInput, RunDirectory};
 use crate::run::record::seal;
-use crate::sandbox::enter::{self, SandboxArgs, SandboxHandle};
-use crate::sandbox::groups::{CgroupManagerProcess, HostResources};
-use crate::sandbox::node_files::NodeFilesGuard;
-use crate::sandbox::{availability, disks};
-use crate::seed::seed_for_run;
-use crate::systems::program::{ListeningProcess, PROGRAM_FORMAT, SERVING_FORMAT, TestedProgram};
+use crate::stores::program::{ListeningProcess, PROGRAM_FORMAT, SERVING_FORMAT, TestedProgram};
+use crate::support::codec;
+use crate::support::command_line::TypedArguments;
+use crate::support::console::formatting::inflect;
+use crate::support::console::stdout;
+use crate::support::exit::{self, UsageError, usage};
+use crate::support::files;
+use crate::support::seed::seed_for_run;
 
 /// Arguments of `squall run`.
 #[derive(Debug, clap::Args)]
@@ -371,7 +371,7 @@ fn execute_run(
     provided.left_out.extend(no_disks.into_iter().chain(unsupported_faults));
     if plan.has_clock_faults()
         && !availability::is_unconfined()
-        && let Some(why) = crate::doctor::why_clock_faults_fail()
+        && let Some(why) = crate::host::doctor::why_clock_faults_fail()
     {
         provided.left_out.insert("clock".into(), why);
     }

@@ -14,20 +14,20 @@ use squall_checker::verdict::Verdict;
 
 use super::run::{self, RunArgs};
 use crate::cli::DoctorArgs;
-use crate::codec;
-use crate::exit;
-use crate::hash::sha256_hex;
-use crate::options::init_template::advise_on_missing_cluster_file;
 use crate::plan::RunPlan;
-use crate::report::formatting::wrap_line;
+use crate::plan::options::init_template::advise_on_missing_cluster_file;
 use crate::report::rerun::ClusterFileRun;
-use crate::report::stdout;
 use crate::results::RunDirectory;
 use crate::results::ownership;
 use crate::run::client_check::{SelfTestOutcome, SelfTestStep};
-use crate::systems::SystemPlan;
-use crate::systems::cluster_file::ClusterFileSettings;
-use crate::systems::recovery_times::StoreRecoveryTimes;
+use crate::stores::SystemPlan;
+use crate::stores::cluster_file::ClusterFileSettings;
+use crate::stores::recovery_times::StoreRecoveryTimes;
+use crate::support::codec;
+use crate::support::console::formatting::wrap_line;
+use crate::support::console::stdout;
+use crate::support::exit;
+use crate::support::hash::sha256_hex;
 
 /// File in the results directory that lists the hashes of the cluster files that passed.
 const PASSED_FILE: &str = ".examined";
@@ -57,8 +57,11 @@ pub(in crate::cli) fn run_self_test(
         .to_str()
         .ok_or_else(|| exit::usage("the path of the cluster file is not valid UTF-8", ""))?;
     // A name without a directory or an extension would be parsed as a built-in system.
-    let file =
-        if crate::options::plan::is_cluster_file(file) { file.into() } else { format!("./{file}") };
+    let file = if crate::plan::options::plan::is_cluster_file(file) {
+        file.into()
+    } else {
+        format!("./{file}")
+    };
     let argv = argv.into_iter().chain([file.as_str()]).chain(options.iter().map(String::as_str));
     let SelfTestCli { run } = SelfTestCli::try_parse_from(argv)?;
     ensure_list_is_own(&run.results_dir().join(PASSED_FILE))?;
@@ -136,7 +139,7 @@ fn check_hosts(plan: &RunPlan, args: &DoctorArgs) -> Result<u8> {
 
 /// Checks the history of a self-test that began with the drivers.
 fn check_drivers(dir: &RunDirectory) -> Result<SelfTestStep> {
-    let checked = crate::checking::check_history_file(&dir.history())?.judgement;
+    let checked = crate::jobs::checking::check_history_file(&dir.history())?.judgement;
     let result = match checked.most_severe_finding().filter(|it| it.verdict != Verdict::Valid) {
         None => SelfTestOutcome::Fine,
         Some(finding) => {
@@ -212,7 +215,7 @@ fn hash(text: &str) -> String {
 
 /// Returns `file`, or a usage error if it does not exist.
 pub(in crate::cli) fn require_existing(file: &Path) -> Result<&Path> {
-    if file.to_str().is_some_and(crate::server_url::is_url) {
+    if file.to_str().is_some_and(crate::support::server_url::is_url) {
         let hint = "`squall run URL --live` checks a running server before it begins";
         return Err(exit::usage("the self-test needs a cluster file, not a URL", hint));
     }

@@ -7,21 +7,21 @@ use anyhow::{Context, Result};
 use squall_checker::verdict::Verdict;
 
 use super::unsupported_faults::FaultRequestSource;
-use crate::checking;
 use crate::cli::interrupt::InterruptHandler;
-use crate::codec;
-use crate::command_line::{SquallCommand, TypedArguments};
-use crate::exit::{self, usage};
-use crate::options::plan::{PlanArgs, Planner, plan_from_args, read_plan};
-use crate::options::run_options::RunOptions;
+use crate::jobs::checking;
+use crate::jobs::sim::explore::{self, simulate_in_parallel};
+use crate::jobs::sim::report::{self as report, SimCampaignSummary};
 use crate::plan::RunPlan;
-use crate::report::stdout;
-use crate::seed::random_seed;
-use crate::seed::seed_for_run;
-use crate::sim;
-use crate::sim::explore::{self, simulate_in_parallel};
-use crate::sim::report::{self as report, SimCampaignSummary};
-use crate::systems::SYSTEMS;
+use crate::plan::options::plan::{PlanArgs, Planner, plan_from_args, read_plan};
+use crate::plan::options::run_options::RunOptions;
+use crate::run::sim;
+use crate::stores::SYSTEMS;
+use crate::support::codec;
+use crate::support::command_line::{SquallCommand, TypedArguments};
+use crate::support::console::stdout;
+use crate::support::exit::{self, usage};
+use crate::support::seed::random_seed;
+use crate::support::seed::seed_for_run;
 
 /// Arguments of `squall sim`.
 #[derive(Debug, clap::Args)]
@@ -204,7 +204,7 @@ fn single_run_command(typed: TypedArguments) -> SquallCommand {
 /// outcome as a line. This runs in its own process, so that a hung state machine affects nothing
 /// else.
 pub(in crate::cli) fn run_batch_worker() -> Result<u8> {
-    crate::sandbox::enter::die_with_parent()?;
+    crate::host::sandbox::enter::die_with_parent()?;
     // Lower the priority, so that concurrent real runs are not delayed.
     let _ = rustix::process::nice(19);
     let mut out = std::io::stdout().lock();

@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 
 use squall_checker::verdict::Verdict;
 
-use crate::report::formatting::{confidence_interval, escape_text, plural};
 use crate::report::result_summary::{ResultSummary, SummaryLine};
 use crate::results::LATEST;
-use crate::statistics::wilson_interval;
+use crate::support::console::formatting::{confidence_interval, escape_text, plural};
+use crate::support::statistics::wilson_interval;
 
 /// Maximum number of runs listed individually in the summary.
 const LISTED_MAX: usize = 10;

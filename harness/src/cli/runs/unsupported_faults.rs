@@ -7,8 +7,8 @@ use std::path::Path;
 
 use anyhow::Error;
 
-use crate::exit::usage;
 use crate::plan::schedule::aim::split_aim;
+use crate::support::exit::usage;
 
 /// The source of a run's faults: the `--faults` option or a plan file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

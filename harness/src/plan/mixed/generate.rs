@@ -7,9 +7,9 @@ use squall_workloads::{
 
 use super::{MixedPart, MixedWorkload};
 use crate::plan::{NodeBinding, RunWorkload};
-use crate::seed::generator;
-use crate::systems::SystemPlan;
-use crate::systems::cluster_file::OptionalOperation;
+use crate::stores::SystemPlan;
+use crate::stores::cluster_file::OptionalOperation;
+use crate::support::seed::generator;
 
 /// Number of clients of each workload after the first; just enough to contend with each other.
 const CLIENTS_PER_PART: u32 = 3;

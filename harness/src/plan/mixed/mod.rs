@@ -28,7 +28,7 @@ pub(crate) use self::open::FinalReadGenerator;
 pub(crate) use self::open::WorkloadInMix;
 pub(crate) use self::quiet_period::QuietPeriodWriteFilter;
 use super::{NodeBinding, RunPlan, RunWorkload};
-use crate::seed::seed_for_run;
+use crate::support::seed::seed_for_run;
 
 /// Name of the workload that combines several others.
 pub(crate) const MIXED: &str = "mixed";

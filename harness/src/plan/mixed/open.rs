@@ -8,8 +8,8 @@ use squall_workloads::{ClientOutcome, RequestGenerator, RequestStep, Transaction
 
 use super::quiet_period::{QuietPeriodWriteFilter, QuietPeriods};
 use super::{MixedPart, MixedWorkload};
-use crate::client::final_reads::NodeFinalReads;
 use crate::plan::{RunPlan, WorkloadInstance};
+use crate::stores::client::final_reads::NodeFinalReads;
 
 /// How long a writer that is pinned to one node waits after a failed request, as a non-leader
 /// rejects every write. Also the delay between its requests while the load is reduced.

@@ -9,8 +9,8 @@ use squall_nemeses::{Capability, Fault, FaultInfo, TargetChoice};
 use super::TargetPolicy;
 use crate::plan::scope::{PROGRAM_SEPARATOR, can_hit_a_program, can_hit_a_role, check_name};
 use crate::plan::{FaultInjection, fault_info, is_wipe};
-use crate::systems::SystemPlan;
-use crate::systems::roles::NodeRole;
+use crate::stores::SystemPlan;
+use crate::stores::roles::NodeRole;
 
 /// Splits `kill@master` into the fault kind or profile, and the part of the cluster that it aims at.
 pub(crate) fn split_aim(text: &str) -> (&str, Option<&str>) {

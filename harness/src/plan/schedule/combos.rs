@@ -15,10 +15,10 @@ use squall_nemeses::Fault;
 use super::TargetPolicy;
 use super::aim::{FaultAim, split_aim};
 use super::trigger::FaultTrigger;
-use crate::codec::{self, SourceDocument};
 use crate::plan::{FaultInjection, INJECTIONS_MAX, RunTiming};
-use crate::seed::{generator, shuffle};
-use crate::systems::SystemPlan;
+use crate::stores::SystemPlan;
+use crate::support::codec::{self, SourceDocument};
+use crate::support::seed::{generator, shuffle};
 
 /// Pause between the end of one combination of faults and the start of the next.
 const GAP_MS: std::ops::RangeInclusive<u64> = 250..=450;
@@ -175,8 +175,8 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::options::plan::plan_from_args;
     use crate::plan::RunPlan;
+    use crate::plan::options::plan::plan_from_args;
     use crate::plan::schedule::profiles::FaultProfile;
 
     fn plan(args: &str) -> RunPlan {

@@ -15,7 +15,7 @@ use squall_nemeses::{Fault, FaultRng, TargetChoice, Topology};
 use super::trigger::FaultTrigger;
 use super::{FaultDuration, ScheduleRecipe, generator};
 use crate::plan::{FaultInjection, INJECTIONS_MAX, RunPlan, RunTiming, node_names};
-use crate::systems::SystemPlan;
+use crate::stores::SystemPlan;
 
 /// Default time for which a crashed node stays down.
 const OUTAGE_MS: RangeInclusive<u64> = 30..=120;
@@ -138,7 +138,7 @@ mod tests {
     fn plan_for(args: &str) -> RunPlan {
         let args = format!("{args} --faults crash-points --time 25s --seed 1");
         let args: Vec<String> = args.split(' ').map(str::to_owned).collect();
-        crate::options::plan::plan_from_args(&args).expect("a valid plan")
+        crate::plan::options::plan::plan_from_args(&args).expect("a valid plan")
     }
 
     fn plan_for_cluster_file(fields: &str) -> RunPlan {

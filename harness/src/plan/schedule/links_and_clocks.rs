@@ -8,7 +8,7 @@ use std::ops::{Range, RangeInclusive};
 use squall_nemeses::{Fault, FaultRng, NetworkKind};
 
 use crate::plan::{FaultInjection, RunPlan, node_names};
-use crate::seed::generator;
+use crate::support::seed::generator;
 
 /// The kinds to add. A kernel that has neither netem nor iptables can still limit a link's rate.
 pub(crate) const KINDS: [&str; 3] = ["delay", "rate", "clock"];
@@ -75,8 +75,8 @@ impl RunPlan {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::options::plan::{Planner, UsualScope};
-    use crate::options::run_options::RunOptions;
+    use crate::plan::options::plan::{Planner, UsualScope};
+    use crate::plan::options::run_options::RunOptions;
 
     fn planner(line: &str) -> Planner {
         let options = RunOptions::parse(&Vec::from_iter(line.split(' '))).unwrap();

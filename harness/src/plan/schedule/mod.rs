@@ -27,10 +27,10 @@ use squall_nemeses::{Fault, FaultRng, TargetChoice, Topology};
 
 use self::aim::{FaultAim, split_aim};
 use crate::plan::{FaultInjection, INJECTIONS_MAX, RunTiming};
-pub(crate) use crate::seed::generator;
-use crate::seed::shuffle;
-use crate::systems::SystemPlan;
-use crate::systems::recovery_times::StoreRecoveryTimes;
+use crate::stores::SystemPlan;
+use crate::stores::recovery_times::StoreRecoveryTimes;
+pub(crate) use crate::support::seed::generator;
+use crate::support::seed::shuffle;
 
 /// Interval between faults if the user specified their duration but no interval. It is close to the
 /// interval that results when neither is specified.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::plan::RunPlan;
-use crate::systems::roles::NodeRole;
+use crate::stores::roles::NodeRole;
 
 /// If the cluster lacks a majority for at least this percentage of the fault phase, too few
 /// operations can succeed for the run to prove much.
@@ -132,7 +132,7 @@ mod tests {
 
     use super::*;
     use crate::plan::{FaultInjection, tests::plan_with_faults};
-    use crate::seed::generator;
+    use crate::support::seed::generator;
 
     /// Reference implementation: counts the milliseconds without a majority one by one.
     fn naive_time_without_majority(plan: &RunPlan) -> u64 {

@@ -5,7 +5,7 @@ use rand::RngExt;
 
 use super::{FaultDuration, ScheduleRecipe, TargetPolicy};
 use crate::plan::FaultInjection;
-use crate::seed::generator;
+use crate::support::seed::generator;
 
 /// A named recipe for a fault schedule.
 #[derive(Debug, Clone, Copy)]

@@ -7,7 +7,7 @@ use super::outage::excessive_quorum_loss_ms;
 use super::profiles::{FaultProfile, PROFILES, choose_swarm_subset};
 use super::*;
 use crate::plan::{NodeBinding, PlanOptions, RunPlan, RunWorkload, fault_info};
-use crate::systems::{etcd, raft};
+use crate::stores::{etcd, raft};
 use squall_nemeses::topology::TopologyShape;
 
 fn raft_system(nodes: u32) -> SystemPlan {

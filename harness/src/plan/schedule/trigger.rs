@@ -11,7 +11,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::packet::{ObservedPacket, PacketEndpoint, PacketTrigger};
-use crate::systems::SystemPlan;
+use crate::stores::SystemPlan;
 
 /// An event that triggers a fault.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 
 use super::*;
-use crate::options::plan::plan_from_args;
 use crate::plan::RunPlan;
+use crate::plan::options::plan::plan_from_args;
 use crate::plan::schedule::profiles::PROFILES;
 
 /// Masters are n1 to n3, volumes n4 to n8, and the filer is n9.

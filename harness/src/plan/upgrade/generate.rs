@@ -15,10 +15,10 @@ use super::{
 };
 use crate::plan::omission_reason;
 use crate::plan::schedule::episode::mix::{claimed_kinds, survives_concurrent_kills};
-use crate::seed::generator;
-use crate::systems::SystemPlan;
-use crate::systems::cluster_file::upgrade_table::UpgradeTable;
-use crate::systems::roles::NodeRole;
+use crate::stores::SystemPlan;
+use crate::stores::cluster_file::upgrade_table::UpgradeTable;
+use crate::stores::roles::NodeRole;
+use crate::support::seed::generator;
 
 /// The least time for which a stage serves.
 const STAGE_MS_MIN: u64 = 1_000;

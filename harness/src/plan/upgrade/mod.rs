@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::schedule::episode::pace::StorePace;
 use super::{DAY_MS, RunPlan};
-use crate::systems::SystemPlan;
+use crate::stores::SystemPlan;
 
 /// Time for reading all keys, or for a node to start, that is assumed in estimates.
 const STEP_MS: u64 = 500;

@@ -3,8 +3,8 @@
 use serde_json::json;
 
 use super::*;
-use crate::options::plan::plan_from_args;
-use crate::options::run_options::RunOptions;
+use crate::plan::options::plan::plan_from_args;
+use crate::plan::options::run_options::RunOptions;
 
 fn try_plan(fields: &str, args: &str) -> anyhow::Result<RunPlan> {
     let dir = tempfile::tempdir().unwrap();

@@ -14,8 +14,8 @@ use squall_nemeses::{Fault, TargetChoice};
 use super::NodeVersion;
 use crate::plan::RunPlan;
 use crate::results::{RunDirectory, versioned_json};
-use crate::systems::program::TestedProgram;
-use crate::systems::{System, SystemPlan};
+use crate::stores::program::TestedProgram;
+use crate::stores::{System, SystemPlan};
 
 /// Name of the format version field in `upgrade.json`.
 pub(crate) const UPGRADE_FORMAT: &str = "squall_upgrade";
@@ -40,7 +40,7 @@ pub(crate) struct RollingUpgrade {
 impl RollingUpgrade {
     /// Reads the upgrade settings in a history's header, if it has any.
     pub(crate) fn from_header(header: &HistoryHeader) -> Option<RollingUpgrade> {
-        crate::codec::from_value(header.upgrade.as_ref()?).ok()
+        crate::support::codec::from_value(header.upgrade.as_ref()?).ok()
     }
 
     /// Reads the upgrade settings of a run, or returns `None` if it has none.

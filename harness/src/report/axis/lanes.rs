@@ -8,11 +8,11 @@ use super::downtime::node_downtimes;
 use super::leadership::{LeaderSpan, leader_spans};
 use super::logs::{LogSeverity, NodeLogs};
 use super::{AxisBar, AxisSources, LaneChart, TimeAxis, display_text};
-use crate::report::formatting::truncate_chars;
 use crate::report::markup::strip_backticks;
 use crate::report::roles::named_roles;
 use crate::report::stats_text::describe_fault_target;
 use crate::results::unverified::is_unverified;
+use crate::support::console::formatting::truncate_chars;
 
 /// Maximum number of fault kinds that get a row.
 const FAULT_KINDS_MAX: usize = 20;

@@ -11,7 +11,7 @@ use squall_checker::sorting::LightSort as _;
 use crate::report::links::program_logs;
 use crate::report::shown_plan::page_mask;
 use crate::results::RunDirectory;
-use crate::secrets::SecretMask;
+use crate::support::secrets::SecretMask;
 
 /// Maximum number of bytes read from one node's log.
 const BYTES_MAX: u64 = 256 << 20;

@@ -23,9 +23,9 @@ use self::columns::encode_columns;
 use self::lanes::add_lanes;
 use self::logs::NodeLogs;
 use self::rows::OperationRows;
-use crate::codec;
 use crate::report::markup::strip_backticks;
 use crate::results::RunDirectory;
+use crate::support::codec;
 
 /// Height of the area above the lanes, which holds the overview strip, the ruler and the flags.
 const TOP_PX: u32 = 84;

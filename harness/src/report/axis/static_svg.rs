@@ -8,9 +8,9 @@ use squall_checker::history::operation::Outcome;
 use squall_checker::sorting::LightSort as _;
 
 use super::{AxisBar, AxisLane, LANE_TITLE_PX, LaneChart, N_BUCKETS, TimeAxis};
-use crate::report::formatting::truncate_chars;
 use crate::report::svg::{SMALL_CHAR_PX, SvgDrawing, coord, path, rect, text};
 use crate::report::witness::short_text::width_in_columns;
+use crate::support::console::formatting::truncate_chars;
 
 /// X coordinates of the start and end of the time axis.
 const SPAN_PX: (f64, f64) = (104.0, 1_186.0);

@@ -9,8 +9,8 @@ use squall_checker::linearizability::LinearizabilityWitness;
 use super::fault::RunFaults;
 use super::windows::{DamageWindow, WindowFinder};
 use super::wording::list_nodes;
-use crate::report::formatting::{format_count, plural};
 use crate::report::witness::short_text::format_duration;
+use crate::support::console::formatting::{format_count, plural};
 
 /// The damage that a history proves.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]

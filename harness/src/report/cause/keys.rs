@@ -16,7 +16,7 @@ use crate::results::symptom::AnomalyShape::{
     self, AbortedRead, LostUpdate, LostWrite, StaleRead, UnwrittenValue, WrongResult,
 };
 use crate::results::symptom::{RunSymptom, Symptom};
-use crate::systems::identity::DEFAULT_FILE;
+use crate::stores::identity::DEFAULT_FILE;
 
 /// The kinds of one violated finding.
 struct FindingKinds<'a> {

@@ -11,7 +11,7 @@ use squall_checker::linearizability::ObjectResult;
 use squall_checker::note::Note;
 use squall_checker::verdict::Verdict;
 
-use crate::report::formatting::escape_text;
+use crate::support::console::formatting::escape_text;
 
 const REMARKS_MAX: usize = 4;
 

@@ -8,7 +8,7 @@ use squall_checker::history::History;
 use squall_checker::history::mark::RecordedRole;
 use squall_checker::seconds::seconds;
 
-use crate::report::formatting::escape_text;
+use crate::support::console::formatting::escape_text;
 
 /// One leader change, as Squall's polling saw it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]

@@ -6,7 +6,7 @@ use squall_checker::escape::printable;
 use squall_checker::history::timeline::InjectionRecord;
 
 use super::fault::{RunFaults, ViolationSite, end_ns, is_on_node, start_ns};
-use crate::report::formatting::plural;
+use crate::support::console::formatting::plural;
 
 /// Maximum length of the list of version changes, in characters.
 const CHANGES_CHARS_MAX: usize = 300;

@@ -10,7 +10,7 @@ use squall_checker::history::operation::Operation;
 
 use super::fault::{FaultAttribution, RunFaults, ViolationSite, start_ns};
 use super::returned_ns;
-use crate::report::formatting::plural;
+use crate::support::console::formatting::plural;
 
 /// The least time without a vanished write, or without a wrong result, that can end a window.
 const LOSS_GAP_NS: u64 = 200_000_000;

@@ -9,8 +9,8 @@ use maud::{Html, html};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC};
 use squall_checker::sorting::LightSort as _;
 
+use crate::host::sandbox::programs::ProgramFiles;
 use crate::results::RunDirectory;
-use crate::sandbox::programs::ProgramFiles;
 
 /// Maximum number of nodes whose logs are linked.
 const NODES_MAX: usize = 20;

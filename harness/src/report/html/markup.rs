@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use maud::{Html, html};
 use squall_checker::escape::printable;
 
-use crate::report::formatting::is_inside_number;
+use crate::support::console::formatting::is_inside_number;
 
 /// Returns a `<style>` element. `css` is not escaped and must be trusted.
 pub(in crate::report) fn style_element(css: &str) -> Html {

@@ -7,14 +7,14 @@ use squall_checker::history::History;
 
 use super::links::served_dir_url;
 use super::page::{PageKind, breadcrumb, html_table, render_document};
-use crate::command_line::SquallCommand;
 use crate::report::axis::{AxisSources, TimeAxis};
 use crate::report::evidence::collect_fault_rejection_messages;
-use crate::report::formatting::{format_count, plural, truncate_chars};
 use crate::report::run_page::verdict_badge;
 use crate::report::stats::RunStats;
 use crate::report::summary::RunListEntry;
 use crate::report::text;
+use crate::support::command_line::SquallCommand;
+use crate::support::console::formatting::{format_count, plural, truncate_chars};
 
 /// The data for one page of the run list.
 #[derive(Debug)]

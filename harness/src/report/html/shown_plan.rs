@@ -2,11 +2,11 @@
 
 use serde_json::Value;
 
-use crate::codec;
 use crate::plan::RunPlan;
 use crate::results::RunDirectory;
-use crate::secrets::SecretMask;
-use crate::systems::SystemPlan;
+use crate::stores::SystemPlan;
+use crate::support::codec;
+use crate::support::secrets::SecretMask;
 
 /// Returns the mask for what a page quotes from the files of a run.
 pub(in crate::report) fn page_mask(run_dir: &RunDirectory) -> SecretMask {

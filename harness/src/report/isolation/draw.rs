@@ -5,9 +5,9 @@ use maud::html;
 use squall_checker::history::operation::Outcome;
 use squall_checker::transactions::{IsolationViolation, WitnessTransaction};
 
-use crate::report::formatting::{escape_text, plural, truncate_chars};
 use crate::report::svg::{CHAR_PX, SMALL_CHAR_PX, SvgDrawing, coord, path, rounded_rect, text};
 use crate::report::witness::short_text::width_in_columns;
+use crate::support::console::formatting::{escape_text, plural, truncate_chars};
 
 /// Height of a transaction's box; `ROW_PX` is the distance between rows.
 const BOX_PX: f64 = 26.0;

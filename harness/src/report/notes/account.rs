@@ -3,7 +3,7 @@
 use squall_checker::check::evidence::{FailoverCount, RunEvidence, WorkloadWriteCoverage};
 use squall_checker::history::mark::ObjectKind;
 
-use crate::report::formatting::{escape_text, format_count, percent, plural};
+use crate::support::console::formatting::{escape_text, format_count, percent, plural};
 
 /// Returns a summary such as `4 812 acknowledged writes on 126 keys, all keys covered by the final
 /// reads; 3 leader changes; 61 % of operations were concurrent`.

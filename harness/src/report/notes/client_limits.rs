@@ -6,11 +6,11 @@ use squall_checker::history::parts::skipped_workloads;
 use squall_checker::history::timeline::{InjectionRecord, Timeline};
 use squall_checker::note::{Excuse, Note};
 
-use crate::parse::duration::format_time_ms;
 use crate::plan::recorded::RecordedPlan;
-use crate::report::formatting::{format_count, plural};
 use crate::report::rerun::cluster_file_settings;
-use crate::systems::UNKNOWN_ROWS;
+use crate::stores::UNKNOWN_ROWS;
+use crate::support::console::formatting::{format_count, plural};
+use crate::support::parse::duration::format_time_ms;
 
 /// Timeouts without a fault get a hint from this number, if they are also one operation in 100.
 const TIMEOUTS_MIN: u64 = 5;

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 
 use squall_checker::sorting::LightSort as _;
 
-use crate::report::formatting::{escape_text, format_count, truncate_chars};
 use crate::report::stats::FaultStats;
 use crate::report::table::ReportTable;
+use crate::support::console::formatting::{escape_text, format_count, truncate_chars};
 
 /// Maximum length of a crash point's name, in characters.
 const POINT_CHARS_MAX: usize = 90;

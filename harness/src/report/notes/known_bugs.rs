@@ -7,9 +7,9 @@ use squall_checker::verdict::Verdict;
 use crate::plan::recorded::RecordedPlan;
 use crate::report::Report;
 use crate::report::result_summary::SummaryLine;
-use crate::systems::cluster_file::ClusterFile;
-use crate::systems::etcd;
-use crate::systems::known::{FailedRunSummary, KnownBug, KnownBugMatch, find_matching_known_bugs};
+use crate::stores::cluster_file::ClusterFile;
+use crate::stores::etcd;
+use crate::stores::known::{FailedRunSummary, KnownBug, KnownBugMatch, find_matching_known_bugs};
 
 /// Returns the known bugs that could explain the verdict. Only safety violations have any.
 pub(in crate::report) fn matching_known_bugs(report: &Report) -> Vec<KnownBugMatch> {
@@ -42,8 +42,8 @@ fn known_bugs_of_tested_system(header: &HistoryHeader) -> Vec<KnownBug> {
         _ => {
             let version = SystemIdentity::from_header(header).version.unwrap_or_default();
             let template = match ["PostgreSQL", "MariaDB"].map(|it| version.contains(it)) {
-                [true, _] => include_str!("../../systems/templates/postgres.toml"),
-                [_, true] => include_str!("../../systems/templates/mysql.toml"),
+                [true, _] => include_str!("../../stores/templates/postgres.toml"),
+                [_, true] => include_str!("../../stores/templates/mysql.toml"),
                 _ => return etcd::known_bugs(&header.system),
             };
             ClusterFile::from_toml(template).map(|file| file.known).unwrap_or_default()

@@ -7,11 +7,7 @@ use squall_checker::history::History;
 use squall_checker::history::mark::{FileLoss, HarnessEvent, PowerLoss};
 use squall_checker::sorting::LightSort as _;
 
-use crate::report::formatting::{escape_text, format_ms_as_seconds, plural};
-
-/// Maximum number of files that one power-loss record lists. The limit applies separately to files
-/// on disk and to temporary files.
-pub(crate) const FILES_MAX: usize = 20;
+use crate::support::console::formatting::{escape_text, format_ms_as_seconds, plural};
 
 /// Maximum number of files in `/tmp` and `/dev/shm` that a message names.
 const SCRATCH_NAMED_MAX: usize = 5;

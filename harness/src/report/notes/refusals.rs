@@ -8,9 +8,9 @@ use squall_checker::history::History;
 use squall_checker::history::operation::{Operation, Outcome};
 use squall_checker::history::timeline::Timeline;
 
-use crate::client::stays_on_its_node;
 use crate::plan::NodeBinding;
 use crate::plan::recorded::RecordedPlan;
+use crate::stores::client::stays_on_its_node;
 
 /// The refusals that a healthy cluster would have given in one run.
 pub(crate) struct ExpectedRefusals<'a> {

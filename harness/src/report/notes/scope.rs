@@ -15,8 +15,8 @@ use crate::results::fault_family::{
     CLOCK_FAULTS, DISK_FAULTS, LINK_FAULTS, NODE_CRASHES, PARTITIONS, PAUSES, POWER_FAILURES,
     families_of, had_concurrent_kills,
 };
-use crate::systems::SystemSettings as _;
-use crate::systems::cluster_file::{
+use crate::stores::SystemSettings as _;
+use crate::stores::cluster_file::{
     CONCURRENT_KILLS, ClusterFileSettings, REMOVED_NODES, StoreGuarantee,
 };
 

@@ -1,7 +1,7 @@
 //! Says which service each node is, and which of the nodes' mounts disk faults reach.
 
-use crate::sandbox::volumes::{ContainerMount, MountStorage};
-use crate::systems::cluster_file::ClusterFileSettings;
+use crate::host::sandbox::volumes::{ContainerMount, MountStorage};
+use crate::stores::cluster_file::ClusterFileSettings;
 
 /// Returns why disk faults do not reach `mount`, or `None` if they do.
 fn why_out_of_reach(mount: &ContainerMount) -> Option<&'static str> {

@@ -7,7 +7,7 @@ use squall_checker::history::History;
 use squall_checker::history::responses::{ResponseForm, ResponseMeaning};
 
 use super::{NodeQuotation, RunLogs};
-use crate::report::formatting::format_count;
+use crate::support::console::formatting::format_count;
 
 const ERRORS_MAX: usize = 10;
 

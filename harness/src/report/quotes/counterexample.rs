@@ -12,12 +12,12 @@ use squall_checker::sorting::LightSort as _;
 use squall_checker::verdict::Verdict;
 
 use super::{NodeQuotation, RunLogs};
-use crate::client::raw_exchange::SavedResponse;
-use crate::codec;
 use crate::report::Report;
 use crate::report::witness::files::witness_files;
 use crate::results::RunDirectory;
-use crate::text_form::variable_words;
+use crate::stores::client::raw_exchange::SavedResponse;
+use crate::support::codec;
+use crate::support::text_form::variable_words;
 
 /// Limits on the operations and the log lines that are quoted.
 const OPERATIONS_MAX: usize = 40;

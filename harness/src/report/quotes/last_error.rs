@@ -10,10 +10,10 @@ use squall_checker::history::operation::Operation;
 use squall_checker::seconds::seconds;
 
 use super::{NodeQuotation, RunLogs};
-use crate::codec;
-use crate::report::formatting::plural;
 use crate::report::outages::AnswerRule;
 use crate::results::RunDirectory;
+use crate::support::codec;
+use crate::support::console::formatting::plural;
 
 /// Quotes the last error of the kind that was most frequent from `since_ns` on.
 pub(super) fn quote(

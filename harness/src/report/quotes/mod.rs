@@ -25,17 +25,17 @@ use squall_checker::verdict::Verdict;
 
 use super::Report;
 use super::axis::logs::read_stamped_lines;
-use super::formatting::{escape_text, format_count};
 use super::links::program_logs;
 use super::outages::AnswerRule;
 use super::page::to_sentence;
 use super::result_summary::SummaryLine;
 use super::shown_plan::page_mask;
 use super::violation_time::violation_span_ns;
+use crate::host::sandbox::programs::ProgramFiles;
 use crate::results::RunDirectory;
-use crate::sandbox::programs::ProgramFiles;
-use crate::secrets::SecretMask;
-use crate::text_form::form_of;
+use crate::support::console::formatting::{escape_text, format_count};
+use crate::support::secrets::SecretMask;
+use crate::support::text_form::form_of;
 
 const LINE_CHARS_MAX: usize = 300;
 

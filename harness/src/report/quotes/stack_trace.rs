@@ -6,7 +6,7 @@ use squall_checker::history::crashes::{CrashContext, NodeCrashEvent};
 use squall_checker::seconds::seconds;
 
 use super::{NodeQuotation, RunLogs};
-use crate::crashes::{CrashReport, CrashScanner};
+use crate::run::crashes::{CrashReport, CrashScanner};
 
 /// A trace is logged a little after the response that it belongs to.
 const LOG_DELAY_NS: u64 = 100_000_000;

@@ -12,9 +12,9 @@ mod text;
 
 use squall_checker::verdict::Verdict;
 
-use super::stdout;
 use super::table::ReportTable;
-use crate::exit;
+use crate::support::console::stdout;
+use crate::support::exit;
 
 /// The result of a run or a job. The short form on a terminal has the fields in this order.
 #[derive(Debug, Clone)]

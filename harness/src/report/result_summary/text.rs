@@ -7,8 +7,8 @@ use super::{
     ResultSummary, SummaryBlock, SummaryEntry, SummaryLength, SummaryLine, SummaryLineKind,
     SummarySection,
 };
-use crate::report::formatting::wrap_text;
 use crate::report::table::ReportTable;
+use crate::support::console::formatting::wrap_text;
 
 impl ResultSummary {
     /// The long form is not styled.

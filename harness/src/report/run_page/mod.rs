@@ -16,7 +16,6 @@ use squall_checker::verdict::Verdict;
 
 use super::axis::{AxisSources, TimeAxis};
 use super::follow_up::FollowUpCommands;
-use super::formatting::{format_count, ns_as_seconds, plural};
 use super::markup::{data_element, script_element};
 use super::page::{PageKind, breadcrumb, html_table, render_document, text_cells, to_sentence};
 use super::summary::ReportSummary;
@@ -24,6 +23,7 @@ use super::{HtmlReportInputs, Report, account, known_bugs, losses, spacetime, st
 use crate::report::html::markup::has_content;
 use crate::report::roles::report_timeline;
 use crate::results::RenderedReport;
+use crate::support::console::formatting::{format_count, ns_as_seconds, plural};
 
 /// JavaScript for the interactive time-axis chart.
 const SCRIPT: &str = include_str!("../assets/axis.js");

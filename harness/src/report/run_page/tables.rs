@@ -11,9 +11,6 @@ use squall_checker::verdict::Verdict;
 
 use super::{fault_target_text, timeline_link, verdict_badge};
 use crate::report::crash_points;
-use crate::report::formatting::{
-    format_count, ns_as_seconds, percent, truncate_chars, us_as_millis,
-};
 use crate::report::links::program_logs;
 use crate::report::page::{html_table, text_cells};
 use crate::report::roles::node_with_role;
@@ -23,6 +20,9 @@ use crate::report::stats::{FaultImpact, FaultStats, TimeToFirstSuccess};
 use crate::report::summary::ReportSummary;
 use crate::report::{HtmlReportInputs, Report, debug_build};
 use crate::results::RunDirectory;
+use crate::support::console::formatting::{
+    format_count, ns_as_seconds, percent, truncate_chars, us_as_millis,
+};
 
 /// Maximum number of faults, and of files, that are listed.
 const ROWS_MAX: usize = 1_000;

@@ -5,11 +5,11 @@ use squall_checker::verdict::Verdict;
 
 use super::LIMITS;
 use crate::report::Report;
-use crate::report::formatting::escape_text;
 use crate::report::result_summary::{ResultSummary, SummaryLine};
 use crate::report::summary::setting::recorded_system;
 use crate::report::text::{format_finding, proof_and_other_evidence};
-use crate::systems::SystemPlan;
+use crate::stores::SystemPlan;
+use crate::support::console::formatting::escape_text;
 
 pub(super) fn explain(report: &Report, summary: &mut ResultSummary) {
     let result = &report.judgement;

@@ -12,11 +12,11 @@ use squall_checker::note::Note;
 use squall_checker::verdict::Verdict;
 
 use super::follow_up::FollowUpCommands;
-use super::formatting::escape_text;
 use super::result_summary::{ResultSummary, SummaryLine};
 use super::text::{format_finding, proof_and_other_evidence};
 use super::{Report, TextReportLimits};
 use crate::results::RunDirectory;
+use crate::support::console::formatting::escape_text;
 
 /// A line of evidence often ends with the cause, so it gets more room than in a table.
 const LIMITS: TextReportLimits =

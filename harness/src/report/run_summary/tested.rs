@@ -5,11 +5,13 @@ use squall_checker::verdict::Verdict;
 
 use super::LIMITS;
 use crate::report::Report;
-use crate::report::formatting::{escape_text, format_fault_count, plural, truncate_chars};
 use crate::report::result_summary::SummaryLine;
 use crate::report::stats::FaultStats;
 use crate::report::text::{
     describe_nodes_and_programs, describe_outcomes, describe_run, has_run_metadata,
+};
+use crate::support::console::formatting::{
+    escape_text, format_fault_count, plural, truncate_chars,
 };
 
 pub(super) fn describe_test(report: &Report) -> Vec<SummaryLine> {

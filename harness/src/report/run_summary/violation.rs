@@ -7,11 +7,11 @@ use squall_checker::linearizability::LinearizabilityWitness;
 use squall_checker::verdict::Verdict;
 
 use super::LIMITS;
-use crate::report::formatting::escape_text;
 use crate::report::result_summary::{ResultSummary, SummaryLine};
 use crate::report::table::ReportTable;
 use crate::report::text::{format_finding, proof_and_other_evidence};
 use crate::report::{Report, TextReportLimits, known_bugs, losses};
+use crate::support::console::formatting::escape_text;
 
 /// A counterexample with more operations is easier to read as sentences.
 const OPERATIONS_MAX: usize = 6;

@@ -10,9 +10,9 @@ use squall_checker::history::mark::SystemIdentity;
 use squall_checker::verdict::Verdict;
 
 use super::runs::{RunIndexEntry, empty_list_entry};
-use crate::codec;
 use crate::report::RunListEntry;
-use crate::report::formatting::{COLUMNS, truncate_chars};
+use crate::support::codec;
+use crate::support::console::formatting::{COLUMNS, truncate_chars};
 
 /// A kind of job that consists of many runs, such as a fuzzing campaign, and the names of its
 /// output files.

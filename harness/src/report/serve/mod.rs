@@ -25,8 +25,8 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::TcpListener;
 
-use crate::exit::usage;
 use crate::results::RunDirectory;
+use crate::support::exit::usage;
 
 pub(super) use self::routes::RUN_FILES;
 use self::routes::ResultsSite;

@@ -24,7 +24,7 @@ use super::runs::{RunIndex, RunIndexEntry, is_in_progress};
 use crate::report::links::served_dir_url;
 use crate::report::runs_page::{RunListRow, RunListing, render_live_page};
 use crate::results::RunDirectory;
-use crate::tasks;
+use crate::support::tasks;
 
 /// File name of the page that shows failure trends across the fuzzing campaigns in a directory.
 /// The links on that page are relative to that directory.

@@ -12,10 +12,10 @@ use squall_checker::history::mark::HistoryHeader;
 use squall_checker::sorting::LightSort as _;
 
 use super::jobs::{self, MultiRunJobKind};
-use crate::codec;
 use crate::report::RunListEntry;
 use crate::results::saved_verdict::SavedVerdict;
 use crate::results::{LATEST, RunDirectory};
+use crate::support::codec;
 
 /// Maximum number of bytes read to find a history's header.
 const HEAD_BYTES: u64 = 8 << 10;

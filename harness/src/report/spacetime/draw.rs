@@ -10,11 +10,11 @@ use super::labels::{is_send_or_receive, place_labels};
 use super::layout::{
     LANE_PX, MessageArrow, MessageDelivery, PixelPoint, SpacetimeLayout, TOP_PX, lane_name, lane_y,
 };
-use crate::report::formatting::truncate_chars;
 use crate::report::svg::{
     CHAR_PX, SMALL_CHAR_PX, SvgDrawing, circle, coord, line, path, rect, text,
 };
 use crate::report::witness::short_text::{format_duration, truncate_long, width_in_columns};
+use crate::support::console::formatting::truncate_chars;
 
 /// Vertical space below the last lane: the height of the time axis, and the extra height of the
 /// labels that mark time gaps.

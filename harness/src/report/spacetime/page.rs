@@ -8,10 +8,10 @@ use squall_checker::trace::neighbourhood::DiagramEvent;
 use super::draw::format_signed_time;
 use super::labels::is_send_or_receive;
 use super::layout::{MessageDelivery, SpacetimeLayout, lane_name};
-use crate::report::formatting::{plural, truncate_chars};
 use crate::report::page::{ViolationFigure, html_table, render_legend, text_cells, to_sentence};
 use crate::report::svg::SvgDrawing;
 use crate::report::witness::short_text::truncate_long;
+use crate::support::console::formatting::{plural, truncate_chars};
 
 /// Maximum length, in characters, of one line in the explanation of a violation. Longer lines are
 /// truncated.

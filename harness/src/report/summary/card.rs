@@ -11,10 +11,10 @@ use serde_json::{Deserializer, Value};
 use squall_checker::history::History;
 use squall_checker::verdict::Verdict;
 
-use crate::codec;
 use crate::report::Report;
-use crate::report::formatting::truncate_chars;
 use crate::results::RunDirectory;
+use crate::support::codec;
+use crate::support::console::formatting::truncate_chars;
 
 /// Maximum number of characters in each string of a [`RunListEntry`]; longer ones are truncated.
 const CHARS_MAX: usize = 200;

@@ -11,10 +11,10 @@ use squall_checker::note::Note;
 use squall_checker::verdict::Verdict;
 
 use crate::report::Report;
-use crate::report::formatting::plural;
 use crate::report::page::to_sentence;
 use crate::report::witness::ConflictingOperations;
 use crate::report::witness::short_text::{self as names, abbreviate, format_duration};
+use crate::support::console::formatting::plural;
 
 /// Describes the anomaly that a client observed. `older` is the adjective for an outdated value.
 pub(super) fn describe_witness(

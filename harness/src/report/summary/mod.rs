@@ -31,7 +31,7 @@ use super::stats::{FaultStats, LatencyRow, OutcomeCounts};
 use super::stats_text::describe_fault_target;
 use super::witness::{ConflictingOperations, find_conflicting_operations};
 use super::{HtmlReportInputs, Report, debug_build};
-use crate::codec;
+use crate::support::codec;
 
 /// Format version of `report.json`. Fields may be added without changing it.
 const FORMAT_VERSION: u32 = 1;

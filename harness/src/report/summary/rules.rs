@@ -7,8 +7,8 @@ use squall_checker::history::timeline::Timeline;
 use squall_checker::verdict::Verdict;
 
 use crate::report::Report;
-use crate::report::formatting::plural;
 use crate::results::unverified::is_unverified;
+use crate::support::console::formatting::plural;
 
 /// One row of the report's table of rules.
 #[derive(Debug, Serialize)]

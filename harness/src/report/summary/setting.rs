@@ -12,10 +12,10 @@ use crate::report::cause::ViolationDiagnosis;
 use crate::report::stats::FaultStats;
 use crate::report::witness::files::decisive_transactions;
 use crate::report::witness::find_conflicting_operations;
-use crate::systems::SystemPlan;
-use crate::systems::cluster_file::ClusterFile;
-use crate::systems::quorum::{QuorumSettings, VersionSchemeOption};
-use crate::systems::raft::ReadModeOption;
+use crate::stores::SystemPlan;
+use crate::stores::cluster_file::ClusterFile;
+use crate::stores::quorum::{QuorumSettings, VersionSchemeOption};
+use crate::stores::raft::ReadModeOption;
 
 /// Explanation of an anomaly that the store's configuration permits.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]

@@ -1,7 +1,7 @@
 //! Tests the layouts of a table.
 
 use super::{ReportTable, TableCell, TableColumn};
-use crate::report::formatting::COLUMNS;
+use crate::support::console::formatting::COLUMNS;
 
 fn losses_table(setting: &str) -> ReportTable {
     let mut table = ReportTable::new(2, ["setting", "faults"]);

@@ -4,7 +4,7 @@ use comfy_table::presets::NOTHING;
 use comfy_table::{CellAlignment, Table};
 
 use super::ReportTable;
-use crate::report::formatting::{COLUMNS, wrap_text};
+use crate::support::console::formatting::{COLUMNS, wrap_text};
 
 impl ReportTable {
     /// Formats the table and its legends.

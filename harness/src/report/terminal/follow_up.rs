@@ -10,11 +10,11 @@ use squall_checker::verdict::Verdict;
 use squall_workloads::MISMATCH;
 
 use super::rerun::{ClusterFileRun, cluster_file_settings};
-use crate::command_line::{SquallCommand, TypedArguments, shell_quote_path};
 use crate::report::Report;
 use crate::results::run_outcome::RunEnding;
 use crate::results::{RunDirectory, STANDARD_INPUT};
-use crate::systems::cluster_file::ClusterFileSettings;
+use crate::stores::cluster_file::ClusterFileSettings;
+use crate::support::command_line::{SquallCommand, TypedArguments, shell_quote_path};
 
 /// The number of runs with which to measure how often a violation reproduces.
 const REPLAY_RUNS: u32 = 10;

@@ -8,8 +8,8 @@ use squall_checker::verdict::Verdict;
 
 use super::follow_up::FollowUpCommands;
 use crate::report::Report;
-use crate::report::formatting::{escape_text, wrap_text};
 use crate::results::RunDirectory;
+use crate::support::console::formatting::{escape_text, wrap_text};
 
 /// The command that produced the report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub(crate) enum ReportingSubcommand {
     },
 }
 
-/// Returns the hints, one per line after a blank line, styled for [`super::stdout::print`].
+/// Returns the hints, one per line after a blank line, styled for [`crate::support::console::stdout::print`].
 ///
 /// `input` is the input path as the user typed it. A run directory is named by its own path
 /// instead, because `input` may be a short name that depends on a results directory given in

@@ -13,8 +13,8 @@ use anyhow::Result;
 use nix::sys::signal::{SaFlags, SigAction, SigHandler, SigSet, Signal, raise, sigaction};
 use serde_json::json;
 
-use crate::exit;
-use crate::server_url::connection_strings::hide_typed_passwords;
+use crate::support::exit;
+use crate::support::server_url::connection_strings::hide_typed_passwords;
 
 static REAL_STDOUT: OnceLock<File> = OnceLock::new();
 static DOCUMENT: Mutex<Option<String>> = Mutex::new(None);
@@ -103,6 +103,9 @@ pub(crate) fn finish(code: u8, error: Option<String>) {
         // A signal must not cut the document short.
         let _ = SigSet::all().thread_block();
         let document = lock_document().take().unwrap_or_else(|| exit_document(code, error));
-        super::stdout::keep_error(print_once(&format!("{}\n", document.trim_end())));
+        crate::support::console::stdout::keep_error(print_once(&format!(
+            "{}\n",
+            document.trim_end()
+        )));
     }
 }

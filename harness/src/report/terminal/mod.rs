@@ -3,8 +3,6 @@
 pub(super) mod follow_up;
 pub(crate) mod hints;
 pub(crate) mod json_output;
-pub(crate) mod progress;
 pub(crate) mod rerun;
 pub(super) mod stats_text;
-pub(crate) mod stdout;
 pub(super) mod text;

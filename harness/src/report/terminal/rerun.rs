@@ -4,13 +4,13 @@ use std::path::{Path, PathBuf};
 
 use squall_checker::history::mark::HistoryHeader;
 
-use crate::command_line::{SquallCommand, TypedArguments};
 use crate::plan::RunPlan;
 use crate::plan::recorded::RecordedPlan;
 use crate::results::RunDirectory;
-use crate::systems::SystemPlan;
-use crate::systems::cluster_file::ClusterFileSettings;
-use crate::systems::program::TestedProgram;
+use crate::stores::SystemPlan;
+use crate::stores::cluster_file::ClusterFileSettings;
+use crate::stores::program::TestedProgram;
+use crate::support::command_line::{SquallCommand, TypedArguments};
 
 /// A finished run of a cluster file that still exists.
 pub(crate) struct ClusterFileRun {

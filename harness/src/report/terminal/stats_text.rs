@@ -4,13 +4,13 @@ use squall_checker::history::mark::{FaultRequest, FaultScope, Receipt};
 use squall_checker::sorting::LightSort as _;
 use squall_checker::verdict::Verdict;
 
-use crate::report::formatting::{
-    escape_text, format_count, format_ms_as_seconds, percent, plural, truncate_chars, us_as_millis,
-};
 use crate::report::result_summary::{SummaryLine, SummarySection};
 use crate::report::stats::{FaultImpact, FaultStats, LatencyRow, RunStats, TimeToFirstSuccess};
 use crate::report::table::ReportTable;
 use crate::report::{Report, TextReportLimits, crash_points, debug_build, losses, roles};
+use crate::support::console::formatting::{
+    escape_text, format_count, format_ms_as_seconds, percent, plural, truncate_chars, us_as_millis,
+};
 
 /// Maximum length of an operation kind, phase or error name, which may come from another tool.
 const NAME_CHARS_MAX: usize = 20;

@@ -13,16 +13,16 @@ use squall_checker::note::Note;
 use squall_checker::verdict::Verdict;
 
 use crate::report::cause::DamageTotal;
-use crate::report::formatting::{
-    escape_text, format_count, format_fault_count, percent, plural, truncate_chars,
-};
 use crate::report::result_summary::{ResultSummary, SummaryLine};
 use crate::report::stats::{FaultStats, RunStats};
 use crate::report::witness::files::decisive_transactions;
 use crate::report::{
     Report, TextReportLimits, WitnessLocation, account, known_bugs, losses, roles,
 };
-use crate::systems::program::TestedProgram;
+use crate::stores::program::TestedProgram;
+use crate::support::console::formatting::{
+    escape_text, format_count, format_fault_count, percent, plural, truncate_chars,
+};
 
 /// Maximum number of lines of a witness to print when it is not minimal, and not saved to a file.
 const WITNESS_LINES_MAX: usize = 24;

@@ -13,10 +13,10 @@ use super::layout::{
     AxisBreak, BOX_PX, FAULT_LANE_PX, FAULTS_TOP_PX, ROW_PX, WitnessLayout, value_row_label,
 };
 use super::short_text::{abbreviate, format_duration, truncate_long, width_in_columns};
-use crate::report::formatting::plural;
 use crate::report::svg::{
     CHAR_PX, SMALL_CHAR_PX, SvgDrawing, circle, coord, line, path, rect, rounded_rect, text,
 };
+use crate::support::console::formatting::plural;
 
 /// Top and height of the strip above the rows that shows the register's value over time.
 const VALUE_STRIP_PX: (f64, f64) = (8.0, 22.0);

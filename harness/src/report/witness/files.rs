@@ -8,7 +8,7 @@ use squall_checker::transactions::IsolationViolation;
 use squall_checker::verdict::Verdict;
 
 use crate::report::cause::ViolationDiagnosis;
-use crate::report::formatting::{escape_text, plural};
+use crate::support::console::formatting::{escape_text, plural};
 
 /// Returns the contents of `witness.txt` and `witness.jsonl`, or `None` if no rule is violated. The
 /// second string is empty if no operations prove the violation by themselves.

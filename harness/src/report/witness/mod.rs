@@ -29,8 +29,8 @@ use squall_checker::history::operation::{OpFunction, Operation};
 use squall_checker::linearizability::LinearizabilityWitness;
 
 use self::content::DiagramCandidates;
-use super::formatting::plural;
 use super::page::{ViolationFigure, breadcrumb};
+use crate::support::console::formatting::plural;
 
 impl DiagramFiles {
     /// Draws `witness`. Returns `None` if its operations are not in `history`.

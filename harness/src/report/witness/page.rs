@@ -10,10 +10,10 @@ use squall_checker::seconds::digits_to_distinguish;
 use super::content::{DiagramContent, DiagramOperationBox, OperationRole};
 use super::layout::WitnessLayout;
 use super::short_text::{process_name, truncate_long};
-use crate::report::formatting::{format_count, plural};
 use crate::report::operation_number;
 use crate::report::page::{ViolationFigure, html_table, render_legend, text_cells, to_sentence};
 use crate::report::svg::SvgDrawing;
+use crate::support::console::formatting::{format_count, plural};
 
 /// Combines the diagram with its explanation, legend and operations table.
 pub(super) fn build_figure(

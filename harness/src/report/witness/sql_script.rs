@@ -7,11 +7,11 @@ use squall_checker::history::mark::HistoryHeader;
 use squall_checker::transactions::IsolationViolation;
 use squall_workloads::{SqlAnswer, SqlShape, SqlStatement};
 
-use crate::codec;
 use crate::plan::recorded::RecordedPlan;
-use crate::report::formatting::escape_text;
-use crate::server_url::WireProtocol;
-use crate::systems::{RowStatements, SystemPlan};
+use crate::stores::{RowStatements, SystemPlan};
+use crate::support::codec;
+use crate::support::console::formatting::escape_text;
+use crate::support::server_url::WireProtocol;
 
 /// The number of the group in the script, whichever it was in the run.
 const GROUP: i64 = 0;

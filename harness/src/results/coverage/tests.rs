@@ -2,8 +2,8 @@
 //! yield the same coverage events.
 
 use super::*;
-use crate::options::plan::plan_from_args;
-use crate::sim::{Options, SimReport, simulate_plan};
+use crate::plan::options::plan::plan_from_args;
+use crate::run::sim::{Options, SimReport, simulate_plan};
 
 fn run_simulation(args: &str) -> SimReport {
     let args: Vec<String> = args.split(' ').map(str::to_owned).collect();

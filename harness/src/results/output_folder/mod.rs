@@ -16,10 +16,10 @@ use anyhow::{Context, Result};
 use self::record::{EntryState, OwnershipRecord, RECORD_FILE};
 use super::ownership::{foreign_file_error, remove_results};
 use super::{ResultsError, RunDirectory, results_error_to_anyhow};
-use crate::exit::usage;
-use crate::files;
-use crate::hash::{sha256, sha256_hex};
 use crate::stored::output_folders;
+use crate::support::exit::usage;
+use crate::support::files;
+use crate::support::hash::{sha256, sha256_hex};
 
 /// A directory for the results of a command. All names are relative to it, as in `steps/001.toml`.
 pub(crate) struct OutputFolder {

@@ -12,8 +12,8 @@ use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
 use serde::{Deserialize, Serialize};
 
-use crate::codec;
 use crate::stored::output_folders;
+use crate::support::codec;
 
 pub(crate) const RECORD_FILE: &str = ".squall-files";
 

@@ -14,8 +14,8 @@ use crate::run::client_pool::ClientPool;
 use crate::run::clients::{ClientDriver, ClientStats, DriverSettings, is_stopped, wait_for_stop};
 use crate::run::faults::activity::ClientActivity;
 use crate::run::header::total_client_count;
-use crate::seed::generator;
-use crate::systems::{Member, System};
+use crate::stores::{Member, System};
+use crate::support::seed::generator;
 
 /// An aimed client whose writes the node readers do not learn of, so that its keys can rest.
 pub(super) struct GroupClient {

@@ -10,13 +10,13 @@ use squall_workloads::{
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::client::StoreClient;
-use crate::client::raw_exchange::RawExchange;
 use crate::plan::AimedRequest;
 use crate::plan::schedule::episode::pace::StorePace;
 use crate::run::client_pool::ClientPool;
 use crate::run::clients::{is_shortage, is_stopped};
 use crate::run::faults::activity::ClientActivity;
+use crate::stores::client::StoreClient;
+use crate::stores::client::raw_exchange::RawExchange;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 

@@ -9,7 +9,7 @@ use squall_workloads::{ClientMicroOp, ClientTransaction};
 
 use super::FIRST_VALUE;
 use super::groups::GroupClient;
-use crate::seed::shuffle;
+use crate::support::seed::shuffle;
 
 /// With fewer keys, most transactions of an optimistic store would conflict.
 const KEYS_AT_ONCE: i64 = 8;

@@ -12,7 +12,7 @@ use anyhow::{Context, Result};
 use super::lines::AssertionLines;
 use super::plain_file::PlainAssertionFile;
 use super::{AssertionLog, fuse_file};
-use crate::sandbox::sdk::{ASSERTIONS_FILE, SEED_FILE};
+use crate::host::sandbox::sdk::{ASSERTIONS_FILE, SEED_FILE};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -59,7 +59,7 @@ impl AssertionChannel {
             .and_then(|()| fs::write(&file, ""))
             .with_context(|| format!("cannot create {}", file.display()))?;
         let is_mounted = kind == AssertionFileKind::PreferFuse
-            && !crate::sandbox::runtime_dir::is_in_unconfined_run()
+            && !crate::host::sandbox::runtime_dir::is_in_unconfined_run()
             && fuse_file::mount(&file, lines.clone())
                 .inspect_err(|error| tracing::info!(%error, source, "assertions use a plain file"))
                 .is_ok();

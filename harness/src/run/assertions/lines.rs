@@ -9,7 +9,7 @@ use squall_checker::escape::printable;
 
 use super::AssertionLog;
 use super::parse::{is_setup_complete, parse_line};
-use crate::secrets::hide;
+use crate::support::secrets::hide;
 
 /// Maximum size of all unfinished lines of one program together.
 const UNFINISHED_BYTES_MAX: usize = 8 << 20;

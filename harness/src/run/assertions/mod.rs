@@ -29,7 +29,7 @@ use tokio::sync::watch;
 pub(super) use self::channel::{AssertionChannel, AssertionFileKind};
 use super::alarm::ViolationAlarm;
 use super::record::RecorderHandle;
-use crate::sandbox::sdk::LIBRARY_PATH;
+use crate::host::sandbox::sdk::LIBRARY_PATH;
 
 /// Maximum number of recorded reports that are no failure. A catalog takes one for each assertion.
 const REPORTS_MAX: usize = 20_000;

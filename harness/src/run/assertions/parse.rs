@@ -10,7 +10,7 @@ use serde_json::value::RawValue;
 use squall_checker::escape::printable;
 use squall_checker::history::driver_events::{AssertionKind, AssertionReport};
 
-use crate::secrets::hide;
+use crate::support::secrets::hide;
 
 /// Maximum recorded length of a message or a location, in characters.
 const TEXT_CHARS_MAX: usize = 1_000;

@@ -3,7 +3,7 @@
 
 use super::steps::ClientSelfTest;
 use super::{SelfTestOutcome, SelfTestStep, format_proposal};
-use crate::systems::cluster_file::{CONCURRENT_KILLS, ClusterFile};
+use crate::stores::cluster_file::{CONCURRENT_KILLS, ClusterFile};
 
 impl ClientSelfTest<'_> {
     /// Returns the steps that compare `file` with what the client and the store can do. `reads` is

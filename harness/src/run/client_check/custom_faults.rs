@@ -4,8 +4,8 @@ use super::steps::ClientSelfTest;
 use super::{SelfTestOutcome, SelfTestStep};
 use crate::plan::RunPlan;
 use crate::plan::schedule::aim::FaultAim;
-use crate::systems::SystemPlan;
-use crate::systems::cluster_file::{CustomFaultRunner, CustomFaultStep};
+use crate::stores::SystemPlan;
+use crate::stores::cluster_file::{CustomFaultRunner, CustomFaultStep};
 
 impl ClientSelfTest<'_> {
     /// Tries each custom fault that the file does not disclaim, on a healthy cluster.

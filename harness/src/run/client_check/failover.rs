@@ -11,8 +11,8 @@ use squall_workloads::{ClientOperation, ClientOutcome};
 use super::steps::{ClientSelfTest, POLL_INTERVAL, execute};
 use super::times::RecoveryTimes;
 use super::{SelfTestOutcome, SelfTestStep};
-use crate::systems::Member;
-use crate::systems::roles::NodeRole;
+use crate::stores::Member;
+use crate::stores::roles::NodeRole;
 
 /// Most leaders that are killed, one after another, in a role with groups.
 const GROUP_LEADERS_MAX: usize = 3;

@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 use squall_workloads::ClientOutcome;
 
 pub(crate) use self::steps::run_self_test;
-use crate::client::raw_exchange::describe_value;
+use crate::stores::client::raw_exchange::describe_value;
 
 /// One step of the client self-test and its outcome.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

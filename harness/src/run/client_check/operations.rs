@@ -13,9 +13,9 @@ use squall_workloads::{
 
 use super::steps::{ClientSelfTest, POLL_INTERVAL, SETTLE_TIMEOUT, execute};
 use super::{SelfTestOutcome, describe_value, format_proposal};
-use crate::client::StoreClient;
-use crate::systems::Member;
-use crate::systems::cluster_file::{ClusterFile, OptionalOperation};
+use crate::stores::Member;
+use crate::stores::client::StoreClient;
+use crate::stores::cluster_file::{ClusterFile, OptionalOperation};
 
 /// Attempts for an operation that the cluster file declares. Any other operation gets one.
 const DECLARED_ATTEMPTS: u32 = 3;

@@ -12,8 +12,8 @@ use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::task::JoinHandle;
 
-use crate::sandbox::{connect_as_client, listen_as_client};
-use crate::tasks;
+use crate::host::sandbox::{connect_as_client, listen_as_client};
+use crate::support::tasks;
 
 /// A loopback address that only the relay uses in the clients' network namespace.
 pub(super) const RELAY_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 77);

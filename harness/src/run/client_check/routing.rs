@@ -5,8 +5,8 @@ use squall_workloads::{ClientOperation, ClientOutcome};
 use super::SelfTestOutcome;
 use super::steps::{ClientSelfTest, execute};
 use crate::run::cluster::NodeCluster;
-use crate::systems::Member;
-use crate::systems::cluster_file::{BAD_REDIRECT, REDIRECT_LIMIT};
+use crate::stores::Member;
+use crate::stores::cluster_file::{BAD_REDIRECT, REDIRECT_LIMIT};
 
 /// Number of keys that are written through each node to provoke a redirect.
 const N_SURVEY_KEYS: usize = 4;

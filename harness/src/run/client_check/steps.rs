@@ -15,11 +15,11 @@ use squall_workloads::{
 use super::relay::{RELAY_ADDRESS, RelayResponseAction, TcpRelay};
 use super::routing::RedirectSurvey;
 use super::{SelfTestOutcome, SelfTestStep, describe_outcome, describe_value};
-use crate::client::StoreClient;
 use crate::plan::RunPlan;
 use crate::run::cluster::NodeCluster;
-use crate::systems::cluster_file::CustomFaultRunner;
-use crate::systems::{Member, SystemPlan};
+use crate::stores::client::StoreClient;
+use crate::stores::cluster_file::CustomFaultRunner;
+use crate::stores::{Member, SystemPlan};
 
 /// The operation timeout that is passed to the client.
 pub(super) const OP_TIMEOUT: Duration = Duration::from_secs(1);

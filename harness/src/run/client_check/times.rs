@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use super::SelfTestOutcome;
-use crate::parse::duration::format_time_ms;
-use crate::systems::recovery_times::StoreRecoveryTimes;
+use crate::stores::recovery_times::StoreRecoveryTimes;
+use crate::support::parse::duration::format_time_ms;
 
 /// Granularity of the restart and failover times that are suggested for the cluster file. They are
 /// rounded up to a multiple of it.

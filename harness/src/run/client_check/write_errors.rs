@@ -8,8 +8,8 @@ use squall_workloads::{ClientOperation, ClientOutcome, OperationError};
 
 use super::SelfTestOutcome;
 use super::steps::{ClientSelfTest, execute};
-use crate::client::StoreClient;
-use crate::systems::cluster_file::{ERROR_IN_RESPONSE, UNMATCHED_RESPONSE, mentions_timeout};
+use crate::stores::client::StoreClient;
+use crate::stores::cluster_file::{ERROR_IN_RESPONSE, UNMATCHED_RESPONSE, mentions_timeout};
 
 /// Number of test writes; enough to see an intermittent error.
 const N_WRITES: i64 = 100;

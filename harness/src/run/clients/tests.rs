@@ -15,9 +15,9 @@ use tempfile::TempDir;
 use tokio::sync::watch;
 
 use super::{ClientDriver, ClientIndex, ClientStats, DriverSettings, drive};
-use crate::client::StoreClient;
 use crate::run::record::Recorder;
 use crate::run::record::test_support::{read_events, temp_recorder};
+use crate::stores::client::StoreClient;
 
 /// The scripted client's behaviour for one operation.
 #[derive(Clone, Copy)]

@@ -8,9 +8,9 @@ use rand::RngExt;
 use squall_checker::history::driver_events::DRIVER_SOURCE_PREFIX;
 
 use super::NodeCluster;
+use crate::host::sandbox::{runtime_dir, sdk};
 use crate::run::assertions::{AssertionChannel, AssertionFileKind, AssertionLog};
-use crate::sandbox::{runtime_dir, sdk};
-use crate::seed::generator;
+use crate::support::seed::generator;
 
 /// The source of what the library reports for `setup`, client programs and fault commands.
 const OTHER_COMMANDS: &str = "another command";

@@ -10,7 +10,7 @@ use squall_nemeses::process_exits::ProcessExitWatch;
 
 use super::crash_watch::NodeCrashWatch;
 use super::{NodeCluster, is_disk_full};
-use crate::crashes::ExitCause;
+use crate::run::crashes::ExitCause;
 
 /// How long after a custom fault's command the exit of a process that it has signalled may be seen.
 const COMMAND_REACTION_NS: u64 = 500_000_000;

@@ -12,9 +12,9 @@ use squall_nemeses::process_exits::ProcessExit;
 use super::NodeCluster;
 use super::child_watch::CrashAllowance;
 use super::log::{OutputLine, to_text};
-use crate::crashes::{CrashReport, CrashScanner, CrashSeverity, ExitCause, prepare_scanning};
-use crate::sandbox::launch::{describe_exit, shell_exit_code};
-use crate::secrets::hide;
+use crate::host::sandbox::launch::{describe_exit, shell_exit_code};
+use crate::run::crashes::{CrashReport, CrashScanner, CrashSeverity, ExitCause, prepare_scanning};
+use crate::support::secrets::hide;
 
 /// The most reports that are recorded of one start, apart from that of its exit.
 const REPORTS_MAX: usize = 10;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::NodeCluster;
 use super::services::is_fatal_signal;
-use crate::crashes::ExitCause;
+use crate::run::crashes::ExitCause;
 
 /// How long after the heal a node may still give up because of a call that failed before it.
 const REACTION_TIME_NS: u64 = 1_000_000_000;

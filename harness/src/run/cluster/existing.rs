@@ -11,7 +11,7 @@ use squall_nemeses::limits::{NodeCgroup, RunCgroups};
 
 use super::{NodeCluster, NodeResources};
 use crate::run::record::RecorderHandle;
-use crate::systems::{Member, NodeFiles, System};
+use crate::stores::{Member, NodeFiles, System};
 
 impl NodeCluster {
     pub(in crate::run) fn from_existing(

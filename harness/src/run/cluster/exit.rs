@@ -13,11 +13,11 @@ use super::NodeCluster;
 use super::crash_watch::NodeCrashWatch;
 use super::node_state::NodeProcess;
 use super::services::ServiceState;
-use crate::crashes::ExitCause;
-use crate::sandbox::exec;
-use crate::sandbox::launch::describe_exit;
-use crate::systems::JoinMode;
-use crate::systems::trials::TrialRequest;
+use crate::host::sandbox::exec;
+use crate::host::sandbox::launch::describe_exit;
+use crate::run::crashes::ExitCause;
+use crate::stores::JoinMode;
+use crate::stores::trials::TrialRequest;
 
 /// Free disk space below which the run stops: less than a second of history and traces.
 const FREE_BYTES_MIN: u64 = 1 << 20;

@@ -13,9 +13,9 @@ use litemap::LiteMap;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tokio::sync::oneshot;
 
+use crate::host::sandbox::programs::{CONTINUATION, ProgramFiles, split_tagged_line};
 use crate::run::record::RunClock;
-use crate::sandbox::programs::{CONTINUATION, ProgramFiles, split_tagged_line};
-use crate::secrets::{hide, hide_in_file};
+use crate::support::secrets::{hide, hide_in_file};
 
 /// Number of log lines included in a finding.
 const TAIL_LINES: usize = 10;
@@ -267,7 +267,7 @@ impl NodeLogFile {
 
 /// Reads the last lines of a log file, without their timestamps.
 pub(super) fn read_tail(log: &Path) -> LogTail {
-    let text = crate::codec::read_file(log).unwrap_or_default();
+    let text = crate::support::codec::read_file(log).unwrap_or_default();
     let mut tail = LogTail::new();
     for line in text.lines().rev().take(TAIL_LINES) {
         tail.push_front(hide(line.trim_start().split_once(' ').unwrap_or_default().1));

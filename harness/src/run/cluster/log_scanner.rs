@@ -11,8 +11,8 @@ use squall_nemeses::syscalls::UNMOVED_WAIT;
 
 use super::NodeCluster;
 use crate::run::alarm::ViolationAlarm;
-use crate::secrets::hide;
-use crate::systems::cluster_file::LogRules;
+use crate::stores::cluster_file::LogRules;
+use crate::support::secrets::hide;
 
 /// Maximum matches recorded per node and pattern; a node may log the same line thousands of times.
 const LINES_MAX: usize = 20;

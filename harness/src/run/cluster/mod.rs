@@ -40,18 +40,18 @@ pub(crate) use self::exit::is_disk_full;
 use self::log::LogTail;
 use self::log_scanner::LogScanner;
 use self::node_state::NodeLifecycleState;
+use crate::host::sandbox::SandboxNetwork;
+use crate::host::sandbox::disks::NodeDisks;
+use crate::host::sandbox::launch::NodeCommandLine;
 use crate::plan::upgrade::NodeVersion;
 use crate::plan::upgrade::versions::NodeVersions;
 use crate::results::RunDirectory;
 use crate::run::clocks::NodeClocks;
 use crate::run::record::{RecorderHandle, RunClock};
-use crate::sandbox::SandboxNetwork;
-use crate::sandbox::disks::NodeDisks;
-use crate::sandbox::launch::NodeCommandLine;
-use crate::secrets::hide_in_file;
-use crate::systems::cluster_file::ClusterService;
-use crate::systems::roles::NodeRole;
-use crate::systems::{JoinMode, Member, NodeFiles, NodePeers, System};
+use crate::stores::cluster_file::ClusterService;
+use crate::stores::roles::NodeRole;
+use crate::stores::{JoinMode, Member, NodeFiles, NodePeers, System};
+use crate::support::secrets::hide_in_file;
 
 /// All nodes of the cluster under test: the initial members, and spare nodes that membership faults
 /// can add and remove.

@@ -7,7 +7,7 @@ use tokio::task::JoinHandle;
 
 use super::descriptor_shortage::DescriptorShortage;
 use super::services::ServiceState;
-use crate::systems::{Member, NodeJoinInfo};
+use crate::stores::{Member, NodeJoinInfo};
 
 /// Whether a node's process is running, and how far the node is in joining or leaving the cluster.
 #[derive(Debug, Default)]

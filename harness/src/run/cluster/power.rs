@@ -11,8 +11,11 @@ use squall_nemeses::disk::probe::DiskProbe;
 use squall_nemeses::{AdminRequestResult, ProbeEvidence};
 
 use super::NodeCluster;
-use crate::report::losses::FILES_MAX;
-use crate::sandbox::{scratch, user};
+use crate::host::sandbox::{scratch, user};
+
+/// Maximum number of files that one power-loss record lists. The limit applies separately to files
+/// on disk and to temporary files.
+const LOST_FILES_MAX: usize = 20;
 
 impl NodeCluster {
     /// Completes a node's power failure: empties its `/tmp` and `/dev/shm`, and records the files
@@ -35,8 +38,8 @@ impl NodeCluster {
         let scratch = scratch.map(|(path, bytes)| (path.to_string_lossy().into_owned(), bytes));
         let loss = PowerLoss {
             node: node.to_owned(),
-            files: files.into_iter().take(FILES_MAX).map(file).collect(),
-            scratch: scratch.take(FILES_MAX).collect(),
+            files: files.into_iter().take(LOST_FILES_MAX).map(file).collect(),
+            scratch: scratch.take(LOST_FILES_MAX).collect(),
         };
         // The built-in stores, which write traces, sync single files.
         let may_have_synced =

@@ -18,13 +18,13 @@ use super::descriptor_shortage::DescriptorShortage;
 use super::exit::SupervisedNode;
 use super::log::LogPump;
 use super::node_state::{NodeLifecycleState, NodeProcess};
-use crate::deadline::await_with_deadline;
-use crate::sandbox::exec;
-use crate::sandbox::exposed::paths_to_expose;
-use crate::sandbox::launch::LaunchSpec;
-use crate::sandbox::runtime_dir;
-use crate::sandbox::unconfined::network::route_peers;
-use crate::tasks;
+use crate::host::sandbox::exec;
+use crate::host::sandbox::exposed::paths_to_expose;
+use crate::host::sandbox::launch::LaunchSpec;
+use crate::host::sandbox::runtime_dir;
+use crate::host::sandbox::unconfined::network::route_peers;
+use crate::support::deadline::await_with_deadline;
+use crate::support::tasks;
 
 /// Environment variable that gives a built-in node its start number. Starts are numbered from 1
 /// across all nodes of the run, and seed the node's Lamport clock (see node/src/lamport.rs).

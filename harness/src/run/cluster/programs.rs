@@ -7,8 +7,8 @@ use squall_nemeses::process::program::ProgramProcesses;
 
 use super::NodeCluster;
 use super::log::read_tail;
-use crate::sandbox::programs::{ProgramFiles, supervisor_args};
-use crate::systems::roles::NodeProgram;
+use crate::host::sandbox::programs::{ProgramFiles, supervisor_args};
+use crate::stores::roles::NodeProgram;
 
 /// A named program on a specific node.
 pub(crate) struct ProgramOnNode<'a> {

@@ -7,8 +7,8 @@ use squall_checker::history::mark::{HarnessEvent, ReadinessWaitReason};
 use squall_nemeses::deadline::AdaptiveDeadline;
 
 use super::NodeCluster;
-use crate::report::stdout::{print_note, print_note_once};
-use crate::systems::NodeStatus;
+use crate::stores::NodeStatus;
+use crate::support::console::stdout::{print_note, print_note_once};
 
 /// Initial interval between readiness polls: short compared with a node start, long compared with a
 /// request. It grows with the time waited.
@@ -135,8 +135,8 @@ mod tests {
 
     use super::*;
     use crate::run::record::test_support::{read_events, temp_recorder};
-    use crate::systems::raft::RaftSettings;
-    use crate::systems::{Member, SystemSettings};
+    use crate::stores::raft::RaftSettings;
+    use crate::stores::{Member, SystemSettings};
 
     #[tokio::test]
     async fn only_a_node_that_squall_did_not_stop_is_recorded_as_not_ready() {

@@ -14,11 +14,11 @@ use tokio::time::sleep;
 
 use super::NodeCluster;
 use super::node_state::NodeProcess;
-use crate::report::stdout::print_note;
-use crate::systems::Member;
-use crate::systems::cluster_file::ClusterService;
-use crate::systems::cluster_file::service_table::RestartPolicy;
-use crate::tasks;
+use crate::stores::Member;
+use crate::stores::cluster_file::ClusterService;
+use crate::stores::cluster_file::service_table::RestartPolicy;
+use crate::support::console::stdout::print_note;
+use crate::support::tasks;
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 

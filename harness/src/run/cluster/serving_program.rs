@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 
 use super::NodeCluster;
 use super::sockets::listening_sockets;
-use crate::hash::sha256;
-use crate::secrets::hide_in_file;
-use crate::systems::cluster_file::possible_scripts;
-use crate::systems::program::{ListeningProcess, TestedScript};
+use crate::stores::cluster_file::possible_scripts;
+use crate::stores::program::{ListeningProcess, TestedScript};
+use crate::support::hash::sha256;
+use crate::support::secrets::hide_in_file;
 
 impl NodeCluster {
     /// Returns the program that listens on the node's port, or `None` if it cannot be determined.

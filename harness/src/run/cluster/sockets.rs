@@ -8,7 +8,7 @@ use procfs::net::{TcpNetEntry, TcpState};
 use procfs::process::Process;
 
 use super::NodeCluster;
-use crate::sandbox::relay;
+use crate::host::sandbox::relay;
 
 /// The flag of a listening socket in `/proc/net/unix` (`__SO_ACCEPTCON`).
 const UNIX_LISTEN: &str = "00010000";

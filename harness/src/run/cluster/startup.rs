@@ -15,10 +15,10 @@ use super::programs::ProgramOnNode;
 use super::ready::SLOW_START_NOTICE;
 use super::services::POLL_INTERVAL;
 use super::sockets::ListeningScope;
-use crate::report::stdout::print_note;
-use crate::systems::NodeStatus;
-use crate::systems::cluster_file::ClusterService;
-use crate::systems::cluster_file::service_table::StartCondition;
+use crate::stores::NodeStatus;
+use crate::stores::cluster_file::ClusterService;
+use crate::stores::cluster_file::service_table::StartCondition;
+use crate::support::console::stdout::print_note;
 
 /// How far the first start of a node or service has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -22,14 +22,14 @@ use super::pipelines::PipelineWatch;
 use super::process::execute_driver;
 use super::responses::ResponseWatch;
 use super::test_runner::TestExecution;
+use crate::host::runner::ProcessPolicy;
+use crate::host::runner::reaper::with_reaper;
+use crate::host::sandbox::{sdk, user};
 use crate::results::RunDirectory;
 use crate::run::assertions::{AssertionChannel, AssertionFileKind, AssertionLog};
 use crate::run::record::RecorderHandle;
-use crate::runner::ProcessPolicy;
-use crate::runner::reaper::with_reaper;
-use crate::sandbox::{sdk, user};
-use crate::seed::generator;
-use crate::systems::cluster_file::DriverTable;
+use crate::stores::cluster_file::DriverTable;
+use crate::support::seed::generator;
 
 /// The exit codes with which a shell says that it cannot run a program.
 pub(super) const NOT_EXECUTABLE_CODES: [i32; 2] = [126, 127];

@@ -33,9 +33,9 @@ use super::client_pool::ClientPool;
 use super::cluster::NodeCluster;
 use super::lifeline::RunStopReason;
 use crate::results::RunDirectory;
-use crate::systems::test_commands::{TestCommandKind, TestTemplateFile};
-use crate::systems::{Member, System, SystemPlan};
-use crate::tasks;
+use crate::stores::test_commands::{TestCommandKind, TestTemplateFile};
+use crate::stores::{Member, System, SystemPlan};
+use crate::support::tasks;
 
 /// The drivers of a run. Without `[driver]`, all its methods return at once.
 pub(super) struct RunDrivers<'a> {

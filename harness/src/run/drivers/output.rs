@@ -14,9 +14,9 @@ use squall_checker::verdict::Verdict;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
 
 use super::pipelines::PipelineWatch;
-use crate::crashes::{CrashReport, CrashScanner};
+use crate::run::crashes::{CrashReport, CrashScanner};
 use crate::run::record::RunClock;
-use crate::secrets::{excerpt, hide, hide_in_file};
+use crate::support::secrets::{excerpt, hide, hide_in_file};
 
 const TAIL_LINES: usize = 10;
 

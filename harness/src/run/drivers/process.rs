@@ -9,8 +9,8 @@ use squall_checker::history::driver_events::DriverEnding;
 use tokio::time::timeout;
 
 use super::output::DriverOutput;
-use crate::runner::{ProcessPolicy, RunningCommand};
-use crate::sandbox::launch::shell_exit_code;
+use crate::host::runner::{ProcessPolicy, RunningCommand};
+use crate::host::sandbox::launch::shell_exit_code;
 
 /// Time between SIGTERM and SIGKILL.
 pub(super) const STOP_GRACE: Duration = Duration::from_secs(3);

@@ -10,7 +10,7 @@ use std::sync::{Mutex, MutexGuard};
 use rustix::net::{AddressFamily, RecvFlags, SocketFlags, SocketType, eth, recv, socket_with};
 use squall_nemeses::relay::{LoopbackRelay, RelayObservations};
 
-use crate::sandbox::{dns, relay};
+use crate::host::sandbox::{dns, relay};
 
 /// Room for the longest IP and TCP headers.
 const HEADER_BYTES_MAX: usize = 120;

@@ -15,11 +15,11 @@ use tokio::time::Instant;
 
 use super::execution::{DriverContext, DriverProgram, DriverSlot};
 use super::test_selection::TestSelection;
+use crate::host::sandbox::exec::{ExecSpec, container_root};
 use crate::run::cluster::NodeCluster;
 use crate::run::recovery::wait_while;
-use crate::sandbox::exec::{ExecSpec, container_root};
-use crate::seed::generator;
-use crate::systems::test_commands::{TestCommandKind, TestTemplateFile, list_test_files};
+use crate::stores::test_commands::{TestCommandKind, TestTemplateFile, list_test_files};
+use crate::support::seed::generator;
 
 /// How long after a command's failure the end of its node still explains it. A power failure
 /// cuts off the disk before it kills the node.

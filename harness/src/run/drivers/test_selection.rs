@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;
 
-use crate::systems::test_commands::TestCommandKind::{
+use crate::stores::test_commands::TestCommandKind::{
     self, Anytime, Eventually, Finally, First, Parallel, Serial, Singleton,
 };
-use crate::systems::test_commands::TestTemplateFile;
+use crate::stores::test_commands::TestTemplateFile;
 
 /// The commands of one run, all from the same template.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -67,7 +67,7 @@ impl TestSelection {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::seed::generator;
+    use crate::support::seed::generator;
 
     fn choices(paths: &str) -> Vec<Option<TestSelection>> {
         let file = |path: &str| {

@@ -12,9 +12,9 @@ use squall_checker::history::mark::HarnessEvent;
 use super::execution::{DriverContext, NOT_EXECUTABLE_CODES};
 use super::output::HiddenErrors;
 use super::process::STOP_GRACE;
-use crate::crashes::CrashScanner;
 use crate::run::cluster::NodeCluster;
-use crate::systems::cluster_file::ClusterService;
+use crate::run::crashes::CrashScanner;
+use crate::stores::cluster_file::ClusterService;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 

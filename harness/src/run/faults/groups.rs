@@ -6,7 +6,7 @@ use rand::RngExt;
 
 use crate::plan::FaultInjection;
 use crate::run::cluster::NodeCluster;
-use crate::seed::generator;
+use crate::support::seed::generator;
 
 /// Returns, for each group, those of the running `nodes` that claim to lead it.
 pub(in crate::run) async fn leaders_by_group(

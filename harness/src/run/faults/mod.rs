@@ -50,7 +50,7 @@ mod wipe;
 
 use anyhow::{Result, anyhow, bail};
 
-use crate::tasks;
+use crate::support::tasks;
 
 pub(crate) use self::engine::FaultEngine;
 pub(crate) use self::targets::ELECTION_TIMEOUT;

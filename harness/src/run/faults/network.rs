@@ -30,13 +30,13 @@ use squall_nemeses::{AdminRequestResult, DesiredState, ProbeEvidence, Topology, 
 use self::back_end::NetworkBackEnd;
 use self::counters::read_retransmits;
 use super::triggers::gate::HOLD_TIMEOUT;
-use crate::codec;
-use crate::files;
+use crate::host::sandbox::groups::HostResources;
+use crate::host::sandbox::{NetworkEndpoint, SandboxNetwork};
 use crate::plan::RunPlan;
 use crate::results::RunDirectory;
 use crate::run::record::RunClock;
-use crate::sandbox::groups::HostResources;
-use crate::sandbox::{NetworkEndpoint, SandboxNetwork};
+use crate::support::codec;
+use crate::support::files;
 
 /// Timeout for a probe. It takes milliseconds on an idle machine; the rest allows for load.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);

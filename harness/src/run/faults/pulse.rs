@@ -13,8 +13,8 @@ use squall_nemeses::{DesiredState, DutyCycle};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::engine::FaultEngine;
-use crate::codec;
-use crate::systems::cluster_file::CustomFaultStep;
+use crate::stores::cluster_file::CustomFaultStep;
+use crate::support::codec;
 
 /// Statistics of an intermittent fault. `came` is the number of times it was switched on, and `bit`
 /// is the number of times a probe confirmed its effect.

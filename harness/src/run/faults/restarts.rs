@@ -21,11 +21,11 @@ use super::mechanism::processes::kill_node;
 use super::run_blocking;
 use super::stages::{StageEvent, record_stage};
 use super::triggers::start_sweep::StartSweeps;
+use crate::host::sandbox::launch::announce_clean_stop;
 use crate::plan::FaultInjection;
 use crate::plan::upgrade::NodeVersion;
 use crate::run::cluster::NodeCluster;
-use crate::sandbox::launch::announce_clean_stop;
-use crate::systems::stop::ShutdownSignal;
+use crate::stores::stop::ShutdownSignal;
 
 /// A store that touches many files in its start gets no more crashes than this.
 const START_CRASHES_MAX: usize = 32;

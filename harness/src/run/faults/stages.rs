@@ -5,8 +5,8 @@ use serde_json::Value;
 use squall_checker::history::mark::{FaultStageEvent, InjectionStage};
 use squall_nemeses::{Fault, FaultReceipt};
 
-use crate::codec;
 use crate::run::record::RecorderHandle;
+use crate::support::codec;
 
 /// Serialises `data` for a history record.
 pub(in crate::run) fn to_json(data: impl Serialize) -> Value {

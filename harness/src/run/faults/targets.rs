@@ -21,7 +21,7 @@ use super::triggers::FiredTrigger;
 use crate::plan::FaultInjection;
 use crate::plan::upgrade::versions::NodeVersions;
 use crate::run::cluster::NodeCluster;
-use crate::systems::{ElectionStatus, Member, System};
+use crate::stores::{ElectionStatus, Member, System};
 
 /// Total time allowed for asking all nodes who leads and which nodes replicate a key.
 const ROLE_QUERY_TIMEOUT: Duration = Duration::from_millis(500);

@@ -22,7 +22,7 @@ use super::read_tested_program_info;
 use crate::plan::RunPlan;
 use crate::results::RunDirectory;
 use crate::run::record::RecorderHandle;
-use crate::systems::{Member, SystemPlan};
+use crate::stores::{Member, SystemPlan};
 
 /// How long a feed must be silent before it is closed. The checker requires the same duration.
 const FINAL_SILENCE: Duration = Duration::from_secs(5);

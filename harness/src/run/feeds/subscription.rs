@@ -12,8 +12,8 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::FINAL_SILENCE;
 use crate::run::record::RecorderHandle;
-use crate::secrets::{excerpt, hide};
-use crate::systems::cluster_file::{ChangeFeedCommand, ChangeFeedProcess};
+use crate::stores::cluster_file::{ChangeFeedCommand, ChangeFeedProcess};
+use crate::support::secrets::{excerpt, hide};
 
 /// Range of random lifetimes for a subscription while faults are injected. The short ones test
 /// disconnecting before the feed has caught up.

@@ -11,11 +11,11 @@ use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 
 use super::servers::ServerNames;
-use crate::files;
-use crate::hash::sha256_hex;
 use crate::results::versioned_json;
-use crate::systems::SystemPlan;
-use crate::systems::cluster_file::ClusterFile;
+use crate::stores::SystemPlan;
+use crate::stores::cluster_file::ClusterFile;
+use crate::support::files;
+use crate::support::hash::sha256_hex;
 
 /// Name of the JSON field that holds the file's format version.
 const FORMAT_FIELD: &str = "squall_open_faults";
@@ -177,7 +177,7 @@ impl FaultLedger {
                 };
             };
 
-            let text = crate::codec::to_pretty_json(&versioned_json::versioned_fields(
+            let text = crate::support::codec::to_pretty_json(&versioned_json::versioned_fields(
                 FORMAT_FIELD,
                 unhealed,
             ));
@@ -204,7 +204,7 @@ pub(super) fn state_dir() -> Result<PathBuf> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::systems::cluster_file::ClusterFileSettings;
+    use crate::stores::cluster_file::ClusterFileSettings;
 
     fn system() -> SystemPlan {
         let text = "nodes = ['127.0.0.1:1']\nclient = 'c'\n[fault.x]\nstart = 'a'\nend = 'b'\n";

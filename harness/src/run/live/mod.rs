@@ -33,11 +33,11 @@ use super::lifeline::{RunStopReason, StopSignal};
 use super::phases::{ClusterRun, ClusterSite};
 use super::record::{Recorder, RunClock};
 use crate::plan::{FaultInjection, RunPlan};
-use crate::report::formatting::plural;
-use crate::report::stdout;
 use crate::results::RunDirectory;
-use crate::systems::cluster_file::{ClusterFileSettings, CustomFaultRunner, CustomFaultStep};
-use crate::systems::{SideEffect, System, SystemPlan};
+use crate::stores::cluster_file::{ClusterFileSettings, CustomFaultRunner, CustomFaultStep};
+use crate::stores::{SideEffect, System, SystemPlan};
+use crate::support::console::formatting::plural;
+use crate::support::console::stdout;
 
 /// Timeout for the nodes to become ready at the start of the run.
 const INITIAL_READY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -52,7 +52,7 @@ const HOST_POLL_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) fn run_worker(run_dir: &Path, allowed: &[SideEffect]) -> Result<i32> {
     let run_dir = RunDirectory::from_path(run_dir);
     let plan = super::read_plan(&run_dir)?;
-    crate::log::to_file(&run_dir.log())?;
+    crate::support::log::to_file(&run_dir.log())?;
     let _claim =
         NodeLocks::acquire(&existing_cluster_settings(&plan.system)?.cluster, LockHolder::Worker)?;
     let stop_signal = StopSignal::new();

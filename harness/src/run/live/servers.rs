@@ -10,8 +10,8 @@ use nix::fcntl::{Flock, FlockArg};
 use procfs::net::TcpState;
 
 use super::ledger::state_dir;
-use crate::hash::sha256_hex;
-use crate::systems::cluster_file::ClusterFile;
+use crate::stores::cluster_file::ClusterFile;
+use crate::support::hash::sha256_hex;
 
 /// The names under which other runs may know the servers of a cluster.
 #[derive(Debug, Default)]

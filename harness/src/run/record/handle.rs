@@ -15,7 +15,7 @@ use tokio::sync::{Semaphore, oneshot};
 
 use super::RunClock;
 use super::response_forms::ResponseTally;
-use crate::client::raw_exchange::SavedResponse;
+use crate::stores::client::raw_exchange::SavedResponse;
 
 /// Queue capacity in operation lines (about 10 MB). At 1,000 operations per second, this bridges a
 /// disk stall of 30 s.

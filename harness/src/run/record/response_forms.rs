@@ -8,10 +8,10 @@ use squall_checker::history::responses::{MeaningBasis, ResponseForm, ResponseMea
 use squall_workloads::{ClientOutcome, StoreRequest};
 
 use super::RecorderHandle;
-use crate::client::raw_exchange::{
+use crate::stores::client::raw_exchange::{
     RawExchange, may_be_guess, meaning_of, quote_line, request_kind,
 };
-use crate::text_form::form_of;
+use crate::support::text_form::form_of;
 
 /// Further forms share one entry for each meaning, and are guesses unless the exchange confirmed them.
 const FORMS_MAX: usize = 200;
@@ -157,7 +157,7 @@ mod tests {
     use squall_workloads::{ClientOperation, ObservedValue};
 
     use super::*;
-    use crate::client::raw_exchange::{RawResponse, ResponseStatus};
+    use crate::stores::client::raw_exchange::{RawResponse, ResponseStatus};
 
     #[test]
     fn forms_beyond_the_limit_take_no_room_and_are_guesses() {

@@ -13,7 +13,7 @@ use squall_checker::history::event::HistoryEvent;
 use squall_checker::history::mark::{EndReason, HarnessEvent};
 use squall_checker::history::write::write_event;
 
-use crate::files;
+use crate::support::files;
 
 /// Number of bytes read from the end of the history file to find its last line. It exceeds the
 /// longest possible line, which is a finding that quotes a node's log.

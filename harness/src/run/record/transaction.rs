@@ -6,7 +6,7 @@ use squall_workloads::{
     ClientMicroOp, ClientOutcome, ClientTransaction, ObservedValue, SqlAnswer, TransactionPurpose,
 };
 
-use crate::codec;
+use crate::support::codec;
 
 /// Builds the invocation event of `transaction`, or its completion event if `completion` gives the
 /// outcome and the values that the micro-operations observed.

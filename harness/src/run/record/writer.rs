@@ -13,8 +13,8 @@ use tokio::sync::{Semaphore, watch};
 use super::handle::RecorderEntry;
 use super::tap::TapSender;
 use super::{RecordingStats, line};
-use crate::codec;
 use crate::results::RESPONSES_FILE;
+use crate::support::codec;
 
 /// Interval between polls of the queue, and so the most that a killed harness loses. At 200,000
 /// operations per second, 8,000 lines (an eighth of the queue) accumulate in this time.

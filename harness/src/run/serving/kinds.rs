@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 use super::replies::{LatestReplies, RequestKind};
 use super::{POLL_INTERVAL, PROBE_INTERVAL, ServiceWatchState, WARM_UP_REFUSALS_MAX};
 use crate::plan::RunTiming;
-use crate::systems::Member;
+use crate::stores::Member;
 
 /// How long the recovery waits for the next request of a kind that has failed only under faults.
 const PAUSE_MAX: Duration = Duration::from_secs(2);

@@ -24,7 +24,7 @@ pub(crate) use self::replies::NodeReplyLog;
 use super::client_pool::ClientPool;
 use super::faults::activity::ClientActivity;
 use crate::plan::RunTiming;
-use crate::systems::{Member, System};
+use crate::stores::{Member, System};
 
 /// Pause between two probes of a node.
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);

@@ -13,11 +13,11 @@ use squall_workloads::{
 use tokio::time::timeout;
 
 use super::replies::classify_outcome;
-use crate::client::StoreClient;
 use crate::plan::WorkloadInstance;
 use crate::run::client_pool::ClientPool;
 use crate::run::record::RecorderHandle;
-use crate::systems::{Member, System};
+use crate::stores::client::StoreClient;
+use crate::stores::{Member, System};
 
 /// Time for a client to get ready, which may include the start of a client program.
 const PREPARE_TIMEOUT: Duration = Duration::from_secs(8);
@@ -188,8 +188,8 @@ fn probe_request(workload: &WorkloadInstance, number: u64) -> Option<StoreReques
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::options::plan::plan_from_args;
     use crate::plan::RunWorkload;
+    use crate::plan::options::plan::plan_from_args;
 
     #[test]
     fn every_workload_has_a_probe_that_leaves_its_data_alone() {

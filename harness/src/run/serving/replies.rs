@@ -266,7 +266,7 @@ pub(super) fn classify_outcome(outcome: &ClientOutcome) -> ReplyClass {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::EXPECTED_ERRORS;
+    use crate::stores::client::EXPECTED_ERRORS;
 
     #[test]
     fn the_errors_of_a_healthy_store_count_as_service() {

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{POLL_INTERVAL, PROBE_INTERVAL, ServiceWatch, ServiceWatchState, WARM_UP_REFUSALS_MAX};
 use crate::plan::RunTiming;
-use crate::systems::Member;
+use crate::stores::Member;
 
 /// The time that the workload gets to write again before probes do.
 const HEAD_START: Duration = Duration::from_millis(500);

@@ -134,7 +134,7 @@ impl TraceWatchWorker {
 
     fn give_up(&self, why: String) {
         tracing::warn!(why, "the online checker for node traces stopped");
-        crate::report::stdout::print_note(&format!(
+        crate::support::console::stdout::print_note(&format!(
             "the online checker for node traces stopped: {}; the traces will be checked at the \
              end of the run",
             printable(&why, MESSAGE_CHARS_MAX)

@@ -21,8 +21,8 @@ use super::recovery::{RecoveryNeeds, wait_while};
 use crate::plan::upgrade::generate::UpgradedStore;
 use crate::plan::upgrade::versions::NodeVersions;
 use crate::plan::upgrade::{NodeVersion, StageName, UpgradePlan, UpgradeStage, UpgradeStep};
-use crate::report::formatting::plural;
-use crate::seed::generator;
+use crate::support::console::formatting::plural;
+use crate::support::seed::generator;
 
 /// The old version, and the peers of a node that falls behind, get up to twice their time for this
 /// many writes. Many stores take no snapshot before that.

@@ -11,7 +11,7 @@ use crate::plan::schedule::episode::pace::StorePace;
 use crate::plan::upgrade::{NodeVersion, SwitchedNodes};
 use crate::run::faults::groups::leaders_by_group;
 use crate::run::faults::restarts::{NodeRestart, ShutdownRequest};
-use crate::systems::roles::NodeRole;
+use crate::stores::roles::NodeRole;
 
 /// The default time between the stop signal and the kill, as under Docker. A store's `returns` is added.
 const STOP_GRACE: Duration = Duration::from_secs(10);

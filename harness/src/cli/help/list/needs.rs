@@ -10,8 +10,8 @@ use squall_nemeses::link_quality::LinkQuality;
 use squall_nemeses::relay::LoopbackRelay;
 use squall_nemeses::{FaultInfo, FaultMechanism, FaultRng, clock};
 
-use crate::doctor::{Feature, FeatureRequirement};
-use crate::seed::generator;
+use crate::host::doctor::{Feature, FeatureRequirement};
+use crate::support::seed::generator;
 
 /// Number of random faults to generate of each kind, so that every variant (such as bursty packet
 /// loss) is likely to occur.
@@ -139,7 +139,7 @@ mod tests {
     use squall_nemeses::FAULTS;
 
     use super::*;
-    use crate::parse::fault::fault_info;
+    use crate::support::parse::fault::fault_info;
 
     #[test]
     fn a_fault_names_what_it_needs_from_the_machine() {

@@ -6,7 +6,7 @@ use std::path::Path;
 use clap::error::ErrorKind;
 
 use super::*;
-use crate::options::run_options::RunOptions;
+use crate::plan::options::run_options::RunOptions;
 
 #[test]
 fn every_command_has_examples_and_its_summaries_name_real_options() {

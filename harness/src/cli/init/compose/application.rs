@@ -6,7 +6,7 @@ use super::translate::ImportedService;
 
 /// The name and the text of the driver that the user completes.
 pub(super) const DRIVER_SKELETON: (&str, &str) =
-    ("squall-driver.py", include_str!("../../../systems/templates/squall-driver.py"));
+    ("squall-driver.py", include_str!("../../../stores/templates/squall-driver.py"));
 
 /// The default ports of the debuggers of Node.js, Python, Java and Go.
 const DEBUGGER_PORTS: [u16; 5] = [9229, 9230, 5678, 5005, 2345];

@@ -10,8 +10,8 @@ use super::model::literal;
 use super::products::{ProductKind, has_application_word, has_name};
 use super::roles::GuessedRole;
 use super::translate::ImportedService;
-use crate::command_line::SquallCommand;
-use crate::server_url::WireProtocol;
+use crate::support::command_line::SquallCommand;
+use crate::support::server_url::WireProtocol;
 
 /// For each field of `[connection]`, the variables from which common images take it.
 const LOGIN_VARIABLES: [(WireProtocol, &str, &str); 7] = [

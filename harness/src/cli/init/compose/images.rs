@@ -9,9 +9,9 @@ use regex::bytes::Regex;
 
 use super::resolve::ResolvedProject;
 use super::translate::{ImportedService, path_in_file};
-use crate::command_line::shell_quote;
-use crate::image::{CachedImage, open_image};
-use crate::systems::test_commands::{TESTS_DIR, list_test_files};
+use crate::host::image::{CachedImage, open_image};
+use crate::stores::test_commands::{TESTS_DIR, list_test_files};
+use crate::support::command_line::shell_quote;
 
 /// Larger files are data, and are not searched.
 const SEARCHED_BYTES_MAX: u64 = 512 << 20;

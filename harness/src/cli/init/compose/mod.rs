@@ -36,10 +36,10 @@ use anyhow::{Context, Result};
 use self::resolve::ResolvedProject;
 use self::translate::ImportedService;
 use self::variables::VariableReferences;
-use crate::exit::usage;
-use crate::image::users::reexec_with_subordinate_ids;
-use crate::parse::path::normalize;
-use crate::systems::cluster_file::ClusterFile;
+use crate::host::image::users::reexec_with_subordinate_ids;
+use crate::stores::cluster_file::ClusterFile;
+use crate::support::exit::usage;
+use crate::support::parse::path::normalize;
 
 /// A generated cluster file, and what its user must know.
 pub(super) struct ComposeConversion {

@@ -1,7 +1,7 @@
 //! Recognizes well-known servers by the names of a service, its program and its image.
 
 use super::translate::ImportedService;
-use crate::server_url::WireProtocol::{self, Mysql, Postgres, Redis, S3};
+use crate::support::server_url::WireProtocol::{self, Mysql, Postgres, Redis, S3};
 
 /// The purpose of a server in its cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -10,9 +10,9 @@ use super::resolve::ResolvedProject;
 use super::roles::GuessedRole;
 use super::translate::ImportedService;
 use super::variables::VariableReferences;
-use crate::codec;
-use crate::server_url::WireProtocol;
-use crate::systems::test_commands::TESTS_DIR;
+use crate::stores::test_commands::TESTS_DIR;
+use crate::support::codec;
+use crate::support::server_url::WireProtocol;
 
 /// The fields of a service in the order in which they are written.
 const FIELD_ORDER: &str = "role store once optional unsupported image hostname aliases address port user workdir \
@@ -140,7 +140,7 @@ impl ClusterFileText {
         let mut members: Vec<_> =
             role.members.iter().map(|it| (&services[*it], fields_of(&services[*it]))).collect();
         members.sort_by_key(|(service, _)| {
-            crate::systems::cluster_file::natural_sort_key(&service.name)
+            crate::stores::cluster_file::natural_sort_key(&service.name)
         });
         let mut fields: Vec<_> = members.iter_mut().map(|(_, fields)| fields).collect();
         let mut common =

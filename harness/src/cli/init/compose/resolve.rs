@@ -9,10 +9,10 @@ use serde_json::Value;
 
 use super::model::ComposeProject;
 use super::variables::{ComposeVariable, find_env_files, list_variables, without_marks};
-use crate::command_line::shell_quote_path;
-use crate::exit::usage;
-use crate::parse::path::normalize;
-use crate::runner::{QUERY_TIMEOUT, run_tool};
+use crate::host::runner::{QUERY_TIMEOUT, run_tool};
+use crate::support::command_line::shell_quote_path;
+use crate::support::exit::usage;
+use crate::support::parse::path::normalize;
 
 /// The ways to call Compose, in the order in which they are tried.
 const PROGRAMS: [&[&str]; 2] = [&["docker", "compose"], &["docker-compose"]];

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::images::SdkUse;
 use super::products::{ProductKind, has_application_word, has_name};
 use super::translate::ImportedService;
-use crate::systems::cluster_file::service_table::{RestartPolicy, StartCondition};
+use crate::stores::cluster_file::service_table::{RestartPolicy, StartCondition};
 
 const DASHBOARD_NAMES: &str = "grafana prometheus pushgateway alertmanager jaeger zipkin kibana \
     dashboard exporter adminer pgadmin phpmyadmin redisinsight commander mongo-express kafdrop akhq \

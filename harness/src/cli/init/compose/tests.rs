@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::*;
-use crate::systems::cluster_file::ClusterFileSettings;
+use crate::stores::cluster_file::ClusterFileSettings;
 
 fn converted(services: Value) -> ComposeConversion {
     let model =
@@ -197,7 +197,7 @@ fn the_text_gives_each_service_its_own_fields_back() {
             "/run/secrets/key": { "type": "bind", "source": "../key", "read_only": true },
         },
     });
-    assert_eq!(crate::codec::to_value(&services[1].table), expected);
+    assert_eq!(crate::support::codec::to_value(&services[1].table), expected);
 }
 
 #[test]

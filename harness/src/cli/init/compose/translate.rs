@@ -15,16 +15,16 @@ use super::model::{
 };
 use super::mounted_text::MountedText;
 use super::resolve::ResolvedProject;
-use crate::exit::usage;
-use crate::parse::path::{normalize, relative_path};
-use crate::sandbox::user::is_scratch;
-use crate::systems::cluster_file::service_table::{
+use crate::host::sandbox::user::is_scratch;
+use crate::stores::cluster_file::service_table::{
     MountKind, MountTable, PostStartHook, RestartPolicy, ServiceCommand, ServiceTable,
     StartCondition,
 };
-use crate::systems::cluster_file::{
+use crate::stores::cluster_file::{
     ClusterFileDuration, START_TIMEOUT_MS, is_kernel_path, natural_sort_key,
 };
+use crate::support::exit::usage;
+use crate::support::parse::path::{normalize, relative_path};
 
 /// Keys without which a service still works: limits, logging, and how an engine manages it.
 const HARMLESS_KEYS: &str = "annotations attach blkio_config cap_add cap_drop cgroup_parent \

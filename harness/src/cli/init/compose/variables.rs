@@ -13,10 +13,10 @@ use serde_json::Value;
 use super::model::literal;
 use super::resolve::ResolvedProject;
 use super::translate::{ImportedService, path_in_file};
-use crate::codec;
-use crate::parse::path::normalize;
-use crate::secrets::{SecretMask, env_file};
-use crate::systems::cluster_file::secret_table::{SecretSource, is_free_secret_name};
+use crate::stores::cluster_file::secret_table::{SecretSource, is_free_secret_name};
+use crate::support::codec;
+use crate::support::parse::path::normalize;
+use crate::support::secrets::{SecretMask, env_file};
 
 /// Lower-case letters and digits are valid in nearly every field.
 static MARK: LazyLock<Regex> = LazyLock::new(|| Regex::new("sqmark[0-9]+x").expect("it is valid"));

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::campaign::gate::GateFile;
+use crate::jobs::gate::GateFile;
 
 /// The name and contents of an embedded demo file.
 pub(super) type DemoFile = (&'static str, &'static str);

@@ -5,12 +5,13 @@ use std::path::Path;
 use anyhow::Result;
 
 use super::DemoLocation;
-use crate::campaign::gate::{ExpectedVerdict, GateCheck, GateCheckResult};
-use crate::checking::{check_history_file, check_run_then};
-use crate::command_line::SquallCommand;
-use crate::report::formatting::{escape_text, plural, wrap_text};
-use crate::report::{WitnessLocation, stdout};
+use crate::jobs::checking::{check_history_file, check_run_then};
+use crate::jobs::gate::{ExpectedVerdict, GateCheck, GateCheckResult};
+use crate::report::WitnessLocation;
 use crate::results::RunDirectory;
+use crate::support::command_line::SquallCommand;
+use crate::support::console::formatting::{escape_text, plural, wrap_text};
+use crate::support::console::stdout;
 
 /// Prints the result of one check, with the verdict, duration and directory of its kept run.
 pub(super) fn print_check_result(

@@ -10,25 +10,25 @@ use rustix::fs::{MemfdFlags, memfd_create};
 use squall_checker::verdict::Verdict;
 
 use super::{DEFAULT_ATTEMPTS, DEFAULT_RUNS, ReplayArgs, measuring_command};
-use crate::campaign::replay::levels::ReplayLevel;
-use crate::campaign::replay::omissions::ReplayOmissions;
-use crate::campaign::replay::rate::{MeasuredRate, RateFile};
-use crate::campaign::replay::tally::ReplayTally;
-use crate::campaign::replay::tally::{describe_recurrence, report_line, summarize_hit};
-use crate::campaign::{AttemptOutcome, ChildRun, ChildRunSpec, TargetFailure};
 use crate::cli::runs::series::{RunInSeries, RunSeries};
-use crate::codec;
-use crate::exit::{self, usage};
+use crate::host::supervise::SignalReceiver;
+use crate::jobs::replay::levels::ReplayLevel;
+use crate::jobs::replay::omissions::ReplayOmissions;
+use crate::jobs::replay::rate::{MeasuredRate, RateFile};
+use crate::jobs::replay::tally::ReplayTally;
+use crate::jobs::replay::tally::{describe_recurrence, report_line, summarize_hit};
+use crate::jobs::{AttemptOutcome, ChildRun, ChildRunSpec, TargetFailure};
 use crate::plan::RunPlan;
 use crate::report::RunListEntry;
-use crate::report::formatting::{escape_text, plural, wrap_line};
 use crate::report::json_output;
 use crate::report::result_summary::{ResultSummary, SummaryLine};
-use crate::report::stdout;
 use crate::results::inconclusive::InconclusiveCause;
 use crate::results::run_outcome::RunEnding;
 use crate::results::{CheckInput, RunDirectory};
-use crate::supervise::SignalReceiver;
+use crate::support::codec;
+use crate::support::console::formatting::{escape_text, plural, wrap_line};
+use crate::support::console::stdout;
+use crate::support::exit::{self, usage};
 
 /// The plan and settings for the repeated runs of one replay.
 pub(super) struct ReplaySession<'a> {

@@ -13,7 +13,7 @@ use super::pace::StorePace;
 use super::{EpisodeStep, FaultMilestone, FaultMoment, StepTarget, can_end_on_event};
 use crate::plan::schedule::aim::FaultAim;
 use crate::plan::{FaultInjection, RunPlan, fault_info, omission_reason};
-use crate::seed::generator;
+use crate::support::seed::generator;
 
 /// A store is assumed to fail over at most this many times faster than it declares. The estimate
 /// decides how many episodes a plan holds.

@@ -27,7 +27,7 @@ use super::mix::FaultMix;
 use super::{FaultMoment, StepTarget};
 use crate::plan::schedule::aim::FaultAim;
 use crate::plan::{INJECTIONS_MAX, RunPlan};
-use crate::seed::generator;
+use crate::support::seed::generator;
 
 /// How long the store serves undisturbed between two episodes.
 const GAP_MS: RangeInclusive<u64> = 20..=150;

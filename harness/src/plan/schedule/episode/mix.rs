@@ -8,8 +8,8 @@ use rand_chacha::ChaCha8Rng;
 use squall_nemeses::{FAULTS, FaultInfo, FaultMechanism};
 
 use crate::plan::{fault_info, is_wipe};
-use crate::systems::SystemPlan;
-use crate::systems::cluster_file::CONCURRENT_KILLS;
+use crate::stores::SystemPlan;
+use crate::stores::cluster_file::CONCURRENT_KILLS;
 
 /// The kinds that every store should survive.
 pub(crate) const COMMON_KINDS: [&str; 7] =

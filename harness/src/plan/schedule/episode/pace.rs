@@ -3,7 +3,7 @@
 use squall_nemeses::Topology;
 
 use crate::plan::RunPlan;
-use crate::systems::roles::NodeRole;
+use crate::stores::roles::NodeRole;
 
 /// Failover time that is assumed if the system declares none, as a fraction of its settle time.
 const SETTLE_TIMES_PER_FAILOVER: u64 = 3;

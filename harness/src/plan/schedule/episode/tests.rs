@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use super::*;
-use crate::options::plan::plan_from_args;
+use crate::plan::options::plan::plan_from_args;
 
 mod members;
 mod scripted;

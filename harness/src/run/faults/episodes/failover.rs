@@ -9,11 +9,11 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::targets::StepVictim;
 use super::{DRIVER_WORK_TIME, EpisodeRunner, RESTART_POLL_INTERVAL, WRITE_POLL_INTERVAL};
-use crate::codec;
 use crate::plan::FaultInjection;
 use crate::plan::schedule::episode::FaultMilestone::{Elected, Healed, Injected, Served};
 use crate::plan::schedule::episode::pace::StorePace;
 use crate::run::faults::groups::leaders_by_group;
+use crate::support::codec;
 
 /// What the faults on leaders have shown so far in this run.
 #[derive(Default)]

@@ -12,7 +12,7 @@ use super::{FaultStateUpdate, FaultToVerify, Injector, InjectorFuture};
 use crate::run::cluster::NodeCluster;
 use crate::run::faults::probe::FaultVerification;
 use crate::run::faults::run_blocking;
-use crate::systems::cluster_file::CertificateStatus;
+use crate::stores::cluster_file::CertificateStatus;
 
 /// Time allowed for a restarted node to present its certificate.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(20);

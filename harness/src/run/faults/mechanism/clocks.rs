@@ -19,12 +19,12 @@ use squall_nemeses::{FaultMechanism, ProbeEvidence};
 use tokio::time::Instant;
 
 use super::{FaultStateUpdate, FaultToVerify, Injector, InjectorFuture};
-use crate::deadline::await_with_deadline;
+use crate::host::sandbox::runtime_dir;
 use crate::run::clocks::NodeClocks;
 use crate::run::cluster::NodeCluster;
 use crate::run::faults::probe::FaultVerification;
 use crate::run::faults::run_blocking;
-use crate::sandbox::runtime_dir;
+use crate::support::deadline::await_with_deadline;
 
 /// How long to keep asking a node for its time until the injected skew shows. A clock that drifts
 /// by 1 % gains 5 ms in this time.

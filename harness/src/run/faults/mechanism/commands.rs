@@ -12,8 +12,8 @@ use super::{FaultStateUpdate, FaultToVerify, Injector, InjectorFuture};
 use crate::run::cluster::NodeCluster;
 use crate::run::faults::probe::FaultVerification;
 use crate::run::live::ledger::RunLedger;
-use crate::systems::cluster_file::{CustomFaultRunner, CustomFaultStep, command_evidence};
-use crate::tasks;
+use crate::stores::cluster_file::{CustomFaultRunner, CustomFaultStep, command_evidence};
+use crate::support::tasks;
 
 /// Injects user-defined faults by running the commands that the cluster file gives for them.
 #[derive(Clone)]

@@ -9,10 +9,10 @@ use tokio::task::JoinSet;
 use super::host_addresses::{HostAddresses, own_addresses};
 use super::hosts::{KILL, PARTITION, first_failure, link_check, run_checks};
 use crate::plan::RunPlan;
-use crate::report::stdout::print_note_once;
-use crate::systems::SystemPlan;
-use crate::systems::cluster_file::CheckExpectation::Intact;
-use crate::systems::cluster_file::{CustomFaultRunner, FaultCheck, HOST_FAULTS};
+use crate::stores::SystemPlan;
+use crate::stores::cluster_file::CheckExpectation::Intact;
+use crate::stores::cluster_file::{CustomFaultRunner, FaultCheck, HOST_FAULTS};
+use crate::support::console::stdout::print_note_once;
 
 /// An address that no host has (RFC 5737). Blocking it tries a partition's command harmlessly.
 const UNUSED_ADDRESS: &str = "192.0.2.1";

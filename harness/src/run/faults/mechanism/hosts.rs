@@ -12,14 +12,14 @@ use tokio::task::JoinSet;
 
 use super::host_inspection::{find_addresses, select_other_addresses};
 use super::{FaultStateUpdate, FaultToVerify, Injector, InjectorFuture};
-use crate::report::stdout::print_note;
 use crate::run::cluster::NodeCluster;
 use crate::run::faults::probe::FaultVerification;
 use crate::run::serving::NodeReplyLog;
-use crate::systems::cluster_file::CheckExpectation::{self, Healed, Intact, Lasts, TakesEffect};
-use crate::systems::cluster_file::{
+use crate::stores::cluster_file::CheckExpectation::{self, Healed, Intact, Lasts, TakesEffect};
+use crate::stores::cluster_file::{
     CustomFaultRunner, FaultCheck, HOST_FAULTS, HeldCommand, command_evidence,
 };
+use crate::support::console::stdout::print_note;
 
 pub(super) const PARTITION: &str = HOST_FAULTS[0];
 pub(super) const KILL: &str = HOST_FAULTS[1];

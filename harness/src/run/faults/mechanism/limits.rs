@@ -14,12 +14,12 @@ use tokio::task::JoinSet;
 
 use super::processes::verify_restarts;
 use super::{FaultStateUpdate, FaultToVerify, Injector, InjectorFuture};
-use crate::parse::fault::fault_info;
+use crate::host::sandbox::groups;
 use crate::plan::RunPlan;
 use crate::run::cluster::NodeCluster;
 use crate::run::faults::probe::FaultVerification;
 use crate::run::faults::run_blocking;
-use crate::sandbox::groups;
+use crate::support::parse::fault::fault_info;
 
 /// Time allowed for verifying a CPU limit. The busy-looping probe process needs 300 ms; the rest
 /// allows for a loaded machine.

@@ -8,7 +8,7 @@ use squall_nemeses::DesiredState;
 use tokio::task::JoinSet;
 
 use super::MembershipInjector;
-use crate::systems::{Member, MembershipView};
+use crate::stores::{Member, MembershipView};
 
 /// What a node that claims to lead has reported.
 pub(super) struct LeaderReport {

@@ -42,8 +42,8 @@ use crate::plan::schedule::episode::FaultMilestone;
 use crate::plan::schedule::episode::pace::StorePace;
 use crate::plan::{FaultInjection, RunPlan};
 use crate::run::cluster::NodeCluster;
-use crate::systems::cluster_file::REMOVED_NODES;
-use crate::systems::{JoinMode, SystemPlan};
+use crate::stores::cluster_file::REMOVED_NODES;
+use crate::stores::{JoinMode, SystemPlan};
 
 /// Injects membership changes and leadership transfers through the system's own API.
 pub(super) struct MembershipInjector {

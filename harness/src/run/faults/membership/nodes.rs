@@ -12,7 +12,7 @@ use super::MembershipInjector;
 use super::spares::saturating_micros;
 use crate::run::faults::mechanism::processes::kill_node;
 use crate::run::recovery::wait_while;
-use crate::systems::{AdminRequestOutcome, Member};
+use crate::stores::{AdminRequestOutcome, Member};
 
 pub(super) fn request_evidence(ok: bool, said: String, began: Instant) -> ProbeEvidence {
     AdminRequestResult { ok, said, duration_us: saturating_micros(began.elapsed()) }.into()
@@ -39,7 +39,7 @@ impl MembershipInjector {
             kill_node(&self.cluster, node, true).await?;
             self.cluster.with_state(node, |node| node.begin_join(members));
             self.activity.leaving_nodes().remove(node);
-            crate::sandbox::scratch::clear_node_dirs(node)?;
+            crate::host::sandbox::scratch::clear_node_dirs(node)?;
         }
         if !self.cluster.is_running(node) {
             self.cluster.start(node).await?;

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::MembershipInjector;
 use super::leader::LeaderReport;
-use crate::systems::{AdminRequestOutcome, Member, MembershipView, SystemFuture};
+use crate::stores::{AdminRequestOutcome, Member, MembershipView, SystemFuture};
 
 /// Time that the system gets to confirm a membership or leadership request, enough for a few
 /// elections. After that, the fault is recorded as skipped.

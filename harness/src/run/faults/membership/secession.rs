@@ -16,7 +16,7 @@ use tokio::time::timeout;
 
 use super::MembershipInjector;
 use super::requests::{INJECT_TIMEOUT, SystemRequest};
-use crate::systems::{AdminRequestOutcome, JoinMode, Member};
+use crate::stores::{AdminRequestOutcome, JoinMode, Member};
 
 /// How long the next removal waits for the response to the one before.
 const RESPONSE_WAIT: Duration = Duration::from_millis(60);

@@ -13,7 +13,7 @@ use squall_nemeses::{AdminRequestResult, DesiredState, ProbeEvidence, StateTrans
 
 use super::MembershipInjector;
 use crate::run::faults::mechanism::processes::kill_node;
-use crate::systems::Member;
+use crate::stores::Member;
 
 impl MembershipInjector {
     /// Returns the spare nodes that could join the cluster: those that are stopped and not used by

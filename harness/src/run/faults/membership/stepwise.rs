@@ -19,7 +19,7 @@ use super::requests::{NO_LEADER, RETRY_INTERVAL};
 use super::steps::{MemberProcessState, MembershipGoal, MembershipStep};
 use super::{ChangeTerms, ChangeTimeLimit, MembershipInjector};
 use crate::plan::schedule::episode::FaultMilestone;
-use crate::systems::{AdminRequestOutcome, Member};
+use crate::stores::{AdminRequestOutcome, Member};
 
 /// A step that has succeeded gets this long to show in the list of members before it is repeated.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(1);

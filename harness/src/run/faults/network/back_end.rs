@@ -12,8 +12,8 @@ use squall_nemeses::relay::LoopbackRelay;
 use squall_nemeses::switch::Switch;
 use squall_nemeses::{Fabric, KernelNetwork, Network, NetworkKind, netns};
 
+use crate::host::sandbox::{SandboxNetwork, relay};
 use crate::plan::RunPlan;
-use crate::sandbox::{SandboxNetwork, relay};
 
 pub(super) enum NetworkBackEnd {
     Kernel(KernelNetwork),

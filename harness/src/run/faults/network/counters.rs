@@ -2,7 +2,7 @@
 
 use squall_nemeses::netns;
 
-use crate::sandbox::NetworkEndpoint;
+use crate::host::sandbox::NetworkEndpoint;
 
 /// Returns the number of TCP segments that `node` has retransmitted.
 pub(super) fn read_retransmits(node: &NetworkEndpoint) -> Option<u64> {

@@ -33,7 +33,7 @@ use self::file_operations::PeerGathering;
 use super::crash_points::{CrashPointSelector, CrashRequest};
 use crate::plan::schedule::packet::ObservedPacket;
 use crate::plan::schedule::trigger::{FaultTrigger, ObservedNodeEvent};
-use crate::tasks;
+use crate::support::tasks;
 
 /// Name of the Unix socket on which a node reports its trace events and waits for permission to
 /// continue. It is relative to the node's working directory, because an absolute path might not fit

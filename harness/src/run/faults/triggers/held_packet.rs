@@ -13,7 +13,7 @@ use tokio::runtime::Handle;
 use super::gate::{HOLD_TIMEOUT, TriggerWatcher, WithheldPacketChannels};
 use crate::plan::schedule::packet::ObservedPacket;
 use crate::run::faults::network::RunNetwork;
-use crate::tasks;
+use crate::support::tasks;
 
 /// Makes the network show each packet with a payload to `watcher` before forwarding it, so that a
 /// trigger can hold it back. Call this on the Tokio runtime: it spawns the tasks that release

@@ -9,10 +9,10 @@ use squall_nemeses::{Fault, FaultMechanism, FaultRng, TargetChoice};
 
 use super::super::StepTarget;
 use super::{AddedStep, EpisodeBuilder, StepScope};
-use crate::codec;
 use crate::plan::fault_info;
 use crate::plan::schedule::trigger::FaultTrigger;
-use crate::seed::shuffle;
+use crate::support::codec;
+use crate::support::seed::shuffle;
 
 /// Link delays are derived from the failover time, up to this time. Longer delays take long to
 /// verify.

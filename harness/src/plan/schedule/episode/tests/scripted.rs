@@ -3,8 +3,8 @@
 use super::super::FaultMilestone::{Healed, Injected, Recovered, Settled};
 use super::super::StepTarget::SameAs;
 use super::{plans, step};
-use crate::codec::to_json;
 use crate::plan::{FaultInjection, RunPlan};
+use crate::support::codec::to_json;
 
 const LEADER: &str = "leader = 'true'\ntakes_over = '1s'";
 const DISKS: &str = "survives = ['power', 'torn', 'fsync', 'clock']";

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{CLAIMS, plans, plans_of_seeds, step};
-use crate::codec::to_json;
 use crate::plan::{AimedRequest, FaultInjection, RunPlan};
-use crate::seed::seed_for_run;
+use crate::support::codec::to_json;
+use crate::support::seed::seed_for_run;
 
 fn held(plan: &RunPlan) -> Vec<&FaultInjection> {
     plan.schedule.iter().filter(|it| it.episode.as_ref().is_some_and(|it| it.held)).collect()

@@ -1,0 +1,119 @@
+//! Renders the final report of `squall shrink`.
+
+use std::path::Path;
+
+use squall_checker::verdict::Verdict;
+
+use crate::jobs::shrink::ShrinkResult;
+use crate::plan::{FaultInjection, RunPlan};
+use crate::report::result_summary::{ResultSummary, SummaryLength, SummaryLine};
+use crate::support::command_line::SquallCommand;
+use crate::support::console::formatting::{escape_text, plural};
+
+/// Renders the minimised plan, its reproduction rate and the locations of the result files.
+pub(crate) fn render_text(outcome: &ShrinkResult, dir: &Path) -> String {
+    let ShrinkResult { plan, state, .. } = outcome;
+    let mut lines = Vec::new();
+    let (verdict, headline) = if state.before.runs == 0 {
+        lines.push("if no run had time to finish, use a longer `--budget`".into());
+        (Verdict::Unknown, "no run was conclusive, so the violation was not reproduced".to_owned())
+    } else if state.before.hits == 0 {
+        lines.push(format!("reproduced in {}", state.before.describe()));
+        (Verdict::Unknown, "the violation did not reproduce".to_owned())
+    } else {
+        let result = if state.steps.is_empty() {
+            "reproduced, but nothing was removed from"
+        } else {
+            "minimized to"
+        };
+        lines.extend(result_lines(outcome));
+        (Verdict::Invalid, format!("{result} {}", describe_size(plan)))
+    };
+    for (group, other) in &state.others {
+        let at = other.folder.as_ref().map(|name| format!(", {}", dir.join(name).display()));
+        let seen = plural(other.seen.into(), "run");
+        lines.push(format!(
+            "also found a different violation: {group}: {seen}{}",
+            at.unwrap_or_default()
+        ));
+    }
+    let runs = plural(state.runs.into(), "run");
+    lines.push(match outcome.elapsed.as_secs() {
+        seconds @ ..120 => format!("{runs} in {seconds} s"),
+        seconds => format!("{runs} in {} min", (seconds + 30) / 60),
+    });
+    let mut summary = ResultSummary::new(verdict, verdict.label(), headline);
+    summary.explanation = lines.iter().map(|it| SummaryLine::verbatim(escape_text(it))).collect();
+    summary.to_text(SummaryLength::Long)
+}
+
+/// Describes the size of a plan, such as `1 fault, 3 nodes and 5 clients, lasting 3.0 s`.
+pub(crate) fn describe_size(plan: &RunPlan) -> String {
+    let faults = plural(plan.schedule.len() as u64, "fault");
+    let nodes = plural(plan.system.nodes().into(), "node");
+    let clients = plural(plan.workload.clients().into(), "client");
+    let seconds = plan.expected_ms() as f64 / 1_000.0;
+    let upgrade = if plan.upgrade.is_some() { "an upgrade, " } else { "" };
+    format!("{upgrade}{faults}, {nodes} and {clients}, lasting {seconds:.1} s")
+}
+
+/// Returns the lines that give the minimised plan, its rate and the command that runs it.
+fn result_lines(outcome: &ShrinkResult) -> Vec<String> {
+    let ShrinkResult { plan, state, .. } = outcome;
+    let mut lines = vec![state.target().key.to_string()];
+    lines.extend(plan.schedule.iter().map(describe_fault));
+    lines.push(match state.after.runs {
+        0 => "the reproduction rate of this plan was not measured".into(),
+        _ => format!("reproduced in {}", state.after.describe()),
+    });
+    if !state.finished {
+        lines.push(
+            "a smaller plan may exist; run the same command again to continue shrinking".into(),
+        );
+    }
+    let command = match outcome.simulated {
+        true => SquallCommand::new("sim").path(&outcome.file).option("--runs", 100),
+        false => SquallCommand::new("run").path_option("--plan", &outcome.file).args(
+            outcome
+                .run_args
+                .iter()
+                .filter(|arg| *arg != crate::jobs::live::REMOVE_DATA)
+                .map(|arg| arg.display()),
+        ),
+    };
+    let subject = if state.steps.is_empty() { "plan" } else { "minimized plan" };
+    lines.push(format!("run the {subject}: `{command}`"));
+    let example = outcome.example.iter();
+    lines.extend(example.map(|run| format!("example of a failed run: {}", run.root().display())));
+    lines.extend(state.unreported.iter().map(|violation| {
+        format!("the example's report shows another violation, and not this one: {violation}")
+    }));
+    lines
+}
+
+/// Describes a scheduled fault, such as `kill n2 at 1.5 s for 0.3 s`.
+pub(crate) fn describe_fault(injection: &FaultInjection) -> String {
+    let FaultInjection { at_ms, for_ms, when, fault, struck: targets, .. } = injection;
+    let nodes = targets.as_ref().map(|targets| targets.nodes.join(", ")).unwrap_or_default();
+    let step = injection.episode.clone().unwrap_or_default();
+    let on = match step.on {
+        Some(target) => format!(" {target}"),
+        None if nodes.is_empty() => String::new(),
+        None => format!(" {nodes}"),
+    };
+    if injection.after_final_reads {
+        return format!("{}{on} after the final reads", fault.kind());
+    }
+    let when = when.as_ref().map(|when| format!(", after {when}")).unwrap_or_default();
+    let seconds = |ms: u64| ms as f64 / 1_000.0;
+    let repeats = injection.repeat_ms.map(|ms| format!(" every {ms} ms")).unwrap_or_default();
+    let kind = format!("{}{repeats}", fault.kind());
+    let start =
+        step.after.map_or_else(|| format!("at {:.1} s", seconds(*at_ms)), |it| it.to_string());
+    let end = step
+        .until
+        .map_or_else(|| format!("for {:.1} s", seconds(*for_ms)), |it| format!("until {it}"));
+    // Other steps refer to this one by its id.
+    let id = injection.episode.as_ref().map(|_| format!("fault {}: ", injection.id));
+    format!("{}{kind}{on} {start} {end}{when}", id.unwrap_or_default())
+}

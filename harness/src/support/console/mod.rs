@@ -1,0 +1,5 @@
+//! Writes to the terminal. Apart from the command line, only this module prints.
+
+pub(crate) mod formatting;
+pub(crate) mod progress;
+pub(crate) mod stdout;
