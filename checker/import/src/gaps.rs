@@ -128,10 +128,10 @@ pub(crate) fn complete_items(saved: &SavedFile, items: Vec<String>) -> FieldGaps
         }
         tried.push(proposal);
     }
-    let likely = file.ledger.word_doubts.iter().filter(|it| it.relevance == Relevance::Always);
+    let likely = file.omissions.word_doubts.iter().filter(|it| it.relevance == Relevance::Always);
     complete.items.extend(likely.flat_map(|it| it.items.clone()));
-    complete.fields = file.ledger.gaps.fields;
-    complete.items.extend(file.ledger.gaps.items);
+    complete.fields = file.omissions.gaps.fields;
+    complete.items.extend(file.omissions.gaps.items);
     complete
 }
 
@@ -146,7 +146,7 @@ fn next_proposal(file: &HistoryInterpretations, tried: &[RoleProposal]) -> Optio
             functions.items.push(format!("{function}={name}"));
         }
     }
-    let mut proposals = std::iter::once(&functions).chain(&file.ledger.gaps.proposals);
+    let mut proposals = std::iter::once(&functions).chain(&file.omissions.gaps.proposals);
     proposals.find(|it| !it.items.is_empty() && !tried.contains(it)).cloned()
 }
 

@@ -34,9 +34,9 @@ mod independent;
 pub mod interpret;
 mod jepsen_log;
 mod keys;
-mod ledger;
 mod non_history;
 mod normalize;
+mod omissions;
 pub mod operation_lines;
 mod readings;
 mod records;
@@ -68,10 +68,10 @@ pub use self::gaps::FieldGaps;
 pub use self::independent::IndependentKeyMode;
 use self::interpret::InterpretContext;
 pub use self::interpret::{EventOrder, HistoryInterpretations, ValueEquality};
-use self::ledger::InputLedger;
 pub use self::normalize::is_transaction_control;
 pub use self::normalize::unrecognized::format_name_list;
 use self::normalize::{functions, nested, unrecognized};
+use self::omissions::InputOmissions;
 pub use self::records::FieldMapping;
 use self::records::{RecordSample, RecordSyntax};
 pub use self::records::{guess_function, is_known_function};
@@ -208,7 +208,7 @@ pub fn read(
 ) -> Result<ImportedHistory, HistoryReadError> {
     let mut file =
         enforce_strict_mode(read_and_interpret(&mut source, options, None, None, false)?)?;
-    file.notes.extend(file.interpretations.ledger.notes());
+    file.notes.extend(file.interpretations.omissions.notes());
     Ok(ImportedHistory {
         history: file.interpretations.main.history,
         format: file.format,
@@ -316,14 +316,14 @@ fn read_and_interpret(
     if !interpretations.main.history.is_recorded_by_squall() {
         interpret::interpret_ties(&mut interpretations, order, &ambiguities);
     }
-    interpretations.ledger =
-        InputLedger::from_history(&interpretations.main.history, fields, &ambiguities, dropped);
+    interpretations.omissions =
+        InputOmissions::from_history(&interpretations.main.history, fields, &ambiguities, dropped);
     if !fields.keeps_operations_verbatim() {
         words
             .extend(records::doubt_unknown_conditions(&interpretations.main.history, &ambiguities));
     }
-    interpretations.ledger.word_doubts = words;
-    interpretations.ledger.unmatched_items = unmatched_items;
+    interpretations.omissions.word_doubts = words;
+    interpretations.omissions.unmatched_items = unmatched_items;
     Ok((HistoryFileInterpretations { interpretations, format, notes }, ambiguities))
 }
 

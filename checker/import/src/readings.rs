@@ -27,7 +27,7 @@ pub(crate) fn add_readings(
     if file.interpretations.main.history.is_recorded_by_squall() {
         return (file, ambiguities);
     }
-    let gaps = std::mem::take(&mut file.interpretations.ledger.gaps);
+    let gaps = std::mem::take(&mut file.interpretations.omissions.gaps);
     let mapping = file.interpretations.fields.clone();
     let is_home_made =
         ambiguities.origin == FileOrigin::HomeMade && !mapping.keeps_operations_verbatim();
@@ -49,7 +49,7 @@ pub(crate) fn add_readings(
         None => doubt_what_cannot_be_read_again(&mut file.interpretations, &ambiguities),
     }
     let set = &mut file.interpretations;
-    set.ledger.gaps = match saved {
+    set.omissions.gaps = match saved {
         _ if !is_home_made || gaps.fields.is_empty() => FieldGaps::default(),
         Some(saved) => FieldGaps { fields: gaps.fields, ..complete_items(saved, Vec::new()) },
         None => FieldGaps { proposals: Vec::new(), ..gaps },
@@ -84,14 +84,14 @@ fn doubt_what_cannot_be_read_again(
     set: &mut HistoryInterpretations,
     ambiguities: &ImportAmbiguities,
 ) {
-    let words = set.ledger.word_doubts.iter().map(|it| (it.reason.clone(), it.relevance));
+    let words = set.omissions.word_doubts.iter().map(|it| (it.reason.clone(), it.relevance));
     let row =
         ambiguities.commented_row.map(|line| (describe_commented_row(line), Relevance::Always));
     let keys = ambiguities.has_key_spellings.then(|| (KEY_SPELLINGS.to_owned(), Relevance::Always));
     let doubts = Vec::from_iter(words.chain(row).chain(keys));
     for (reason, relevance) in doubts {
         let remedy = "save the history to a file, so that Squall can read it again";
-        set.ledger.row_doubts.push(RowDoubt { reason, remedy, relevance });
+        set.omissions.row_doubts.push(RowDoubt { reason, remedy, relevance });
     }
 }
 
@@ -165,7 +165,7 @@ impl ReadingList<'_> {
         let is_likely = |it: &&WordDoubt| it.relevance == Relevance::Always;
         // A counterexample must not take a failed write for a finished one.
         if is_understood
-            && let Some(likely) = set.ledger.word_doubts.iter().find(is_likely).cloned()
+            && let Some(likely) = set.omissions.word_doubts.iter().find(is_likely).cloned()
             && let Some(plain) = self.replace_main(file, self.mapping.with_items(&likely.items))
         {
             file.notes.push(format!("{}; assuming {}", likely.reason, self.option(&likely.items)));
@@ -176,7 +176,7 @@ impl ReadingList<'_> {
             });
             self.push(plain, question);
         }
-        for doubt in &file.interpretations.ledger.word_doubts {
+        for doubt in &file.interpretations.omissions.word_doubts {
             self.add(self.mapping.with_items(&doubt.items), self.question(doubt));
         }
     }

@@ -105,7 +105,7 @@ pub(crate) fn find_repair_items(saved: &SavedFile, mapping: &FieldMapping) -> Ve
             let n_results = count_distinct_results(history);
             // In a field that never changes, every read seems to return a written value.
             let n_matches = count_reads_of_written_values(history).min(n_results);
-            let n_gaps = file.interpretations.ledger.gaps.fields.len();
+            let n_gaps = file.interpretations.omissions.gaps.fields.len();
             Some((Reverse(n_gaps), (n_matches, n_results > 0, history.has_real_time()), item))
         };
         // Of equally good roles, the first one wins.

@@ -98,8 +98,8 @@ pub(crate) fn read_and_keep(
     let start = (bytes.len() >= SMALL_FILE_BYTES).then(|| keep(bytes[..TRIAL_BYTES].to_vec()));
     let trial = || Some(start.as_ref()?.read_with(options.fields.clone()));
     let is_open = |it: HistoryFileInterpretations| {
-        let ledger = &it.interpretations.ledger;
-        !(ledger.word_doubts.is_empty() && ledger.gaps.proposals.is_empty())
+        let omissions = &it.interpretations.omissions;
+        !(omissions.word_doubts.is_empty() && omissions.gaps.proposals.is_empty())
     };
     let mut is_whole = bytes.len() < limit;
     if !is_whole && reopen.is_none() && trial().is_some_and(|it| it.is_ok_and(is_open)) {

@@ -225,7 +225,7 @@ pub(crate) fn account_for_unread_rows(set: &mut HistoryInterpretations, mut rows
         (first_with_unexplained_value, Relevance::IfInvalid),
     ];
     for (line, relevance) in doubts {
-        set.ledger.row_doubts.extend(line.map(|line| RowDoubt {
+        set.omissions.row_doubts.extend(line.map(|line| RowDoubt {
             reason: describe_row(line),
             remedy: REMEDY,
             relevance,

@@ -14,14 +14,14 @@ pub(super) fn account_for_input(
     file: &HistoryInterpretations,
     mut result: CheckResult,
 ) -> CheckResult {
-    let ledger = &file.ledger;
-    if ledger.lacks_clients {
+    let omissions = &file.omissions;
+    if omissions.lacks_clients {
         result = doubt_unnamed_clients(result);
     }
     let is_decided = matches!(result.verdict, Verdict::Valid | Verdict::Invalid);
     if is_decided
         && let Some(doubt) =
-            ledger.row_doubts.iter().find(|it| is_relevant(it.relevance, result.verdict))
+            omissions.row_doubts.iter().find(|it| is_relevant(it.relevance, result.verdict))
     {
         let message = format!("{}; otherwise, the verdict is {}", doubt.reason, result.verdict);
         let finding = RuleFinding::unknown(Rule::Interpretation, message)
@@ -29,15 +29,15 @@ pub(super) fn account_for_input(
         result = result.withdrawn(finding.with_advice(doubt.remedy));
     }
     result = doubt_simultaneous_rows(&file.main.history, result);
-    if !ledger.gaps.fields.is_empty() {
-        let finding = describe_gaps(&ledger.gaps, &file.fields, &result);
+    if !omissions.gaps.fields.is_empty() {
+        let finding = describe_gaps(&omissions.gaps, &file.fields, &result);
         result.notes.retain(|it| !matches!(it, Note::OtherReading(_)));
         result = result.withdrawn(finding);
     }
     if !file.main.history.has_real_time() {
         result.notes.push(Note::NoRealTime);
     }
-    result.notes.extend(ledger.notes().into_iter().map(Note::Import));
+    result.notes.extend(omissions.notes().into_iter().map(Note::Import));
     result
 }
 

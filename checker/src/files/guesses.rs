@@ -146,7 +146,7 @@ fn check_trying_alternative_guesses(
         );
     }
     let mut weaker = if is_guessed { weaker_models(history, model) } else { Vec::new() };
-    if file.0.ledger.lacks_clients {
+    if file.0.omissions.lacks_clients {
         weaker.retain(|it| !has_owners(*it));
     }
     let result = cross_check_with_other_models(history, traces, config, result, &weaker);

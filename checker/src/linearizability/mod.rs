@@ -15,7 +15,7 @@
 //!   state, linearizes an operation only when a return requires it, and prunes dominated states.
 //!
 //! Each algorithm's module header argues its correctness. A [`certificate`] proves a violation and
-//! an `order` proves validity; [`RegisterProof`] serialises either, [`replay()`] checks it and
+//! an `order` proves validity; [`RegisterProof`] serialises either, [`verify_proof()`] checks it and
 //! [`witness`] explains it to a person. The general search (Wing and Gong 1993) is exponential in
 //! the concurrency where one sort suffices, so [`general`] uses it only for the other models.
 //!
@@ -58,12 +58,12 @@ mod object_proof;
 mod objects;
 mod order;
 mod repair;
-mod replay;
 mod scheduler;
 #[cfg(test)]
 pub(crate) mod tests;
 mod time;
 mod value_index;
+mod verify_proof;
 mod window;
 mod zones;
 
@@ -80,8 +80,8 @@ pub(crate) use self::effect::RegisterEffect;
 pub use self::object_proof::ObjectProof;
 pub use self::objects::{ObjectResult, check_objects, first_object_violation};
 pub use self::proof::RegisterProof;
-pub use self::replay::{ProofConclusion, replay};
 pub use self::time::RegisterOpRef;
+pub use self::verify_proof::{ProofConclusion, verify_proof};
 pub(crate) use self::witness::has_multi_key_transactions;
 pub use self::witness::{FailingOperation, LinearizabilityWitness, WitnessRow};
 

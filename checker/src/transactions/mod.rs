@@ -603,7 +603,7 @@ fn is_cancelled(options: &Options<'_>) -> bool {
 ///
 /// # Errors
 /// Fails if the proof is not valid for this history.
-pub fn replay(
+pub fn verify_proof(
     history: &TxnHistory,
     proof: &LevelProof,
 ) -> Result<(IsolationLevel, bool), InvalidLevelProof> {
@@ -634,7 +634,7 @@ fn verify_one_interpretation(
     let may_begin_with_values =
         !history.starts_empty && facts.as_ref().is_none_or(ambiguous::has_read_from_future);
     if facts.is_some() && !may_begin_with_values {
-        return proof::verify_proof(history, proof);
+        return proof::verify_level_proof(history, proof);
     }
     let basic_ops = MicroOpTable::from_history(history);
     let ops = history.extended_ops.as_deref().unwrap_or(&basic_ops);
@@ -645,8 +645,8 @@ fn verify_one_interpretation(
     if facts.is_some() {
         // A violation that is independent of the initial values has an ordinary proof.
         let is_proved = match proof {
-            LevelProof::Holds { .. } => proof::verify_proof(history, proof),
-            LevelProof::Broken { .. } => proof::verify_proof(
+            LevelProof::Holds { .. } => proof::verify_level_proof(history, proof),
+            LevelProof::Broken { .. } => proof::verify_level_proof(
                 &ambiguous::drop_reads_of_initial_values(history, &initial_states),
                 proof,
             ),
@@ -670,7 +670,7 @@ fn verify_one_interpretation(
         LevelProof::Holds { level, order } => {
             let level = parse_level(level)?;
             scripts.push(ops.clone());
-            let replayed = |ops| ambiguous::replay::verify_order(history, ops, level, order);
+            let replayed = |ops| ambiguous::verify::verify_order(history, ops, level, order);
             let found = scripts.iter().map(replayed).reduce(Result::or).unwrap_or(Ok(()));
             found.map_err(InvalidLevelProof)?;
             Ok((level, true))
@@ -678,7 +678,7 @@ fn verify_one_interpretation(
         LevelProof::Broken { level, transactions } => {
             let level = parse_level(level)?;
             scripts.iter().try_for_each(|ops| {
-                ambiguous::replay::verify_violation(history, ops, level, transactions)
+                ambiguous::verify::verify_violation(history, ops, level, transactions)
                     .map_err(InvalidLevelProof)
             })?;
             Ok((level, false))

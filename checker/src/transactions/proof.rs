@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::IsolationReport;
 use super::ambiguous::level_holds_by_brute_force;
-use super::ambiguous::replay::is_short_enough_to_verify;
+use super::ambiguous::verify::is_short_enough_to_verify;
 use super::check_level::LevelResult;
 use super::data::{MicroOp, Outcome, TxnHistory, TxnKey, TxnValue};
 use super::facts::TxnFacts;
@@ -87,7 +87,7 @@ fn reads_from_snapshots(level: IsolationLevel) -> bool {
 ///
 /// # Errors
 /// Fails if the proof is not valid for this history.
-pub(super) fn verify_proof(
+pub(super) fn verify_level_proof(
     history: &TxnHistory,
     proof: &LevelProof,
 ) -> Result<(IsolationLevel, bool), InvalidLevelProof> {

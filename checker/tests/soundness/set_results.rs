@@ -8,7 +8,7 @@ use squall_checker::check::{CheckOptions, CheckResult, NodeTraceAvailability};
 use squall_checker::files::check_interpretations;
 use squall_checker::formats::{ReadOptions, read_interpretations};
 use squall_checker::history::History;
-use squall_checker::linearizability::{ObjectProof, Options, ProofConclusion, replay};
+use squall_checker::linearizability::{ObjectProof, Options, ProofConclusion, verify_proof};
 use squall_checker::model::ModelChoice;
 use squall_checker::verdict::Verdict;
 
@@ -120,7 +120,7 @@ fn the_results_of_updates_are_checked_as_brute_force_checks_them() {
         let objects = &result.examination.objects;
         let proofs =
             ObjectProof::from_results(&history, ModelChoice::Set, objects, &Options::default());
-        let conclusion = replay(&history, ModelChoice::Set, &proofs).expect(&text);
+        let conclusion = verify_proof(&history, ModelChoice::Set, &proofs).expect(&text);
         assert_eq!(conclusion == ProofConclusion::Valid, is_valid, "{text}");
         assert!(!matches!(conclusion, ProofConclusion::Open(_)), "{text}");
         if let Some(witness) = result.witness {

@@ -32,8 +32,8 @@ use crate::host::sandbox::enter::SandboxArgs;
 use crate::host::sandbox::unconfined::{self, UnconfinedRole};
 use crate::host::sandbox::{availability, groups};
 use crate::plan::options::program::program_arg;
-use crate::report::json_output;
 use crate::support::codec;
+use crate::support::console::json_output;
 use crate::support::console::stdout;
 use crate::support::exit;
 

@@ -16,10 +16,10 @@ use squall_checker::history::timeline::Timeline;
 
 use super::cause::ViolationDiagnosis;
 use super::client_limits::client_limit_hints;
+use super::content::setting::ConfigurationAdvice;
 use super::losses::{self};
 use super::outages::Outages;
 use super::quotes::NodeQuotation;
-use super::summary::setting::ConfigurationAdvice;
 use super::{Report, ReportSections};
 use crate::plan::upgrade::versions::RollingUpgrade;
 

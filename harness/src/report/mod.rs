@@ -6,6 +6,7 @@
 
 mod axis;
 pub(crate) mod cause;
+mod content;
 mod evidence;
 mod html;
 mod isolation;
@@ -22,7 +23,6 @@ mod run_summary;
 pub(crate) mod serve;
 mod spacetime;
 pub(crate) mod stats;
-mod summary;
 pub(crate) mod table;
 mod terminal;
 #[cfg(test)]
@@ -42,6 +42,7 @@ use squall_checker::transactions::IsolationReport;
 use squall_checker::verdict::Verdict;
 
 use self::cause::ViolationDiagnosis;
+pub(crate) use self::content::RunListEntry;
 use self::evidence::ReportEvidence;
 use self::html::{compressed_axis, shown_plan};
 pub(crate) use self::html::{links, markup, page, runs_page, svg};
@@ -52,10 +53,9 @@ pub(crate) use self::notes::{debug_build, losses, refusals, roles, strict_disk_r
 use self::objects::CheckedObjects;
 use self::result_summary::SummaryLength;
 use self::stats::RunStats;
-pub(crate) use self::summary::RunListEntry;
 pub(crate) use self::terminal::hints;
+pub(crate) use self::terminal::rerun;
 use self::terminal::{follow_up, stats_text, text};
-pub(crate) use self::terminal::{json_output, rerun};
 use crate::results::DiagramFiles;
 use crate::results::RenderedReport;
 use crate::results::exit_notes::describe_restarts;
@@ -207,7 +207,7 @@ impl Report {
         let objects = CheckedObjects::new(history, &result.examination);
         let mut evidence = ReportEvidence::from_history(history, sections);
         evidence.cause = cause;
-        evidence.setting = summary::setting::find_permissive_setting(
+        evidence.setting = content::setting::find_permissive_setting(
             history,
             &result,
             &evidence.cause,

@@ -101,11 +101,11 @@ impl ClusterRun {
         let commands = match &self.site {
             ClusterSite::Started(_) => {
                 let runner = load_custom_faults(plan, &self.dir, self.cluster.nodes())?;
-                CommandInjector { runner: runner.map(Arc::new), ledger: None, cluster }
+                CommandInjector { runner: runner.map(Arc::new), journal: None, cluster }
             }
             ClusterSite::Running(hosts) => CommandInjector {
                 runner: Some(Arc::clone(&hosts.runner)),
-                ledger: Some(Arc::clone(&hosts.ledger)),
+                journal: Some(Arc::clone(&hosts.journal)),
                 cluster,
             },
         };

@@ -250,7 +250,7 @@ impl AimedClient {
         if is_stopped(&self.stop) {
             return None;
         }
-        let _permit = self.load.activity.gate.enter(request, &mut self.stop).await?;
+        let _permit = self.load.activity.load_pause.enter(request, &mut self.stop).await?;
         let outcome = self.driver.attempt(request).await.ok()?;
         Some(matches!(outcome, ClientOutcome::Ok(_)))
     }

@@ -17,7 +17,7 @@ use super::alarm::ViolationAlarm;
 use super::assertions::AssertionLog;
 use super::binding::NodeSelectingClient;
 use super::client_thread::ClientThread;
-use super::clients::{ClientDriver, ClientIndex, ClientStats, DriverSettings, drive_through_gate};
+use super::clients::{ClientDriver, ClientIndex, ClientStats, DriverSettings, drive_with_pauses};
 use super::final_reads::FinalReadProgress;
 use super::header::total_client_count;
 use super::lifeline::{RunStopReason, StopSignal};
@@ -273,7 +273,7 @@ impl ClientPool {
             let activity = Arc::clone(activity);
             self.clients.spawn(async move {
                 let stats =
-                    drive_through_gate(&activity.gate, driver, requests, began_ns, stop).await;
+                    drive_with_pauses(&activity.load_pause, driver, requests, began_ns, stop).await;
                 activity.record_finished_client();
                 stats
             })

@@ -16,7 +16,7 @@ use squall_workloads::{
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::run::load_gate::LoadGate;
+use crate::run::load_pause::LoadPause;
 use crate::run::record::line::fits_in_line;
 use crate::run::record::{RecorderGone, RecorderHandle};
 use crate::stores::client::StoreClient;
@@ -276,12 +276,12 @@ pub async fn drive(
     load_began_ns: u64,
     stop: watch::Receiver<bool>,
 ) -> ClientStats {
-    drive_through_gate(&LoadGate::default(), driver, requests, load_began_ns, stop).await
+    drive_with_pauses(&LoadPause::default(), driver, requests, load_began_ns, stop).await
 }
 
 /// Like [`drive`], for a load that can be paused.
-pub(super) async fn drive_through_gate(
-    gate: &LoadGate,
+pub(super) async fn drive_with_pauses(
+    load_pause: &LoadPause,
     mut driver: ClientDriver,
     mut requests: Box<dyn RequestGenerator>,
     load_began_ns: u64,
@@ -296,7 +296,7 @@ pub(super) async fn drive_through_gate(
                 Some(Duration::from_nanos(due_ns.saturating_sub(now_ns)))
             }
             RequestStep::Ask(request) => {
-                let Some(_permit) = gate.enter(&request, &mut stop).await else { break };
+                let Some(_permit) = load_pause.enter(&request, &mut stop).await else { break };
                 let prepared = tokio::select! {
                     biased;
                     prepared = driver.begin_when_able(&request) => prepared,

@@ -30,7 +30,7 @@ mod health;
 mod leader_watch;
 mod lifeline;
 pub(crate) mod live;
-mod load_gate;
+mod load_pause;
 mod localhost_ports;
 mod metrics;
 mod online;
@@ -81,7 +81,7 @@ use crate::results::{RunDirectory, versioned_json};
 use crate::run::clocks::NodeClocks;
 use crate::run::cluster::NodeCluster;
 use crate::run::faults::network::RunNetwork;
-use crate::run::faults::triggers::gate::{self, TriggerWatcher};
+use crate::run::faults::triggers::watcher::{self, TriggerWatcher};
 use crate::run::faults::triggers::{held_fsync, held_packet};
 use crate::stores::program::{PROGRAM_FORMAT, TestedProgram};
 use crate::stores::{System, SystemPlan};
@@ -236,7 +236,7 @@ async fn execute_and_record(
     let clocks = clocks.transpose().context("cannot set up adjustable clocks for the nodes")?;
     // If there is no fault disk to hold an fsync, the built-in nodes wait at a gate just before it.
     let gate = (plan.needs_gates() || (plan.has_fsync_triggers() && disks.is_none()))
-        .then_some(gate::GATE_SOCKET);
+        .then_some(watcher::GATE_SOCKET);
     let cluster = NodeCluster::new(
         system,
         (&sandbox_network, plan.system.nodes() as usize),
@@ -323,7 +323,7 @@ fn install_triggers(
     let events = Arc::new(TriggerWatcher::default());
     if has_gate {
         for member in cluster.nodes() {
-            gate::listen_for_trace_events(&member.id, cluster.node_dir(&member.id), &events)?;
+            watcher::listen_for_trace_events(&member.id, cluster.node_dir(&member.id), &events)?;
         }
     }
     if plan.has_fsync_triggers() {

@@ -19,7 +19,7 @@ use crate::plan::{RunPlan, is_wipe};
 use crate::results::{RunDirectory, versioned_json};
 use crate::run::client_check;
 use crate::run::faults::network::RunNetwork;
-use crate::run::faults::triggers::gate::TriggerWatcher;
+use crate::run::faults::triggers::watcher::TriggerWatcher;
 use crate::stores::cluster_file::CustomFaultRunner;
 use crate::stores::program::SERVING_FORMAT;
 use crate::stores::{Member, SystemPlan};

@@ -13,7 +13,6 @@ const OTHER_JSON: &[&str] = &[
     "harness/src/report/serve/jobs.rs",
     // Documents that are being written.
     "harness/src/jobs/compare/report/mod.rs",
-    "harness/src/report/terminal/json_output.rs",
 ];
 
 /// The ways to the JSON that the record keeps for writing it back.

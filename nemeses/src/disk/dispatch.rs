@@ -14,8 +14,8 @@ use fuser::{
 };
 
 use super::core::{BLOCK_BYTES, CrashSimulatingFs, errno};
+use super::delay::{BlockPredicateScope, DeferredOp, FileAction};
 use super::fault_state::DiskOperation;
-use super::gate::{BlockPredicateScope, DeferredOp, FileAction};
 use super::hidden::lookup_cache_ttl;
 use super::inode::{InodeKind, InodeOwner};
 use super::replies::{file_attr, reply_empty, reply_entry};

@@ -19,9 +19,9 @@
 //! because the host does not lose power. Timestamps and owners are not part of the crash state.
 
 mod core;
+mod delay;
 mod dispatch;
 mod fault_state;
-mod gate;
 mod hidden;
 mod inode;
 mod invalidate;
@@ -44,8 +44,8 @@ mod tests;
 pub use self::core::BitFlip;
 pub use self::core::LostFile;
 pub use self::core::PowerCutLoss;
+pub use delay::FileAction;
 pub use fault_state::{BitRot, DiskFaultState, DiskOperation, MisdirectedWritesFault, SyncFault};
-pub use gate::FileAction;
 pub use mount::{mount, open_device, unmount};
 pub use rules::{DurabilityRules, PowerCut};
 pub use serve::{FuseServerHandle, SimulatedDisk, WriteCaching};

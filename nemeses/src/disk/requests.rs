@@ -13,9 +13,9 @@ use fuser::{
 };
 
 use super::core::{BLOCK_BYTES, CrashSimulatingFs, errno};
+use super::delay::FileAction;
 use super::dispatch::{DiskOpDescriptor, FuseHandler, is_from_node};
 use super::fault_state::DiskOperation;
-use super::gate::FileAction;
 use super::hidden::{is_probe_file, lookup_cache_ttl};
 use super::inode::{InodeKind, now};
 use super::replies::{

@@ -12,9 +12,9 @@ use std::time::{Duration, Instant};
 use fuser::{Config, Session, SessionACL};
 
 use super::core::{BitFlip, CrashSimulatingFs, LostFile, PowerCutLoss, WriteToMisdirect, errno};
+use super::delay::{BlockPredicateScope, DeferredOp, DiskDelayQueue, DiskOpBlocker, FileAction};
 use super::dispatch::FuseHandler;
 use super::fault_state::{BitRot, DiskFaultState, DiskOperation, SyncFault, transfer_time};
-use super::gate::{BlockPredicateScope, DeferredOp, DiskDelayQueue, DiskOpBlocker, FileAction};
 use super::invalidate::CacheInvalidator;
 use super::names::ROOT;
 use super::probe::FILE as PROBE_FILE;

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use fuser::{INodeNo, ReplyWrite, Request};
 
 use super::core::{CrashSimulatingFs, WriteToMisdirect};
+use super::delay::FileAction;
 use super::dispatch::{DiskOpDescriptor, FuseHandler};
-use super::gate::FileAction;
 use super::names::ROOT;
 use super::probe::FILE as PROBE_FILE;
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::delay_queue::PacketDelayQueue;
 use super::flows::{ConnectionTracker, ResetPacket};
-use super::gate::{PacketHoldPredicate, PacketInterceptor, ReleaseReport, StreamId};
+use super::hold::{PacketHoldPredicate, PacketInterceptor, ReleaseReport, StreamId};
 use super::link_model::{DeliveryPlan, DropCause, LinkModel, PacketFate};
 use super::log::{PacketLog, PacketRecord};
 use super::packet::{self, PacketLayout, VNET_BYTES};

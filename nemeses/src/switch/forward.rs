@@ -14,7 +14,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 
 use super::engine::{FrameSink, SwitchEngine};
-use super::gate::{PacketHoldPredicate, ReleaseReport};
+use super::hold::{PacketHoldPredicate, ReleaseReport};
 use super::log::PacketRecord;
 use super::packet::VNET_BYTES;
 use super::pcap::PacketCapture;

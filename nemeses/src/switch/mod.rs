@@ -26,9 +26,9 @@ mod delay_queue;
 mod engine;
 mod flows;
 mod forward;
-mod gate;
+mod hold;
 #[cfg(test)]
-mod gate_tests;
+mod hold_tests;
 mod jitter;
 pub(crate) mod link_model;
 mod log;
@@ -53,8 +53,8 @@ use rustix::event::{EventfdFlags, eventfd};
 
 use self::engine::SwitchEngine;
 use self::forward::{Forwarder, SwitchCommand, TunDevices};
-use self::gate::IncomingPacket;
-pub use self::gate::ReleaseReport;
+use self::hold::IncomingPacket;
+pub use self::hold::ReleaseReport;
 pub use self::link_model::DropCause;
 use self::log::PacketRecord;
 use self::pcap::PacketCapture;

@@ -44,8 +44,8 @@ pub use self::results::use_add_results_as_elements;
 pub use self::results::{SetElementOrigin, infer_element_origin};
 pub(super) use self::ties::interpret_ties;
 pub use self::unwritten::{UnwrittenValue, with_initial_writes};
-use super::ledger::InputLedger;
 use super::normalize::{self, AlternativeFieldMappings, NormalizeOptions};
+use super::omissions::InputOmissions;
 use super::records::looks_like_failure;
 use super::text::ImportAmbiguities;
 use super::{FieldMapping, HistoryFormat, IndependentKeyMode, ReadOptions};
@@ -103,7 +103,7 @@ pub struct HistoryInterpretations {
     /// Whether the user passed `--values` or `--init`.
     pub has_value_options: bool,
     /// What the file contains beyond these histories.
-    pub ledger: InputLedger,
+    pub omissions: InputOmissions,
 }
 
 impl HistoryInterpretations {
@@ -114,7 +114,7 @@ impl HistoryInterpretations {
 
     /// Returns the fields that Squall did not interpret.
     pub fn ignored_fields(&self) -> &[String] {
-        &self.ledger.ignored_fields
+        &self.omissions.ignored_fields
     }
 }
 
@@ -158,7 +158,7 @@ fn enumerate_interpretations(
         nulls: initial::null_read_semantics(context.format),
         fields: context.options.fields.clone(),
         has_value_options: context.options.values.is_some() || context.options.initial.is_some(),
-        ledger: InputLedger::default(),
+        omissions: InputOmissions::default(),
     };
     let alone = |history| with_main(Interpretation { history, flags: Vec::new(), question: None });
     let has_options = context.options.independent != IndependentKeyMode::Auto

@@ -129,7 +129,7 @@ fn first_strict_mode_error(
     let fields: Vec<&str> = fields.filter(|name| mapping.meaning_of(name).is_none()).collect();
     if !fields.is_empty() {
         let (names, option) = (format_name_list(&fields), ignoring(&fields));
-        let role = interpretations.ledger.gaps.proposals.first();
+        let role = interpretations.omissions.gaps.proposals.first();
         let role = role.map_or_else(String::new, |it| {
             let option = mapping.to_fields_option(it.items.clone());
             format!("; for {} as {}, type `{option}`", format_name_list(&it.fields), it.role)

@@ -195,7 +195,7 @@ impl FieldLayout {
 
     /// Assigns a role to each field that appears or has a value for the first time, if this record
     /// alone settles the role, as with the first `error`. Any other field stays an extra field,
-    /// and the [ledger](crate::ledger) reads the file again if its name suggests a role.
+    /// and [`crate::omissions`] reads the file again if its name suggests a role.
     pub(super) fn assign_roles_to_new_fields(
         &mut self,
         record: &RawRecord,

@@ -6,7 +6,7 @@ use crate::check::{CheckOptions, CheckResult, NodeTraceAvailability};
 use crate::files::{check_interpretations, check_transaction_file};
 use crate::formats::{EdnValue, ReadOptions, read_interpretations};
 use crate::model::ModelChoice;
-use crate::transactions::{extract_transactions, replay};
+use crate::transactions::{extract_transactions, verify_proof};
 use crate::verdict::Verdict::{self, Invalid, Unknown, Valid};
 
 /// Checks a file as `squall check` does with these command-line options, and replays the proofs of
@@ -44,7 +44,7 @@ pub(super) fn check_with_args(text: &str, options: &str) -> CheckResult {
             _ => all,
         };
         for proof in levels.proofs() {
-            replay(&all, &proof).unwrap_or_else(|why| panic!("{proof:?}: {why}\n{text}"));
+            verify_proof(&all, &proof).unwrap_or_else(|why| panic!("{proof:?}: {why}\n{text}"));
         }
     }
     result

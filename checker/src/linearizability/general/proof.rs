@@ -10,7 +10,7 @@ use super::{
 };
 use crate::history::History;
 use crate::invariants;
-use crate::linearizability::replay::operations_on_same_objects;
+use crate::linearizability::verify_proof::operations_on_same_objects;
 use crate::model::{
     AdditionResultClassifier, FetchAddCounterModel, Model, ModelChoice, ModelValue,
 };

@@ -14,7 +14,8 @@ use crate::history::History;
 use crate::history::operation::{OpFunction, Operation, Outcome};
 use crate::history::testing::{history_from_operations, operation};
 use crate::linearizability::{
-    Budget, KeyResult, ObjectProof, Options, ProofConclusion, RegisterProof, check_objects, replay,
+    Budget, KeyResult, ObjectProof, Options, ProofConclusion, RegisterProof, check_objects,
+    verify_proof,
 };
 use crate::model::ModelChoice;
 use crate::verdict::Verdict;
@@ -180,7 +181,7 @@ fn the_answer_is_the_same_for_any_number_of_threads() {
         let results = check_with(&history, &options);
         let proofs = prove(&history, &options);
         assert_eq!(proofs.len(), 40);
-        assert!(matches!(replay(&history, MODEL, &proofs), Ok(ProofConclusion::Invalid(_))));
+        assert!(matches!(verify_proof(&history, MODEL, &proofs), Ok(ProofConclusion::Invalid(_))));
         (results, serde_json::to_string(&proofs).unwrap())
     };
     let one = with(1);
@@ -196,8 +197,9 @@ fn a_saved_proof_verifies_and_a_tampered_one_is_rejected() {
     let history = multi_key_history();
     let saved = serde_json::to_string(&prove(&history, &Options::default())).unwrap();
     let proofs: Vec<RegisterProof> = serde_json::from_str(&saved).unwrap();
-    let verify =
-        |proof: &RegisterProof| replay(&history, MODEL, &[ObjectProof::Register(proof.clone())]);
+    let verify = |proof: &RegisterProof| {
+        verify_proof(&history, MODEL, &[ObjectProof::Register(proof.clone())])
+    };
     for proof in proofs {
         assert!(verify(&proof).is_ok());
         let flipped = match proof.verdict {

@@ -9,9 +9,9 @@ use super::extended::{MicroOpFormatter, MicroOpTable, UnsupportedOp, unquote};
 use super::kinds::{deletes_prefilled_list, has_prefilled_list};
 use super::minimize::minimize_witness;
 use super::non_repeatable::NonRepeatableRead;
-use super::replay;
 use super::serial::{self, SerialSearchResult};
 use super::subhistory::{format_history_with_ops, restrict_to_transactions};
+use super::verify;
 use crate::sorting::LightSort as _;
 use crate::transactions::Options;
 use crate::transactions::budget::StepBudget;
@@ -183,7 +183,7 @@ impl<'j> AmbiguousHistoryChecker<'j> {
             // Trust an order only if it can be replayed.
             LevelDecision::Holds(order)
                 if level.isolation >= Isolation::Prefix
-                    && replay::verify_order(self.history, self.ops, level, &order).is_err() =>
+                    && verify::verify_order(self.history, self.ops, level, &order).is_err() =>
             {
                 LevelResult::Unknown
             }

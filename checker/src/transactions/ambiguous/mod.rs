@@ -21,7 +21,6 @@ mod levels;
 mod minimize;
 mod non_repeatable;
 mod order;
-pub(super) mod replay;
 mod serial;
 mod sources;
 mod subhistory;
@@ -29,6 +28,7 @@ mod subhistory;
 mod tests;
 mod timeline;
 mod unique_writes;
+pub(super) mod verify;
 mod visibility;
 
 pub(super) use self::brute_force::level_holds_by_brute_force;

@@ -17,13 +17,13 @@ mod group;
 mod model;
 mod proof;
 mod reduce;
-mod replay;
 mod solver;
 mod statement;
 #[cfg(test)]
 mod tests;
 mod text;
 mod unanswered;
+mod verify;
 mod versions;
 mod wording;
 

@@ -7,8 +7,8 @@ use super::super::proof::InvalidLevelProof;
 use super::group::{GroupOperations, GroupReader, SqlTransaction, promote_replica_reads};
 use super::model::SqlModel;
 use super::reduce::GroupReduction;
-use super::replay::GroupReplay;
 use super::unanswered::{guess_answers, has_unanswered_writes};
+use super::verify::GroupVerifier;
 use crate::history::History;
 
 /// A certificate that an SQL history satisfies or violates one isolation level.
@@ -86,12 +86,12 @@ impl SqlLevelProof {
 fn verify_order(group: &[SqlTransaction], order: &[u32], model: SqlModel) -> Option<bool> {
     // A replica's final read excludes lost rows only if it is up to date.
     let promoted = promote_replica_reads(group);
-    let strict = GroupReplay { transactions: promoted.as_deref().unwrap_or(group), model };
+    let strict = GroupVerifier { transactions: promoted.as_deref().unwrap_or(group), model };
     if strict.accepts(order) {
         return Some(true);
     }
     let lenient =
-        GroupReplay { transactions: group, model: SqlModel { is_lenient: true, ..model } };
+        GroupVerifier { transactions: group, model: SqlModel { is_lenient: true, ..model } };
     lenient.accepts(order).then(|| strict.has_order() == Some(true))
 }
 
@@ -106,7 +106,7 @@ fn verify_violation(
     }
     let reduced = reductions.iter().try_fold(recorded, |group, step| step.apply(&group, model));
     let transactions = &reduced.ok_or_else(|| invalid("the proof drops a write that matters"))?;
-    match (GroupReplay { transactions, model }).has_order() {
+    match (GroupVerifier { transactions, model }).has_order() {
         Some(true) => {
             Err(invalid("the proof's transactions have an order that satisfies the level"))
         }

@@ -9,7 +9,7 @@ use crate::transactions::data::{
     Outcome, TxnCompletion, TxnHistory, TxnHistoryBuilder, TxnReadResult,
 };
 use crate::transactions::{
-    Isolation, IsolationLevel, IsolationReport, Options, OrderConstraint, replay,
+    Isolation, IsolationLevel, IsolationReport, Options, OrderConstraint, verify_proof,
 };
 
 /// Converts the oracle's transactions to the checker's representation.
@@ -134,7 +134,7 @@ fn compare_with_brute_force(seed: u64, case: &DamagedTxnHistory, begins_empty: b
         }
     }
     for proof in levels.proofs() {
-        let proved = replay(&transactions, &proof);
+        let proved = verify_proof(&transactions, &proof);
         let is_proved =
             proved.as_ref().is_ok_and(|(level, holds)| levels.holds(*level) == Some(*holds));
         assert!(is_proved, "{proof:?}: {proved:?}, {}", context());

@@ -2,7 +2,7 @@
 
 use super::notation::parse_transactions;
 use crate::transactions::level::{Isolation, IsolationLevel, OrderConstraint};
-use crate::transactions::{IsolationReport, LevelProof, Options, replay};
+use crate::transactions::{IsolationReport, LevelProof, Options, verify_proof};
 
 #[test]
 fn a_real_time_violation_within_the_clock_error_has_no_proof() {
@@ -11,7 +11,7 @@ fn a_real_time_violation_within_the_clock_error_has_no_proof() {
     let proof = LevelProof::Broken { level: level.to_string(), transactions: vec![0, 1] };
     for (clock_error_ns, is_valid) in [(0, true), (4, true), (5, false)] {
         history.clock_error_ns = clock_error_ns;
-        assert_eq!(replay(&history, &proof).is_ok(), is_valid, "{clock_error_ns} ns");
+        assert_eq!(verify_proof(&history, &proof).is_ok(), is_valid, "{clock_error_ns} ns");
     }
 }
 
@@ -48,6 +48,6 @@ fn every_unread_append_must_follow_the_observed_ones() {
     for level in ["pl-1", "read-committed"] {
         assert_eq!(report.holds(level.parse().unwrap()), Some(false), "{level}");
         let forged = LevelProof::Holds { level: level.to_owned(), order: vec![1, 2, 0, 3] };
-        assert!(replay(&history, &forged).is_err(), "{level}");
+        assert!(verify_proof(&history, &forged).is_err(), "{level}");
     }
 }

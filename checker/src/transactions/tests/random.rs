@@ -12,7 +12,7 @@ use crate::transactions::level::IsolationLevel;
 use crate::transactions::levels::LevelResults;
 use crate::transactions::saturation::is_level_provably_violated;
 use crate::transactions::witness::{WitnessEvidence, find_evidence, find_witness};
-use crate::transactions::{IsolationReport, Options, replay};
+use crate::transactions::{IsolationReport, Options, verify_proof};
 
 /// Simulates a store that sometimes serves stale versions. Returns the history and its text.
 fn random_history(seed: u64) -> (TxnHistory, Vec<String>) {
@@ -104,12 +104,12 @@ fn every_level_agrees_with_its_definition() {
         let levels =
             IsolationReport::check(&transactions, &Options::default()).expect("values are unique");
         for proof in levels.proofs() {
-            let proved = replay(&transactions, &proof);
+            let proved = verify_proof(&transactions, &proof);
             let is_known = proved.is_ok_and(|(level, holds)| levels.holds(level) == Some(holds));
             assert!(
                 is_known,
                 "seed {seed}: {proof:?}, {:?}\n{}",
-                replay(&transactions, &proof),
+                verify_proof(&transactions, &proof),
                 text.join("\n")
             );
         }
@@ -162,7 +162,7 @@ fn results_and_proofs_agree_with_the_definition_under_a_clock_error() {
             assert_eq!(report.holds(level), Some(expected), "seed {seed}, {level}\n{text:#?}");
         }
         for proof in report.proofs() {
-            assert!(replay(&history, &proof).is_ok(), "seed {seed}: {proof:?}\n{text:#?}");
+            assert!(verify_proof(&history, &proof).is_ok(), "seed {seed}: {proof:?}\n{text:#?}");
         }
     }
 }

@@ -9,7 +9,7 @@ use super::operations::check_text_at_level;
 use super::reference;
 use crate::transactions::data::{Outcome, TxnCompletion, TxnHistory, TxnHistoryBuilder};
 use crate::transactions::level::{Isolation, IsolationLevel, OrderConstraint};
-use crate::transactions::{IsolationReport, Options, replay};
+use crate::transactions::{IsolationReport, Options, verify_proof};
 use crate::verdict::Verdict;
 
 fn level_holds(transactions: &TxnHistory, level: &str) -> bool {
@@ -172,7 +172,7 @@ fn session_levels_agree_with_their_definitions() {
             }
         }
         for proof in levels.proofs() {
-            let proved = replay(&transactions, &proof);
+            let proved = verify_proof(&transactions, &proof);
             let is_known =
                 proved.as_ref().is_ok_and(|&(level, holds)| levels.holds(level) == Some(holds));
             assert!(is_known, "seed {seed}: {proof:?}, {proved:?}\n{text}");

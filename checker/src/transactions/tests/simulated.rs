@@ -8,7 +8,7 @@ use simulate::{SimulationSize, StoreIsolation, WriteStyle, simulate};
 
 use super::scan;
 use crate::transactions::level::IsolationLevel;
-use crate::transactions::{IsolationReport, Options, replay};
+use crate::transactions::{IsolationReport, Options, verify_proof};
 
 const SIZE: SimulationSize =
     SimulationSize { transactions: 1_000, clients: 20, keys: 10, writes_per_key: 64 };
@@ -59,7 +59,7 @@ fn with_few_values(lines: &str, n_values: u32) -> String {
 fn assert_proofs_replay(levels: &IsolationReport, lines: &str) {
     let all = scan(lines);
     for proof in levels.proofs() {
-        let replayed = replay(&all, &proof);
+        let replayed = verify_proof(&all, &proof);
         assert!(replayed.is_ok(), "{replayed:?}: {proof:?}");
     }
 }

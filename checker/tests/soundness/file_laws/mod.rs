@@ -14,7 +14,7 @@ use squall_checker::files::check_interpretations;
 use squall_checker::formats::{
     EventOrder, FieldMapping, HistoryInterpretations, ReadOptions, read_interpretations,
 };
-use squall_checker::linearizability::{ObjectProof, Options, ProofConclusion, replay};
+use squall_checker::linearizability::{ObjectProof, Options, ProofConclusion, verify_proof};
 use squall_checker::model::{ModelChoice, RegisterGuarantees};
 use squall_checker::verdict::Verdict::{self, Invalid, Unknown, Valid};
 
@@ -126,8 +126,8 @@ fn check_laws(rows: &RecordedRows, file: &WrittenFile) -> Result<Verdict, String
             &Options::default(),
         );
         let is_initial_guessed = output_of(&result).contains("--init");
-        let proved =
-            replay(history, ModelChoice::Register, &proofs).map(|it| it == ProofConclusion::Valid);
+        let proved = verify_proof(history, ModelChoice::Register, &proofs)
+            .map(|it| it == ProofConclusion::Valid);
         require(is_initial_guessed || proved == Ok(result.verdict == Valid), "no proof")?;
     }
     for shown in result.witness.iter().flat_map(|it| &it.operations) {

@@ -27,11 +27,11 @@ use crate::jobs::checking::{
 };
 use crate::plan::options::checking::{CheckDeadline, CheckerArgs};
 use crate::report::hints::{self, ReportingSubcommand};
-use crate::report::json_output::{self, JsonArgs};
 use crate::report::result_summary::SummaryLength;
 use crate::report::{Report, ReportSections, TextReportLimits, WitnessLocation};
 use crate::results::{CheckInput, RunDirectory, STANDARD_INPUT, history_files, ownership};
 use crate::support::command_line::{TypedArguments, shell_quote_path};
+use crate::support::console::json_output::{self, JsonArgs};
 use crate::support::console::stdout;
 use crate::support::exit::usage;
 

@@ -56,7 +56,7 @@ impl InterruptHandler {
             let watch = move || {
                 while let Ok(count) = signals.wait() {
                     if (0..count).any(|_| watched.record_signal()) {
-                        crate::report::json_output::finish(exit::INTERRUPTED, None);
+                        crate::support::console::json_output::finish(exit::INTERRUPTED, None);
                         process::exit(exit::INTERRUPTED.into());
                     }
                 }

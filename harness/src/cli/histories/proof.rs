@@ -3,7 +3,7 @@
 //!
 //! A proof file is JSON lines: a header that identifies the history by length and checksum and
 //! names the model, then one line per object. The verifier does not depend on how a proof was
-//! found; see `checker/src/linearizability/replay.rs`.
+//! found; see `checker/src/linearizability/verify_proof.rs`.
 
 mod levels;
 
@@ -19,7 +19,7 @@ use squall_checker::formats::interpret::use_add_results_as_elements;
 use squall_checker::history::History;
 use squall_checker::history::parts::covers_all_operations;
 use squall_checker::invariants::is_invariant;
-use squall_checker::linearizability::{ObjectProof, ProofConclusion, replay};
+use squall_checker::linearizability::{self, ObjectProof, ProofConclusion};
 use squall_checker::model::ModelChoice;
 use squall_checker::stored::with_ties_in_row_order;
 use squall_checker::transactions::{IsolationLevel, IsolationReport, extract_transactions};
@@ -145,7 +145,7 @@ impl WorkloadProof {
         // The result may come from another interpretation with the same verdict, such as a register
         // whose initial value is the first value read. The proof must fit the history as it is
         // reread.
-        if replay(history, model, &proofs).is_err() {
+        if linearizability::verify_proof(history, model, &proofs).is_err() {
             let check_options = CheckOptions { model: Some(model), options: *options };
             proofs = prove_objects(
                 &check_history_with(history, NodeTraceAvailability::Missing, &check_options)
@@ -420,7 +420,11 @@ fn verify_workload_proofs(
     let returned = rewrite_store_assigned_elements(history, model);
     let proofs: Vec<ObjectProof> = parse_proofs(path, lines)?;
     let objects = plural(proofs.len() as u64, "object");
-    let (verdict, what) = match replay(returned.as_ref().unwrap_or(history), model, &proofs) {
+    let (verdict, what) = match linearizability::verify_proof(
+        returned.as_ref().unwrap_or(history),
+        model,
+        &proofs,
+    ) {
         Ok(ProofConclusion::Valid) => (
             Verdict::Valid,
             format!(

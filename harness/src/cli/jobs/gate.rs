@@ -18,11 +18,11 @@ use crate::jobs::gate::{
 use crate::plan::RunTiming;
 use crate::plan::options::init_template::init_command;
 use crate::plan::options::program::ProgramArgs;
-use crate::report::json_output::{self, JsonArgs};
 use crate::report::result_summary::SummaryLength;
 use crate::results::{OutputFolder, versioned_json};
 use crate::support::codec;
 use crate::support::console::formatting::{escape_text, plural};
+use crate::support::console::json_output::{self, JsonArgs};
 use crate::support::console::stdout;
 use crate::support::exit::{self, usage};
 use crate::support::files::parent_of;

@@ -14,7 +14,7 @@ use crate::jobs::pack::OpenedFilesWatch;
 use crate::plan::RunPlan;
 use crate::results::{RunDirectory, results_error_to_anyhow};
 use crate::run::client_pool::workload_requirements;
-use crate::run::live::ledger::{FaultLedger, UnhealedFaults, find_unhealed_clusters};
+use crate::run::live::fault_journal::{FaultJournal, UnhealedFaults, find_unhealed_clusters};
 use crate::run::live::servers::{LockHolder, NodeLocks};
 use crate::run::live::{describe_fault, existing_cluster_settings};
 use crate::run::record::seal;
@@ -249,10 +249,10 @@ fn create_run_directory(plan: &RunPlan, out: &Path, has_data: bool) -> Result<Ru
 fn heal_earlier_runs(plan: &RunPlan, signals: &SignalReceiver) -> Result<()> {
     let cluster = &existing_cluster_settings(&plan.system)?.cluster;
     for earlier_nodes in find_unhealed_clusters(cluster)? {
-        let ledger = FaultLedger::open(&earlier_nodes)?;
-        let Some(leftover) = ledger.unhealed_faults() else { continue };
+        let journal = FaultJournal::open(&earlier_nodes)?;
+        let Some(leftover) = journal.unhealed_faults() else { continue };
         stdout::print_note(&format!("{}; healing it now", describe_unhealed_faults(&leftover)));
-        ledger.update_fault_commands(&plan.system)?;
+        journal.update_fault_commands(&plan.system)?;
         heal_leftover_faults(signals, &earlier_nodes)?;
     }
     Ok(())
@@ -280,7 +280,7 @@ fn record_live_run(
     drop(opened_files);
     dir.hide_secrets(secrets);
     // A worker that was killed, or failed to heal a fault, has left the fault active.
-    if let Some(leftover) = FaultLedger::open(nodes)?.unhealed_faults() {
+    if let Some(leftover) = FaultJournal::open(nodes)?.unhealed_faults() {
         stdout::print_note(&format!("{}; healing it now", describe_unhealed_faults(&leftover)));
         if let Err(error) = heal_leftover_faults(signals, nodes) {
             stdout::print_note(&format!("{error:#}; the next run will try again"));
@@ -312,7 +312,7 @@ fn heal_leftover_faults(signals: &SignalReceiver, nodes: &[String]) -> Result<()
     let mut args: Vec<&std::ffi::OsStr> = vec!["__live".as_ref(), "--end".as_ref()];
     args.extend(nodes.iter().map(std::ffi::OsStr::new));
     let (mut child, _lifeline) = spawn_worker(&args)?;
-    // If the user aborts the healing, the faults stay in the ledger for the next run.
+    // If the user aborts the healing, the faults stay in the journal for the next run.
     let ended = signals.wait_for(&mut child, |_| {})?;
     if !ended.status.success() {
         return Err(usage(

@@ -33,7 +33,6 @@ use crate::plan::options::run_options::RunOptions;
 use crate::plan::upgrade::versions::{RollingUpgrade, UPGRADE_FORMAT};
 use crate::plan::{RunPlan, fault_info};
 use crate::report::hints::ReportingSubcommand;
-use crate::report::json_output::JsonArgs;
 use crate::results::ownership;
 use crate::results::results_error_to_anyhow;
 use crate::results::versioned_json;
@@ -43,6 +42,7 @@ use crate::stores::program::{ListeningProcess, PROGRAM_FORMAT, SERVING_FORMAT, T
 use crate::support::codec;
 use crate::support::command_line::TypedArguments;
 use crate::support::console::formatting::inflect;
+use crate::support::console::json_output::JsonArgs;
 use crate::support::console::stdout;
 use crate::support::exit::{self, UsageError, usage};
 use crate::support::files;

@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use serde::Serialize;
 use squall_checker::verdict::Verdict;
 
-use crate::report::json_output;
 use crate::results::LATEST;
 use crate::results::run_outcome::RunOutcome;
 use crate::support::codec;
+use crate::support::console::json_output;
 
 /// The runs that child processes make in one results directory, one after another.
 #[derive(Serialize)]

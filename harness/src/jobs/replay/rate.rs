@@ -6,9 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use super::levels::ReplayLevel;
 use super::original::RunToReplay;
-use crate::report::json_output;
 use crate::results::{CheckInput, ownership, versioned_json};
 use crate::support::codec;
+use crate::support::console::json_output;
 use crate::support::console::stdout;
 use crate::support::hash::sha256_hex;
 

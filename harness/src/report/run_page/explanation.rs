@@ -5,9 +5,9 @@ use maud::{Html, html};
 use squall_checker::check::Rule;
 use squall_checker::verdict::Verdict;
 
+use crate::report::content::{ObjectViolation, ReportContent};
 use crate::report::isolation;
 use crate::report::page::to_sentence;
-use crate::report::summary::{ObjectViolation, ReportSummary};
 use crate::report::witness::files::decisive_transactions;
 use crate::report::witness::witness_figure;
 use crate::report::{HtmlReportInputs, Report};
@@ -25,7 +25,7 @@ pub(super) fn section_title(verdict: Verdict) -> &'static str {
 pub(super) fn render_section(
     report: &Report,
     inputs: &HtmlReportInputs<'_>,
-    summary: &ReportSummary<'_>,
+    summary: &ReportContent<'_>,
 ) -> Html {
     html! {
         // Unless the verdict is invalid, show its reasons even if some object has a violation.
@@ -143,7 +143,7 @@ fn verdict_reasons(report: &Report) -> Html {
     }
 }
 
-fn suggested_commands(summary: &ReportSummary<'_>) -> Html {
+fn suggested_commands(summary: &ReportContent<'_>) -> Html {
     html! {
         dl.commands {
             @for next in &summary.next {

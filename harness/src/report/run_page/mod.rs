@@ -1,7 +1,7 @@
 //! Renders `report.html`, a self-contained page that shows what went wrong, when, and under which
 //! fault. It is written for every verdict.
 //!
-//! This module arranges the text from [`super::summary`] and the chart from [`super::axis`].
+//! This module arranges the text from [`super::content`] and the chart from [`super::axis`].
 
 mod explanation;
 mod tables;
@@ -15,10 +15,10 @@ use squall_checker::history::mark::SystemIdentity;
 use squall_checker::verdict::Verdict;
 
 use super::axis::{AxisSources, TimeAxis};
+use super::content::ReportContent;
 use super::follow_up::FollowUpCommands;
 use super::markup::{data_element, script_element};
 use super::page::{PageKind, breadcrumb, html_table, render_document, text_cells, to_sentence};
-use super::summary::ReportSummary;
 use super::{HtmlReportInputs, Report, account, known_bugs, losses, spacetime, stats_text, text};
 use crate::report::html::markup::has_content;
 use crate::report::roles::report_timeline;
@@ -40,7 +40,7 @@ const WINDOWS_MAX: usize = 50;
 /// Renders `report.html` and its JSON counterpart, `report.json`.
 pub(crate) fn render_run_page(report: &Report, inputs: &HtmlReportInputs<'_>) -> RenderedReport {
     let timeline = report_timeline(inputs.history);
-    let summary = ReportSummary::new(report, inputs, &timeline);
+    let summary = ReportContent::new(report, inputs, &timeline);
     let show = FollowUpCommands::new(report, Path::new(inputs.named), inputs.folder).show();
     let mut axis = TimeAxis::from_sources(&AxisSources {
         history: inputs.history,
@@ -104,7 +104,7 @@ pub(crate) fn render_run_page(report: &Report, inputs: &HtmlReportInputs<'_>) ->
     RenderedReport { html: render_document(&title, kind, &body), json: summary.to_json() }
 }
 
-fn timeline_title(summary: &ReportSummary<'_>) -> &'static str {
+fn timeline_title(summary: &ReportContent<'_>) -> &'static str {
     if summary.broken.is_empty() { "Timeline" } else { "Timeline of the violation" }
 }
 
@@ -146,7 +146,7 @@ fn page_header(report: &Report, inputs: &HtmlReportInputs<'_>) -> Html {
 }
 
 /// Renders a row for each period in which writes were lost or reads were stale.
-fn damage_section(summary: &ReportSummary<'_>) -> Html {
+fn damage_section(summary: &ReportContent<'_>) -> Html {
     let damage = &summary.cause.damage;
     let rows = damage.window_rows();
     let shown = rows.iter().take(WINDOWS_MAX).map(|row| (text_cells(row.clone()), false));
@@ -165,7 +165,7 @@ fn damage_section(summary: &ReportSummary<'_>) -> Html {
 fn details_section(
     report: &Report,
     inputs: &HtmlReportInputs<'_>,
-    summary: &ReportSummary<'_>,
+    summary: &ReportContent<'_>,
 ) -> Html {
     html! {
         ul.lead {
@@ -227,7 +227,7 @@ fn bug_link(reference: &str) -> Html {
 fn headline_figures(
     report: &Report,
     inputs: &HtmlReportInputs<'_>,
-    summary: &ReportSummary<'_>,
+    summary: &ReportContent<'_>,
 ) -> Vec<(&'static str, String, String)> {
     let stats = &report.numbers;
     let identity =

@@ -10,6 +10,7 @@ use squall_checker::sorting::LightSort as _;
 use squall_checker::verdict::Verdict;
 
 use super::{fault_target_text, timeline_link, verdict_badge};
+use crate::report::content::ReportContent;
 use crate::report::crash_points;
 use crate::report::links::program_logs;
 use crate::report::page::{html_table, text_cells};
@@ -17,7 +18,6 @@ use crate::report::roles::node_with_role;
 use crate::report::serve::RUN_FILES;
 use crate::report::shown_plan::{page_mask, shown_plan};
 use crate::report::stats::{FaultImpact, FaultStats, TimeToFirstSuccess};
-use crate::report::summary::ReportSummary;
 use crate::report::{HtmlReportInputs, Report, debug_build};
 use crate::results::RunDirectory;
 use crate::support::console::formatting::{
@@ -29,7 +29,7 @@ const ROWS_MAX: usize = 1_000;
 /// Maximum number of characters shown of an embedded file.
 const FILE_CHARS_MAX: usize = 20_000;
 
-pub(super) fn render_rule_verdicts_table(summary: &ReportSummary<'_>) -> Html {
+pub(super) fn render_rule_verdicts_table(summary: &ReportContent<'_>) -> Html {
     let rows = summary.rules.iter().map(|rule| {
         let found = html! {
             (rule.message)
@@ -41,7 +41,7 @@ pub(super) fn render_rule_verdicts_table(summary: &ReportSummary<'_>) -> Html {
     html_table(["rule", "verdict", "evidence"], rows)
 }
 
-pub(super) fn assertions_table(summary: &ReportSummary<'_>) -> Html {
+pub(super) fn assertions_table(summary: &ReportContent<'_>) -> Html {
     let mut assertions = Vec::from_iter(summary.assertions);
     assertions.sort_by_key(|it| (!it.failed, !it.is_untested()));
     let rows = assertions.iter().take(ROWS_MAX).map(|it| {
@@ -50,7 +50,7 @@ pub(super) fn assertions_table(summary: &ReportSummary<'_>) -> Html {
     html! { @if !assertions.is_empty() { (html_table(["message", "kind", "in this run"], rows)) } }
 }
 
-pub(super) fn faults_table(summary: &ReportSummary<'_>) -> Html {
+pub(super) fn faults_table(summary: &ReportContent<'_>) -> Html {
     if summary.faults.is_empty() {
         return html! {};
     }
@@ -116,7 +116,7 @@ fn fault_impact_cells(impact: &FaultImpact) -> [Html; 4] {
 }
 
 /// Renders the leader changes of each role and group, if the cluster has any roles or groups.
-pub(super) fn failovers_table(summary: &ReportSummary<'_>) -> Html {
+pub(super) fn failovers_table(summary: &ReportContent<'_>) -> Html {
     let Some(account) = summary.account.filter(|it| !it.failovers.is_empty()) else {
         return html! {};
     };
@@ -128,7 +128,7 @@ pub(super) fn failovers_table(summary: &ReportSummary<'_>) -> Html {
     html_table(["role", "group", "leader changes"], rows)
 }
 
-pub(super) fn latency_table(summary: &ReportSummary<'_>) -> Html {
+pub(super) fn latency_table(summary: &ReportContent<'_>) -> Html {
     if summary.latency.is_empty() {
         return html! {};
     }

@@ -5,8 +5,8 @@ use squall_checker::verdict::Verdict;
 
 use super::LIMITS;
 use crate::report::Report;
+use crate::report::content::setting::recorded_system;
 use crate::report::result_summary::{ResultSummary, SummaryLine};
-use crate::report::summary::setting::recorded_system;
 use crate::report::text::{format_finding, proof_and_other_evidence};
 use crate::stores::SystemPlan;
 use crate::support::console::formatting::escape_text;

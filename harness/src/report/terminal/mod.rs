@@ -2,7 +2,6 @@
 
 pub(super) mod follow_up;
 pub(crate) mod hints;
-pub(crate) mod json_output;
 pub(crate) mod rerun;
 pub(super) mod stats_text;
 pub(super) mod text;

@@ -7,7 +7,7 @@ use squall_checker::history::timeline::{InjectionRecord, Timeline};
 use squall_checker::sorting::{self, LightSort as _};
 
 /// The faults that were injected during a run, whether or not they had an effect.
-pub(super) struct RunFaultLog<'a> {
+pub(super) struct RunFaultJournal<'a> {
     all: Vec<&'a InjectionRecord>,
     /// IDs of the faults that were active when the run's violation occurred. If none was active,
     /// the ID of the last fault before it.
@@ -24,15 +24,18 @@ pub(super) struct ConfirmedFault<'a> {
     pub(super) is_during_violation: bool,
 }
 
-impl<'a> RunFaultLog<'a> {
+impl<'a> RunFaultJournal<'a> {
     /// Collects the injected faults from `timeline`. `violation_ns` is the start and end of the
     /// run's violation, if it had one.
-    pub(super) fn new(timeline: &'a Timeline, violation_ns: Option<(u64, u64)>) -> RunFaultLog<'a> {
+    pub(super) fn new(
+        timeline: &'a Timeline,
+        violation_ns: Option<(u64, u64)>,
+    ) -> RunFaultJournal<'a> {
         let all = timeline.injected().filter(|fault| fault.applied_ns.is_some());
         let all: Vec<&InjectionRecord> = all.collect();
         let during_violation = violation_ns
             .map_or_else(Vec::new, |violation_ns| fault_ids_during_or_before(&all, violation_ns));
-        RunFaultLog { all, during_violation }
+        RunFaultJournal { all, during_violation }
     }
 
     /// Returns the pairs of different fault kinds that took effect and were active at the same time.

@@ -26,7 +26,7 @@ use squall_checker::history::parts::skipped_workloads;
 use squall_node::sim::SimTraceLog;
 
 use self::events::{CoverageEvent, TimedCoverageEvent};
-use self::faults::RunFaultLog;
+use self::faults::RunFaultJournal;
 use crate::results::RunDirectory;
 use crate::results::exit_notes::exit_notes;
 use crate::results::unverified::count_effective_faults;
@@ -101,7 +101,7 @@ impl RunCoverage {
                 events.extend(events::parse_trace(number, BufReader::new(file), origin_ns));
             }
         }
-        let pairs = RunFaultLog::new(history.timeline(), None).overlapping_pairs();
+        let pairs = RunFaultJournal::new(history.timeline(), None).overlapping_pairs();
         let mut coverage = compute_coverage(history, &nodes, events, violation_ns);
         let assertions = AssertionOutcome::from_history(history);
         let reached = assertions.iter().filter(|it| it.is_coverage_goal() && it.satisfied);
@@ -120,7 +120,7 @@ fn compute_coverage(
     violation_ns: Option<(u64, u64)>,
 ) -> RunCoverage {
     let timeline = history.timeline();
-    let faults = RunFaultLog::new(timeline, violation_ns);
+    let faults = RunFaultJournal::new(timeline, violation_ns);
     for exit in &timeline.exits {
         if let Some(node) = nodes.iter().position(|name| **name == *exit.node) {
             events.push(TimedCoverageEvent {

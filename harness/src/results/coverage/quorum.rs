@@ -2,7 +2,7 @@
 //! repaired.
 
 use super::events::{CoverageEvent, TimedCoverageEvent};
-use super::faults::{ConfirmedFault, RunFaultLog};
+use super::faults::{ConfirmedFault, RunFaultJournal};
 use super::{RunCoverage, short_hash};
 
 /// Adds every state that the cluster reached to `coverage`. Each state includes the event before
@@ -10,7 +10,7 @@ use super::{RunCoverage, short_hash};
 pub(super) fn record_state_coverage(
     events: &[TimedCoverageEvent],
     node_names: &[&str],
-    faults: &RunFaultLog<'_>,
+    faults: &RunFaultJournal<'_>,
     coverage: &mut RunCoverage,
 ) {
     let mut is_down = vec![false; node_names.len()];

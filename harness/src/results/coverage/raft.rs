@@ -5,7 +5,7 @@ use std::fmt::Write;
 use squall_checker::sorting::LightSort as _;
 
 use super::events::{CoverageEvent, TimedCoverageEvent};
-use super::faults::RunFaultLog;
+use super::faults::RunFaultJournal;
 use super::{RunCoverage, short_hash};
 
 /// The last known Raft state of one node.
@@ -28,7 +28,7 @@ struct TracedRaftCluster {
 pub(super) fn record_state_coverage(
     events: &[TimedCoverageEvent],
     node_names: &[&str],
-    faults: &RunFaultLog<'_>,
+    faults: &RunFaultJournal<'_>,
     coverage: &mut RunCoverage,
 ) {
     let mut cluster = TracedRaftCluster {

@@ -36,7 +36,7 @@ impl GroupClient {
     pub(super) async fn send(&mut self, request: impl Into<StoreRequest>) -> Option<bool> {
         let request =
             (!is_stopped(&self.stop)).then(|| request.into().prefixed(&self.key_prefix))?;
-        let _permit = self.activity.gate.enter(&request, &mut self.stop).await?;
+        let _permit = self.activity.load_pause.enter(&request, &mut self.stop).await?;
         Some(matches!(self.driver.attempt(&request).await.ok()?, ClientOutcome::Ok(_)))
     }
 

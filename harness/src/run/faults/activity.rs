@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::cues::FaultCues;
 use super::recent_writes::RecentWrites;
-use crate::run::load_gate::LoadGate;
+use crate::run::load_pause::LoadPause;
 use crate::run::serving::NodeReplyLog;
 
 /// Live view of the clients: each client's current key, which faults can target, and operation
@@ -29,7 +29,7 @@ pub(crate) struct ClientActivity {
     leaving_nodes: Mutex<BTreeSet<String>>,
     pub(crate) writes: RecentWrites,
     pub(crate) cues: FaultCues,
-    pub(crate) gate: LoadGate,
+    pub(crate) load_pause: LoadPause,
     /// When each node last served a client.
     pub(crate) replies: Arc<NodeReplyLog>,
 }
@@ -59,7 +59,7 @@ impl ClientActivity {
             acknowledged_write: Mutex::default(),
             leaving_nodes: Mutex::default(),
             writes: RecentWrites::default(),
-            gate: LoadGate::default(),
+            load_pause: LoadPause::default(),
             cues: FaultCues::default(),
             replies: Arc::default(),
         })

@@ -25,7 +25,7 @@ use super::mechanism::{self, FaultStateUpdate, Injector};
 use super::membership::MembershipInjector;
 use super::network::RunNetwork;
 use super::targets::TargetResolver;
-use super::triggers::gate::TriggerWatcher;
+use super::triggers::watcher::TriggerWatcher;
 use super::triggers::{FaultTriggers, FiredTrigger};
 use super::turns::has_only_separate_faults;
 use crate::plan::schedule::crash_points;

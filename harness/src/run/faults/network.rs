@@ -29,7 +29,7 @@ use squall_nemeses::{AdminRequestResult, DesiredState, ProbeEvidence, Topology, 
 
 use self::back_end::NetworkBackEnd;
 use self::counters::read_retransmits;
-use super::triggers::gate::HOLD_TIMEOUT;
+use super::triggers::watcher::HOLD_TIMEOUT;
 use crate::host::sandbox::groups::HostResources;
 use crate::host::sandbox::{NetworkEndpoint, SandboxNetwork};
 use crate::plan::RunPlan;

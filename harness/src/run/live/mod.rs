@@ -5,7 +5,7 @@
 //! The run is a separate worker process, so that faults are healed even if the user's process dies:
 //! EOF on the worker's stdin triggers an orderly shutdown.
 
-pub(crate) mod ledger;
+pub(crate) mod fault_journal;
 pub(crate) mod servers;
 
 use std::collections::BTreeMap;
@@ -20,7 +20,7 @@ use squall_checker::history::mark::{HarnessEvent, ReadinessWaitReason};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use self::ledger::{FaultLedger, RunLedger};
+use self::fault_journal::{FaultJournal, FaultJournalWriter};
 use self::servers::{LockHolder, NodeLocks};
 use super::client_pool::ClientPool;
 use super::cluster::NodeCluster;
@@ -91,8 +91,8 @@ pub(crate) fn inspect_hosts(
 /// # Errors
 /// If a fault cannot be healed; the error names the fault.
 pub(crate) fn heal_faults_from_earlier_run(nodes: &[String]) -> Result<i32> {
-    let ledger = FaultLedger::open(nodes)?;
-    let Some(unhealed) = ledger.unhealed_faults() else { return Ok(0) };
+    let journal = FaultJournal::open(nodes)?;
+    let Some(unhealed) = journal.unhealed_faults() else { return Ok(0) };
     let settings = existing_cluster_settings(&unhealed.system)?;
     let _claim = NodeLocks::acquire(&settings.cluster, LockHolder::Worker)?;
     unhealed.system.install_secrets()?;
@@ -109,7 +109,7 @@ pub(crate) fn heal_faults_from_earlier_run(nodes: &[String]) -> Result<i32> {
                 let message = proof.answered.map(|answered| answered.said).unwrap_or_default();
                 bail!("the fault {} is still active: {message}", describe_fault(settings, fault));
             }
-            ledger.record_healed(fault)?;
+            journal.record_healed(fault)?;
         }
         Ok(0)
     })
@@ -180,15 +180,15 @@ async fn run_and_record(
     let header = build_header(&plan, (description, &*system), &run_dir, &BTreeMap::new());
     let recorder = Recorder::create(&run_dir.history(), &header, clock.clone());
     let recorder = recorder.context("cannot create the history file")?;
-    let ledger = Arc::new(RunLedger {
-        ledger: FaultLedger::open(&settings.cluster.nodes)?,
+    let journal = Arc::new(FaultJournalWriter {
+        journal: FaultJournal::open(&settings.cluster.nodes)?,
         run_dir: run_dir.root().to_owned(),
         system: plan.system.clone(),
     });
     let cluster = NodeCluster::from_existing(system, members, recorder.handle())?;
     cluster.set_roles(plan.system.roles());
     let pool = ClientPool::start(plan, &recorder, (stop_signal, None))?;
-    let site = ClusterSite::Running(RunningCluster { runner: Arc::new(own), ledger });
+    let site = ClusterSite::Running(RunningCluster { runner: Arc::new(own), journal });
     let run = ClusterRun { pool, cluster, dir: run_dir.clone(), site };
     let ended = Box::pin(run.run_phases()).await;
     run.pool.stall.stop();
@@ -198,7 +198,7 @@ async fn run_and_record(
 /// The state of a run against a cluster that is already running.
 pub(super) struct RunningCluster {
     pub(super) runner: Arc<CustomFaultRunner>,
-    pub(super) ledger: Arc<RunLedger>,
+    pub(super) journal: Arc<FaultJournalWriter>,
 }
 
 impl RunningCluster {

@@ -9,7 +9,7 @@ use anyhow::{Context, Result, anyhow};
 use nix::fcntl::{Flock, FlockArg};
 use procfs::net::TcpState;
 
-use super::ledger::state_dir;
+use super::fault_journal::state_dir;
 use crate::stores::cluster_file::ClusterFile;
 use crate::support::hash::sha256_hex;
 

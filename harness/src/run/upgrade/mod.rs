@@ -229,15 +229,15 @@ impl UpgradeRunner<'_> {
     /// so that no later write can hide it.
     async fn take_checkpoint(&self) -> StageResult<Option<String>> {
         let pool = &self.run.pool;
-        let gate = &self.load.activity.gate;
+        let load_pause = &self.load.activity.load_pause;
         let purpose = CheckpointPurpose::Stage { paused_ns: pool.clock.now_ns() };
-        if timeout(self.bound + 2 * pool.operation_timeout(), gate.close()).await.is_err() {
+        if timeout(self.bound + 2 * pool.operation_timeout(), load_pause.begin()).await.is_err() {
             return Ok(Some("the clients did not finish their requests".into()));
         }
         let keys = pool.history.written_keys().map(|it| it.clone()).unwrap_or_default();
         let reads = self.run.read_everything(purpose, &keys, ReadLimits::new(self.bound));
         let record =
-            self.unless_crashed(Box::pin(reads)).await.inspect_err(|_| gate.open())??.record;
+            self.unless_crashed(Box::pin(reads)).await.inspect_err(|_| load_pause.end())??.record;
         if record.lost > 0 {
             pool.lossy_checkpoint_ns.get_or_init(|| record.began_ns);
             return Ok(Some(format!(
@@ -245,7 +245,7 @@ impl UpgradeRunner<'_> {
                 plural(record.lost, "key")
             )));
         }
-        gate.open();
+        load_pause.end();
         // The next stop should hit a store that is busy with writes.
         sleep(RESUME_TIME).await;
         Ok((record.unread > 0).then(|| format!("{} of its reads got no result", record.unread)))

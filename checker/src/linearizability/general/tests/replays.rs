@@ -14,7 +14,7 @@ use super::random::{
 use crate::history::History;
 use crate::history::testing::rounds;
 use crate::linearizability::general::ModelChoice;
-use crate::linearizability::{ObjectProof, Options, ProofConclusion, check_objects, replay};
+use crate::linearizability::{ObjectProof, Options, ProofConclusion, check_objects, verify_proof};
 use crate::verdict::Verdict;
 
 struct ReplayCase {
@@ -39,12 +39,12 @@ impl ReplayCase {
         ReplayCase { model, history, operations, proofs }
     }
 
-    fn replay(&self, proofs: &[ObjectProof]) -> Result<ProofConclusion, String> {
+    fn verify_proof(&self, proofs: &[ObjectProof]) -> Result<ProofConclusion, String> {
         // Proofs must survive a round trip through JSON.
         let text = serde_json::to_string(proofs).unwrap();
         let read: Vec<ObjectProof> = serde_json::from_str(&text).unwrap();
         assert_eq!(read, proofs);
-        replay(&self.history, self.model, proofs).map_err(|wrong| wrong.why)
+        verify_proof(&self.history, self.model, proofs).map_err(|wrong| wrong.why)
     }
 
     /// Returns whether `order` respects real time and is legal according to the oracle.
@@ -99,7 +99,7 @@ fn every_proof_replays_with_the_same_verdict() {
             }
             let case = ReplayCase::new(model, operations);
             let proved = case
-                .replay(&case.proofs)
+                .verify_proof(&case.proofs)
                 .unwrap_or_else(|why| panic!("{why}: {:#?}\n{:#?}", case.operations, case.proofs));
             // The plain register model cannot decide a key with a compare-and-set.
             if case.proofs.iter().any(|proof| proof.verdict() == Verdict::Unknown) {
@@ -140,7 +140,7 @@ fn an_order_with_two_operations_swapped_is_accepted_only_if_still_valid() {
                     let mut proofs = case.proofs.clone();
                     proofs[number] = with_order(proof, swapped.clone());
                     assert_eq!(
-                        case.replay(&proofs).is_ok(),
+                        case.verify_proof(&proofs).is_ok(),
                         is_order,
                         "{swapped:?} of {model:?} {:#?}\n{order:?}",
                         case.operations
@@ -183,7 +183,7 @@ fn an_order_that_drops_doubles_or_invents_an_operation_is_never_accepted() {
             {
                 let mut proofs = case.proofs.clone();
                 proofs[number] = with_order(proof, order);
-                match case.replay(&proofs) {
+                match case.verify_proof(&proofs) {
                     // The proof no longer contains any operation of the object, so the object is
                     // not covered.
                     Ok(ProofConclusion::Open(_)) => assert!(
@@ -196,7 +196,7 @@ fn an_order_that_drops_doubles_or_invents_an_operation_is_never_accepted() {
             }
             let mut proofs = case.proofs.clone();
             proofs.remove(number);
-            let proved = case.replay(&proofs);
+            let proved = case.verify_proof(&proofs);
             assert!(
                 matches!(proved, Ok(ProofConclusion::Open(_))),
                 "an object without a proof is open: {proved:?}"
@@ -223,7 +223,7 @@ fn a_refutation_of_one_history_is_rejected_for_a_linearizable_one() {
         let refuted = ReplayCase::new(model, operations);
         let valid = ReplayCase::new(model, good);
         for proof in refuted.proofs.iter().filter(|proof| proof.verdict() == Verdict::Invalid) {
-            let replayed = valid.replay(std::slice::from_ref(proof));
+            let replayed = valid.verify_proof(std::slice::from_ref(proof));
             assert!(
                 !matches!(replayed, Ok(ProofConclusion::Invalid(_))),
                 "{proof:#?} of {:#?}",
@@ -253,7 +253,8 @@ fn two_orders_may_not_share_an_object() {
         serde_json::from_str(&format!(r#"{{"key":"k","verdict":"valid","order":{order}}}"#))
             .unwrap()
     };
-    let wrong = replay(&history, ModelChoice::Register, &[order("[0]"), order("[1]")]).unwrap_err();
+    let wrong =
+        verify_proof(&history, ModelChoice::Register, &[order("[0]"), order("[1]")]).unwrap_err();
     assert_eq!(
         (wrong.proof, wrong.why.as_str()),
         (

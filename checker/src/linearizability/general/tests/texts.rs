@@ -12,7 +12,7 @@ use crate::history::History;
 use crate::history::operation::Outcome;
 use crate::history::testing::{OperationSpec, history_from_specs};
 use crate::linearizability::general::{ModelChoice, verify};
-use crate::linearizability::{ObjectProof, Options, ProofConclusion, check_objects, replay};
+use crate::linearizability::{ObjectProof, Options, ProofConclusion, check_objects, verify_proof};
 use crate::verdict::Verdict;
 
 /// An operation on a string register; `None` is null.
@@ -183,7 +183,7 @@ fn texts_agree_with_all_orders_and_their_proofs_replay() {
             "history {number}: {operations:#?}\n{objects:#?}"
         );
         let proofs = ObjectProof::from_results(&history, ModelChoice::Kv, &objects, &options);
-        let proved = replay(&history, ModelChoice::Kv, &proofs);
+        let proved = verify_proof(&history, ModelChoice::Kv, &proofs);
         let expected = if expected { ProofConclusion::Valid } else { ProofConclusion::Invalid(1) };
         assert_eq!(proved, Ok(expected), "history {number}: {operations:#?}\n{proofs:#?}");
         *counts.entry((objects[0].algorithm(), verdict, distinct)).or_default() += 1;

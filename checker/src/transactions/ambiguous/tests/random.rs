@@ -13,7 +13,7 @@ use crate::transactions::data::TxnHistory;
 use crate::transactions::facts::TxnFacts;
 use crate::transactions::level::Isolation;
 use crate::transactions::tests::reference::level_holds as reference_level_holds;
-use crate::transactions::{IsolationLevel, IsolationReport, Options, replay};
+use crate::transactions::{IsolationLevel, IsolationReport, Options, verify_proof};
 
 /// Data type of the keys in a generated history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -133,7 +133,7 @@ fn n_histories() -> u64 {
 fn assert_proofs_replay(transactions: &TxnHistory, options: &Options<'_>, lines: &[String]) {
     let levels = IsolationReport::check(transactions, options).expect("levels");
     for proof in levels.proofs() {
-        let replayed = replay(transactions, &proof);
+        let replayed = verify_proof(transactions, &proof);
         assert!(replayed.is_ok(), "{replayed:?}: {proof:?}\n{}", lines.join("\n"));
     }
     for violation in &levels.violations {

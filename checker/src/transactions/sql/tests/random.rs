@@ -7,7 +7,7 @@ use super::super::decide::{GroupChecker, GroupVerdict};
 use super::super::group::GroupReader;
 use super::super::model::SqlModel;
 use super::super::reduce::GroupReduction;
-use super::super::replay::GroupReplay;
+use super::super::verify::GroupVerifier;
 use super::{LEVELS, brute_force, check_text, history_text, level, report, simulate};
 
 fn compare_with_brute_force(seeds: Range<u64>, n_max: u64) {
@@ -23,7 +23,7 @@ fn compare_with_brute_force(seeds: Range<u64>, n_max: u64) {
             assert_eq!(levels.holds(level(name)), Some(expected), "{name}, {}", context());
             let alone = GroupChecker::new(&group).decide(model, u64::MAX, &|| false)
                 != GroupVerdict::Violated;
-            let replayed = GroupReplay { transactions: &group, model }.has_order();
+            let replayed = GroupVerifier { transactions: &group, model }.has_order();
             assert_eq!((alone, replayed), (expected, Some(expected)), "{name}, {}", context());
             assert_eq!(
                 levels.violation_of(level(name)).is_none(),

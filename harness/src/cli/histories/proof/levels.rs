@@ -6,7 +6,7 @@ use anyhow::Result;
 use squall_checker::history::History;
 use squall_checker::transactions::data::TxnHistory;
 use squall_checker::transactions::{
-    IsolationLevel, LevelProof, SqlLevelProof, replay as replay_level,
+    IsolationLevel, LevelProof, SqlLevelProof, verify_proof as verify_level,
 };
 use squall_checker::verdict::Verdict;
 
@@ -22,7 +22,7 @@ pub(super) fn verify_isolation_proofs(
 ) -> Result<(Verdict, String)> {
     let mut proved = Vec::new();
     for ((number, _), proof) in lines.iter().zip(parse_proofs::<LevelProof>(path, lines)?) {
-        let replayed = replay_level(transactions, &proof);
+        let replayed = verify_level(transactions, &proof);
         proved.push(
             replayed.map_err(|error| invalid_proof_error(path, *number, &error.to_string()))?,
         );

@@ -20,13 +20,13 @@ use crate::jobs::replay::tally::{describe_recurrence, report_line, summarize_hit
 use crate::jobs::{AttemptOutcome, ChildRun, ChildRunSpec, TargetFailure};
 use crate::plan::RunPlan;
 use crate::report::RunListEntry;
-use crate::report::json_output;
 use crate::report::result_summary::{ResultSummary, SummaryLine};
 use crate::results::inconclusive::InconclusiveCause;
 use crate::results::run_outcome::RunEnding;
 use crate::results::{CheckInput, RunDirectory};
 use crate::support::codec;
 use crate::support::console::formatting::{escape_text, plural, wrap_line};
+use crate::support::console::json_output;
 use crate::support::console::stdout;
 use crate::support::exit::{self, usage};
 

@@ -27,7 +27,7 @@ fn check(text: &str, model: Option<&str>) -> (Report, String) {
     let inputs =
         HtmlReportInputs { history: &file.main.history, traces: None, folder: None, named: "h" };
     let timeline = inputs.history.timeline();
-    let summary = crate::report::summary::ReportSummary::new(&report, &inputs, timeline).to_json();
+    let summary = crate::report::content::ReportContent::new(&report, &inputs, timeline).to_json();
     let sentence = serde_json::from_str::<Value>(&summary).unwrap()["sentence"].to_string();
     (report, sentence)
 }

@@ -11,7 +11,7 @@ use squall_nemeses::{DesiredState, FaultMechanism, ProbeEvidence, ResolvedFault}
 use super::{FaultStateUpdate, FaultToVerify, Injector, InjectorFuture};
 use crate::run::cluster::NodeCluster;
 use crate::run::faults::probe::FaultVerification;
-use crate::run::live::ledger::RunLedger;
+use crate::run::live::fault_journal::FaultJournalWriter;
 use crate::stores::cluster_file::{CustomFaultRunner, CustomFaultStep, command_evidence};
 use crate::support::tasks;
 
@@ -20,7 +20,7 @@ use crate::support::tasks;
 pub(in crate::run) struct CommandInjector {
     pub(in crate::run) runner: Option<Arc<CustomFaultRunner>>,
     /// Set for a running cluster, whose faults can outlive the run.
-    pub(in crate::run) ledger: Option<Arc<RunLedger>>,
+    pub(in crate::run) journal: Option<Arc<FaultJournalWriter>>,
     pub(in crate::run) cluster: Arc<NodeCluster>,
 }
 
@@ -34,7 +34,7 @@ impl CommandInjector {
     ) -> Result<Vec<ProbeEvidence>> {
         let mut evidence = Vec::new();
         for (runner, fault) in self.runner.iter().flat_map(|it| std::iter::repeat(it).zip(faults)) {
-            let Some(ledger) = self.ledger.clone().filter(|_| !runner.is_held(&fault.0)) else {
+            let Some(journal) = self.journal.clone().filter(|_| !runner.is_held(&fault.0)) else {
                 let command = runner.apply((&fault.0, &fault.1), step);
                 if runner.may_crash_processes(&fault.0) {
                     evidence.push(self.cluster.await_crashing_command(command).await);
@@ -44,14 +44,14 @@ impl CommandInjector {
                 continue;
             };
             if step == CustomFaultStep::Start {
-                ledger.record_about_to_inject(fault)?;
+                journal.record_about_to_inject(fault)?;
             }
             // The task outlives an interruption, as a remote `start` could otherwise follow its `end`.
             let (runner, fault) = (Arc::clone(runner), fault.clone());
             let command = tasks::spawn(async move {
                 let proof = runner.apply((&fault.0, &fault.1), step).await;
                 if step == CustomFaultStep::End && proof.ok {
-                    ledger.record_healed(&fault)?;
+                    journal.record_healed(&fault)?;
                 }
                 anyhow::Ok(proof)
             });

@@ -9,7 +9,7 @@ use squall_nemeses::{Fault, ResolvedFault};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::crash_points::{CrashEffect, CrashReach, CrashRequest};
-use super::gate::HeldCrashPoint;
+use super::watcher::HeldCrashPoint;
 use super::{FaultTriggers, FiredTrigger};
 use crate::plan::FaultInjection;
 use crate::plan::schedule::trigger::FaultTrigger;

@@ -8,7 +8,7 @@ use squall_nemeses::disk::SimulatedDisk;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
-use super::gate::{HOLD_TIMEOUT, TriggerWatcher};
+use super::watcher::{HOLD_TIMEOUT, TriggerWatcher};
 use crate::plan::schedule::trigger::ObservedNodeEvent;
 
 /// Makes `disk` report each fsync of `node` to `watcher` beforehand, so that a trigger can block

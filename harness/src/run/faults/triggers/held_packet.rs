@@ -10,7 +10,7 @@ use squall_nemeses::link_quality::CLIENTS;
 use squall_nemeses::switch::TcpDataPacket;
 use tokio::runtime::Handle;
 
-use super::gate::{HOLD_TIMEOUT, TriggerWatcher, WithheldPacketChannels};
+use super::watcher::{HOLD_TIMEOUT, TriggerWatcher, WithheldPacketChannels};
 use crate::plan::schedule::packet::ObservedPacket;
 use crate::run::faults::network::RunNetwork;
 use crate::support::tasks;

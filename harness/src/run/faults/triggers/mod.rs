@@ -5,11 +5,11 @@
 
 mod crash_points;
 mod crashes;
-pub(crate) mod gate;
 pub(crate) mod held_fsync;
 pub(crate) mod held_packet;
 pub(crate) mod recorded;
 pub(super) mod start_sweep;
+pub(crate) mod watcher;
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use self::crash_points::{CrashPhase, CrashRequest};
 pub(in crate::run::faults) use self::crashes::PendingRecovery;
-use self::gate::{TriggerPauseGuard, TriggerWatcher};
+use self::watcher::{TriggerPauseGuard, TriggerWatcher};
 use super::activity::ClientActivity;
 use super::targets::TargetResolver;
 use crate::plan::FaultInjection;

@@ -6,7 +6,7 @@ use litemap::LiteMap;
 use squall_checker::history::History;
 use squall_record::trace::read_entries;
 
-use super::gate::{TRIGGER_KINDS, to_trigger_event};
+use super::watcher::{TRIGGER_KINDS, to_trigger_event};
 use crate::plan::schedule::trigger::ObservedNodeEvent;
 use crate::results::RunDirectory;
 

@@ -11,7 +11,7 @@ use tokio::sync::oneshot::Receiver;
 use tokio::time::{Instant, sleep};
 
 use super::crash_points::{CrashReach, CrashRequest};
-use super::gate::TriggerPauseGuard;
+use super::watcher::TriggerPauseGuard;
 use super::{FaultTriggers, FiredTrigger};
 
 /// The first operations at a site are separate points. The second write leaves half of a file.

@@ -40,7 +40,7 @@ struct ReplayState<'a> {
 const COMMITTED: usize = usize::MAX;
 
 /// Runs the transactions of one group under one model.
-pub(super) struct GroupReplay<'a> {
+pub(super) struct GroupVerifier<'a> {
     pub(super) transactions: &'a [SqlTransaction],
     pub(super) model: SqlModel,
 }
@@ -74,7 +74,7 @@ fn is_new_row(statement: &RecordedStatement, row: &ReturnedRow) -> bool {
         && row.trail == statement.write.as_slice()
 }
 
-impl<'a> GroupReplay<'a> {
+impl<'a> GroupVerifier<'a> {
     /// Returns whether the statement `at` of `transaction` can have returned its answer in `state`.
     fn gives_answer(
         &self,

@@ -42,7 +42,7 @@ const NAMED_MAX: usize = 1_000;
 
 /// The content of a report, as written to `report.json`.
 #[derive(Debug, Serialize)]
-pub(super) struct ReportSummary<'a> {
+pub(super) struct ReportContent<'a> {
     squall_report: u32,
     /// A short summary of the run. It must be the first nested object in `report.json`, so that
     /// listing runs needs to read only the start of each file.
@@ -125,13 +125,13 @@ fn is_zero(number: &usize) -> bool {
     *number == 0
 }
 
-impl<'a> ReportSummary<'a> {
+impl<'a> ReportContent<'a> {
     /// Builds the summary of a checked history.
     pub(super) fn new(
         report: &'a Report,
         inputs: &HtmlReportInputs<'_>,
         timeline: &Timeline,
-    ) -> ReportSummary<'a> {
+    ) -> ReportContent<'a> {
         let history = inputs.history;
         let result = &report.judgement;
         let cause = &report.evidence.cause;
@@ -179,7 +179,7 @@ impl<'a> ReportSummary<'a> {
         let explanation = violations.first().and_then(|violation| violation.sentence.clone());
         let plain = headline::describe_verdict(report, timeline);
         let sentence = explanation.filter(|_| result.verdict == Verdict::Invalid).unwrap_or(plain);
-        ReportSummary {
+        ReportContent {
             squall_report: FORMAT_VERSION,
             run: RunListEntry::from_report(history, report, &sentence),
             verdict: result.verdict,

@@ -51,7 +51,7 @@ pub struct ProofError {
 ///
 /// # Errors
 /// If a proof does not hold, or an object's order omits one of its operations.
-pub fn replay(
+pub fn verify_proof(
     history: &History,
     choice: ModelChoice,
     proofs: &[ObjectProof],

@@ -20,7 +20,7 @@ use crate::support::hash::sha256_hex;
 /// Name of the JSON field that holds the file's format version.
 const FORMAT_FIELD: &str = "squall_open_faults";
 
-/// The contents of a ledger file.
+/// The contents of a journal file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct UnhealedFaults {
     /// Directory of the run that injected the faults.
@@ -33,25 +33,25 @@ pub(crate) struct UnhealedFaults {
 
 /// The on-disk record of one cluster's unhealed faults.
 #[derive(Debug)]
-pub(crate) struct FaultLedger {
+pub(crate) struct FaultJournal {
     path: PathBuf,
     unhealed: Mutex<Option<UnhealedFaults>>,
 }
 
-/// The ledger of a cluster, together with what a run enters into it.
-pub(crate) struct RunLedger {
-    pub(super) ledger: FaultLedger,
+/// The journal of a cluster, together with what a run enters into it.
+pub(crate) struct FaultJournalWriter {
+    pub(super) journal: FaultJournal,
     pub(super) run_dir: PathBuf,
     pub(super) system: SystemPlan,
 }
 
-impl RunLedger {
+impl FaultJournalWriter {
     pub(crate) fn record_about_to_inject(&self, fault: &(String, String)) -> Result<()> {
-        self.ledger.record_about_to_inject((&self.run_dir, &self.system), [fault.clone()])
+        self.journal.record_about_to_inject((&self.run_dir, &self.system), [fault.clone()])
     }
 
     pub(crate) fn record_healed(&self, fault: &(String, String)) -> Result<()> {
-        self.ledger.record_healed(fault)
+        self.journal.record_healed(fault)
     }
 }
 
@@ -70,7 +70,7 @@ fn find_unhealed_clusters_in(dir: &Path, servers: &ServerNames) -> Result<Vec<Ve
     for entry in std::fs::read_dir(dir).with_context(|| format!("cannot read {}", dir.display()))? {
         let path = entry.with_context(|| format!("cannot read {}", dir.display()))?.path();
         let is_list = path.extension().is_some_and(|end| end == "json");
-        // Skip an unreadable ledger; a run against that cluster will report it.
+        // Skip an unreadable journal; a run against that cluster will report it.
         let open: Option<UnhealedFaults> =
             is_list.then(|| versioned_json::read(&path, FORMAT_FIELD).ok()?).flatten();
         let Some(SystemPlan::ClusterFile(settings)) = open.map(|open| open.system) else {
@@ -83,23 +83,23 @@ fn find_unhealed_clusters_in(dir: &Path, servers: &ServerNames) -> Result<Vec<Ve
     Ok(clusters)
 }
 
-impl FaultLedger {
-    /// Opens the ledger of the cluster that consists of `nodes`.
+impl FaultJournal {
+    /// Opens the journal of the cluster that consists of `nodes`.
     ///
     /// # Errors
-    /// If the state directory cannot be created or the ledger cannot be read.
-    pub(crate) fn open(nodes: &[String]) -> Result<FaultLedger> {
-        FaultLedger::open_in(&state_dir()?, nodes)
+    /// If the state directory cannot be created or the journal cannot be read.
+    pub(crate) fn open(nodes: &[String]) -> Result<FaultJournal> {
+        FaultJournal::open_in(&state_dir()?, nodes)
     }
 
-    fn open_in(dir: &Path, nodes: &[String]) -> Result<FaultLedger> {
+    fn open_in(dir: &Path, nodes: &[String]) -> Result<FaultJournal> {
         let mut nodes = nodes.to_vec();
         nodes.sort_unstable();
         let name = &sha256_hex(nodes.join(" "))[..16];
         let path = dir.join(format!("{name}.json"));
         let unhealed = versioned_json::read(&path, FORMAT_FIELD);
         let unhealed = unhealed.with_context(|| format!("cannot read {}", path.display()))?;
-        Ok(FaultLedger { path, unhealed: Mutex::new(unhealed) })
+        Ok(FaultJournal { path, unhealed: Mutex::new(unhealed) })
     }
 
     /// Returns the unhealed faults, or `None` if there are none.
@@ -111,7 +111,7 @@ impl FaultLedger {
     /// Records that `faults` are about to be injected.
     ///
     /// # Errors
-    /// If the ledger cannot be written, in which case the faults must not be injected.
+    /// If the journal cannot be written, in which case the faults must not be injected.
     pub(crate) fn record_about_to_inject(
         &self,
         (run_dir, system): (&Path, &SystemPlan),
@@ -132,7 +132,7 @@ impl FaultLedger {
     /// never replaced, because faults refer to nodes by position.
     ///
     /// # Errors
-    /// If the ledger cannot be written.
+    /// If the journal cannot be written.
     pub(crate) fn update_fault_commands(&self, newer_system: &SystemPlan) -> Result<()> {
         let mut unhealed = self.unhealed.lock().unwrap_or_else(PoisonError::into_inner);
         let kinds = newer_system.settings().user_defined_fault_kinds();
@@ -155,7 +155,7 @@ impl FaultLedger {
     /// Records that `fault` has been healed.
     ///
     /// # Errors
-    /// If the ledger cannot be written.
+    /// If the journal cannot be written.
     pub(crate) fn record_healed(&self, fault: &(String, String)) -> Result<()> {
         let mut unhealed = self.unhealed.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(open) = unhealed.as_mut() {
@@ -167,7 +167,7 @@ impl FaultLedger {
         self.write(unhealed.as_ref())
     }
 
-    /// Replaces the ledger file atomically, or removes it if there are no unhealed faults.
+    /// Replaces the journal file atomically, or removes it if there are no unhealed faults.
     fn write(&self, unhealed: Option<&UnhealedFaults>) -> Result<()> {
         let written = || -> std::io::Result<()> {
             let Some(unhealed) = unhealed else {
@@ -215,17 +215,17 @@ mod tests {
     #[test]
     fn unhealed_faults_are_visible_to_the_next_run() {
         let dir = tempfile::tempdir().unwrap();
-        let ledger = |nodes: &[&str]| {
+        let journal = |nodes: &[&str]| {
             let nodes: Vec<String> = nodes.iter().map(ToString::to_string).collect();
-            FaultLedger::open_in(dir.path(), &nodes).unwrap()
+            FaultJournal::open_in(dir.path(), &nodes).unwrap()
         };
-        let (first, system) = (ledger(&["a:1", "b:1"]), system());
+        let (first, system) = (journal(&["a:1", "b:1"]), system());
         assert_eq!(first.unhealed_faults(), None);
         let faults = ["n1", "n2"].map(|node| ("x".to_owned(), node.to_owned()));
         first.record_about_to_inject((Path::new("/runs/1"), &system), faults.clone()).unwrap();
         first.record_healed(&faults[0]).unwrap();
-        assert_eq!(ledger(&["c:1"]).unhealed_faults(), None, "that is another cluster");
-        let again = ledger(&["b:1", "a:1"]);
+        assert_eq!(journal(&["c:1"]).unhealed_faults(), None, "that is another cluster");
+        let again = journal(&["b:1", "a:1"]);
         let left = again.unhealed_faults().unwrap();
         assert_eq!((&left.run, &left.system), (&PathBuf::from("/runs/1"), &system));
         assert_eq!(left.open, [faults[1].clone()].into());
@@ -249,8 +249,8 @@ mod tests {
         };
         assert_eq!(with(["127.0.0.3:1", "localhost:1"]), [["127.0.0.1:1"]]);
         assert!(with(["127.0.0.3:1", "127.0.0.1:2"]).is_empty());
-        assert_eq!(ledger(&["a:1", "b:1"]).unhealed_faults().unwrap().system, fixed);
+        assert_eq!(journal(&["a:1", "b:1"]).unhealed_faults().unwrap().system, fixed);
         again.record_healed(&faults[1]).unwrap();
-        assert_eq!(ledger(&["a:1", "b:1"]).unhealed_faults(), None);
+        assert_eq!(journal(&["a:1", "b:1"]).unhealed_faults(), None);
     }
 }

@@ -9,17 +9,17 @@ use super::clients::wait_for_stop;
 
 /// Every request of the load passes through this.
 #[derive(Default)]
-pub(crate) struct LoadGate {
+pub(crate) struct LoadPause {
     in_flight: Arc<RwLock<()>>,
-    closure: Mutex<Option<OwnedRwLockWriteGuard<()>>>,
+    paused: Mutex<Option<OwnedRwLockWriteGuard<()>>>,
 }
 
-/// Keeps the gate from closing while a request is in flight.
+/// Delays a pause while a request is in flight.
 pub(super) struct RequestPermit {
     _guard: Option<OwnedRwLockReadGuard<()>>,
 }
 
-impl LoadGate {
+impl LoadPause {
     /// Waits until `request` may be sent. Returns `None` if the load stops first.
     pub(super) async fn enter(
         &self,
@@ -39,12 +39,12 @@ impl LoadGate {
     }
 
     /// Holds back new requests, and waits for those in flight.
-    pub(super) async fn close(&self) {
+    pub(super) async fn begin(&self) {
         let guard = Arc::clone(&self.in_flight).write_owned().await;
-        *self.closure.lock().expect("no holder of this lock panics") = Some(guard);
+        *self.paused.lock().expect("no holder of this lock panics") = Some(guard);
     }
 
-    pub(super) fn open(&self) {
-        *self.closure.lock().expect("no holder of this lock panics") = None;
+    pub(super) fn end(&self) {
+        *self.paused.lock().expect("no holder of this lock panics") = None;
     }
 }

@@ -13,7 +13,7 @@ use super::{FieldMapping, format_name_list, unrecognized};
 
 /// The lines and fields of a file that its history does not use.
 #[derive(Debug, Clone, Default)]
-pub struct InputLedger {
+pub struct InputOmissions {
     /// The fields that Squall does not recognise, except those that the user chose to ignore.
     pub(crate) ignored_fields: Vec<String>,
     /// The fields that only the user's model can interpret.
@@ -38,29 +38,29 @@ pub struct InputLedger {
     pub(crate) unmatched_items: Vec<String>,
 }
 
-impl InputLedger {
+impl InputOmissions {
     pub(crate) fn from_history(
         history: &History,
         mapping: &FieldMapping,
         file: &ImportAmbiguities,
         dropped_functions: Vec<(String, usize)>,
-    ) -> InputLedger {
+    ) -> InputOmissions {
         let mut unused = unrecognized::ignored_fields(history, mapping);
         let is_verbatim = mapping.keeps_operations_verbatim();
         // A model also gets the fields that Squall has interpreted.
         unused.retain(|name| !is_verbatim || file.roles.iter().all(|(_, field)| field != name));
-        let mut ledger = InputLedger { dropped_functions, ..InputLedger::default() };
+        let mut omissions = InputOmissions { dropped_functions, ..InputOmissions::default() };
         if !history.is_recorded_by_squall() {
-            ledger.gaps = FieldGaps::find(history, &unused, file, mapping);
-            ledger.lacks_clients = file.lacks_processes;
-            ledger.skipped_lines = file.skipped_lines;
-            ledger.comment_lines = file.comment_lines;
+            omissions.gaps = FieldGaps::find(history, &unused, file, mapping);
+            omissions.lacks_clients = file.lacks_processes;
+            omissions.skipped_lines = file.skipped_lines;
+            omissions.comment_lines = file.comment_lines;
             let mut unpaired = history.marks.iter().filter(|mark| {
                 let is_actor = matches!(&mark.event.process, EventProcess::Named(name)
                     if NON_CLIENT_PROCESSES.contains(&name.as_str()));
                 mark.event.kind == EventType::Info && !is_actor
             });
-            ledger.unpaired_lines =
+            omissions.unpaired_lines =
                 unpaired.next().map(|it| (it.line, 1 + unpaired.count() as u64));
         }
         // A tag is checked only against conditions.
@@ -72,8 +72,9 @@ impl InputLedger {
                 .filter(|it| !is_checked(it))
                 .map(str::to_owned),
         );
-        *(if is_verbatim { &mut ledger.model_fields } else { &mut ledger.ignored_fields }) = unused;
-        ledger
+        *(if is_verbatim { &mut omissions.model_fields } else { &mut omissions.ignored_fields }) =
+            unused;
+        omissions
     }
 
     /// Returns one note for each kind of content that was ignored.

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use super::engine::{FrameSink, SwitchEngine};
-use super::gate::{BYTES_MAX, IncomingPacket};
+use super::hold::{BYTES_MAX, IncomingPacket};
 use super::link_model::DropCause;
 use super::packet::tests::{checksum_remainder, tcp, udp, without_checksum};
 use super::packet::{VNET_BYTES, flag};
