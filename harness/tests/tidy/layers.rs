@@ -1,5 +1,5 @@
 //! Checks that the top-level modules of `harness`, `checker` and `nemeses` import each other in one
-//! direction only. ARCHITECTURE.md describes the layers.
+//! direction only. ARCHITECTURE.md describes the folders of `harness`.
 //!
 //! Test code may import any module. The only other exception is [`STORED`]. Code that uses a
 //! re-export at the crate root depends on the module that the re-export points to.
