@@ -40,8 +40,8 @@ pub(crate) struct CampaignArchive {
     stamps: Vec<Vec<FileSizeAndMtime>>,
     /// Whether the cache file is out of date.
     has_changed: bool,
-    /// Identifies the triage file with which the campaigns were read.
-    triage_hash: String,
+    /// The entries of the triage file with which the campaigns were read, as TOML.
+    triage_entries: String,
 }
 
 /// The contents of `nights.json` as written, including the trends for use by other tools.
@@ -51,7 +51,7 @@ struct TrendCacheOutput<'a> {
     account: Option<&'a JobAccount>,
     version: &'a str,
     root: &'a Path,
-    triage_hash: &'a str,
+    triage_entries: &'a str,
     history: &'a FailureTrends,
     nights: Vec<CachedDigest<&'a CampaignDigest>>,
 }
@@ -64,7 +64,7 @@ struct LoadedTrendCache {
     /// The directory as the user typed it, which is part of the cached commands. The caches of
     /// earlier releases lack it, and are rebuilt.
     root: PathBuf,
-    triage_hash: String,
+    triage_entries: String,
     nights: Vec<CachedDigest<CampaignDigest>>,
 }
 
@@ -89,7 +89,7 @@ impl CampaignArchive {
         root: &Path,
         triage: &TriageFile,
     ) -> Result<Option<CampaignArchive>> {
-        let triage_hash = crate::support::hash::sha256_hex(crate::support::codec::to_toml(triage));
+        let triage_entries = codec::to_toml(triage);
         let locations = find_campaigns(root, true)?;
         if locations.is_empty() {
             return Ok(None);
@@ -99,7 +99,7 @@ impl CampaignArchive {
             .filter(|it| {
                 it.root == root
                     && it.version == crate::support::build::ID
-                    && it.triage_hash == triage_hash
+                    && it.triage_entries == triage_entries
             })
             .into_iter()
             .flat_map(|it| it.nights);
@@ -112,7 +112,7 @@ impl CampaignArchive {
             campaigns: Vec::new(),
             stamps: Vec::new(),
             has_changed: false,
-            triage_hash: triage_hash.clone(),
+            triage_entries: triage_entries.clone(),
         };
         let mut open = Vec::new();
         for (location, at_s) in locations.iter().zip(times) {
@@ -182,13 +182,22 @@ impl CampaignArchive {
                 version: crate::support::build::ID,
                 account: self.campaigns.last().map(|it| &it.account),
                 root: &self.root,
-                triage_hash: &self.triage_hash,
+                triage_entries: &self.triage_entries,
                 history: trends,
                 nights,
             },
         );
         folder.write(CACHE_FILE, &(codec::to_json(&fields) + "\n"))
     }
+}
+
+/// Returns the triage entries that the latest report of the campaigns in `root` applied.
+///
+/// # Errors
+/// Fails if a later release wrote that report.
+pub(super) fn triage_of_latest_report(root: &Path) -> Result<TriageFile> {
+    let cache = read_cache(&root.join(CACHE_FILE))?;
+    Ok(cache.and_then(|it| toml::from_str(&it.triage_entries).ok()).unwrap_or_default())
 }
 
 /// Reads the cached summaries, or returns `None` if the cache is missing or malformed.

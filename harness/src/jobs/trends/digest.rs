@@ -158,6 +158,12 @@ impl CampaignDigest {
         options_without_program(&Vec::from_iter(with.split_whitespace())).or(Some(with.clone()))
     }
 
+    /// Returns whether the campaign made random runs of `system`, with any settings.
+    pub(crate) fn has_tested(&self, system: &str) -> bool {
+        let with_any_settings = format!("{system} with ");
+        self.tested.keys().any(|name| name == system || name.starts_with(&with_any_settings))
+    }
+
     /// Returns the campaign's own count of the clean runs that would confirm a fix of the failure `id`,
     /// if its corpus lists that.
     pub(crate) fn clean_runs_to_go_for(&self, id: &FailureKey) -> Option<u32> {

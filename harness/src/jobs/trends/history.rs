@@ -25,27 +25,40 @@ pub(crate) enum FailureStatus {
     Ongoing,
     /// The failure is not gone, but most campaigns miss it.
     Rare,
+    /// The latest campaign of its store had other settings or options, and no passing replay of it.
+    NotTestedAgain,
     /// The failure is considered fixed: so many runs have passed since it last occurred that it
     /// would have recurred otherwise.
     Gone,
 }
 
 impl FailureStatus {
-    pub(crate) const ALL: [FailureStatus; 5] = [
-        FailureStatus::New,
-        FailureStatus::BackAgain,
-        FailureStatus::Ongoing,
-        FailureStatus::Rare,
-        FailureStatus::Gone,
-    ];
-
     pub(crate) fn label(self) -> &'static str {
         match self {
             FailureStatus::New => "new",
             FailureStatus::BackAgain => "back again",
             FailureStatus::Ongoing => "ongoing",
             FailureStatus::Rare => "rare",
+            FailureStatus::NotTestedAgain => "not tested again",
             FailureStatus::Gone => "gone",
+        }
+    }
+}
+
+/// Where reports list a failure. Each failure is counted in one group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum TrendGroup {
+    Open(FailureStatus),
+    Accepted,
+    Gone,
+}
+
+impl TrendGroup {
+    pub(super) fn label(self) -> &'static str {
+        match self {
+            TrendGroup::Open(status) => status.label(),
+            TrendGroup::Accepted => "accepted",
+            TrendGroup::Gone => FailureStatus::Gone.label(),
         }
     }
 }
@@ -187,9 +200,13 @@ impl FailureTrends {
         trends
     }
 
-    /// Returns the number of failures with this status.
-    pub(crate) fn count(&self, state: FailureStatus) -> usize {
-        self.failures.iter().filter(|failure| failure.state == state).count()
+    /// Returns the failures of each group that has any, the most urgent group first.
+    pub(super) fn by_group(&self) -> BTreeMap<TrendGroup, Vec<&FailureTrend>> {
+        let mut groups: BTreeMap<TrendGroup, Vec<&FailureTrend>> = BTreeMap::new();
+        for failure in &self.failures {
+            groups.entry(failure.group()).or_default().push(failure);
+        }
+        groups
     }
 }
 
@@ -219,6 +236,14 @@ impl FailureTrend {
             with: BTreeSet::new(),
             triage_keys: Vec::new(),
             not_accepted_because: Vec::new(),
+        }
+    }
+
+    pub(super) fn group(&self) -> TrendGroup {
+        match (self.state, &self.accepted) {
+            (FailureStatus::Gone, _) => TrendGroup::Gone,
+            (_, Some(_)) => TrendGroup::Accepted,
+            (status, None) => TrendGroup::Open(status),
         }
     }
 
@@ -291,11 +316,9 @@ impl FailureTrend {
             // A failure stays gone until it is hit again.
             return self.push_zero_rate_point(campaign_index, campaign);
         }
-        let is_like_before = campaign.with.is_none()
-            || self.with.contains(&None)
-            || self.with.contains(&campaign.options());
+
         let is_masked = campaign.masked.iter().any(|id| id.is_same(&self.id));
-        if is_like_before && !is_masked {
+        if self.has_options_of(campaign) && !is_masked {
             let SystemRunCounts { valid, simulated, .. } =
                 self.run_counts_of_affected_system(campaign);
             self.life.random.clean += valid;
@@ -304,6 +327,25 @@ impl FailureTrend {
         }
         self.life.repeated.clean += self.n_passing_reruns(campaign);
         self.push_zero_rate_point(campaign_index, campaign);
+    }
+
+    /// Returns whether the failure has occurred with the options of `campaign`, as far as is known.
+    fn has_options_of(&self, campaign: &CampaignDigest) -> bool {
+        campaign.with.is_none()
+            || self.with.contains(&None)
+            || self.with.contains(&campaign.options())
+    }
+
+    /// Returns whether a later campaign tested the store, and the latest such campaign left out the
+    /// conditions of the failure.
+    fn was_left_untested(&self, campaigns: &[CampaignDigest]) -> bool {
+        let later = &campaigns[self.last.night + 1..];
+        let Some(latest) = later.iter().rfind(|it| it.has_tested(&self.id.system)) else {
+            return false;
+        };
+        let was_searched =
+            latest.tested.contains_key(&self.system()) && self.has_options_of(latest);
+        !was_searched && self.n_passing_reruns(latest) == 0
     }
 
     fn push_zero_rate_point(&mut self, campaign_index: usize, digest: &CampaignDigest) {
@@ -334,6 +376,7 @@ impl FailureTrend {
         let (seen, tested) = self.seen;
         self.state = match () {
             () if self.life.is_presumed_fixed() => FailureStatus::Gone,
+            () if self.was_left_untested(campaigns) => FailureStatus::NotTestedAgain,
             () if is_seen && self.first.night == self.last.night => FailureStatus::New,
             () if is_seen && self.came_back.last() == Some(&self.last.night) => {
                 FailureStatus::BackAgain

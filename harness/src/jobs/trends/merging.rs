@@ -10,13 +10,16 @@ use serde_json::{Value, json};
 use squall_checker::verdict::Verdict;
 
 use super::history::FailureStatus;
-use super::{CampaignArchive, FailureTrends, PriorFailures, render_html};
+use super::{
+    CampaignArchive, FailureTrends, PriorFailures, render_html, render_text, render_trend_page,
+};
 use crate::jobs::fuzz::known::KnownFailure;
 use crate::jobs::fuzz::sample::{SAMPLE_FAILURE, sample_run, write_sample_shard};
 use crate::jobs::fuzz::{
     CampaignResult, CampaignShard, RunPurpose, RunRecord, merge_shards, read_shards,
     take_merge_folder,
 };
+use crate::results::OutputFolder;
 use crate::results::coverage::short_hash;
 
 const LOST: &str = "lost write; needs a disk fault or a crash";
@@ -187,6 +190,37 @@ fn merged_campaigns_retire_a_failure_and_the_page_says_once_when() {
     assert!(failures[0].last.releases.contains("store, build 1"));
     assert!(write(4, Some(RACE), 3 + to_go).groups[0].came_back_s.is_some());
     assert_eq!(trends(root.path()).failures[0].state, FailureStatus::BackAgain);
+}
+
+#[test]
+fn the_terminal_the_file_and_the_served_page_count_alike() {
+    let root = scratch_dir();
+    let with_settings = |settings: &str, symptoms: &[&str]| {
+        let mut run = sample_run(0, "store, build 1", symptoms);
+        run.settings = settings.into();
+        for violation in &mut run.violations {
+            violation.key.settings = settings.into();
+        }
+        [run]
+    };
+    write_night(&root.path().join("1"), 1, 1, &with_settings("reads=stale", &[RACE]), None);
+    write_night(&root.path().join("2"), 2, 1, &with_settings("reads=all", &[RACE, LOST]), None);
+    let entry =
+        "[[accept]]\nfailure = 'store with reads=all: linearizability [lost write]'\nnote = 'T-1'";
+    let triage = toml::from_str(entry).unwrap();
+    let archive = CampaignArchive::load_triaged(root.path(), &triage).unwrap().unwrap();
+    let trends = FailureTrends::from_triaged(&archive.campaigns, &triage);
+    archive.save_cache(&OutputFolder::open(root.path(), None).unwrap(), &trends).unwrap();
+
+    let counts = "1 new failure, 1 not tested again, 1 accepted";
+    let text = render_text(&archive.campaigns, &trends).replace("\n  ", " ");
+    assert!(
+        text.contains(counts) && text.contains("NOT TESTED AGAIN  store with reads=stale"),
+        "{text}"
+    );
+    let file = render_html(root.path(), &archive.campaigns, &trends);
+    assert!(file.contains(counts) && file.contains("✕ 1 NEW"), "{file}");
+    assert_eq!(render_trend_page(root.path()).unwrap(), Some(file));
 }
 
 #[test]

@@ -43,12 +43,14 @@ pub(crate) fn find_returned_failures(root: &Path) -> Vec<(FailureKey, u64)> {
 }
 
 /// Renders the trend page for the campaigns in `root`, or returns `None` if there are none.
+/// It has the same triage as the page that `squall report` wrote last.
 ///
 /// # Errors
 /// Fails if a campaign is unreadable or was written by a later release.
 pub(crate) fn render_trend_page(root: &Path) -> Result<Option<String>> {
-    let Some(archive) = CampaignArchive::load(root)? else { return Ok(None) };
-    let history = FailureTrends::from_campaigns(&archive.campaigns);
+    let triage = archive::triage_of_latest_report(root)?;
+    let Some(archive) = CampaignArchive::load_triaged(root, &triage)? else { return Ok(None) };
+    let history = FailureTrends::from_triaged(&archive.campaigns, &triage);
     // Without a writable cache, all campaigns are read again next time.
     let folder = OutputFolder::open(root, None);
     if let Err(error) = folder.and_then(|folder| archive.save_cache(&folder, &history)) {

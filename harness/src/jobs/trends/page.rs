@@ -7,7 +7,7 @@ use maud::{Html, html};
 use squall_checker::verdict::Verdict;
 
 use super::digest::CampaignDigest;
-use super::history::{CampaignHitRate, FailureStatus, FailureTrend, FailureTrends};
+use super::history::{CampaignHitRate, FailureStatus, FailureTrend, FailureTrends, TrendGroup};
 use super::text::{describe_doubt, describe_trend, format_date, headline};
 use crate::report::links::{relative_url, run_links};
 use crate::report::markup::keep_backticks;
@@ -34,33 +34,32 @@ pub(crate) fn render_html(
     campaigns: &[CampaignDigest],
     history: &FailureTrends,
 ) -> String {
-    let (detailed, rest) = history.failures.split_at(history.failures.len().min(FAILURES_MAX));
-    let with_status =
-        |state: FailureStatus| detailed.iter().filter(move |failure| failure.state == state);
+    let mut groups = history.by_group();
+    let mut room = FAILURES_MAX;
+    for failures in groups.values_mut() {
+        failures.truncate(room);
+        room -= failures.len();
+    }
+    groups.retain(|_, failures| !failures.is_empty());
+    let n_left_out = history.failures.len().saturating_sub(FAILURES_MAX);
     let main = html! {
         main {
             p.crumb { b { "squall" } span { "campaigns in " (root.display()) } }
             (render_heading(campaigns, history))
             nav {
-                @for state in
-                    FailureStatus::ALL.into_iter().filter(
-                        |state| with_status(*state).next().is_some()
-                    ) {
-                    a href=(format!("#{}", anchor(state))) { (title(state)) }
+                @for &group in groups.keys() {
+                    a href=(format!("#{}", anchor(group))) { (title(group)) }
                 }
                 a href="#nights" { "Campaigns" }
             }
-            @for state in
-                FailureStatus::ALL.into_iter().filter(
-                    |state| with_status(*state).next().is_some()
-                ) {
-                section id=(anchor(state)) {
-                    h2 { (title(state)) }
-                    @for it in with_status(state) { (render_failure(root, campaigns, it)) }
+            @for (&group, failures) in &groups {
+                section id=(anchor(group)) {
+                    h2 { (title(group)) }
+                    @for it in failures { (render_failure(root, campaigns, it)) }
                 }
             }
-            @if !rest.is_empty() {
-                p.note { "nights.json lists " (plural(rest.len() as u64, "more failure")) "." }
+            @if n_left_out > 0 {
+                p.note { "nights.json lists " (plural(n_left_out as u64, "more failure")) "." }
             }
             section id="nights" { h2 { "Campaigns" } (campaign_table(root, campaigns, history)) }
         }
@@ -74,14 +73,19 @@ pub(crate) fn render_html(
 }
 
 fn render_heading(campaigns: &[CampaignDigest], history: &FailureTrends) -> Html {
-    let is_new = |it: &&FailureTrend| it.state <= FailureStatus::BackAgain && it.accepted.is_none();
-    let n_new = history.failures.iter().filter(is_new).count();
-    let open = history.failures.len() - history.count(FailureStatus::Gone);
-    let (token, word) = match (n_new, open) {
-        (0, 0) if describe_doubt(campaigns).is_some() => ("unknown", "? UNKNOWN".to_owned()),
-        (0, 0) => ("good", "✓ NO OPEN FAILURES".to_owned()),
-        (0, open) => ("unknown", format!("● {open} OPEN")),
-        (n_new, _) => ("bad", format!("✕ {n_new} NEW")),
+    let (token, word) = match history.by_group().first_key_value() {
+        Some((TrendGroup::Gone, _)) | None if describe_doubt(campaigns).is_some() => {
+            ("unknown", "? UNKNOWN".to_owned())
+        }
+        Some((TrendGroup::Gone, _)) | None => ("good", "✓ NO OPEN FAILURES".to_owned()),
+        Some((&group, failures)) => {
+            let count = format!("{} {}", failures.len(), group.label().to_uppercase());
+            if is_news(group) {
+                ("bad", format!("✕ {count}"))
+            } else {
+                ("unknown", format!("● {count}"))
+            }
+        }
     };
     html! {
         h1 { span class=(token) { (word) } b { (headline(campaigns, history)) "." } }
@@ -91,12 +95,16 @@ fn render_heading(campaigns: &[CampaignDigest], history: &FailureTrends) -> Html
     }
 }
 
-fn anchor(state: FailureStatus) -> String {
-    state.label().replace(' ', "-")
+fn is_news(group: TrendGroup) -> bool {
+    matches!(group, TrendGroup::Open(FailureStatus::New | FailureStatus::BackAgain))
 }
 
-fn title(state: FailureStatus) -> String {
-    let word = state.label();
+fn anchor(group: TrendGroup) -> String {
+    group.label().replace(' ', "-")
+}
+
+fn title(group: TrendGroup) -> String {
+    let word = group.label();
     word[..1].to_uppercase() + &word[1..]
 }
 
@@ -170,9 +178,9 @@ fn campaign_table(root: &Path, campaigns: &[CampaignDigest], history: &FailureTr
         let dir = root.join(&campaign.folder);
         let page = relative_url(root, &dir.join("fuzz.html"));
         let day = format_date(campaign.at_s);
-        let is_first =
-            |it: &&FailureTrend| it.first.night == number || it.came_back.contains(&number);
-        let n_new = history.failures.iter().filter(is_first).count();
+        let unaccepted = || history.failures.iter().filter(|it| it.accepted.is_none());
+        let n_new = unaccepted().filter(|it| it.first.night == number).count();
+        let has_return = unaccepted().any(|it| it.came_back.contains(&number));
         let cells = [
             html! { @if let Some(page) = page { a href=(page) { (day) } } @else { (day) } },
             verdict_badge(campaign.verdict),
@@ -180,7 +188,7 @@ fn campaign_table(root: &Path, campaigns: &[CampaignDigest], history: &FailureTr
             html! { @if n_new > 0 { b { (format_count(n_new as u64)) " new" } } },
             html! { (campaign.seed) },
         ];
-        (cells, campaign.verdict == Verdict::Invalid && n_new > 0)
+        (cells, campaign.verdict == Verdict::Invalid && (n_new > 0 || has_return))
     };
     let newest = campaigns.iter().enumerate().rev().take(CAMPAIGNS_MAX);
     html! {

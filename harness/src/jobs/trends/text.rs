@@ -3,7 +3,7 @@
 use squall_checker::verdict::Verdict;
 
 use super::digest::CampaignDigest;
-use super::history::{AffectedCampaign, FailureStatus, FailureTrend, FailureTrends};
+use super::history::{AffectedCampaign, FailureStatus, FailureTrend, FailureTrends, TrendGroup};
 use crate::report::result_summary::{ResultSummary, SummaryLength, SummaryLine, SummarySection};
 use crate::support::console::formatting::{escape_text, format_count, plural};
 
@@ -15,7 +15,7 @@ pub(crate) fn render_text(campaigns: &[CampaignDigest], trends: &FailureTrends) 
         let coverage = latest.account.describe_coverage();
         summary.explanation.push(SummaryLine::new(format!("latest campaign: {coverage}")));
     }
-    summary.sections.extend(trends.failures.iter().map(failure_section));
+    summary.sections.extend(trends.by_group().into_values().flatten().map(failure_section));
     for entry in &trends.unused_triage_entries {
         let title = format!("unused entry of the triage file: `{}`", escape_text(entry));
         summary.sections.push(SummarySection::new(title));
@@ -30,26 +30,25 @@ fn failure_section(failure: &FailureTrend) -> SummarySection {
         let command = escape_text(&failure.example.command);
         lines.push(SummaryLine::verbatim(format!("reproduce: `{command}`")));
     }
-    let state = failure.state.label().to_uppercase();
+    let state = failure.group().label().to_uppercase();
     SummarySection::new(format!("{state:<10}  {}", escape_text(&failure.id.to_string())))
         .with_lines(lines.into_iter().map(SummaryLine::nested))
 }
 
 /// Returns a line like `60 campaigns, 2026-10-26 to 2026-12-24: 1 new failure, 3 ongoing, 2 gone`.
 pub(super) fn headline(campaigns: &[CampaignDigest], trends: &FailureTrends) -> String {
-    let states = FailureStatus::ALL.map(|state| (trends.count(state), state));
-    let mut states = states.into_iter().filter(|(number, _)| *number > 0);
-    let first = states.next().map(|(number, state)| match state {
-        FailureStatus::BackAgain => format!("{} back again", plural(number as u64, "failure")),
-        _ => plural(number as u64, &format!("{} failure", state.label())),
-    });
-    let rest = states.map(|(number, state)| format!("{number} {}", state.label()));
-    let counts: Vec<String> = first.into_iter().chain(rest).collect();
+    let mut counts: Vec<String> = Vec::new();
+    for (group, failures) in trends.by_group() {
+        let (number, label) = (failures.len() as u64, group.label());
+        counts.push(match group {
+            _ if !counts.is_empty() => format!("{number} {label}"),
+            TrendGroup::Open(FailureStatus::BackAgain | FailureStatus::NotTestedAgain) => {
+                format!("{} {label}", plural(number, "failure"))
+            }
+            _ => plural(number, &format!("{label} failure")),
+        });
+    }
     let counts = if counts.is_empty() { "no failures".to_owned() } else { counts.join(", ") };
-    let counts = match trends.failures.iter().filter(|it| it.accepted.is_some()).count() {
-        0 => counts,
-        n_accepted => format!("{counts}; {n_accepted} of them accepted"),
-    };
     let days = match (campaigns.first(), campaigns.last()) {
         (Some(first), Some(last)) if format_date(first.at_s) != format_date(last.at_s) => {
             format!(", {} to {}", format_date(first.at_s), format_date(last.at_s))
@@ -124,6 +123,9 @@ pub(super) fn describe_trend(failure: &FailureTrend) -> Vec<String> {
         _ => format!("not seen in the latest {}", plural(n_since, "campaign")),
     };
     facts.extend(match (failure.to_go, failure.state) {
+        (_, FailureStatus::NotTestedAgain) => {
+            Some("the latest campaign made no random run with its settings and options".to_owned())
+        }
         _ if n_since == 0 => None,
         (_, FailureStatus::Gone) => Some(format!("{absence}, and considered fixed")),
         (Some(to_go), _) => Some(format!(
