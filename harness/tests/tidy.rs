@@ -159,6 +159,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
             "md-5",
             "mysql_common",
             "nix",
+            "once_cell",
             "percent-encoding",
             "postgres-protocol",
             "procfs",
