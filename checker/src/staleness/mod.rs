@@ -17,7 +17,7 @@
 //!
 //! **Values must be unique**, because a read identifies its write by value. Keys with a repeated
 //! value, and objects that are not registers, are skipped and counted
-//! ([`RegistersByKey::left_out`]).
+//! (`RegistersByKey::left_out`).
 //!
 //! A compare-and-set counts as a simultaneous read and write.
 //!

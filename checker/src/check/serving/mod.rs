@@ -2,7 +2,7 @@
 //! (docs/verdicts.md).
 //!
 //! That is a liveness violation only if the store declares that every node serves, and the history
-//! proves the outage ([`window`]). Otherwise the run is vacuous. Both findings have the rule
+//! proves the outage (`window`). Otherwise the run is vacuous. Both findings have the rule
 //! [`Rule::Serving`], by which campaigns recognise them.
 
 mod kinds;
