@@ -219,7 +219,8 @@ mod tests {
             let nodes: Vec<String> = nodes.iter().map(ToString::to_string).collect();
             FaultJournal::open_in(dir.path(), &nodes).unwrap()
         };
-        let (first, system) = (journal(&["a:1", "b:1"]), system());
+        let first = journal(&["a:1", "b:1"]);
+        let system = system();
         assert_eq!(first.unhealed_faults(), None);
         let faults = ["n1", "n2"].map(|node| ("x".to_owned(), node.to_owned()));
         first.record_about_to_inject((Path::new("/runs/1"), &system), faults.clone()).unwrap();

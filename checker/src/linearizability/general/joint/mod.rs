@@ -29,7 +29,7 @@ use crate::model::{
 const PATIENCE_MIN: u64 = if cfg!(test) { 2 } else { 20_000 };
 const PATIENCE_GROWTH: u64 = 8;
 
-/// Whether the operations have an order that is valid for every object and every client.
+/// The result of the search for one order that fits all objects and keeps each client's order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum JointOrder {
     Exists,

@@ -1,8 +1,8 @@
 //! The states of queues, for the joint search.
 //!
 //! A wrong order of two enqueues shows only when they reach the front, long after the choice. Two
-//! rules keep that cheap. An enqueue waits for every other whose element must leave the queue first.
-//! And elements count as equal until the search has reached the time of their dequeues.
+//! rules limit the backtracking. If one element must be dequeued before another, it is enqueued
+//! first. And elements count as equal until the search reaches the time of their dequeues.
 
 use std::collections::{BTreeMap, BTreeSet};
 

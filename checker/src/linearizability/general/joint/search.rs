@@ -20,7 +20,7 @@ use crate::linearizability::general::space::table_bytes;
 /// Keeps the hashes of operations apart from those of states.
 const OPERATION_SALT: u64 = u64::MAX;
 
-/// What an operation does to which object. Operations of one class are interchangeable.
+/// An object and an effect on it. Operations of one class are interchangeable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ObjectEffect {
     pub(crate) object: u32,

@@ -67,7 +67,8 @@ impl NemesisFault {
     fn end_on(&mut self, named: Option<&BTreeSet<String>>, time_ns: u64) -> Option<NemesisFault> {
         let mut lasting = None;
         if let Some(named) = named.filter(|it| !it.contains(ALL_NODES)) {
-            let (nodes, spared) = (&self.nodes - named, &self.spared | named);
+            let nodes = &self.nodes - named;
+            let spared = &self.spared | named;
             lasting = Some(NemesisFault { nodes, spared, ..self.clone() });
             self.nodes = named.iter().filter(|node| self.hits(node)).cloned().collect();
         }

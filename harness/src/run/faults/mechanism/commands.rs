@@ -34,7 +34,8 @@ impl CommandInjector {
     ) -> Result<Vec<ProbeEvidence>> {
         let mut evidence = Vec::new();
         for (runner, fault) in self.runner.iter().flat_map(|it| std::iter::repeat(it).zip(faults)) {
-            let Some(journal) = self.journal.clone().filter(|_| !runner.is_held(&fault.0)) else {
+            let journal = if runner.is_held(&fault.0) { None } else { self.journal.clone() };
+            let Some(journal) = journal else {
                 let command = runner.apply((&fault.0, &fault.1), step);
                 if runner.may_crash_processes(&fault.0) {
                     evidence.push(self.cluster.await_crashing_command(command).await);
