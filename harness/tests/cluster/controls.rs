@@ -19,6 +19,7 @@ use std::fs;
 use std::sync::Mutex;
 
 use crate::common::{CapturedOutput, Squall, exit_code, is_long, require_python};
+use crate::modes::run_in_both_modes;
 
 /// How many controls run at once. Many spend most of their time waiting for the recovery bound.
 const JOBS: usize = 3;
@@ -33,20 +34,11 @@ pub(crate) fn write_store(squall: &Squall, switches: &str, fields: &str) {
     write("store.toml", &format!("port = 7000\nrun = '{run}'\nclient = '{client}'\n{fields}"));
 }
 
-/// With `SQUALL_BOTH_MODES`, the control must get the same verdict without the sandbox.
 fn run_control(squall: &Squall, switches: &str, fields: &str, options: &str) -> CapturedOutput {
     write_store(squall, switches, fields);
     let seed = rand::random::<u32>();
     let args = format!("run store.toml --seed {seed} {options}");
-    let args = Vec::from_iter(args.split_whitespace());
-    let output = squall.run(&args);
-    if std::env::var_os("SQUALL_BOTH_MODES").is_some() {
-        let without = squall.run(&[&args[..], &["--no-sandbox", "--out=without"]].concat());
-        if let Err(complaint) = crate::modes::compare_verdicts(&output, &without) {
-            panic!("{switches} {options}: {complaint}");
-        }
-    }
-    output
+    run_in_both_modes(squall, &Vec::from_iter(args.split_whitespace()))
 }
 
 /// Returns a complaint unless the run has the exit `code`, and prints `text`.

@@ -19,12 +19,24 @@ const DIFFERENCES: [(&str, &str); 8] = [
     ("io_uring", "io_uring"),
 ];
 
+/// Runs a command. With `SQUALL_BOTH_MODES`, it must get the same verdict without the sandbox.
+#[expect(clippy::print_stderr, reason = "the night's log shows each pair of verdicts")]
+pub(crate) fn run_in_both_modes(squall: &Squall, args: &[&str]) -> CapturedOutput {
+    let within = squall.run(args);
+    if std::env::var_os("SQUALL_BOTH_MODES").is_some() {
+        let without = squall.run(&[args, &["--no-sandbox", "--out=without"]].concat());
+        let command = args.join(" ");
+        eprintln!("exit codes {} and {}: {command}", exit_code(&within), exit_code(&without));
+        if let Err(complaint) = compare_verdicts(&within, &without) {
+            panic!("{command}: {complaint}");
+        }
+    }
+    within
+}
+
 /// Returns a complaint if the run `without` the sandbox contradicts the run `within` it, or has no
 /// verdict and does not name the mode.
-pub(crate) fn compare_verdicts(
-    within: &CapturedOutput,
-    without: &CapturedOutput,
-) -> Result<(), String> {
+fn compare_verdicts(within: &CapturedOutput, without: &CapturedOutput) -> Result<(), String> {
     let is_fine = match (exit_code(within), exit_code(without)) {
         (one, other) if one == other => true,
         (_, 0 | 1) => false,

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use super::{expect, try_all};
+use super::{expect, run_in_both_modes, try_all};
 use crate::common::{Squall, cluster_or_skip, require_python};
 
 const APP: &str = "python3 -S $FILES/app.py";
@@ -114,6 +114,7 @@ fn an_application_gets_the_verdict_that_it_has_earned() {
         let write = |name, text: &str| fs::write(squall.dir().join(name), text).unwrap();
         write("app.py", include_str!("../../data/control_application.py"));
         write("app.toml", &cluster_file(switches, driver, service));
-        expect(&squall.run(&Vec::from_iter(command.split(' ').chain(["app.toml"]))), code, text)
+        let args = Vec::from_iter(command.split(' ').chain(["app.toml"]));
+        expect(&run_in_both_modes(&squall, &args), code, text)
     });
 }

@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::{Value, json};
 
-use super::{expect, write_store};
+use super::{expect, run_in_both_modes, write_store};
 use crate::common::{CapturedOutput, Squall, cluster_or_skip};
 
 /// Runs a short default plan of the store, after `edit` has changed it.
@@ -20,7 +20,7 @@ fn run_edited(
     edit(&mut plan);
     plan["requested"] = json!([]);
     fs::write(squall.dir().join("plan.json"), plan.to_string()).expect("a test file");
-    squall.run(&["run", "--plan", "plan.json"])
+    run_in_both_modes(squall, &["run", "--plan", "plan.json"])
 }
 
 fn faults(plan: &mut Value) -> &mut Vec<Value> {

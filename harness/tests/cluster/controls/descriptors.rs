@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use super::{expect, write_store};
+use super::{expect, run_in_both_modes, write_store};
 use crate::common::{Squall, cluster_or_skip};
 
 const RESTARTED: &str = "Squall restarted `n1` at";
@@ -56,7 +56,7 @@ impl DescriptorControl {
         plan["schedule"] = serde_json::from_str(self.schedule).expect("a schedule");
         fs::write(squall.dir().join("plan.json"), plan.to_string()).expect("a test file");
 
-        let run = squall.run(&["run", "--plan", "plan.json"]);
+        let run = run_in_both_modes(&squall, &["run", "--plan", "plan.json"]);
         assert_eq!(expect(&run, code, text), Ok(()));
         let again = squall.run(&["check", "latest"]);
         assert_eq!(expect(&again, code, text), Ok(()));

@@ -7,7 +7,8 @@ use squall_checker::history::History;
 use squall_checker::history::timeline::InjectionRecord;
 
 use crate::common::{Squall, cluster_or_skip, exit_code, require_python};
-use crate::quirky_store::{expect_exit_code, run_modified_plan, run_store, run_subcommand};
+use crate::modes::run_in_both_modes;
+use crate::quirky_store::{expect_exit_code, run_modified_plan, run_subcommand};
 
 const ONE_CHANGE: &str = "--faults membership --time 8s --seed 1 --bind node";
 
@@ -22,6 +23,11 @@ fn write_store(from: &str, to: &str) -> Option<Squall> {
         .expect("a file");
     fs::copy(env!("CARGO_BIN_EXE_squall"), squall.dir().join("squall")).expect("a file");
     Some(squall)
+}
+
+fn run_store(squall: &Squall, options: &str, code: i32) -> String {
+    let line = format!("run store.toml --rate 200 {options}");
+    expect_exit_code(&run_in_both_modes(squall, &Vec::from_iter(line.split_whitespace())), code)
 }
 
 fn read_faults(squall: &Squall) -> Vec<InjectionRecord> {

@@ -1,6 +1,6 @@
 //! The controls of the promises to keep commits and to recover.
 
-use super::{expect, run_control, try_all, write_store};
+use super::{expect, run_control, run_in_both_modes, try_all, write_store};
 use crate::common::{Squall, cluster_or_skip};
 
 const APPENDS: &str = "--workload list-append --faults none --nodes 1";
@@ -80,6 +80,6 @@ fn a_write_is_tried_after_the_last_restart() {
     plan["schedule"].as_array_mut().unwrap().retain(|it| it["after_final_reads"] == true);
     plan["requested"] = serde_json::json!([]);
     std::fs::write(squall.dir().join("plan.json"), plan.to_string()).unwrap();
-    let output = squall.run(&["run", "--plan", "plan.json"]);
+    let output = run_in_both_modes(&squall, &["run", "--plan", "plan.json"]);
     expect(&squall.recheck_if_stalled(output), 1, "of recovery after the last restart").unwrap();
 }

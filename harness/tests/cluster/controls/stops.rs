@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use super::expect;
 use super::pairs::store::{client_lines, write_programs};
+use super::{expect, run_in_both_modes};
 use crate::common::{Squall, cluster_or_skip};
 
 /// A script that exits at the stop signal, and does not pass it on.
@@ -22,7 +22,9 @@ fn upgrade(squall: &Squall, switch: &str, fields: &str, code: i32, text: &str) -
     fs::write(squall.dir().join("start.sh"), WRAPPER).expect("a test file");
     let line =
         "run store.toml --nodes 1 --rate 400 --time 3s --faults none --upgrade-from old/store";
-    if let Err(why) = expect(&squall.run(&Vec::from_iter(line.split(' '))), code, text) {
+    if let Err(why) =
+        expect(&run_in_both_modes(squall, &Vec::from_iter(line.split(' '))), code, text)
+    {
         panic!("{why}");
     }
     fs::read_to_string(squall.latest().join("history.jsonl")).expect("a history")
