@@ -5,6 +5,7 @@ use std::mem::discriminant;
 use std::time::Duration;
 
 use squall_checker::history::mark::HarnessEvent;
+use squall_nemeses::link_quality::CLIENTS;
 use squall_nemeses::relay::LoopbackRelay;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -69,11 +70,18 @@ fn describe_observations(relay: &LoopbackRelay) -> Vec<HarnessEvent> {
     if let Some((node, path)) = seen.outside_writes.first_key_value() {
         let path = hide_in_file(&path.to_string_lossy()).to_string();
         events.push(HarnessEvent::OutsideWrite { node: node.to_string(), path });
-        if let Some((node, path)) = seen.foreign_file {
+    }
+    for (endpoint, path) in &seen.foreign_files {
+        let path = path.display();
+        if endpoint == CLIENTS {
             distortion.get_or_insert(format!(
-                "without the sandbox, {node} opened {}, which another node or run has written; keep the \
-                 node's files in its working directory",
-                path.display()
+                "without the sandbox, a client or driver used {path}, which a node or another run has \
+                 written; keep its files in `$TMPDIR`"
+            ));
+        } else if !seen.outside_writes.is_empty() {
+            distortion.get_or_insert(format!(
+                "without the sandbox, {endpoint} opened {path}, which another node or run has written; \
+                 keep the node's files in its working directory"
             ));
         }
     }

@@ -24,7 +24,9 @@ const DIFFERENCES: [(&str, &str); 8] = [
 pub(crate) fn run_in_both_modes(squall: &Squall, args: &[&str]) -> CapturedOutput {
     let within = squall.run(args);
     if std::env::var_os("SQUALL_BOTH_MODES").is_some() {
-        let without = squall.run(&[args, &["--no-sandbox", "--out=without"]].concat());
+        // `latest` must stay the run in the sandbox. `doctor` has no `--out`.
+        let out = if args[0] == "doctor" { &[][..] } else { &["--out=without"] };
+        let without = squall.run(&[args, &["--no-sandbox"], out].concat());
         let command = args.join(" ");
         eprintln!("exit codes {} and {}: {command}", exit_code(&within), exit_code(&without));
         if let Err(complaint) = compare_verdicts(&within, &without) {

@@ -202,3 +202,19 @@ fn each_link_fault_of_the_relay_takes_effect() {
         }
     }
 }
+
+#[test]
+#[ignore = "slow: runs four clusters"]
+fn what_an_earlier_run_left_in_tmp_accuses_no_store() {
+    let Some(squall) = cluster_or_skip() else { return };
+    for check in ["mkdir PLACE/lock", "echo $$ >> PLACE/ids && test $(wc -l < PLACE/ids) = 1"] {
+        let place = tempfile::tempdir_in("/tmp").unwrap();
+        write_store(&squall, "", "");
+        let path = squall.dir().join("squall.toml");
+        let check = check.replace("PLACE", place.path().to_str().unwrap());
+        let driver = format!("[driver]\nfinally = '{check}'\n");
+        fs::write(&path, fs::read_to_string(&path).unwrap() + &driver).unwrap();
+        expect(&run(&squall, "run --faults none --time 2s"), 0, "VALID");
+        expect(&run(&squall, "run --faults none --time 2s"), 2, "a client or driver used");
+    }
+}

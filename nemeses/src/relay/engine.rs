@@ -47,12 +47,12 @@ pub struct RelayObservations {
     pub shared_socket: Option<String>,
     /// How often bytes were relayed to the clients.
     pub client_responses: u64,
-    /// How many connections of the clients were refused.
+    /// How many connections and name lookups of the clients were refused.
     pub client_refusals: u64,
     /// For each node, the first file outside its directory that it opened for writing.
     pub outside_writes: BTreeMap<String, PathBuf>,
-    /// The first file in which a node found data of another node or run.
-    pub foreign_file: Option<(String, PathBuf)>,
+    /// For each endpoint, the first file in which it found data of another endpoint or run.
+    pub foreign_files: BTreeMap<String, PathBuf>,
     /// Why the relay cannot stand in for a network, so that the store may fail through no fault of
     /// its own.
     pub failure: Option<String>,
@@ -234,10 +234,15 @@ impl RelayEngine {
             None => return Err(self.refuse_outside_address(from, ip)),
         };
         let Some(address) = address else {
-            self.observations.client_refusals += u64::from(self.endpoints[from].id == CLIENTS);
-            return Err(Errno::CONNREFUSED.into());
+            return Err(self.refuse(from));
         };
         sockets::begin_connection(socket, source, address)
+    }
+
+    /// Refuses a connection or a name lookup of the endpoint `from`.
+    pub(crate) fn refuse(&mut self, from: usize) -> io::Error {
+        self.observations.client_refusals += u64::from(self.endpoints[from].id == CLIENTS);
+        Errno::CONNREFUSED.into()
     }
 
     /// Begins a connection of `socket` that the kernel refuses.

@@ -23,7 +23,7 @@ mod udp_ports;
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, TcpListener, TcpStream};
 use std::os::fd::AsFd;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
@@ -38,6 +38,9 @@ use crate::link_control::{BackEnd, LinkChangeSummary, ShapingMechanism};
 use crate::link_quality::{DirectedLink, LinkQuality};
 use crate::network::{Network, summarize_change};
 use crate::{Error, Result};
+
+/// The address of a run's name server. Under the relay none listens there, as all names are in a file.
+pub const NAME_SERVER: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::new(127, 0, 0, 11), 53);
 
 /// The settings of a [`LoopbackRelay`].
 #[derive(Debug, Clone, Default)]

@@ -1,7 +1,7 @@
 //! Serves the names of the services at 127.0.0.11 in each network namespace, as Docker does.
 
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, SocketAddrV4, UdpSocket};
+use std::net::{Ipv4Addr, UdpSocket};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -11,10 +11,9 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, socket_with, soc
 use simple_dns::rdata::RData;
 use simple_dns::{CLASS, Packet, PacketFlag, QTYPE, RCODE, ResourceRecord, TYPE};
 use squall_nemeses::netns;
+use squall_nemeses::relay::NAME_SERVER;
 
 use crate::support::seed::generator;
-
-pub(crate) const SERVER: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::new(127, 0, 0, 11), 53);
 
 /// The same values as Docker's.
 pub(super) const RESOLV_CONF: &str = "nameserver 127.0.0.11\noptions ndots:0\n";
@@ -38,7 +37,7 @@ pub(crate) fn serve_names<'a>(
                 socket_with(AddressFamily::INET, SocketType::DGRAM, SocketFlags::CLOEXEC, None)?;
             // The service may be a name server itself.
             sockopt::set_socket_reuseaddr(&socket, true)?;
-            bind(&socket, &SERVER)?;
+            bind(&socket, &NAME_SERVER)?;
             Ok(UdpSocket::from(socket))
         })??;
         let (records, mut rng) = (Arc::clone(&records), generator(0, "dns"));

@@ -95,7 +95,7 @@ pub(crate) fn exec_as_node_user(task_json: &str) -> Result<i32> {
     let task_json: UserTask =
         codec::from_json(task_json).context("cannot parse the node's command")?;
     let default_home = if runtime_dir::is_in_unconfined_run() {
-        unconfined::node::attach_to_clients()?;
+        unconfined::node::attach_to_clients(task_json.folder.as_deref())?;
         scratch::temp_dir(CLIENTS)
     } else {
         switch_to_node_user()?;

@@ -8,9 +8,9 @@ use std::os::fd::OwnedFd;
 use std::sync::{Mutex, MutexGuard};
 
 use rustix::net::{AddressFamily, RecvFlags, SocketFlags, SocketType, eth, recv, socket_with};
-use squall_nemeses::relay::{LoopbackRelay, RelayObservations};
+use squall_nemeses::relay::{LoopbackRelay, NAME_SERVER, RelayObservations};
 
-use crate::host::sandbox::{dns, relay};
+use crate::host::sandbox::relay;
 
 /// Room for the longest IP and TCP headers.
 const HEADER_BYTES_MAX: usize = 120;
@@ -118,7 +118,7 @@ fn classify(packet: &[u8]) -> Option<(Ipv4Addr, NodeReaction)> {
     let ip_len = 4 * usize::from(header[0] & 0xf);
     let total_len = usize::from(u16::from_be_bytes([header[2], header[3]]));
     let source = Ipv4Addr::new(header[12], header[13], header[14], header[15]);
-    let is_name_error = source == *dns::SERVER.ip()
+    let is_name_error = source == *NAME_SERVER.ip()
         && packet.get(ip_len + 11).is_some_and(|flags| flags & 0xf == DNS_NAME_ERROR);
     let reaction = match (i32::from(header[9]), packet.get(ip_len + 12..)) {
         (libc::IPPROTO_UDP, _) if is_name_error => NodeReaction::Refusal,

@@ -24,7 +24,7 @@ const CONTROLS: [(&str, &str, &str, &str, i32, &str); 33] = [
     ("", "run = 'sleep 999', finally = 'APP audit'", "", KILLS, 3, "or heard from a node"),
     ("", "run = 'echo x > log'", "", KILLS, 255, "before any fault, assertion or response"),
     ("", "run = 'APP driver fails'", "", KILLS, 1, "driver failed"),
-    ("", "run = 'APP driver thread fails', finally = 'true'", "", KILLS, 0, "AssertionError: lost"),
+    ("", "run = 'APP driver thread fails', finally = 'true'", "", KILLS, 1, "AssertionError: lost"),
     ("", "run = 'APP driver always'", "", "doctor", 0, "returns ="),
     ("", "run = 'APP driver sometimes'", "", "doctor", 1, NOTHING),
     ("", "run = 'APP driver always'", "gateway retries", "run", 1, "listed once"),

@@ -7,6 +7,8 @@ import struct
 import sys
 import time
 
+TEMP = os.environ.get("TMPDIR", "/tmp")
+
 
 def ask(node, body):
     payload = json.dumps({"v": 1, "header": {"id": 1, "deadline_ms": 1500}, "body": body}).encode()
@@ -36,21 +38,21 @@ def leave(leader, node):
     if os.environ["removals"] == "followers" and node == leader:
         sys.exit("the leader cannot leave")
     if os.environ["removals"] == "batched":
-        os.makedirs(f"/tmp/batch/{node}", exist_ok=True)
+        os.makedirs(f"{TEMP}/batch/{node}", exist_ok=True)
         deadline = time.monotonic() + 0.3
-        while len(os.listdir("/tmp/batch")) < 2 and time.monotonic() < deadline:
+        while len(os.listdir(f"{TEMP}/batch")) < 2 and time.monotonic() < deadline:
             time.sleep(0.005)
-        nodes = os.listdir("/tmp/batch")
-        os.rmdir(f"/tmp/batch/{node}")
+        nodes = os.listdir(f"{TEMP}/batch")
+        os.rmdir(f"{TEMP}/batch/{node}")
     leaving = [member for member in members(leader) if member.split(".")[0] in nodes]
     change(leader, [], leaving)
     for member in leaving:
-        os.makedirs(f"/tmp/removed/{member}", exist_ok=True)
+        os.makedirs(f"{TEMP}/removed/{member}", exist_ok=True)
 
 
 def is_running_after_removal(node):
     try:
-        return os.path.exists("/tmp/removed/" + status(node)["member"])
+        return os.path.exists(f"{TEMP}/removed/" + status(node)["member"])
     except (OSError, ValueError):
         return False
 

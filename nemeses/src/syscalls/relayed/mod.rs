@@ -217,6 +217,9 @@ impl EndpointSupervisor {
             libc::SYS_openat => Ok(self.open(call, 1)),
             #[cfg(target_arch = "x86_64")]
             libc::SYS_open => Ok(self.open(call, 0)),
+            libc::SYS_mkdirat => Ok(self.make_dir(call, 1)),
+            #[cfg(target_arch = "x86_64")]
+            libc::SYS_mkdir => Ok(self.make_dir(call, 0)),
             number if number == names::UNLINK_CALL.0 => Ok(self.unlink(call)),
             _ => return None,
         })

@@ -1,5 +1,5 @@
 //! Answers `open` and `uname`, so that a program finds its host name and those of its peers. It also
-//! records the files that nodes share.
+//! records the files and directories that nodes or runs share.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -15,6 +15,9 @@ use crate::seccomp::{ArgumentCondition, PendingSyscall, SeccompRule};
 
 /// The size of each field of `utsname`, with its NUL.
 const UTS_FIELD_BYTES: usize = 65;
+
+/// The sandbox gives each node, and the clients, empty directories here.
+const SCRATCH_DIRS: [&str; 2] = ["/tmp", "/dev/shm"];
 
 /// Parts of the paths of files that runtimes write for themselves.
 const RUNTIME_FILES: [&str; 3] = ["/__pycache__/", "/hsperfdata_", "/dev/shm/sem."];
@@ -38,6 +41,9 @@ pub(super) fn seccomp_rules() -> Vec<SeccompRule> {
     vec![
         SeccompRule { number: libc::SYS_uname, conditions: Vec::new() },
         SeccompRule { number: UNLINK_CALL.0, conditions: Vec::new() },
+        SeccompRule { number: libc::SYS_mkdirat, conditions: Vec::new() },
+        #[cfg(target_arch = "x86_64")]
+        SeccompRule { number: libc::SYS_mkdir, conditions: Vec::new() },
         of_files(libc::SYS_openat, 2),
         #[cfg(target_arch = "x86_64")]
         of_files(libc::SYS_open, 1),
@@ -72,6 +78,35 @@ impl EndpointSupervisor {
         SyscallAnswer::Continue
     }
 
+    /// A directory may be a lock or a mark, so one that exists already is like a file with content.
+    pub(super) fn make_dir(&self, call: &PendingSyscall, argument: usize) -> SyscallAnswer {
+        let Ok(path) = call.read_path(argument) else { return SyscallAnswer::Continue };
+        let mut known_dirs = self.identity.own_dirs.iter().chain(&self.identity.exposed);
+        if !self.is_private_in_sandbox(&path)
+            || !can_hold_data(&path)
+            || known_dirs.any(|dir| dir.starts_with(&path) || path.starts_with(dir))
+            || SCRATCH_DIRS.iter().any(|dir| path == Path::new(dir))
+        {
+            return SyscallAnswer::Continue;
+        }
+        let id = &self.identity.endpoint;
+        let channel = SideChannel::File(path.clone());
+        let mut engine = self.relay.engine();
+        engine.claims.claim(&channel);
+        let is_foreign = match engine.side_channels.mention(channel.clone()) {
+            Some(makers) => makers.iter().any(|it| it != id),
+            None => path.exists(),
+        };
+        engine.side_channels.record_owner(channel, id);
+        if engine.is_node(self.endpoint) {
+            engine.observations.outside_writes.entry(id.clone()).or_insert_with(|| path.clone());
+        }
+        if is_foreign {
+            engine.observations.foreign_files.entry(id.clone()).or_insert(path);
+        }
+        SyscallAnswer::Continue
+    }
+
     pub(super) fn unlink(&self, call: &PendingSyscall) -> SyscallAnswer {
         let segment = call.read_path(UNLINK_CALL.1).ok().and_then(|path| self.moved_segment(&path));
         match segment.map(std::fs::remove_file) {
@@ -98,10 +133,12 @@ impl EndpointSupervisor {
         if access != libc::O_RDONLY {
             engine.claims.claim(&SideChannel::File(path.clone()));
         }
-        if !engine.is_node(self.endpoint) {
+        let is_node = engine.is_node(self.endpoint);
+        let is_private = self.is_private_in_sandbox(&path);
+        if !is_node && !is_private {
             return;
         }
-        if let Some(peer) = self.peer_with_file(&path) {
+        if is_node && let Some(peer) = self.peer_with_file(&path) {
             engine.side_channels.record_owner(SideChannel::File(path.clone()), peer);
             engine.side_channels.record_user(&SideChannel::File(path), id);
             return;
@@ -111,7 +148,7 @@ impl EndpointSupervisor {
         let is_old = writers.is_none() && flags & libc::O_TRUNC == 0 && has_content();
         // A file that is only written may still be a lock.
         let is_of_peer = writers.into_iter().flatten().any(|it| it != id);
-        let foreign = if self.is_private_in_sandbox(&path) {
+        let foreign = if is_node && is_private {
             (is_old || is_of_peer).then(|| path.clone())
         } else {
             let file_use = HostFileUse {
@@ -122,7 +159,10 @@ impl EndpointSupervisor {
             engine.host_files.record(&path, file_use, &self.identity.exposed)
         };
         if let Some(foreign) = foreign {
-            engine.observations.foreign_file.get_or_insert((id.clone(), foreign));
+            engine.observations.foreign_files.entry(id.clone()).or_insert(foreign);
+        }
+        if !is_node {
+            return;
         }
         if access != libc::O_RDONLY {
             engine.observations.outside_writes.entry(id.clone()).or_insert_with(|| path.clone());
@@ -134,7 +174,7 @@ impl EndpointSupervisor {
     }
 
     fn is_private_in_sandbox(&self, path: &Path) -> bool {
-        (path.starts_with("/tmp") || path.starts_with("/dev/shm"))
+        SCRATCH_DIRS.iter().any(|dir| path.starts_with(dir))
             && !self.identity.exposed.iter().any(|dir| path.starts_with(dir))
     }
 

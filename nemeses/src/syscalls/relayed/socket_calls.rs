@@ -16,7 +16,7 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType, getsockname, socket_wi
 use super::caller::CallAddress;
 use super::{EndpointSupervisor, SyscallAnswer};
 
-use crate::relay::{BoundUdpPort, SideChannel, sockets};
+use crate::relay::{BoundUdpPort, NAME_SERVER, SideChannel, sockets};
 use crate::seccomp::{ArgumentCondition, PendingSyscall, SeccompRule};
 
 /// After this many more held sockets, the supervisor looks for those that the program has closed.
@@ -308,6 +308,9 @@ impl EndpointSupervisor {
     ) -> io::Result<SyscallAnswer> {
         let ip = destination.ip().to_canonical();
         let mut engine = self.relay.engine();
+        if destination == NAME_SERVER.into() {
+            return Err(engine.refuse(self.endpoint));
+        }
         let owner = engine.owner_of(ip);
         let is_local = owner.is_none() && (ip.is_loopback() || ip.is_unspecified());
         if let Some(held) = self.held.sockets.remove(&call.socket_inode()?)

@@ -12,7 +12,7 @@ use squall_nemeses::syscalls::relayed::{self, EndpointIdentity};
 use super::network::connect_to_relay;
 use super::subreaper::Subreaper;
 use crate::host::sandbox::launch::{LaunchSpec, start_init};
-use crate::host::sandbox::{runtime_dir, scratch, sdk};
+use crate::host::sandbox::{dns, exposed, runtime_dir, scratch, sdk};
 use crate::host::supervise::spawn_unblocked;
 
 /// Starts the node's init process, and returns its exit code once all the node's processes are gone.
@@ -59,10 +59,11 @@ pub(in crate::host::sandbox) fn attach_to_node(
         .context("cannot attach to the relay")
 }
 
-/// Gives this process the network of the clients, unless it belongs to a node.
-pub(in crate::host::sandbox) fn attach_to_clients() -> Result<()> {
+/// Gives this process the network of the clients, unless it belongs to a node. It will work in `dir`.
+pub(in crate::host::sandbox) fn attach_to_clients(dir: Option<&Path>) -> Result<()> {
     let mut identity = identity_of(CLIENTS);
     identity.own_dirs.extend(runtime_dir::unconfined_run_dir().map(Path::to_owned));
+    identity.exposed = exposed::paths_to_expose(dir.map(Path::to_owned));
     match relayed::attach(connect_to_relay()?, &identity, None) {
         Err(error) if error.kind() == std::io::ErrorKind::ResourceBusy => Ok(()),
         attached => attached.context("cannot attach to the relay"),
@@ -88,12 +89,15 @@ pub(super) fn write_etc_files(endpoint: &str, home: &Path, hosts: &str) -> Resul
     let home = home.to_str().filter(|it| !it.contains([':', '\n'])).unwrap_or("/nonexistent");
     let users = fs::read_to_string("/etc/passwd").unwrap_or_default();
     let groups = fs::read_to_string("/etc/group").unwrap_or_default();
+    // The relay refuses each query, and so sees a driver's unknown host name. Asking the file again
+    // afterwards makes the error "not known" rather than "try again".
+    let name_sources = if endpoint == CLIENTS { "files dns files" } else { "files" };
     let files = [
         ("passwd", format!("node:x:{}:{}:node:{home}:/bin/sh\n{users}", geteuid(), getegid())),
         ("group", format!("node:x:{}:\n{groups}", getegid())),
         ("hosts", hosts.to_owned()),
-        ("nsswitch.conf", "passwd: files\ngroup: files\nhosts: files\n".to_owned()),
-        ("resolv.conf", String::new()),
+        ("nsswitch.conf", format!("passwd: files\ngroup: files\nhosts: {name_sources}\n")),
+        ("resolv.conf", dns::RESOLV_CONF.to_owned()),
     ];
     let dir = etc_dir(endpoint);
     fs::create_dir_all(&dir)
