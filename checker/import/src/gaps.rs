@@ -6,6 +6,7 @@ use squall_history::error::ReadErrorKind;
 use squall_history::operation::NEVER_NS;
 
 use super::interpret::{HistoryInterpretations, Relevance};
+use super::interval_fit::IntervalMisfit;
 use super::records::{
     FieldColumn, RoleProposal, guess_function, has_harmless_name, is_known_function, propose_roles,
 };
@@ -120,19 +121,37 @@ pub(crate) fn complete_items(saved: &SavedFile, items: Vec<String>) -> FieldGaps
     while tried.len() < TRIALS_MAX
         && let Some(proposal) = next_proposal(&file, &tried)
     {
-        let items = [complete.items.clone(), proposal.items.clone()].concat();
-        if let Some(better) = read_with_proposal(saved, &items, &proposal) {
+        let rivals = with_rivals(proposal, &file);
+        let mut readings = Vec::new();
+        for proposal in &rivals {
+            let items = [complete.items.clone(), proposal.items.clone()].concat();
+            readings.extend(read_with_proposal(saved, &items, proposal).map(|it| (it, proposal)));
+        }
+        if readings.len() > 1 {
+            let untimed = &file.main.history;
+            readings.sort_by_cached_key(|(it, _)| IntervalMisfit::count(&it.main.history, untimed));
+        }
+        if let Some((better, proposal)) = readings.into_iter().next() {
             file = better;
-            complete.items = items;
+            complete.items.extend(proposal.items.clone());
             complete.proposals.push(proposal.clone());
         }
-        tried.push(proposal);
+        tried.extend(rivals);
     }
     let likely = file.omissions.word_doubts.iter().filter(|it| it.relevance == Relevance::Always);
     complete.items.extend(likely.flat_map(|it| it.items.clone()));
     complete.fields = file.omissions.gaps.fields;
     complete.items.extend(file.omissions.gaps.items);
     complete
+}
+
+/// Returns `proposal`, and those that put the same duration on the other side of a row's time.
+fn with_rivals(proposal: RoleProposal, file: &HistoryInterpretations) -> Vec<RoleProposal> {
+    if !proposal.assigns("duration") {
+        return vec![proposal];
+    }
+    let is_rival = |it: &&RoleProposal| it.fields == proposal.fields && it.assigns("duration");
+    file.omissions.gaps.proposals.iter().filter(is_rival).cloned().collect()
 }
 
 /// The values of a field say little until the functions are understood, so those come first.

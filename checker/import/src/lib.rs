@@ -32,6 +32,7 @@ mod guarantees;
 mod header;
 mod independent;
 pub mod interpret;
+mod interval_fit;
 mod jepsen_log;
 mod keys;
 mod non_history;

@@ -148,6 +148,7 @@ impl ReadingList<'_> {
         let requested = self.saved.options.values;
         self.replace_main(file, with(requested.unwrap_or(alike)));
         if requested.is_none() {
+            file.notes.push(format!("{KEY_SPELLINGS}; assuming `{}`", alike.cli_option()));
             let question = ReadingQuestion {
                 reason: KEY_SPELLINGS.to_owned(),
                 answer: format!("`{}`", exact.cli_option()),

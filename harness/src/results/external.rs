@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 use chrono::NaiveDate;
 use squall_checker::sorting::LightSort as _;
 
+use crate::support::files::{names_in, parent_of};
+
 /// Jepsen's history files in order of preference. Only `history.edn` has timestamps.
 const JEPSEN_FILES: [&str; 6] = [
     "history.edn",
@@ -17,6 +19,8 @@ const JEPSEN_FILES: [&str; 6] = [
     "jepsen.log",
     "jepsen.log.gz",
 ];
+
+const HISTORY_ENDINGS: [&str; 8] = ["edn", "txt", "log", "jsonl", "json", "csv", "tsv", "sqh"];
 
 /// The file in which etcd's robustness tests save each client's operations.
 const ETCD_OPERATIONS_FILE: &str = "operations.json";
@@ -84,9 +88,24 @@ fn own_history(dir: &Path) -> Option<PathBuf> {
     JEPSEN_FILES.iter().map(|name| dir.join(name)).find(is_history)
 }
 
+/// Returns `history`, and the files beside it that are named like those of further tests, such as
+/// `history-2.edn`. Jepsen's own files of one test differ only in their endings.
+pub(super) fn with_other_histories(history: PathBuf) -> Vec<PathBuf> {
+    let is_other_history = |name: &String| {
+        let Some((stem, ending)) = name.split_once('.') else { return false };
+        let ending = ending.strip_suffix(".gz").unwrap_or(ending);
+        stem != "history" && stem.contains("history") && HISTORY_ENDINGS.contains(&ending)
+    };
+    let mut others = names_in(parent_of(&history));
+    others.retain(is_other_history);
+    others.light_sort();
+    let others = Vec::from_iter(others.iter().map(|name| history.with_file_name(name)));
+    [vec![history], others].concat()
+}
+
 fn newest_histories(dir: &Path, depth: usize) -> Vec<PathBuf> {
     if let Some(history) = own_history(dir) {
-        return vec![history];
+        return with_other_histories(history);
     }
     if depth == 0 {
         return Vec::new();

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::external::find_histories;
+use super::external::{find_histories, with_other_histories};
 use super::{LATEST, ResultsError, RunDirectory};
 
 /// An input of `squall check`.
@@ -75,6 +75,12 @@ pub(crate) fn open(input: &Path, out_dir: &Path) -> Result<CheckInput, ResultsEr
             [history] => Ok(CheckInput::File(history.clone())),
             several => Err(ResultsError::SeveralTests { path, histories: several.to_vec() }),
         };
+    }
+    if !run_dir.is_own() {
+        let histories = with_other_histories(run_dir.history());
+        if histories.len() > 1 {
+            return Err(ResultsError::SeveralTests { path: found.to_path_buf(), histories });
+        }
     }
     Ok(CheckInput::Folder(run_dir))
 }

@@ -38,3 +38,54 @@ fn pasting_the_suggested_fields_options_makes_the_file_readable() {
     assert_eq!(exit_code(&wrong), 254, "{}", wrong.text());
     assert!(wrong.stderr.contains("did you mean `time=my_clock`?"), "{}", wrong.text());
 }
+
+#[test]
+fn ordinary_tables_need_no_option() {
+    let squall = Squall::new();
+    let tables = [
+        // The row of totals has a count in the place of a function.
+        "client,op,key,value,start,end\n1,write,x,1,1,2\n1,write,x,2,3,4\n2,read,x,1,5,6\nTOTAL,3,,,,\n",
+        "client,op,counter,value,delta,start,end\n1,set,c,5,,1,2\n1,increment,c,,2,3,4\n2,get,c,5,,5,6\n",
+        "client,op,item,items,start,end,status\n1,add,1,,1,2,ack\n1,add,2,,3,4,ack\n2,list,,[1],5,6,ack\n",
+    ];
+    for table in tables {
+        fs::write(squall.dir().join("table.csv"), table).unwrap();
+        let output = squall.run(&["check", "table.csv"]);
+        assert_eq!(exit_code(&output), 1, "{table}{}", output.text());
+    }
+}
+
+#[test]
+fn an_export_rests_on_no_guess() {
+    let squall = Squall::new();
+    let cases = [
+        ("key,dry_run", "x,false", "x,true", "--fields=refused=dry_run", "refused=dry_run"),
+        ("key", "7", "7.0", "--values=exact", "--values exact"),
+    ];
+    for (names, first, second, option, advice) in cases {
+        let table = format!(
+            "client,op,value,start,end,{names}\n1,write,1,1,2,{first}\n1,write,2,3,4,{second}\n"
+        );
+        fs::write(squall.dir().join("table.csv"), table).unwrap();
+        let refused = squall.run(&["export", "table.csv"]);
+        assert_eq!(exit_code(&refused), 254, "{}", refused.text());
+        assert!(refused.stderr.contains(advice), "{}", refused.stderr);
+        let exported = squall.run(&["export", "table.csv", option]);
+        assert_eq!(exit_code(&exported), 0, "{}", exported.text());
+    }
+}
+
+#[test]
+fn a_directory_with_two_history_files_is_refused() {
+    let history = "{:type :invoke, :f :read, :process 0}\n{:type :ok, :f :read, :process 0}\n";
+    for names in [["history.edn", "history-2.edn"], ["history.jsonl", "old_history.csv"]] {
+        let squall = Squall::new();
+        fs::create_dir(squall.dir().join("tests")).unwrap();
+        for name in names {
+            fs::write(squall.dir().join("tests").join(name), history).unwrap();
+        }
+        let output = squall.run(&["check", "tests"]);
+        assert_eq!(exit_code(&output), 254, "{}", output.text());
+        assert!(output.stderr.contains(names[1]), "{}", output.stderr);
+    }
+}

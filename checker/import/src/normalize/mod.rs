@@ -131,6 +131,7 @@ pub(super) fn normalize_history(
     pass.normalize_not_found_results();
     pass.apply_mismatches();
     pass.apply_refusals();
+    pass.apply_effect_flags();
     pass.interpret_set_results();
     if !pass.group_transactions()? {
         pass.interpret_delete_results();

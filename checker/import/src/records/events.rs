@@ -143,7 +143,9 @@ impl<'a> EventCollector<'a> {
         }
         self.layout.assign_roles_to_new_fields(record, self.mapping);
         let mut values = self.layout.values_by_role(record);
-        if self.is_no_operation(&values) {
+        if self.is_no_operation(&values)
+            || self.empty_is_null && self.layout.is_row_of_totals(record)
+        {
             self.diagnostics.skip_line(line, SkippedLineKind::PossibleOperation);
             self.diagnostics.keep_unread_row(self.to_unread_row(record, &values));
             return Ok(());

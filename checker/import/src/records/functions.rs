@@ -87,8 +87,11 @@ impl FunctionMap {
             }
             // Of a key-value store, `list` reads a range.
             let has = |name: &str| functions.values().any(|it| it == name);
-            if has("add") && has("contains") && !has("put") && !has("write") {
-                let lists = unknown.extract_if(.., |it| it.eq_ignore_ascii_case("list"));
+            if has("add") && !has("put") && !has("write") {
+                let has_contains = has("contains");
+                let lists = unknown.extract_if(.., |it| {
+                    it.eq_ignore_ascii_case("list") && (has_contains || returns_lists(it))
+                });
                 functions.extend(lists.map(|name| (name, "read".to_owned())));
             }
         }

@@ -21,7 +21,7 @@ use super::proposal::{MappingProposal, field_values, requires_argument};
 use super::question::{FieldMappingAmbiguity, quote_name};
 use super::record::{RawRecord, plain_text, unquote};
 use super::roles::{FieldRole, normalize_name};
-use super::synonyms::EventPhase;
+use super::synonyms::{EventPhase, FunctionMeaning};
 use crate::format_name_list;
 
 /// The role of each field in a file.
@@ -75,6 +75,9 @@ fn named_unit_ns(mapping: &FieldMapping, setting: FieldMeaning) -> Option<i128> 
 
 /// Field names of Squall's native one-operation-per-line format.
 const NATIVE_NAMES: [&str; 5] = ["proc", "inv", "ret", "arg", "res"];
+
+/// The first cell of a row of totals.
+const TOTALS_LABELS: [&str; 5] = ["total", "totals", "subtotal", "grandtotal", "summary"];
 
 impl FieldLayout {
     /// Infers the layout from the first records of a file.
@@ -263,6 +266,30 @@ impl FieldLayout {
         }
         all.has_others = n_found < record.fields.len();
         all
+    }
+
+    /// Returns whether `record` sums up the others, whatever it has in the place of a function.
+    pub(super) fn is_row_of_totals(&self, record: &RawRecord) -> bool {
+        let has = |role| self.get(record, role).is_some_and(|json| json != "null");
+        let Some((name, label)) = record.fields.iter().find(|(_, json)| json != "null") else {
+            return false;
+        };
+        if !label.starts_with('"')
+            || label.len() > 16
+            || !TOTALS_LABELS.contains(&&*normalize_name(label))
+        {
+            return false;
+        }
+        match self.role_of(name) {
+            // A bank may have a function or an account of such a name.
+            Some(FieldRole::F | FieldRole::Key | FieldRole::Value) => {
+                let times = [FieldRole::Time, FieldRole::Begin, FieldRole::End];
+                times.iter().any(|it| self.has_role(*it)) && !times.into_iter().any(has)
+            }
+            _ => self.get(record, FieldRole::F).is_none_or(|json| {
+                matches!(FunctionMeaning::from_name(json), FunctionMeaning::Unknown)
+            }),
+        }
     }
 
     /// Returns the record's key. Several key fields are combined into a JSON array.

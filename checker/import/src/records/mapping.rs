@@ -12,8 +12,8 @@ use squall_history::vocabulary::FieldMeaning;
 
 use super::question::format_fields_option;
 use super::record::unquote;
-use super::roles::{FieldRole, normalize_name};
-use super::synonyms::{EventPhase, FUNCTIONS, means_no_error};
+use super::roles::FieldRole;
+use super::synonyms::{EventPhase, FUNCTIONS, means_no_error, parse_flag};
 use crate::ValueEquality;
 use crate::operation_lines::ROW_FIELDS;
 use crate::rename::FieldRenames;
@@ -182,7 +182,7 @@ impl FieldMapping {
 
     /// Returns whether the JSON value of a flag is other than false, zero, empty or "no error".
     pub(crate) fn is_set(&self, json: &str) -> bool {
-        !means_no_error(json) && normalize_name(json) != "no"
+        !means_no_error(json) && parse_flag(json) != Some(false)
     }
 
     /// Returns the outcome that the JSON value of an `applied` field reports.
@@ -192,6 +192,7 @@ impl FieldMapping {
         match self.event_phase_of(&word).or_else(|| EventPhase::from_synonym(&word)) {
             Some(EventPhase::Completed(EventType::Ok)) => Outcome::Ok,
             Some(EventPhase::Completed(EventType::Fail)) => Outcome::Fail,
+            Some(EventPhase::Completed(_)) if self.maps_to_fail_or_info(&word) => Outcome::Unknown,
             _ if is_refusal || !self.is_set(json) => Outcome::Fail,
             Some(EventPhase::Completed(_)) => Outcome::Unknown,
             _ => Outcome::Ok,

@@ -95,6 +95,7 @@ use self::roles::FieldRole;
 pub(super) use self::roles::is_request_wrapper;
 pub(super) use self::source::RecordSyntax;
 use self::synonyms::EventPhase;
+pub(super) use self::synonyms::parse_flag;
 pub(super) use self::table::{has_table_header, is_rule};
 use super::normalize::is_batch_read;
 use super::rename::FieldRenames;
@@ -424,7 +425,8 @@ fn resolve_functions(
     let name = |record: &RawRecord| {
         layout.get(record, FieldRole::F).filter(|name| *name != "null").map(unquote)
     };
-    let names = records.iter().filter_map(name).filter(|name| !mapping.ignores(name));
+    let operations = records.iter().filter(|record| !layout.is_row_of_totals(record));
+    let names = operations.filter_map(name).filter(|name| !mapping.ignores(name));
     let names: BTreeSet<String> = names.collect();
     let returns_lists = |function: &str| {
         let calls = records.iter().filter(|record| name(record).as_deref() == Some(function));

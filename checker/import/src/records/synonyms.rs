@@ -61,7 +61,17 @@ const PHASE_SYNONYMS: [(EventPhase, &[&str]); 5] = [
     ),
     (
         EventPhase::Completed(EventType::Ok),
-        &["ok", "success", "succeeded", "true", "committed", "commit", "acked", "acknowledged"],
+        &[
+            "ok",
+            "success",
+            "succeeded",
+            "true",
+            "committed",
+            "commit",
+            "ack",
+            "acked",
+            "acknowledged",
+        ],
     ),
     (
         EventPhase::Completed(EventType::Fail),
@@ -108,6 +118,15 @@ pub(super) fn means_no_error(error_value: &str) -> bool {
                 | "undefined"
                 | "noerror"
         )
+}
+
+/// Parses the spellings of yes and no.
+pub(crate) fn parse_flag(word: &str) -> Option<bool> {
+    match normalize_name(word).as_str() {
+        "true" | "t" | "yes" | "y" | "1" => Some(true),
+        "false" | "f" | "no" | "n" | "0" => Some(false),
+        _ => None,
+    }
 }
 
 /// Returns the class (2, 4 or 5) of an HTTP success or error status.

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use squall_checker::verdict::Verdict::{self, Invalid, Unknown, Valid};
 
 use super::recording::RecordedRows;
-use super::{TypedOptions, check};
+use super::{TypedOptions, check, verdict_after_printed_option};
 use crate::oracle::{OracleOutcome, SoundnessAction, is_linearizable_with};
 
 type RowCells = BTreeMap<String, Value>;
@@ -113,6 +113,45 @@ fn a_column_that_changes_the_meaning_of_rows_never_leaves_a_wrong_verdict() {
         n_changed += usize::from(is_valid != rows.is_correct);
         let wrong = if is_valid { Invalid } else { Valid };
         assert_ne!(verdict_in_all_layouts(&cells), wrong, "{}", write(&cells, ","));
+    }
+    assert!(n_changed > 10, "the column changed only {n_changed} verdicts");
+}
+
+/// The marked operations are writes that had no effect, or reads of the past.
+#[test]
+fn the_printed_option_reads_a_column_that_cancels_rows() {
+    let columns = [
+        ("committed", "write", json!(["Y", "N"])),
+        ("applied", "write", json!([true, false])),
+        ("dry_run", "write", json!([false, true])),
+        ("rolledBack", "write", json!([null, 1])),
+        ("as_of", "read", json!([null, 12])),
+    ];
+    let mut n_changed = 0;
+    for seed in 0..100 {
+        let rng = &mut ChaCha8Rng::seed_from_u64(seed);
+        let rows = RecordedRows::generate(rng);
+        let mut cells = to_cells(&rows, rng);
+        let (name, function, spelling) = columns.choose(rng).expect("a column");
+        let mut counted = Vec::new();
+        let mut n_candidates = 0;
+        for (index, row) in cells.iter_mut().enumerate() {
+            let mut operation = rows.operations[index].clone();
+            let is_candidate =
+                row["op"] == *function && operation.outcome == OracleOutcome::Completed;
+            n_candidates += usize::from(is_candidate);
+            let is_marked = is_candidate && n_candidates.is_multiple_of(2);
+            row.insert((*name).to_owned(), spelling[usize::from(is_marked)].clone());
+            if !is_marked {
+                [operation.invoked_ns, operation.returned_ns] = rows.exact_times_ns[index];
+                counted.push(operation);
+            }
+        }
+        let is_valid = is_linearizable_with(&counted, |_, _| false);
+        n_changed += usize::from(is_valid != rows.is_correct);
+        let text = write(&cells, LAYOUTS.choose(rng).expect("a layout"));
+        let expected = if is_valid { [Valid, Verdict::Vacuous] } else { [Invalid; 2] };
+        assert!(expected.contains(&verdict_after_printed_option(&text)), "seed {seed}\n{text}");
     }
     assert!(n_changed > 10, "the column changed only {n_changed} verdicts");
 }

@@ -5,7 +5,7 @@ use rand_chacha::ChaCha8Rng;
 use squall_checker::verdict::Verdict::{Invalid, Unknown, Valid};
 
 use super::recording::RecordedRows;
-use super::{TypedOptions, check, output_of};
+use super::{TypedOptions, check, output_of, verdict_after_printed_option};
 use crate::oracle::{OracleOutcome, SoundnessAction, is_linearizable_with};
 
 /// One tick of the recorder's clock becomes a millisecond.
@@ -47,4 +47,42 @@ fn rounding_a_time_and_a_duration_makes_no_violation() {
     }
     let count = |verdict| verdicts.iter().filter(|it| **it == verdict).count();
     assert!(count(Invalid) > count(Unknown), "{} are unknown", count(Unknown));
+}
+
+/// Returns the log of four clients of a correct register. `ts` is the start or the end of each row.
+fn write_log(rng: &mut ChaCha8Rng, has_ends: bool) -> String {
+    let mut operations = Vec::new();
+    for client in 0..4 {
+        let mut now_us = 0;
+        for _ in 0..25 {
+            let begin_us = now_us + rng.random_range(10..500);
+            now_us = begin_us + rng.random_range(100..8_000);
+            operations.push((rng.random_range(begin_us..now_us), client, begin_us, now_us));
+        }
+    }
+    operations.sort_unstable();
+    let mut value = 0;
+    let mut rows = Vec::new();
+    for (index, (_, client, begin_us, end_us)) in operations.into_iter().enumerate() {
+        let is_write = index == 0 || rng.random();
+        value += u32::from(is_write);
+        let op = if is_write { "put" } else { "get" };
+        let time_us = if has_ends { end_us } else { begin_us };
+        let took_ms = f64::from(end_us - begin_us) / 1e3;
+        let row = format!(
+            "ts=2026-03-04T10:15:00.{time_us:06}Z client=c{client} op={op} key=x value={value} \
+             took={took_ms}ms status=ok\n"
+        );
+        rows.push((time_us, row));
+    }
+    rows.sort();
+    rows.into_iter().map(|(_, row)| row).collect()
+}
+
+#[test]
+fn the_printed_option_puts_a_duration_on_the_right_side_of_its_time() {
+    for seed in 0..20 {
+        let text = write_log(&mut ChaCha8Rng::seed_from_u64(seed), seed % 2 == 0);
+        assert_eq!(verdict_after_printed_option(&text), Valid, "seed {seed}\n{text}");
+    }
 }

@@ -78,6 +78,17 @@ fn output_of(result: &CheckResult) -> String {
     lines.join("\n")
 }
 
+/// Returns the verdict of a user who pastes the `--fields` option that the first check prints.
+fn verdict_after_printed_option(text: &str) -> Verdict {
+    let first = check(&TypedOptions::default().read(text).expect(text), "");
+    let Some(Remedy::MapFields(items)) = first.findings.first().and_then(|it| it.remedy.as_ref())
+    else {
+        return first.verdict;
+    };
+    let options = TypedOptions { fields: items.parse().expect("an option"), order: None };
+    check(&options.read(text).expect(text), "").verdict
+}
+
 fn require(holds: bool, law: &str) -> Result<(), String> {
     if holds { Ok(()) } else { Err(law.to_owned()) }
 }

@@ -8,6 +8,8 @@ use std::path::PathBuf;
 use anyhow::{Context, Result};
 use squall_checker::formats::EdnValue;
 use squall_checker::formats::export::{ExportOptions, select_key, write_edn};
+use squall_checker::formats::interpret::{ReadingQuestion, Relevance};
+use squall_checker::formats::{HistoryInterpretations, format_name_list};
 use squall_checker::history::History;
 use squall_checker::history::binary::write_binary;
 use squall_checker::history::operation::Operation;
@@ -65,7 +67,9 @@ enum ExportFormat {
 pub(in crate::cli) fn run_export(args: &ExportArgs) -> Result<u8> {
     let input = history_file::resolve_input(&args.input, &args.out)?;
     let history_args = HistoryArgs { meaning: args.meaning.clone(), ..HistoryArgs::default() };
-    let history = history_file::read_history(&input.history_path(), &history_args)?;
+    let file = history_file::read_history_interpretations(&input.history_path(), &history_args)?;
+    ensure_meaning_is_settled(&file)?;
+    let history = file.main.history;
     history_file::ensure_history_is_exportable(&history, "an export")?;
     let names: Vec<String> =
         history.extra_field_names().map(|it| format!("`{}`", it.escape_debug())).collect();
@@ -95,6 +99,26 @@ pub(in crate::cli) fn run_export(args: &ExportArgs) -> Result<u8> {
         // A reader that closes the pipe early, such as `head`, is not an error.
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(exit::VALID),
         written => written.context("cannot write the history to stdout").map(|()| exit::VALID),
+    }
+}
+
+/// Refuses a file that `check` would not judge as it stands. An export has only one reading and no
+/// extra fields, so its verdict would rest on a guess.
+fn ensure_meaning_is_settled(file: &HistoryInterpretations) -> Result<()> {
+    let gaps = &file.omissions.gaps;
+    if !gaps.fields.is_empty() {
+        let option = file.fields.to_fields_option(gaps.items.clone());
+        return Err(usage(
+            format!("Squall does not know the meaning of {}", format_name_list(&gaps.fields)),
+            format!("if this fits the file, add `{option}`; `squall check` explains it"),
+        ));
+    }
+    let mut questions = file.others.iter().filter_map(|reading| reading.question.as_ref());
+    match questions.find(|question| question.relevance == Relevance::Always) {
+        Some(ReadingQuestion { reason, answer, main_answer, .. }) => {
+            Err(usage(reason, format!("export it with {main_answer}, or with {answer}")))
+        }
+        None => Ok(()),
     }
 }
 

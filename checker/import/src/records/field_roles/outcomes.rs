@@ -10,11 +10,12 @@ use squall_history::values::ValueId;
 use squall_history::vocabulary::FieldMeaning;
 
 use super::super::columns::{FieldColumn, is_completed_read, is_conditional};
+use super::super::is_read_only_function;
 use super::super::mapping::FieldMapping;
 use super::super::record::unquote;
 use super::super::result_words::looks_like_failure;
 use super::super::roles::{FieldRole, normalize_name};
-use super::super::synonyms::EventPhase;
+use super::super::synonyms::{EventPhase, parse_flag};
 use super::RoleProposal;
 use crate::normalize::is_set_history;
 use crate::text::ImportAmbiguities;
@@ -33,14 +34,9 @@ const REFUSAL_WORDS: [&str; 6] = ["miss", "missed", "lost", "noop", "skipped", "
 
 pub(in super::super) const CONDITION_RESULT: &str = "the result of an update's condition";
 
-/// Parses the spellings of yes and no.
-fn parse_flag(word: &str) -> Option<bool> {
-    match normalize_name(word).as_str() {
-        "true" | "t" | "yes" | "y" | "1" => Some(true),
-        "false" | "f" | "no" | "n" | "0" => Some(false),
-        _ => None,
-    }
-}
+/// Parts of the names of fields that say which past state a read asked for.
+const PAST_STATE_NAMES: [&str; 8] =
+    ["asof", "snapshot", "atrev", "atver", "attime", "readts", "histor", "timetravel"];
 
 impl FieldColumn<'_> {
     /// Returns the distinct values as words, if they are few.
@@ -183,6 +179,46 @@ impl FieldColumn<'_> {
                 || errors.clone().all(|(_, json)| json.starts_with('-')));
         let fits = errors.clone().all(|(_, json)| is_text(json)) || is_named || is_code;
         fits.then(|| self.propose(FieldRole::Error))
+    }
+
+    /// Considers the field as a flag that overrules the status of updates, such as `dry_run`.
+    pub(super) fn as_effect_flag(&self) -> Option<RoleProposal> {
+        let history = self.history;
+        let is_plain_update = |it: &Operation| {
+            it.outcome == Outcome::Ok
+                && !is_completed_read(history, it)
+                && !is_conditional(history, it)
+        };
+        let flags = self.present().filter(|(it, _)| is_plain_update(it));
+        let flags: BTreeSet<&str> = collect_set(flags.map(|(_, json)| json));
+        if flags.iter().any(|json| parse_flag(json).is_none()) {
+            return None;
+        }
+        let words_for = |value| flags.iter().filter(move |json| parse_flag(json) == Some(value));
+        if self.name_contains(&FAILURE_FLAGS) {
+            words_for(true).next()?;
+            return Some(self.propose_meaning("refused", "a mark of updates that had no effect"));
+        }
+        if !self.name_contains(&SUCCESS_FLAGS) {
+            return None;
+        }
+        words_for(false).next()?;
+        let mut proposal = self.propose_meaning("applied", "whether an update took effect");
+        // An update that was not confirmed or persisted may still be visible.
+        if !self.name_contains(&["commit", "appl"]) {
+            proposal.items.extend(words_for(false).map(|json| format!("info={}", unquote(json))));
+        }
+        Some(proposal)
+    }
+
+    /// Considers a field that only reads have as the past state that they asked for.
+    pub(super) fn as_past_state(&self, mapping: &FieldMapping) -> Option<RoleProposal> {
+        let mut set = self.present().filter(|(_, json)| mapping.is_set(json));
+        let is_on_reads = set.all(|(it, _)| is_read_only_function(self.history.function(it)));
+        if !is_on_reads || !self.name_contains(&PAST_STATE_NAMES) {
+            return None;
+        }
+        Some(self.propose_meaning("refused", "a mark of reads of the past, which are not checked"))
     }
 
     /// Considers the field as the report of whether conditional updates applied.

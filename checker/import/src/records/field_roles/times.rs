@@ -31,6 +31,13 @@ pub(super) fn propose_times(
         let mut add_duration = |roles: &[(FieldRole, &str)]| {
             if is_duration {
                 let mut proposal = RoleProposal::new(roles);
+                match roles {
+                    [_, (End, _)] => proposal.role = "the duration, and the row's time as the end",
+                    [_, (Begin, _)] => {
+                        proposal.role = "the duration, and the row's time as the start"
+                    }
+                    _ => {}
+                }
                 let unit = field.coarsest_duration_unit(times, file);
                 proposal.items.extend(unit.map(|it| format!("duration_unit={it}")));
                 durations.push(proposal);
@@ -51,8 +58,9 @@ pub(super) fn propose_times(
             (Some(time), None, None) => {
                 intervals.push(RoleProposal::new(&[(Begin, name)]));
                 intervals.push(RoleProposal::new(&[(End, name), (Begin, time)]));
-                // A line is logged when its operation has ended.
+                // A line is mostly logged when its operation has ended.
                 add_duration(&[(Duration, name), (End, time)]);
+                add_duration(&[(Duration, name), (Begin, time)]);
             }
             (None, None, None) => {
                 for (other, ends) in timed.iter().filter(|(other, _)| other.name != name) {
@@ -112,7 +120,10 @@ impl FieldColumn<'_> {
         durations: &OperationTimestamps,
         file: &ImportAmbiguities,
     ) -> Option<&'static str> {
-        (!file.lacks_unit && suffix_unit_ns(&self.name).is_none()).then_some(())?;
+        let has_own_unit = self.present().all(|(_, json)| json.ends_with("s\""));
+        if file.lacks_unit || has_own_unit || suffix_unit_ns(&self.name).is_some() {
+            return None;
+        }
         let mut previous_ns: FxHashMap<u64, u64> = FxHashMap::default();
         let ratios = self.history.operations.iter().zip(durations).filter_map(|(it, duration)| {
             let time_ns = if file.lacks_completions { it.invoked_ns } else { it.returned_ns()? };

@@ -6,7 +6,7 @@ use super::super::clock::TimeNotation;
 use super::super::mapping::FieldMapping;
 use super::super::name_words::role_by_words;
 use super::super::proposal::{field_values, requires_argument};
-use super::super::record::RawRecord;
+use super::super::record::{RawRecord, unquote};
 use super::super::resolve_functions;
 use super::super::roles::FieldRole::{
     self, Argument, Begin, End, Process, Result, Time, Type, Value,
@@ -33,8 +33,8 @@ impl FieldLayout {
         if self.has_role(Type) || mapping.keeps_operations_verbatim() || mapping.is_strict_mode() {
             return;
         }
-        let functions = resolve_functions(sample, self, mapping).unwrap_or_default();
-        let functions = Vec::from_iter(functions.canonical_names());
+        let function_names = resolve_functions(sample, self, mapping).unwrap_or_default();
+        let functions = Vec::from_iter(function_names.canonical_names());
         let mut implied = Vec::new();
         for name in self.unmapped_fields(mapping) {
             implied.extend(role_by_words(&name, &functions).map(|role| (role, name)));
@@ -68,7 +68,16 @@ impl FieldLayout {
         {
             self.take_as_result(End, mapping);
         }
-        if is_implied(Argument) && !self.has_role(Argument) {
+        // A counter may have its increments in `delta`, and what it is set to in `value`.
+        let arguments = Vec::from_iter(implied.iter().filter(|it| it.0 == Argument));
+        let writes_value = sample.iter().any(|record| {
+            let name = self.get(record, FieldRole::F).map(unquote).unwrap_or_default();
+            let is_given = |json: Option<&str>| json.is_some_and(|it| it != "null");
+            function_names.get(&name).is_some_and(requires_argument)
+                && is_given(self.get(record, Value))
+                && !arguments.iter().any(|(_, field)| is_given(record.get(field)))
+        });
+        if is_implied(Argument) && !self.has_role(Argument) && !writes_value {
             self.take_as_result(Value, mapping);
         }
         // A counter's new value is the result of an update.
@@ -81,7 +90,7 @@ impl FieldLayout {
         for (role, name) in &implied {
             let has_rival = match role {
                 Value => self.has_role(Argument),
-                Argument => self.has_role(Value),
+                Argument => self.has_role(Value) && !writes_value,
                 // Beside one end of the interval, a log line's own time could be either end.
                 Begin | End => self.has_role(Time) && has_interval != [true; 2],
                 _ => false,
