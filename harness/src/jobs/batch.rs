@@ -2,14 +2,12 @@
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
-use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use super::ChildRun;
-use crate::host::supervise::spawn_unblocked;
+use super::drive::helper_command;
 use crate::jobs::sim::explore::SimRunSummary;
 use crate::support::codec;
 
@@ -18,33 +16,26 @@ const ARGS_FILE: &str = "words.jsonl";
 /// Output file of a batch: one line per finished run.
 const OUTCOMES_FILE: &str = "outcomes.jsonl";
 
-impl ChildRun {
-    /// Spawns a process that simulates one run per element of `run_args`, in order, and writes the
-    /// outcomes to `dir`.
-    ///
-    /// # Errors
-    /// If `dir` is not writable or the process cannot be spawned.
-    pub(crate) fn spawn_simulator(dir: &Path, run_args: &[Vec<String>]) -> Result<ChildRun> {
-        // Use files instead of pipes, so that neither process blocks on the other.
-        let args_path = dir.join(ARGS_FILE);
-        let mut file = File::create(&args_path)
-            .with_context(|| format!("cannot create {}", args_path.display()))?;
-        for run_args in run_args {
-            let line = codec::to_json(run_args);
-            writeln!(file, "{line}").context("cannot write the list of runs to simulate")?;
-        }
-        let mut command = Command::new("/proc/self/exe");
-        command
-            .arg("__simulate")
-            .stdin(File::open(&args_path).context("cannot open the list of runs to simulate")?)
-            .stdout(
-                File::create(dir.join(OUTCOMES_FILE))
-                    .context("cannot create the file for the simulator's results")?,
-            )
-            .stderr(Stdio::null())
-            .process_group(0);
-        Ok(ChildRun(spawn_unblocked(&mut command).context("cannot start the simulator")?))
+/// Returns the command that simulates one run per element of `run_args`, in order, and writes the
+/// outcomes to `dir`.
+///
+/// # Errors
+/// If `dir` is not writable.
+pub(crate) fn simulator_command(dir: &Path, run_args: &[Vec<String>]) -> Result<Command> {
+    // Use files instead of pipes, so that neither process blocks on the other.
+    let args_path = dir.join(ARGS_FILE);
+    let mut file = File::create(&args_path)
+        .with_context(|| format!("cannot create {}", args_path.display()))?;
+    for run_args in run_args {
+        let line = codec::to_json(run_args);
+        writeln!(file, "{line}").context("cannot write the list of runs to simulate")?;
     }
+    let input = File::open(&args_path).context("cannot open the list of runs to simulate")?;
+    let output = File::create(dir.join(OUTCOMES_FILE))
+        .context("cannot create the file for the simulator's results")?;
+    let mut command = helper_command();
+    command.arg("__simulate").stdin(input).stdout(output);
+    Ok(command)
 }
 
 /// Returns the outcomes that the simulator process has written to `dir` so far.

@@ -2,27 +2,27 @@
 
 use std::ffi::OsString;
 use std::panic::resume_unwind;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::thread;
-use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use squall_checker::verdict::Verdict;
 
+use super::TargetFailure;
+use super::drive::{ChildRunSpec, FinishedRun, JobDriver, RunRequest};
 use super::target_failure::comparable_key;
-use super::{ChildRunSpec, RunPool, TargetFailure};
-use crate::host::supervise::SignalReceiver;
 use crate::jobs::checking;
 use crate::jobs::sim::explore;
 use crate::plan::RunPlan;
+use crate::results::RunDirectory;
 use crate::results::failure_key::FailureKey;
 use crate::results::run_outcome::RunOutcome;
-use crate::results::{self, LATEST, RunDirectory};
+use crate::support::console::formatting::plural;
 use crate::support::seed::seed_for_run;
 
 /// Runs reproduction attempts for one target violation.
-pub(crate) struct Reproducer {
-    pool: RunPool<()>,
+pub(crate) struct Reproducer<'a> {
+    pub(crate) driver: &'a mut JobDriver,
     /// Parent of the attempts' run directories.
     scratch: PathBuf,
     /// Extra arguments passed to every run.
@@ -62,55 +62,26 @@ impl AttemptOutcome {
 }
 
 /// A finished reproduction attempt. Its directory is deleted when the next attempt starts.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub(crate) struct FinishedAttempt {
     pub(crate) outcome: AttemptOutcome,
-    pub(crate) dir: Option<RunDirectory>,
-    pub(crate) run: RunOutcome,
+    pub(crate) run: FinishedRun,
 }
 
-impl Reproducer {
+impl<'a> Reproducer<'a> {
     /// Prepares attempts to reproduce `target`. They run in numbered subdirectories of `scratch`.
-    ///
-    /// # Errors
-    /// Fails if signal handling cannot be set up.
     pub(crate) fn new(
+        driver: &'a mut JobDriver,
         scratch: PathBuf,
         run_args: Vec<OsString>,
         target: TargetFailure,
-    ) -> Result<Reproducer> {
-        Ok(Reproducer {
-            pool: RunPool::new()?,
-            scratch,
-            run_args,
-            simulated: false,
-            target,
-            runs: 0,
-        })
+    ) -> Reproducer<'a> {
+        Reproducer { driver, scratch, run_args, simulated: false, target, runs: 0 }
     }
 
     /// Switches to the simulator, where each attempt gets its own seed.
-    pub(crate) fn with_simulator(self) -> Reproducer {
+    pub(crate) fn with_simulator(self) -> Reproducer<'a> {
         Reproducer { simulated: true, ..self }
-    }
-
-    /// Stops the runs that are in progress at the time `at`, and kills them after `grace`.
-    pub(crate) fn cut_off_at(&mut self, at: Instant, grace: Duration) {
-        self.pool.cut_off_at(at, grace);
-    }
-
-    pub(crate) fn is_past_cut_off(&self) -> bool {
-        self.pool.is_past_cut_off()
-    }
-
-    /// Returns the signal listener, so that work between runs can react to Ctrl-C.
-    pub(crate) fn signals(&self) -> &SignalReceiver {
-        self.pool.signals()
-    }
-
-    /// Hands over the signal listener, for runs that are not reproduction attempts.
-    pub(crate) fn into_signals(self) -> SignalReceiver {
-        self.pool.into_signals()
     }
 
     /// Replaces the extra arguments of later runs, to test a different program.
@@ -118,7 +89,7 @@ impl Reproducer {
         self.run_args = run_args;
     }
 
-    /// Runs `plan` once. Returns `None` if the user interrupted it.
+    /// Runs `plan` once. Returns `None` if the driver has stopped.
     ///
     /// # Errors
     /// Fails if the run cannot be started.
@@ -127,7 +98,7 @@ impl Reproducer {
     }
 
     /// Runs `plan` `jobs` times concurrently and waits for all runs, since stopping at the first
-    /// violation would overestimate its rate. Returns `None` if the user interrupted them.
+    /// violation would overestimate its rate. Returns `None` if the driver has stopped.
     ///
     /// # Errors
     /// Fails if a run cannot be started.
@@ -138,58 +109,41 @@ impl Reproducer {
     ) -> Result<Option<Vec<FinishedAttempt>>> {
         self.remove_run_dirs();
         let outs: Vec<PathBuf> = (0..jobs).map(|job| self.scratch.join(job.to_string())).collect();
-        if self.simulated {
-            return self.simulate_concurrently(plan, &outs);
+        if self.driver.poll_stop()? {
+            return Ok(None);
         }
-        for out in &outs {
-            let order = ChildRunSpec {
-                args: self.run_args.clone(),
-                plan: Some(plan.to_json()),
-                ..ChildRunSpec::default()
-            };
-            self.pool.spawn((), out.clone(), order)?;
-        }
-        let mut interrupted = false;
-        while let Some(done) = self.pool.wait_next()? {
-            interrupted |= done.interrupted;
-        }
-        if interrupted {
+        let runs =
+            if self.simulated { self.simulate(plan, outs)? } else { self.spawn(plan, outs)? };
+        // Otherwise only the runs that fail early would count.
+        if runs.len() < jobs as usize || runs.iter().any(|run| run.was_cut_short) {
             return Ok(None);
         }
         self.runs += jobs;
-        let attempts = outs.iter().map(|out| {
-            let dir =
-                results::open(Path::new(LATEST), out).ok().and_then(|it| it.run_dir().cloned());
-            self.classify(RunOutcome::from_latest_run(out), dir)
-        });
-        Ok(Some(attempts.collect()))
+        let classify = |run: FinishedRun| FinishedAttempt {
+            outcome: AttemptOutcome::new(&run.outcome, Some(&self.target)),
+            run,
+        };
+        Ok(Some(runs.into_iter().map(classify).collect()))
     }
 
-    fn simulate_concurrently(
-        &mut self,
-        plan: &RunPlan,
-        out_dirs: &[PathBuf],
-    ) -> Result<Option<Vec<FinishedAttempt>>> {
-        if self.pool.signals().drain_termination_signals()? > 0 {
-            return Ok(None);
-        }
+    fn spawn(&mut self, plan: &RunPlan, outs: Vec<PathBuf>) -> Result<Vec<FinishedRun>> {
+        let spec =
+            ChildRunSpec { plan: Some(plan.to_json()), ..ChildRunSpec::from_args(&self.run_args) };
+        self.driver
+            .run_all(outs.into_iter().map(|out| RunRequest::new(out, spec.clone())).collect())
+    }
+
+    fn simulate(&self, plan: &RunPlan, outs: Vec<PathBuf>) -> Result<Vec<FinishedRun>> {
+        self.driver.progress().set_status(plural(self.runs.into(), "simulated run"));
         let seeds = (0..).map(|index| seed_for_run(plan.seed, u64::from(self.runs) + index));
-        let ended: Vec<_> = thread::scope(|scope| {
-            let start = |(out, seed): (&PathBuf, u64)| {
-                let (out, plan) = (out.clone(), plan.with_seed(seed));
-                scope.spawn(move || simulate_run(&out, &plan))
+        thread::scope(|scope| {
+            let start = |(out, seed): (PathBuf, u64)| {
+                let plan = plan.with_seed(seed);
+                scope.spawn(move || simulate_run(out, &plan))
             };
-            let runs: Vec<_> = out_dirs.iter().zip(seeds).map(start).collect();
-            let ended =
-                runs.into_iter().map(|run| run.join().unwrap_or_else(|it| resume_unwind(it)));
-            ended.collect::<Result<_>>()
-        })?;
-        self.runs += u32::try_from(out_dirs.len()).unwrap_or(u32::MAX);
-        Ok(Some(ended.into_iter().map(|(run, dir)| self.classify(run, dir)).collect()))
-    }
-
-    fn classify(&self, run: RunOutcome, dir: Option<RunDirectory>) -> FinishedAttempt {
-        FinishedAttempt { outcome: AttemptOutcome::new(&run, Some(&self.target)), dir, run }
+            let runs: Vec<_> = outs.into_iter().zip(seeds).map(start).collect();
+            runs.into_iter().map(|run| run.join().unwrap_or_else(|it| resume_unwind(it))).collect()
+        })
     }
 
     /// Deletes the directories of the previous attempts.
@@ -199,8 +153,11 @@ impl Reproducer {
 }
 
 /// Simulates a run and, if it has a violation, writes a run directory as a real run would.
-fn simulate_run(out_dir: &Path, plan: &RunPlan) -> Result<(RunOutcome, Option<RunDirectory>)> {
-    let run = explore::simulate_to_outcome(plan);
-    let dir = run.violations.first().map(|_| checking::simulate_and_check(out_dir, plan));
-    Ok((run, dir.transpose()?))
+fn simulate_run(out: PathBuf, plan: &RunPlan) -> Result<FinishedRun> {
+    let outcome = explore::simulate_to_outcome(plan);
+    let mut dir = None;
+    if !outcome.violations.is_empty() {
+        dir = Some(checking::simulate_and_check(&out, plan)?);
+    }
+    Ok(FinishedRun { out, dir, outcome, counts: true, ..FinishedRun::default() })
 }

@@ -8,10 +8,13 @@ use anyhow::Result;
 use squall_checker::check::Rule;
 use squall_checker::check::assertions::{assertion_rule, quote_message};
 
+use crate::jobs::fuzz::failure_in_campaign;
+use crate::results::RunDirectory;
+use crate::results::failure_id::FailureId;
 use crate::results::failure_key::{FOREIGN_SYSTEM, FailureKey};
 use crate::results::run_outcome::{RunOutcome, RunViolation};
 use crate::results::symptom::{AnomalyShape, Symptom};
-use crate::results::typed_failure_name::parse_typed_name;
+use crate::results::typed_failure_name::TypedFailure;
 use crate::run::sim::is_supported_system;
 use crate::support::console::formatting::escape_text;
 use crate::support::console::stdout;
@@ -20,10 +23,10 @@ use crate::support::exit::usage;
 /// The options that select which violation of a run is to be reproduced.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub(crate) struct TargetArgs {
-    /// Count only violations of this failure, named as in a campaign's summary [default: the
-    /// violation in the run's report]
-    #[arg(long, value_name = "FAILURE", value_parser = parse_typed_name, conflicts_with_all = ["symptom", "assertion"])]
-    failure: Option<FailureKey>,
+    /// Count only violations of this failure, given by its id or its name [default: the violation in
+    /// the run's report]
+    #[arg(long, value_name = "FAILURE", conflicts_with_all = ["symptom", "assertion"])]
+    failure: Option<TypedFailure>,
 
     /// Count only violations with this symptom, written as at the end of a failure's name, such as
     /// "lost write; needs a crash"; `any` counts every violation of the same rule
@@ -54,6 +57,10 @@ impl TargetArgs {
             .next()
     }
 
+    pub(crate) fn has_id(&self) -> bool {
+        matches!(self.failure, Some(TypedFailure::Id(_)))
+    }
+
     /// Returns the failure that the options select among the `violations` of the original run. Without
     /// options, that is the `default` one. Returns `None` if the run had no violation.
     ///
@@ -74,7 +81,11 @@ impl TargetArgs {
                     .clone(),
             );
         }
-        if let Some(key) = &self.failure {
+        if let Some(TypedFailure::Id(id)) = &self.failure {
+            let mut keys = violations.iter().filter_map(|it| id.expand(&it.key));
+            return named(keys.next().ok_or_else(|| refuse_id(*id, violations))?);
+        }
+        if let Some(TypedFailure::Name(key)) = &self.failure {
             let what = format!("--failure: this run did not violate the rule `{}`", key.rule);
             let has_rule = violations.is_empty() || of_rule(&key.rule).is_some();
             return if has_rule { named(key.clone()) } else { Err(usage(what, "")) };
@@ -89,6 +100,21 @@ impl TargetArgs {
             None => Ok(Some(TargetFailure::new(comparable_key(key)))),
         }
     }
+}
+
+fn refuse_id(id: FailureId, violations: &[RunViolation]) -> anyhow::Error {
+    let describe = |violation: &RunViolation| {
+        let key = comparable_key(&violation.key).without_needs();
+        format!("{} is `{}`", key.id(), escape_text(&key.to_string()))
+    };
+    let hint = match violations {
+        [] => "it records no violation, so give the failure's name".to_owned(),
+        _ => format!(
+            "of its failures, {}",
+            Vec::from_iter(violations.iter().map(describe)).join(", ")
+        ),
+    };
+    usage(format!("--failure: this run does not have the failure {id}"), hint)
 }
 
 /// Returns `key` without its symptom if the failure may also occur in the simulator, which finds none.
@@ -125,12 +151,17 @@ impl TargetFailure {
         TargetFailure { key, is_named: false }
     }
 
-    /// Tells the user which failure the job aims at.
-    pub(crate) fn announce(&self) {
-        stdout::print_note(&format!(
-            "the failure to reproduce: {}",
-            escape_text(&self.key.to_string())
-        ));
+    /// Tells the user which failure of `run` the job aims at. A campaign may have settled more of it
+    /// than one run can, and its id is the one that the user knows.
+    pub(crate) fn announce(&self, run: Option<&RunDirectory>) {
+        let unnamed_run = run.filter(|_| !self.is_named);
+        let key = match unnamed_run.and_then(|run| failure_in_campaign(run, &self.key)) {
+            Some(key) => key,
+            None if self.is_named => self.key.clone(),
+            None => self.key.without_needs(),
+        };
+        let name = escape_text(&key.without_settings().to_string());
+        stdout::print_note(&format!("the failure to reproduce: {name} (id {})", key.id()));
     }
 
     /// Returns the violation in `outcome` that reproduces the failure.

@@ -14,7 +14,8 @@ use crate::stored::failure_names;
 pub(crate) struct FailureKey {
     /// See [`system_identity`](crate::stores::identity::system_identity).
     pub(crate) system: String,
-    /// The values of a cluster file's settings, such as `sync=off`.
+    /// The values of a cluster file's settings, such as `sync=off`. Reports show a failure once for
+    /// all of them. Acceptances, rates and fixes hold for one each, so the key has them.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) settings: String,
     /// Empty if an old corpus has only a hash of the failure's name, which is then in `system`.
@@ -132,6 +133,19 @@ impl FailureKey {
         self.with_symptom(Symptom { shapes: self.symptom.shapes.clone(), needs: Vec::new() })
     }
 
+    pub(crate) fn with_settings(&self, settings: &str) -> FailureKey {
+        FailureKey { settings: settings.to_owned(), ..self.clone() }
+    }
+
+    pub(crate) fn without_settings(&self) -> FailureKey {
+        self.with_settings("")
+    }
+
+    /// Returns whether the keys may denote the same failure, under whichever settings.
+    pub(crate) fn is_same_apart_from_settings(&self, other: &FailureKey) -> bool {
+        self.kind == other.kind && self.is_same(&other.with_settings(&self.settings))
+    }
+
     /// Returns the same failure of the system and settings of `other`.
     pub(crate) fn in_system_of(&self, other: &FailureKey) -> FailureKey {
         FailureKey {
@@ -166,7 +180,7 @@ pub(crate) fn with_settings(name: &str, settings: &str) -> String {
 }
 
 /// Defines a module for `#[serde(flatten, with)]`, which stores a key as `key` and its name as
-/// `$field`. Earlier releases stored only the name.
+/// `$field`, with its id as `short_id`. Earlier releases stored only the name.
 macro_rules! stored_with_name {
     ($module:ident, $field:ident) => {
         pub(crate) mod $module {
@@ -178,6 +192,8 @@ macro_rules! stored_with_name {
             #[derive(Serialize, Deserialize)]
             struct NamedKey {
                 $field: String,
+                #[serde(skip_deserializing)]
+                short_id: String,
                 #[serde(default)]
                 key: Option<FailureKey>,
             }
@@ -186,13 +202,14 @@ macro_rules! stored_with_name {
                 key: &FailureKey,
                 to: S,
             ) -> Result<S::Ok, S::Error> {
-                NamedKey { $field: key.to_string(), key: Some(key.clone()) }.serialize(to)
+                let short_id = key.id().to_string();
+                NamedKey { $field: key.to_string(), short_id, key: Some(key.clone()) }.serialize(to)
             }
 
             pub(crate) fn deserialize<'de, D: Deserializer<'de>>(
                 from: D,
             ) -> Result<FailureKey, D::Error> {
-                let NamedKey { $field: name, key } = NamedKey::deserialize(from)?;
+                let NamedKey { $field: name, key, .. } = NamedKey::deserialize(from)?;
                 Ok(key.unwrap_or_else(|| failure_names::parse_name(&name)))
             }
         }

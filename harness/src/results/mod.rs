@@ -49,6 +49,7 @@ pub(crate) mod coverage;
 mod error;
 pub(crate) mod exit_notes;
 mod external;
+pub(crate) mod failure_id;
 pub(crate) mod failure_key;
 pub(crate) mod fault_family;
 pub(crate) mod inconclusive;

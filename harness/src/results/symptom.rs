@@ -104,6 +104,16 @@ impl Symptom {
         self.shapes.iter().all(|shape| other.shapes.contains(shape))
     }
 
+    /// Returns the first shape. One violation often cannot tell a lost write from a stale read, so
+    /// those two stay together.
+    pub(crate) fn likeliest_shapes(&self) -> Vec<AnomalyShape> {
+        let missed_write = [AnomalyShape::LostWrite, AnomalyShape::StaleRead];
+        match self.shapes.first() {
+            Some(shape) if !missed_write.contains(shape) => vec![*shape],
+            _ => missed_write.into_iter().filter(|shape| self.shapes.contains(shape)).collect(),
+        }
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.shapes.is_empty() && self.needs.is_empty()
     }

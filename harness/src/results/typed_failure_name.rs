@@ -1,12 +1,53 @@
-//! Reads the names of failures that users copy into triage files and options.
+//! Reads the names and ids of failures that users copy into triage files and options.
+
+use std::fmt;
+use std::str::FromStr;
 
 use squall_checker::check::Rule;
 use squall_checker::model::ModelChoice;
 use squall_checker::transactions::IsolationLevel;
 
+use super::failure_id::FailureId;
 use super::failure_key::FailureKey;
 use super::symptom::Symptom;
 use crate::stored::failure_names::parse_name;
+
+/// A failure as a user refers to it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum TypedFailure {
+    Name(FailureKey),
+    Id(FailureId),
+}
+
+impl TypedFailure {
+    /// Returns the key that the user means, if that can be told with the help of `other`.
+    pub(crate) fn key_beside(&self, other: &FailureKey) -> Option<FailureKey> {
+        match self {
+            TypedFailure::Name(key) => Some(key.clone()),
+            TypedFailure::Id(id) => id.expand(&other.without_settings()),
+        }
+    }
+}
+
+impl FromStr for TypedFailure {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<TypedFailure, String> {
+        match text.trim().parse() {
+            Ok(id) => Ok(TypedFailure::Id(id)),
+            Err(()) => parse_typed_name(text).map(TypedFailure::Name),
+        }
+    }
+}
+
+impl fmt::Display for TypedFailure {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            TypedFailure::Name(key) => key.fmt(formatter),
+            TypedFailure::Id(id) => id.fmt(formatter),
+        }
+    }
+}
 
 /// Reads a name that a user has copied from a summary.
 ///
@@ -22,7 +63,9 @@ pub(crate) fn parse_typed_name(name: &str) -> Result<FailureKey, String> {
     let (key, (base, _)) = (parse_name(name), split_symptom(name));
     let has_brackets = base.ends_with(']') || base.rfind('[') > base.rfind(']');
     match &key.rule {
-        rule if rule.is_missing() => Err(format!("`{name}` is not the name of a failure")),
+        rule if rule.is_missing() => {
+            Err(format!("`{name}` is not the name or the id of a failure"))
+        }
         // These kinds are the store's own text.
         Rule::Crash | Rule::Log | Rule::Check => Ok(key),
         rule if rule.is_about_drivers() => Ok(key),

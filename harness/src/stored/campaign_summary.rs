@@ -45,10 +45,12 @@ pub(crate) struct CampaignSummaryFile {
     not_seen: Vec<IgnoredAny>,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Clone, Deserialize)]
 struct SummaryFailureEntry {
     #[serde(flatten, with = "failure_key::as_name")]
     key: FailureKey,
+    #[serde(default)]
+    seen_with: Vec<SummarySettingsEntry>,
     message: String,
     #[serde(default)]
     sentence: Option<String>,
@@ -60,6 +62,27 @@ struct SummaryFailureEntry {
     folder: Option<String>,
     #[serde(default)]
     scenes: BTreeMap<String, u32>,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+struct SummarySettingsEntry {
+    settings: String,
+    hits: u32,
+}
+
+impl SummaryFailureEntry {
+    /// Returns one entry for each of the failure's settings.
+    fn by_settings(self) -> Vec<SummaryFailureEntry> {
+        if self.seen_with.is_empty() {
+            return vec![self];
+        }
+        let part = |seen: &SummarySettingsEntry| SummaryFailureEntry {
+            key: self.key.with_settings(&seen.settings),
+            hits: seen.hits,
+            ..self.clone()
+        };
+        self.seen_with.iter().map(part).collect()
+    }
 }
 
 #[derive(Debug, Deserialize)]
@@ -174,7 +197,7 @@ impl CampaignSummaryFile {
                 false => tested.valid += system.valid,
             }
         }
-        for group in self.groups {
+        for group in self.groups.into_iter().flat_map(SummaryFailureEntry::by_settings) {
             let key = digest.earlier.adopt(&group.key);
             let releases =
                 digest.tested.get(&key.system_with_settings()).map(|it| it.releases.clone());

@@ -1,18 +1,19 @@
 //! Implements `squall compare`, which measures several configurations side by side.
 
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 
 use anyhow::Result;
 use clap::ValueEnum;
 use squall_checker::verdict::Verdict;
 
 use super::job;
-use crate::jobs::compare::JOURNAL_FILE;
 use crate::jobs::compare::report::{self, ComparisonReport};
 use crate::jobs::compare::{
-    self, CompareOptions, ComparedConfiguration, ComparisonGoal, ComparisonResults, JobJournal,
-    MeasuringRunner, RequiredGuarantee, WantedGuarantees,
+    self, CompareOptions, ComparedConfiguration, ComparisonGoal, ComparisonResults,
+    RequiredGuarantee, WantedGuarantees,
 };
+use crate::jobs::drive::{JOURNAL_FILE, JobDriver, JobJournal, JobKind, JobTerms};
 use crate::results::OutputFolder;
 
 use crate::cli::no_sandbox;
@@ -205,9 +206,15 @@ pub(in crate::cli) fn run_compare(args: &CompareArgs) -> Result<u8> {
     let mut names = Vec::from_iter(queue.iter().map(|run| &*run.name));
     names.extend(report::REPORT_FILES);
     names.push(JOURNAL_FILE);
-    let folder = OutputFolder::for_job(&options.out, "--out", &names)?;
-    let open = || JobJournal::open(&folder, seed, options.identity(args.guarantee.as_deref()));
-    let mut runner = MeasuringRunner::new(&folder, (!args.live).then(open).transpose()?)?;
+    let folder = Rc::new(OutputFolder::for_job(&options.out, "--out", &names)?);
+    let journal = if args.live {
+        JobJournal::without_file(Rc::clone(&folder))
+    } else {
+        JobJournal::open(Rc::clone(&folder), seed, options.identity(args.guarantee.as_deref()))?
+    };
+    let terms = JobTerms::new(JobKind::Comparison, compare::mean_run_time(&queue));
+    let mut driver =
+        JobDriver::new(JobTerms { jobs: options.jobs, ..terms })?.with_journal(journal);
     let key_movement = measure_quorum_key_movement(&options.variants);
     let write = |results: &ComparisonResults, with_theory: bool| {
         let report = ComparisonReport::new(results, &goal, &options, with_theory, key_movement);
@@ -218,16 +225,15 @@ pub(in crate::cli) fn run_compare(args: &CompareArgs) -> Result<u8> {
             folder.write_reports(&report::REPORT_FILES, &report::render_files(&report)),
         )
     };
-
-    let ended = compare::run_comparison(&options, queue, &mut runner, &mut results, |it| {
-        write(it, false).1
-    });
+    let publish = |results: &ComparisonResults| write(results, false).1;
+    let ended =
+        compare::run_comparison(&options, queue, &mut driver, &folder, &mut results, &publish);
     let (text, written) = write(&results, true);
     crate::cli::clean::mention_kept_data(&options.out);
     let account = results.account();
     stdout::print(&text);
     let finished = job::finish(
-        runner,
+        &driver,
         &account,
         written,
         (!args.live).then_some(seed),

@@ -8,14 +8,15 @@ mod built_in;
 mod output;
 
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 
 use anyhow::{Context, Result};
 
 use self::built_in::DEMOS;
 use crate::cli::no_sandbox;
-use crate::jobs::compare::MeasuringRunner;
+use crate::jobs::drive::{JobDriver, JobJournal};
 use crate::jobs::gate::{
-    BugDemoInfo, ExpectedVerdict, GateFile, GateOutcome, GatePurpose, gate_account, run_checks,
+    BugDemoInfo, ExpectedVerdict, GateFile, GateOutcome, GatePurpose, GateRunner, gate_account,
 };
 use crate::results::OutputFolder;
 use crate::support::codec;
@@ -142,7 +143,7 @@ pub(in crate::cli) fn run_demo(args: &DemoArgs) -> Result<u8> {
         Some(error) => check_bundled_history(&demo, &location, Some(error)),
         None => {
             folder.take(&gate.dir_names())?;
-            let code = run_demo_checks(&gate, &demo, &location, args.seed, &folder)?;
+            let code = run_demo_checks(&gate, &demo, &location, args.seed, &Rc::new(folder))?;
             // Finding the bug proves little if the check of the fixed release was skipped.
             let ran_all_checks = gate.checks.len() == n_checks;
             Ok(if code == exit::VALID && !ran_all_checks { exit::UNKNOWN } else { code })
@@ -257,7 +258,7 @@ fn run_demo_checks(
     demo: &BugDemoInfo,
     location: &DemoLocation,
     seed: Option<u64>,
-    folder: &OutputFolder,
+    folder: &Rc<OutputFolder>,
 ) -> Result<u8> {
     let has_only_plans = check_list.checks.iter().all(|check| check.plan.is_some());
     if has_only_plans && seed.is_some() {
@@ -266,8 +267,17 @@ fn run_demo_checks(
     let seed = seed.map_or_else(random_seed, Ok)?;
     let first_seed = check_list.checks.first().map_or(seed, |check| check.seed_of_run(seed, 0));
     stdout::print_note(&format!("seed {first_seed}; this demo takes about {}", demo.takes));
-    let mut runner = MeasuringRunner::new(folder, None)?;
-    let (checks, ended) = run_checks(check_list, seed, GatePurpose::Demo, &mut runner, &|_| Ok(()));
+    let journal = JobJournal::without_file(Rc::clone(folder));
+    let mut driver = JobDriver::new(check_list.job_terms(seed))?.with_journal(journal);
+    let mut runner = GateRunner {
+        gate: check_list,
+        seed,
+        purpose: GatePurpose::Demo,
+        driver: &mut driver,
+        folder,
+        publish: &|_| Ok(()),
+    };
+    let (checks, ended) = runner.run_checks();
     ended?;
     for (check, result) in check_list.checks.iter().zip(&checks) {
         output::print_check_result(check, result, location)?;

@@ -1,6 +1,7 @@
 //! Implements `squall gate`, which runs the checks that a version must pass before it ships.
 
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 
 use anyhow::Result;
 use squall_checker::verdict::Verdict;
@@ -8,20 +9,18 @@ use squall_checker::verdict::Verdict;
 use super::job;
 use crate::cli::live::LiveJobArgs;
 use crate::cli::no_sandbox;
-use crate::jobs::compare::{JOURNAL_FILE, JobJournal, MeasuringRunner};
-use crate::jobs::expected_duration;
+use crate::jobs::drive::{JOURNAL_FILE, JobDriver, JobJournal};
 use crate::jobs::gate::report;
 use crate::jobs::gate::{
-    ExpectedVerdict, GateCheck, GateCheckResult, GateFile, GatePurpose, TestedVersion,
-    gate_account, needs_download, run_checks,
+    ExpectedVerdict, GateCheck, GateCheckResult, GateFile, GatePurpose, GateRunner, TestedVersion,
+    gate_account, needs_download,
 };
-use crate::plan::RunTiming;
 use crate::plan::options::init_template::init_command;
 use crate::plan::options::program::ProgramArgs;
 use crate::report::result_summary::SummaryLength;
 use crate::results::{OutputFolder, versioned_json};
 use crate::support::codec;
-use crate::support::console::formatting::{escape_text, plural};
+use crate::support::console::formatting::escape_text;
 use crate::support::console::json_output::{self, JsonArgs};
 use crate::support::console::stdout;
 use crate::support::exit::{self, usage};
@@ -92,24 +91,32 @@ pub(in crate::cli) fn run_release_gate(args: &GateArgs) -> Result<u8> {
     if gate.checks.iter().any(|check| check.plan.is_none()) {
         stdout::print_note(&format!("seed {seed}"));
     }
-    stdout::print_note(&describe_expected_duration(&gate, seed));
+    stdout::print_note(&gate.describe_expected_duration(seed));
     let out = args.out.clone().unwrap_or_else(|| format!("results/gate-{seed}").into());
     let mut names = gate.dir_names();
     names.extend(REPORT_FILES.map(str::to_owned));
     names.push(JOURNAL_FILE.to_owned());
-    let folder = OutputFolder::for_job(&out, "--out", &names)?;
-    let journal = JobJournal::open(&folder, seed, gate.identity())?;
-    let mut runner = MeasuringRunner::new(&folder, Some(journal))?;
+    let folder = Rc::new(OutputFolder::for_job(&out, "--out", &names)?);
+    let journal = JobJournal::open(Rc::clone(&folder), seed, gate.identity())?;
+    let mut driver = JobDriver::new(gate.job_terms(seed))?.with_journal(journal);
     let write = |checks: &[GateCheckResult]| {
         let today = chrono::Utc::now().format("%Y-%m-%d %H:%M");
         write_gate_reports(checks, &folder, &format!("{named}, seed {seed}, {today} UTC"))
     };
-    let (checks, ended) = run_checks(&gate, seed, GatePurpose::Release, &mut runner, &write);
+    let mut runner = GateRunner {
+        gate: &gate,
+        seed,
+        purpose: GatePurpose::Release,
+        driver: &mut driver,
+        folder: &folder,
+        publish: &write,
+    };
+    let (checks, ended) = runner.run_checks();
     let (written, account) = (write(&checks), gate_account(&checks));
     let summary = report::summarize(&checks);
     stdout::print(&summary.to_text(SummaryLength::from_verbose_flag(args.verbose)));
     let ended =
-        ended.and(job::finish(runner, &account, written, Some(seed), &out.join("gate.html")));
+        ended.and(job::finish(&driver, &account, written, Some(seed), &out.join("gate.html")));
     if args.live.live {
         crate::cli::clean::mention_kept_data(&out);
     }
@@ -188,28 +195,6 @@ fn print_runs(check: &GateCheck, seed: u64) {
     }
     check.describe_omitted_variants(false).inspect(|it| stdout::print_note(it));
     check.describe_untested_claims(seed, check.n_runs(), None).inspect(|it| stdout::print_note(it));
-}
-
-/// Describes how long the release gate's checks will take. If the plan for a run cannot be
-/// generated, the default run duration is assumed.
-fn describe_expected_duration(gate: &GateFile, seed: u64) -> String {
-    let (mut n_runs, mut load_ms) = (0, 0);
-    for check in &gate.checks {
-        let runs =
-            u64::from(check.n_runs()) * (1 + u64::from(check.old_version_program().is_some()));
-        let n_variants = check.variants().len().max(1) as u32;
-        let of_run = |number| {
-            let plan = check.for_run(number).run_options(seed, TestedVersion::New).to_plan();
-            plan.map_or(RunTiming::default().total_ms(), |plan| plan.expected_ms())
-        };
-        n_runs += runs;
-        load_ms += runs * (0..n_variants).map(of_run).sum::<u64>() / u64::from(n_variants);
-    }
-    format!(
-        "expected duration: {} for {}",
-        expected_duration(n_runs, load_ms),
-        plural(n_runs, "run")
-    )
 }
 
 const REPORT_FILES: [&str; 5] = ["gate.txt", "gate.md", "gate.html", "gate.json", "junit.xml"];

@@ -5,7 +5,7 @@ use std::path::Path;
 use anyhow::Result;
 
 use crate::jobs::JobAccount;
-use crate::jobs::compare::{JobJournal, MeasuringRunner};
+use crate::jobs::drive::{JobDriver, JobJournal};
 use crate::support::console::formatting::escape_text;
 use crate::support::console::stdout;
 
@@ -20,7 +20,7 @@ pub(in crate::cli) fn choose_seed(given: Option<u64>, out: Option<&Path>) -> Res
 /// Ends a job whose reports have been `written`, among them `page`. A job that can resume has a
 /// `resume_seed`, and keeps its journal unless both its runs and its reports are complete.
 pub(in crate::cli) fn finish(
-    runner: MeasuringRunner<'_>,
+    driver: &JobDriver,
     account: &JobAccount,
     written: Result<()>,
     resume_seed: Option<u64>,
@@ -31,8 +31,10 @@ pub(in crate::cli) fn finish(
     }
     written?;
     stdout::print(&format!("report: {}\n", escape_text(&page.to_string_lossy())));
-    if !account.interrupted {
-        runner.finish();
+    if !account.interrupted
+        && let Some(journal) = driver.journal()
+    {
+        journal.finish();
     }
     Ok(())
 }

@@ -12,7 +12,8 @@ use squall_checker::verdict::Verdict;
 
 use super::job_tests::{parse, text};
 use crate::host::supervise::SignalReceiver;
-use crate::jobs::compare::{JOURNAL_FILE, RunMeasurements, format_run, samples};
+use crate::jobs::compare::{RunMeasurements, samples};
+use crate::jobs::drive::{JOURNAL_FILE, format_run};
 use crate::jobs::fuzz::{CampaignShard, RunRecord, sample};
 use crate::support::exit;
 

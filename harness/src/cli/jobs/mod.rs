@@ -3,6 +3,8 @@
 pub(super) mod bisect;
 pub(super) mod compare;
 pub(super) mod demo;
+#[cfg(test)]
+mod ending_tests;
 pub(super) mod fuzz;
 pub(super) mod gate;
 pub(super) mod job;

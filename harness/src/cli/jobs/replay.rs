@@ -12,6 +12,7 @@ use crate::cli::no_sandbox;
 use crate::cli::runs::series::RunSeries;
 use crate::cli::{exact, network};
 use crate::jobs::checking::history_file::{self, HistoryArgs};
+use crate::jobs::drive::{JobDriver, JobKind, JobTerms, RunTime};
 use crate::jobs::fuzz::known::{KnownFailure, KnownFailureList};
 use crate::jobs::replay::levels::{self, ReplayLevel};
 use crate::jobs::replay::location::{ClusterDirArgs, ClusterDirNeeds, current_command_without};
@@ -233,7 +234,7 @@ pub(in crate::cli) fn run_replay(args: &ReplayArgs) -> Result<u8> {
             .filter(|it| !it.key.rule.is_missing())
     });
     if let Some(target) = &target {
-        target.announce();
+        target.announce(input.run_dir());
     }
     if level == ReplayLevel::Simulator {
         let code = levels::replay_in_simulator(&plan, target.as_ref(), args.runs.unwrap_or(100))?;
@@ -255,17 +256,17 @@ pub(in crate::cli) fn run_replay(args: &ReplayArgs) -> Result<u8> {
     }
     ownership::ensure_runs_can_be_saved(&args.out)?;
     rate_file.ensure_replaceable()?;
-    let series = RunSeries::new(&args.out);
+    let driver = JobDriver::new(JobTerms::new(JobKind::Repetition, RunTime::from_plan(&plan)))?;
     let mut replay = ReplaySession {
         args,
         plan,
         run_args,
         level,
         target,
-        series,
+        series: RunSeries::new(),
         rate_file,
         omissions: &original.omissions,
-        signals: None,
+        driver,
     };
     if level == ReplayLevel::Best {
         let target = TargetFailure::from_run_or_usage_error(&input, (&args.history, &args.target))?;
@@ -274,17 +275,19 @@ pub(in crate::cli) fn run_replay(args: &ReplayArgs) -> Result<u8> {
         let scratch = tempfile::TempDir::with_prefix_in("running-", &args.out)
             .with_context(cannot_write)?
             .keep();
-        let mut reproducer = Reproducer::new(scratch.clone(), replay.run_args.clone(), target)?;
+        let mut reproducer =
+            Reproducer::new(&mut replay.driver, scratch.clone(), replay.run_args.clone(), target);
         let best =
             levels::find_best_replay_level(&original.plan, &input, &args.history, &mut reproducer);
         reproducer.remove_run_dirs();
         let _ = std::fs::remove_dir(scratch);
-        let Some((level, plan)) = best? else { return Ok(exit::INTERRUPTED) };
+        let Some((level, plan)) = best? else { return replay.report_stop() };
         stdout::print_note(&format!(
             "selected `--level {level}`; starting new runs to measure how often it reproduces the \
              violation"
         ));
-        replay = ReplaySession { level, plan, signals: Some(reproducer.into_signals()), ..replay };
+        replay.level = level;
+        replay.plan = plan;
     }
     if let Some(before) = before {
         return verify_fix(&mut replay, before, known.as_ref());

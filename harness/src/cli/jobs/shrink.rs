@@ -145,7 +145,7 @@ pub(in crate::cli) fn run_shrink(args: &ShrinkArgs) -> Result<u8> {
         }
         _ => reported,
     };
-    target.announce();
+    target.announce(input.run_dir());
     let original_run = RunOutcome { violations, ..RunOutcome::default() };
     let mut triggered_variants = match args.simulator || args.live || !original.is_original {
         // Neither the simulator nor a running cluster supports event-triggered faults.
@@ -190,11 +190,11 @@ pub(in crate::cli) fn run_shrink(args: &ShrinkArgs) -> Result<u8> {
         jobs: if args.live { 1 } else { args.jobs.map_or(n_cpus, u32::from) },
     };
     let result = shrink::shrink_run(&options)?;
-    stdout::print(&report::render_text(&result, &options.out_dir));
     let is_found = result.state.before.hits > 0 || !result.state.others.is_empty();
-    Ok(match (is_found, result.interrupted) {
-        (true, _) => exit::INVALID,
-        (false, true) => exit::INTERRUPTED,
-        (false, false) => exit::UNKNOWN,
-    })
+    let mut code = if is_found { exit::INVALID } else { exit::UNKNOWN };
+    if let Some(stop) = &result.stop {
+        code = stop.limit_exit_code(code)?;
+    }
+    stdout::print(&report::render_text(&result, &options.out_dir));
+    Ok(code)
 }

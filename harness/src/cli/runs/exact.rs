@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use squall_checker::verdict::Verdict;
 
 use crate::jobs::checking;
+use crate::jobs::drive::{JobProgress, RunTime};
 use crate::jobs::pack;
 use crate::jobs::{AttemptOutcome, TargetFailure};
 use crate::plan::options::plan::read_plan;
@@ -200,7 +201,9 @@ pub(in crate::cli) fn replay_recording(
 ) -> Result<u8> {
     stdout::print_note(&recording.describe());
     let at_ms = at_ms.map(|at_ms| to_vm_time_ms(&dir, at_ms)).transpose()?;
+    let progress = JobProgress::start(RunTime::Emulated(read_plan(&dir.plan())?.expected_ms()));
     for number in 1..=runs {
+        progress.set_status(format!("replay {number} of {runs}"));
         let replay = match exact::replay(recording, &dir, out, at_ms) {
             Err(error) if error.is::<VmInterrupted>() => return Ok(exit::INTERRUPTED),
             replay => replay?,
@@ -254,7 +257,9 @@ pub(in crate::cli) fn run_alternative_continuations(
     let plan = read_plan(&run.plan())?;
     let mut n_invalid = 0;
     let mut worst = Verdict::Valid;
+    let progress = JobProgress::start(RunTime::Emulated(plan.expected_ms()));
     for number in 1..=count {
+        progress.set_status(format!("branch {number} of {count}"));
         let dir = RunDirectory::create(out, plan.system.name(), plan.seed)
             .map_err(results_error_to_anyhow)?;
         let recorded = exact::record_divergent_run(recording, run, out, clock_ms, number, &dir);
@@ -357,7 +362,9 @@ pub(in crate::cli) fn record_until_violation(
     max_attempts: u32,
 ) -> Result<u8> {
     let began = Instant::now();
+    let progress = JobProgress::start(RunTime::Emulated(request.plan.expected_ms()));
     for number in 0..max_attempts {
+        progress.set_status(format!("attempt {} of {max_attempts}", number + 1));
         let mut plan = request.plan.clone();
         if number > 0 {
             plan.schedule.push(build_stutter_fault(&plan, number)?);

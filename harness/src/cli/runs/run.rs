@@ -25,8 +25,10 @@ use crate::host::sandbox::groups::{CgroupManagerProcess, HostResources};
 use crate::host::sandbox::node_files::NodeFilesGuard;
 use crate::host::sandbox::{availability, disks};
 use crate::jobs::checking::history_file::HistoryArgs;
+use crate::jobs::drive::{
+    ChildOutput, ChildRunSpec, JobDriver, JobKind, JobStop, JobTerms, RunRequest, RunTime,
+};
 use crate::jobs::pack::{HostMachineInfo, MACHINE_FORMAT_FIELD, OpenedFilesWatch};
-use crate::jobs::{ChildRunSpec, RunPool};
 use crate::plan::options::checking::CheckerArgs;
 use crate::plan::options::plan::{PlanArgs, Planner, UsualScope, print_plan_warnings};
 use crate::plan::options::run_options::RunOptions;
@@ -222,7 +224,7 @@ pub(in crate::cli) fn run_test(args: &RunArgs) -> Result<u8> {
     }
     if let Some(n_runs @ 2..) = options.mode.runs {
         print_plan_notes(planner, &first);
-        let code = run_repeatedly(args, planner, first.seed, n_runs)?;
+        let code = run_repeatedly(args, planner, &first, n_runs)?;
         args.print_omitted_default_faults(planner, &first);
         return Ok(code);
     }
@@ -543,52 +545,47 @@ fn save_host_diagnostics(mut doctor: Child, dir: &RunDirectory) {
 
 /// Executes several runs, each in its own process, and returns the exit code of the most severe
 /// verdict. Stops at the first violation unless `--keep-going` is set.
-fn run_repeatedly(args: &RunArgs, planner: &Planner, first_seed: u64, n_runs: u32) -> Result<u8> {
-    let (mut runs, keep_going) = (VerdictTally::default(), planner.options.mode.keep_going);
-    let mut pool = RunPool::new()?;
-    let mut series = RunSeries::new(&args.out);
-    for number in 0..n_runs {
-        let mut plan = planner.plan_with_upgrade(seed_for_run(first_seed, number.into()))?;
+fn run_repeatedly(args: &RunArgs, planner: &Planner, first: &RunPlan, n_runs: u32) -> Result<u8> {
+    let keep_going = planner.options.mode.keep_going;
+    let mut terms = JobTerms::new(JobKind::Repetition, RunTime::from_plan(first));
+    terms.outlasts_violations = keep_going;
+    let mut driver = JobDriver::new(terms)?;
+    let mut tally = VerdictTally::default();
+    let mut series = RunSeries::new();
+    for number in 1..=n_runs {
+        let mut plan = planner.plan_with_upgrade(seed_for_run(first.seed, (number - 1).into()))?;
         args.choose_required_operations(planner, &mut plan);
-        stdout::print_note(&format!("run {} of {n_runs}, seed {}", number + 1, plan.seed));
-        pool.spawn_with_inherited_output(
-            (),
-            args.out.clone(),
-            child_run_spec(&plan, args, planner),
-        )?;
-        let Some(ended) = pool.wait_next()? else { break };
-        let code = ended.status.code().and_then(|code| u8::try_from(code).ok());
-        series.add_latest_run(ended.interrupted);
-        if ended.interrupted {
-            // A second Ctrl-C kills the run, which then has no exit code.
-            return Ok(code.filter(|&code| code == exit::INVALID).unwrap_or(exit::INTERRUPTED));
+        stdout::print_note(&format!("run {number} of {n_runs}, seed {}", plan.seed));
+        let request = RunRequest::new(args.out.clone(), child_run_spec(&plan, args, planner));
+        let Some(run) = driver.run_one(request)? else { break };
+        series.add(&run);
+        if run.counts {
+            let verdict = run.outcome.verdict.unwrap_or(Verdict::HarnessError);
+            tally.record_run(verdict, plan.seed, run.dir.as_ref());
         }
-        let verdict = match code {
-            Some(exit::VALID) => Verdict::Valid,
-            Some(exit::UNKNOWN) => Verdict::Unknown,
-            Some(exit::VACUOUS) => Verdict::Vacuous,
-            None if ended.was_cut_off_with_violation && !keep_going => {
-                return Ok(exit::INVALID);
-            }
-            None if ended.was_cut_off_with_violation => Verdict::Invalid,
-            Some(exit::HARNESS_ERROR) | None => Verdict::HarnessError,
-            Some(exit::INVALID) if keep_going => Verdict::Invalid,
-            // Further runs would not change a violation, an interruption or a usage error.
-            Some(code) => {
-                let left = n_runs - number - 1;
-                if left > 0 {
-                    stdout::print_note(&format!("skipped the remaining {left} of {n_runs} runs"));
-                }
-                return Ok(code);
-            }
-        };
-        runs.record_run(verdict, plan.seed, &args.out);
+        let is_decided = run.has_violation() && !keep_going;
+        if (is_decided || driver.stop().is_some()) && number < n_runs && !driver.is_interrupted() {
+            stdout::print_note(&format!(
+                "skipped the remaining {} of {n_runs} runs",
+                n_runs - number
+            ));
+        }
+        // The run has printed the result.
+        if is_decided {
+            return Ok(exit::INVALID);
+        }
+        if driver.stop().is_some() {
+            break;
+        }
     }
-    let mut summary = runs.summarize();
+    let mut summary = tally.summarize();
+    if let Some(JobStop::Interrupted | JobStop::Refused { .. }) = driver.stop() {
+        return driver.exit_code(exit::code_for_verdict(summary.verdict, false));
+    }
     if keep_going {
-        summary.context.push(runs.describe_rate());
+        summary.context.push(tally.describe_rate());
     }
-    Ok(summary.conclude())
+    driver.exit_code(summary.conclude())
 }
 
 /// Returns the plan and command-line arguments for a child process. With `--runs`, each run has its
@@ -604,6 +601,7 @@ fn child_run_spec(plan: &RunPlan, args: &RunArgs, planner: &Planner) -> ChildRun
     ChildRunSpec {
         args: run_args.map(Into::into).collect(),
         plan: Some(plan.to_json()),
+        output: ChildOutput::Inherited,
         freeze_time: Duration::from_millis(options.mode.hold_ms().unwrap_or(0)),
         ..ChildRunSpec::default()
     }

@@ -9,6 +9,7 @@ use squall_checker::verdict::Verdict;
 use super::unsupported_faults::FaultRequestSource;
 use crate::cli::interrupt::InterruptHandler;
 use crate::jobs::checking;
+use crate::jobs::drive::{JobProgress, RunTime};
 use crate::jobs::sim::explore::{self, simulate_in_parallel};
 use crate::jobs::sim::report::{self as report, SimCampaignSummary};
 use crate::plan::RunPlan;
@@ -169,6 +170,7 @@ pub(in crate::cli) fn run_sim(args: &SimArgs) -> Result<u8> {
         single_run_command(TypedArguments::from_process::<SimArgs>()),
     );
     let mut error = None;
+    let progress = JobProgress::start(RunTime::Simulated);
     interrupt.run_interruptible(|| {
         let plan = |number| source.plan(seed_for_run(seed, number));
         simulate_in_parallel(
@@ -177,7 +179,14 @@ pub(in crate::cli) fn run_sim(args: &SimArgs) -> Result<u8> {
             || interrupt.poll_stop(),
             plan,
             |number, outcome| match outcome {
-                Ok(outcome) => explored.add_run(number, seed_for_run(seed, number), outcome),
+                Ok(outcome) => {
+                    explored.add_run(number, seed_for_run(seed, number), outcome);
+                    progress.set_status(format!(
+                        "{} of {} simulated runs",
+                        explored.n_runs(),
+                        args.runs
+                    ));
+                }
                 // This seed's fault schedule may not fit, even though the first seed's did.
                 Err(why) => error = Some(why),
             },

@@ -1,12 +1,12 @@
 //! Tallies the verdicts of `squall run --runs N` and builds the final summary.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use squall_checker::verdict::Verdict;
 
 use crate::report::result_summary::{ResultSummary, SummaryLine};
-use crate::results::LATEST;
+use crate::results::RunDirectory;
 use crate::support::console::formatting::{confidence_interval, escape_text, plural};
 use crate::support::statistics::wilson_interval;
 
@@ -22,13 +22,15 @@ pub(in crate::cli) struct VerdictTally {
 }
 
 impl VerdictTally {
-    /// Records the verdict of a finished run. The `latest` link in `results_dir` must point to that
-    /// run.
-    pub(in crate::cli) fn record_run(&mut self, verdict: Verdict, seed: u64, results_dir: &Path) {
+    pub(in crate::cli) fn record_run(
+        &mut self,
+        verdict: Verdict,
+        seed: u64,
+        dir: Option<&RunDirectory>,
+    ) {
         *self.counts.entry(verdict).or_default() += 1;
         if verdict != Verdict::Valid {
-            let name = std::fs::read_link(results_dir.join(LATEST)).ok();
-            self.not_valid.push((verdict, seed, name.map(|name| results_dir.join(name))));
+            self.not_valid.push((verdict, seed, dir.map(|dir| dir.root().to_owned())));
         }
     }
 
@@ -87,9 +89,9 @@ mod tests {
 
     #[test]
     fn the_rate_counts_the_runs_that_proved_something() {
-        let (mut runs, out) = (VerdictTally::default(), tempfile::tempdir().unwrap());
+        let mut runs = VerdictTally::default();
         for verdict in [Verdict::Invalid; 9].into_iter().chain([Verdict::Valid, Verdict::Vacuous]) {
-            runs.record_run(verdict, 1, out.path());
+            runs.record_run(verdict, 1, None);
         }
         assert!(
             runs.summarize()
@@ -106,11 +108,9 @@ mod tests {
     #[test]
     fn runs_that_were_not_valid_are_named() {
         let mut runs = VerdictTally::default();
-        let out = tempfile::tempdir().unwrap();
-        runs.record_run(Verdict::Valid, 1, out.path());
+        runs.record_run(Verdict::Valid, 1, None);
         assert_eq!(runs.summarize().to_text(SummaryLength::Long), "1 run, no violation: valid\n");
-        std::os::unix::fs::symlink("a-run", out.path().join(LATEST)).unwrap();
-        runs.record_run(Verdict::Vacuous, 2, out.path());
+        runs.record_run(Verdict::Vacuous, 2, Some(&RunDirectory::from_path("results/a-run")));
         let text = runs.summarize().to_text(SummaryLength::Long);
         assert!(text.starts_with("2 runs, no violation: vacuous\n"), "{text}");
         for expected in ["1 valid", "1 vacuous", "seed 2 ", "/a-run"] {

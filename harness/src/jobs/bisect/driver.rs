@@ -8,6 +8,7 @@ use super::worktree::TREE;
 use super::{
     BayesianBisection, BisectAction, BuildOutcome, BuildWorktree, GitRevision, list_revisions,
 };
+use crate::jobs::drive::{JobDriver, JobKind, JobTerms, RunTime};
 use crate::jobs::{AttemptOutcome, Reproducer, TargetFailure};
 use crate::plan::RunPlan;
 use crate::plan::options::program;
@@ -69,7 +70,10 @@ pub(crate) fn run_bisection(options: &BisectOptions) -> Result<BisectOutcome> {
     let revisions = list_revisions(&options.repository, &options.good, &options.bad)?;
     stdout::print_note(&format!("bisecting {}", plural(revisions.len() as u64 - 1, "revision")));
     let folder = OutputFolder::for_job(&options.out_dir, "--to", &[RUNNING, TREE])?;
-    let trials = Reproducer::new(folder.create_dir(RUNNING)?, Vec::new(), options.target.clone())?;
+    let terms = JobTerms::new(JobKind::Comparison, RunTime::from_plan(&options.plan));
+    let mut driver = JobDriver::new(terms)?;
+    let scratch = folder.create_dir(RUNNING)?;
+    let trials = Reproducer::new(&mut driver, scratch, Vec::new(), options.target.clone());
     let tree = BuildWorktree::create(
         &options.repository,
         &folder,
@@ -77,7 +81,7 @@ pub(crate) fn run_bisection(options: &BisectOptions) -> Result<BisectOutcome> {
         options.program.as_deref(),
     )?;
     let search = BayesianBisection::new(revisions.len());
-    let mut driver = BisectDriver {
+    let mut bisection = Bisection {
         system: &options.plan.system,
         plan: options.plan.clone(),
         revisions,
@@ -87,17 +91,17 @@ pub(crate) fn run_bisection(options: &BisectOptions) -> Result<BisectOutcome> {
         built_index: None,
         skipped: Vec::new(),
     };
-    let bisected = driver.run();
+    let bisected = bisection.run();
     folder.remove(RUNNING);
     bisected
 }
 
-struct BisectDriver<'a> {
+struct Bisection<'a> {
     system: &'a SystemPlan,
     /// The plan that tests the revision that is currently built.
     plan: RunPlan,
     revisions: Vec<GitRevision>,
-    trials: Reproducer,
+    trials: Reproducer<'a>,
     tree: BuildWorktree<'a>,
     search: BayesianBisection,
     /// Index of the revision that is currently built.
@@ -112,7 +116,7 @@ enum RevisionTestResult {
     Interrupted,
 }
 
-impl BisectDriver<'_> {
+impl Bisection<'_> {
     fn run(&mut self) -> Result<BisectOutcome> {
         let bad = self.revisions.len() - 1;
         let mut hits = 0;
@@ -173,8 +177,9 @@ impl BisectDriver<'_> {
         if self.built_index != Some(index) {
             self.built_index = None;
             stdout::print_note(&format!("building {name}"));
+            self.trials.driver.progress().set_status(format!("building {name}"));
             let (system, args) =
-                match self.tree.build(&revision, self.system, self.trials.signals())? {
+                match self.tree.build(&revision, self.system, self.trials.driver.signals())? {
                     BuildOutcome::Interrupted => return Ok(RevisionTestResult::Interrupted),
                     BuildOutcome::Failed(reason) => return Ok(self.skip_revision(index, reason)),
                     BuildOutcome::Program(built) => {
@@ -190,11 +195,11 @@ impl BisectDriver<'_> {
             let Some(trial) = self.trials.run(&self.plan)? else {
                 return Ok(RevisionTestResult::Interrupted);
             };
-            if trial.run.ending == RunEnding::RestsOnGuess {
-                return Ok(self.skip_revision(index, trial.run.message));
+            if trial.run.outcome.ending == RunEnding::RestsOnGuess {
+                return Ok(self.skip_revision(index, trial.run.outcome.message));
             }
             if trial.outcome == AttemptOutcome::Inconclusive {
-                last_output = trial.run.message;
+                last_output = trial.run.outcome.message;
                 continue;
             }
             self.search.record_run(index, trial.outcome == AttemptOutcome::Hit);

@@ -1,103 +1,139 @@
 //! Executes the runs of a comparison, or those that an interrupted attempt has left.
 
+use std::collections::BTreeSet;
+use std::path::Path;
+
 use anyhow::Result;
 
-use super::measurements::{RunMeasurements, anomaly_of_latest_run};
+use super::measurements::{RunMeasurements, anomaly_of_latest_run, measure_latest_run};
 use super::options::CompareOptions;
 use super::results::{ComparisonResults, POWER_PROFILE};
-use super::runner::MeasuringRunner;
 use super::schedule::{RunTarget, ScheduledRun, describe_expected_duration};
-use crate::jobs::ChildRunSpec;
-use crate::results::LATEST;
+use crate::jobs::drive::{ChildRunSpec, FinishedRun, Job, JobDriver, JobStop, RunRequest};
+use crate::results::{LATEST, OutputFolder};
 use crate::support::console::stdout;
 
 /// Executes the runs in `queue`, and adds them to `results`. While runs are pending, `publish` gets
 /// the results so far before each of them.
 ///
 /// # Errors
-/// If a run cannot be started, the disk is full, or `publish` fails.
+/// If a run cannot be started, the disk is full, a running cluster is unhealthy, or `publish` fails.
 pub(crate) fn run_comparison(
     options: &CompareOptions,
     mut queue: Vec<ScheduledRun>,
-    runner: &mut MeasuringRunner<'_>,
+    driver: &mut JobDriver,
+    folder: &OutputFolder,
     results: &mut ComparisonResults,
-    publish: impl Fn(&ComparisonResults) -> Result<()>,
+    publish: &dyn Fn(&ComparisonResults) -> Result<()>,
 ) -> Result<()> {
-    for (name, measured) in runner.recorded() {
-        if let Some(index) = queue.iter().position(|run| run.name == *name) {
-            record_run(results, runner, &queue.remove(index), measured.clone());
+    // The runs of an earlier attempt come first, in the order in which they ended.
+    let position = |run: &ScheduledRun| driver.journal()?.position_of(&run.name);
+    queue.sort_by_key(|run| position(run).unwrap_or(usize::MAX));
+    let recorded = queue.iter().filter(|run| position(run).is_some());
+    let recorded = recorded.map(|run| run.name.clone()).collect();
+    let active = Vec::new();
+    let mut job = ComparisonJob { options, folder, results, publish, queue, active, recorded };
+    if job.recorded.is_empty() {
+        job.report_state(None)?;
+    }
+    driver.drive(&mut job)?;
+    if let Some(JobStop::Unhealthy(_)) = driver.stop()
+        && job.results.n_pending > 0
+    {
+        anyhow::bail!("the comparison is incomplete, as the running cluster may not be healthy");
+    }
+    Ok(())
+}
+
+struct ComparisonJob<'a> {
+    options: &'a CompareOptions,
+    folder: &'a OutputFolder,
+    results: &'a mut ComparisonResults,
+    publish: &'a dyn Fn(&ComparisonResults) -> Result<()>,
+    queue: Vec<ScheduledRun>,
+    /// The runs that have left the queue, and have no result.
+    active: Vec<ScheduledRun>,
+    /// The names of the runs that an earlier attempt made, and that are not in `results` yet.
+    recorded: BTreeSet<String>,
+}
+
+impl Job for ComparisonJob<'_> {
+    /// The name of the run's directory.
+    type Tag = String;
+
+    fn next(&mut self, _active: &[&String]) -> Result<Option<(String, RunRequest)>> {
+        let Some(index) = self.queue.iter().position(|run| self.can_start(run)) else {
+            return Ok(None);
+        };
+        let run = self.queue.remove(index);
+        let args = run.options.to_args().into_iter().chain(self.options.live_args.clone());
+        let measure =
+            if self.needs_anomaly(&run) { measure_with_anomaly } else { measure_latest_run };
+        let out = self.folder.root().join(&run.name);
+        let request = RunRequest::new(out, ChildRunSpec::from_args(args)).measured_by(measure);
+        let name = run.name.clone();
+        self.active.push(run);
+        Ok(Some((name, request)))
+    }
+
+    fn record(&mut self, name: String, finished: FinishedRun) -> Result<()> {
+        let index = self.active.iter().position(|run| run.name == name).expect("a started run");
+        let run = self.active.remove(index);
+        let mut measured = finished.measurements.unwrap_or_default();
+        // While Squall keeps all nodes off, no store can serve.
+        let is_dark = matches!(run.target, RunTarget::Cell(index) if self.results.cells[index].faults == POWER_PROFILE);
+        measured.untimed |= run.is_shared || is_dark;
+        if self.options.keep_runs {
+            measured.folder = Some(finished.out.join(LATEST).display().to_string());
+        }
+        let recorded = self.results.record_run(run.target, measured, &finished.out);
+        if !recorded.is_needed {
+            self.folder.remove(&name);
+        }
+        if !self.recorded.remove(&name) {
+            self.report_state(Some(&recorded.summary))
+        } else if self.recorded.is_empty() {
+            self.report_state(None)
+        } else {
+            Ok(())
         }
     }
-    let mut active: Vec<ScheduledRun> = Vec::new();
-    let mut summary = None;
-    loop {
-        queue.retain(|run| !run.is_needless(results));
-        let pending: Vec<&ScheduledRun> = queue.iter().filter(|it| !it.is_spare(results)).collect();
-        results.n_pending = (pending.len() + active.len()).max(queue.len().min(1)) as u64;
+}
+
+impl ComparisonJob<'_> {
+    /// Returns whether `run` may start beside the active ones.
+    fn can_start(&self, run: &ScheduledRun) -> bool {
+        self.active
+            .iter()
+            .all(|other| run.is_shared && other.is_shared && !run.depends_on(other, self.results))
+    }
+
+    fn needs_anomaly(&self, run: &ScheduledRun) -> bool {
+        match run.target {
+            RunTarget::Cell(index) => {
+                self.options.compares_settings || self.results.cells[index].power.is_some()
+            }
+            RunTarget::Survey(_) => true,
+            RunTarget::Scaling(..) => false,
+        }
+    }
+
+    /// Drops the runs that have become needless, and prints the `summary` of the last run, or else
+    /// how long the others will take.
+    fn report_state(&mut self, summary: Option<&str>) -> Result<()> {
+        let results = &mut *self.results;
+        self.queue.retain(|run| !run.is_needless(results));
+        let pending = Vec::from_iter(self.queue.iter().filter(|run| !run.is_spare(results)));
+        results.n_pending = (pending.len() + self.active.len()).max(self.queue.len().min(1)) as u64;
         let ran = results.account().ran;
         stdout::print_note(&match summary {
             Some(summary) => format!("{ran:>3} of {}  {summary}", ran + results.n_pending),
-            None => describe_expected_duration(&pending, options.jobs),
+            None => describe_expected_duration(&pending, self.options.jobs),
         });
-        if results.n_pending == 0 {
-            return Ok(());
-        }
-        publish(results)?;
-        while let Some(index) = next_to_start(&queue, &active, results)
-            && active.len() < options.jobs
-        {
-            let args = queue[index].options.to_args().into_iter().chain(options.live_args.clone());
-            let spec =
-                ChildRunSpec { args: args.map(Into::into).collect(), ..ChildRunSpec::default() };
-            if !runner.start(&queue[index].name, spec)? {
-                break;
-            }
-            active.push(queue.remove(index));
-        }
-        let complete = |name: &str, measured: &mut RunMeasurements| {
-            let Some(run) = active.iter().find(|run| run.name == name) else { return };
-            let out = options.out.join(name);
-            // While Squall keeps all nodes off, no store can serve.
-            let is_dark = matches!(run.target, RunTarget::Cell(at) if results.cells[at].faults == POWER_PROFILE);
-            measured.untimed |= run.is_shared || is_dark;
-            measured.folder = options.keep_runs.then(|| out.join(LATEST).display().to_string());
-            let has_anomalies = match run.target {
-                RunTarget::Cell(index) => {
-                    options.compares_settings || results.cells[index].power.is_some()
-                }
-                target => matches!(target, RunTarget::Survey(_)),
-            };
-            measured.anomaly = has_anomalies.then(|| anomaly_of_latest_run(&out)).flatten();
-        };
-        let Some((name, measured)) = runner.wait(complete)? else { return Ok(()) };
-        let index = active.iter().position(|run| run.name == name).expect("the run was started");
-        summary = Some(record_run(results, runner, &active.remove(index), measured));
+        if results.n_pending > 0 { (self.publish)(results) } else { Ok(()) }
     }
 }
 
-/// Adds a run to `results`, removes its directory unless they need it, and returns its summary.
-fn record_run(
-    results: &mut ComparisonResults,
-    runner: &MeasuringRunner<'_>,
-    run: &ScheduledRun,
-    measured: RunMeasurements,
-) -> String {
-    let recorded = results.record_run(run.target, measured, &runner.dir(&run.name));
-    if !recorded.is_needed {
-        runner.remove(&run.name);
-    }
-    recorded.summary
-}
-
-/// Returns the index of the first run in `queue` that may start beside the `active` ones.
-fn next_to_start(
-    queue: &[ScheduledRun],
-    active: &[ScheduledRun],
-    results: &ComparisonResults,
-) -> Option<usize> {
-    queue.iter().position(|run| {
-        active
-            .iter()
-            .all(|other| run.is_shared && other.is_shared && !run.depends_on(other, results))
-    })
+fn measure_with_anomaly(out: &Path) -> RunMeasurements {
+    RunMeasurements { anomaly: anomaly_of_latest_run(out), ..measure_latest_run(out) }
 }

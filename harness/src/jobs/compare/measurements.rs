@@ -177,6 +177,9 @@ pub(crate) struct RunDetails {
     #[serde(default)]
     pub(crate) identity: Option<SystemIdentity>,
     pub(crate) program: Option<TestedProgram>,
+    /// Number of inconclusive attempts whose place the run has taken.
+    #[serde(default)]
+    pub(crate) n_retries: u32,
 }
 
 impl RunDetails {
@@ -332,7 +335,7 @@ fn without_ambiguous_keys(history: &History) -> Option<History> {
 
 /// Computes the metrics of the latest run in the output directory `out`. A run without readable
 /// results counts as inconclusive.
-pub(super) fn measure_latest_run(out: &Path) -> RunMeasurements {
+pub(crate) fn measure_latest_run(out: &Path) -> RunMeasurements {
     let run = results::open(Path::new(LATEST), out).ok();
     let measured = run.as_ref().and_then(|run| run.run_dir()).and_then(measure_run_dir);
     measured.unwrap_or_else(|| {
@@ -491,7 +494,7 @@ fn measure_history(history: &History, trace_metrics: TraceMetrics) -> RunMeasure
             traces: trace_metrics,
             system: history.header.as_ref().map(|header| header.system.clone()),
             identity: history.header.as_ref().map(SystemIdentity::from_header),
-            program: None,
+            ..RunDetails::default()
         },
         ..RunMeasurements::default()
     }

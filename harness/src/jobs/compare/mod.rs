@@ -3,7 +3,7 @@
 //!
 //! Each repetition uses one seed for all settings, so they get the same operations and faults. The
 //! order is shuffled each time to cancel out machine drift. [`schedule`] gives the machine to one run
-//! at a time wherever latency or outages are measured, and [`journal`] lets a job resume.
+//! at a time wherever latency or outages are measured.
 //!
 //! [`measurements`] extracts the metrics of a run, [`theory`] predicts them, [`predictions`]
 //! compares the two, and [`conclusion`] picks a setting with the help of [`recommendation`]. For the
@@ -16,7 +16,6 @@ mod conclusion;
 mod declared;
 mod driver;
 mod isolation;
-mod journal;
 mod load;
 mod measurements;
 mod options;
@@ -24,7 +23,6 @@ mod predictions;
 mod recommendation;
 pub(crate) mod report;
 mod results;
-mod runner;
 mod schedule;
 mod theory;
 mod trace_metrics;
@@ -37,17 +35,15 @@ pub(crate) use self::conclusion::ComparisonGoal;
 pub(crate) use self::declared::WantedGuarantees;
 pub(crate) use self::driver::run_comparison;
 #[cfg(test)]
-pub(crate) use self::journal::format_run;
-pub(crate) use self::journal::{JOURNAL_FILE, JobJournal};
-pub(crate) use self::measurements::RunMeasurements;
+pub(crate) use self::load::NodeUptime;
+pub(crate) use self::measurements::{RunDetails, RunMeasurements, measure_latest_run};
 pub(crate) use self::options::{CompareOptions, ComparedConfiguration};
 pub(crate) use self::predictions::{
     MetricComparison, PredictionKind, VisibilityPoint, compare_with_theory, stale_read_curve,
 };
 pub(crate) use self::recommendation::{Recommendation, RequiredGuarantee};
 pub(crate) use self::results::{ClientScalingSeries, ComparisonResults};
-pub(crate) use self::runner::MeasuringRunner;
-pub(crate) use self::schedule::schedule_runs;
+pub(crate) use self::schedule::{mean_run_time, schedule_runs};
 pub(crate) use self::theory::{
     KeyMovement, POINTS_MIN, measure_key_movement, predict, quorum_availability,
 };

@@ -4,7 +4,7 @@ use super::cell::ComparisonCell;
 use super::conclusion::ComparisonGoal;
 use super::options::CompareOptions;
 use super::results::ComparisonResults;
-use crate::jobs::expected_duration;
+use crate::jobs::drive::{RunTime, expected_duration};
 use crate::plan::options::plan::is_cluster_file;
 use crate::plan::options::run_options::RunOptions;
 use crate::support::console::formatting::plural;
@@ -135,6 +135,11 @@ impl ScheduledRun {
     }
 }
 
+pub(crate) fn mean_run_time(runs: &[ScheduledRun]) -> RunTime {
+    let load_ms = runs.iter().filter_map(|run| run.options.test.time).sum();
+    RunTime::from_total(runs.len() as u64, load_ms)
+}
+
 /// Describes the number of `runs` and their expected total duration.
 pub(super) fn describe_expected_duration(runs: &[&ScheduledRun], jobs: usize) -> String {
     let share = |run: &ScheduledRun| if run.is_shared { 1.0 / jobs as f64 } else { 1.0 };
@@ -144,5 +149,5 @@ pub(super) fn describe_expected_duration(runs: &[&ScheduledRun], jobs: usize) ->
         expected_duration(runs.iter().map(|run| share(run)).sum::<f64>() as u64, load_ms as u64);
     let bound = if runs.iter().any(|run| run.is_optional) { "up to " } else { "" };
     let runs = plural(runs.len() as u64, "run");
-    format!("{bound}{runs}, which will take about {time}; adjust with `--time` and `--repetitions`")
+    format!("{bound}{runs}, which will take about {time}; adjust with `--time` and `--runs`")
 }

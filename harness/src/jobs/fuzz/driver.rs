@@ -18,6 +18,7 @@ use super::scheduler::JobScheduler;
 use super::store::CampaignStore;
 use super::triage::TriageFile;
 use crate::jobs::JobIdentity;
+use crate::jobs::drive::{JobDriver, JobStop};
 use crate::plan::options::run_options::RunOptions;
 use crate::results::OutputFolder;
 use crate::stored::campaign_names::EarlierNames;
@@ -164,11 +165,13 @@ pub(crate) fn run_campaign_since(
     let publish = || publish(&evaluate(true)?);
     store.create_scratch_dir()?;
     let mut executor = CampaignExecutor::new(scheduler, store, budget, &publish);
-    let ended = publish().and_then(|()| executor.run());
-    let (is_halted, mut store) = (executor.is_halted, executor.into_store());
+    let mut driver = JobDriver::new(executor.job_terms()?)?;
+    let ended = publish().and_then(|()| driver.drive(&mut executor));
+    let mut store = executor.into_store();
     store.remove_scratch_dirs();
-    let interrupted = ended.inspect_err(|_| drop(publish()))?;
-    if !interrupted && !is_halted {
+    ended.inspect_err(|_| drop(publish()))?;
+    let interrupted = driver.is_interrupted();
+    if !interrupted && !matches!(driver.stop(), Some(JobStop::Unhealthy(_))) {
         store.mark_complete()?;
     }
     Ok(CampaignOutcome { result: evaluate(interrupted)?, interrupted })

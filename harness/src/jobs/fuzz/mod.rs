@@ -32,6 +32,7 @@ use self::execution::{budget, executor, pairs, scheduler, settings, shrink_queue
 use self::failures::{acceptance, corpus, experiments, groups, identify, regroup};
 pub(crate) use self::failures::{known, triage};
 pub(crate) use self::groups::FailureGroup;
+pub(crate) use self::identify::failure_in_campaign;
 pub(crate) use self::manifest::{CampaignManifest, CampaignStartInfo, SHARDS_MAX};
 pub(crate) use self::merged::{merge_shards, take_merge_folder};
 pub(crate) use self::read::{CampaignRecords, read_failed_runs, read_manifest, read_shards};

@@ -106,11 +106,10 @@ impl GateCheckMeasurements {
         runs.push(measured);
     }
 
-    /// Returns whether `run` is to be repeated. A check of `n_runs` gets half as many repetitions,
-    /// and at least [`REPETITIONS_MIN`].
-    pub(super) fn should_repeat(&self, run: &RunMeasurements, n_runs: u32) -> bool {
-        let is_spoiled = run.inconclusive_cause.is_some_and(|it| it != InconclusiveCause::Store);
-        is_spoiled && self.n_repeated < REPETITIONS_MIN.max(n_runs / 2)
+    /// Returns how many inconclusive runs may still be repeated. A check of `n_runs` gets half as
+    /// many repetitions, and at least [`REPETITIONS_MIN`].
+    pub(super) fn repetitions_left(&self, n_runs: u32) -> u32 {
+        REPETITIONS_MIN.max(n_runs / 2).saturating_sub(self.n_repeated)
     }
 
     /// Returns whether further runs are pointless: the old or new version has failed to start in
@@ -526,13 +525,10 @@ mod tests {
     }
 
     #[test]
-    fn only_runs_that_the_store_did_not_spoil_are_repeated_and_only_a_few() {
+    fn only_a_few_runs_are_repeated() {
         let after = |n_repeated| GateCheckMeasurements { n_repeated, ..Default::default() };
-        let stalled = inconclusive_run(InconclusiveCause::Machine);
-        assert!(after(1).should_repeat(&stalled, 1) && !after(2).should_repeat(&stalled, 1));
-        assert!(after(9).should_repeat(&stalled, 20) && !after(10).should_repeat(&stalled, 20));
-        assert!(!after(0).should_repeat(&inconclusive_run(InconclusiveCause::Store), 3));
-        assert!(!after(0).should_repeat(&measured_run(Some(false), 1.0), 3));
+        assert_eq!([1, 2].map(|it| after(it).repetitions_left(1)), [1, 0]);
+        assert_eq!([9, 10].map(|it| after(it).repetitions_left(20)), [1, 0]);
     }
 
     #[test]

@@ -8,14 +8,13 @@
 mod evaluate;
 mod execute;
 mod file;
-mod progress;
 pub(crate) mod report;
 mod result;
 mod run_args;
 mod upgrade;
 
 pub(crate) use self::evaluate::GateOutcome;
-pub(crate) use self::execute::{GatePurpose, run_checks};
+pub(crate) use self::execute::{GatePurpose, GateRunner};
 pub(crate) use self::file::{BugDemoInfo, ExpectedVerdict, GateCheck, GateFile, TestedVersion};
 pub(crate) use self::result::{GateCheckResult, gate_account};
 pub(crate) use self::run_args::needs_download;

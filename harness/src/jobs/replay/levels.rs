@@ -11,6 +11,7 @@ use squall_checker::verdict::Verdict;
 use super::rate::MeasuredRate;
 use super::tally::NO_ORIGINAL_FAILURE;
 use crate::jobs::checking::history_file::{self, HistoryArgs};
+use crate::jobs::drive::{JobProgress, RunTime};
 use crate::jobs::replay::LogAppendTrigger;
 use crate::jobs::sim::explore;
 use crate::jobs::{AttemptOutcome, Reproducer, TargetFailure};
@@ -161,13 +162,13 @@ fn event_triggered_plan(
 }
 
 /// Replays the run at each [`ReplayLevel`] in turn. Returns the level that reproduced the violation
-/// most often, and its plan; on a tie, the level tried first wins. Returns `None` if the user
-/// interrupts.
+/// most often, and its plan; on a tie, the level tried first wins. Returns `None` if the driver
+/// stops.
 pub(crate) fn find_best_replay_level(
     recorded_plan: &RunPlan,
     input: &CheckInput,
     history_args: &HistoryArgs,
-    reproducer: &mut Reproducer,
+    reproducer: &mut Reproducer<'_>,
 ) -> Result<Option<(ReplayLevel, RunPlan)>> {
     let mut plans: Vec<(ReplayLevel, RunPlan, u32)> = Vec::new();
     for level in [
@@ -210,7 +211,9 @@ pub(crate) fn replay_in_simulator(
     let (mut hits, mut first) = (0, None);
     let mut others: BTreeMap<String, u64> = BTreeMap::new();
     let mut has_clean_run = false;
+    let progress = JobProgress::start(RunTime::Simulated);
     for number in 0..runs {
+        progress.set_status(format!("{number} of {runs} simulated runs, {hits} with the failure"));
         let seed = crate::support::seed::seed_for_run(plan.seed, number.into());
         let seeded = RunPlan { seed, ..plan.clone() };
         let run = explore::simulate_to_outcome(&seeded);

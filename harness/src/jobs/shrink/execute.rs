@@ -10,6 +10,9 @@ use squall_checker::check::final_state::is_proved_by_waiting;
 
 use super::store::{ReproductionRate, ShrinkState, ShrinkStore};
 use super::{CandidateResult, PlanReduction, ShrinkHint, ShrinkOracle, shrink_plan};
+use crate::jobs::drive::{
+    CutOff, FinishedRun, JobDriver, JobKind, JobStop, JobTerms, RunTime, StopGrace,
+};
 use crate::jobs::{AttemptOutcome, FinishedAttempt, Reproducer, TargetFailure};
 use crate::plan::RunPlan;
 use crate::results::RunDirectory;
@@ -18,7 +21,6 @@ use crate::results::saved_verdict::read_witness_summary;
 use crate::stores::SystemPlan;
 use crate::support::console::formatting::plural;
 use crate::support::console::stdout;
-use crate::support::exit::usage;
 
 /// Number of times that the original plan should reproduce the violation before shrinking starts.
 /// That gives a rough estimate of its reproduction rate.
@@ -44,14 +46,8 @@ const FINAL_RUNS_MIN: u32 = 2;
 /// Most time that is reserved at the end of the budget, to kill the last runs and save the result.
 const WRAP_UP_MAX: Duration = Duration::from_secs(2);
 
-/// Time that a run against a running cluster gets to stop at the end of the budget.
-const LIVE_STOP_GRACE: Duration = Duration::from_secs(15);
-
 /// A trial waits for missing writes for the recovery bound divided by this.
 const TRIAL_WAIT_DIVISOR: u64 = 5;
-
-/// Interval between progress messages.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The run to shrink, and the budget for shrinking it.
 pub(crate) struct Options {
@@ -89,8 +85,8 @@ pub(crate) struct ShrinkResult {
     pub(crate) run_args: Vec<OsString>,
     /// Whether all runs were simulated.
     pub(crate) simulated: bool,
-    /// Whether the user interrupted shrinking.
-    pub(crate) interrupted: bool,
+    /// Why shrinking ended early, if it did.
+    pub(crate) stop: Option<JobStop>,
     pub(crate) elapsed: Duration,
 }
 
@@ -101,14 +97,13 @@ pub(crate) struct ShrinkResult {
 pub(crate) fn shrink_run(options: &Options) -> Result<ShrinkResult> {
     let (store, before) = ShrinkStore::open(&options.out_dir, &options.run, &options.target)?;
     let scratch = store.folder.create_dir(RUNNING)?;
-    let reproducer = Reproducer::new(scratch, options.run_args.clone(), options.target.clone())?;
-    let mut reproducer = if options.simulated { reproducer.with_simulator() } else { reproducer };
-    let (began, wrap_up) = (options.began, (options.budget / 4).min(WRAP_UP_MAX));
-    let budget = options.budget - wrap_up;
-    // A run against a running cluster must heal its faults, even if that takes longer.
-    let is_live = options.plan.system.settings().is_existing_cluster();
-    if let Some(at) = began.checked_add(budget) {
-        reproducer.cut_off_at(at, if is_live { LIVE_STOP_GRACE } else { Duration::ZERO });
+    let began = options.began;
+    let budget = options.budget - (options.budget / 4).min(WRAP_UP_MAX);
+    let mut driver = JobDriver::new(job_terms(options, budget))?;
+    let mut reproducer =
+        Reproducer::new(&mut driver, scratch, options.run_args.clone(), options.target.clone());
+    if options.simulated {
+        reproducer = reproducer.with_simulator();
     }
     let mut session = ShrinkSession {
         reproducer,
@@ -120,9 +115,7 @@ pub(crate) fn shrink_run(options: &Options) -> Result<ShrinkResult> {
         jobs: options.jobs,
         run_limit_factor: if options.simulated { SIMULATOR_RUN_MULTIPLIER } else { 1 },
         started: began,
-        next_progress_at: PROGRESS_INTERVAL,
         recent_durations: VecDeque::new(),
-        interrupted: false,
     };
     let plan = match before {
         Some(mut plan) if session.store.state.before.hits > 0 => {
@@ -148,14 +141,30 @@ pub(crate) fn shrink_run(options: &Options) -> Result<ShrinkResult> {
         example: session.store.last_failing_run(),
         run_args: options.run_args.clone(),
         simulated: options.simulated,
+        stop: session.reproducer.driver.stop().cloned(),
         state: session.store.state,
-        interrupted: session.interrupted,
         elapsed: began.elapsed(),
     })
 }
 
-struct ShrinkSession {
-    reproducer: Reproducer,
+fn job_terms(options: &Options, budget: Duration) -> JobTerms {
+    let run_time =
+        if options.simulated { RunTime::Simulated } else { RunTime::from_plan(&options.plan) };
+    let mut grace = StopGrace::default();
+    // A run against a running cluster must heal its faults, even if that takes longer.
+    if !options.plan.system.settings().is_existing_cluster() {
+        grace.total = Duration::ZERO;
+    }
+    let at = options.began.checked_add(budget);
+    JobTerms {
+        jobs: options.jobs as usize,
+        cut_off: CutOff { at, grace, check_time: Duration::ZERO },
+        ..JobTerms::new(JobKind::Repetition, run_time)
+    }
+}
+
+struct ShrinkSession<'a> {
+    reproducer: Reproducer<'a>,
     target: TargetFailure,
     store: ShrinkStore,
     budget: Duration,
@@ -167,13 +176,20 @@ struct ShrinkSession {
     /// cheaper simulated ones.
     run_limit_factor: u32,
     started: Instant,
-    next_progress_at: Duration,
     /// Durations of the most recent runs.
     recent_durations: VecDeque<Duration>,
-    interrupted: bool,
 }
 
-impl ShrinkSession {
+impl ShrinkSession<'_> {
+    fn has_stopped(&self) -> bool {
+        self.reproducer.driver.stop().is_some()
+    }
+
+    /// Returns whether shrinking has stopped for another reason than its budget.
+    fn is_interrupted(&self) -> bool {
+        self.reproducer.driver.stop().is_some_and(|stop| *stop != JobStop::OutOfTime)
+    }
+
     /// Returns the plan without its faults, if it still reproduces the violation.
     fn try_without_faults(&mut self, options: &Options) -> Result<Option<RunPlan>> {
         let steps = super::opening_reductions(&options.plan, &options.hint);
@@ -208,10 +224,7 @@ impl ShrinkSession {
         let mut best =
             (options.plan.clone(), self.measure_rate(&options.plan, INITIAL_REPRODUCTIONS, few)?);
         for triggered in &options.triggered_variants {
-            if best.1.hits >= INITIAL_REPRODUCTIONS
-                || self.interrupted
-                || self.reproducer.is_past_cut_off()
-            {
+            if best.1.hits >= INITIAL_REPRODUCTIONS || self.has_stopped() {
                 break;
             }
             let seen = best.1.describe();
@@ -225,7 +238,7 @@ impl ShrinkSession {
                 best = (triggered.clone(), rate);
             }
         }
-        if best.1.hits == 0 && !options.triggered_variants.is_empty() && !self.interrupted {
+        if best.1.hits == 0 && !options.triggered_variants.is_empty() && !self.is_interrupted() {
             let more = self.measure_rate(&options.plan, INITIAL_REPRODUCTIONS, INITIAL_RUNS_MAX)?;
             let runs = best.1.runs + more.runs;
             best = (options.plan.clone(), ReproductionRate { hits: more.hits, runs });
@@ -242,7 +255,7 @@ impl ShrinkSession {
     /// Shrinks `plan`, then measures how often the resulting plan reproduces the violation.
     fn shrink_and_measure_rate(&mut self, mut plan: RunPlan) -> Result<RunPlan> {
         let before = self.store.state.before;
-        if before.hits == 0 || self.interrupted {
+        if before.hits == 0 || self.is_interrupted() {
             return Ok(plan);
         }
         if !self.store.state.finished {
@@ -254,14 +267,14 @@ impl ShrinkSession {
             self.store.save_state()?;
         }
         let last = FINAL_RUNS * self.run_limit_factor;
-        while !self.interrupted && self.store.state.after.runs < last {
+        while !self.is_interrupted() && self.store.state.after.runs < last {
             let rate = self.measure_rate(&plan, u32::MAX, last)?;
             self.store.state.after = rate;
             // If the budget ran out after a few runs, their misses are not evidence against the
             // plan, unless only trials that waited less have seen it fail.
             if rate.hits > 0
                 || rate.runs < last && self.saved_wait_ms(&plan) == 0
-                || self.interrupted
+                || self.is_interrupted()
             {
                 break;
             }
@@ -282,9 +295,8 @@ impl ShrinkSession {
         let mut rate = ReproductionRate::default();
         // Inconclusive runs do not count towards the rate, so bound the attempts separately.
         for _ in 0..2 * runs {
-            let is_late = self.reproducer.is_past_cut_off();
             let left = self.runs_max.saturating_sub(self.runs);
-            if self.interrupted || rate.hits >= hits || rate.runs >= runs || is_late || left == 0 {
+            if rate.hits >= hits || rate.runs >= runs || left == 0 {
                 break;
             }
             let jobs = self.jobs.min(runs - rate.runs).min(left);
@@ -298,7 +310,7 @@ impl ShrinkSession {
     }
 
     /// Runs `plan` `jobs` times concurrently. Returns each run's outcome and its hint on what to
-    /// remove next, or `None` if the user interrupted or the budget ended.
+    /// remove next, or `None` if the driver has stopped.
     fn run_batch(
         &mut self,
         plan: &RunPlan,
@@ -306,22 +318,7 @@ impl ShrinkSession {
         has_waited_less: bool,
     ) -> Result<Option<Vec<(AttemptOutcome, ShrinkHint)>>> {
         let began = Instant::now();
-        let Some(attempts) = self.reproducer.run_concurrently(plan, jobs)? else {
-            self.interrupted = true;
-            return Ok(None);
-        };
-        // Only the runs that fail early would count, which would overestimate the rate.
-        if self.reproducer.is_past_cut_off() {
-            return Ok(None);
-        }
-        // If the first runs refuse to start, so will all others.
-        if self.runs == 0
-            && attempts.iter().all(|attempt| attempt.dir.is_none() && attempt.run.verdict.is_none())
-            && let Some(why) = attempts.iter().map(|it| &it.run.message).find(|it| !it.is_empty())
-        {
-            self.reproducer.remove_run_dirs();
-            return Err(usage(format!("the run cannot be replayed: {why}"), ""));
-        }
+        let Some(attempts) = self.reproducer.run_concurrently(plan, jobs)? else { return Ok(None) };
         self.store.state.runs += jobs;
         self.runs += jobs;
         self.recent_durations.push_front(began.elapsed() / jobs);
@@ -330,7 +327,6 @@ impl ShrinkSession {
             .into_iter()
             .map(|attempt| self.record_finished_run(attempt, plan, has_waited_less))
             .collect::<Result<_>>()?;
-        self.report_progress();
         Ok(Some(seen))
     }
 
@@ -342,7 +338,7 @@ impl ShrinkSession {
         plan: &RunPlan,
         has_waited_less: bool,
     ) -> Result<(AttemptOutcome, ShrinkHint)> {
-        let FinishedAttempt { outcome: seen, dir, run } = attempt;
+        let FinishedAttempt { outcome: seen, run: FinishedRun { dir, outcome: run, .. } } = attempt;
         let unreported = self.target.find_in(&run).filter(|it| !it.is_in_report());
         let unreported = unreported.map(|it| it.message.clone());
         // The witness of another violation says nothing about the parts that the target needs.
@@ -361,7 +357,9 @@ impl ShrinkSession {
             {
                 stdout::print_note(&format!("found a different violation: {group}"));
             }
-            (AttemptOutcome::Inconclusive, None) if !run.message.is_empty() => {
+            (AttemptOutcome::Inconclusive, None)
+                if !run.message.is_empty() && !self.has_stopped() =>
+            {
                 stdout::print_note(&format!("error: {}", run.message))
             }
             _ => {}
@@ -381,15 +379,6 @@ impl ShrinkSession {
         if waits { bound_ms.saturating_sub(recovery.max(bound_ms / TRIAL_WAIT_DIVISOR)) } else { 0 }
     }
 
-    fn report_progress(&mut self) {
-        let elapsed = self.started.elapsed();
-        if elapsed >= self.next_progress_at {
-            self.next_progress_at = elapsed + PROGRESS_INTERVAL;
-            let (minutes, runs) = (elapsed.as_secs() / 60, self.store.state.runs);
-            stdout::print_note(&format!("{minutes:>4} min  {}", plural(runs.into(), "run")));
-        }
-    }
-
     /// Returns whether the budget allows another shrinking run and still leaves enough to measure
     /// the final plan's reproduction rate. Such a run takes `longer` than a trial.
     fn has_budget(&self, longer: Duration) -> bool {
@@ -403,7 +392,7 @@ impl ShrinkSession {
     }
 }
 
-impl ShrinkOracle for ShrinkSession {
+impl ShrinkOracle for ShrinkSession<'_> {
     fn test_plan(&mut self, plan: &RunPlan) -> Result<Option<CandidateResult>> {
         if !self.has_budget(Duration::from_millis(self.saved_wait_ms(plan))) {
             return Ok(None);

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use squall_checker::verdict::Verdict;
 
+use crate::jobs::drive::JobStop;
 use crate::jobs::shrink::ShrinkResult;
 use crate::plan::{FaultInjection, RunPlan};
 use crate::report::result_summary::{ResultSummary, SummaryLength, SummaryLine};
@@ -14,8 +15,12 @@ use crate::support::console::formatting::{escape_text, plural};
 pub(crate) fn render_text(outcome: &ShrinkResult, dir: &Path) -> String {
     let ShrinkResult { plan, state, .. } = outcome;
     let mut lines = Vec::new();
-    let (verdict, headline) = if state.before.runs == 0 {
-        lines.push("if no run had time to finish, use a longer `--budget`".into());
+    let (verdict, headline) = if let Some(JobStop::Guess { message, .. }) = &outcome.stop {
+        (Verdict::Unknown, message.clone())
+    } else if state.before.runs == 0 {
+        if outcome.stop == Some(JobStop::OutOfTime) {
+            lines.push("if no run had time to finish, use a longer `--budget`".into());
+        }
         (Verdict::Unknown, "no run was conclusive, so the violation was not reproduced".to_owned())
     } else if state.before.hits == 0 {
         lines.push(format!("reproduced in {}", state.before.describe()));

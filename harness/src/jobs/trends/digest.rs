@@ -195,7 +195,7 @@ impl CampaignDigest {
         shard_dirs: &[PathBuf],
         lines: &CampaignRecords,
     ) -> Option<CampaignDigest> {
-        let result = CampaignResult::from_campaign(lines);
+        let result = CampaignResult::by_settings(lines);
         let manifest = lines.manifests.first()?;
         let dir = match shard_dirs {
             [one] => relative_path(root, one),
@@ -208,7 +208,7 @@ impl CampaignDigest {
             verdict: result.verdict,
             account: result.account.clone(),
             doubt: result.reason.clone().filter(|_| !is_about_replays(&result)),
-            headline: headline_without_run_count(&result),
+            headline: headline_without_run_count(&result.clone().with_settings_joined()),
             with: options_without_program(&manifest.with),
             tested: BTreeMap::new(),
             found: Vec::new(),

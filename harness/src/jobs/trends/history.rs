@@ -8,6 +8,7 @@ use squall_checker::sorting::LightSort as _;
 
 use super::absence::FailureEpisode;
 use super::digest::{CampaignDigest, FailureExample, ObservedFailure, SystemRunCounts};
+use super::joining::{SettingsTrend, join_settings};
 use super::registry::FailureRegistry;
 use crate::jobs::fuzz::triage::TriageFile;
 use crate::results::failure_key::{self, FailureKey};
@@ -88,6 +89,9 @@ pub(crate) struct FailureTrend {
     #[serde(flatten, with = "failure_key::as_id")]
     pub(crate) id: FailureKey,
     pub(crate) state: FailureStatus,
+    /// The settings of a cluster file under which it was seen.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) seen_with: Vec<SettingsTrend>,
     /// One-sentence description of the failure.
     pub(crate) sentence: String,
     pub(crate) first: AffectedCampaign,
@@ -114,6 +118,9 @@ pub(crate) struct FailureTrend {
     /// The note with which the triage file accepts the failure.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) accepted: Option<String>,
+    /// The campaigns that `seen` counts as hits.
+    #[serde(skip)]
+    pub(super) hit_nights: BTreeSet<usize>,
     #[serde(skip)]
     life: FailureEpisode,
     /// The extra `squall run` options of each campaign that hit the failure.
@@ -174,7 +181,7 @@ impl FailureTrends {
         FailureTrends { failures, unused_triage_entries: Vec::new() }
     }
 
-    /// Computes the trends with the decisions of a `triage` file.
+    /// Computes the trends with the decisions of a `triage` file, and one for all settings of a failure.
     pub(crate) fn from_triaged(campaigns: &[CampaignDigest], triage: &TriageFile) -> FailureTrends {
         let mut campaigns = campaigns.to_vec();
         campaigns.iter_mut().for_each(|campaign| campaign.apply_triage(triage));
@@ -197,6 +204,7 @@ impl FailureTrends {
             unused.retain(|it| still_unused.contains(it));
         }
         trends.unused_triage_entries = unused;
+        trends.failures = join_settings(trends.failures);
         trends
     }
 
@@ -220,6 +228,7 @@ impl FailureTrend {
         FailureTrend {
             id: FailureKey::default(),
             state: FailureStatus::New,
+            seen_with: Vec::new(),
             sentence: String::new(),
             first: occurrence.clone(),
             last: occurrence,
@@ -232,6 +241,7 @@ impl FailureTrend {
             to_go: None,
             example: FailureExample::default(),
             accepted: None,
+            hit_nights: BTreeSet::new(),
             life: FailureEpisode::default(),
             with: BTreeSet::new(),
             triage_keys: Vec::new(),
@@ -271,6 +281,7 @@ impl FailureTrend {
             *n_appearances += 1;
             self.life = FailureEpisode { number: *n_appearances, ..FailureEpisode::default() };
             self.seen = (0, 0);
+            self.hit_nights.clear();
             self.rate = (0, 0);
             self.came_back.extend(is_back.then_some(campaign_index));
         }
@@ -289,6 +300,7 @@ impl FailureTrend {
             observed.again + self.n_passing_reruns(campaign),
         );
         self.life.clean_campaigns = 0;
+        self.hit_nights.insert(campaign_index);
         self.with.insert(campaign.options());
         self.over_time.push(CampaignHitRate { night: campaign_index, hits: observed.hits, runs });
         self.last = AffectedCampaign {

@@ -194,6 +194,7 @@ fn merged_campaigns_retire_a_failure_and_the_page_says_once_when() {
 
 #[test]
 fn the_terminal_the_file_and_the_served_page_count_alike() {
+    const UNWRITTEN: &str = "unwritten value; needs no fault";
     let root = scratch_dir();
     let with_settings = |settings: &str, symptoms: &[&str]| {
         let mut run = sample_run(0, "store, build 1", symptoms);
@@ -203,7 +204,13 @@ fn the_terminal_the_file_and_the_served_page_count_alike() {
         }
         [run]
     };
-    write_night(&root.path().join("1"), 1, 1, &with_settings("reads=stale", &[RACE]), None);
+    write_night(
+        &root.path().join("1"),
+        1,
+        1,
+        &with_settings("reads=stale", &[UNWRITTEN, LOST]),
+        None,
+    );
     write_night(&root.path().join("2"), 2, 1, &with_settings("reads=all", &[RACE, LOST]), None);
     let entry =
         "[[accept]]\nfailure = 'store with reads=all: linearizability [lost write]'\nnote = 'T-1'";
@@ -212,10 +219,11 @@ fn the_terminal_the_file_and_the_served_page_count_alike() {
     let trends = FailureTrends::from_triaged(&archive.campaigns, &triage);
     archive.save_cache(&OutputFolder::open(root.path(), None).unwrap(), &trends).unwrap();
 
-    let counts = "1 new failure, 1 not tested again, 1 accepted";
+    let counts = "1 new failure, 2 not tested again";
     let text = render_text(&archive.campaigns, &trends).replace("\n  ", " ");
     assert!(
-        text.contains(counts) && text.contains("NOT TESTED AGAIN  store with reads=stale"),
+        text.contains(counts)
+            && text.contains("reads=all (accepted), reads=stale (not tested again)"),
         "{text}"
     );
     let file = render_html(root.path(), &archive.campaigns, &trends);

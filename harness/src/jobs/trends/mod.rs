@@ -16,6 +16,7 @@ mod absence;
 mod archive;
 pub(crate) mod digest;
 mod history;
+mod joining;
 mod location;
 #[cfg(test)]
 mod merging;
@@ -32,7 +33,7 @@ mod text;
 pub(crate) use self::archive::{CACHE_FILE, CampaignArchive};
 pub(crate) use self::history::FailureTrends;
 pub(crate) use self::page::render_html;
-pub(crate) use self::prior_failures::PriorFailures;
+pub(crate) use self::prior_failures::{PriorFailures, failures_below};
 pub(crate) use self::text::render_text;
 
 /// Returns the failures of the campaigns in `root` that came back after a fix, with the time.

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use squall_checker::sorting::LightSort as _;
 
-use super::digest::CampaignDigest;
+use super::digest::{CampaignDigest, ObservedFailure};
 use super::location::{CampaignLocation, campaign_timestamps_s, find_campaigns};
 use super::registry::FailureRegistry;
 use crate::jobs::fuzz::known::KnownFailure;
@@ -35,11 +35,13 @@ impl PriorFailures {
         if own.known.is_none() && !has_earlier_campaigns {
             return None;
         }
-        let found = CampaignDigest::from_records(Path::new(""), shard_dirs, &own)?.found;
-        let known = own.known.unwrap_or_default();
+        let found =
+            without_settings(CampaignDigest::from_records(Path::new(""), shard_dirs, &own)?);
+        let mut known = own.known.unwrap_or_default();
+        known.iter_mut().for_each(|it| it.key.settings.clear());
         let mut registry = FailureRegistry::default();
         for digest in earlier.iter().filter(|_| !found.is_empty()).filter_map(read_failures) {
-            registry.add_campaign(&digest.found);
+            registry.add_campaign(&without_settings(digest));
         }
         known.iter().for_each(|known| registry.add_unless_covered(known.key.clone()));
         let n_prior = registry.len();
@@ -94,6 +96,25 @@ fn earlier_campaigns(shard_dirs: &[PathBuf], out: Option<&Path>) -> Option<Vec<C
         (one_s, &one.shard_dirs).cmp(&(other_s, &other.shard_dirs))
     });
     Some(earlier.into_iter().map(|(_, location)| location).collect())
+}
+
+/// A failure is not new because it occurs under new settings.
+fn without_settings(mut campaign: CampaignDigest) -> Vec<ObservedFailure> {
+    for mut failure in std::mem::take(&mut campaign.found) {
+        failure.id.settings.clear();
+        match campaign.found.iter_mut().find(|it| it.id == failure.id) {
+            Some(same) => same.absorb(&failure),
+            None => campaign.found.push(failure),
+        }
+    }
+    campaign.found
+}
+
+/// Returns the failures of the campaigns in `root` and up to two levels below it.
+pub(crate) fn failures_below(root: &Path) -> Vec<FailureKey> {
+    let campaigns = find_campaigns(root, true).unwrap_or_default();
+    let found = campaigns.iter().filter_map(read_failures).flat_map(|it| it.found);
+    found.map(|it| it.id).collect()
 }
 
 /// Summarises a campaign without its valid runs.

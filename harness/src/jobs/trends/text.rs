@@ -4,6 +4,7 @@ use squall_checker::verdict::Verdict;
 
 use super::digest::CampaignDigest;
 use super::history::{AffectedCampaign, FailureStatus, FailureTrend, FailureTrends, TrendGroup};
+use super::joining::SettingsTrend;
 use crate::report::result_summary::{ResultSummary, SummaryLength, SummaryLine, SummarySection};
 use crate::support::console::formatting::{escape_text, format_count, plural};
 
@@ -73,10 +74,26 @@ pub(super) fn describe_doubt(campaigns: &[CampaignDigest]) -> Option<String> {
     })
 }
 
+/// Gives a failure's id, and its status under each of its settings.
+fn describe_identity(failure: &FailureTrend) -> String {
+    let describe = |seen: &SettingsTrend| {
+        let status = if seen.is_accepted { "accepted" } else { seen.state.label() };
+        format!("{} ({status})", escape_text(&seen.settings))
+    };
+    let id = failure.id.id();
+    if failure.seen_with.is_empty() {
+        return format!("id: {id}");
+    }
+    format!(
+        "id: {id}; seen with {}",
+        Vec::from_iter(failure.seen_with.iter().map(describe)).join(", ")
+    )
+}
+
 /// Describes when and how often a failure occurred, and how many clean runs would confirm a fix.
 pub(super) fn describe_trend(failure: &FailureTrend) -> Vec<String> {
-    let mut facts =
-        Vec::from_iter(failure.accepted.iter().map(|it| format!("accepted: {}", escape_text(it))));
+    let mut facts = vec![describe_identity(failure)];
+    facts.extend(failure.accepted.iter().map(|it| format!("accepted: {}", escape_text(it))));
     facts.extend(failure.not_accepted_because.iter().map(|it| escape_text(it)));
     let (first, last) = (format_occurrence(&failure.first), format_occurrence(&failure.last));
     facts.push(match failure.first.night == failure.last.night {

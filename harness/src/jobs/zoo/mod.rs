@@ -29,8 +29,12 @@ use self::outcome::{ZooRunOutcome, ZooRunSpec, read_outcome};
 use self::rounds::BugSearchProgress;
 use self::score::{BugOrControlScore, ZooScore};
 use self::subject::ZooSubject;
+use crate::jobs::drive::{
+    ChildRunSpec, FinishedRun, Job, JobDriver, JobKind, JobProgress, JobTerms, RunRequest, RunTime,
+    time_after,
+};
 use crate::jobs::zoo::report::ZooScoreRow;
-use crate::jobs::{ChildRunSpec, ExitedRun, RunPool};
+use crate::plan::RunTiming;
 use crate::support::codec;
 use crate::support::console::formatting::plural;
 use crate::support::console::stdout;
@@ -55,6 +59,18 @@ pub(crate) struct Options {
     pub jobs: usize,
     /// Directory for the score files and the runs that are kept.
     pub folder: PathBuf,
+}
+
+impl Options {
+    /// Returns a driver whose budget counts from now.
+    fn start_driver(&self) -> Result<JobDriver> {
+        let run_time = RunTime::Real(RunTiming::default().total_ms());
+        JobDriver::new(JobTerms {
+            jobs: self.jobs,
+            last_start: time_after(self.budget),
+            ..JobTerms::new(JobKind::Comparison, run_time)
+        })
+    }
 }
 
 /// The result of a zoo session.
@@ -91,9 +107,13 @@ pub(crate) fn run_zoo_session(
         subjects.iter().map(|subject| BugOrControlScore::new(*subject)).collect();
     let can_be = |(_, subject): &(_, &ZooSubject)| subject.can_be_simulated();
     let simulated = cards.iter_mut().zip(&subjects).filter(can_be);
-    for (card, subject) in simulated.filter(|_| options.simulated > 0) {
-        card.simulated =
-            Some(simulated::run_simulations(*subject, options.seed, options.simulated)?);
+    if options.simulated > 0 {
+        let progress = JobProgress::start(RunTime::Simulated);
+        for (card, subject) in simulated {
+            progress.set_status(format!("simulating {}", card.id));
+            card.simulated =
+                Some(simulated::run_simulations(*subject, options.seed, options.simulated)?);
+        }
     }
     let mut zoo = ZooSession {
         options,
@@ -103,7 +123,9 @@ pub(crate) fn run_zoo_session(
         n_started: 0,
         started: Instant::now(),
     };
-    let interrupted = zoo.run_all()?;
+    let mut driver = options.start_driver()?;
+    driver.drive(&mut zoo)?;
+    let interrupted = driver.is_interrupted();
     let score = ZooScore::new(options.seed, &zoo.cards);
     let mut json = codec::to_pretty_json(&score);
     json.push('\n');
@@ -140,60 +162,46 @@ struct ZooSession<'a> {
     started: Instant,
 }
 
-impl ZooSession<'_> {
-    /// Starts runs until the time or run budget is spent, then waits for them to finish. Returns
-    /// true if the user interrupted the session.
-    fn run_all(&mut self) -> Result<bool> {
-        let mut pool = RunPool::new()?;
-        loop {
-            while pool.has_room(self.options.jobs) && self.should_continue() {
-                if !self.start_next_run(&mut pool)? {
-                    break;
-                }
-            }
-            match pool.wait_next()? {
-                Some(run) if run.interrupted => {
-                    while pool.wait_next()?.is_some() {}
-                    return Ok(true);
-                }
-                Some(run) => self.record_run(&run, &read_outcome(&run.out)),
-                None => return Ok(false),
-            }
+impl Job for ZooSession<'_> {
+    type Tag = ZooRunSpec;
+
+    fn next(&mut self, _active: &[&ZooRunSpec]) -> Result<Option<(ZooRunSpec, RunRequest)>> {
+        if self.is_done() {
+            return Ok(None);
         }
-    }
-
-    fn should_continue(&self) -> bool {
-        let is_done = |card: &BugOrControlScore| {
-            if card.control { card.progress().n_started > 0 } else { card.hits > 0 }
-        };
-        let all_found = self.cards.iter().all(is_done);
-        self.started.elapsed() < self.options.budget
-            && self.options.runs_max.is_none_or(|limit| self.n_started < limit)
-            && !(self.options.until_found && all_found)
-    }
-
-    /// Starts the next run. Returns `false` if there is no planted bug or control to run.
-    fn start_next_run(&mut self, pool: &mut RunPool<ZooRunSpec>) -> Result<bool> {
         let progress: Vec<BugSearchProgress> =
             self.cards.iter().map(BugOrControlScore::progress).collect();
         let Some((number, faults)) = rounds::choose_next_run(&progress, self.hints) else {
-            return Ok(false);
+            return Ok(None);
         };
         let seed = self.options.seed + u64::from(self.n_started);
         self.n_started += 1;
         self.cards[number].record_run_started();
         let subject = self.subjects[number];
         let out = self.options.folder.join(format!("{}-{seed}", subject.id().replace(' ', "-")));
-        let args = subject.run_args(faults, seed).into_iter().map(Into::into).collect();
-        let turn = ZooRunSpec { subject: number, faults, seed };
-        pool.spawn(turn, out, ChildRunSpec { args, ..ChildRunSpec::default() })?;
-        Ok(true)
+        let request = RunRequest::new(out, ChildRunSpec::from_args(subject.run_args(faults, seed)));
+        Ok(Some((ZooRunSpec { subject: number, faults, seed }, request)))
     }
 
-    fn record_run(&mut self, run: &ExitedRun<ZooRunSpec>, outcome: &ZooRunOutcome) {
-        let card = &mut self.cards[run.tag.subject];
+    fn record(&mut self, spec: ZooRunSpec, run: FinishedRun) -> Result<()> {
+        self.record_run(&spec, &run, &read_outcome(&run.out));
+        Ok(())
+    }
+}
+
+impl ZooSession<'_> {
+    fn is_done(&self) -> bool {
+        let is_done = |card: &BugOrControlScore| {
+            if card.control { card.progress().n_started > 0 } else { card.hits > 0 }
+        };
+        self.options.runs_max.is_some_and(|limit| self.n_started >= limit)
+            || (self.options.until_found && self.cards.iter().all(is_done))
+    }
+
+    fn record_run(&mut self, spec: &ZooRunSpec, run: &FinishedRun, outcome: &ZooRunOutcome) {
+        let card = &mut self.cards[spec.subject];
         let was_shown = card.progress().found_without_traces;
-        let first = card.record_run(run.tag.faults, outcome, run.elapsed.as_secs_f64());
+        let first = card.record_run(spec.faults, outcome, run.elapsed.as_secs_f64());
         // The first hit visible to clients also counts as a first, after trace-only hits.
         let first = first || (!was_shown && card.progress().found_without_traces);
         let reported = !outcome.rules.is_empty();
@@ -207,7 +215,7 @@ impl ZooSession<'_> {
             };
             stdout::print_note(&format!(
                 "{after_s:>5} s  {:<9}  {what}, seed {}",
-                card.id, run.tag.seed
+                card.id, spec.seed
             ));
         }
         // Keep only first hits and false positives, since other runs would just fill the disk.

@@ -1,23 +1,21 @@
 //! Executes the runs of one replay, and says what they showed.
 
 use std::ffi::OsString;
-use std::fs::{self, File};
-use std::io::{Read, Seek};
+use std::fs;
 use std::path::Path;
 
-use anyhow::{Context, Result};
-use rustix::fs::{MemfdFlags, memfd_create};
+use anyhow::Result;
 use squall_checker::verdict::Verdict;
 
 use super::{DEFAULT_ATTEMPTS, DEFAULT_RUNS, ReplayArgs, measuring_command};
-use crate::cli::runs::series::{RunInSeries, RunSeries};
-use crate::host::supervise::SignalReceiver;
+use crate::cli::runs::series::RunSeries;
+use crate::jobs::drive::{ChildOutput, ChildRunSpec, FinishedRun, JobDriver, JobStop, RunRequest};
 use crate::jobs::replay::levels::ReplayLevel;
 use crate::jobs::replay::omissions::ReplayOmissions;
 use crate::jobs::replay::rate::{MeasuredRate, RateFile};
 use crate::jobs::replay::tally::ReplayTally;
 use crate::jobs::replay::tally::{describe_recurrence, report_line, summarize_hit};
-use crate::jobs::{AttemptOutcome, ChildRun, ChildRunSpec, TargetFailure};
+use crate::jobs::{AttemptOutcome, TargetFailure};
 use crate::plan::RunPlan;
 use crate::report::RunListEntry;
 use crate::report::result_summary::{ResultSummary, SummaryLine};
@@ -28,7 +26,7 @@ use crate::support::codec;
 use crate::support::console::formatting::{escape_text, plural, wrap_line};
 use crate::support::console::json_output;
 use crate::support::console::stdout;
-use crate::support::exit::{self, usage};
+use crate::support::exit;
 
 /// The plan and settings for the repeated runs of one replay.
 pub(super) struct ReplaySession<'a> {
@@ -42,7 +40,7 @@ pub(super) struct ReplaySession<'a> {
     pub(super) series: RunSeries,
     pub(super) rate_file: RateFile,
     pub(super) omissions: &'a ReplayOmissions,
-    pub(super) signals: Option<SignalReceiver>,
+    pub(super) driver: JobDriver,
 }
 
 /// Ends a series of runs with a doubt that further ones cannot settle.
@@ -52,9 +50,12 @@ fn report_unknown(message: &str, run_dir: Option<&Path>) -> u8 {
     summary.conclude()
 }
 
-fn is_inconclusive_by_store(run_dir: Option<&Path>) -> bool {
-    let cause = run_dir.and_then(|dir| InconclusiveCause::read(&RunDirectory::from_path(dir)));
-    cause == Some(InconclusiveCause::Store)
+fn is_inconclusive_by_store(run: &FinishedRun) -> bool {
+    run.dir.as_ref().and_then(InconclusiveCause::read) == Some(InconclusiveCause::Store)
+}
+
+fn path_of(run: &FinishedRun) -> Option<&Path> {
+    run.dir.as_ref().map(RunDirectory::root)
 }
 
 fn report_inconclusive_run(number: u32, message: &str) {
@@ -64,13 +65,13 @@ fn report_inconclusive_run(number: u32, message: &str) {
 impl ReplaySession<'_> {
     /// Executes one run, which prints its own verdict, and returns its exit code.
     pub(super) fn run_once(&mut self) -> Result<u8> {
-        let signals = self.take_or_install_signal_receiver()?;
-        let ended = self.spawn_child_run(None)?.wait(&signals)?;
-        let code = ended.status.code().and_then(|code| u8::try_from(code).ok());
-        let run = self.finish_run(ended.interrupted);
+        let Some(run) = self.execute_run(ChildOutput::Inherited)? else {
+            return self.report_stop();
+        };
+        let code = run.exit_code;
         let qualified = code.map(|code| self.omissions.qualify(code));
-        if let Some(dir) = &run.directory {
-            if let Ok(mut verdict) = fs::read_to_string(RunDirectory::from_path(dir).verdict()) {
+        if let Some(dir) = &run.dir {
+            if let Ok(mut verdict) = fs::read_to_string(dir.verdict()) {
                 if qualified != code {
                     let mut fields: serde_json::Value = codec::from_json(&verdict)?;
                     fields["verdict"] = codec::to_value(&Verdict::Unknown);
@@ -79,15 +80,22 @@ impl ReplaySession<'_> {
                 json_output::set_document(|| verdict);
             }
             let sentence =
-                describe_recurrence(&run.outcome, self.target.as_ref(), ended.interrupted);
+                describe_recurrence(&run.outcome, self.target.as_ref(), run.was_cut_short);
             stdout::print(&wrap_line(&escape_text(&sentence)));
         }
-        // A run that is interrupted before it handles signals has no exit code.
-        Ok(qualified.unwrap_or(if ended.interrupted {
-            exit::INTERRUPTED
-        } else {
-            exit::HARNESS_ERROR
-        }))
+        match qualified {
+            Some(code) => Ok(code),
+            None if run.has_violation() => Ok(exit::INVALID),
+            None => self.driver.exit_code(exit::HARNESS_ERROR),
+        }
+    }
+
+    /// Ends a replay whose driver has stopped, and which has found no violation.
+    pub(super) fn report_stop(&self) -> Result<u8> {
+        if let Some(JobStop::Guess { message, dir }) = self.driver.stop() {
+            return Ok(report_unknown(message, dir.as_ref().map(RunDirectory::root)));
+        }
+        self.driver.exit_code(exit::UNKNOWN)
     }
 
     /// Replays the run many times, prints how often the violation recurred, and returns the exit
@@ -96,48 +104,41 @@ impl ReplaySession<'_> {
         let default_runs = if self.args.until_fail { DEFAULT_ATTEMPTS } else { DEFAULT_RUNS };
         let max_runs = self.args.runs.unwrap_or(default_runs);
         let target_rule = self.target.as_ref().map(|it| it.key.rule.to_string());
-        let signals = self.take_or_install_signal_receiver()?;
         let mut tally = ReplayTally::default();
         let mut open_doubt = None;
-        for number in 1..=max_runs {
-            let (is_interrupted, RunInSeries { outcome: run, directory, .. }) =
-                self.run_quietly(&signals)?;
-            let outcome = AttemptOutcome::new(&run, self.target.as_ref());
+        let mut number = 0;
+        while number < max_runs && self.driver.stop().is_none() {
+            number += 1;
+            let Some(run) = self.run_quietly()? else { break };
             if number == 1
-                && let Some(tested) = directory.as_deref().and_then(|it| self.describe_test(it))
+                && let Some(tested) = run.dir.as_ref().and_then(|it| self.describe_test(it))
             {
                 stdout::print(&wrap_line(&tested));
             }
-            if run.ending == RunEnding::RestsOnGuess {
-                if tally.verdict() != Verdict::Invalid {
-                    return Ok(report_unknown(&run.message, directory.as_deref()));
-                }
-                report_inconclusive_run(number, &run.message);
+            if let Some(JobStop::Guess { .. } | JobStop::Refused { .. }) = self.driver.stop() {
+                return self.report_stop();
             }
-            let is_doubtful = !is_interrupted && outcome == AttemptOutcome::Inconclusive;
-            if is_doubtful && is_inconclusive_by_store(directory.as_deref()) {
-                open_doubt = Some((format!("in run {number}, {}", run.message), directory.clone()));
+            if !run.counts {
+                break;
             }
-            // A part of a run can prove a violation, but not its absence.
-            if !is_interrupted || run.verdict == Some(Verdict::Invalid) {
-                tally.add_run(&outcome);
-                tally.keep_example(&outcome, directory.as_deref());
+            if run.outcome.ending == RunEnding::RestsOnGuess {
+                report_inconclusive_run(number, &run.outcome.message);
             }
+            let outcome = AttemptOutcome::new(&run.outcome, self.target.as_ref());
+            if outcome == AttemptOutcome::Inconclusive && is_inconclusive_by_store(&run) {
+                open_doubt =
+                    Some((format!("in run {number}, {}", run.outcome.message), run.clone()));
+            }
+            tally.add_run(&outcome);
+            tally.keep_example(&outcome, path_of(&run));
             if outcome == AttemptOutcome::Hit
                 && tally.hits == 1
-                && let Some(hit) = summarize_hit(number, &run, self.target.as_ref())
+                && let Some(hit) = summarize_hit(number, &run.outcome, self.target.as_ref())
             {
                 hit.print();
             }
-            if is_interrupted {
-                stdout::print(&format!(
-                    "interrupted in run {number} of {max_runs}; repeat the command for a full count\n"
-                ));
-                tally.summarize(target_rule.as_deref()).print();
-                if !self.args.until_fail {
-                    self.measured_rate(&tally).set_as_json_document();
-                }
-                return Ok(exit::code_for_verdict(tally.verdict(), true));
+            if self.driver.is_interrupted() {
+                break;
             }
             stdout::print_note(&format!(
                 "finished run {number} of {max_runs}; runs that reproduced the violation so far: {}",
@@ -146,9 +147,20 @@ impl ReplaySession<'_> {
             if outcome == AttemptOutcome::Hit && self.args.until_fail {
                 let headline = format!("reproduced the violation in run {number}");
                 let mut summary = ResultSummary::new(Verdict::Invalid, "", headline);
-                summary.next.extend(report_line(directory.as_deref()));
+                summary.next.extend(report_line(path_of(&run)));
                 return Ok(summary.conclude());
             }
+        }
+        if self.driver.stop().is_some() {
+            let how = if self.driver.is_interrupted() { "interrupted" } else { "stopped" };
+            stdout::print(&format!(
+                "{how} in run {number} of {max_runs}; repeat the command for a full count\n"
+            ));
+            tally.summarize(target_rule.as_deref()).print();
+            if !self.args.until_fail {
+                self.measured_rate(&tally).set_as_json_document();
+            }
+            return self.driver.exit_code(exit::code_for_verdict(tally.verdict(), false));
         }
         tally.summarize(target_rule.as_deref()).print();
         if !self.args.until_fail {
@@ -164,17 +176,17 @@ impl ReplaySession<'_> {
             }
         }
         if tally.verdict() != Verdict::Invalid
-            && let Some((message, directory)) = open_doubt
+            && let Some((message, run)) = open_doubt
         {
-            return Ok(report_unknown(&message, directory.as_deref()));
+            return Ok(report_unknown(&message, path_of(&run)));
         }
         Ok(exit::code_for_verdict(tally.verdict(), false))
     }
 
-    fn describe_test(&self, run_dir: &Path) -> Option<String> {
+    fn describe_test(&self, run_dir: &RunDirectory) -> Option<String> {
         let kinds = Vec::from_iter(self.plan.fault_kinds()).join(", ");
         let faults = if kinds.is_empty() { "none" } else { &kinds };
-        let system = RunListEntry::from_run_dir(&RunDirectory::from_path(run_dir))?.system;
+        let system = RunListEntry::from_run_dir(run_dir)?.system;
         Some(escape_text(&format!("replaying {system}; planned faults: {faults}")))
     }
 
@@ -190,50 +202,29 @@ impl ReplaySession<'_> {
         n_runs_needed: u32,
         n_earlier_runs: u32,
     ) -> Result<u8> {
-        let signals = self.take_or_install_signal_receiver()?;
         let (mut valid, mut inconclusive) = (0, 0);
         while valid < n_runs_needed && inconclusive < n_runs_needed + 10 {
-            let (is_interrupted, RunInSeries { outcome: run, directory, .. }) =
-                self.run_quietly(&signals)?;
-            if is_interrupted && run.verdict != Some(Verdict::Invalid) {
+            let number = valid + inconclusive + 1;
+            let run = self.run_quietly()?;
+            if let Some(run) = run.as_ref().filter(|run| run.has_violation()) {
+                return Ok(self.report_unfixed(number, run));
+            }
+            if self.driver.is_interrupted() {
                 stdout::print(&format!(
                     "interrupted: no violation in {valid} of the {n_runs_needed} runs needed to confirm \
                      the fix\n"
                 ));
-                return Ok(exit::INTERRUPTED);
             }
-            match run.verdict {
-                Some(Verdict::Invalid) => {
-                    let number = valid + inconclusive + 1;
-                    let (result, found, message) =
-                        match self.target.as_ref().map(|it| it.find_in(&run)) {
-                            Some(None) => {
-                                ("cannot confirm the fix", "a different violation", run.describe())
-                            }
-                            Some(Some(hit)) => ("not fixed", "a violation", hit.message.clone()),
-                            None => ("not fixed", "a violation", run.describe()),
-                        };
-                    let headline = format!("{result}: run {number} found {found}: {message}");
-                    let mut summary =
-                        ResultSummary::verbatim(Verdict::Invalid, "", escape_text(&headline));
-                    let sentence = describe_recurrence(&run, self.target.as_ref(), is_interrupted);
-                    summary.context.push(SummaryLine::new(escape_text(&sentence)));
-                    summary.next.extend(report_line(directory.as_deref()));
-                    return Ok(summary.conclude());
-                }
-                _ if run.ending == RunEnding::RestsOnGuess => {
-                    return Ok(report_unknown(&run.message, directory.as_deref()));
-                }
-                Some(Verdict::Valid) => valid += 1,
-                _ if is_inconclusive_by_store(directory.as_deref()) => {
-                    let number = valid + inconclusive + 1;
-                    let why = format!("cannot confirm the fix: in run {number}, {}", run.message);
-                    return Ok(report_unknown(&why, directory.as_deref()));
-                }
-                _ => {
-                    inconclusive += 1;
-                    report_inconclusive_run(valid + inconclusive, &run.message);
-                }
+            let (Some(run), None) = (run, self.driver.stop()) else { return self.report_stop() };
+            if run.outcome.verdict == Some(Verdict::Valid) {
+                valid += 1;
+            } else if is_inconclusive_by_store(&run) {
+                let why =
+                    format!("cannot confirm the fix: in run {number}, {}", run.outcome.message);
+                return Ok(report_unknown(&why, path_of(&run)));
+            } else {
+                inconclusive += 1;
+                report_inconclusive_run(number, &run.outcome.message);
             }
             stdout::print_note(&format!("{valid} of {n_runs_needed} valid runs"));
         }
@@ -268,64 +259,49 @@ impl ReplaySession<'_> {
         Ok(ResultSummary::verbatim(Verdict::Valid, "", headline).conclude())
     }
 
-    /// Executes one run without printing its output. Returns whether the user interrupted it, and
-    /// its outcome.
-    ///
-    /// # Errors
-    /// A usage error if the run refused to start, as all others would.
-    fn run_quietly(&mut self, signals: &SignalReceiver) -> Result<(bool, RunInSeries)> {
-        let out = &self.args.out;
-        fs::create_dir_all(out).with_context(|| format!("cannot create {}", out.display()))?;
-        let cannot_redirect = "cannot redirect the run's output";
-        let mut log =
-            File::from(memfd_create("run", MemfdFlags::CLOEXEC).context(cannot_redirect)?);
-        let output = log.try_clone().context(cannot_redirect)?;
-        let ended = self.spawn_child_run(Some(output))?.wait(signals)?;
-        if ended.status.code() == Some(exit::USAGE.into()) && !ended.interrupted {
-            let mut text = String::new();
-            log.rewind()
-                .and_then(|()| log.read_to_string(&mut text))
-                .context("cannot read the run's output")?;
-            let error = text.split_once("error: ").map_or(&*text, |(_, error)| error);
-            let (message, hint) = error.split_once("\nhint: ").unwrap_or((error, ""));
-            return Err(usage(message.trim(), hint.trim().replace("\n  ", " ")));
-        }
-        let run = self.finish_run(ended.interrupted);
-        if self.args.verbose
-            && let Some(dir) = &run.directory
-        {
-            stdout::print_note(&format!("{}: {}", dir.display(), run.outcome.describe()));
-        }
-        Ok((ended.interrupted, run))
+    /// Reports that run `number`, which was to confirm a fix, has a violation.
+    fn report_unfixed(&self, number: u32, run: &FinishedRun) -> u8 {
+        let outcome = &run.outcome;
+        let (result, found, message) = match self.target.as_ref().map(|it| it.find_in(outcome)) {
+            Some(None) => ("cannot confirm the fix", "a different violation", outcome.describe()),
+            Some(Some(hit)) => ("not fixed", "a violation", hit.message.clone()),
+            None => ("not fixed", "a violation", outcome.describe()),
+        };
+        let headline = format!("{result}: run {number} found {found}: {message}");
+        let mut summary = ResultSummary::verbatim(Verdict::Invalid, "", escape_text(&headline));
+        let sentence = describe_recurrence(outcome, self.target.as_ref(), run.was_cut_short);
+        summary.context.push(SummaryLine::new(escape_text(&sentence)));
+        summary.next.extend(report_line(path_of(run)));
+        summary.conclude()
     }
 
-    fn finish_run(&mut self, was_interrupted: bool) -> RunInSeries {
-        let run = self.series.add_latest_run(was_interrupted).clone();
+    /// Executes one run without printing its output.
+    fn run_quietly(&mut self) -> Result<Option<FinishedRun>> {
+        let run = self.execute_run(ChildOutput::Memory)?;
+        if self.args.verbose
+            && let Some(FinishedRun { dir: Some(dir), outcome, .. }) = &run
+        {
+            stdout::print_note(&format!("{}: {}", dir.root().display(), outcome.describe()));
+        }
+        Ok(run)
+    }
+
+    /// Returns `None` if the driver has stopped.
+    fn execute_run(&mut self, output: ChildOutput) -> Result<Option<FinishedRun>> {
+        let plan = Some(self.plan.to_json());
+        let spec = ChildRunSpec { plan, output, ..ChildRunSpec::from_args(&self.run_args) };
+        let Some(run) = self.driver.run_one(RunRequest::new(self.args.out.clone(), spec))? else {
+            return Ok(None);
+        };
+        self.series.add(&run);
         let outcome = AttemptOutcome::new(&run.outcome, self.target.as_ref());
         if outcome == AttemptOutcome::Hit && !self.is_known_to_fail() {
             self.rate_file.record_failure();
         }
-        run
+        Ok(Some(run))
     }
 
     fn is_known_to_fail(&self) -> bool {
         self.rate_file.is_known_to_fail(self.target.is_some())
-    }
-
-    fn spawn_child_run(&self, output: Option<File>) -> Result<ChildRun> {
-        let (plan, run_args) = (Some(self.plan.to_json()), self.run_args.clone());
-        ChildRun::spawn(
-            &self.args.out,
-            ChildRunSpec {
-                plan,
-                args: run_args,
-                log_file: output.map(std::sync::Arc::new),
-                ..ChildRunSpec::default()
-            },
-        )
-    }
-
-    fn take_or_install_signal_receiver(&mut self) -> Result<SignalReceiver> {
-        self.signals.take().map_or_else(SignalReceiver::install, Ok)
     }
 }

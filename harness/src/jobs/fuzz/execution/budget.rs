@@ -7,6 +7,7 @@
 
 use std::time::{Duration, Instant};
 
+use crate::jobs::drive::{CutOff, StopGrace};
 use crate::jobs::fuzz::batch::{BatchPurpose, BatchRecord};
 use crate::jobs::fuzz::manifest::CampaignManifest;
 use crate::jobs::fuzz::{RunPurpose, RunRecord};
@@ -23,6 +24,9 @@ const STOP_TIME_MIN: Duration = Duration::from_secs(2);
 /// Least time that a run gets to stop its cluster and check its history. Only with a short budget
 /// does this extend beyond the deadline.
 const SHUTDOWN_TIME_MIN: Duration = Duration::from_secs(13);
+
+/// Least time for checking the histories of runs that had to be killed.
+const CHECK_TIME_MIN: Duration = Duration::from_secs(2);
 
 /// From this budget on, a campaign makes long runs, and keeps searching while it reruns failures.
 pub(super) const AMPLE_BUDGET: Duration = Duration::from_secs(5 * 60);
@@ -49,9 +53,12 @@ impl CampaignBudget {
         self.total.map(|total| (total - self.wrap_up_time()).saturating_sub(self.elapsed()))
     }
 
-    /// Returns whether the cut-off has come.
-    pub(in crate::jobs::fuzz) fn is_spent(self) -> bool {
-        self.time_left().is_some_and(|left| left.is_zero())
+    pub(in crate::jobs::fuzz) fn cut_off(self) -> CutOff {
+        CutOff {
+            at: self.total.and_then(|total| self.began.checked_add(total - self.wrap_up_time())),
+            grace: StopGrace { orderly: self.stop_time(), total: self.shutdown_time() },
+            check_time: CHECK_TIME_MIN,
+        }
     }
 
     /// Returns whether a new run would probably be cut off before it has tested anything.
@@ -60,12 +67,12 @@ impl CampaignBudget {
     }
 
     /// Returns how long a run that is asked to stop may take before its sandbox is killed.
-    pub(in crate::jobs::fuzz) fn stop_time(self) -> Duration {
+    fn stop_time(self) -> Duration {
         (self.wrap_up_time() / 4).max(STOP_TIME_MIN)
     }
 
     /// Returns how long a run that is asked to stop may take before it is killed.
-    pub(in crate::jobs::fuzz) fn shutdown_time(self) -> Duration {
+    fn shutdown_time(self) -> Duration {
         (self.wrap_up_time() * 2 / 3).max(SHUTDOWN_TIME_MIN)
     }
 
@@ -132,11 +139,11 @@ mod tests {
             let budget = budget(seconds);
             assert!(budget.stop_time() < budget.shutdown_time());
             assert!(budget.shutdown_time() + Duration::from_secs(4) <= budget.wrap_up_time());
-            assert!(!budget.is_spent());
+            assert_ne!(budget.time_left(), Some(Duration::ZERO));
         }
-        assert!(budget(0).is_spent());
+        assert_eq!(budget(0).time_left(), Some(Duration::ZERO));
         let unlimited = CampaignBudget::new(Instant::now(), None);
-        assert!(!unlimited.is_spent() && !unlimited.is_search_over(Duration::MAX));
+        assert!(unlimited.cut_off().at.is_none() && !unlimited.is_search_over(Duration::MAX));
     }
 
     #[test]

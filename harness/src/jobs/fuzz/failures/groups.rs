@@ -7,6 +7,7 @@ use squall_checker::sorting::LightSort as _;
 
 use super::identify::{failure_of, must_be_named};
 use super::known::KnownFailure;
+use super::seen_settings::SeenSettings;
 use crate::jobs::fuzz::batch::{BatchPurpose, BatchRecord, FailedSimulation};
 use crate::jobs::fuzz::shrink_record::MinimisedPlan;
 use crate::jobs::fuzz::{RunPurpose, RunRecord};
@@ -21,6 +22,9 @@ use crate::support::statistics::wilson_interval;
 pub(crate) struct FailureGroup {
     #[serde(flatten, with = "failure_key::as_name")]
     pub(crate) key: FailureKey,
+    /// The settings of a cluster file under which it was seen.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) seen_with: Vec<SeenSettings>,
     /// The extent of the damage in the run that `folder` has, such as `14 acknowledged writes lost`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) damage: Option<String>,
@@ -230,6 +234,7 @@ fn build_group(
     let sim_command = simulated.map(|hit| hit.command());
     FailureGroup {
         key: key.clone(),
+        seen_with: Vec::new(),
         damage: example.and_then(|(_, it)| it.damage.clone()),
         accompanied_by: beside.map(failure_of).collect(),
         message: message.cloned().unwrap_or_default(),

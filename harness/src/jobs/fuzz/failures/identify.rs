@@ -8,14 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::experiments::NeedExperiments;
 use super::known::KnownFailure;
+use crate::jobs::fuzz::read::read_failed_runs;
 use crate::jobs::fuzz::record::{RunId, RunPurpose, RunRecord};
 use crate::jobs::fuzz::shrink_record::ShrinkRecord;
+use crate::results::RunDirectory;
 use crate::results::failure_key::FailureKey;
-use crate::results::symptom::{AnomalyShape, FaultNeed, Symptom};
-
-/// The shapes that a single violation often cannot tell apart. A failure keeps both until one of
-/// its violations does.
-const MISSED_WRITE: [AnomalyShape; 2] = [AnomalyShape::LostWrite, AnomalyShape::StaleRead];
+use crate::results::symptom::{FaultNeed, Symptom};
 
 /// A failure, with the violation whose experiments decide what it needs.
 pub(in crate::jobs::fuzz) struct IdentifiedFailure<'a> {
@@ -41,11 +39,7 @@ impl IdentifiedFailure<'_> {
 
 /// Returns the key of the failure of which `observed` is the first violation, without a need.
 pub(in crate::jobs::fuzz) fn failure_of(observed: &FailureKey) -> FailureKey {
-    let all = &observed.symptom.shapes;
-    let shapes = match all.first() {
-        Some(shape) if !MISSED_WRITE.contains(shape) => vec![*shape],
-        _ => MISSED_WRITE.into_iter().filter(|shape| all.contains(shape)).collect(),
-    };
+    let shapes = observed.symptom.likeliest_shapes();
     observed.with_symptom(Symptom { shapes, needs: Vec::new() })
 }
 
@@ -148,6 +142,19 @@ pub(in crate::jobs::fuzz) fn rename_shrinks<'a>(
             shrink.group.clone_from(failure);
         }
     }
+}
+
+/// How far a kept run lies below its campaign's directory, as in `failures/search-9-0/RUN`.
+const KEPT_RUN_DEPTH: usize = 3;
+
+/// Returns the failure as which the campaign that has kept `run` counts its violation `observed`.
+pub(crate) fn failure_in_campaign(run: &RunDirectory, observed: &FailureKey) -> Option<FailureKey> {
+    let run = std::fs::canonicalize(run.root()).ok()?;
+    let campaign = read_failed_runs(&[run.ancestors().nth(KEPT_RUN_DEPTH)?.to_owned()]);
+    let is_run = |folder: &String| std::fs::canonicalize(folder).is_ok_and(|it| it == run);
+    let record = campaign.records.values().find(|it| it.folder.iter().any(is_run))?;
+    let own = record.violations.iter().find(|it| it.key == observed.in_system_of(&it.key))?;
+    own.failure.clone()
 }
 
 /// Returns whether a command that reproduces `failure` from `run` must name it, because the run

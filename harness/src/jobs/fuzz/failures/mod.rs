@@ -8,4 +8,5 @@ pub(super) mod groups;
 pub(super) mod identify;
 pub(crate) mod known;
 pub(super) mod regroup;
+pub(super) mod seen_settings;
 pub(crate) mod triage;

@@ -5,17 +5,21 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use chrono::{DateTime, NaiveDate, SecondsFormat, Utc};
+use chrono::{DateTime, NaiveDate, Utc};
 use serde::{Deserialize, Serialize};
 
 use crate::jobs::fuzz::RunRecord;
 use crate::results::failure_key::FailureKey;
-use crate::results::typed_failure_name::{ensure_can_occur, parse_typed_name};
+use crate::results::typed_failure_name::TypedFailure;
 use crate::stored::campaign_names::EarlierNames;
 use crate::support::codec;
 use crate::support::command_line::SquallCommand;
 use crate::support::exit::usage;
 use crate::support::files;
+
+mod decision;
+
+pub(crate) use self::decision::TriageDecision;
 
 /// The format version that this release reads.
 const FORMAT: u32 = 1;
@@ -42,6 +46,9 @@ pub(crate) struct TriageFile {
 struct AcceptedFailure {
     failure: ListedFailure,
     note: String,
+    /// Whether the entry applies under any settings, whichever its name has.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    all_settings: bool,
     /// When it was accepted. It must be accepted again if it comes back after a fix.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "date_as_text")]
     since: Option<String>,
@@ -61,27 +68,48 @@ struct SameFailure {
 #[serde(try_from = "String", into = "String")]
 struct ListedFailure {
     text: String,
-    /// The key that `text` stands for, followed by one for each kind that an old entry covers.
+    typed: TypedFailure,
+    /// The key that a name stands for, followed by one for each kind that an old entry covers. An id
+    /// has none.
     keys: Vec<FailureKey>,
+}
+
+impl From<TypedFailure> for ListedFailure {
+    fn from(typed: TypedFailure) -> ListedFailure {
+        let keys = match &typed {
+            TypedFailure::Name(key) => vec![key.clone()],
+            TypedFailure::Id(_) => Vec::new(),
+        };
+        ListedFailure { text: typed.to_string(), typed, keys }
+    }
 }
 
 impl TryFrom<String> for ListedFailure {
     type Error = String;
 
     fn try_from(text: String) -> Result<ListedFailure, String> {
-        Ok(ListedFailure { keys: vec![parse_typed_name(&text)?], text })
+        let typed: TypedFailure = text.parse()?;
+        Ok(ListedFailure { text, ..typed.into() })
     }
 }
 
 impl From<ListedFailure> for String {
     fn from(listed: ListedFailure) -> String {
-        listed.keys[0].to_string()
+        listed.typed.to_string()
     }
 }
 
 impl ListedFailure {
+    /// Returns the keys that the entry stands for. Those of an id are known only beside its `failure`.
+    fn keys_beside(&self, failure: &FailureKey) -> Vec<FailureKey> {
+        match &self.typed {
+            TypedFailure::Name(_) => self.keys.clone(),
+            id => Vec::from_iter(id.key_beside(failure)),
+        }
+    }
+
     fn covers(&self, failure: &FailureKey) -> bool {
-        self.keys.iter().any(|listed| covers(listed, failure))
+        self.keys_beside(failure).iter().any(|listed| covers(listed, failure))
     }
 }
 
@@ -147,39 +175,13 @@ impl TriageFile {
     }
 
     fn validate(&self) -> Result<(), String> {
+        if let Some(entry) = self.same.iter().find(|it| it.other.keys.is_empty()) {
+            return Err(format!("`as` needs a name, but `{}` is an id", entry.other.text));
+        }
         let entry = self.same.iter().find(|it| it.failure.keys == it.other.keys);
         entry.map_or(Ok(()), |it| {
             Err(format!("`{}` is declared to be the same as itself", it.failure.text))
         })
-    }
-
-    /// Returns a file whose entries accept `failures` from now on, or declare them to be the same as
-    /// `other`.
-    ///
-    /// # Errors
-    /// A usage error if a name is malformed.
-    pub(crate) fn deciding(
-        failures: &[String],
-        note: Option<&str>,
-        other: Option<&str>,
-    ) -> Result<TriageFile> {
-        let listed = |name: &str| {
-            let listed =
-                ListedFailure::try_from(name.to_owned()).map_err(|why| usage(why, NAME_HINT))?;
-            ensure_can_occur(&listed.keys[0]).map_err(|why| usage(why, NAME_HINT))?;
-            Ok::<_, anyhow::Error>(listed)
-        };
-        let since = Some(Utc::now().to_rfc3339_opts(SecondsFormat::Secs, true));
-        let mut file = TriageFile::default();
-        for name in failures {
-            let (failure, note, since) =
-                (listed(name)?, note.unwrap_or_default().to_owned(), since.clone());
-            match other {
-                Some(other) => file.same.push(SameFailure { failure, other: listed(other)? }),
-                None => file.accept.push(AcceptedFailure { failure, note, since }),
-            }
-        }
-        Ok(file)
     }
 
     /// Appends the entries to the file at `path`, whose comments stay as they are. Returns their text.
@@ -213,7 +215,9 @@ impl TriageFile {
         let mut file = self.clone();
         let same = file.same.iter_mut().flat_map(|it| [&mut it.failure, &mut it.other]);
         for listed in file.accept.iter_mut().map(|it| &mut it.failure).chain(same) {
-            listed.keys = earlier.keys_of_entry(&listed.keys[0]);
+            if let Some(key) = listed.keys.first() {
+                listed.keys = earlier.keys_of_entry(key);
+            }
         }
         file
     }
@@ -243,7 +247,20 @@ impl TriageFile {
     /// Returns whether `listed` covers `failure`, or a failure that is declared to be the same.
     fn applies(&self, listed: &ListedFailure, failure: &FailureKey) -> bool {
         listed.covers(failure)
+            || listed.covers(self.root(failure))
             || listed.keys.iter().any(|it| covers(self.root(it), self.root(failure)))
+    }
+
+    /// Like [`TriageFile::applies`], for an entry that may hold for all settings.
+    fn accepts(&self, entry: &AcceptedFailure, failure: &FailureKey) -> bool {
+        if !entry.all_settings {
+            return self.applies(&entry.failure, failure);
+        }
+        let covers_here = |failure: &FailureKey| {
+            let keys = entry.failure.keys_beside(failure);
+            keys.iter().any(|it| covers(&it.with_settings(&failure.settings), failure))
+        };
+        covers_here(failure) || covers_here(self.root(failure))
     }
 
     /// Returns the note that accepts `failure`. An entry does not count if the failure `came_back_s`
@@ -259,7 +276,7 @@ impl TriageFile {
                 None => came_back_s.is_none_or(|at_s| at_s < undated_s),
             };
         let mut entries = self.accept.iter().rev().filter(is_current);
-        entries.find(|it| self.applies(&it.failure, failure)).map(|entry| &*entry.note)
+        entries.find(|it| self.accepts(it, failure)).map(|entry| &*entry.note)
     }
 
     /// Returns whether every failure of `run` may turn out to be accepted.
@@ -272,46 +289,51 @@ impl TriageFile {
     pub(in crate::jobs::fuzz) fn lacks_place_of(&self, failure: &FailureKey) -> bool {
         let accepted = self.accept.iter().map(|it| &it.failure);
         let mut listed = accepted.chain(self.same.iter().flat_map(|it| [&it.failure, &it.other]));
-        listed.any(|it| {
-            it.keys[0].is_too_vague_for(failure)
-                && it.keys[0].is_same(failure)
-                && !it.covers(failure)
-        })
+        let is_vague = |key: &FailureKey| key.is_too_vague_for(failure) && key.is_same(failure);
+        listed.any(|it| it.keys.first().is_some_and(is_vague) && !it.covers(failure))
     }
 
     /// Says why the closest entries do not apply to `failure`, which is not accepted.
     pub(crate) fn explain_refusal(&self, failure: &FailureKey) -> Vec<String> {
-        let reasons =
-            self.accept.iter().filter_map(|AcceptedFailure { failure: listed, .. }| {
-                let key = &listed.keys[0];
-                let why = match () {
-                    () if self.applies(listed, failure) => (0, "the failure has come back since"),
-                    () if listed.covers(&failure.in_system_of(key)) => {
-                        (2, "it names another system, or other settings")
-                    }
-                    () if !key.is_of_rule(failure) => return None,
-                    () if key.is_too_vague_for(failure) && key.is_same(failure) => {
-                        (1, "it names no place in the code, and this crash has one")
-                    }
-                    () if key.kind.is_none()
-                        && failure.kind.is_some()
-                        && key.symptom.shapes.is_empty()
-                        || listed.keys.len() > 1 =>
-                    {
-                        (1, "it has no kind, and neither its name nor the corpus shows this one")
-                    }
-                    () if key.kind == failure.kind => (3, "it names another symptom"),
-                    () => (4, "it names another kind"),
-                };
-                Some((why.0, format!("the entry `{}` does not apply: {}", listed.text, why.1)))
-            });
+        let reasons = self.accept.iter().filter_map(|entry| {
+            let (distance, why) = self.explain_entry(entry, failure)?;
+            Some((distance, format!("the entry `{}` does not apply: {why}", entry.failure.text)))
+        });
         BTreeSet::from_iter(reasons).into_iter().take(REASONS_MAX).map(|it| it.1).collect()
+    }
+
+    /// Returns how far `entry` is from accepting `failure`, and why, unless the two are unrelated.
+    fn explain_entry(&self, entry: &AcceptedFailure, failure: &FailureKey) -> Option<(u8, &str)> {
+        let keys = entry.failure.keys_beside(failure);
+        let mut key = keys.first()?.clone();
+        if entry.all_settings {
+            key = key.with_settings(&failure.settings);
+        }
+        let names_only_rule = key.kind.is_none() && key.symptom.shapes.is_empty();
+        if self.accepts(entry, failure) {
+            Some((0, "the failure has come back since"))
+        } else if entry.failure.covers(&failure.with_settings(&keys[0].settings)) {
+            Some((2, "it holds for other settings"))
+        } else if entry.failure.covers(&failure.in_system_of(&keys[0])) {
+            Some((2, "it names another system"))
+        } else if !key.is_of_rule(failure) {
+            None
+        } else if key.is_too_vague_for(failure) && key.is_same(failure) {
+            Some((1, "it names no place in the code, and this crash has one"))
+        } else if names_only_rule && failure.kind.is_some() || keys.len() > 1 {
+            Some((1, "it has no kind, and neither its name nor the corpus shows this one"))
+        } else if key.kind == failure.kind {
+            Some((3, "it names another symptom"))
+        } else {
+            Some((4, "it names another kind"))
+        }
     }
 
     /// Returns the names in the entries that apply to none of the `failures`.
     pub(crate) fn unused_entries(&self, failures: &[FailureKey]) -> Vec<String> {
-        let accepted = self.accept.iter().map(|it| &it.failure);
-        let unused = accepted.filter(|listed| !failures.iter().any(|it| self.applies(listed, it)));
+        let unused =
+            self.accept.iter().filter(|entry| !failures.iter().any(|it| self.accepts(entry, it)));
+        let unused = unused.map(|it| &it.failure);
         let is_used =
             |entry: &&SameFailure| failures.iter().any(|it| self.applies(&entry.failure, it));
         let unused = unused.chain(self.same.iter().filter(|it| !is_used(it)).map(|it| &it.failure));
@@ -323,14 +345,14 @@ impl TriageFile {
 pub(crate) fn accept_command<'a>(
     failures: impl IntoIterator<Item = &'a FailureKey>,
     path: Option<&Path>,
-) -> String {
+) -> SquallCommand {
     let names = BTreeSet::from_iter(failures).into_iter().map(ToString::to_string);
     let command = SquallCommand::new("triage").args(names).option("--accept", "NOTE");
     let path = path.filter(|it| *it != Path::new(DEFAULT_PATH));
-    path.into_iter().fold(command, |it, path| it.path_option("--triage", path)).to_string()
+    path.into_iter().fold(command, |it, path| it.path_option("--triage", path))
 }
 
-const NAME_HINT: &str = "copy the name from the campaign's summary, with its symptom in brackets";
+const NAME_HINT: &str = "copy the id or the whole name from the campaign's summary";
 
 /// The most entries of which a failure says why they do not apply.
 const REASONS_MAX: usize = 3;

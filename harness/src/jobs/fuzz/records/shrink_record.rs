@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fs::File;
 use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -13,8 +14,8 @@ use serde::{Deserialize, Serialize};
 use super::batch::FailedSimulation;
 use super::compress::compress_run;
 use super::store::{CampaignStore, saved_run_path};
-use crate::jobs::ChildRun;
 use crate::jobs::checking;
+use crate::jobs::drive::helper_command;
 use crate::jobs::fuzz::identify::{failure_of, must_be_named};
 use crate::jobs::fuzz::shrink_queue::ShrinkBudget;
 use crate::jobs::fuzz::{RunPurpose, RunRecord};
@@ -178,13 +179,13 @@ impl ShrinkRecord {
             .map(|dir| compress_run(&dir, store.compress_until))
     }
 
-    /// Spawns `squall shrink` to start or resume shrinking.
-    pub(in crate::jobs::fuzz) fn spawn_shrink_process(
+    /// Returns the `squall shrink` command that starts or resumes shrinking.
+    pub(in crate::jobs::fuzz) fn shrink_command(
         &self,
         store: &CampaignStore,
         budget: ShrinkBudget,
         live_args: &[String],
-    ) -> Result<ChildRun> {
+    ) -> Result<Command> {
         let output_file = File::create(store.shrink_scratch_dir().join("says.txt"));
         let name = self.run.as_deref().unwrap_or_default();
         let run = store.root().join(name);
@@ -207,10 +208,11 @@ impl ShrinkRecord {
         {
             args.push(format!("--failure={}", self.group).into());
         }
-        ChildRun::spawn_shrink(
-            args,
-            output_file.context("cannot create the output file of `squall shrink`")?,
-        )
+        let output_file =
+            output_file.context("cannot create the output file of `squall shrink`")?;
+        let mut command = helper_command();
+        command.args(["shrink", "--supervised", "--jobs=1"]).args(args).stderr(output_file);
+        Ok(command)
     }
 
     /// Returns a copy that records `error` as the reason why shrinking could not start.

@@ -115,6 +115,11 @@ pub(crate) struct UnresolvedFailure {
 impl CampaignResult {
     /// Computes the result of a campaign, whether it ran on one machine or was merged.
     pub(crate) fn from_campaign(campaign: &CampaignRecords) -> CampaignResult {
+        CampaignResult::by_settings(campaign).with_settings_joined()
+    }
+
+    /// Like [`CampaignResult::from_campaign`], with a group for each of a failure's settings.
+    pub(crate) fn by_settings(campaign: &CampaignRecords) -> CampaignResult {
         let CampaignRecords { manifests, records, batches, .. } = campaign;
         let all = (records.values(), batches.values());
         let known = campaign.known.as_deref().unwrap_or_default();
@@ -345,7 +350,7 @@ impl CampaignResult {
         let identity = system_identity(&system.system, &systems);
         self.groups.iter().any(|group| {
             let n_hits = if system.simulated { group.simulated_hits } else { group.hits };
-            n_hits > 0 && (&group.key.system, &group.key.settings) == (&identity, &system.settings)
+            n_hits > 0 && group.key.system == identity && group.was_seen_with(&system.settings)
         })
     }
 }

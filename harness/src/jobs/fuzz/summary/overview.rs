@@ -18,9 +18,10 @@ use crate::support::console::formatting::{
 };
 
 use super::report::{
-    describe_active_faults, describe_canary_detection, describe_joint_acceptance,
-    describe_minimised_plan, describe_rate_bound, describe_reproduction_rate, describe_triage,
-    describe_unresolved_failure, headline, status_label,
+    describe_active_faults, describe_canary_detection, describe_identity,
+    describe_joint_acceptance, describe_minimised_plan, describe_rate_bound,
+    describe_reproduction_rate, describe_triage, describe_unresolved_failure, headline,
+    status_label,
 };
 use crate::report::result_summary::{
     EntryOutcome, ResultSummary, SummaryEntry, SummaryLength, SummaryLine,
@@ -164,6 +165,7 @@ fn failure_entry(campaign: &CampaignResult, group: &FailureGroup) -> SummaryEntr
     if group.accepted.is_some() {
         lines.iter_mut().skip(1).for_each(|line| line.is_detail = true);
     }
+    lines.push(SummaryLine::new(describe_identity(group)));
     lines.extend(describe_triage(campaign, group));
     let label = status_label(group);
     // Only those who triage get the status in the name of the test.

@@ -9,11 +9,13 @@ use squall_checker::sorting::LightSort as _;
 use squall_checker::verdict::Verdict;
 
 use crate::jobs::fuzz::evaluation::UnresolvedFailure;
+use crate::jobs::fuzz::failures::seen_settings::SeenSettings;
 use crate::jobs::fuzz::known::KnownFailure;
 use crate::jobs::fuzz::read::find_all_shards;
 use crate::jobs::fuzz::triage::accept_command;
 use crate::jobs::fuzz::{CampaignResult, FailureGroup, RunPurpose, RunRecord, SystemRunStats};
 use crate::report::result_summary::{ResultSummary, SummaryLine};
+use crate::results::failure_key::FailureKey;
 use crate::support::command_line::SquallCommand;
 use crate::support::console::formatting::{
     confidence_interval, escape_text, format_percent_two_digits, plural,
@@ -42,14 +44,35 @@ pub(in crate::jobs::fuzz) fn describe_triage(
     if let Some(note) = &group.accepted {
         return vec![SummaryLine::new(format!("note: {}", escape_text(note)))];
     }
-    let beside = group.accompanied_by.iter().map(|it| format!("its runs also have: {it}"));
-    let all = group.accompanied_by.iter().chain([&group.key]);
-    let hint = format!("to accept it: `{}`", accept_command(all, campaign.triage_file.as_deref()));
-    beside
-        .chain(group.not_accepted_because.clone())
-        .map(|it| SummaryLine::new(escape_text(&it)))
-        .chain([SummaryLine::verbatim(hint)])
-        .collect()
+    let file = campaign.triage_file.as_deref();
+    let beside = BTreeSet::from_iter(group.accompanied_by.iter().map(FailureKey::without_settings));
+    let facts = beside.iter().map(|it| format!("its runs also have: {it}"));
+    let facts = facts.chain(group.not_accepted_because.clone());
+    let mut lines = Vec::from_iter(facts.map(|it| SummaryLine::new(escape_text(&it))));
+    let command = accept_command(group.keys_to_accept(), file);
+    lines.push(SummaryLine::verbatim(format!("to accept it: `{command}`")));
+    if !group.seen_with.is_empty() {
+        let command = accept_command(beside.iter().chain([&group.key]), file).arg("--all-settings");
+        lines.push(SummaryLine::detail(format!("to accept it for all settings: `{command}`")));
+    }
+    lines
+}
+
+/// Gives a failure's id, and the settings under which it was seen.
+pub(super) fn describe_identity(group: &FailureGroup) -> String {
+    let describe = |seen: &SeenSettings| {
+        let differs = seen.is_accepted && group.accepted.is_none();
+        let status = if differs { ", accepted" } else { "" };
+        format!("{} ({}{status})", escape_text(&seen.settings), plural(seen.hits.into(), "run"))
+    };
+    let id = group.key.id();
+    if group.seen_with.is_empty() {
+        return format!("id: {id}");
+    }
+    format!(
+        "id: {id}; seen with {}",
+        Vec::from_iter(group.seen_with.iter().map(describe)).join(", ")
+    )
 }
 
 /// Gives the one command that accepts all open failures, if there are several.
@@ -57,7 +80,7 @@ pub(in crate::jobs::fuzz) fn describe_joint_acceptance(
     campaign: &CampaignResult,
 ) -> Option<String> {
     let open = || campaign.groups.iter().filter(|it| it.accepted.is_none());
-    let all = open().flat_map(|it| it.accompanied_by.iter().chain([&it.key]));
+    let all = open().flat_map(FailureGroup::keys_to_accept);
     let command = accept_command(all, campaign.triage_file.as_deref());
     (open().count() > 1).then(|| format!("if they are one bug, to accept them all: `{command}`"))
 }
@@ -197,7 +220,7 @@ pub(crate) fn headline(campaign: &CampaignResult) -> String {
 pub(in crate::jobs::fuzz) fn describe_unresolved_failure(
     failure: &UnresolvedFailure,
 ) -> (String, Vec<String>) {
-    let KnownFailure { name, hits, runs, clean, .. } = &failure.known;
+    let KnownFailure { name, key, hits, runs, clean, .. } = &failure.known;
     let before = match runs {
         0 => "the reproduction rate is unknown".into(),
         _ => format!("previously reproduced in {hits} of {}", plural((*runs).into(), "run")),
@@ -220,7 +243,7 @@ pub(in crate::jobs::fuzz) fn describe_unresolved_failure(
         replay.map(|command| format!("to make these runs now: `{command}`")),
     ];
     (
-        format!("known failure from an earlier campaign: {}", escape_text(name)),
+        format!("known failure from an earlier campaign: {} (id {})", escape_text(name), key.id()),
         details.into_iter().flatten().collect(),
     )
 }

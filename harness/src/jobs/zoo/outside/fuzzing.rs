@@ -1,17 +1,16 @@
-//! Runs `squall fuzz` on one cluster file as a child process, and stops it at its first violation.
+//! Starts `squall fuzz` on one cluster file, and reads what it has found.
 
 use std::fs::{self, File};
 use std::path::Path;
-use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::Command;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use serde::Deserialize;
 use squall_checker::verdict::Verdict;
 
 use super::measurement::ZooMeasurement;
-use crate::host::runner::{ProcessPolicy, RunningCommand};
-use crate::host::supervise::SignalReceiver;
+use crate::jobs::drive::helper_command;
 use crate::results::saved_verdict::{OUTPUT_FILE, read_last_error_line};
 use crate::support::codec;
 
@@ -24,18 +23,17 @@ struct ZooCampaignRun {
     message: String,
 }
 
-/// Runs a campaign with the results in `out`. Returns `None` if the user interrupted it.
-pub(super) fn fuzz_until_violation(
-    signals: &SignalReceiver,
+/// Returns the command of a campaign with the results in `out`.
+pub(super) fn fuzz_command(
     cluster_file: &Path,
     out: &Path,
     seed: u64,
     budget: Duration,
     jobs: usize,
-) -> Result<Option<ZooMeasurement>> {
+) -> Result<Command> {
     fs::create_dir_all(out).with_context(|| format!("cannot create {}", out.display()))?;
     let log = File::create(out.join(OUTPUT_FILE)).context("cannot create a campaign's log")?;
-    let mut command = Command::new("/proc/self/exe");
+    let mut command = helper_command();
     command
         .arg("fuzz")
         .arg(cluster_file)
@@ -44,31 +42,12 @@ pub(super) fn fuzz_until_violation(
         .arg("--out")
         .arg(out)
         .env_remove("GITHUB_STEP_SUMMARY")
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
         .stderr(log);
-    let started = Instant::now();
-    let mut child = RunningCommand::spawn(&mut command, ProcessPolicy::KillGroup)
-        .context("cannot start `squall fuzz`")?;
-    loop {
-        let has_exited = child.poll()?.is_some();
-        let measurement = read_campaign(out, seed, started.elapsed());
-        if has_exited {
-            return Ok(Some(measurement));
-        }
-        let is_interrupted = signals.wait()? > 0;
-        if is_interrupted || measurement.is_violation() {
-            child.signal_group(rustix::process::Signal::TERM);
-            let is_interrupted =
-                signals.wait_for(&mut child.child, |it| drop(it.kill()))?.interrupted
-                    || is_interrupted;
-            return Ok((!is_interrupted).then_some(measurement));
-        }
-    }
+    Ok(command)
 }
 
 /// Summarises the runs that the campaign in `out` has recorded so far.
-fn read_campaign(out: &Path, seed: u64, elapsed: Duration) -> ZooMeasurement {
+pub(super) fn read_campaign(out: &Path, seed: u64, elapsed: Duration) -> ZooMeasurement {
     let text = fs::read_to_string(out.join("runs.jsonl")).unwrap_or_default();
     let runs = text.lines().filter_map(|line| codec::from_json::<ZooCampaignRun>(line).ok());
     // The campaign's self-test, the canary, is invalid by design.

@@ -10,6 +10,7 @@ mod fuzzing;
 mod measurement;
 mod score;
 
+use std::collections::VecDeque;
 use std::fs;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -23,7 +24,7 @@ pub(crate) use self::catalogue::{ZooBugSelector, ZooSelection, ZooStore};
 use self::measurement::ZooMeasurement;
 use self::score::{OutsideZooScore, ZooCaseResults};
 use super::{Options, ZooSessionResult, remove_run_dir, require_planted_bugs};
-use crate::jobs::{ChildRunSpec, ExitedRun, RunPool};
+use crate::jobs::drive::{ChildRunSpec, FinishedRun, Job, RunRequest};
 use crate::stores::find_program;
 use crate::support::codec;
 use crate::support::console::stdout;
@@ -72,16 +73,13 @@ pub(crate) fn run_outside_zoo(
     outside: &OutsideZooOptions,
 ) -> Result<ZooSessionResult> {
     check_requirements(outside)?;
-    let (cases, results) = prepare_cases(options, outside)?.into_iter().unzip();
+    let (cases, results): (Vec<_>, Vec<_>) = prepare_cases(options, outside)?.into_iter().unzip();
+    let queue = list_turns(&cases, &results, outside.method);
     let started = Instant::now();
-    let mut session = OutsideZooSession { options, cases, results, n_started: 0, started };
-    let mut pool = RunPool::new()?;
-    let interrupted = match outside.method {
-        ZooSearchMethod::FuzzSeconds(budget) => {
-            session.run_campaigns(&pool, Duration::from_secs_f64(budget))?
-        }
-        ZooSearchMethod::DefaultRuns(_) => false,
-    } || session.run_default_runs(&mut pool)?;
+    let mut session = OutsideZooSession { options, cases, results, queue, n_started: 0, started };
+    let mut driver = options.start_driver()?;
+    driver.drive(&mut session)?;
+    let interrupted = driver.is_interrupted();
     let score = OutsideZooScore::new(options.seed, outside.method, &session.results);
     let (text, json) = (score.render(), codec::to_pretty_json(&score) + "\n");
     fs::write(options.folder.join("zoo.json"), &json).context("cannot write zoo.json")?;
@@ -144,24 +142,97 @@ fn prepare_cases(
     Ok(cases)
 }
 
+/// One run or campaign of a case.
+#[derive(Clone, Copy)]
+struct ZooTurn {
+    /// The index of the case.
+    index: usize,
+    round: u32,
+    /// The budget, if it is a campaign.
+    campaign: Option<Duration>,
+}
+
+/// Lists one campaign per bug, if `method` asks for that. Then comes the first default run of every
+/// case, then the second, and so on.
+fn list_turns(
+    cases: &[ZooCase],
+    results: &[ZooCaseResults],
+    method: ZooSearchMethod,
+) -> VecDeque<ZooTurn> {
+    let mut turns = VecDeque::new();
+    if let ZooSearchMethod::FuzzSeconds(seconds) = method {
+        let campaign = Some(Duration::from_secs_f64(seconds));
+        for index in (0..cases.len()).filter(|index| results[*index].bug.is_some()) {
+            turns.push_back(ZooTurn { index, round: 0, campaign });
+        }
+    }
+    for round in 0..cases.iter().map(|case| case.n_runs).max().unwrap_or(0) {
+        for index in (0..cases.len()).filter(|index| round < cases[*index].n_runs) {
+            turns.push_back(ZooTurn { index, round, campaign: None });
+        }
+    }
+    turns
+}
+
 struct OutsideZooSession<'a> {
     options: &'a Options,
     cases: Vec<ZooCase>,
     /// The results of each element of `cases`.
     results: Vec<ZooCaseResults>,
+    queue: VecDeque<ZooTurn>,
+    /// Number of default runs.
     n_started: u32,
     started: Instant,
 }
 
-/// The index of a run's case, and the run's seed.
-type ZooRunTag = (usize, u64);
+impl Job for OutsideZooSession<'_> {
+    type Tag = ZooTurn;
 
-impl OutsideZooSession<'_> {
-    fn has_budget_left(&self) -> bool {
-        self.started.elapsed() < self.options.budget
-            && self.options.runs_max.is_none_or(|limit| self.n_started < limit)
+    fn next(&mut self, active: &[&ZooTurn]) -> Result<Option<(ZooTurn, RunRequest)>> {
+        // A campaign has the machine to itself.
+        if active.iter().any(|turn| turn.campaign.is_some())
+            || self.options.runs_max.is_some_and(|limit| self.n_started >= limit)
+        {
+            return Ok(None);
+        }
+        while let Some(turn) = self.queue.pop_front() {
+            let (case, results) = (&self.cases[turn.index], &self.results[turn.index]);
+            let Some(file) = &case.cluster_file else { continue };
+            if self.options.until_found && results.bug.is_some() && results.is_found() {
+                continue;
+            }
+            let (seed, out) = self.seed_and_directory(case, turn.round);
+            if let Some(budget) = turn.campaign {
+                let command = fuzzing::fuzz_command(file, &out, seed, budget, self.options.jobs)?;
+                return Ok(Some((turn, RunRequest::from_helper(out, command))));
+            }
+            let args = vec![file.into(), format!("--seed={seed}").into()];
+            self.n_started += 1;
+            let spec = ChildRunSpec { args, ..ChildRunSpec::default() };
+            return Ok(Some((turn, RunRequest::new(out, spec))));
+        }
+        Ok(None)
     }
 
+    fn record(&mut self, turn: ZooTurn, run: FinishedRun) -> Result<()> {
+        let (seed, _) = self.seed_and_directory(&self.cases[turn.index], turn.round);
+        if turn.campaign.is_some() {
+            let seconds = run.ended_by_job_after.unwrap_or(run.elapsed);
+            self.add_measurement(turn.index, fuzzing::read_campaign(&run.out, seed, seconds));
+        } else {
+            self.record_run(turn.index, seed, run);
+        }
+        Ok(())
+    }
+
+    /// A campaign ends at its first violation.
+    fn should_end(&self, turn: &ZooTurn, elapsed: Duration) -> bool {
+        let (seed, out) = self.seed_and_directory(&self.cases[turn.index], turn.round);
+        turn.campaign.is_some() && fuzzing::read_campaign(&out, seed, elapsed).is_violation()
+    }
+}
+
+impl OutsideZooSession<'_> {
     /// Returns the seed and the output directory of a case's run or campaign.
     fn seed_and_directory(&self, case: &ZooCase, round: u32) -> (u64, PathBuf) {
         // As with `--runs`, each round gets the next style of schedule.
@@ -169,63 +240,8 @@ impl OutsideZooSession<'_> {
         (seed, self.options.folder.join(format!("{}-{seed}", case.name)))
     }
 
-    /// Runs one campaign per bug, one after the other. Returns true if the user interrupted them.
-    fn run_campaigns(&mut self, pool: &RunPool<ZooRunTag>, budget: Duration) -> Result<bool> {
-        for index in 0..self.cases.len() {
-            let case = &self.cases[index];
-            let is_due = self.results[index].bug.is_some() && self.has_budget_left();
-            let Some(file) = case.cluster_file.as_ref().filter(|_| is_due) else { continue };
-            let (seed, out) = self.seed_and_directory(case, 0);
-            let jobs = self.options.jobs;
-            match fuzzing::fuzz_until_violation(pool.signals(), file, &out, seed, budget, jobs)? {
-                Some(campaign) => self.record(index, campaign),
-                None => return Ok(true),
-            }
-        }
-        Ok(false)
-    }
-
-    /// Executes the first default run of every case, then the second, and so on. Returns true if
-    /// the user interrupted them.
-    fn run_default_runs(&mut self, pool: &mut RunPool<ZooRunTag>) -> Result<bool> {
-        let n_cases = self.cases.len();
-        let n_rounds = self.cases.iter().map(|case| case.n_runs).max().unwrap_or(0);
-        let mut queue = (0..n_rounds).flat_map(|round| (0..n_cases).map(move |it| (it, round)));
-        loop {
-            while pool.has_room(self.options.jobs) && self.has_budget_left() {
-                let Some((index, round)) = queue.next() else { break };
-                self.start_run_if_due(pool, index, round)?;
-            }
-            match pool.wait_next()? {
-                Some(run) if run.interrupted => {
-                    while pool.wait_next()?.is_some() {}
-                    return Ok(true);
-                }
-                Some(run) => self.record_run(run),
-                None => return Ok(false),
-            }
-        }
-    }
-
-    fn start_run_if_due(
-        &mut self,
-        pool: &mut RunPool<ZooRunTag>,
-        index: usize,
-        round: u32,
-    ) -> Result<()> {
-        let (case, results) = (&self.cases[index], &self.results[index]);
-        let is_done = round >= case.n_runs
-            || (self.options.until_found && results.bug.is_some() && results.is_found());
-        let Some(file) = case.cluster_file.as_ref().filter(|_| !is_done) else { return Ok(()) };
-        let (seed, out) = self.seed_and_directory(case, round);
-        let args = vec![file.into(), format!("--seed={seed}").into()];
-        self.n_started += 1;
-        pool.spawn((index, seed), out, ChildRunSpec { args, ..ChildRunSpec::default() })
-    }
-
     /// Records a default run. Its directory is kept unless the run is valid, or finds a bug again.
-    fn record_run(&mut self, run: ExitedRun<ZooRunTag>) {
-        let (index, seed) = run.tag;
+    fn record_run(&mut self, index: usize, seed: u64, run: FinishedRun) {
         let mut measurement = ZooMeasurement::from_run(&run.out, seed, run.elapsed);
         let results = &self.results[index];
         let is_repeat = results.bug.is_some() && results.is_found() && measurement.is_violation();
@@ -234,11 +250,11 @@ impl OutsideZooSession<'_> {
         } else {
             measurement.directory = Some(run.out);
         }
-        self.record(index, measurement);
+        self.add_measurement(index, measurement);
     }
 
     /// Prints a progress line and stores the measurement, without the details of a hidden bug.
-    fn record(&mut self, index: usize, mut measurement: ZooMeasurement) {
+    fn add_measurement(&mut self, index: usize, mut measurement: ZooMeasurement) {
         let results = &mut self.results[index];
         if results.held_back && results.about.is_none() {
             (measurement.rule, measurement.reason) = (None, None);

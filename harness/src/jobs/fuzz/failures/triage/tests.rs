@@ -55,7 +55,13 @@ fn old_line(name: &str) -> KnownFailure {
 }
 
 fn same(one: &str, other: &str) -> String {
-    codec::to_toml(&TriageFile::deciding(&[one.into()], None, Some(other)).unwrap())
+    codec::to_toml(
+        &TriageFile::deciding(&[one.into()], TriageDecision::SameAs(other), &[]).unwrap(),
+    )
+}
+
+fn accepting(note: &str) -> TriageDecision<'_> {
+    TriageDecision::Accept { note, all_settings: false }
 }
 
 fn accept_all(names: &[&str]) -> String {
@@ -121,6 +127,64 @@ fn the_command_for_a_crash_accepts_its_consequences_and_no_other_violation() {
     let other =
         text.lines().find(|it| it.contains("to accept it:") && it.contains("phantom")).unwrap();
     assert!(!other.contains("readiness"), "{text}");
+}
+
+/// Evaluates a campaign that had a stale read under each of `settings`.
+fn night_with_settings(triage: &TriageFile, settings: &[&str]) -> CampaignResult {
+    let run = |(number, settings): (u64, &&str)| {
+        let mut run = sample_run(number, "store (1)", &[STALE]);
+        run.settings = (*settings).into();
+        let violation = &mut run.violations[0];
+        violation.key = violation.key.with_settings(settings);
+        violation.failure = Some(violation.key.clone());
+        run
+    };
+    let out = tempfile::tempdir().unwrap();
+    let runs = Vec::from_iter((0..).zip(settings).map(run));
+    write_sample_shard(&out.path().join("night"), 10, CampaignShard::ALL, &runs, None);
+    let mut records = read_shards(&[out.path().join("night")]).unwrap();
+    records.apply_triage(&toml::from_str(&codec::to_toml(triage)).unwrap());
+    CampaignResult::from_campaign(&records)
+}
+
+#[test]
+fn a_failure_counts_once_and_is_accepted_for_the_settings_under_which_it_was_seen() {
+    let first = night_with_settings(&TriageFile::default(), &["reads=a", "reads=b"]);
+    let [failure] = &first.groups[..] else { panic!("{:?}", first.groups) };
+    assert_eq!((failure.hits, failure.seen_with.len()), (2, 2));
+    let seen = Vec::from_iter(failure.keys_to_accept().into_iter().cloned());
+    let printed = Vec::from_iter(seen.iter().map(ToString::to_string));
+    for typed in [printed, vec![failure.key.id().to_string()], vec![failure.key.to_string()]] {
+        let accept = |all_settings, seen| {
+            let decision = TriageDecision::Accept { note: "T-1", all_settings };
+            TriageFile::deciding(&typed, decision, seen).unwrap()
+        };
+        let same = night_with_settings(&accept(false, &seen), &["reads=b", "reads=a"]);
+        assert_eq!(same.effective_verdict(), Verdict::Valid, "{typed:?}");
+
+        let wider = night_with_settings(&accept(false, &seen), &["reads=a", "reads=c"]);
+        assert_eq!((wider.effective_verdict(), wider.groups.len()), (Verdict::Invalid, 1));
+        let open = wider.groups[0].keys_to_accept();
+        assert_eq!(Vec::from_iter(open.iter().map(|it| &it.settings)), ["reads=c"]);
+        assert!(wider.groups[0].command.contains("--seed=1"), "the example is not accepted");
+
+        for seen in [&seen[..], &[]] {
+            let all = night_with_settings(&accept(true, seen), &["reads=a", "reads=c"]);
+            assert_eq!(all.effective_verdict(), Verdict::Valid, "{typed:?}");
+            assert!(all.unused_triage_entries.is_empty());
+        }
+    }
+}
+
+#[test]
+fn an_id_in_an_entry_covers_what_the_name_covers() {
+    for (symptom, is_covered) in
+        [(STALE, true), (LOST, false), ("stale read; needs a crash", false)]
+    {
+        let id = FailureKey::from(&*format!("store: linearizability [{symptom}]")).id();
+        let result = night(&accept_all(&[&id.to_string()]), run(&[STALE]), None);
+        assert_eq!(result.groups[0].accepted.is_some(), is_covered, "{symptom}");
+    }
 }
 
 #[test]
@@ -219,7 +283,7 @@ fn the_command_keeps_comments_and_refuses_what_names_no_failure() {
     let path = dir.path().join("triage.toml");
     std::fs::write(&path, "# ours").unwrap();
     let name = format!("new: {SAMPLE_FAILURE} [{STALE}]");
-    TriageFile::deciding(&[name], Some("a \"b\""), None).unwrap().append_to(&path).unwrap();
+    TriageFile::deciding(&[name], accepting("a \"b\""), &[]).unwrap().append_to(&path).unwrap();
     for wrong in [
         "stale",
         "store: linearizability [stale reed]",
@@ -227,7 +291,7 @@ fn the_command_keeps_comments_and_refuses_what_names_no_failure() {
         "store: linearizabilty",
         "store: crash: …",
     ] {
-        assert!(TriageFile::deciding(&[wrong.into()], Some("x"), None).is_err(), "{wrong}");
+        assert!(TriageFile::deciding(&[wrong.into()], accepting("x"), &[]).is_err(), "{wrong}");
     }
     assert!(std::fs::read_to_string(&path).unwrap().starts_with("# ours\n[[accept]]"));
     assert_eq!(
@@ -311,7 +375,8 @@ fn a_place_that_an_entry_did_not_cover_stays_uncovered_once_the_corpus_has_it() 
     let dir = tempfile::tempdir().unwrap();
     let list = crate::jobs::fuzz::known::KnownFailureList::from_corpus_dir(dir.path());
     list.initialise(vec![KnownFailure::new(&metrics, "")]).unwrap();
-    let triage = TriageFile::deciding(&[format!("store: crash: {NIL}")], Some(""), None).unwrap();
+    let triage =
+        TriageFile::deciding(&[format!("store: crash: {NIL}")], accepting(""), &[]).unwrap();
     let triage = triage.adapted_to(&EarlierNames::new(BTreeSet::new(), &list.read().unwrap()));
     list.initialise(vec![KnownFailure::new(&replay, "")]).unwrap();
     list.mark_new_places(&triage).unwrap();

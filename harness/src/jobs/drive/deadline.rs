@@ -63,16 +63,18 @@ impl ChildRunDeadline {
         self.began.elapsed() > self.current_time_limit()
     }
 
-    /// Checks the incomplete history of a run that was killed, and returns whether it has a
-    /// violation. Only then are a verdict and reports written, because an incomplete history cannot
-    /// prove a run valid. The check gives up at `until`.
-    pub(super) fn save_verdict_if_invalid(&self, until: Option<Instant>) -> bool {
-        let dir = self.run_dir().filter(|_| until.is_none_or(|until| Instant::now() < until));
-        dir.is_some_and(|dir| checking::check_and_save_if_invalid(&dir, until).unwrap_or(false))
+    /// Checks the incomplete history of a run that was killed. A verdict and reports are written only
+    /// for a violation, because an incomplete history cannot prove a run valid. The check gives up
+    /// at `until`.
+    pub(super) fn save_verdict_if_invalid(&self, until: Option<Instant>) {
+        let has_time = until.is_none_or(|until| Instant::now() < until);
+        if has_time && let Some(dir) = self.run_dir() {
+            let _ = checking::check_and_save_if_invalid(&dir, until);
+        }
     }
 
     /// Returns the run's directory, or `None` if it does not exist yet.
-    fn run_dir(&self) -> Option<RunDirectory> {
+    pub(super) fn run_dir(&self) -> Option<RunDirectory> {
         let newest = fs::read_link(self.out.join(LATEST)).ok();
         let own = newest.filter(|newest| Some(newest) != self.previous_run.as_ref())?;
         Some(RunDirectory::from_path(self.out.join(own)))
@@ -126,7 +128,7 @@ mod tests {
                 line(4, "ok", "read", seen),
             ];
             fs::write(dir.history(), lines.join("\n") + "\n").expect("a history");
-            assert_eq!(deadline.save_verdict_if_invalid(None), expected.is_some());
+            deadline.save_verdict_if_invalid(None);
             assert_eq!(SavedVerdict::from_run_dir(&dir).map(|left| left.verdict), expected);
         }
     }

@@ -6,15 +6,17 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
 use std::io::Write;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::rc::Rc;
 
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 
-use super::measurements::{RunDetails, RunMeasurements};
+use super::{FinishedRun, RunRequest};
 use crate::jobs::JobIdentity;
+use crate::jobs::compare::{RunDetails, RunMeasurements};
 use crate::plan::RunPlan;
-use crate::results::{OutputFolder, RunDirectory};
+use crate::results::{LATEST, OutputFolder, RunDirectory};
 use crate::support::codec;
 use crate::support::console::formatting::plural;
 use crate::support::console::stdout;
@@ -24,13 +26,13 @@ pub(crate) const JOURNAL_FILE: &str = "unfinished.jsonl";
 /// Stands for an infinite time, which JSON lacks.
 const NEVER_MS: f64 = -1.0;
 
-/// The journal of a job.
+/// The folder of a job's runs, and what they have measured.
 pub(crate) struct JobJournal {
-    path: PathBuf,
-    file: File,
-
+    folder: Rc<OutputFolder>,
+    /// `None` if the job cannot resume.
+    file: Option<File>,
     /// The runs of earlier attempts at this job, by the name of their directory, oldest first.
-    pub(super) recorded: Vec<(String, RunMeasurements)>,
+    recorded: Vec<(String, RunMeasurements)>,
 }
 
 /// The first line. Only the build that wrote a journal resumes it, so the format may change.
@@ -47,12 +49,17 @@ impl JobJournal {
         Some(parse_header(&String::from_utf8_lossy(&text))?.seed)
     }
 
+    /// Returns the journal of a job that cannot resume.
+    pub(crate) fn without_file(folder: Rc<OutputFolder>) -> JobJournal {
+        JobJournal { folder, file: None, recorded: Vec::new() }
+    }
+
     /// Resumes the unfinished job in `folder` if it has this seed and identity, or else starts afresh.
     ///
     /// # Errors
     /// If the file cannot be written.
     pub(crate) fn open(
-        folder: &OutputFolder,
+        folder: Rc<OutputFolder>,
         seed: u64,
         identity: JobIdentity,
     ) -> Result<JobJournal> {
@@ -64,9 +71,8 @@ impl JobJournal {
         // A full disk or a kill may have cut off the last line.
         let length = bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
         let text = String::from_utf8_lossy(&bytes[..length]);
-        let mut journal = JobJournal { path, file, recorded: Vec::new() };
         if let Some(earlier) = parse_header(&text) {
-            hide_secrets_of_killed_runs(folder);
+            hide_secrets_of_killed_runs(&folder);
             let mut changes = identity.changes_since(&earlier.identity);
             changes.extend((earlier.seed != seed).then_some("the seed"));
             let recorded: Vec<_> = text.lines().skip(1).filter_map(parse_run).collect();
@@ -78,11 +84,10 @@ impl JobJournal {
                 BTreeSet::from_iter(served_by).into_iter().filter_map(|it| it.modified_file()),
             );
             if changes.is_empty() {
-                journal.recorded.clone_from(&recorded);
-                let runs = plural(journal.recorded.len() as u64, "run");
+                let runs = plural(recorded.len() as u64, "run");
                 stdout::print_note(&format!("resuming after {runs} in {}", out.display()));
-                journal.file.set_len(length as u64).context("cannot resume the job")?;
-                return Ok(journal);
+                file.set_len(length as u64).context("cannot resume the job")?;
+                return Ok(JobJournal { folder, file: Some(file), recorded });
             }
             stdout::print_note(&format!(
                 "not resuming the unfinished job in {}, because of changes in: {}",
@@ -90,19 +95,66 @@ impl JobJournal {
                 changes.join(", ")
             ));
         }
-        journal.file.set_len(0).context("cannot start the job")?;
+        file.set_len(0).context("cannot start the job")?;
+        let mut journal = JobJournal { folder, file: Some(file), recorded: Vec::new() };
         journal.append(&(codec::to_json(&JournalHeader { seed, identity }) + "\n"))?;
         Ok(journal)
     }
 
-    /// Records the run in the directory `name`.
-    pub(super) fn record(&mut self, name: &str, run: &RunMeasurements) -> Result<()> {
-        self.append(&format_run(name, run))
+    /// Returns the place of the run `name` among those of earlier attempts, if they made it.
+    pub(crate) fn position_of(&self, name: &str) -> Option<usize> {
+        self.recorded.iter().position(|(known, _)| known == name)
+    }
+
+    /// Marks the job as finished, so that the same command starts afresh. Call this once its reports
+    /// are written.
+    pub(crate) fn finish(&self) {
+        if self.file.is_some() {
+            self.folder.remove(JOURNAL_FILE);
+        }
+    }
+
+    /// Returns the run that an earlier attempt made for `request`.
+    pub(super) fn recall(&self, request: &RunRequest) -> Option<FinishedRun> {
+        let (_, measured) = &self.recorded[self.position_of(&self.name_of(&request.out))?];
+        let measurements = Some(measured.clone());
+        let out = request.out.clone();
+        Some(FinishedRun { out, measurements, counts: true, ..FinishedRun::default() })
+    }
+
+    /// Creates the directory `out` for a run, without anything that could pass for its result.
+    pub(super) fn prepare_dir(&self, out: &Path) -> Result<()> {
+        let latest = out.join(LATEST);
+        let is_copied_link = latest.symlink_metadata().is_ok_and(|it| it.is_dir());
+        if is_copied_link || !self.recorded.is_empty() {
+            self.remove_dir(out);
+        }
+        self.folder.create_dir(&self.name_of(out))?;
+        if latest.is_symlink() {
+            let _ = fs::remove_file(latest);
+        }
+        Ok(())
+    }
+
+    pub(super) fn remove_dir(&self, out: &Path) {
+        self.folder.remove(&self.name_of(out));
+    }
+
+    pub(super) fn record(&mut self, run: &FinishedRun) -> Result<()> {
+        match &run.measurements {
+            Some(measured) => self.append(&format_run(&self.name_of(&run.out), measured)),
+            None => Ok(()),
+        }
+    }
+
+    fn name_of(&self, out: &Path) -> String {
+        out.strip_prefix(self.folder.root()).unwrap_or(out).to_string_lossy().into_owned()
     }
 
     fn append(&mut self, line: &str) -> Result<()> {
-        let written = self.file.write_all(line.as_bytes());
-        written.with_context(|| format!("cannot write {}", self.path.display()))
+        let Some(file) = &mut self.file else { return Ok(()) };
+        let path = self.folder.root().join(JOURNAL_FILE);
+        file.write_all(line.as_bytes()).with_context(|| format!("cannot write {}", path.display()))
     }
 }
 
@@ -152,13 +204,14 @@ fn replace_times(run: &mut RunMeasurements, from: f64, to: f64) {
 
 #[cfg(test)]
 mod tests {
-    use super::super::load::NodeUptime;
-    use super::super::samples::sample_run;
     use super::*;
+    use crate::jobs::compare::NodeUptime;
+    use crate::jobs::compare::samples::sample_run;
 
     fn open(out: &Path, seed: u64, script: &Path) -> Result<JobJournal> {
         let folder = OutputFolder::for_job(out, "--out", &[JOURNAL_FILE])?;
-        JobJournal::open(&folder, seed, JobIdentity::new("options", &[], vec![script.to_owned()]))
+        let identity = JobIdentity::new("options", &[], vec![script.to_owned()]);
+        JobJournal::open(Rc::new(folder), seed, identity)
     }
 
     #[test]
@@ -172,17 +225,17 @@ mod tests {
         (run.outage_ms, run.uptime, run.details.lost_a_node) =
             (Some(f64::INFINITY), Some(uptime), true);
         let mut journal = open(&out, 7, &script).unwrap();
-        journal.record("run-1", &run).unwrap();
+        journal.append(&format_run("run-1", &run)).unwrap();
         journal.append("[\"run-2\",{").unwrap();
         drop(journal);
         assert_eq!(JobJournal::unfinished_seed(&out), Some(7));
-        open(&out, 7, &script).unwrap().record("run-2", &run).unwrap();
+        open(&out, 7, &script).unwrap().append(&format_run("run-2", &run)).unwrap();
         let both = ["run-1", "run-2"].map(|name| (name.to_owned(), run.clone()));
         assert_eq!(open(&out, 7, &script).unwrap().recorded, both);
         fs::write(&script, "two").unwrap();
         let mut journal = open(&out, 7, &script).unwrap();
         assert_eq!(journal.recorded, []);
-        journal.record("run-1", &run).unwrap();
+        journal.append(&format_run("run-1", &run)).unwrap();
         OutputFolder::open(&out, None).unwrap().remove(JOURNAL_FILE);
         assert_eq!(open(&out, 7, &script).unwrap().recorded, []);
     }
