@@ -26,7 +26,7 @@ pub(super) fn why_undecided(levels: &IsolationReport, level: IsolationLevel) -> 
         why
     } else if level.isolation == Isolation::StatementSnapshot && !levels.undecided.contains(&level)
     {
-        "only SQL histories show the snapshots of statements; for others, use `--level pl-2`"
+        "only SQL histories show the snapshots of statements; for others, use `--promises pl-2`"
     } else {
         "the reads leave the order of too many writes unknown"
     }
@@ -326,7 +326,7 @@ fn finding_when_no_level_is_given(levels: &IsolationReport) -> RuleFinding {
     if levels.holds(IsolationLevel::READ_COMMITTED) == Some(false) {
         return violation_finding(levels, IsolationLevel::READ_COMMITTED);
     }
-    // Suggesting `--level` does not help if no level could be decided.
+    // Suggesting `--promises` does not help if no level could be decided.
     if let Some(why) = levels.open_because.first()
         && levels.violations.is_empty()
         && levels.strongest.is_empty()
@@ -338,7 +338,7 @@ fn finding_when_no_level_is_given(levels: &IsolationReport) -> RuleFinding {
         .with_detail(FindingDetail::Undecided(why.clone()));
     }
     let message =
-        "the isolation level that the store guarantees is unknown: specify it with `--level`";
+        "the isolation level that the store guarantees is unknown: specify it with `--promises`";
     let violations = levels.violations.iter().flat_map(|violation| {
         let first = format!("{} is violated: {}", level_name(violation.level), violation.anomaly);
         [first]

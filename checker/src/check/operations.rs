@@ -37,7 +37,7 @@ pub(super) fn check_operations_at_level(
         let noun = model.object_noun();
         let message = format!(
             "isolation levels apply only to transactions, registers and lists, but this history \
-             is of a {noun}: remove `--level` to check it as a {noun}"
+             is of a {noun}: remove `--promises` to check it as a {noun}"
         );
         return assumptions.level.is_some().then(|| result_with_unknown_verdict(config, message));
     }

@@ -153,7 +153,7 @@ fn every_model_can_be_selected_by_flag_or_inferred() {
         );
         if model == "kv" {
             // Without a declared isolation level, the verdict on transactions is unknown.
-            checker.assert_exit(&bad, &[], 2, &["read skew", "--level"]);
+            checker.assert_exit(&bad, &[], 2, &["read skew", "--promises"]);
             continue;
         }
         // An inferred queue may not guarantee FIFO order, and an inferred lock may expire.

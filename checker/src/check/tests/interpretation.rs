@@ -520,7 +520,7 @@ fn a_counter_in_transactions_may_begin_with_any_number() {
     let lost = check_text(&counted("[[:inc :c 8]]", "[[:inc :c 8]]"), None, None, None);
     let explanation = format!("{:?}", lost.findings);
     assert!(
-        lost.verdict == Unknown && explanation.contains("specify it with `--level`"),
+        lost.verdict == Unknown && explanation.contains("specify it with `--promises`"),
         "{explanation}"
     );
     assert_eq!(

@@ -14,7 +14,7 @@ const MISPLACED_OPTIONS: [(&str, &str, &str); 5] = [
     (
         "compare",
         "--budget",
-        "use `--time` to set the length of each run, and `--repetitions` to set the number of runs",
+        "use `--time` to set the length of each run, and `--runs` to set the number of runs",
     ),
     (
         "run",
@@ -156,7 +156,7 @@ mod tests {
     #[test]
     fn an_option_of_another_command_or_case_is_named() {
         assert!(
-            error_text("squall compare --budget 2m").contains("`--repetitions` to set the number")
+            error_text("squall compare --budget 2m").contains("`--runs` to set the number")
         );
         assert!(error_text("squall run --N 3").contains("did you mean `--n`"));
         assert!(error_text("squall run --fault_every 3s").contains("did you mean `--fault-every`"));

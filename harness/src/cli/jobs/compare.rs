@@ -118,7 +118,7 @@ pub(in crate::cli) struct CompareArgs {
     /// `read-your-writes` and `monotonic-reads`, separated by commas. For `[settings]`, also any
     /// other value of `promises`, such as `si` [default: `linearizable`; for `[settings]`, the
     /// strongest guarantee that a combination declares]
-    #[arg(long, value_name = "GUARANTEE")]
+    #[arg(long = "promises", alias = "guarantee", value_name = "GUARANTEE")]
     guarantee: Option<String>,
 
     /// Length of each run [default: 5s, or longer if the restart and failover times in a cluster
@@ -128,7 +128,7 @@ pub(in crate::cli) struct CompareArgs {
 
     /// Number of runs of each configuration under each set of faults [default: 3, but for a cluster
     /// file only 1 once it has lost writes; 1 with power failures]
-    #[arg(long, visible_alias = "runs", value_name = "NUM", value_parser = clap::value_parser!(u32).range(1..=1_000))]
+    #[arg(long = "runs", alias = "repetitions", value_name = "NUM", value_parser = clap::value_parser!(u32).range(1..=1_000))]
     repetitions: Option<u32>,
 
     /// Number of runs to execute in parallel, of those that measure neither latency nor outages
@@ -356,7 +356,7 @@ pub(in crate::cli) fn options_from_args(args: &CompareArgs, seed: u64) -> Result
     Ok(options)
 }
 
-/// Returns what a recommended configuration must provide, given the value of `--guarantee`.
+/// Returns what a recommended configuration must provide, given the value of `--promises`.
 fn choose_goal(
     options: &CompareOptions,
     empty: &ComparisonResults,
@@ -372,7 +372,7 @@ fn choose_goal(
         RequiredGuarantee::from_name(word).ok_or_else(|| {
             usage(
                 format!(
-                    "--guarantee {word}: choose `linearizable` or `fresh-reads`, or any of \
+                    "--promises {word}: choose `linearizable` or `fresh-reads`, or any of \
                      `regular`, `durable`, `read-your-writes` and `monotonic-reads`"
                 ),
                 "other guarantees need a cluster file with `[settings]`",

@@ -46,7 +46,7 @@ pub(in crate::cli) struct ShrinkArgs {
 
     /// For the `quorum` and `raft` stores: run in the simulator, which completes many runs per
     /// second. Faults that it cannot simulate are omitted
-    #[arg(long, visible_alias = "sim", conflicts_with = "program")]
+    #[arg(long = "sim", alias = "simulator", conflicts_with = "program")]
     simulator: bool,
 
     /// Shrink a run against the already running cluster that it tested, one run at a time: write
@@ -119,8 +119,8 @@ pub(in crate::cli) fn run_shrink(args: &ShrinkArgs) -> Result<u8> {
     }
     if args.simulator {
         sim::ensure_plan_can_be_simulated(&original.plan)
-            .map_err(|why| usage(why, "remove `--simulator`"))?;
-        original.adapt_to_simulator().map_err(|why| usage(why, "remove `--simulator`"))?;
+            .map_err(|why| usage(why, "remove `--sim`"))?;
+        original.adapt_to_simulator().map_err(|why| usage(why, "remove `--sim`"))?;
     }
     original.omissions.print();
     let run = input.run_dir().map_or_else(|| args.input.clone(), |dir| dir.display_path());

@@ -63,7 +63,7 @@ pub(in crate::cli) struct ZooArgs {
 
     /// Before the real runs, test each planted bug and each bug-free store this many times in the
     /// simulator. These results get a separate column and do not count towards the detection rate
-    #[arg(long, visible_alias = "sim", value_name = "NUM", default_value_t = 0)]
+    #[arg(long = "sim", alias = "simulated", value_name = "NUM", default_value_t = 0)]
     simulated: u32,
 
     /// Number of runs to execute in parallel [default: 3 per CPU; 1 per CPU with `--outside`]
@@ -121,7 +121,7 @@ impl ZooArgs {
         }
         if self.hints || self.simulated > 0 {
             return Err(usage(
-                "`--hints` and `--simulated` do not work with `--outside` or with minikv",
+                "`--hints` and `--sim` do not work with `--outside` or with minikv",
                 "remove these options",
             ));
         }

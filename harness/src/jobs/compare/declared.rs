@@ -41,7 +41,7 @@ impl WantedGuarantees {
         wanted.retain(|_, word| word != NO_GUARANTEE);
         match word {
             Some(word) if wanted.is_empty() => Err(format!(
-                "--guarantee {word}: no workload of this comparison can have this guarantee; the \
+                "--promises {word}: no workload of this comparison can have this guarantee; the \
                  strongest that the settings declare is `{strongest}`"
             )),
             _ => Ok(WantedGuarantees(wanted)),
@@ -124,7 +124,7 @@ impl WantedGuarantees {
         let mut left: Vec<_> = by_configuration(cells).collect();
         left.retain(|cells| cells.iter().all(|cell| self.are_declared_by(cell)));
         if left.is_empty() {
-            return Err(format!("none declares {wanted}; choose another `--guarantee`"));
+            return Err(format!("none declares {wanted}; choose another `--promises`"));
         }
         left.retain(|cells| count_runs(cells, |_, run| run.violated == Some(true)) == 0);
         if left.is_empty() {

@@ -47,7 +47,7 @@ pub(crate) struct CompareOptions {
 }
 
 impl CompareOptions {
-    /// Identifies this comparison for its journal. `guarantee` is the value of `--guarantee`.
+    /// Identifies this comparison for its journal. `guarantee` is the value of `--promises`.
     pub(crate) fn identity(&self, guarantee: Option<&str>) -> JobIdentity {
         let options = CompareOptions { out: PathBuf::new(), ..self.clone() };
         let runs: Vec<RunOptions> = self.variants.iter().map(|it| it.run.clone()).collect();

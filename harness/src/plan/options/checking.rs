@@ -51,7 +51,7 @@ pub(crate) struct CheckerArgs {
     /// with `strong-` to require real-time order. Registers may instead have one or more of
     /// regular, durable, read-your-writes and monotonic-reads, separated by commas [default: the
     /// guarantee in the history's header]
-    #[arg(long, visible_alias = "promises", value_name = "LEVEL", value_parser = parse_guarantee)]
+    #[arg(long = "promises", alias = "level", value_name = "GUARANTEE", value_parser = parse_guarantee)]
     level: Option<CheckedGuarantee>,
 
     /// Time limit, memory limit, or both, for the checker. Keys that are undecided when a limit is
@@ -65,7 +65,7 @@ pub(crate) struct CheckerArgs {
     budget: BudgetArg,
 }
 
-/// The value of `--level`.
+/// The value of `--promises`.
 #[derive(Debug, Clone, Copy)]
 enum CheckedGuarantee {
     Isolation(IsolationLevel),
@@ -114,7 +114,7 @@ impl TypedValueParser for ModelNameParser {
 }
 
 impl CheckerArgs {
-    /// Returns the isolation level that `--level` names.
+    /// Returns the isolation level that `--promises` names.
     pub(crate) fn level(&self) -> Option<IsolationLevel> {
         match self.level? {
             CheckedGuarantee::Isolation(level) => Some(level),
@@ -122,7 +122,7 @@ impl CheckerArgs {
         }
     }
 
-    /// Returns the model that `--model` or `--level` selects.
+    /// Returns the model that `--model` or `--promises` selects.
     pub(crate) fn checked_model(&self) -> Option<ModelChoice> {
         match self.level {
             Some(CheckedGuarantee::Register(it)) => Some(ModelChoice::WeakRegister(it)),
@@ -144,11 +144,11 @@ impl CheckerArgs {
         self.model_timeout.map_or(Duration::from_secs(10), Duration::from_millis)
     }
 
-    /// Returns a usage error if `--level` is combined with a `--model` that has no isolation
+    /// Returns a usage error if `--promises` is combined with a `--model` that has no isolation
     /// levels.
     ///
-    /// Two kinds of model may be combined with `--level`. Counter models only define what an
-    /// increment returns. For register and key-value models, `--level` replaces the default
+    /// Two kinds of model may be combined with `--promises`. Counter models only define what an
+    /// increment returns. For register and key-value models, `--promises` replaces the default
     /// guarantee.
     pub(crate) fn reject_conflicting_level(&self) -> Result<()> {
         match self.model {
@@ -162,7 +162,7 @@ impl CheckerArgs {
                 Ok(())
             }
             Some(model) => Err(usage(
-                format!("`--level` cannot be used with `--model {}`", model.name()),
+                format!("`--promises` cannot be used with `--model {}`", model.name()),
                 "remove one of the two options",
             )),
         }

@@ -21,7 +21,7 @@ const REPLAY_RUNS: u32 = 10;
 
 /// The options of `squall check` that say how to check a history, rather than how to read it.
 const CHECKER_OPTIONS: [&str; 5] =
-    ["--model", "--model-program", "--model-timeout", "--level", "--budget"];
+    ["--model", "--model-program", "--model-timeout", "--promises", "--budget"];
 
 /// The commands that work on one checked run or history. Each method returns `None` if its command
 /// would fail or mislead.
@@ -83,7 +83,7 @@ impl<'a> FollowUpCommands<'a> {
             [] => ("if the store allows stale reads, check only for lost writes", "durable".into()),
             kept => ("if the store promises no more, check only what held", kept.join(",")),
         };
-        let options = self.report.objects.check_options.clone().without(&["--model", "--level"]);
+        let options = self.report.objects.check_options.clone().without(&["--model", "--promises"]);
         // The check may have guessed it.
         let options = cause.initial.iter().fold(options, |options, it| options.with("--init", it));
         Some((why, self.check_with(&options)?.option("--promises", promises)))

@@ -266,8 +266,8 @@ fn linearizability_explanation(report: &Report) -> Option<&'static str> {
         .then_some("every operation appears to take effect atomically, in real-time order")
 }
 
-/// Formats a finding on one line, prefixed with its violation class, such as liveness. Safety
-/// violations get no prefix, since they are the usual case.
+/// Formats a finding on one line. A violation of liveness or a crash begins with its rule, which also
+/// names the failure in a campaign.
 pub(in crate::report) fn format_finding(
     finding: &RuleFinding,
     limits: &TextReportLimits,
@@ -275,7 +275,7 @@ pub(in crate::report) fn format_finding(
     let message = printable(&finding.message, limits.line_chars.max(MESSAGE_CHARS));
     match finding.class {
         None | Some(ViolationClass::Safety) => message,
-        Some(class) => format!("{}: {message}", class.as_str()),
+        Some(_) => format!("{}: {message}", finding.rule),
     }
 }
 

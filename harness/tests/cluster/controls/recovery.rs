@@ -22,7 +22,7 @@ const CONTROLS: [(&str, &str, &str, i32, &str); 16] = [
         "of retries",
     ),
     ("lag", "promises = 'si'\nreplicas_converge = true", APPENDS, 0, "not tested: kills, pauses"),
-    ("read-only", "accepts_writes_again = true", KILLS, 1, "liveness: the store never recovered"),
+    ("read-only", "accepts_writes_again = true", KILLS, 1, "recovery: the store never recovered"),
     ("read-only", "every_node_serves = true", KILLS, 1, "closest to that write was fault"),
     ("limp-write", "every_node_serves = true", MANY_KILLS, 1, "stopped serving writes"),
     ("limp-add", WITH_COUNTERS, MANY_KILLS, 1, "`add` requests"),

@@ -127,7 +127,7 @@ fn headline(report: &ComparisonReport<'_>) -> Html {
                     ": with 95 % confidence, fewer than " (format_percent(Some(rate_bound), 0))
                     " of such runs have a violation."
                 } @else {
-                    ". Detecting a rare violation takes more runs: increase `--repetitions`."
+                    ". Detecting a rare violation takes more runs: increase `--runs`."
                 }
             }
         }

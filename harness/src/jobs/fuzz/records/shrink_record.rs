@@ -195,7 +195,7 @@ impl ShrinkRecord {
         let mut args: Vec<OsString> = vec![saved_run_path(&run).into(), "--to".into()];
         args.push(store.folder.create_dir(&self.folder)?.into());
         args.extend(budget.to_cli_args().into_iter().map(Into::into));
-        args.extend(self.simulated.then(|| "--simulator".into()));
+        args.extend(self.simulated.then(|| "--sim".into()));
         args.extend(live_args.iter().map(Into::into));
         // A resumed shrink keeps its target, even if the failure has been renamed since.
         let original = store.records.values().find(|it| it.folder == self.run);
@@ -371,7 +371,7 @@ impl ShrinkRecord {
     pub(in crate::jobs::fuzz) fn explain_early_stop(&self) -> Option<String> {
         let resume_hint = self.run.as_ref().filter(|_| !self.folder.is_empty()).map(|run| {
             let command =
-                SquallCommand::new("shrink").path(run).flag_if("--simulator", self.simulated);
+                SquallCommand::new("shrink").path(run).flag_if("--sim", self.simulated);
             let command = command.flag_if("--live", self.live);
             format!("; to continue, run `{}`", command.path_option("--to", &self.folder))
         });
