@@ -45,7 +45,7 @@ impl JobIdentity {
             let named = run.program.program.iter().chain(&run.upgrade.upgrade_from);
             let programs = named.map(|path| TestedProgram::from_user_path(path, system));
             // Squall's own build identifies the built-in stores.
-            let is_built_in = matches!(system, SystemPlan::Quorum(_) | SystemPlan::Raft(_));
+            let is_built_in = system.spec().is_built_in;
             let default = (run.program.program.is_none() && !is_built_in)
                 .then(|| TestedProgram::default_for(system));
             let programs: Vec<TestedProgram> = programs.chain(default).flatten().collect();
@@ -92,7 +92,7 @@ fn input_name(path: &Path) -> String {
 
 /// Returns a cluster file, the programs of its commands, and the files that these and `programs` use.
 fn files_of_cluster(system: &SystemPlan, programs: Vec<PathBuf>) -> Vec<PathBuf> {
-    let SystemPlan::ClusterFile(settings) = system else { return Vec::new() };
+    let Some(settings) = system.file() else { return Vec::new() };
     let used =
         select_files(settings, &FileRequest { programs: &programs, ..FileRequest::default() })
             .unwrap_or_default();

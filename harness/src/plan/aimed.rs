@@ -115,7 +115,7 @@ impl RunPlan {
             Some("the workload is read-only")
         } else if self.balancer {
             Some("clients cannot choose a node behind a load balancer")
-        } else if self.system.settings().is_existing_cluster() {
+        } else if self.system.spec().is_existing_cluster {
             Some("they need a cluster that Squall starts")
         } else {
             (!self.script.is_empty()).then_some("`script` lists all operations")

@@ -25,7 +25,7 @@ impl NodeBinding {
     /// Returns the default rule for which node a client sends its requests to. If `system` has a
     /// leader, clients use the leader, because other nodes would reject most requests.
     pub(crate) fn default_for(system: &SystemPlan) -> NodeBinding {
-        system.settings().default_client_node_binding()
+        system.spec().client_binding
     }
 }
 
@@ -40,7 +40,7 @@ impl RunPlan {
             self.workload = RunWorkload::Driver(Default::default());
         }
         if is_omitted("disk_rules") {
-            self.disk_rules = self.system.disk_rules();
+            self.disk_rules = self.system.spec().disk_rules;
         }
         if is_omitted("requested") || self.lacks_requested_kinds() {
             // There are more episodes than a run has time for.

@@ -27,15 +27,12 @@ impl Default for DriverWorkloadPlan {
 impl SystemPlan {
     /// Returns the `[driver]` table of the cluster file, if there is one.
     pub(crate) fn driver(&self) -> Option<&DriverTable> {
-        match self {
-            SystemPlan::ClusterFile(file) => file.cluster.driver(),
-            _ => None,
-        }
+        self.file()?.cluster.driver()
     }
 
     /// Returns false if only drivers send requests, so that Squall sees none of them.
     pub(crate) fn has_client(&self) -> bool {
-        !matches!(self, SystemPlan::ClusterFile(file) if !file.cluster.has_client())
+        self.file().is_none_or(|file| file.cluster.has_client())
     }
 }
 

@@ -34,9 +34,10 @@ pub(crate) fn resolve_workload_and_feeds<'a>(
     if name == FEED_WORKLOAD.name {
         return ("register", feeds.unwrap_or(FEEDS_DEFAULT));
     }
-    let declares = matches!(system, SystemPlan::ClusterFile(settings)
-        if settings.cluster.promises.has_change_feed_entry()
-            && !settings.cluster.describes_existing_cluster());
+    let declares = system.file().is_some_and(|settings| {
+        settings.cluster.promises.has_change_feed_entry()
+            && !settings.cluster.describes_existing_cluster()
+    });
     let has_feeds = declares && (is_default_workload || name == MIXED);
     (name, feeds.unwrap_or(if has_feeds { FEEDS_DEFAULT } else { 0 }))
 }
@@ -44,7 +45,7 @@ pub(crate) fn resolve_workload_and_feeds<'a>(
 /// Returns how change feeds may deviate from exactly-once delivery, according to the cluster file.
 /// Returns `None` if they may not, or if the plan has no feeds.
 pub(super) fn feed_deviations(plan: &RunPlan) -> Option<String> {
-    let SystemPlan::ClusterFile(settings) = &plan.system else { return None };
+    let settings = plan.system.file()?;
     let guarantee = settings.cluster.current_guarantee(FEED_WORKLOAD.name);
     let disclaimers = guarantee.feed_relaxations().filter(|_| plan.feeds > 0)?;
     Some(disclaimers.into())
@@ -61,14 +62,14 @@ pub(super) fn validate_feeds(plan: &RunPlan) -> Result<(), String> {
     if plan.feeds > FEEDS_MAX {
         return Err(format!("`feeds` is {}, but the maximum is {FEEDS_MAX}", plan.feeds));
     }
-    match &plan.system {
-        SystemPlan::ClusterFile(file) if file.cluster.describes_existing_cluster() => {
+    match plan.system.file() {
+        Some(file) if file.cluster.describes_existing_cluster() => {
             return Err(
                 "change feeds need a cluster that Squall starts; this one is already running"
                     .into(),
             );
         }
-        SystemPlan::ClusterFile(file) if file.cluster.feed_command().is_some() => return Ok(()),
+        Some(file) if file.cluster.feed_command().is_some() => return Ok(()),
         _ => {}
     }
     Err(format!(

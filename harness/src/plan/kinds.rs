@@ -8,7 +8,7 @@ use crate::stores::cluster_file::HOST_FAULTS;
 impl SystemPlan {
     /// Returns whether a cluster file's commands carry out the built-in fault `kind`.
     pub(crate) fn has_host_fault(&self, kind: &str) -> bool {
-        matches!(self, SystemPlan::ClusterFile(file) if file.cluster.has_host_fault(kind))
+        self.file().is_some_and(|file| file.cluster.has_host_fault(kind))
     }
 
     pub(crate) fn has_host_faults(&self) -> bool {
@@ -52,8 +52,7 @@ pub(crate) fn is_wipe(info: &FaultInfo) -> bool {
 
 /// Returns whether `info` is `wipe`, and `survives` does not name it.
 pub(crate) fn is_unclaimed_wipe(info: &FaultInfo, system: &SystemPlan) -> bool {
-    is_wipe(info)
-        && !matches!(system, SystemPlan::ClusterFile(it) if it.cluster.claims_to_survive("wipe"))
+    is_wipe(info) && !system.settings().claims_to_survive("wipe")
 }
 
 /// Returns why a fault cannot be injected into `system`, or `None` if it can.
@@ -63,8 +62,7 @@ pub(crate) fn unsupported_reason(
     deployment: DeploymentFeatures<'_>,
 ) -> Option<String> {
     if info.mechanism == FaultMechanism::Commands {
-        let is_own =
-            matches!(system, SystemPlan::ClusterFile(it) if it.cluster.has_custom_fault(info.name));
+        let is_own = system.file().is_some_and(|it| it.cluster.has_custom_fault(info.name));
         return (!is_own).then(|| {
             format!(
                 "this is a custom fault, and {} has no `[fault.NAME]` table that defines it",
@@ -72,7 +70,7 @@ pub(crate) fn unsupported_reason(
             )
         });
     }
-    if system.settings().is_existing_cluster() && !system.has_host_fault(info.name) {
+    if system.spec().is_existing_cluster && !system.has_host_fault(info.name) {
         let remedy = match HOST_FAULTS.contains(&info.name) {
             true => {
                 format!("add `[fault.{}]` to the cluster file, as in `squall init ssh`", info.name)
@@ -84,7 +82,7 @@ pub(crate) fn unsupported_reason(
              and this cluster runs outside it; {remedy}"
         ));
     }
-    let capabilities = system.capabilities();
+    let capabilities = system.spec().capabilities;
     let missing: Vec<String> = info
         .needs
         .iter()
@@ -93,7 +91,7 @@ pub(crate) fn unsupported_reason(
         .collect();
     if !missing.is_empty() {
         let lacks = |need| info.needs.contains(&need) && !capabilities.contains(&need);
-        let field = match system.settings().is_from_cluster_file() {
+        let field = match system.file().is_some() {
             false => "",
             true if lacks(Capability::Transfer) => {
                 "; no field of a cluster file enables this fault"

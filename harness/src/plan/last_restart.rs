@@ -47,8 +47,8 @@ impl RunPlan {
         let parts = self.workload.component_workloads().into_iter();
         let mut objects = parts.filter_map(|part| part.object_kind_for_final_reads());
         objects.any(|it| matches!(it, ObjectKind::Keys | ObjectKind::Accounts))
-            && self.system.settings().is_from_cluster_file()
-            && !self.system.settings().is_existing_cluster()
+            && self.system.file().is_some()
+            && !self.system.spec().is_existing_cluster
     }
 
     pub(super) fn validate_last_restart(&self) -> Result<(), String> {

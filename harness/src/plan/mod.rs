@@ -499,7 +499,7 @@ impl RunPlan {
     /// `Idempotent` falls back to `Blind`, which may apply an operation twice.
     pub fn retry(&self) -> RetryPolicy {
         match self.workload.options().retry {
-            RetryPolicy::Idempotent if !self.system.settings().supports_idempotency_keys() => {
+            RetryPolicy::Idempotent if !self.system.spec().supports_idempotency_keys => {
                 RetryPolicy::Blind
             }
             retry => retry,
@@ -550,12 +550,12 @@ impl RunPlan {
     pub(crate) fn faults_outside_fault_model(&self) -> Vec<&str> {
         // A system that relies on a journalling file system gives no guarantees under strict POSIX
         // rules. A cluster file that claims to survive power failures must declare that reliance.
-        let claims_any_rules = matches!(&self.system, SystemPlan::ClusterFile(it)
-            if it.cluster.claims_to_survive("power")
-                && it.cluster.disk_rules.is_none());
+        let claims_any_rules = self.system.file().is_some_and(|it| {
+            it.cluster.claims_to_survive("power") && it.cluster.disk_rules.is_none()
+        });
         let is_too_strict = self.disk_rules == DurabilityRules::PosixStrict
             && !claims_any_rules
-            && self.system.disk_rules() != DurabilityRules::PosixStrict;
+            && self.system.spec().disk_rules != DurabilityRules::PosixStrict;
         let is_outside = |info: &FaultInfo| {
             let disclaims = self.system.settings().unsupported_fault_reason(info).is_some();
             info.is_outside_fault_model()

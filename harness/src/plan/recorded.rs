@@ -49,10 +49,7 @@ impl RecordedPlan {
 
     /// Returns the settings of the cluster file, if the run tested one.
     pub(crate) fn cluster_file(&self) -> Option<&ClusterFileSettings> {
-        match self.system.as_ref()? {
-            SystemPlan::ClusterFile(file) => Some(file),
-            _ => None,
-        }
+        self.system.as_ref()?.file()
     }
 
     /// Returns whether the run tested the built-in definition of etcd.

@@ -151,7 +151,7 @@ impl RunPlan {
     /// Returns the least time between two scripted requests of a client, which keeps a running
     /// cluster within its rate limit.
     pub(crate) fn scripted_gap_ns(&self) -> u64 {
-        let limit = self.system.settings().ops_per_second_max().unwrap_or(0);
+        let limit = self.system.spec().ops_per_second_max.unwrap_or(0);
         (u64::from(self.workload.clients()) * 1_000_000_000).checked_div(limit.into()).unwrap_or(0)
     }
 
@@ -179,7 +179,7 @@ impl RunPlan {
             WorkloadInstance::Transactions(workload) => return Box::new(workload.stream(client)),
             WorkloadInstance::Objects(workload) => Box::new(workload.generator(client)),
         };
-        if self.system.settings().supports_cas_on_absent_keys() {
+        if self.system.spec().supports_cas_on_absent_keys {
             generator
         } else {
             Box::new(WriteIfAbsent(generator))

@@ -8,7 +8,6 @@ use squall_nemeses::{Capability, DeploymentFeatures, FaultMechanism, NetworkKind
 
 use super::{RunPlan, SPARES_MAX, node_names};
 use crate::host::sandbox::overlay::{OVERLAY, Overlay};
-use crate::stores::SystemPlan;
 use crate::stores::cluster_file::ClusterService;
 
 /// Returns a message if this network setup supports only cutting links, not degrading them with
@@ -61,7 +60,7 @@ impl RunPlan {
                 self.spares
             ));
         }
-        if self.spares > 0 && !self.system.capabilities().contains(&Capability::Grow) {
+        if self.spares > 0 && !self.system.spec().capabilities.contains(&Capability::Grow) {
             let (system, cannot) = (self.system.name(), Capability::Grow);
             return Err(format!("`spares` is {}, but {system} cannot {cannot}", self.spares));
         }
@@ -87,7 +86,7 @@ impl RunPlan {
             ));
         }
         if self.balancer
-            && let SystemPlan::ClusterFile(file) = &self.system
+            && let Some(file) = self.system.file()
             && !file.cluster.ports_by_node().is_empty()
         {
             return Err("`balancer` cannot be used with `localhost_ports`; remove `--lb`".into());

@@ -7,7 +7,6 @@ use squall_checker::history::History;
 use squall_checker::history::parts::skipped_workloads;
 
 use super::RunPlan;
-use crate::stores::SystemPlan;
 use crate::stores::cluster_file::StoreGuarantee;
 
 /// Returns the end of the name under which a history lists a workload that lacked `operation`.
@@ -17,20 +16,20 @@ pub(crate) fn skipped_operation_suffix(operation: &str) -> String {
 
 impl RunPlan {
     pub(crate) fn set_operations_required(&mut self, are_required: bool) {
-        if let SystemPlan::ClusterFile(file) = &mut self.system {
+        if let Some(file) = self.system.file_mut() {
             file.cluster.set_skippable_operations(|_| !are_required);
         }
     }
 
     /// Returns whether the cluster file's `promises` table has an entry for `workload`.
     pub(crate) fn names_workload(&self, workload: &str) -> bool {
-        let SystemPlan::ClusterFile(file) = &self.system else { return false };
+        let Some(file) = self.system.file() else { return false };
         matches!(&file.cluster.promises, StoreGuarantee::Each(each) if each.contains_key(workload))
     }
 
     /// Requires all operations but those that the run with this `history` skipped.
     pub(crate) fn require_operations_tested_in(&mut self, history: &History) {
-        let SystemPlan::ClusterFile(file) = &mut self.system else { return };
+        let Some(file) = self.system.file_mut() else { return };
         file.cluster.set_skippable_operations(|operation| {
             let suffix = skipped_operation_suffix(operation.name());
             skipped_workloads(history).iter().any(|it| it.workload.ends_with(&suffix))

@@ -8,7 +8,6 @@ use squall_nemeses::{Fault, FaultMechanism};
 
 use super::RunPlan;
 use crate::host::sandbox::availability::{remedy, why_unconfined_clocks_fail};
-use crate::stores::SystemPlan;
 use crate::support::codec;
 
 const TUN_DEVICE: &str = " --device /dev/net/tun";
@@ -16,13 +15,13 @@ const TUN_DEVICE: &str = " --device /dev/net/tun";
 impl RunPlan {
     /// Returns whether the nodes are those of Squall's own stores.
     pub(crate) fn has_built_in_store(&self) -> bool {
-        matches!(self.system, SystemPlan::Quorum(_) | SystemPlan::Raft(_))
+        self.system.spec().is_built_in
     }
 
     /// Returns why the plan cannot run without the sandbox, even if faults are left out.
     pub(crate) fn why_sandbox_is_needed(&self) -> Option<String> {
         let services = self.system.services();
-        let has_images = matches!(&self.system, SystemPlan::ClusterFile(file) if !file.cluster.images().is_empty());
+        let has_images = self.system.has_image();
         let features = [
             (has_images, "a container image", ""),
             (services.iter().any(|it| it.table.address.is_some()), "a service's `address`", ""),
@@ -64,11 +63,9 @@ impl RunPlan {
     pub(crate) fn relay_config(&self) -> RelayConfig {
         let services = self.system.services();
         // The relay tells whether the store has answered a driver.
-        let has_drivers = matches!(&self.system, SystemPlan::ClusterFile(file) if file.cluster.driver().is_some());
-        let localhost_ports = match &self.system {
-            SystemPlan::ClusterFile(file) => file.cluster.ports_by_node(),
-            _ => Default::default(),
-        };
+        let has_drivers = self.system.driver().is_some();
+        let localhost_ports =
+            self.system.file().map(|file| file.cluster.ports_by_node()).unwrap_or_default();
         RelayConfig {
             nodes: self.node_names(),
             others: services

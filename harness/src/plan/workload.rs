@@ -332,7 +332,7 @@ impl RunWorkload {
 
     /// Returns the operations that `system` declares and this workload sends.
     pub(crate) fn declared_operations(&self, system: &SystemPlan) -> Vec<OptionalOperation> {
-        let mut operations = system.settings().declared_operations();
+        let mut operations = system.spec().declared_operations;
         operations.retain(|operation| operation.is_used_by(self.options()));
         operations
     }
@@ -346,33 +346,33 @@ impl RunWorkload {
             return mixed.workloads().try_for_each(|part| part.check_supported_by(system));
         }
         let (name, workload) = (system.name(), self.name());
-        if let SystemPlan::ClusterFile(file) = system {
+        if let Some(file) = system.file() {
             let support = file.cluster.check_protocol_has(workload);
             support.map_err(|why| format!("cannot run the workload `{workload}`: {why}"))?;
         }
-        if self.sql_shape().is_some() && !system.settings().is_from_cluster_file() {
+        if self.sql_shape().is_some() && system.file().is_none() {
             return Err(format!(
                 "`{name}` has no SQL; the workload `sql` needs a cluster file or a URL, such as \
                  that of `squall init postgres`"
             ));
         }
         if self.transaction_workload_kind().is_some_and(TransactionWorkloadKind::is_single_op) {
-            let support = system.settings().check_queue_and_lock_support();
+            let support = system.spec().queues_and_locks;
             return support.map_err(|why| format!("cannot run the workload `{workload}`: {why}"));
         }
         if self.transaction_workload_kind().is_some() {
-            let support = system.settings().check_transaction_support();
+            let support = system.spec().transactions;
             return support
                 .map_err(|why| format!("the workload `{workload}` needs transactions: {why}"));
         }
-        let supported = system.functions();
+        let supported = system.spec().operations;
         match self.client_functions().into_iter().find(|f| !supported.contains(f)) {
             None => Ok(()),
-            Some(ClientFunction::Cas) if system.settings().is_from_cluster_file() => Err(format!(
+            Some(ClientFunction::Cas) if system.file().is_some() => Err(format!(
                 "`--cas` needs a client program (`client`) or a `cas` request, and \
                  `{name}` has neither"
             )),
-            Some(_) if system.settings().is_from_cluster_file() => Err(format!(
+            Some(_) if system.file().is_some() => Err(format!(
                 "the workload `{workload}` needs a client program (`client`), because a table \
                  of requests supports only registers"
             )),

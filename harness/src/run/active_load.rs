@@ -75,7 +75,7 @@ impl ClusterRun {
         background.extend(
             self.started().and_then(|it| health::spawn_health_checks(cluster, &it.network)),
         );
-        let is_cluster_file = pool.plan.system.settings().is_from_cluster_file();
+        let is_cluster_file = pool.plan.system.file().is_some();
         Ok(ActiveLoad {
             run: self,
             began: clients.began,

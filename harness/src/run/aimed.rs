@@ -189,7 +189,7 @@ impl AimedLoad {
 
     fn can_afford_timeout(&self) -> bool {
         // Each write that times out costs a client program.
-        self.system.n_spare_clients().is_none_or(|n| n > SPARES_RESERVED)
+        self.system.client_setup().n_spare_clients().is_none_or(|n| n > SPARES_RESERVED)
     }
 
     /// Returns the timeout of the next write to `node`. At the start of another node's outage, all

@@ -75,7 +75,7 @@ impl NodeSelectingClient {
 
 async fn find_leader(system: &dyn System, members: &[Member]) -> Option<usize> {
     for (index, member) in members.iter().enumerate() {
-        if let Ok(Some(true)) = system.is_leader(member).await {
+        if let Ok(Some(true)) = system.leadership().is_leader(member).await {
             return Some(index);
         }
     }

@@ -209,7 +209,7 @@ impl CheckpointReader<'_> {
     async fn settle(&self) -> Result<u64> {
         // Keys that nobody serves would use up their time again in every round.
         let n_thorough = if self.limits.is_in_time { THOROUGH_ROUNDS } else { 1 };
-        let is_cluster_file = self.run.pool.plan.system.settings().is_from_cluster_file();
+        let is_cluster_file = self.run.pool.plan.system.file().is_some();
         let mut deadline: Option<Instant> = None;
         let mut pause = PAUSE_MIN;
         for round in 0.. {

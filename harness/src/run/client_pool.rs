@@ -86,7 +86,7 @@ impl ClientPool {
             history.record(event);
         }
         plan.upgrade.iter().for_each(|_| history.track_written_keys());
-        if plan.system.settings().is_from_cluster_file() {
+        if plan.system.file().is_some() {
             history.track_responses();
         }
         super::stop_run_on_failure(failure, switch.clone(), RunStopReason::RecordingFailed);
@@ -152,9 +152,9 @@ impl ClientPool {
             members.to_vec(),
             work(parts[0], n_clients.min(parts[0].clients())),
         );
-        let begun = self.clients.spawn(async move { own.begin(&all, &first).await });
+        let begun = self.clients.spawn(async move { own.client_setup().begin(&all, &first).await });
         begun.await.unwrap_or_else(|panic| Err(panic.into()))?;
-        if let Some(note) = system.probe_for_surprises(members).await {
+        if let Some(note) = system.client_setup().probe_for_surprises(members).await {
             stdout::print_note(&format!("warning: {note}"));
             self.history.record(HarnessEvent::ClientNote(note));
         }
@@ -178,7 +178,7 @@ impl ClientPool {
         let setups = workloads.into_iter().map(|(name, work)| {
             let (system, members) = (Arc::clone(system), members.to_vec());
             let is_required = !work.declared_operations.is_empty();
-            let setup = async move { system.try_more(&members, &work).await };
+            let setup = async move { system.client_setup().try_more(&members, &work).await };
             (name, is_required, self.clients.spawn(setup))
         });
         let mut skipped = BTreeSet::new();
@@ -237,8 +237,8 @@ impl ClientPool {
     ) -> RunningLoad {
         self.enter_phase(RunPhase::WarmUp);
         let (stop, began_ns) = (watch::Sender::new(false), self.clock.now_ns());
-        let reports_leader = self.plan.system.capabilities().contains(&Capability::Leader);
-        let has_listings = system.serves_listings().unwrap_or_else(|why| {
+        let reports_leader = self.plan.system.spec().capabilities.contains(&Capability::Leader);
+        let has_listings = system.client_setup().serves_listings().unwrap_or_else(|why| {
             self.record_skipped_workloads(vec![SkippedWorkload {
                 workload: "listings".into(),
                 reason: why,

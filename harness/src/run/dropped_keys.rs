@@ -30,7 +30,7 @@ impl DroppedKeyWatch {
         let (stop, mut tasks) = (watch::Sender::new(false), JoinSet::new());
         for node in nodes {
             let mut since_ns = pool.clock.now_ns();
-            let Some(first) = system.count_dropped_keys(node) else { continue };
+            let Some(first) = system.inspection().count_dropped_keys(node) else { continue };
             let mut last = first.await;
             let (system, node, mut stop) = (Arc::clone(system), node.clone(), stop.subscribe());
             let (history, clock) = (pool.history.clone(), pool.clock.clone());
@@ -39,7 +39,7 @@ impl DroppedKeyWatch {
                 while !is_last {
                     is_last = tokio::time::timeout(POLL_INTERVAL, stop.changed()).await.is_ok();
                     let asked_ns = clock.now_ns();
-                    let Some(count) = system.count_dropped_keys(&node) else { return };
+                    let Some(count) = system.inspection().count_dropped_keys(&node) else { return };
                     let count = count.await;
                     let dropped = match (&count, &last) {
                         (Some(now), last) => now.dropped_since(last.as_ref()).zip(Some(now.cause)),

@@ -86,7 +86,7 @@ impl ReadRound<'_> {
             began: Instant::now(),
             timeout: self.timeout,
             may_be_refused: !test_reads.is_empty()
-                && pool.plan.system.settings().followers_may_refuse_requests(),
+                && pool.plan.system.spec().followers_may_refuse_requests,
         };
         let mut names = Vec::from_iter(live_nodes.iter().map(|member| member.id.clone()));
         if limits.may_be_refused {
@@ -283,7 +283,7 @@ async fn find_nodes_that_refuse_reads(
                     let Some(member) = live_nodes.iter().find(|member| member.id == *node) else {
                         continue;
                     };
-                    if matches!(system.is_leader(member).await, Ok(Some(false))) {
+                    if matches!(system.leadership().is_leader(member).await, Ok(Some(false))) {
                         refusing.insert(node.clone());
                     }
                 }

@@ -8,8 +8,8 @@ use crate::plan::RunPlan;
 use crate::plan::upgrade::versions::RollingUpgrade;
 use crate::results::RunDirectory;
 use crate::run::faults::network::RunNetwork;
+use crate::stores::System;
 use crate::stores::roles::NodeRole;
-use crate::stores::{System, SystemPlan};
 use crate::support::codec;
 use crate::support::console::formatting::inflect;
 
@@ -27,7 +27,7 @@ pub(super) fn build_header(
     header.traces = system.traces();
     header.identity = Some(SystemIdentity {
         name: plan.system.name().into(),
-        version: system.reported_version(),
+        version: system.inspection().reported_version(),
     });
     header.debug_build = cfg!(debug_assertions);
     header.plan = plan.header_settings().map(Into::into);
@@ -38,7 +38,7 @@ pub(super) fn build_header(
         header.upgrade = Some(codec::to_value(&upgrade));
     }
     header.recovery_bound_ms = Some(plan.timing.recovery_bound_ms);
-    if let SystemPlan::ClusterFile(file) = &plan.system {
+    if let Some(file) = plan.system.file() {
         header.every_node_serves = file.cluster.every_node_serves;
         header.accepts_writes_again = plan.system.promises_writes_again();
         header.replicas_converge = file.cluster.replicas_converge;

@@ -29,12 +29,12 @@ impl LeaderWatch {
         is_running: impl Fn(&str) -> bool + Clone + Send + 'static,
         history: &RecorderHandle,
     ) -> Option<LeaderWatch> {
-        if !plan.system.capabilities().contains(&Capability::Leader) {
+        if !plan.system.spec().capabilities.contains(&Capability::Leader) {
             return None;
         }
-        let settings = plan.system.settings();
-        let takes_over_ms = settings.recovery_times().map(|it| it.failover_ms).filter(|ms| *ms > 0);
-        let described = settings.is_from_cluster_file();
+        let takes_over_ms =
+            plan.system.spec().recovery_times.map(|it| it.failover_ms).filter(|ms| *ms > 0);
+        let described = plan.system.file().is_some();
         history.record(HarnessEvent::LeaderWatch { takes_over_ms, described });
         let mut tasks = JoinSet::new();
         let roles = plan.system.roles();
@@ -59,7 +59,8 @@ async fn watch_node(
 ) {
     let mut recorded = None;
     loop {
-        let leads = is_running(&node.id) && matches!(system.is_leader(&node).await, Ok(Some(true)));
+        let leads = is_running(&node.id)
+            && matches!(system.leadership().is_leader(&node).await, Ok(Some(true)));
         if recorded.replace(leads) != Some(leads) {
             history.record(HarnessEvent::LeaderClaim { node: node.id.clone(), leads, group: None });
         }
@@ -77,7 +78,7 @@ async fn watch_groups(
     loop {
         let mut groups = BTreeSet::new();
         if is_running(&node.id) {
-            groups.extend(system.led_groups(&node).await);
+            groups.extend(system.leadership().led_groups(&node).await);
         }
         for group in groups.symmetric_difference(&recorded) {
             history.record(HarnessEvent::LeaderClaim {

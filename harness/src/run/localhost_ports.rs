@@ -13,7 +13,6 @@ use tokio::time::{Instant, sleep};
 use super::phases::ClusterRun;
 use crate::host::sandbox::{SandboxNetwork, runtime_dir};
 use crate::plan::RunPlan;
-use crate::stores::SystemPlan;
 use crate::support::console::stdout;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -26,7 +25,7 @@ const EPHEMERAL_PORTS: RangeInclusive<u16> = 32_768..=60_999;
 
 /// Sets up the sandbox's network. Without the sandbox, the relay forwards the ports.
 pub(super) fn forward(network: &SandboxNetwork, plan: &RunPlan) -> Result<()> {
-    let SystemPlan::ClusterFile(file) = &plan.system else { return Ok(()) };
+    let Some(file) = plan.system.file() else { return Ok(()) };
     let by_node = file.cluster.ports_by_node();
     if by_node.is_empty() || runtime_dir::is_in_unconfined_run() {
         return Ok(());
@@ -92,7 +91,7 @@ impl ClusterRun {
     /// Watches the ports of a cluster that is starting. Returns the error that ends the run if the file
     /// surely lacks `localhost_ports`, and only prints the line if the store may still be starting.
     pub(super) async fn watch_for_localhost_ports(&self) -> String {
-        let SystemPlan::ClusterFile(settings) = &self.pool.plan.system else {
+        let Some(settings) = self.pool.plan.system.file() else {
             return pending().await;
         };
         let file = &settings.cluster;

@@ -83,8 +83,8 @@ use crate::run::cluster::NodeCluster;
 use crate::run::faults::network::RunNetwork;
 use crate::run::faults::triggers::watcher::{self, TriggerWatcher};
 use crate::run::faults::triggers::{held_fsync, held_packet};
+use crate::stores::System;
 use crate::stores::program::{PROGRAM_FORMAT, TestedProgram};
-use crate::stores::{System, SystemPlan};
 use crate::support::codec;
 use crate::support::tasks;
 
@@ -207,7 +207,7 @@ async fn execute_and_record(
     let header = build_header(&plan, (described, &*system), &run_dir, &host_resources.left_out);
     let (recorder, tapped) = match freeze_ms {
         // The online checker supports only single-valued registers and transactions.
-        Some(_) if !plan.system.has_multi_value_reads() && plan.system.has_client() => {
+        Some(_) if !plan.system.spec().has_multi_value_reads && plan.system.has_client() => {
             let (tap, tapped) = record::tap();
             let recorder = Recorder::create_tapped(&run_dir.history(), &header, clock.clone(), tap);
             (recorder, Some(tapped))
@@ -255,7 +255,7 @@ async fn execute_and_record(
         RunStopReason::HarnessError,
     );
     let pool = ClientPool::start(plan, &recorder, (stop_signal, alarm))?;
-    if pool.plan.system.settings().is_from_cluster_file() {
+    if pool.plan.system.file().is_some() {
         cluster.collect_assertions(&pool.assertions, pool.plan.seed)?;
     }
     let started = StartedCluster {
@@ -292,7 +292,7 @@ fn configure_cluster(
 ) -> Result<()> {
     cluster.set_roles(plan.system.roles());
     cluster.set_services(plan.system.services());
-    if let SystemPlan::ClusterFile(file) = &plan.system {
+    if let Some(file) = plan.system.file() {
         cluster.localhost_ports.get_or_init(|| file.cluster.ports_by_node());
         if file.cluster.first_run.is_some() {
             cluster.has_joiners.get_or_init(|| ());
@@ -301,7 +301,7 @@ fn configure_cluster(
     if let Some(upgrade) = RollingUpgrade::from_run_dir(run_dir)? {
         cluster.set_versions(upgrade.initial_node_versions(plan)?);
     }
-    if let SystemPlan::ClusterFile(settings) = &plan.system
+    if let Some(settings) = plan.system.file()
         && let Some(log) = &settings.cluster.log
     {
         let rules = log
@@ -426,7 +426,7 @@ fn trace_paths_for_online_check(
         let path = run_dir.node(&node).trace();
         (node, path)
     };
-    let is_raft = matches!(plan.system, SystemPlan::Raft(_));
+    let is_raft = plan.system.spec().has_raft_traces();
     is_raft.then(|| plan.node_names().into_iter().map(trace).collect())
 }
 

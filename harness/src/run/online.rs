@@ -49,7 +49,7 @@ impl CheckedWorkloads {
     /// run. A plan's only workload is selected even if it is unsupported, so that the user is told.
     /// Registers are selected only if they must be linearizable.
     pub(super) fn from_plan(plan: &RunPlan, n_clients: u32) -> CheckedWorkloads {
-        let settings = plan.system.settings();
+        let has_weak_registers = plan.system.spec().register_guarantees.is_some();
         let all = plan.client_ranges_by_workload(n_clients);
         let is_alone = all.len() == 1 && plan.workload.sql_shape().is_none();
         // Aimed readers also read the keys of the other workloads, whose writes may not be checked.
@@ -70,16 +70,13 @@ impl CheckedWorkloads {
                 | RunWorkload::WriteSkew(_) => true,
                 _ => false,
             };
-            let level =
-                settings.isolation_level_for(workload.name()).and_then(|it| it.parse().ok());
+            let promise = plan.system.settings().promise_for(workload.name());
+            let level = promise.isolation_level.and_then(|it| it.parse().ok());
             let transactions =
                 OnlineTxnChecker::new(level.unwrap_or(IsolationLevel::READ_COMMITTED));
-            let is_weak = matches!(workload, RunWorkload::Register(_))
-                && settings.register_guarantees().is_some();
-            ((is_supported || is_alone)
-                && !is_weak
-                && settings.claims_guarantee_for_workload(workload.name()))
-            .then_some(CheckedWorkload { client_ranges, transactions })
+            let is_weak = matches!(workload, RunWorkload::Register(_)) && has_weak_registers;
+            ((is_supported || is_alone) && !is_weak && promise.is_claimed)
+                .then_some(CheckedWorkload { client_ranges, transactions })
         });
         CheckedWorkloads { n_clients: n_clients.into(), workloads: workloads.collect() }
     }

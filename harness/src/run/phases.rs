@@ -277,7 +277,7 @@ impl ClusterRun {
     /// Awaits `work` unless the run stops. Once a node has crashed, `work` gets only a grace period,
     /// after which this returns `None`.
     async fn wait_for_store<T>(&self, work: impl Future<Output = T>) -> PhaseResult<Option<T>> {
-        let times = self.pool.plan.system.settings().recovery_times();
+        let times = self.pool.plan.system.spec().recovery_times;
         let grace =
             SERVE_GRACE_AFTER_CRASH + Duration::from_millis(times.map_or(0, |it| it.failover_ms));
         self.pool
@@ -319,6 +319,9 @@ impl ClusterRun {
     pub(super) fn members_serving_clients(&self) -> Vec<Member> {
         let members = self.cluster.members().iter();
         let members = members.filter(|member| !self.cluster.is_out_of_service(&member.id));
-        members.filter(|member| self.cluster.system().serves_clients(member)).cloned().collect()
+        members
+            .filter(|member| self.cluster.system().client_setup().serves_clients(member))
+            .cloned()
+            .collect()
     }
 }

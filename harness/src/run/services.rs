@@ -29,7 +29,7 @@ pub(super) fn service_endpoints(services: &[ClusterService]) -> ServiceEndpoints
 /// Defines the user `node`, and the host names of all nodes and services. With services, images
 /// or drivers, it also starts the name servers.
 pub(super) fn define_names(network: &SandboxNetwork, system: &SystemPlan) -> Result<()> {
-    let SystemPlan::ClusterFile(file) = system else { return Ok(()) };
+    let Some(file) = system.file() else { return Ok(()) };
     let services = system.services();
     let names_of = |end: &NetworkEndpoint| {
         let own = services.iter().filter(|it| it.id == end.id).flat_map(|it| it.host_names());
@@ -76,7 +76,7 @@ pub(super) struct RunVolumes {
 impl RunVolumes {
     /// Creates the volumes. Call it before the sandbox replaces the host's files in `/etc`.
     pub(super) fn create(plan: &RunPlan, run_dir: &RunDirectory) -> Result<RunVolumes> {
-        let SystemPlan::ClusterFile(file) = &plan.system else { return Ok(RunVolumes::default()) };
+        let Some(file) = plan.system.file() else { return Ok(RunVolumes::default()) };
         let (dir, layout) = (run_dir.nodes().join(VOLUMES_DIR), file.mount_layout());
         // A mount of the whole project must not copy this run or earlier ones.
         let root = run_dir.root().canonicalize()?;

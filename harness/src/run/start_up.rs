@@ -20,9 +20,9 @@ use crate::results::{RunDirectory, versioned_json};
 use crate::run::client_check;
 use crate::run::faults::network::RunNetwork;
 use crate::run::faults::triggers::watcher::TriggerWatcher;
+use crate::stores::Member;
 use crate::stores::cluster_file::CustomFaultRunner;
 use crate::stores::program::SERVING_FORMAT;
-use crate::stores::{Member, SystemPlan};
 use crate::support::codec;
 use crate::support::console::stdout;
 use crate::support::deadline::await_with_deadline;
@@ -57,8 +57,8 @@ pub(super) fn load_custom_faults(
     run_dir: &RunDirectory,
     members: &[Member],
 ) -> anyhow::Result<Option<CustomFaultRunner>> {
-    match &plan.system {
-        SystemPlan::ClusterFile(settings) if !settings.cluster.fault.is_empty() => {
+    match plan.system.file() {
+        Some(settings) if !settings.cluster.fault.is_empty() => {
             let program = super::read_tested_program_info(run_dir)?;
             settings
                 .build_custom_fault_runner(
@@ -95,7 +95,7 @@ impl ClusterRun {
 
     /// Makes all that the set-up has written durable, if the plan says so.
     async fn flush_after_setup(&self) -> Result<(), RunStopReason> {
-        if let SystemPlan::ClusterFile(settings) = &self.pool.plan.system
+        if let Some(settings) = self.pool.plan.system.file()
             && settings.cluster.usual.flush_after_setup
         {
             let cluster = Arc::clone(&self.cluster);
@@ -133,7 +133,9 @@ impl ClusterRun {
         let (cluster, run_dir) = (Arc::clone(&self.cluster), self.dir.clone());
         tasks::spawn(async move {
             tasks::run_blocking(move || {
-                let serves = |node: &String| cluster.system().serves_clients(cluster.member(node));
+                let serves = |node: &String| {
+                    cluster.system().client_setup().serves_clients(cluster.member(node))
+                };
                 let names = cluster.member_names().into_iter().filter(serves);
                 let mut found =
                     names.filter_map(|node| Some((cluster.listening_process(&node)?, node)));
@@ -211,7 +213,7 @@ impl ClusterRun {
 
     /// Waits for `setup_complete`, if the cluster file says that a service sends it.
     async fn wait_for_setup_signal(&self) -> anyhow::Result<()> {
-        let SystemPlan::ClusterFile(file) = &self.pool.plan.system else { return Ok(()) };
+        let Some(file) = self.pool.plan.system.file() else { return Ok(()) };
         let Some(timeout) = file.cluster.setup_signal_timeout() else { return Ok(()) };
         let signal = async {
             let sent = || self.pool.assertions.wait_for_setup_complete();

@@ -50,7 +50,7 @@ impl FileBaseline {
         let written = |node: &str| upper_dir(&run_dir.node(node).root().join(WRITABLE_LAYER_DIR));
         let mut nodes = Vec::new();
         for node in cluster.nodes() {
-            let Some(image_root) = cluster.system().image_root(node) else { continue };
+            let Some(image_root) = cluster.system().hosting().image_root(node) else { continue };
             let shared = volumes.writable_shared_mounts(&node.id).into_iter();
             let layer = has_disk_faults.then(|| (written(&node.id), None));
             let dirs = shared.map(|(dir, target)| (dir, Some(target))).chain(layer);

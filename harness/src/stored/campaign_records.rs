@@ -13,7 +13,6 @@ use crate::plan::options::plan::is_cluster_file;
 use crate::results::failure_key::FailureKey;
 use crate::results::run_outcome::RunViolation;
 use crate::results::symptom::RunSymptom;
-use crate::stores::SystemPlan;
 use crate::stores::identity::{DEFAULT_FILE, system_identity};
 use crate::support::codec;
 
@@ -61,16 +60,14 @@ pub(crate) fn system_of_untagged_plan<'a>(
     plan: &RunPlan,
     systems: &'a [String],
 ) -> Option<&'a String> {
-    let uses_file = matches!(plan.system, SystemPlan::ClusterFile(_));
+    let uses_file = plan.system.file().is_some();
     let find = |identity: &str| {
         systems
             .iter()
             .find(|it| is_cluster_file(it) == uses_file && system_identity(it, systems) == identity)
     };
     find(plan.system.name()).or_else(|| {
-        let (SystemPlan::ClusterFile(saved), default) = (&plan.system, find(DEFAULT_FILE)?) else {
-            return None;
-        };
+        let (saved, default) = (plan.system.file()?, find(DEFAULT_FILE)?);
         let own = format!("{}.toml", saved.name);
         let has_own =
             saved.files.join(&own).exists() || Path::new(default).with_file_name(own).exists();

@@ -33,11 +33,13 @@ use super::http;
 use super::known::KnownBug;
 use super::program::TestedProgram;
 use super::{
-    AdminRequestOutcome, ElectionStatus, JoinMode, Member, NodeFiles, NodePeers, NodeStatus,
-    QUERY_TIMEOUT, System, SystemFuture, SystemInfo, SystemSettings, WallClockReading,
+    AdminRequestOutcome, ElectionStatus, JoinMode, Leadership, Member, Membership, NodeFiles,
+    NodeInspection, NodePeers, NodeStatus, QUERY_TIMEOUT, StoreProgram, System, SystemFuture,
+    SystemInfo, SystemSettings, WallClockReading,
 };
 use crate::host::sandbox::launch::NodeCommandLine;
 use crate::stores::client::StoreClient;
+use crate::stores::spec::{StaleReadOption, StoreReplication, StoreSpec};
 
 /// Port for client requests, which faults between clients and nodes target.
 pub(crate) const CLIENT_PORT: u16 = 2379;
@@ -115,30 +117,6 @@ impl SystemSettings for EtcdSettings {
         CLIENT_PORT
     }
 
-    fn supported_operations(&self) -> &'static [ClientFunction] {
-        &[ClientFunction::Read, ClientFunction::Write, ClientFunction::Cas]
-    }
-
-    fn declared_operations(&self) -> Vec<OptionalOperation> {
-        OptionalOperation::ALL.into()
-    }
-
-    fn supports_deletes(&self) -> bool {
-        true
-    }
-
-    fn check_transaction_support(&self) -> Result<(), String> {
-        Ok(())
-    }
-
-    fn isolation_level(&self) -> Option<String> {
-        Some("strong-ser".into())
-    }
-
-    fn settle_time_ms(&self, latency_ms: u64) -> u64 {
-        1_700 + 25 * latency_ms
-    }
-
     fn open(&self, latency_ms: u64, program: Option<&TestedProgram>) -> Result<Box<dyn System>> {
         let etcd = match program {
             None => Etcd::open(self.clone())?,
@@ -152,6 +130,49 @@ impl SystemSettings for EtcdSettings {
         Ok(Box::new(etcd.with_latency(latency_ms)))
     }
 
+    fn validate(&self) -> Result<(), String> {
+        match self.nodes {
+            1..=100 => Ok(()),
+            nodes => Err(format!("--nodes {nodes}: the number of nodes must be between 1 and 100")),
+        }
+    }
+
+    fn spec(&self) -> StoreSpec {
+        let mut spec = StoreSpec {
+            replication: StoreReplication::Raft { has_fresh_reads: !self.serializable },
+            operations: &[ClientFunction::Read, ClientFunction::Write, ClientFunction::Cas],
+            declared_operations: OptionalOperation::ALL.into(),
+            transactions: Ok(()),
+            supports_deletes: true,
+            isolation_level: Some("strong-ser".into()),
+            stale_reads: self.serializable.then_some(StaleReadOption {
+                allows: "--serializable allows stale reads",
+                remedy: "the default, without --serializable",
+                needs_clock_faults: false,
+            }),
+            // etcd relies on journalling, as it does not fsync the parent of its data directory.
+            disk_rules: DurabilityRules::Ext4Ordered,
+            allows_append_trigger: false,
+            elects_slowly: true,
+            settle_ms: 1_700,
+            ..StoreSpec::for_registers(INFO.name)
+        };
+        spec.capabilities.extend([
+            Capability::Leader,
+            Capability::Logs,
+            Capability::Transfer,
+            Capability::Membership,
+            Capability::Grow,
+        ]);
+        spec
+    }
+}
+
+impl StoreProgram for EtcdSettings {
+    fn program_names(&self) -> Vec<String> {
+        vec![INFO.name.to_owned()]
+    }
+
     fn default_program(&self) -> Result<(PathBuf, String)> {
         find_etcd()
     }
@@ -162,32 +183,6 @@ impl SystemSettings for EtcdSettings {
 
     fn check_upgrade_and_rollback_support(&self, from: &str, to: &str) -> Result<bool, String> {
         program::is_upgrade_reversible(from, to)
-    }
-
-    /// Returns the crash behaviour that the simulated disk must have: that of ext4 in ordered mode.
-    /// etcd relies on such journalling, as it does not fsync the parent of its data directory.
-    fn disk_rules(&self) -> DurabilityRules {
-        DurabilityRules::Ext4Ordered
-    }
-
-    fn capabilities(&self) -> Vec<Capability> {
-        vec![
-            Capability::Kill,
-            Capability::Pause,
-            Capability::Restart,
-            Capability::Leader,
-            Capability::Logs,
-            Capability::Transfer,
-            Capability::Membership,
-            Capability::Grow,
-        ]
-    }
-
-    fn validate(&self) -> Result<(), String> {
-        match self.nodes {
-            1..=100 => Ok(()),
-            nodes => Err(format!("--nodes {nodes}: the number of nodes must be between 1 and 100")),
-        }
     }
 }
 
@@ -231,10 +226,6 @@ impl System for Etcd {
     fn describe(&self) -> String {
         let reads = if self.settings.serializable { "serializable" } else { "linearizable" };
         format!("etcd {}, {reads} reads", self.version)
-    }
-
-    fn reported_version(&self) -> Option<String> {
-        Some(self.version.to_string())
     }
 
     fn binaries(&self) -> Vec<PathBuf> {
@@ -286,19 +277,59 @@ impl System for Etcd {
         })
     }
 
-    fn wall_clock<'a>(
-        &'a self,
-        member: &'a Member,
-    ) -> SystemFuture<'a, Result<Option<WallClockReading>>> {
+    fn client(&self, member: &Member, _name: &str) -> Box<dyn StoreClient> {
+        Box::new(self.client_for(member))
+    }
+
+    fn leadership(&self) -> &dyn Leadership {
+        self
+    }
+
+    fn membership(&self) -> &dyn Membership {
+        self
+    }
+
+    fn inspection(&self) -> &dyn NodeInspection {
+        self
+    }
+}
+
+impl Leadership for Etcd {
+    fn is_leader<'a>(&'a self, member: &'a Member) -> SystemFuture<'a, Result<Option<bool>>> {
         Box::pin(async move {
-            // The member serves `/version` locally, with or without a leader.
-            let response = http::get(endpoint(member.address), "/version", QUERY_TIMEOUT).await?;
-            Ok(response.date.as_deref().and_then(parse_date_header))
+            let status = query_status(member).await?;
+            Ok(Some(status.leader == Some(status.member)))
         })
     }
 
-    fn client(&self, member: &Member, _name: &str) -> Box<dyn StoreClient> {
-        Box::new(self.client_for(member))
+    /// Returns the member's Raft term and commit index (`raftIndex`). The commit index stands in
+    /// for the last log index, which etcd does not report.
+    fn position<'a>(&'a self, member: &'a Member) -> SystemFuture<'a, Result<ElectionStatus>> {
+        Box::pin(async move {
+            let figures = query_status(member).await?.metrics;
+            let figure = |name: &str| figures.get(name).copied();
+            Ok(ElectionStatus {
+                campaigns: false,
+                log_end: figure("raft_term").zip(figure("raft_index")),
+            })
+        })
+    }
+
+    fn transfer<'a>(
+        &'a self,
+        leader: &'a Member,
+        to: &'a Member,
+    ) -> SystemFuture<'a, AdminRequestOutcome> {
+        Box::pin(members::transfer_leadership(leader, to.address))
+    }
+}
+
+impl Membership for Etcd {
+    fn standing<'a>(
+        &'a self,
+        member: &'a Member,
+    ) -> SystemFuture<'a, Result<Option<super::MembershipView>>> {
+        Box::pin(async move { members::query_membership(member).await.map(Some) })
     }
 
     fn joining(&self) -> JoinMode {
@@ -323,13 +354,6 @@ impl System for Etcd {
         Some(quiet_since + members::CHANGE_TIMEOUT)
     }
 
-    fn standing<'a>(
-        &'a self,
-        member: &'a Member,
-    ) -> SystemFuture<'a, Result<Option<super::MembershipView>>> {
-        Box::pin(async move { members::query_membership(member).await.map(Some) })
-    }
-
     fn change_members<'a>(
         &'a self,
         leader: &'a Member,
@@ -346,32 +370,21 @@ impl System for Etcd {
     ) -> SystemFuture<'a, AdminRequestOutcome> {
         Box::pin(members::promote(leader, member))
     }
+}
 
-    fn transfer<'a>(
+impl NodeInspection for Etcd {
+    fn reported_version(&self) -> Option<String> {
+        Some(self.version.to_string())
+    }
+
+    fn wall_clock<'a>(
         &'a self,
-        leader: &'a Member,
-        to: &'a Member,
-    ) -> SystemFuture<'a, AdminRequestOutcome> {
-        Box::pin(members::transfer_leadership(leader, to.address))
-    }
-
-    /// Returns the member's Raft term and commit index (`raftIndex`). The commit index stands in
-    /// for the last log index, which etcd does not report.
-    fn position<'a>(&'a self, member: &'a Member) -> SystemFuture<'a, Result<ElectionStatus>> {
+        member: &'a Member,
+    ) -> SystemFuture<'a, Result<Option<WallClockReading>>> {
         Box::pin(async move {
-            let figures = query_status(member).await?.metrics;
-            let figure = |name: &str| figures.get(name).copied();
-            Ok(ElectionStatus {
-                campaigns: false,
-                log_end: figure("raft_term").zip(figure("raft_index")),
-            })
-        })
-    }
-
-    fn is_leader<'a>(&'a self, member: &'a Member) -> SystemFuture<'a, Result<Option<bool>>> {
-        Box::pin(async move {
-            let status = query_status(member).await?;
-            Ok(Some(status.leader == Some(status.member)))
+            // The member serves `/version` locally, with or without a leader.
+            let response = http::get(endpoint(member.address), "/version", QUERY_TIMEOUT).await?;
+            Ok(response.date.as_deref().and_then(parse_date_header))
         })
     }
 }

@@ -341,7 +341,7 @@ impl UnvalidatedProgram {
                 .check_nodes_would_run(path)
                 .map_err(|why| usage(format!("--program: {why}"), ""))?;
         }
-        if !system.settings().is_from_cluster_file() && CachedImage::from_dir(path).is_some() {
+        if system.file().is_none() && CachedImage::from_dir(path).is_some() {
             let name = system.name();
             return Err(usage(
                 format!("--program: the system `{name}` cannot run from a container image"),
@@ -352,7 +352,7 @@ impl UnvalidatedProgram {
             None => Ok(String::new()),
             Some(Ok(output)) => system.settings().parse_version(output),
             // Not every database supports `--version`.
-            Some(Err(_)) if system.settings().is_from_cluster_file() => Ok(String::new()),
+            Some(Err(_)) if system.file().is_some() => Ok(String::new()),
             Some(Err(why)) => Err(anyhow!("{why}")),
         };
         let version = version.map_err(|error| {

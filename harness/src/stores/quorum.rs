@@ -10,7 +10,7 @@ use anyhow::{Context, Result, bail};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use squall_checker::sorting;
-use squall_nemeses::{Capability, FaultMechanism};
+use squall_nemeses::{Capability, FaultInfo, FaultMechanism};
 use squall_node::bugs::Bug;
 use squall_workloads::{
     BoxFuture, ClientFunction, ClientOutcome, IdempotencyKey, ObservedValue, OperationArgument,
@@ -23,11 +23,12 @@ use super::wire::{
     WireConnection, WireError, WireErrorDetails, WireReply, WireRequest, request_once,
 };
 use super::{
-    Member, NodeFiles, NodePeers, NodeStatus, QUERY_TIMEOUT, System, SystemFuture, SystemInfo,
-    SystemSettings, WallClockReading,
+    Member, NodeFiles, NodeInspection, NodePeers, NodeStatus, QUERY_TIMEOUT, StoreProgram, System,
+    SystemFuture, SystemInfo, SystemSettings, WallClockReading,
 };
 use crate::host::sandbox::launch::NodeCommandLine;
 use crate::stores::client::StoreClient;
+use crate::stores::spec::{StoreReplication, StoreSpec};
 
 /// The port that every node listens on, each at its own address.
 pub(crate) const PORT: u16 = 7000;
@@ -192,48 +193,9 @@ impl SystemSettings for QuorumSettings {
         PORT
     }
 
-    fn supported_operations(&self) -> &'static [ClientFunction] {
-        &[ClientFunction::Read, ClientFunction::Write]
-    }
-
-    fn supports_deletes(&self) -> bool {
-        true
-    }
-
-    fn settle_time_ms(&self, latency_ms: u64) -> u64 {
-        1_150 + 5 * latency_ms
-    }
-
     fn open(&self, _latency_ms: u64, program: Option<&TestedProgram>) -> Result<Box<dyn System>> {
         let program = program.map(|program| program.path.clone());
         Ok(Box::new(QuorumSystem { program, ..QuorumSystem::new(self.clone()) }))
-    }
-
-    /// Returns whether a write replaces all concurrent values (siblings) that were acknowledged
-    /// before it began. A write learns of them by reading from a majority, so W must be large
-    /// enough to overlap every majority.
-    fn writes_supersede_siblings(&self) -> bool {
-        self.has_multi_value_reads() && self.w + self.n / 2 + 1 > self.n
-    }
-
-    fn has_multi_value_reads(&self) -> bool {
-        self.versions == VersionSchemeOption::Vector
-    }
-
-    fn capabilities(&self) -> Vec<Capability> {
-        vec![Capability::Kill, Capability::Pause, Capability::Restart, Capability::Replicas]
-    }
-
-    fn unsupported_mechanism_reason(&self, fault: FaultMechanism) -> Option<&'static str> {
-        let by_clock = match self.versions {
-            VersionSchemeOption::WallClock => true,
-            VersionSchemeOption::Hlc => !self.extras.version_read,
-            VersionSchemeOption::Quorum
-            | VersionSchemeOption::CoordinatorLocal
-            | VersionSchemeOption::Vector => false,
-        };
-        (by_clock && fault == FaultMechanism::Clocks)
-            .then_some("it orders writes by wall-clock timestamps")
     }
 
     fn validate(&self) -> Result<(), String> {
@@ -286,6 +248,39 @@ impl SystemSettings for QuorumSettings {
             ));
         }
         super::validate_planted_bug(self.bug, squall_node::bugs::BugStore::Quorum)
+    }
+
+    fn spec(&self) -> StoreSpec {
+        let has_multi_value_reads = self.versions == VersionSchemeOption::Vector;
+        let mut spec = StoreSpec {
+            is_built_in: true,
+            replication: StoreReplication::Quorums(Box::new(self.clone())),
+            supports_deletes: true,
+            has_multi_value_reads,
+            // A write learns of the siblings by reading from a majority, which W must overlap.
+            writes_supersede_siblings: has_multi_value_reads && self.w + self.n / 2 + 1 > self.n,
+            ..StoreSpec::for_registers(INFO.name)
+        };
+        spec.capabilities.push(Capability::Replicas);
+        spec
+    }
+
+    fn unsupported_fault_reason(&self, fault: &FaultInfo) -> Option<String> {
+        let by_clock = match self.versions {
+            VersionSchemeOption::WallClock => true,
+            VersionSchemeOption::Hlc => !self.extras.version_read,
+            VersionSchemeOption::Quorum
+            | VersionSchemeOption::CoordinatorLocal
+            | VersionSchemeOption::Vector => false,
+        };
+        (by_clock && fault.mechanism == FaultMechanism::Clocks)
+            .then(|| "it orders writes by wall-clock timestamps".into())
+    }
+}
+
+impl StoreProgram for QuorumSettings {
+    fn program_names(&self) -> Vec<String> {
+        vec![INFO.name.to_owned()]
     }
 }
 
@@ -396,20 +391,6 @@ impl System for QuorumSystem {
         })
     }
 
-    fn wall_clock<'a>(
-        &'a self,
-        member: &'a Member,
-    ) -> SystemFuture<'a, Result<Option<WallClockReading>>> {
-        Box::pin(async move {
-            match request_once(endpoint(member.address), &WireRequest::Status {}, QUERY_TIMEOUT)
-                .await?
-            {
-                WireReply::Status(fields) => Ok(parse_wall_clock(&fields)),
-                other => bail!("{} responded to a status request with {other:?}", member.id),
-            }
-        })
-    }
-
     fn client(&self, member: &Member, name: &str) -> Box<dyn StoreClient> {
         Box::new(QuorumClient {
             node: member.id.clone(),
@@ -419,6 +400,16 @@ impl System for QuorumSystem {
         })
     }
 
+    fn traces(&self) -> bool {
+        true
+    }
+
+    fn inspection(&self) -> &dyn NodeInspection {
+        self
+    }
+}
+
+impl NodeInspection for QuorumSystem {
     fn replicas<'a>(
         &'a self,
         member: &'a Member,
@@ -439,8 +430,18 @@ impl System for QuorumSystem {
         })
     }
 
-    fn traces(&self) -> bool {
-        true
+    fn wall_clock<'a>(
+        &'a self,
+        member: &'a Member,
+    ) -> SystemFuture<'a, Result<Option<WallClockReading>>> {
+        Box::pin(async move {
+            match request_once(endpoint(member.address), &WireRequest::Status {}, QUERY_TIMEOUT)
+                .await?
+            {
+                WireReply::Status(fields) => Ok(parse_wall_clock(&fields)),
+                other => bail!("{} responded to a status request with {other:?}", member.id),
+            }
+        })
     }
 }
 

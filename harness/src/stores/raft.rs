@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex};
 use anyhow::{Result, bail};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use squall_nemeses::{Capability, FaultMechanism};
+use squall_nemeses::{Capability, FaultInfo, FaultMechanism};
 use squall_node::bugs::Bug;
 use squall_workloads::ClientFunction;
 
@@ -24,13 +24,15 @@ use super::program::TestedProgram;
 use super::quorum::{parse_node_status, parse_wall_clock};
 use super::wire::{WireReply, WireRequest, request_once};
 use super::{
-    AdminRequestOutcome, ElectionStatus, Member, MembershipView, NodeFiles, NodePeers, NodeStatus,
-    QUERY_TIMEOUT, System, SystemFuture, SystemInfo, SystemSettings, WallClockReading,
+    AdminRequestOutcome, ElectionStatus, Leadership, Member, Membership, MembershipView, NodeFiles,
+    NodeInspection, NodePeers, NodeStatus, QUERY_TIMEOUT, StoreProgram, System, SystemFuture,
+    SystemInfo, SystemSettings, WallClockReading,
 };
 use crate::host::sandbox::launch::NodeCommandLine;
 use crate::stores::client::NodeBinding;
 use crate::stores::client::StoreClient;
 use crate::stores::client::StoreSession;
+use crate::stores::spec::{StaleReadOption, StoreReplication, StoreSpec};
 use crate::support::codec;
 
 /// The port that every node listens on, each at its own address.
@@ -131,54 +133,9 @@ impl SystemSettings for RaftSettings {
         PORT
     }
 
-    fn supported_operations(&self) -> &'static [ClientFunction] {
-        &ClientFunction::ALL
-    }
-
-    fn check_transaction_support(&self) -> Result<(), String> {
-        Ok(())
-    }
-
-    /// Returns strict serializability. Each transaction is a single Raft log entry, so it is
-    /// atomic.
-    fn isolation_level(&self) -> Option<String> {
-        Some("strong-ser".into())
-    }
-
-    fn settle_time_ms(&self, latency_ms: u64) -> u64 {
-        1_150 + 25 * latency_ms
-    }
-
     fn open(&self, latency_ms: u64, program: Option<&TestedProgram>) -> Result<Box<dyn System>> {
         let program = program.map(|program| program.path.clone());
         Ok(Box::new(RaftSystem { program, ..RaftSystem::new(self.clone(), latency_ms) }))
-    }
-
-    fn default_client_node_binding(&self) -> NodeBinding {
-        NodeBinding::Follow
-    }
-
-    fn supports_idempotency_keys(&self) -> bool {
-        true
-    }
-
-    fn capabilities(&self) -> Vec<Capability> {
-        vec![
-            Capability::Kill,
-            Capability::Pause,
-            Capability::Restart,
-            Capability::Leader,
-            Capability::Candidates,
-            Capability::Logs,
-            Capability::Transfer,
-            Capability::Membership,
-            Capability::Grow,
-        ]
-    }
-
-    fn unsupported_mechanism_reason(&self, fault: FaultMechanism) -> Option<&'static str> {
-        (self.reads == ReadModeOption::Lease && fault == FaultMechanism::Clocks)
-            .then_some("its lease reads depend on the clocks")
     }
 
     fn validate(&self) -> Result<(), String> {
@@ -198,6 +155,57 @@ impl SystemSettings for RaftSettings {
             _ => {}
         }
         super::validate_planted_bug(self.bug, squall_node::bugs::BugStore::Raft)
+    }
+
+    fn spec(&self) -> StoreSpec {
+        let stale_reads = |allows, needs_clock_faults| StaleReadOption {
+            allows,
+            remedy: "--read-mode read-index",
+            needs_clock_faults,
+        };
+        let mut spec = StoreSpec {
+            is_built_in: true,
+            replication: StoreReplication::Raft {
+                has_fresh_reads: self.reads != ReadModeOption::Local,
+            },
+            operations: &ClientFunction::ALL,
+            transactions: Ok(()),
+            supports_idempotency_keys: true,
+            client_binding: NodeBinding::Follow,
+            // Each transaction is a single log entry.
+            isolation_level: Some("strong-ser".into()),
+            stale_reads: match self.reads {
+                _ if self.bug.is_some() => None,
+                ReadModeOption::Local => {
+                    Some(stale_reads("--read-mode local allows stale reads", false))
+                }
+                ReadModeOption::Lease => {
+                    Some(stale_reads("--read-mode lease allows stale reads under clock skew", true))
+                }
+                _ => None,
+            },
+            ..StoreSpec::for_registers(INFO.name)
+        };
+        spec.capabilities.extend([
+            Capability::Leader,
+            Capability::Candidates,
+            Capability::Logs,
+            Capability::Transfer,
+            Capability::Membership,
+            Capability::Grow,
+        ]);
+        spec
+    }
+
+    fn unsupported_fault_reason(&self, fault: &FaultInfo) -> Option<String> {
+        (self.reads == ReadModeOption::Lease && fault.mechanism == FaultMechanism::Clocks)
+            .then(|| "its lease reads depend on the clocks".into())
+    }
+}
+
+impl StoreProgram for RaftSettings {
+    fn program_names(&self) -> Vec<String> {
+        vec![INFO.name.to_owned()]
     }
 }
 
@@ -288,17 +296,28 @@ impl System for RaftSystem {
         })
     }
 
-    fn wall_clock<'a>(
-        &'a self,
-        member: &'a Member,
-    ) -> SystemFuture<'a, Result<Option<WallClockReading>>> {
-        Box::pin(async move { Ok(parse_wall_clock(&query_status(member).await?)) })
-    }
-
     fn client(&self, member: &Member, name: &str) -> Box<dyn StoreClient> {
         Box::new(self.new_client(member, name))
     }
 
+    fn traces(&self) -> bool {
+        true
+    }
+
+    fn leadership(&self) -> &dyn Leadership {
+        self
+    }
+
+    fn membership(&self) -> &dyn Membership {
+        self
+    }
+
+    fn inspection(&self) -> &dyn NodeInspection {
+        self
+    }
+}
+
+impl Leadership for RaftSystem {
     fn is_leader<'a>(&'a self, member: &'a Member) -> SystemFuture<'a, Result<Option<bool>>> {
         Box::pin(async move {
             let fields = query_status(member).await?;
@@ -310,6 +329,16 @@ impl System for RaftSystem {
         Box::pin(async move { Ok(parse_election_status(&query_status(member).await?)) })
     }
 
+    fn transfer<'a>(
+        &'a self,
+        leader: &'a Member,
+        to: &'a Member,
+    ) -> SystemFuture<'a, AdminRequestOutcome> {
+        Box::pin(send_admin_request(leader, WireRequest::Transfer { to: &to.id }))
+    }
+}
+
+impl Membership for RaftSystem {
     fn standing<'a>(
         &'a self,
         member: &'a Member,
@@ -341,17 +370,14 @@ impl System for RaftSystem {
             send_admin_request(leader, request).await
         })
     }
+}
 
-    fn transfer<'a>(
+impl NodeInspection for RaftSystem {
+    fn wall_clock<'a>(
         &'a self,
-        leader: &'a Member,
-        to: &'a Member,
-    ) -> SystemFuture<'a, AdminRequestOutcome> {
-        Box::pin(send_admin_request(leader, WireRequest::Transfer { to: &to.id }))
-    }
-
-    fn traces(&self) -> bool {
-        true
+        member: &'a Member,
+    ) -> SystemFuture<'a, Result<Option<WallClockReading>>> {
+        Box::pin(async move { Ok(parse_wall_clock(&query_status(member).await?)) })
     }
 }
 

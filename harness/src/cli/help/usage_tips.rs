@@ -155,9 +155,7 @@ mod tests {
 
     #[test]
     fn an_option_of_another_command_or_case_is_named() {
-        assert!(
-            error_text("squall compare --budget 2m").contains("`--runs` to set the number")
-        );
+        assert!(error_text("squall compare --budget 2m").contains("`--runs` to set the number"));
         assert!(error_text("squall run --N 3").contains("did you mean `--n`"));
         assert!(error_text("squall run --fault_every 3s").contains("did you mean `--fault-every`"));
         let other = error_text("squall run --nix 3");

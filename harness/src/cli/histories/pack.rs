@@ -17,7 +17,6 @@ use crate::jobs::replay::original::RunToReplay;
 use crate::plan::options::checking::parse_byte_size;
 use crate::results::{CheckInput, RunDirectory, ownership};
 use crate::run::exact::{self, VmRecording};
-use crate::stores::SystemPlan;
 use crate::stores::cluster_file::location::find_cluster_file;
 use crate::stores::cluster_file::{ClusterFile, ClusterFileSettings};
 use crate::stores::program::TestedProgram;
@@ -81,7 +80,7 @@ impl ArchiveContents {
         let Ok(mut original) = RunToReplay::load(&input, &HistoryArgs::default(), &[]) else {
             return Ok(contents);
         };
-        if let SystemPlan::ClusterFile(recorded) = original.plan.system.clone() {
+        if let Some(recorded) = original.plan.system.file().cloned() {
             let needs = ClusterDirNeeds { runs_nothing: true, ..ClusterDirNeeds::default() };
             original.locate_cluster_dir(&args.cluster_dir, &input, needs)?;
             contents.mask = ArchiveMask::for_plan(&original.plan);
@@ -161,7 +160,7 @@ pub(in crate::cli) fn run_pack(args: &PackArgs) -> Result<u8> {
         report_files_in_vm(VmRecording::load(dir)?.and_then(|it| it.cluster_files), cluster);
     }
     let url = original.as_ref().and_then(|it| it.plan.system.server_url());
-    let is_live = original.is_some_and(|it| it.plan.system.settings().is_existing_cluster());
+    let is_live = original.is_some_and(|it| it.plan.system.spec().is_existing_cluster);
     let replay = SquallCommand::new("replay").path(&to);
     let replay = url.into_iter().fold(replay, |replay, url| replay.option("--server", url));
     stdout::print_note(&format!(
@@ -197,7 +196,7 @@ fn choose_cluster_files(
     mask: &ArchiveMask,
 ) -> Result<Option<ClusterFilesToPack>> {
     let input = &CheckInput::Folder(run.clone());
-    let SystemPlan::ClusterFile(settings) = &original.plan.system else { return Ok(None) };
+    let Some(settings) = original.plan.system.file() else { return Ok(None) };
     if let Err(error) = args.cluster_dir.find_dir(settings, input, ClusterDirNeeds::default())
         && !settings.files.is_dir()
     {
@@ -315,7 +314,7 @@ fn external_needs(
     let is_outside = |path: &PathBuf| cluster.is_none_or(|it| !path.starts_with(&it.dir));
     let mut programs = original.named_programs();
     let mut needs = Vec::new();
-    if let SystemPlan::ClusterFile(settings) = &original.plan.system {
+    if let Some(settings) = original.plan.system.file() {
         let images = settings.cluster.images();
         // `--program` replaces the first image.
         let image = images.iter().skip(usize::from(!programs.is_empty()));

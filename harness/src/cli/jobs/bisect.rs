@@ -75,7 +75,7 @@ pub(in crate::cli) fn run_bisect(args: &BisectArgs) -> Result<u8> {
     let target = TargetFailure::from_run_or_usage_error(&input, (&args.history, &args.target))?;
     target.announce(input.run_dir());
     let mut original = RunToReplay::load(&input, &args.history, &[])?;
-    if original.plan.system.settings().is_existing_cluster() {
+    if original.plan.system.spec().is_existing_cluster {
         return Err(usage(
             "this run tested an already running cluster, whose program Squall cannot replace",
             "bisect a run of a cluster file that starts its nodes",

@@ -22,8 +22,8 @@ use crate::plan::options::plan::parse_setting;
 use crate::plan::options::program::ProgramArgs;
 use crate::plan::options::run_options::RunOptions;
 use crate::plan::schedule::profiles;
+use crate::stores::BUILT_IN_HEADING;
 use crate::stores::quorum::VersionSchemeOption;
-use crate::stores::{BUILT_IN_HEADING, SystemPlan};
 use crate::support::console::formatting::plural;
 use crate::support::console::json_output::{self, JsonArgs};
 use crate::support::console::stdout;
@@ -422,9 +422,8 @@ fn combine_variants_with_programs(
 /// Measures how many keys move to other nodes when the membership changes. Uses the first variant
 /// that runs the `quorum` store; returns `None` if there is none.
 fn measure_quorum_key_movement(variants: &[ComparedConfiguration]) -> Option<compare::KeyMovement> {
-    let plan = |variant: &ComparedConfiguration| match variant.run.planner().ok()?.store {
-        SystemPlan::Quorum(settings) => Some(settings),
-        _ => None,
+    let plan = |variant: &ComparedConfiguration| {
+        variant.run.planner().ok()?.store.spec().quorums().cloned()
     };
     variants.iter().find_map(plan).and_then(|it| compare::measure_key_movement(it.nodes, it.n))
 }

@@ -170,7 +170,7 @@ fn assign_live_args(gate: &mut GateFile, args: &GateArgs) -> Result<()> {
     for check in &mut gate.checks {
         let plan = check.run_options_without_downloads(1).to_plan().ok();
         plan.as_ref().filter(|_| !args.dry_run).map(|it| it.system.read_secrets()).transpose()?;
-        if let Some(plan) = plan.filter(|it| it.system.settings().is_existing_cluster()) {
+        if let Some(plan) = plan.filter(|it| it.system.spec().is_existing_cluster) {
             check.live_args = live.run_args(&plan)?;
         }
     }

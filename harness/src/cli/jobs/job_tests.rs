@@ -18,7 +18,6 @@ use crate::jobs::shrink::{ShrinkHint, apply_reductions, candidate_reductions};
 use crate::plan::RunPlan;
 use crate::plan::options::plan::plan_from_args;
 use crate::results::RunDirectory;
-use crate::stores::SystemPlan;
 use crate::stores::cluster_file::ClusterFileSettings;
 use crate::support::command_line::shell_quote_path;
 
@@ -113,7 +112,7 @@ fn fuzz(file: &Path) -> Vec<RunPlan> {
 }
 
 fn compare(file: &Path) -> Vec<RunPlan> {
-    let live = run(file)[0].system.settings().is_existing_cluster().then_some("--live");
+    let live = run(file)[0].system.spec().is_existing_cluster.then_some("--live");
     let args = Vec::from_iter([text(file), "--time=15s"].into_iter().chain(live));
     let options = super::compare::options_from_args(&parse(&args), 1).unwrap();
     let runs = options.variants.iter().map(|it| options.run_options(it, &options.faults[1], 0));
@@ -188,7 +187,7 @@ fn pack(file: &Path) -> Vec<RunPlan> {
 }
 
 fn settings(plan: &RunPlan) -> &ClusterFileSettings {
-    let SystemPlan::ClusterFile(settings) = &plan.system else { panic!("no cluster file") };
+    let Some(settings) = plan.system.file() else { panic!("no cluster file") };
     settings
 }
 

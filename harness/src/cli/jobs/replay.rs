@@ -401,7 +401,7 @@ fn load_original_run(args: &ReplayArgs, input: &CheckInput) -> Result<(RunToRepl
     original.locate_cluster_dir(&args.cluster_dir, input, needs)?;
     original.choose_cluster_file_version(args.fixed.is_some())?;
     original.show_commands(input, &args.program);
-    if args.exact && original.plan.system.settings().is_existing_cluster() {
+    if args.exact && original.plan.system.spec().is_existing_cluster {
         let message = "`--exact` cannot record a cluster that is already running";
         return Err(usage(message, "use `--live` instead of `--exact`"));
     }

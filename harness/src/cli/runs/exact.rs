@@ -21,7 +21,6 @@ use crate::report::result_summary::ResultSummary;
 use crate::results::saved_verdict::SavedVerdict;
 use crate::results::{RunDirectory, results_error_to_anyhow, versioned_json};
 use crate::run::exact::{self, GuestJob, VmInterrupted, VmRecording, WithheldFilesOpened};
-use crate::stores::SystemPlan;
 use crate::stores::program::{PROGRAM_FORMAT, TestedProgram};
 use crate::support::codec;
 use crate::support::command_line::SquallCommand;
@@ -95,7 +94,7 @@ fn record_run(request: RecordRequest<'_>, seed: u64) -> Result<Option<RunDirecto
             format!("use at most {NODES_MAX} nodes, or remove `--exact`"),
         ));
     }
-    if let SystemPlan::ClusterFile(file) = &plan.system
+    if let Some(file) = plan.system.file()
         && let names @ [_, ..] = &file.cluster.outside_secrets()[..]
     {
         return Err(usage(
@@ -155,7 +154,7 @@ fn record_with_used_files(
 
 /// Returns the canonical paths of the plan's cluster file and of the files that its commands use.
 fn files_named_by_commands(plan: &RunPlan) -> Result<BTreeSet<PathBuf>> {
-    let SystemPlan::ClusterFile(settings) = &plan.system else { return Ok(BTreeSet::new()) };
+    let Some(settings) = plan.system.file() else { return Ok(BTreeSet::new()) };
     let programs: Vec<PathBuf> = settings.programs.keys().cloned().collect();
     let selection = pack::select_files(
         settings,

@@ -19,7 +19,7 @@ use crate::run::live::servers::{LockHolder, NodeLocks};
 use crate::run::live::{describe_fault, existing_cluster_settings};
 use crate::run::record::seal;
 use crate::stores::cluster_file::ClusterFileSettings;
-use crate::stores::{LiveTerms, SideEffect, SystemPlan};
+use crate::stores::{LiveTerms, SideEffect};
 use crate::support::console::stdout;
 use crate::support::exit::{self, usage};
 use crate::support::files;
@@ -78,8 +78,7 @@ impl LiveJobArgs {
 
 /// Checks that `--live` is given if, and only if, the plan targets an already running cluster.
 pub(in crate::cli) fn validate_live_flag(plan: &RunPlan, live: bool) -> Result<()> {
-    let settings = plan.system.settings();
-    match (settings.is_existing_cluster(), live) {
+    match (plan.system.spec().is_existing_cluster, live) {
         (true, false) => {
             let url = plan.system.server_url();
             Err(usage(
@@ -120,7 +119,7 @@ pub(in crate::cli) fn validate_live_flag(plan: &RunPlan, live: bool) -> Result<(
 fn validate_rate(plan: &RunPlan) -> Result<()> {
     let is_unlimited = plan.workload.component_workloads().iter().any(|it| it.options().rate == 0);
     let rate = if is_unlimited { 0 } else { plan.workload.total_rate() };
-    match plan.system.settings().ops_per_second_max() {
+    match plan.system.spec().ops_per_second_max {
         Some(limit) if rate == 0 || rate > limit => Err(usage(
             format!(
                 "the plan sends {rate} requests per second, but the cluster file allows at most \
@@ -168,10 +167,9 @@ pub(in crate::cli) fn confirm_servers(plan: &RunPlan, url: Option<&str>) -> Resu
 }
 
 fn settings_mut(plan: &mut RunPlan) -> Result<&mut ClusterFileSettings> {
-    match &mut plan.system {
-        SystemPlan::ClusterFile(settings) => Ok(settings),
-        _ => anyhow::bail!("a live run needs a cluster file or a URL"),
-    }
+    plan.system
+        .file_mut()
+        .ok_or_else(|| anyhow::anyhow!("a live run needs a cluster file or a URL"))
 }
 
 /// Checks that the servers which the user named can be tested, and leaves nothing on them.

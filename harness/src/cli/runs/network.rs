@@ -94,7 +94,7 @@ pub(in crate::cli) fn adapt_replay_to_host(
     original: &mut RunToReplay,
     has_program: bool,
 ) -> Result<BTreeMap<String, String>> {
-    if original.plan.system.settings().is_existing_cluster() || !availability::is_unconfined() {
+    if original.plan.system.spec().is_existing_cluster || !availability::is_unconfined() {
         reconsider_back_end(&mut original.plan);
         return Ok(BTreeMap::new());
     }

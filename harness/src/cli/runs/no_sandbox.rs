@@ -34,7 +34,7 @@ pub(in crate::cli) fn apply_flag(matches: &clap::ArgMatches) {
 
 /// Checks that `plan` can start on this machine. `has_program` says that a program was named for it.
 pub(in crate::cli) fn check_plan(plan: &RunPlan, has_program: bool) -> Result<()> {
-    if plan.system.settings().is_existing_cluster() || !availability::is_unconfined() {
+    if plan.system.spec().is_existing_cluster || !availability::is_unconfined() {
         return Ok(());
     }
     if let Some(why) = plan.why_sandbox_is_needed() {
@@ -65,7 +65,7 @@ pub(in crate::cli) fn check_plan(plan: &RunPlan, has_program: bool) -> Result<()
 /// Checks that the options ask for nothing that needs the sandbox, unless there is one.
 pub(in crate::cli) fn check_options(planner: &Planner, plan: &RunPlan) -> Result<()> {
     let options = &planner.options;
-    let is_elsewhere = options.mode.exact || plan.system.settings().is_existing_cluster();
+    let is_elsewhere = options.mode.exact || plan.system.spec().is_existing_cluster;
     if is_elsewhere || !availability::is_unconfined() {
         return Ok(());
     }

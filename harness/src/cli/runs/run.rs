@@ -294,7 +294,7 @@ pub(in crate::cli) fn run_client_self_test(
     planner: &Planner,
     plan: &RunPlan,
 ) -> Result<ControlFlow<u8, RunDirectory>> {
-    if plan.system.settings().is_existing_cluster() {
+    if plan.system.spec().is_existing_cluster {
         return Err(usage(
             "the client self-test needs a cluster that Squall starts, but this one is already running",
             "write a cluster file that starts the same store (with a `run` command), and pass it \

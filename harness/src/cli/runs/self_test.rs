@@ -20,7 +20,6 @@ use crate::report::rerun::ClusterFileRun;
 use crate::results::RunDirectory;
 use crate::results::ownership;
 use crate::run::client_check::{SelfTestOutcome, SelfTestStep};
-use crate::stores::SystemPlan;
 use crate::stores::cluster_file::ClusterFileSettings;
 use crate::stores::recovery_times::StoreRecoveryTimes;
 use crate::support::codec;
@@ -72,7 +71,7 @@ pub(in crate::cli) fn run_self_test(
         return check_hosts(&SelfTestCli::try_parse_from(argv)?.run.planner()?.plan(1)?, args);
     }
     let allowance_ms =
-        plan.system.settings().recovery_times().map_or(0, StoreRecoveryTimes::timeout_extension_ms);
+        plan.system.spec().recovery_times.map_or(0, StoreRecoveryTimes::timeout_extension_ms);
     let wait_ms = wait_ms.unwrap_or(DEFAULT_RECOVERY_TIMEOUT_MS + allowance_ms);
     plan.timing.recovery_bound_ms = wait_ms;
     plan.timing.start_bound_ms = plan.timing.start_bound_ms.max(wait_ms);
@@ -158,7 +157,7 @@ pub(in crate::cli) fn warn_if_self_test_not_passed(
     plan: &RunPlan,
     dir: &RunDirectory,
 ) {
-    let SystemPlan::ClusterFile(settings) = &plan.system else { return };
+    let Some(settings) = plan.system.file() else { return };
     if settings.cluster.protocol().is_some() || !settings.cluster.has_client() {
         return;
     }
@@ -188,7 +187,7 @@ fn ensure_list_is_own(path: &Path) -> Result<()> {
 }
 
 fn record_self_test_passed(results_dir: &Path, plan: &RunPlan) -> std::io::Result<()> {
-    let SystemPlan::ClusterFile(settings) = &plan.system else { return Ok(()) };
+    let Some(settings) = plan.system.file() else { return Ok(()) };
     fs::create_dir_all(results_dir)?;
     let mut file =
         fs::File::options().create(true).append(true).open(results_dir.join(PASSED_FILE))?;

@@ -164,7 +164,7 @@ impl<'folder> BuildWorktree<'folder> {
         &self,
         system: &'a SystemPlan,
     ) -> Option<(&'a ClusterFileSettings, PathBuf)> {
-        let SystemPlan::ClusterFile(settings) = system else { return None };
+        let settings = system.file()?;
         let top =
             run_git(&self.repository, ["rev-parse", "--show-toplevel"].map(OsStr::new), []).ok()?;
         let (top, files) =
@@ -226,7 +226,7 @@ fn use_files_in(dir: &Path, settings: &ClusterFileSettings) -> Result<BuildOutco
     move_cluster_dir(&mut moved, dir);
     // Env files are rarely in the repository.
     moved.cluster.keep_env_files_in(&settings.files);
-    Ok(BuildOutcome::Files(Box::new(SystemPlan::ClusterFile(Box::new(moved)))))
+    Ok(BuildOutcome::Files(Box::new(moved.into())))
 }
 
 /// Lists the revisions from `good` to `bad`, oldest first. Only first parents are followed.

@@ -7,7 +7,6 @@ use serde::Serialize;
 
 use super::ComparedConfiguration;
 use crate::plan::RunPlan;
-use crate::stores::SystemPlan;
 use crate::stores::cluster_file::setting_table::{ChosenSettings, format_settings};
 use crate::support::exit::usage;
 
@@ -34,9 +33,9 @@ pub(crate) struct SettingCombination {
 impl SettingCombination {
     /// Returns `None` for a built-in system.
     pub(super) fn from_plan(plan: &RunPlan) -> Option<SettingCombination> {
-        let SystemPlan::ClusterFile(file) = &plan.system else { return None };
+        let file = plan.system.file()?;
         let workloads = plan.workload.component_workloads().into_iter().map(|it| it.name());
-        let times = plan.system.settings().recovery_times();
+        let times = plan.system.spec().recovery_times;
         let word = |workload| match file.cluster.has_client() {
             true => file.cluster.guarantee_word(workload),
             false => DRIVER_GUARANTEE.to_owned(),
@@ -44,7 +43,11 @@ impl SettingCombination {
         Some(SettingCombination {
             settings: file.cluster.current_settings(),
             promises: workloads.map(|it| (it.into(), word(it))).collect(),
-            fails_over: plan.system.capabilities().contains(&squall_nemeses::Capability::Leader)
+            fails_over: plan
+                .system
+                .spec()
+                .capabilities
+                .contains(&squall_nemeses::Capability::Leader)
                 || times.is_some_and(|times| times.failover_ms > 0),
             has_no_faults: file.cluster.describes_existing_cluster()
                 && file.cluster.fault.is_empty(),

@@ -7,7 +7,6 @@ use serde::Serialize;
 use squall_checker::transactions::{IsolationLevel, OrderConstraint, SqlLevelTally};
 
 use super::{CompareOptions, ComparedConfiguration, ComparisonCell, ComparisonResults};
-use crate::stores::SystemPlan;
 use crate::stores::cluster_file::SQL_ISOLATION_VALUES;
 
 const ISOLATION: &str = "isolation";
@@ -76,8 +75,7 @@ pub(super) fn isolation_survey(options: &CompareOptions) -> Result<Vec<ComparedC
     let mut variants = Vec::new();
     for variant in &options.variants {
         let (args, plan) = (&variant.run.test, variant.run.to_plan()?);
-        let has_sql_client = matches!(&plan.system, SystemPlan::ClusterFile(file)
-            if file.cluster.protocol().is_some_and(|it| it.is_sql()));
+        let has_sql_client = plan.system.spec().protocol.is_some_and(|it| it.is_sql());
         let mut run = variant.run.clone();
         run.test.workload = Some("sql".into());
         run.test.sql = vec![("shape".into(), "standard".into())];

@@ -68,8 +68,7 @@ impl CompareOptions {
             let mut run = self.run_options(variant, faults, 0);
             run.test.time = None;
             let plan = run.to_plan().ok().filter(|plan| !plan.schedule.is_empty())?;
-            let counts =
-                self.compares_settings || plan.system.settings().recovery_times().is_some();
+            let counts = self.compares_settings || plan.system.spec().recovery_times.is_some();
             counts.then(|| plan.timing.total_ms())
         };
         let variant_times =

@@ -166,11 +166,10 @@ fn power_cell(
         let error = format!("{error:#}");
         error.split_once("these faults: ").map_or(error.clone(), |(_, why)| why.to_owned())
     })?;
-    let power = match system {
-        SystemPlan::ClusterFile(file) if !file.cluster.claims_to_survive("power") => {
-            PowerClaim::Unclaimed
-        }
-        _ => PowerClaim::Claimed,
+    let power = if system.settings().claims_to_survive("power") {
+        PowerClaim::Claimed
+    } else {
+        PowerClaim::Unclaimed
     };
     Ok(ComparisonCell { power: Some(power), ..cell })
 }

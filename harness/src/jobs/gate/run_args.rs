@@ -12,7 +12,6 @@ use crate::plan::options::plan::checkout::CheckoutSearch;
 use crate::plan::options::plan::read_plan;
 use crate::plan::options::run_options::RunOptions;
 use crate::plan::schedule::profiles::DEFAULT;
-use crate::stores::SystemPlan;
 use crate::stores::identity::DEFAULT_FILE;
 use crate::support::command_line::{SquallCommand, shell_quote_path};
 use crate::support::seed::seed_for_run;
@@ -54,7 +53,7 @@ impl GateCheck {
         let is_named = self.written_options().is_ok_and(|it| it.test.system.is_some());
         // The validation reports an unreadable plan.
         let Some(Ok(plan)) = self.plan_file().map(|path| read_plan(&path)) else { return Ok(()) };
-        let SystemPlan::ClusterFile(saved) = &plan.system else { return Ok(()) };
+        let Some(saved) = plan.system.file() else { return Ok(()) };
         let is_of_url = plan.system.server_url().is_some() && saved.files.parent().is_none();
         if is_named || is_of_url {
             return Ok(());
@@ -118,7 +117,7 @@ impl GateCheck {
         is_open
             && run.planner().is_ok_and(|it| match it.named_faults() {
                 Some(_) => it.plan(1).is_ok_and(|plan| plan.has_episodes()),
-                None => it.store.settings().is_from_cluster_file(),
+                None => it.store.file().is_some(),
             })
     }
 

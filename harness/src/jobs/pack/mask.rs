@@ -5,7 +5,6 @@ use std::path::Path;
 
 use crate::plan::RunPlan;
 use crate::results::EXACT;
-use crate::stores::SystemPlan;
 use crate::support::codec;
 use crate::support::secrets::SecretMask;
 
@@ -25,7 +24,7 @@ pub(crate) struct ArchiveMask {
 
 impl ArchiveMask {
     pub(crate) fn for_plan(plan: &RunPlan) -> ArchiveMask {
-        let SystemPlan::ClusterFile(settings) = &plan.system else { return ArchiveMask::default() };
+        let Some(settings) = plan.system.file() else { return ArchiveMask::default() };
         let (secrets, missing) = settings.read_available_secrets();
         // What the plan has is stored on purpose, and may also be a word of the history.
         let plan = plan.to_json();

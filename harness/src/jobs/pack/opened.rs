@@ -54,7 +54,7 @@ impl OpenedFilesWatch {
         run: &RunDirectory,
         programs: &[PathBuf],
     ) -> Option<OpenedFilesWatch> {
-        let SystemPlan::ClusterFile(settings) = system else { return None };
+        let settings = system.file()?;
         let request = FileRequest { programs, ..FileRequest::default() };
         let candidates = select_files(settings, &request).ok()?.unopened;
         if candidates.is_empty() {

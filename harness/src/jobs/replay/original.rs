@@ -27,7 +27,6 @@ use crate::results::run_outcome::RunViolation;
 use crate::results::saved_verdict::SavedVerdict;
 use crate::results::{CheckInput, RunDirectory};
 use crate::run::sim;
-use crate::stores::SystemPlan;
 use crate::stores::cluster_file::ClusterFile;
 use crate::stores::cluster_file::location::{
     cluster_commands, find_cluster_file, move_cluster_dir, rebase_path,
@@ -148,7 +147,7 @@ impl RunToReplay {
         input: &CheckInput,
         needs: ClusterDirNeeds,
     ) -> Result<()> {
-        let SystemPlan::ClusterFile(settings) = &mut self.plan.system else {
+        let Some(settings) = self.plan.system.file_mut() else {
             return match args.files {
                 Some(_) => {
                     Err(usage("`--files` requires a run of a cluster file", "remove `--files`"))
@@ -210,7 +209,7 @@ impl RunToReplay {
         let planned = self.plan.upgrade.as_ref().map(|it| it.old_program(&self.plan.system));
         let older = self.upgrade.as_ref().map(|it| it.from.path.clone()).or(planned);
         older.inspect(|path| add("upgrade from", path.display().to_string()));
-        if let SystemPlan::ClusterFile(settings) = &self.plan.system {
+        if let Some(settings) = self.plan.system.file() {
             let cluster = &settings.cluster;
             add("$FILES", settings.files.display().to_string());
             cluster
@@ -257,7 +256,7 @@ impl RunToReplay {
     /// A usage error otherwise.
     pub(crate) fn check_live_flag(&self, is_live: bool) -> Result<()> {
         let name = self.plan.system.name();
-        match (self.plan.system.settings().is_existing_cluster(), is_live) {
+        match (self.plan.system.spec().is_existing_cluster, is_live) {
             (true, false) => Err(usage(
                 format!(
                     "{name} is an already running cluster, which Squall does not modify by default"
@@ -314,20 +313,19 @@ impl RunToReplay {
     /// # Errors
     /// Fails if `use_current_file` is set and the file is unreadable or incompatible with the run.
     pub(crate) fn choose_cluster_file_version(&mut self, use_current_file: bool) -> Result<()> {
-        let SystemPlan::ClusterFile(original) = &self.plan.system else { return Ok(()) };
+        let Some(original) = self.plan.system.file() else { return Ok(()) };
         let Some(file) = self.cluster_file.clone() else { return Ok(()) };
         let mut current = match with_cluster_file(self.plan.clone(), &file) {
             Ok(current) => current,
             Err(error) if use_current_file => return Err(error),
             Err(_) => return Ok(()),
         };
-        if let SystemPlan::ClusterFile(current) = &mut current.system {
+        if let Some(current) = current.system.file_mut() {
             // The system of a `squall.toml` is named after its directory, which may be another one.
             current.name.clone_from(&original.name);
         }
-        let is_same = matches!(
-            &current.system, SystemPlan::ClusterFile(current) if current.cluster == original.cluster
-        );
+        let is_same =
+            current.system.file().is_some_and(|current| current.cluster == original.cluster);
         let name = file.display();
         if is_same {
             return Ok(());

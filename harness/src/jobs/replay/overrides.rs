@@ -80,7 +80,7 @@ impl ReplayOverrides {
         let mut merged = self.given.clone();
         if let Some(header) = header.filter(|_| merged.test.system.is_none()) {
             let mut args = run_args_from_system_description(&header.system);
-            if let Some(SystemPlan::ClusterFile(file)) = stored.map(|it| &it.system) {
+            if let Some(file) = stored.and_then(|it| it.system.file()) {
                 args = Vec::from_iter(file.cluster_file_path().map(|it| it.display().to_string()));
             }
             merged = merged.or(&RunOptions::parse(&args)?);
@@ -93,7 +93,7 @@ impl ReplayOverrides {
         }
         merged.test.seed.get_or_insert(header.map_or(1, |header| header.seed.max(1)));
         merged.test.faults.get_or_insert("none".into());
-        if let Some(SystemPlan::ClusterFile(file)) = stored.map(|it| &it.system) {
+        if let Some(file) = stored.and_then(|it| it.system.file()) {
             merged = with_recorded_choices(merged, file)?;
         }
         Ok(merged)
@@ -156,7 +156,7 @@ pub(super) fn describe_changed_settings(
 }
 
 fn settings_by_name(system: &SystemPlan) -> BTreeMap<String, String> {
-    if let SystemPlan::ClusterFile(file) = system {
+    if let Some(file) = system.file() {
         let mut settings = file.cluster.current_settings();
         if let Some(guarantee) = codec::to_value(&file.cluster).get("promises") {
             settings.insert("promises".into(), guarantee.to_string());

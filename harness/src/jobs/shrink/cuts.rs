@@ -7,7 +7,6 @@ use squall_workloads::Options;
 
 use super::ShrinkHint;
 use crate::plan::{RunPlan, RunWorkload, node_names};
-use crate::stores::SystemPlan;
 use crate::support::codec;
 
 /// Minimum number of clients that a workload accepts.
@@ -186,8 +185,7 @@ fn node_count_reduction(plan: &RunPlan) -> Option<PlanReduction> {
     let nodes = plan.system.nodes();
     // A topology assigns each node a location, such as a rack, so its node count is fixed.
     let is_free = plan.topology.is_none() && plan.spares == 0 && plan.upgrade.is_none();
-    let is_free =
-        is_free && !plan.system.settings().is_existing_cluster() && !plan.system.has_roles();
+    let is_free = is_free && !plan.system.spec().is_existing_cluster && !plan.system.has_roles();
     (is_free && nodes > NODES_MIN).then(|| PlanReduction::Nodes((nodes - 2).max(NODES_MIN)))
 }
 
@@ -239,7 +237,7 @@ fn apply_reduction(plan: &RunPlan, reduction: &PlanReduction) -> Option<RunPlan>
             });
         }
         PlanReduction::Drivers(count) => {
-            let SystemPlan::ClusterFile(file) = &mut plan.system else { return None };
+            let file = plan.system.file_mut()?;
             file.cluster.driver_mut()?.count = Some(*count);
         }
         PlanReduction::OneKeyAtATime => {
@@ -291,12 +289,7 @@ fn remove_delay_before_first_fault(plan: &mut RunPlan) -> Option<()> {
 
 /// Removes the highest-numbered nodes. A fault that targeted one picks a new target by role.
 fn truncate_nodes(plan: &mut RunPlan, nodes: u32) -> Option<()> {
-    match &mut plan.system {
-        SystemPlan::Quorum(settings) => settings.nodes = nodes,
-        SystemPlan::Raft(settings) => settings.nodes = nodes,
-        SystemPlan::Etcd(settings) => settings.nodes = nodes,
-        SystemPlan::ClusterFile(settings) => settings.nodes = nodes,
-    }
+    plan.system.set_nodes(nodes);
     let names = node_names(nodes);
     for injection in &mut plan.schedule {
         let is_there = |targets: &squall_nemeses::RecordedTargets| {

@@ -18,7 +18,6 @@ use crate::plan::RunPlan;
 use crate::results::RunDirectory;
 use crate::results::ownership::RUNNING;
 use crate::results::saved_verdict::read_witness_summary;
-use crate::stores::SystemPlan;
 use crate::support::console::formatting::plural;
 use crate::support::console::stdout;
 
@@ -120,10 +119,10 @@ pub(crate) fn shrink_run(options: &Options) -> Result<ShrinkResult> {
     let plan = match before {
         Some(mut plan) if session.store.state.before.hits > 0 => {
             // The cluster file's directory may have moved since the last session.
-            if let SystemPlan::ClusterFile(current) = &options.plan.system {
+            if let Some(current) = options.plan.system.file() {
                 let mut current = current.clone();
                 current.nodes = plan.system.nodes();
-                plan.system = SystemPlan::ClusterFile(current);
+                plan.system = current.into();
             }
             let steps = plural(session.store.state.steps.len() as u64, "step");
             stdout::print_note(&format!("resuming after {steps} in {}", options.out_dir.display()));
@@ -152,7 +151,7 @@ fn job_terms(options: &Options, budget: Duration) -> JobTerms {
         if options.simulated { RunTime::Simulated } else { RunTime::from_plan(&options.plan) };
     let mut grace = StopGrace::default();
     // A run against a running cluster must heal its faults, even if that takes longer.
-    if !options.plan.system.settings().is_existing_cluster() {
+    if !options.plan.system.spec().is_existing_cluster {
         grace.total = Duration::ZERO;
     }
     let at = options.began.checked_add(budget);
@@ -369,11 +368,8 @@ impl ShrinkSession<'_> {
 
     /// Returns how much less than the recovery bound a trial of `plan` waits for missing writes.
     fn saved_wait_ms(&self, plan: &RunPlan) -> u64 {
-        let recovery = plan
-            .system
-            .settings()
-            .recovery_times()
-            .map_or(0, |it| 2 * (it.restart_ms + it.failover_ms));
+        let recovery =
+            plan.system.spec().recovery_times.map_or(0, |it| 2 * (it.restart_ms + it.failover_ms));
         let (bound_ms, waits) =
             (plan.timing.recovery_bound_ms, is_proved_by_waiting(&self.target.key.rule));
         if waits { bound_ms.saturating_sub(recovery.max(bound_ms / TRIAL_WAIT_DIVISOR)) } else { 0 }

@@ -41,7 +41,7 @@ impl MixedWorkload {
     /// others get random, lower rates.
     pub(crate) fn generate(system: &SystemPlan, options: &Options, seed: u64) -> MixedWorkload {
         let parts = supported_workloads(system, options);
-        MixedWorkload::from_workloads(system, parts, &system.settings().declared_operations(), seed)
+        MixedWorkload::from_workloads(system, parts, &system.spec().declared_operations, seed)
     }
 
     /// Combines the workloads that `system` supports, without a part for each declared operation.
@@ -59,7 +59,7 @@ impl MixedWorkload {
         workload: RunWorkload,
         seed: u64,
     ) -> MixedWorkload {
-        let operations = system.settings().declared_operations();
+        let operations = system.spec().declared_operations;
         MixedWorkload::from_workloads(system, vec![workload], &operations, seed)
     }
 
@@ -134,7 +134,7 @@ fn workload_with_pinned_clients(
 ) -> Option<MixedPart> {
     let has = |kind: &WorkloadKind| {
         workloads.iter().any(|part| part.object_workload_kind() == Some(*kind))
-            && system.settings().claims_guarantee_for_workload(kind.name())
+            && system.settings().promise_for(kind.name()).is_claimed
     };
     let kind = [WorkloadKind::Set, WorkloadKind::Register].into_iter().find(has)?;
     let clients = 2 * system.n_nodes_for_clients().min(PINNED_NODES_MAX);
@@ -162,8 +162,8 @@ fn supported_workloads(system: &SystemPlan, options: &Options) -> Vec<RunWorkloa
         deletes_percent: 0,
         ..options.clone()
     };
-    let settings = system.settings();
-    if let Some(declared) = settings.declared_workloads() {
+    let spec = system.spec();
+    if let Some(declared) = spec.declared_workloads {
         let to_workload = |(index, name): (usize, &str)| {
             let options = if index == 0 { options } else { &small_options };
             RunWorkload::from_name(name, options.clone())
@@ -176,18 +176,13 @@ fn supported_workloads(system: &SystemPlan, options: &Options) -> Vec<RunWorkloa
             declared
         };
     }
-    let has = |functions: &[ClientFunction]| {
-        functions.iter().all(|f| settings.supported_operations().contains(f))
-    };
+    let has = |functions: &[ClientFunction]| functions.iter().all(|f| spec.operations.contains(f));
     let mut kinds = vec![RunWorkload::Register(options.clone())];
     // With idempotency keys, all retries of a request count as one operation.
-    let retry = if settings.supports_idempotency_keys() {
-        RetryPolicy::Idempotent
-    } else {
-        RetryPolicy::None
-    };
+    let retry =
+        if spec.supports_idempotency_keys { RetryPolicy::Idempotent } else { RetryPolicy::None };
     // Declared operations get their workloads from `workload_for_operation`.
-    let declared = settings.declared_operations();
+    let declared = &spec.declared_operations;
     if has(&[ClientFunction::Cas]) && !declared.contains(&OptionalOperation::Cas) {
         kinds.push(RunWorkload::Register(Options {
             cas_percent: 50,
@@ -195,7 +190,7 @@ fn supported_workloads(system: &SystemPlan, options: &Options) -> Vec<RunWorkloa
             ..small_options.clone()
         }));
     }
-    if settings.supports_deletes() && !declared.contains(&OptionalOperation::Delete) {
+    if spec.supports_deletes && !declared.contains(&OptionalOperation::Delete) {
         kinds.push(RunWorkload::Register(Options { deletes_percent: 20, ..small_options.clone() }));
     }
     if has(&[ClientFunction::Increment, ClientFunction::ReadCounter]) {
@@ -208,11 +203,7 @@ fn supported_workloads(system: &SystemPlan, options: &Options) -> Vec<RunWorkloa
     for kind in
         TransactionWorkloadKind::ALL.iter().filter(|it| **it != TransactionWorkloadKind::Sql)
     {
-        let support = if kind.is_single_op() {
-            settings.check_queue_and_lock_support()
-        } else {
-            settings.check_transaction_support()
-        };
+        let support = if kind.is_single_op() { &spec.queues_and_locks } else { &spec.transactions };
         let part =
             RunWorkload::from_name(kind.name(), small_options.clone()).filter(|_| support.is_ok());
         kinds.extend(part);

@@ -44,8 +44,8 @@ impl RunPlan {
                 None => parts.push(ConcurrentWorkload {
                     workload: name.into(),
                     seats: n_client_indices.into(),
-                    unpromised: !self.system.settings().claims_guarantee_for_workload(name),
-                    unlisted: self.system.settings().omits_promise_for_workload(name),
+                    unpromised: !self.system.settings().promise_for(name).is_claimed,
+                    unlisted: self.system.settings().promise_for(name).is_omitted,
                     named: self.names_workload(name),
                     settings: self.checker_settings(workload),
                 }),
@@ -82,10 +82,10 @@ impl RunPlan {
 
     /// Returns how to check one workload, such as its data type and isolation level.
     fn checker_settings(&self, workload: &RunWorkload) -> WorkloadSettings {
-        let system = self.system.settings();
-        let mut settings = system.workload_settings(workload.name());
+        let promise = self.system.settings().promise_for(workload.name());
+        let mut settings = promise.settings;
         if let Some(kind) = workload.transaction_workload_kind() {
-            settings.promises = system.isolation_level_for(workload.name());
+            settings.promises = promise.isolation_level;
             settings.total = kind.total_balance();
         }
         settings.objects = workload.object_kind_for_final_reads();

@@ -42,7 +42,7 @@ impl ProgramArgs {
             named => Ok(named),
         }?;
         let image = program.as_ref().and_then(|program| CachedImage::from_dir(&program.path));
-        if let (Some(CachedImage { image, .. }), SystemPlan::ClusterFile(file)) = (&image, system)
+        if let (Some(CachedImage { image, .. }), Some(file)) = (&image, system.file())
             && let Some(warning) = file.cluster.overwritten_variables_warning(image)
         {
             stdout::print_note(&warning);

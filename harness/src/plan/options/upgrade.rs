@@ -49,7 +49,7 @@ impl UpgradeArgs {
         program: Option<&TestedProgram>,
     ) -> Result<Option<RollingUpgrade>> {
         let Some(path) = &self.upgrade_from else { return Ok(None) };
-        if self.schema_bug && !matches!(system, SystemPlan::Quorum(_)) {
+        if self.schema_bug && system.spec().quorums().is_none() {
             return Err(usage("`--schema-bug` only applies to the `quorum` store", ""));
         }
         if self.schema_bug && !squall_node::bugs::COMPILED {

@@ -68,7 +68,7 @@ static COMBOS: LazyLock<Vec<FaultCombo>> = LazyLock::new(|| {
 /// Returns the factor, in percent, by which the durations in `combos.toml` are stretched for a
 /// system that recovers more slowly than they assume.
 fn time_scale_percent(system: &SystemPlan, settle_ms: u64) -> u64 {
-    let percent = match system.settings().recovery_times() {
+    let percent = match system.spec().recovery_times {
         Some(rhythm) => 100 * rhythm.failover_ms / BASE_FAILOVER_MS,
         None => 100 * settle_ms / BASE_SETTLE_MS,
     };
@@ -123,7 +123,7 @@ pub(super) fn generate(
             && combo.step.iter().all(|step| !possible_faults(step).is_empty())
     };
     let all: Vec<&FaultCombo> = COMBOS.iter().filter(fits).collect();
-    let returns_ms = system.settings().recovery_times().map_or(0, |rhythm| rhythm.restart_ms);
+    let returns_ms = system.spec().recovery_times.map_or(0, |rhythm| rhythm.restart_ms);
     let mut rng = generator(seed, "schedule.combos");
     let (mut at_ms, end_ms) = (timing.warm_up_ms, timing.warm_up_ms + timing.storm_ms);
     let (mut schedule, mut round) = (Vec::new(), Vec::new());

@@ -34,7 +34,7 @@ pub(super) fn generate(
     timing: &RunTiming,
     recipe: &ScheduleRecipe,
 ) -> Vec<FaultInjection> {
-    let (nodes, capabilities) = (node_names(system.nodes()), system.capabilities());
+    let (nodes, capabilities) = (node_names(system.nodes()), system.spec().capabilities);
     let mut time_rng = generator(seed, "schedule.times");
     let mut parameter_rng = generator(seed, "schedule.targets");
     let mut fault_rng = FaultRng::new(&nodes, &capabilities, &mut parameter_rng);
@@ -45,7 +45,7 @@ pub(super) fn generate(
     let mut schedule = Vec::new();
     // Membership changes only serve to reach more crash points. Only `raft` gets them, since other
     // stores need seconds without faults to complete one.
-    if allows("membership") && matches!(system, SystemPlan::Raft(_)) {
+    if allows("membership") && system.spec().has_raft_traces() {
         let times = (timing.warm_up_ms..end_ms).step_by(MEMBERSHIP_INTERVAL_MS);
         for at_ms in times.take(INJECTIONS_MAX / 10) {
             let for_ms = time_rng.random_range(MEMBERSHIP_DURATION_MS).min(end_ms - at_ms);

@@ -129,11 +129,11 @@ pub(crate) fn generate(
         return Ok(crash_points::generate(seed, (system, topology), timing, recipe));
     }
     let latency_ms = topology.map_or(0, Topology::max_latency_us).div_ceil(1_000);
-    let slot_ms = system.settings().settle_time_ms(latency_ms);
+    let slot_ms = system.spec().settle_time_ms(latency_ms);
     if recipe.aim == TargetPolicy::Combined {
         return combos::generate(seed, (system, slot_ms), timing, &recipe.kinds);
     }
-    let rhythm = system.settings().recovery_times();
+    let rhythm = system.spec().recovery_times;
     let mut time_rng = generator(seed, "schedule.times");
     let periods = generate_fault_periods(&mut time_rng, timing, recipe, (slot_ms, rhythm));
     if recipe.all && periods.len() < recipe.kinds.len() {

@@ -214,23 +214,25 @@ impl FaultTrigger {
         if let Some(name) = self.mentioned_node_names().find(|name| !nodes.contains(name)) {
             return Err(format!("unknown node `{name}`; the nodes are {}", nodes.join(", ")));
         }
-        match (self, system) {
-            (FaultTrigger::LeaderElected(_), SystemPlan::Quorum(_)) => {
-                Err("`leader-elected`: the `quorum` store has no leader".into())
+        let (spec, store) = (system.spec(), system.name());
+        let is_leaderless = spec.quorums().is_some();
+        match self {
+            FaultTrigger::LeaderElected(_) if is_leaderless => {
+                Err(format!("`leader-elected`: the `{store}` store has no leader"))
             }
-            (_, SystemPlan::Quorum(_)) if self.depends_on_leader() => {
+            _ if is_leaderless && self.depends_on_leader() => {
                 let is_on_follower =
                     self.occurrence().is_some_and(|nth| nth.on == Some(TriggerNode::Follower));
                 let role = if is_on_follower { "follower" } else { "leader" };
-                Err(format!("`{role}`: the `quorum` store has no leader"))
+                Err(format!("`{role}`: the `{store}` store has no leader"))
             }
-            (FaultTrigger::BeforePacket(nth), _) if nth.is_self_addressed() => {
+            FaultTrigger::BeforePacket(nth) if nth.is_self_addressed() => {
                 Err("`before-packet`: the sender and the receiver are the same; `from` and `to` \
                      must differ"
                     .into())
             }
-            (FaultTrigger::Append(_), SystemPlan::Etcd(_)) => Err(String::from(
-                "the trigger `append` does not work with etcd, which does not report log appends; \
+            FaultTrigger::Append(_) if !spec.allows_append_trigger => Err(format!(
+                "the trigger `append` does not work with {store}, which does not report log appends; \
                  use `before-fsync`, `before-packet` or `operations`, which work with every system",
             )),
             _ => Ok(()),

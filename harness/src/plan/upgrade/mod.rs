@@ -198,15 +198,12 @@ impl UpgradePlan {
 }
 
 fn cluster_dir(system: &SystemPlan) -> &Path {
-    match system {
-        SystemPlan::ClusterFile(file) => &file.files,
-        _ => Path::new(""),
-    }
+    system.file().map_or(Path::new(""), |file| &file.files)
 }
 
 /// Estimates the time of one restart.
 fn switch_ms(system: &SystemPlan) -> u64 {
-    let times = system.settings().recovery_times();
+    let times = system.spec().recovery_times;
     2 * STEP_MS + times.map_or(0, |it| it.restart_ms + it.failover_ms / 2)
 }
 
@@ -244,7 +241,7 @@ impl RunPlan {
         let n_fault_phases = upgrade.steps().filter(|it| **it == UpgradeStep::Faults).count();
         let is_too_long = |step: &UpgradeStep| matches!(step, UpgradeStep::CatchUp { for_ms, .. } if *for_ms > DAY_MS);
         let need = match () {
-            () if self.system.settings().is_existing_cluster() => "a cluster that Squall starts",
+            () if self.system.spec().is_existing_cluster => "a cluster that Squall starts",
             () if upgrade.stages.is_empty() => "at least one stage",
             () if n_fault_phases > 1 || (n_fault_phases == 0 && !self.schedule.is_empty()) => {
                 "exactly one step `faults` for the schedule"

@@ -14,8 +14,8 @@ use squall_nemeses::{Fault, TargetChoice};
 use super::NodeVersion;
 use crate::plan::RunPlan;
 use crate::results::{RunDirectory, versioned_json};
+use crate::stores::System;
 use crate::stores::program::TestedProgram;
-use crate::stores::{System, SystemPlan};
 
 /// Name of the format version field in `upgrade.json`.
 pub(crate) const UPGRADE_FORMAT: &str = "squall_upgrade";
@@ -60,11 +60,7 @@ impl RollingUpgrade {
     pub(crate) fn initial_node_versions(self, plan: &RunPlan) -> Result<NodeVersions> {
         let mut old_plan = plan.clone();
         // A planted bug applies only to the version under test.
-        match &mut old_plan.system {
-            SystemPlan::Quorum(settings) => settings.bug = None,
-            SystemPlan::Raft(settings) => settings.bug = None,
-            SystemPlan::Etcd(_) | SystemPlan::ClusterFile(_) => {}
-        }
+        old_plan.system.remove_planted_bug();
         let old: Arc<dyn System> = old_plan.open_system_with_program(Some(&self.from))?.into();
         let (upgraded, restart_lock) = (Mutex::default(), tokio::sync::Mutex::default());
         let restart_lock = plan.upgrade.is_none().then_some(restart_lock);

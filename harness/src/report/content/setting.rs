@@ -15,7 +15,6 @@ use crate::report::witness::find_conflicting_operations;
 use crate::stores::SystemPlan;
 use crate::stores::cluster_file::ClusterFile;
 use crate::stores::quorum::{QuorumSettings, VersionSchemeOption};
-use crate::stores::raft::ReadModeOption;
 
 /// Explanation of an anomaly that the store's configuration permits.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -82,26 +81,16 @@ pub(in crate::report) fn find_permissive_setting(
         has_clock_faults: faults.iter().any(|it| it.kind == "clock" && it.bit),
     };
     let is_stale = seen.has_missed_write && !seen.has_lost_writes;
-    let (allows, forbids) = match system {
-        SystemPlan::Quorum(quorum) if quorum.bug.is_none() && seen.has_missed_write => {
-            return advise_on_quorums(&quorum, &seen);
-        }
-        SystemPlan::ClusterFile(file) => return advise_on_cluster_file(&file.cluster, is_stale),
-        SystemPlan::Raft(raft) if raft.bug.is_none() && is_stale => match raft.reads {
-            ReadModeOption::Local => {
-                ("--read-mode local allows stale reads", "--read-mode read-index")
-            }
-            ReadModeOption::Lease if seen.has_clock_faults => {
-                ("--read-mode lease allows stale reads under clock skew", "--read-mode read-index")
-            }
-            _ => return None,
-        },
-        SystemPlan::Etcd(etcd) if etcd.serializable && is_stale => {
-            ("--serializable allows stale reads", "the default, without --serializable")
-        }
-        _ => return None,
-    };
-    Some(ConfigurationAdvice::new(allows, forbids))
+    if let Some(file) = system.file() {
+        return advise_on_cluster_file(&file.cluster, is_stale);
+    }
+    let spec = system.spec();
+    if let Some(quorums) = spec.quorums().filter(|it| it.bug.is_none() && seen.has_missed_write) {
+        return advise_on_quorums(quorums, &seen);
+    }
+    let option = spec.stale_reads?;
+    let applies = is_stale && (seen.has_clock_faults || !option.needs_clock_faults);
+    applies.then(|| ConfigurationAdvice::new(option.allows, option.remedy))
 }
 
 fn advise_on_quorums(

@@ -4,16 +4,14 @@ use serde_json::Value;
 
 use crate::plan::RunPlan;
 use crate::results::RunDirectory;
-use crate::stores::SystemPlan;
 use crate::support::codec;
 use crate::support::secrets::SecretMask;
 
 /// Returns the mask for what a page quotes from the files of a run.
 pub(in crate::report) fn page_mask(run_dir: &RunDirectory) -> SecretMask {
-    match RunPlan::from_json(&codec::read_file(run_dir.plan()).unwrap_or_default())
-        .map(|it| it.system)
-    {
-        Ok(SystemPlan::ClusterFile(file)) => file.cluster.literal_mask(Vec::new(), Vec::new()),
+    let plan = RunPlan::from_json(&codec::read_file(run_dir.plan()).unwrap_or_default()).ok();
+    match plan.as_ref().and_then(|it| it.system.file()) {
+        Some(file) => file.cluster.literal_mask(Vec::new(), Vec::new()),
         _ => SecretMask::default(),
     }
 }

@@ -148,7 +148,7 @@ fn workloads_left_out(file: &ClusterFileSettings, evidence: &RunEvidence) -> Vec
         return Vec::new();
     }
     let StoreGuarantee::Each(promises) = &file.cluster.promises else { return Vec::new() };
-    let mut names = file.declared_workloads().unwrap_or_default();
+    let mut names = file.spec().declared_workloads.unwrap_or_default();
     names.retain(|name| promises.contains_key(*name));
     names.retain(|name| evidence.workloads.iter().all(|it| it.workload != *name));
     names.iter().map(|name| format!("{name} (use `--workload {name}`)")).collect()

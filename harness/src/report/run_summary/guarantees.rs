@@ -8,7 +8,6 @@ use crate::report::Report;
 use crate::report::content::setting::recorded_system;
 use crate::report::result_summary::{ResultSummary, SummaryLine};
 use crate::report::text::{format_finding, proof_and_other_evidence};
-use crate::stores::SystemPlan;
 use crate::support::console::formatting::escape_text;
 
 pub(super) fn explain(report: &Report, summary: &mut ResultSummary) {
@@ -55,11 +54,11 @@ impl Report {
         if self.judgement.verdict != Verdict::Valid || !self.have_invariants_held() {
             return None;
         }
-        let sentence = match recorded_system(self.header.as_ref()?) {
-            Some(SystemPlan::Raft(_)) => {
+        let sentence = match recorded_system(self.header.as_ref()?).map(|it| it.spec()) {
+            Some(spec) if spec.has_raft_traces() => {
                 "Raft's invariants held, including election safety and log matching"
             }
-            Some(SystemPlan::Quorum(it)) if it.r + it.w > it.n => {
+            Some(spec) if spec.quorums().is_some_and(|it| it.r + it.w > it.n) => {
                 "the store's invariants held, including quorum intersection"
             }
             _ => "the store's invariants held",

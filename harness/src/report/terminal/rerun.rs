@@ -7,7 +7,6 @@ use squall_checker::history::mark::HistoryHeader;
 use crate::plan::RunPlan;
 use crate::plan::recorded::RecordedPlan;
 use crate::results::RunDirectory;
-use crate::stores::SystemPlan;
 use crate::stores::cluster_file::ClusterFileSettings;
 use crate::stores::program::TestedProgram;
 use crate::support::command_line::{SquallCommand, TypedArguments};
@@ -32,9 +31,9 @@ impl ClusterFileRun {
 
     /// Returns the run of `plan` in `run_dir`.
     pub(crate) fn from_plan(plan: &RunPlan, run_dir: &RunDirectory) -> Option<ClusterFileRun> {
-        let SystemPlan::ClusterFile(settings) = &plan.system else { return None };
+        let settings = plan.system.file()?;
         let program = TestedProgram::from_run_directory(run_dir);
-        ClusterFileRun::new((**settings).clone(), program, Some(run_dir))
+        ClusterFileRun::new(settings.clone(), program, Some(run_dir))
     }
 
     fn new(

@@ -8,7 +8,7 @@ use squall_checker::transactions::IsolationViolation;
 use squall_workloads::{SqlAnswer, SqlShape, SqlStatement};
 
 use crate::plan::recorded::RecordedPlan;
-use crate::stores::{RowStatements, SystemPlan};
+use crate::stores::RowStatements;
 use crate::support::codec;
 use crate::support::console::formatting::escape_text;
 use crate::support::server_url::WireProtocol;
@@ -43,10 +43,7 @@ pub(in crate::report) fn sql_script(
     let plan = header.and_then(RecordedPlan::from_header).and_then(|it| it.whole().ok());
     let standard = SqlShape::default();
     let shape = plan.and_then(|it| it.workload.sql_shape()).unwrap_or(&standard);
-    let cluster = plan.and_then(|plan| match &plan.system {
-        SystemPlan::ClusterFile(file) => Some(&file.cluster),
-        _ => None,
-    });
+    let cluster = plan.and_then(|plan| Some(&plan.system.file()?.cluster));
     let is_mysql = cluster.and_then(|it| it.protocol()) == Some(WireProtocol::Mysql);
     let sql = RowStatements { table: "squall_rows", shape, is_mysql };
     let events: Vec<WitnessEvent> =

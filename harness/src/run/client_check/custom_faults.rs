@@ -4,7 +4,6 @@ use super::steps::ClientSelfTest;
 use super::{SelfTestOutcome, SelfTestStep};
 use crate::plan::RunPlan;
 use crate::plan::schedule::aim::FaultAim;
-use crate::stores::SystemPlan;
 use crate::stores::cluster_file::{CustomFaultRunner, CustomFaultStep};
 
 impl ClientSelfTest<'_> {
@@ -14,7 +13,7 @@ impl ClientSelfTest<'_> {
         plan: &RunPlan,
         runner: &CustomFaultRunner,
     ) -> Vec<SelfTestStep> {
-        let SystemPlan::ClusterFile(settings) = &plan.system else { return Vec::new() };
+        let Some(settings) = plan.system.file() else { return Vec::new() };
         // As in a run, the first try goes to the role that matters most.
         let roles = FaultAim::each_role(&plan.system);
         let mut steps = Vec::new();

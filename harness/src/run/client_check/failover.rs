@@ -125,7 +125,7 @@ impl ClientSelfTest<'_> {
         let mut leaders = LeadersByGroup::new();
         for member in self.cluster.members() {
             if role.contains(&member.id) && self.cluster.is_running(&member.id) {
-                for group in self.cluster.system().led_groups(member).await {
+                for group in self.cluster.system().leadership().led_groups(member).await {
                     let nodes = leaders.entry(group).or_default();
                     nodes.extend((!nodes.contains(&member)).then_some(member));
                 }

@@ -17,9 +17,9 @@ use super::routing::RedirectSurvey;
 use super::{SelfTestOutcome, SelfTestStep, describe_outcome, describe_value};
 use crate::plan::RunPlan;
 use crate::run::cluster::NodeCluster;
+use crate::stores::Member;
 use crate::stores::client::StoreClient;
 use crate::stores::cluster_file::CustomFaultRunner;
-use crate::stores::{Member, SystemPlan};
 
 /// The operation timeout that is passed to the client.
 pub(super) const OP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -40,9 +40,9 @@ pub(crate) async fn run_self_test(
     custom_faults: Option<CustomFaultRunner>,
 ) -> Vec<SelfTestStep> {
     let wait = Duration::from_millis(plan.timing.recovery_bound_ms);
-    let has_leaders = plan.system.capabilities().contains(&Capability::Leader);
+    let has_leaders = plan.system.spec().capabilities.contains(&Capability::Leader);
     let mut serving = cluster.members().to_vec();
-    serving.retain(|member| cluster.system().serves_clients(member));
+    serving.retain(|member| cluster.system().client_setup().serves_clients(member));
     // Without a client, only readiness and leaders show when the store has recovered.
     serving.retain(|_| plan.system.has_client());
     let redirects = RedirectSurvey::run(cluster, &serving).await;
@@ -51,8 +51,9 @@ pub(crate) async fn run_self_test(
         None => pick_serving_member(cluster, redirects.writable.as_ref()).await,
     };
     let via_relay = Member { id: RELAY_ADDRESS.to_string(), address: RELAY_ADDRESS };
-    let port_of =
-        |member: &Member| cluster.system().port_of(member).unwrap_or_else(|| plan.system.port());
+    let port_of = |member: &Member| {
+        cluster.system().hosting().port_of(member).unwrap_or_else(|| plan.system.port())
+    };
     let address = SocketAddr::from((member.address, port_of(&member)));
     let relay = match TcpRelay::open(address, port_of(&via_relay)).await {
         Ok(relay) => relay,
@@ -142,7 +143,7 @@ pub(crate) async fn run_self_test(
     for role in cluster.roles() {
         steps.extend(bench.check_recovery_of_role(role).await);
     }
-    if let SystemPlan::ClusterFile(settings) = &plan.system {
+    if let Some(settings) = plan.system.file() {
         steps.extend(bench.check_claims(&settings.cluster, &reads).await);
     }
     if let Some(runner) = &custom_faults {
@@ -179,9 +180,10 @@ fn self_test_step(description: &str, result: SelfTestOutcome) -> SelfTestStep {
 /// Returns the leader if it serves clients, and otherwise `writable` or the first node that does.
 async fn pick_serving_member(cluster: &NodeCluster, writable: Option<&Member>) -> Member {
     let system = cluster.system();
-    let mut serving = cluster.members().iter().filter(|member| system.serves_clients(member));
+    let mut serving =
+        cluster.members().iter().filter(|member| system.client_setup().serves_clients(member));
     for member in serving.clone() {
-        if matches!(system.is_leader(member).await, Ok(Some(true))) {
+        if matches!(system.leadership().is_leader(member).await, Ok(Some(true))) {
             return member.clone();
         }
     }
@@ -236,7 +238,7 @@ impl ClientSelfTest<'_> {
     }
 
     pub(super) fn intercept_key(&self, key: &str, action: RelayResponseAction) {
-        self.relay.intercept_key(&self.cluster.system().key_as_sent(key), action);
+        self.relay.intercept_key(&self.cluster.system().client_setup().key_as_sent(key), action);
     }
 
     async fn check_value_round_trip(&self) -> SelfTestOutcome {
@@ -435,7 +437,7 @@ impl ClientSelfTest<'_> {
                 ));
             }
         }
-        let leads = self.cluster.system().is_leader(&self.member).await;
+        let leads = self.cluster.system().leadership().is_leader(&self.member).await;
         if !redirecting.is_empty() && matches!(leads, Ok(None)) {
             return SelfTestOutcome::Note(format!(
                 "requests to {} are redirected to another node; set `leader` in the cluster file \

@@ -72,7 +72,7 @@ impl NodeCrashWatch {
     /// Scans the `lines` that the node has printed up to `time_ns`.
     pub(super) fn read_lines(&self, time_ns: u64, lines: &[OutputLine<'_>]) {
         let mut state = self.state();
-        if !lines.is_empty() && self.cluster.system.is_probing_port(&self.node) {
+        if !lines.is_empty() && self.cluster.system.hosting().is_probing_port(&self.node) {
             state.probe_ns.get_or_insert(time_ns..time_ns).end = time_ns + 1;
         }
         for of_program in lines.chunk_by(|one, next| one.program == next.program) {

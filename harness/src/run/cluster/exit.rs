@@ -171,7 +171,7 @@ impl NodeCluster {
         let NodeEnding { node, cause, .. } = ending;
         // A request to remove the node may take effect long after Squall has given up on it.
         let may_have_left = ending.code == 0
-            && self.system.joining() == JoinMode::Announced
+            && self.system.membership().joining() == JoinMode::Announced
             && self.with_state(node, |it| it.had_membership_change_request());
         let may_exit = process.exit_expected || process.is_being_removed || may_have_left;
         if may_have_left && !process.is_hit_by_fault {
@@ -246,7 +246,11 @@ impl NodeCluster {
     }
 
     fn recent_trials(&self) -> Vec<TrialRequest> {
-        if self.has_ended_trials.get().is_some() { Vec::new() } else { self.system.recent_trials() }
+        if self.has_ended_trials.get().is_some() {
+            Vec::new()
+        } else {
+            self.system.client_setup().recent_trials()
+        }
     }
 
     pub(super) fn unanswered_trial(&self, node: &str) -> Option<TrialRequest> {

@@ -51,7 +51,7 @@ impl NodeCluster {
         }
         let served = async {
             while self.predecessor_of(node).is_none()
-                && !self.system.accepts_joiners(self.member(node)).await
+                && !self.system.hosting().accepts_joiners(self.member(node)).await
             {
                 sleep(POLL_INTERVAL).await;
             }

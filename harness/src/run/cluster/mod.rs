@@ -157,7 +157,7 @@ impl NodeCluster {
         let n_members = n_members.min(nodes.len());
         let bare = NodeCluster::from_nodes(system, (nodes, slots), (history, clock));
         let cluster = Arc::new(NodeCluster { n_members, auxiliary, disks, clocks, ..bare });
-        if cluster.system.joining() == JoinMode::Announced {
+        if cluster.system.membership().joining() == JoinMode::Announced {
             cluster
                 .spares()
                 .iter()

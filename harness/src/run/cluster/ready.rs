@@ -37,7 +37,7 @@ impl NodeCluster {
         let began = Instant::now();
         let limit = AdaptiveDeadline::for_processes(timeout, self.target(node).init_pid);
         let member = self.member(node);
-        let mut is_reported = self.system.port().is_none();
+        let mut is_reported = self.system.hosting().port().is_none();
         let mut may_warn = !is_reported && !self.with_state(node, |node| node.was_ready);
         loop {
             if self.has_ended(node) {
@@ -105,8 +105,10 @@ impl NodeCluster {
     }
 
     pub(super) fn print_start_advice(&self, node: &str) {
-        let advice =
-            self.system.advise_on_failed_start(self.member(node), &self.node_resources(node).files);
+        let advice = self
+            .system
+            .hosting()
+            .advise_on_failed_start(self.member(node), &self.node_resources(node).files);
         advice.inspect(|it| print_note_once(&format!("hint: a node did not start, and {it}")));
     }
 

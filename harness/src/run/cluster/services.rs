@@ -155,7 +155,7 @@ impl NodeCluster {
     }
 
     fn has_no_port(&self, id: &str) -> bool {
-        self.system.port_of(self.member(id)).is_none_or(|port| port == 0)
+        self.system.hosting().port_of(self.member(id)).is_none_or(|port| port == 0)
     }
 
     /// Handles the exit of `id`, and returns true, unless it may be a crash.

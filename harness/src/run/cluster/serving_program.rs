@@ -17,7 +17,7 @@ impl NodeCluster {
         let sockets = listening_sockets(
             node,
             self.target(node).init_pid?,
-            self.system.port_of(self.member(node))?,
+            self.system.hosting().port_of(self.member(node))?,
         );
         let processes = fs::read_dir("/proc").ok()?.flatten().filter_map(|entry| {
             let pid: u32 = entry.file_name().to_str()?.parse().ok()?;

@@ -30,7 +30,7 @@ impl NodeCluster {
 
     pub(super) fn listening_scope(&self, node: &str) -> ListeningScope {
         let Some(pid) = self.target(node).init_pid else { return ListeningScope::Nowhere };
-        let port = self.system.port_of(self.member(node)).filter(|port| *port != 0);
+        let port = self.system.hosting().port_of(self.member(node)).filter(|port| *port != 0);
         let tcp = self.listen_addresses(node, pid);
         if tcp.iter().any(|at| !at.ip().is_loopback() && port.is_none_or(|it| it == at.port())) {
             return ListeningScope::Network;
@@ -46,7 +46,7 @@ impl NodeCluster {
     /// Explains why a listening node is unreachable, or returns `None` if its address is not the
     /// cause.
     pub(super) fn find_listen_mismatch(&self, node: &str) -> Option<String> {
-        let port = self.system.port_of(self.member(node))?;
+        let port = self.system.hosting().port_of(self.member(node))?;
         let target = self.target(node);
         let mut listeners = self.listen_addresses(node, target.init_pid?);
         let forwarded = self.localhost_ports.get().and_then(|it| it.get(node));

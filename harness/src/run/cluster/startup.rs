@@ -89,7 +89,7 @@ impl NodeCluster {
         if service.may_restart() {
             self.restart_whenever_due(id, name);
         }
-        if let Err(why) = self.system.run_post_start(member, timeout).await {
+        if let Err(why) = self.system.hosting().run_post_start(member, timeout).await {
             // The command also fails if the service's own process has just failed.
             let _ = self.wait_for_exit(id, Duration::from_millis(300)).await;
             bail!("{}; {why}", self.describe_failed_start(service, "failed"));
@@ -111,7 +111,7 @@ impl NodeCluster {
             };
             let why = match table.once {
                 true => "it is still running; if it never ends, remove its `once`".into(),
-                false => match self.system.check_health(member).await {
+                false => match self.system.hosting().check_health(member).await {
                     Some(Err(why)) => why,
                     // Many entry points first run a temporary server for their own use.
                     Some(Ok(())) if is_private() => {
@@ -194,8 +194,12 @@ impl NodeCluster {
         while let Some(next) = held.pop() {
             let mut can_start = true;
             for other in &next.program.after {
-                can_start &=
-                    self.system.check_program_ready(self.member(next.node), other).await.is_ok();
+                can_start &= self
+                    .system
+                    .hosting()
+                    .check_program_ready(self.member(next.node), other)
+                    .await
+                    .is_ok();
             }
             if can_start {
                 next.release()?;

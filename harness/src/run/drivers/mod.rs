@@ -34,7 +34,7 @@ use super::cluster::NodeCluster;
 use super::lifeline::RunStopReason;
 use crate::results::RunDirectory;
 use crate::stores::test_commands::{TestCommandKind, TestTemplateFile};
-use crate::stores::{Member, System, SystemPlan};
+use crate::stores::{Member, System};
 use crate::support::tasks;
 
 /// The drivers of a run. Without `[driver]`, all its methods return at once.
@@ -60,11 +60,11 @@ impl<'a> RunDrivers<'a> {
         let (stop_signal, assertions) = (pool.switch.clone(), Arc::clone(&pool.assertions));
         let copies = DriverCopies { progress, tests, stop_signal, assertions };
         let mut drivers = RunDrivers { pool, context, cluster, copies, tasks, first_reaction };
-        let SystemPlan::ClusterFile(file) = &pool.plan.system else { return Ok(drivers) };
+        let Some(file) = pool.plan.system.file() else { return Ok(drivers) };
         let Some(table) = file.cluster.driver() else { return Ok(drivers) };
         let context = Arc::new(DriverContext {
             table: table.clone(),
-            environment: system.command_environment(members),
+            environment: system.hosting().command_environment(members),
             files: file.files.clone(),
             dir: RunDirectory::from_path(std::path::absolute(dir.root())?),
             run_seed: pool.plan.seed,

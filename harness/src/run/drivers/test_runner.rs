@@ -97,7 +97,7 @@ fn find_files(
 ) -> Result<BTreeMap<TestTemplateFile, Vec<String>>> {
     let (mut holders, mut lost) = (BTreeMap::<_, Vec<String>>::new(), Vec::new());
     for member in cluster.nodes_and_services() {
-        let Some(image) = cluster.system().image_root(member) else { continue };
+        let Some(image) = cluster.system().hosting().image_root(member) else { continue };
         match cluster.target(&member.id).init_pid {
             Some(pid) => list_test_files(&container_root(pid), dir)
                 .into_iter()

@@ -13,8 +13,8 @@ use super::placeholders::{PLACEHOLDER_LIST, encode_paths};
 use crate::host::image::{CachedImage, cache};
 use crate::host::runner::{QUERY_TIMEOUT, run_tool};
 use crate::plan::RunPlan;
+use crate::stores::find_program;
 use crate::stores::program::TestedProgram;
-use crate::stores::{SystemPlan, find_program};
 use crate::support::codec;
 
 /// Utilities that scripts commonly call. Those missing on the host are skipped.
@@ -97,7 +97,7 @@ pub(crate) fn build_initramfs(
             None => add_program_to_initramfs(&mut initramfs, path)?,
         }
     }
-    if let SystemPlan::ClusterFile(settings) = &plan.system {
+    if let Some(settings) = plan.system.file() {
         settings
             .programs
             .keys()
@@ -127,7 +127,7 @@ pub(crate) fn build_initramfs(
 
 /// Adds the directory of the plan's cluster file, and returns the canonical paths of its files.
 fn add_cluster_dir(initramfs: &mut Initramfs, plan: &RunPlan) -> Result<Vec<PathBuf>> {
-    let SystemPlan::ClusterFile(settings) = &plan.system else { return Ok(Vec::new()) };
+    let Some(settings) = plan.system.file() else { return Ok(Vec::new()) };
     // Omit the image archives, since nodes run from their unpacked copies.
     let archives: Vec<PathBuf> =
         settings.cluster.images().iter().map(|name| settings.files.join(name)).collect();

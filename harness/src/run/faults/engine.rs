@@ -79,7 +79,7 @@ impl FaultEngine {
         let topology = plan.topology.clone();
         let targets =
             Arc::new(TargetResolver::new(cluster, &membership, activity, topology, &active_faults));
-        let restart_ms = plan.system.settings().recovery_times().map_or(0, |it| it.restart_ms);
+        let restart_ms = plan.system.spec().recovery_times.map_or(0, |it| it.restart_ms);
         let recovery = Duration::from_millis(restart_ms + StorePace::from_plan(plan).patience_ms);
         Arc::new(FaultEngine {
             mechanisms: mechanism::all_injectors(

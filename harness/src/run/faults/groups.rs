@@ -15,7 +15,7 @@ pub(in crate::run) async fn leaders_by_group(
 ) -> BTreeMap<String, Vec<String>> {
     let mut leaders: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for node in nodes.iter().filter(|node| cluster.is_running(node)) {
-        for group in cluster.system().led_groups(cluster.member(node)).await {
+        for group in cluster.system().leadership().led_groups(cluster.member(node)).await {
             leaders.entry(group).or_default().push(node.clone());
         }
     }

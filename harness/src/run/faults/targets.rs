@@ -276,13 +276,14 @@ async fn query_node_role(
     query: NodeRoleQuery,
     key: Option<&str>,
 ) -> RoleResponse {
-    let leads = query.leader && system.is_leader(&member).await.ok().flatten().unwrap_or(false);
+    let leads = query.leader
+        && system.leadership().is_leader(&member).await.ok().flatten().unwrap_or(false);
     let position = match query.candidate || query.logs {
-        true => system.position(&member).await.unwrap_or_default(),
+        true => system.leadership().position(&member).await.unwrap_or_default(),
         false => ElectionStatus::default(),
     };
     let replicas = match key {
-        Some(key) => system.replicas(&member, key).await.ok().flatten(),
+        Some(key) => system.inspection().replicas(&member, key).await.ok().flatten(),
         None => None,
     };
     RoleResponse { node: member.id, is_leader: leads, position, replicas }

@@ -22,7 +22,7 @@ use super::read_tested_program_info;
 use crate::plan::RunPlan;
 use crate::results::RunDirectory;
 use crate::run::record::RecorderHandle;
-use crate::stores::{Member, SystemPlan};
+use crate::stores::Member;
 
 /// How long a feed must be silent before it is closed. The checker requires the same duration.
 const FINAL_SILENCE: Duration = Duration::from_secs(5);
@@ -53,7 +53,7 @@ impl FeedTasks {
         let (draining, is_draining) = watch::channel(false);
         let (is_opening, opening) = mpsc::channel(1);
         let mut tasks = JoinSet::new();
-        let SystemPlan::ClusterFile(settings) = &plan.system else {
+        let Some(settings) = plan.system.file() else {
             return Ok(FeedTasks { all_opened: opening, draining, tasks });
         };
         if plan.feeds > 0 {

@@ -135,7 +135,7 @@ impl FaultJournal {
     /// If the journal cannot be written.
     pub(crate) fn update_fault_commands(&self, newer_system: &SystemPlan) -> Result<()> {
         let mut unhealed = self.unhealed.lock().unwrap_or_else(PoisonError::into_inner);
-        let kinds = newer_system.settings().user_defined_fault_kinds();
+        let kinds = newer_system.spec().user_defined_fault_kinds;
         let is_defined = |(name, _): &(String, String)| kinds.iter().any(|kind| kind.name == name);
         let Some(open) = unhealed.as_mut().filter(|open| open.open.iter().all(is_defined)) else {
             return Ok(());

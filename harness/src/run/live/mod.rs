@@ -134,10 +134,8 @@ fn address_of<'a>(settings: &'a ClusterFileSettings, node: &str) -> Option<&'a S
 /// # Errors
 /// If the plan targets any other kind of system.
 pub(crate) fn existing_cluster_settings(system: &SystemPlan) -> Result<&ClusterFileSettings> {
-    match system {
-        SystemPlan::ClusterFile(settings) if settings.cluster.describes_existing_cluster() => {
-            Ok(settings)
-        }
+    match system.file() {
+        Some(settings) if settings.cluster.describes_existing_cluster() => Ok(settings),
         _ => bail!(
             "{} does not describe an existing cluster (one that Squall does not start itself)",
             system.name()

@@ -203,8 +203,8 @@ impl UpgradeRunner<'_> {
     fn shutdown_request(&self, node: &str) -> ShutdownRequest {
         let cluster = &self.run.cluster;
         let policy = match self.versions.version_of(node) {
-            NodeVersion::Old => self.versions.old.stop_policy(cluster.member(node)),
-            NodeVersion::New => cluster.system().stop_policy(cluster.member(node)),
+            NodeVersion::Old => self.versions.old.hosting().stop_policy(cluster.member(node)),
+            NodeVersion::New => cluster.system().hosting().stop_policy(cluster.member(node)),
         };
         let grace = policy.grace_period.unwrap_or(STOP_GRACE + self.returns(node));
         ShutdownRequest { node: node.to_owned(), signal: policy.signal, grace }
@@ -254,7 +254,7 @@ impl UpgradeRunner<'_> {
         let mut outage = UpgradeOutage { was_leader, ..UpgradeOutage::default() };
         let cluster = &self.run.cluster;
         let groups = match role.has_groups {
-            true => cluster.system().led_groups(cluster.member(&nodes[0])).await,
+            true => cluster.system().leadership().led_groups(cluster.member(&nodes[0])).await,
             false => Vec::new(),
         };
         self.stop(restart).await?;

@@ -80,8 +80,9 @@ pub(crate) use self::settings::ClusterFileSettings;
 pub(crate) use self::span::ClusterFileDuration;
 use super::trials::{RecentTrials, TrialRequest};
 use super::{
-    AdminRequestOutcome, JoinMode, Member, MembershipView, NodeFiles, NodePeers, NodeStatus,
-    System, SystemFuture, WorkloadRequirements,
+    AdminRequestOutcome, ClientSetup, JoinMode, Leadership, Member, Membership, MembershipView,
+    NodeCertificates, NodeFiles, NodeHosting, NodeInspection, NodePeers, NodeStatus, System,
+    SystemFuture, WorkloadRequirements,
 };
 use crate::host::sandbox::launch::NodeCommandLine;
 use crate::host::sandbox::user::is_scratch;
@@ -284,6 +285,40 @@ impl System for ClusterFileAdapter {
         Box::pin(async move { Ok(self.check_readiness(member).await) })
     }
 
+    fn client(&self, member: &Member, name: &str) -> Box<dyn StoreClient> {
+        let client = self.client_without_key_prefix(member, name);
+        match self.key_prefix() {
+            Some(prefix) => Box::new(KeyPrefixingClient::new(client, &prefix)),
+            None => client,
+        }
+    }
+
+    fn leadership(&self) -> &dyn Leadership {
+        self
+    }
+
+    fn membership(&self) -> &dyn Membership {
+        self
+    }
+
+    fn certificates(&self) -> &dyn NodeCertificates {
+        self
+    }
+
+    fn inspection(&self) -> &dyn NodeInspection {
+        self
+    }
+
+    fn hosting(&self) -> &dyn NodeHosting {
+        self
+    }
+
+    fn client_setup(&self) -> &dyn ClientSetup {
+        self
+    }
+}
+
+impl Leadership for ClusterFileAdapter {
     fn is_leader<'a>(&'a self, member: &'a Member) -> SystemFuture<'a, Result<Option<bool>>> {
         Box::pin(async move {
             let OpenRole { role, file, .. } = self.role_of(member);
@@ -322,9 +357,83 @@ impl System for ClusterFileAdapter {
             if self.role_of(member).role.has_groups {
                 return self.leaders.groups(&member.id);
             }
-            let leads = matches!(System::is_leader(self, member).await, Ok(Some(true)));
+            let leads = matches!(self.is_leader(member).await, Ok(Some(true)));
             Vec::from_iter(leads.then(String::new))
         })
+    }
+}
+
+impl Membership for ClusterFileAdapter {
+    fn standing<'a>(
+        &'a self,
+        member: &'a Member,
+    ) -> SystemFuture<'a, Result<Option<MembershipView>>> {
+        Box::pin(self.query_membership(member))
+    }
+
+    fn joining(&self) -> JoinMode {
+        match self.settings.cluster.members {
+            Some(_) => JoinMode::Announced,
+            None => JoinMode::Started,
+        }
+    }
+
+    fn join_bound(&self) -> Duration {
+        self.settings.timeout_with_recovery_time(JOIN_TIMEOUT)
+    }
+
+    fn change_members<'a>(
+        &'a self,
+        leader: &'a Member,
+        add: &'a [Member],
+        remove: &'a [Member],
+    ) -> SystemFuture<'a, AdminRequestOutcome> {
+        Box::pin(self.run_membership_change(leader, add, remove))
+    }
+
+    fn promote<'a>(
+        &'a self,
+        _leader: &'a Member,
+        member: &'a Member,
+    ) -> SystemFuture<'a, AdminRequestOutcome> {
+        Box::pin(self.finish_join_if_ready(member))
+    }
+}
+
+impl NodeCertificates for ClusterFileAdapter {
+    fn certify(&self, member: &Member, has_expired: bool) -> Result<()> {
+        self.certificate_authority()?.reissue(member, has_expired)
+    }
+
+    fn shown_certificate(&self, member: &Member) -> CertificateStatus {
+        self.certificate_authority().map_or_else(
+            |why| CertificateStatus::Nothing(format!("{why:#}")),
+            |made| {
+                made.check_handshake(member, self.role_of(member).file.client_port_of(&member.id))
+            },
+        )
+    }
+}
+
+impl NodeInspection for ClusterFileAdapter {
+    fn reported_version(&self) -> Option<String> {
+        self.version.clone()
+    }
+
+    fn count_dropped_keys<'a>(
+        &'a self,
+        member: &'a Member,
+    ) -> Option<SystemFuture<'a, Option<super::DroppedKeyCount>>> {
+        let (settings, cluster) = self.protocol_settings()?;
+        let endpoint = cluster.endpoint(&self.to_redirect_target(member));
+        (settings.may_drop_keys() && self.serves_clients(member))
+            .then(|| Box::pin(async move { endpoint.count_dropped_keys(settings).await }) as _)
+    }
+}
+
+impl NodeHosting for ClusterFileAdapter {
+    fn is_probing_port(&self, node: &str) -> bool {
+        self.client_ports.is_probing(node)
     }
 
     fn check_program_ready<'a>(
@@ -350,81 +459,12 @@ impl System for ClusterFileAdapter {
         Box::pin(self.run_hooks(member, timeout))
     }
 
-    fn n_spare_clients(&self) -> Option<usize> {
-        self.client_pool.get().map(|pool| pool.n_spares())
+    fn port(&self) -> Option<u16> {
+        self.roles.iter().find(|open| open.role.serves_clients).map(|open| open.file.port)
     }
 
-    fn certify(&self, member: &Member, has_expired: bool) -> Result<()> {
-        self.certificate_authority()?.reissue(member, has_expired)
-    }
-
-    fn shown_certificate(&self, member: &Member) -> CertificateStatus {
-        self.certificate_authority().map_or_else(
-            |why| CertificateStatus::Nothing(format!("{why:#}")),
-            |made| {
-                made.check_handshake(member, self.role_of(member).file.client_port_of(&member.id))
-            },
-        )
-    }
-
-    fn joining(&self) -> JoinMode {
-        match self.settings.cluster.members {
-            Some(_) => JoinMode::Announced,
-            None => JoinMode::Started,
-        }
-    }
-
-    fn join_bound(&self) -> Duration {
-        self.settings.timeout_with_recovery_time(JOIN_TIMEOUT)
-    }
-
-    fn standing<'a>(
-        &'a self,
-        member: &'a Member,
-    ) -> SystemFuture<'a, Result<Option<MembershipView>>> {
-        Box::pin(self.query_membership(member))
-    }
-
-    fn change_members<'a>(
-        &'a self,
-        leader: &'a Member,
-        add: &'a [Member],
-        remove: &'a [Member],
-    ) -> SystemFuture<'a, AdminRequestOutcome> {
-        Box::pin(self.run_membership_change(leader, add, remove))
-    }
-
-    fn promote<'a>(
-        &'a self,
-        _leader: &'a Member,
-        member: &'a Member,
-    ) -> SystemFuture<'a, AdminRequestOutcome> {
-        Box::pin(self.finish_join_if_ready(member))
-    }
-
-    fn client(&self, member: &Member, name: &str) -> Box<dyn StoreClient> {
-        let client = self.client_without_key_prefix(member, name);
-        match self.key_prefix() {
-            Some(prefix) => Box::new(KeyPrefixingClient::new(client, &prefix)),
-            None => client,
-        }
-    }
-
-    fn reported_version(&self) -> Option<String> {
-        self.version.clone()
-    }
-
-    fn recent_trials(&self) -> Vec<TrialRequest> {
-        self.trials.to_vec()
-    }
-
-    fn is_probing_port(&self, node: &str) -> bool {
-        self.client_ports.is_probing(node)
-    }
-
-    fn serves_clients(&self, member: &Member) -> bool {
-        self.role_of(member).role.serves_clients
-            && !self.client_ports.is_ready_without_port(&member.id)
+    fn port_of(&self, member: &Member) -> Option<u16> {
+        Some(self.role_of(member).file.client_port_of(&member.id)).filter(|port| *port != 0)
     }
 
     fn command_environment(&self, members: &[Member]) -> BTreeMap<String, String> {
@@ -437,26 +477,8 @@ impl System for ClusterFileAdapter {
         self.roles.iter().find_map(|open| open.image.as_ref()).map(container::NodeImage::root_dir)
     }
 
-    fn advise_on_failed_start(&self, member: &Member, files: &NodeFiles) -> Option<String> {
-        self.advise_on_relative_paths(member, &files.data)
-    }
-
-    fn probe_for_surprises<'a>(
-        &'a self,
-        members: &'a [Member],
-    ) -> SystemFuture<'a, Option<String>> {
-        Box::pin(async move {
-            let (settings, cluster) = self.protocol_settings()?;
-            for member in self.members_for_clients(members) {
-                let endpoint = cluster.endpoint(&self.to_redirect_target(&member));
-                let Some(is_ignored) = endpoint.ignores_watch(settings).await else { continue };
-                return is_ignored.then(|| format!(
-                    "`WATCH` had no effect on {}: `EXEC` ran although another connection had changed the key; compare-and-set and bank transfers rely on it",
-                    member.id
-                ));
-            }
-            None
-        })
+    fn image_root(&self, member: &Member) -> Option<PathBuf> {
+        self.role_of(member).image.as_ref().map(container::NodeImage::root_dir)
     }
 
     fn accepts_joiners<'a>(&'a self, first: &'a Member) -> SystemFuture<'a, bool> {
@@ -472,69 +494,12 @@ impl System for ClusterFileAdapter {
         }
     }
 
-    fn image_root(&self, member: &Member) -> Option<PathBuf> {
-        self.role_of(member).image.as_ref().map(container::NodeImage::root_dir)
+    fn advise_on_failed_start(&self, member: &Member, files: &NodeFiles) -> Option<String> {
+        self.advise_on_relative_paths(member, &files.data)
     }
+}
 
-    fn port(&self) -> Option<u16> {
-        self.roles.iter().find(|open| open.role.serves_clients).map(|open| open.file.port)
-    }
-
-    fn key_as_sent(&self, key: &str) -> String {
-        self.requests.as_ref().map_or_else(|| key.to_owned(), |it| it.key_text(key))
-    }
-
-    fn port_of(&self, member: &Member) -> Option<u16> {
-        Some(self.role_of(member).file.client_port_of(&member.id)).filter(|port| *port != 0)
-    }
-
-    fn serves_listings(&self) -> Result<bool, String> {
-        let is_declared = self.settings.cluster.lists_keys();
-        let missing = self.protocol_settings().and_then(|(it, _)| it.missing_listings());
-        missing.filter(|_| is_declared).map_or(Ok(is_declared), Err)
-    }
-
-    fn count_dropped_keys<'a>(
-        &'a self,
-        member: &'a Member,
-    ) -> Option<SystemFuture<'a, Option<super::DroppedKeyCount>>> {
-        let (settings, cluster) = self.protocol_settings()?;
-        let endpoint = cluster.endpoint(&self.to_redirect_target(member));
-        (settings.may_drop_keys() && self.serves_clients(member))
-            .then(|| Box::pin(async move { endpoint.count_dropped_keys(settings).await }) as _)
-    }
-
-    fn try_more<'a>(
-        &'a self,
-        members: &'a [Member],
-        work: &'a WorkloadRequirements,
-    ) -> SystemFuture<'a, Result<()>> {
-        Box::pin(async move {
-            let members = &self.members_for_clients(members);
-            let exchange = OpeningExchange::first(self, members, work);
-            let is_declared = work.is_named || !work.declared_operations.is_empty();
-            if self.settings.cluster.protocol().is_some() || is_declared {
-                // The client is known to have the workload, so a slow store is waited for.
-                Box::pin(exchange.for_further_workload(usize::MAX).run()).await?;
-            } else {
-                let exchange = exchange.for_further_workload(OPTIONAL_EXCHANGE_ROUNDS);
-                let tried =
-                    tokio::time::timeout(OPTIONAL_EXCHANGE_TIMEOUT, Box::pin(exchange.run()));
-                tried.await.unwrap_or_else(|_| Err(anyhow!("no node served it within 2 s")))?;
-            }
-            let Some(first) = members.first().filter(|_| self.settings.cluster.client.is_some())
-            else {
-                return Ok(());
-            };
-            // Start one extra client program, as the exchange may have killed one.
-            let stocked = self
-                .client_process_pool(first)
-                .start_spares(members, work.clients as usize + 1)
-                .await;
-            stocked.map_err(|error| anyhow!("the client program failed: {error}"))
-        })
-    }
-
+impl ClientSetup for ClusterFileAdapter {
     /// Runs `setup` and the opening exchange.
     fn begin<'a>(
         &'a self,
@@ -589,5 +554,77 @@ impl System for ClusterFileAdapter {
             programs.keep_spares(work.spare_clients as usize);
             self.wait_for_leader_probe().await
         })
+    }
+
+    fn try_more<'a>(
+        &'a self,
+        members: &'a [Member],
+        work: &'a WorkloadRequirements,
+    ) -> SystemFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let members = &self.members_for_clients(members);
+            let exchange = OpeningExchange::first(self, members, work);
+            let is_declared = work.is_named || !work.declared_operations.is_empty();
+            if self.settings.cluster.protocol().is_some() || is_declared {
+                // The client is known to have the workload, so a slow store is waited for.
+                Box::pin(exchange.for_further_workload(usize::MAX).run()).await?;
+            } else {
+                let exchange = exchange.for_further_workload(OPTIONAL_EXCHANGE_ROUNDS);
+                let tried =
+                    tokio::time::timeout(OPTIONAL_EXCHANGE_TIMEOUT, Box::pin(exchange.run()));
+                tried.await.unwrap_or_else(|_| Err(anyhow!("no node served it within 2 s")))?;
+            }
+            let Some(first) = members.first().filter(|_| self.settings.cluster.client.is_some())
+            else {
+                return Ok(());
+            };
+            // Start one extra client program, as the exchange may have killed one.
+            let stocked = self
+                .client_process_pool(first)
+                .start_spares(members, work.clients as usize + 1)
+                .await;
+            stocked.map_err(|error| anyhow!("the client program failed: {error}"))
+        })
+    }
+
+    fn probe_for_surprises<'a>(
+        &'a self,
+        members: &'a [Member],
+    ) -> SystemFuture<'a, Option<String>> {
+        Box::pin(async move {
+            let (settings, cluster) = self.protocol_settings()?;
+            for member in self.members_for_clients(members) {
+                let endpoint = cluster.endpoint(&self.to_redirect_target(&member));
+                let Some(is_ignored) = endpoint.ignores_watch(settings).await else { continue };
+                return is_ignored.then(|| format!(
+                    "`WATCH` had no effect on {}: `EXEC` ran although another connection had changed the key; compare-and-set and bank transfers rely on it",
+                    member.id
+                ));
+            }
+            None
+        })
+    }
+
+    fn recent_trials(&self) -> Vec<TrialRequest> {
+        self.trials.to_vec()
+    }
+
+    fn serves_clients(&self, member: &Member) -> bool {
+        self.role_of(member).role.serves_clients
+            && !self.client_ports.is_ready_without_port(&member.id)
+    }
+
+    fn serves_listings(&self) -> Result<bool, String> {
+        let is_declared = self.settings.cluster.lists_keys();
+        let missing = self.protocol_settings().and_then(|(it, _)| it.missing_listings());
+        missing.filter(|_| is_declared).map_or(Ok(is_declared), Err)
+    }
+
+    fn n_spare_clients(&self) -> Option<usize> {
+        self.client_pool.get().map(|pool| pool.n_spares())
+    }
+
+    fn key_as_sent(&self, key: &str) -> String {
+        self.requests.as_ref().map_or_else(|| key.to_owned(), |it| it.key_text(key))
     }
 }

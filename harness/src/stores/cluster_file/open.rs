@@ -27,7 +27,7 @@ impl ClusterFileSettings {
     pub(crate) fn timeout_with_recovery_time(&self, base_timeout: Duration) -> Duration {
         base_timeout
             + Duration::from_millis(
-                self.recovery_times().map_or(0, StoreRecoveryTimes::timeout_extension_ms),
+                self.spec().recovery_times.map_or(0, StoreRecoveryTimes::timeout_extension_ms),
             )
     }
 

@@ -13,7 +13,6 @@ use squall_nemeses::disk::DurabilityRules;
 use squall_nemeses::{Capability, FaultInfo};
 use squall_workloads::{ClientFunction, TransactionWorkloadKind, WorkloadKind};
 
-use super::claims::OptionalOperation;
 use super::format::{ClusterFile, referenced_files};
 use super::guarantee::REGISTER;
 use super::relative_paths::foreground_command;
@@ -25,7 +24,8 @@ use crate::host::image;
 use crate::stores::client::NodeBinding;
 use crate::stores::program::TestedProgram;
 use crate::stores::recovery_times::StoreRecoveryTimes;
-use crate::stores::{System, SystemSettings, find_program};
+use crate::stores::spec::{StoreSpec, WorkloadPromise};
+use crate::stores::{StoreProgram, System, SystemSettings, find_program};
 use crate::support::hash::sha256;
 
 /// File stem of the default cluster file, `squall.toml`.
@@ -173,24 +173,129 @@ impl SystemSettings for ClusterFileSettings {
         self.serving_files().next().map_or(0, |file| file.port)
     }
 
+    fn validate(&self) -> Result<(), String> {
+        if !(1..=Self::NODES_MAX).contains(&self.nodes) {
+            return Err(format!(
+                "--nodes {}: the number of nodes must be between 1 and 100",
+                self.nodes
+            ));
+        }
+        self.cluster.validate()?;
+        self.cluster.validate_habits(self.nodes)?;
+        if self.nodes > 1 && self.cluster.assumes_single_primary() {
+            return Err(format!(
+                "cannot infer what an isolation level guarantees across {} nodes; \
+                 {NAME_THE_GUARANTEE}",
+                self.nodes
+            ));
+        }
+        match self.cluster.n_nodes_in_roles().filter(|count| *count != self.nodes) {
+            Some(count) => Err(format!(
+                "the roles have {count} nodes, not {}; resize a role with `--nodes ROLE=COUNT`",
+                self.nodes
+            )),
+            None => Ok(()),
+        }
+    }
+
+    fn unsupported_fault_reason(&self, fault: &FaultInfo) -> Option<String> {
+        let is_listed = self.cluster.is_disclaimed(fault.name);
+        is_listed.then(|| "the cluster file lists this fault as not tolerated (`disclaims`)".into())
+    }
+
+    fn open(&self, _latency_ms: u64, program: Option<&TestedProgram>) -> Result<Box<dyn System>> {
+        Ok(Box::new(self.build_system_under_test(program)?))
+    }
+
+    fn spec(&self) -> StoreSpec {
+        let table = self.cluster.request_table();
+        let recovery_times = self.recovery_times();
+        let workloads = self.declared_workloads();
+        StoreSpec {
+            is_existing_cluster: self.cluster.describes_existing_cluster(),
+            protocol: self.cluster.protocol(),
+            operations: self.supported_operations(),
+            declared_operations: self.cluster.declared_operations(),
+            declared_workloads: Some(workloads.into_iter().map(intern).collect()),
+            transactions: self.check_transaction_support(),
+            queues_and_locks: self.check_queue_and_lock_support(),
+            supports_deletes: table.as_ref().is_none_or(|table| table.delete.is_some()),
+            supports_cas_on_absent_keys: table.is_none_or(|table| table.create.is_some()),
+            client_binding: self.default_client_node_binding(),
+            ops_per_second_max: self.ops_per_second_max(),
+            isolation_level: self.cluster.current_isolation_level(),
+            register_guarantees: self.register_guarantees(),
+            followers_may_refuse_requests: self.followers_may_refuse_requests(),
+            capabilities: self.capabilities(),
+            user_defined_fault_kinds: self.cluster.custom_fault_kinds(),
+            // Most databases expect a journalling file system.
+            disk_rules: self.cluster.disk_rules.unwrap_or(DurabilityRules::Ext4Ordered),
+            recovery_times,
+            settle_ms: recovery_times
+                .map_or(DEFAULT_SETTLE_MS, StoreRecoveryTimes::time_between_fault_starts_ms),
+            ..StoreSpec::for_registers(&self.name)
+        }
+    }
+
+    fn promise_for(&self, workload: &str) -> WorkloadPromise {
+        let guarantee = self.cluster.current_guarantee(workload);
+        WorkloadPromise {
+            is_claimed: guarantee.has_guarantee_for(workload),
+            is_omitted: guarantee.guarantee_for(workload).is_none(),
+            isolation_level: self.isolation_level_for(workload),
+            settings: self.workload_settings(workload),
+        }
+    }
+
+    fn claims_to_survive(&self, kind: &str) -> bool {
+        self.cluster.claims_to_survive(kind)
+    }
+}
+
+impl StoreProgram for ClusterFileSettings {
+    fn program_names(&self) -> Vec<String> {
+        self.node_program_names()
+    }
+
+    fn default_program(&self) -> Result<(PathBuf, String)> {
+        if let Some(image) = self.cluster.images().first() {
+            let unpacked = image::open_image(image, &self.files)?;
+            return Ok((unpacked.dir, unpacked.image.name));
+        }
+        if let Some(own) = self.configured_program().map_err(|why| anyhow!(why))? {
+            return Ok((own, String::new()));
+        }
+        let mut lines = self.cluster.host_start_commands();
+        let clients =
+            self.cluster.client.clone().into_iter().chain(self.cluster.request_commands());
+        lines.extend(
+            clients
+                .chain(self.cluster.driver_lines())
+                .filter(|_| self.cluster.describes_existing_cluster()),
+        );
+        // A node's command ends with the program that stays in the foreground.
+        let serving = lines.iter().filter(|_| !self.cluster.describes_existing_cluster()).take(1);
+        let serving = serving.flat_map(|line| foreground_command(line)).map(str::to_owned);
+        let lines = Vec::from_iter(serving.chain(lines.iter().cloned()));
+        let first =
+            lines.iter().flat_map(|line| referenced_files(line, &self.files, find_program)).next();
+        let path = first
+            .context("cannot identify the program under test from the cluster file's commands")?;
+        Ok((path, String::new()))
+    }
+
+    fn parse_version(&self, output: &str) -> Result<String> {
+        Ok(output.lines().next().unwrap_or_default().chars().take(80).collect())
+    }
+}
+
+impl ClusterFileSettings {
     fn supported_operations(&self) -> &'static [ClientFunction] {
         match self.cluster.request_table().map(|table| table.cas.is_some()) {
             Some(true) => &[ClientFunction::Read, ClientFunction::Write, ClientFunction::Cas],
             Some(false) => &[ClientFunction::Read, ClientFunction::Write],
             None => &ClientFunction::ALL,
         }
-    }
-
-    fn declared_operations(&self) -> Vec<OptionalOperation> {
-        self.cluster.declared_operations()
-    }
-
-    fn supports_deletes(&self) -> bool {
-        self.cluster.request_table().is_none_or(|table| table.delete.is_some())
-    }
-
-    fn supports_cas_on_absent_keys(&self) -> bool {
-        self.cluster.request_table().is_none_or(|table| table.create.is_some())
     }
 
     fn check_transaction_support(&self) -> Result<(), String> {
@@ -228,10 +333,6 @@ impl SystemSettings for ClusterFileSettings {
         }
     }
 
-    fn isolation_level(&self) -> Option<String> {
-        self.cluster.current_isolation_level()
-    }
-
     fn isolation_level_for(&self, workload: &str) -> Option<String> {
         if self.cluster.has_linearizable_transactions(workload) {
             return Some(STRICT_SERIALIZABLE.into());
@@ -239,29 +340,14 @@ impl SystemSettings for ClusterFileSettings {
         self.cluster.current_guarantee(workload).isolation_level_for(workload).map(str::to_owned)
     }
 
-    fn claims_guarantee_for_workload(&self, workload: &str) -> bool {
-        self.cluster.current_guarantee(workload).has_guarantee_for(workload)
-    }
-
-    fn omits_promise_for_workload(&self, workload: &str) -> bool {
-        self.cluster.current_guarantee(workload).guarantee_for(workload).is_none()
-    }
-
-    fn declared_workloads(&self) -> Option<Vec<&str>> {
+    fn declared_workloads(&self) -> Vec<&str> {
         if self.cluster.protocol().is_some() {
-            return Some(self.cluster.protocol_workloads());
+            return self.cluster.protocol_workloads();
         }
         let mut default = vec![WorkloadKind::Register.name()];
         default
             .extend(self.cluster.reads_ranges().then(|| TransactionWorkloadKind::LongFork.name()));
-        Some(self.cluster.promises.workloads_in_table().unwrap_or(default))
-    }
-
-    fn settle_time_ms(&self, latency_ms: u64) -> u64 {
-        let own_ms = self
-            .recovery_times()
-            .map_or(DEFAULT_SETTLE_MS, StoreRecoveryTimes::time_between_fault_starts_ms);
-        own_ms + 25 * latency_ms
+        self.cluster.promises.workloads_in_table().unwrap_or(default)
     }
 
     fn recovery_times(&self) -> Option<StoreRecoveryTimes> {
@@ -271,31 +357,6 @@ impl SystemSettings for ClusterFileSettings {
                 failover_ms: slowest.failover_ms.max(times.failover_ms),
             }
         })
-    }
-
-    fn validate(&self) -> Result<(), String> {
-        if !(1..=Self::NODES_MAX).contains(&self.nodes) {
-            return Err(format!(
-                "--nodes {}: the number of nodes must be between 1 and 100",
-                self.nodes
-            ));
-        }
-        self.cluster.validate()?;
-        self.cluster.validate_habits(self.nodes)?;
-        if self.nodes > 1 && self.cluster.assumes_single_primary() {
-            return Err(format!(
-                "cannot infer what an isolation level guarantees across {} nodes; \
-                 {NAME_THE_GUARANTEE}",
-                self.nodes
-            ));
-        }
-        match self.cluster.n_nodes_in_roles().filter(|count| *count != self.nodes) {
-            Some(count) => Err(format!(
-                "the roles have {count} nodes, not {}; resize a role with `--nodes ROLE=COUNT`",
-                self.nodes
-            )),
-            None => Ok(()),
-        }
     }
 
     fn capabilities(&self) -> Vec<Capability> {
@@ -321,17 +382,6 @@ impl SystemSettings for ClusterFileSettings {
             .collect()
     }
 
-    /// Returns the crash behaviour that the simulated disks follow. The default is that of ext4,
-    /// because most databases expect a journalling file system.
-    fn disk_rules(&self) -> DurabilityRules {
-        self.cluster.disk_rules.unwrap_or(DurabilityRules::Ext4Ordered)
-    }
-
-    fn unsupported_fault_reason(&self, fault: &FaultInfo) -> Option<String> {
-        let is_listed = self.cluster.is_disclaimed(fault.name);
-        is_listed.then(|| "the cluster file lists this fault as not tolerated (`disclaims`)".into())
-    }
-
     fn default_client_node_binding(&self) -> NodeBinding {
         let has_leader = self.roles().iter().any(|it| it.serves_clients && it.has_leader);
         if has_leader { NodeBinding::Follow } else { NodeBinding::Node }
@@ -353,60 +403,11 @@ impl SystemSettings for ClusterFileSettings {
         })
     }
 
-    fn is_from_cluster_file(&self) -> bool {
-        true
-    }
-
-    fn is_existing_cluster(&self) -> bool {
-        self.cluster.describes_existing_cluster()
-    }
-
     fn ops_per_second_max(&self) -> Option<u32> {
         let is_built_in = self.cluster.protocol().is_some();
         let default =
             if is_built_in { DEFAULT_BUILT_IN_EXTERNAL_RATE } else { DEFAULT_EXTERNAL_RATE };
         let is_limited = self.cluster.describes_existing_cluster() && self.cluster.has_client();
         is_limited.then(|| self.cluster.rate.unwrap_or(default))
-    }
-
-    fn user_defined_fault_kinds(&self) -> Vec<&'static FaultInfo> {
-        self.cluster.custom_fault_kinds()
-    }
-
-    fn program_names(&self) -> Vec<String> {
-        self.node_program_names()
-    }
-
-    fn default_program(&self) -> Result<(PathBuf, String)> {
-        if let Some(image) = self.cluster.images().first() {
-            let unpacked = image::open_image(image, &self.files)?;
-            return Ok((unpacked.dir, unpacked.image.name));
-        }
-        if let Some(own) = self.configured_program().map_err(|why| anyhow!(why))? {
-            return Ok((own, String::new()));
-        }
-        let mut lines = self.cluster.host_start_commands();
-        let clients =
-            self.cluster.client.clone().into_iter().chain(self.cluster.request_commands());
-        lines.extend(
-            clients.chain(self.cluster.driver_lines()).filter(|_| self.is_existing_cluster()),
-        );
-        // A node's command ends with the program that stays in the foreground.
-        let serving = lines.iter().filter(|_| !self.is_existing_cluster()).take(1);
-        let serving = serving.flat_map(|line| foreground_command(line)).map(str::to_owned);
-        let lines = Vec::from_iter(serving.chain(lines.iter().cloned()));
-        let first =
-            lines.iter().flat_map(|line| referenced_files(line, &self.files, find_program)).next();
-        let path = first
-            .context("cannot identify the program under test from the cluster file's commands")?;
-        Ok((path, String::new()))
-    }
-
-    fn parse_version(&self, output: &str) -> Result<String> {
-        Ok(output.lines().next().unwrap_or_default().chars().take(80).collect())
-    }
-
-    fn open(&self, _latency_ms: u64, program: Option<&TestedProgram>) -> Result<Box<dyn System>> {
-        Ok(Box::new(self.build_system_under_test(program)?))
     }
 }

@@ -17,7 +17,8 @@ pub(crate) use self::ring::{KeyMovement, measure_key_movement};
 pub(crate) use self::scaling::{POINTS_MIN, ScalingLawParameters, ScalingPoint};
 pub(crate) use self::staleness::{k_staleness_bound, predict_stale_read_fraction};
 pub(crate) use self::uptime::{predict_availability, quorum_availability};
-use crate::stores::{SystemPlan, etcd, quorum, raft};
+use crate::stores::spec::StoreReplication;
+use crate::stores::{SystemPlan, quorum};
 
 /// The consistency and fault tolerance that a store configuration has in theory.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
@@ -66,21 +67,17 @@ pub(crate) struct QuorumSizes {
 
 /// Returns the consistency and fault tolerance that `system` has in theory.
 pub(crate) fn predict(system: &SystemPlan) -> PredictedGuarantees {
-    match system {
-        SystemPlan::Quorum(settings) => predict_quorum_store_guarantees(settings),
-        SystemPlan::Raft(raft::RaftSettings { nodes, reads, .. }) => {
-            predict_consensus_guarantees(*nodes, *reads != raft::ReadModeOption::Local)
+    match system.spec().replication {
+        StoreReplication::Quorums(settings) => predict_quorum_store_guarantees(&settings),
+        StoreReplication::Raft { has_fresh_reads } => {
+            predict_consensus_guarantees(system.nodes(), has_fresh_reads)
         }
-        SystemPlan::Etcd(etcd::EtcdSettings { nodes, serializable }) => {
-            predict_consensus_guarantees(*nodes, !serializable)
-        }
-        // The protocol of an external store is unknown.
-        SystemPlan::ClusterFile(settings) => PredictedGuarantees {
+        StoreReplication::Unknown => PredictedGuarantees {
             linearizable: None,
             fresh: None,
             durable: None,
             monotonic_reads: None,
-            ..predict_consensus_guarantees(settings.nodes, true)
+            ..predict_consensus_guarantees(system.nodes(), true)
         },
     }
 }

@@ -4,7 +4,6 @@
 use rand::RngExt;
 
 use crate::plan::options::run_options::RunOptions;
-use crate::stores::SystemPlan;
 use crate::support::seed::generator;
 
 const ONE_WORKLOAD_PERCENT: u32 = 35;
@@ -24,11 +23,10 @@ pub(super) fn draw_focus(given: &RunOptions, seed: u64) -> Option<RunOptions> {
     let mut parts = plan.workload.component_workloads();
     let is_mixed = parts.len() > 1;
     // The server of a built-in client may lack a workload, which only a mixed run can skip.
-    let has_protocol =
-        matches!(&plan.system, SystemPlan::ClusterFile(it) if it.cluster.protocol().is_some());
+    let has_protocol = plan.system.spec().protocol.is_some();
     parts.truncate(if has_protocol { 1 } else { parts.len() });
     parts.retain(|it| it.object_workload_kind().is_some() || !is_hot);
-    parts.retain(|it| plan.system.settings().claims_guarantee_for_workload(it.name()));
+    parts.retain(|it| plan.system.settings().promise_for(it.name()).is_claimed);
     let part = parts.get(rng.random_range(0..parts.len().max(1))).filter(|_| is_hot || is_mixed)?;
     let mut focus = RunOptions::from_line(if is_hot { HOT_KEY } else { "" }).ok()?;
     if is_mixed {

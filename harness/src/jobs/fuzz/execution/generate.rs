@@ -17,7 +17,6 @@ use crate::plan::options::plan::{DurabilityRulesArg, Planner, is_cluster_file};
 use crate::plan::options::run_options::RunOptions;
 use crate::plan::schedule::episode::EPISODES;
 use crate::plan::{RunPlan, fault_info};
-use crate::stores::SystemPlan;
 use crate::support::exit::usage;
 use crate::support::seed::generator;
 use crate::support::server_url::WireProtocol;
@@ -168,7 +167,7 @@ impl RunGenerator<'_> {
             let plan = options.to_plan().ok()?;
             // Transactions are drawn only for a store that declares an isolation level.
             let is_checkable = plan.workload.transaction_workload_kind().is_none()
-                || plan.system.isolation_level().is_some()
+                || plan.system.spec().isolation_level.is_some()
                 || options.test.workload == given.test.workload;
             let is_possible = match self.simulated {
                 true => {
@@ -251,7 +250,7 @@ impl RunGenerator<'_> {
         let system = given.test.system_name();
         let file = is_cluster_file(system).then(|| given.planner()).transpose().ok()?;
         // Others depend on a running cluster, so its file and the user choose all but the seed.
-        if file.as_ref().is_some_and(|it| it.store.settings().is_existing_cluster()) {
+        if file.as_ref().is_some_and(|it| it.store.spec().is_existing_cluster) {
             let mut options = given.clone();
             options.test.seed.get_or_insert(seed);
             return Some(options);
@@ -298,8 +297,8 @@ impl RunGenerator<'_> {
         (test.seed, test.rate) = (Some(seed), clients.test.rate);
         // A store that declares its recovery time or changes its members keeps the default duration.
         let is_slow = file.as_ref().is_some_and(|it| {
-            it.store.settings().recovery_times().is_some()
-                || it.store.capabilities().contains(&Capability::Membership)
+            it.store.spec().recovery_times.is_some()
+                || it.store.spec().capabilities.contains(&Capability::Membership)
         });
         test.time = (!is_slow).then_some(u64::from(time_s) * 1_000);
         test.overlap = turn.map(|turn| turn.pairs.clone()).unwrap_or_default();
@@ -316,13 +315,12 @@ impl RunGenerator<'_> {
 /// Returns whether the store may be a Redis server without `MULTI`. A default run tests its
 /// transactions if it has them, whereas a run with one workload would fail.
 fn may_lack_transactions(planner: &Planner) -> bool {
-    matches!(&planner.store, SystemPlan::ClusterFile(it)
-        if it.cluster.protocol() == Some(WireProtocol::Redis))
+    planner.store.spec().protocol == Some(WireProtocol::Redis)
 }
 
 /// Returns whether a cluster file claims to survive power failures, and leaves the disk rules open.
 fn allows_strict_disk_rules(planner: &Planner) -> bool {
-    let SystemPlan::ClusterFile(settings) = &planner.store else { return false };
+    let Some(settings) = planner.store.file() else { return false };
     settings.cluster.claims_to_survive("power")
         && settings.cluster.disk_rules.is_none()
         && planner.disk_rules.is_none()
@@ -336,7 +334,7 @@ pub(crate) fn has_simulated_disks() -> bool {
 
 /// Returns whether this machine can inject any of the plan's faults; true if the plan has none.
 fn is_supported_on_host(plan: &RunPlan) -> bool {
-    if !plan.system.settings().is_existing_cluster() && availability::is_unconfined() {
+    if !plan.system.spec().is_existing_cluster && availability::is_unconfined() {
         return is_supported_without_sandbox(plan);
     }
     let is_disk_fault =

@@ -35,7 +35,7 @@ pub(super) fn lengthen_in_turn(
     let mut run = RunOptions::parse(&args)?;
     let plan = run.to_plan()?;
     let is_chosen = generator.given_options(&args[0], plan.seed)?.test.time.is_some()
-        || plan.system.settings().is_existing_cluster();
+        || plan.system.spec().is_existing_cluster;
     if is_chosen || plan.timing.total_ms() >= LONG_RUN_MS {
         return Ok(args);
     }

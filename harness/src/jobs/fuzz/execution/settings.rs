@@ -9,7 +9,6 @@ use rand::RngExt;
 use crate::plan::options::plan::{plan_from_args, read_plan};
 use crate::plan::options::run_options::RunOptions;
 use crate::results::{LATEST, RunDirectory};
-use crate::stores::SystemPlan;
 use crate::stores::cluster_file::setting_table::format_settings;
 use crate::support::exit::usage;
 use crate::support::seed::generator;
@@ -61,11 +60,10 @@ pub(in crate::jobs::fuzz) fn draw_settings(
 /// included, because they may change between campaigns.
 pub(in crate::jobs::fuzz) fn settings_of_run(out: &Path, args: &[String]) -> String {
     let saved = read_plan(&RunDirectory::from_path(out.join(LATEST)).plan());
-    match saved.or_else(|_| plan_from_args(args)).map(|plan| plan.system) {
+    let plan = saved.or_else(|_| plan_from_args(args)).ok();
+    match plan.as_ref().and_then(|plan| plan.system.file()) {
         // In the name of a failure, a colon and a space end the name of the system.
-        Ok(SystemPlan::ClusterFile(file)) => {
-            format_settings(&file.cluster.current_settings()).replace(": ", ":\\ ")
-        }
+        Some(file) => format_settings(&file.cluster.current_settings()).replace(": ", ":\\ "),
         _ => String::new(),
     }
 }

@@ -370,8 +370,7 @@ impl ShrinkRecord {
     /// Explains why shrinking stopped early, or returns `None` if it finished.
     pub(in crate::jobs::fuzz) fn explain_early_stop(&self) -> Option<String> {
         let resume_hint = self.run.as_ref().filter(|_| !self.folder.is_empty()).map(|run| {
-            let command =
-                SquallCommand::new("shrink").path(run).flag_if("--sim", self.simulated);
+            let command = SquallCommand::new("shrink").path(run).flag_if("--sim", self.simulated);
             let command = command.flag_if("--live", self.live);
             format!("; to continue, run `{}`", command.path_option("--to", &self.folder))
         });

@@ -45,7 +45,7 @@ impl RecordedLoad<'_> {
     ) -> ScriptDraft<'_> {
         let initial =
             if self.history.header.is_none() { self.initial_writes() } else { Vec::new() };
-        if !plan.system.functions().contains(&ClientFunction::Cas) {
+        if !plan.system.spec().operations.contains(&ClientFunction::Cas) {
             self.leave_out("as the store has no compare-and-set", |it| it.steps[0].f == Cas);
         }
         if plan.workload.options().deletes_percent == 0 {

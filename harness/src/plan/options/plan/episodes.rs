@@ -66,9 +66,10 @@ impl Planner {
         let concurrent_kills = survives_concurrent_kills(system);
         let mut repeatable = kinds.clone();
         repeatable.retain(|kind| {
-            matches!(system, SystemPlan::ClusterFile(it)
-                if it.cluster.fault.get(kind).is_some_and(|fault| fault.end.is_none())
-                    && !it.cluster.is_held(kind))
+            system.file().is_some_and(|it| {
+                it.cluster.fault.get(kind).is_some_and(|fault| fault.end.is_none())
+                    && !it.cluster.is_held(kind)
+            })
         });
         Ok(Some(EpisodeRecipe { kinds, repeatable, pairs, concurrent_kills, intensity, aims }))
     }
@@ -90,7 +91,7 @@ impl Planner {
     /// Gives `plan` its episodes and, where they apply, aimed clients and the last restart.
     pub(super) fn add_episodes(&self, plan: &mut RunPlan, recipe: &EpisodeRecipe) {
         let RunTiming { warm_up_ms, recovery_ms, .. } = plan.timing;
-        let times = plan.system.settings().recovery_times();
+        let times = plan.system.spec().recovery_times;
         let needed_ms = times.map_or(0, |it| it.failover_ms.max(it.restart_ms)).max(CALM_PHASE_MS);
         let total_ms = plan.timing.total_ms();
         let (warm_up_ms, recovery_ms) = (warm_up_ms.min(CALM_PHASE_MS), recovery_ms.min(needed_ms));

@@ -48,8 +48,7 @@ impl FaultChoice {
         let (named, storm) = (merged.test.named_faults(), profiles::DEFAULT);
         let is_undisturbed = merged.upgrade.is_undisturbed();
         let needs_fixed_times = merged.test.has_fixed_fault_times() || merged.mode.exact;
-        let is_relayed_etcd =
-            matches!(system, SystemPlan::Etcd(_)) && availability::is_turned_off();
+        let is_relayed_etcd = system.spec().elects_slowly && availability::is_turned_off();
         let (spec, reason) = match named {
             Some(spec) if given.test.named_faults().is_some() => (spec, "set on the command line"),
             _ if is_undisturbed => ("none", "this variant of an upgrade has no other faults"),
@@ -59,10 +58,8 @@ impl FaultChoice {
             None if is_relayed_etcd && !needs_fixed_times => {
                 (EPISODES, "the default for etcd without the sandbox")
             }
-            None if !system.settings().is_from_cluster_file() => {
-                (storm, "the default for a built-in system")
-            }
-            None if system.settings().is_existing_cluster() => {
+            None if system.file().is_none() => (storm, "the default for a built-in system"),
+            None if system.spec().is_existing_cluster => {
                 (storm, "a running cluster has only the faults that its file defines")
             }
             None if needs_fixed_times => (
@@ -82,7 +79,7 @@ impl FaultChoice {
 impl Planner {
     /// Returns whether `squall run` adds link faults and clock skew to `storm` for these options.
     pub(crate) fn is_default_run_of_built_in_store(&self) -> bool {
-        matches!(self.store, SystemPlan::Quorum(_) | SystemPlan::Raft(_))
+        self.store.spec().is_built_in
             && self.fault_choice.is_default
             && self.time.is_none()
             && !self.has_fixed_fault_times()
@@ -142,7 +139,7 @@ impl Planner {
             return;
         }
         let (has_leader, mut next_ms) =
-            (plan.system.capabilities().contains(&Capability::Leader), u64::MAX);
+            (plan.system.spec().capabilities.contains(&Capability::Leader), u64::MAX);
         let mut rng = generator(plan.seed, "schedule.isolated");
         for injection in plan.schedule.iter_mut().rev() {
             if self.fault_choice.is_default || !self.has_fixed_fault_times() {
@@ -192,7 +189,7 @@ impl Planner {
         let deployment =
             DeploymentFeatures { spares: self.spares != Some(0), ..plan.deployment_features() };
         // On an external cluster, faults are expected only if they are named explicitly.
-        if plan.system.settings().is_existing_cluster() {
+        if plan.system.spec().is_existing_cluster {
             return Vec::new();
         }
         self.fault_kinds_in_selected_set(&plan.system)
@@ -228,7 +225,7 @@ impl Planner {
 
     /// Returns the fault kinds in `survives`.
     fn survived_kinds(&self) -> Vec<&'static FaultInfo> {
-        let SystemPlan::ClusterFile(file) = &self.store else { return Vec::new() };
+        let Some(file) = self.store.file() else { return Vec::new() };
         squall_nemeses::FAULTS.iter().filter(|it| file.cluster.claims_to_survive(it.name)).collect()
     }
 
@@ -241,7 +238,7 @@ impl Planner {
         why: Option<&str>,
         took_effect: Option<&dyn Fn(&str) -> bool>,
     ) -> Option<String> {
-        let SystemPlan::ClusterFile(file) = &self.store else { return None };
+        let file = self.store.file()?;
         let has_episodes = plans.iter().any(RunPlan::has_episodes);
         let lists_kills = file.cluster.survives.iter().any(|it| it == CONCURRENT_KILLS);
         let is_planned =
@@ -283,7 +280,7 @@ impl Planner {
         &self,
         took_effect: &dyn Fn(&str) -> bool,
     ) -> Option<String> {
-        let SystemPlan::ClusterFile(file) = &self.store else { return None };
+        let file = self.store.file()?;
         let is_supported =
             file.cluster.members.is_some() && !file.cluster.is_disclaimed("membership");
         if !is_supported || ["membership", "shrink", "grow", "replace"].into_iter().any(took_effect)
@@ -365,7 +362,7 @@ impl Planner {
             kinds.extend(more);
         }
         if ["all", "swarm", profiles::DEFAULT].contains(&self.faults_spec()) {
-            kinds.extend(system.settings().user_defined_fault_kinds());
+            kinds.extend(system.spec().user_defined_fault_kinds);
         }
         kinds
     }
@@ -393,8 +390,7 @@ impl Planner {
         recipe: &ScheduleRecipe,
     ) -> (u64, &'static str) {
         let is_timed = self.has_fixed_fault_times();
-        let rhythm =
-            system.settings().recovery_times().filter(|_| !recipe.kinds.is_empty() && !is_timed);
+        let rhythm = system.spec().recovery_times.filter(|_| !recipe.kinds.is_empty() && !is_timed);
         let n_aims = match self.faults_and_aim() {
             (EPISODES, None) => FaultAim::each_role_and_program(system).len(),
             _ if recipe.kinds.iter().all(|kind| split_aim(kind).1.is_some()) => 1,
@@ -425,7 +421,7 @@ impl Planner {
     fn print_expected_duration(&self, plan: &RunPlan) {
         let seconds = |time_ms: u64| time_ms.div_ceil(1_000);
         let (total_ms, longest_ms) = (plan.expected_ms(), plan.worst_case_ms());
-        let is_stretched = plan.system.settings().recovery_times().is_some()
+        let is_stretched = plan.system.spec().recovery_times.is_some()
             && self.time.is_none()
             && self.options.plan.is_none()
             && total_ms > RunTiming::default().total_ms();
@@ -449,7 +445,7 @@ impl Planner {
 
     /// Warns if faults end before the store has had time to fail over.
     fn warn_about_short_faults(&self, plan: &RunPlan) {
-        let Some(rhythm) = plan.system.settings().recovery_times() else { return };
+        let Some(rhythm) = plan.system.spec().recovery_times else { return };
         let is_short = |injection: &&FaultInjection| {
             injection.for_ms < rhythm.failover_ms && !injection.is_paced_crash()
         };
@@ -493,7 +489,7 @@ impl Planner {
             ("all" | EPISODES, _) => implicit(possible),
             ("swarm", _) => implicit(profiles::choose_swarm_subset(seed, &possible)),
             (name, Some(profile)) => {
-                let has_leader = system.capabilities().contains(&Capability::Leader);
+                let has_leader = system.spec().capabilities.contains(&Capability::Leader);
                 if profile.aim == TargetPolicy::Leader && !has_leader {
                     return Err(usage(
                         format!(
@@ -506,7 +502,7 @@ impl Planner {
                 }
                 if possible.is_empty()
                     && self.has_default_faults()
-                    && system.settings().is_existing_cluster()
+                    && system.spec().is_existing_cluster
                 {
                     return Ok(ScheduleRecipe::from(Vec::new()));
                 }
@@ -526,7 +522,7 @@ impl Planner {
                     ));
                 }
                 let recipe = profile.recipe(possible);
-                system.settings().recovery_times().map_or(recipe.clone(), |rhythm| {
+                system.spec().recovery_times.map_or(recipe.clone(), |rhythm| {
                     lengthen_faults_for_slow_recovery(recipe, rhythm)
                 })
             }
@@ -595,8 +591,7 @@ pub(super) fn parse_fault_kinds(
             ));
         }
         let info = fault_info(name).map_err(|_| {
-            let all =
-                squall_nemeses::FAULTS.iter().chain(system.settings().user_defined_fault_kinds());
+            let all = squall_nemeses::FAULTS.iter().chain(system.spec().user_defined_fault_kinds);
             let possible =
                 all.filter(|info| unsupported_reason(info, system, deployment).is_none());
             let profiles = profiles::PROFILES.iter().map(|profile| profile.name);

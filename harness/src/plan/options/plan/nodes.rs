@@ -8,7 +8,6 @@ use super::peer_trial::are_nodes_unrelated;
 use super::{PlanArgs, Planner};
 use crate::host::sandbox::availability;
 use crate::plan::options::run_options::RunOptions;
-use crate::stores::SystemPlan;
 use crate::stores::cluster_file::ClusterFileSettings;
 use crate::support::console::stdout;
 use crate::support::exit::usage;
@@ -111,18 +110,14 @@ impl Planner {
     /// user once if the default is one node.
     pub(crate) fn fixed_node_count(&self) -> Option<&'static str> {
         let topology = self.layout.as_ref().map(|_| "the size of the topology");
-        topology.or(self.source_of(|it| !it.nodes.is_empty())).or_else(|| match &self.store {
-            SystemPlan::ClusterFile(file) if file.cluster.describes_existing_cluster() => {
-                Some("the running servers")
-            }
-            SystemPlan::ClusterFile(file) if !file.role_sizes().is_empty() => {
-                Some("the sizes of the roles")
-            }
+        topology.or(self.source_of(|it| !it.nodes.is_empty())).or_else(|| match self.store.file() {
+            Some(file) if file.cluster.describes_existing_cluster() => Some("the running servers"),
+            Some(file) if !file.role_sizes().is_empty() => Some("the sizes of the roles"),
             _ if self.peers == PeerKnowledge::Unrelated => Some(UNRELATED),
             _ if self.peers == PeerKnowledge::Unobserved => {
                 Some("the default, unless a run finds the nodes unrelated")
             }
-            SystemPlan::ClusterFile(file) if file.nodes == 1 => {
+            Some(file) if file.nodes == 1 => {
                 let why = file.cluster.single_server_reason(&file.files)?;
                 stdout::print_note_once(&format!("one node: {why}; `--nodes` starts more"));
                 Some(why)

@@ -145,7 +145,7 @@ impl Planner {
         else {
             return Ok(());
         };
-        let SystemPlan::ClusterFile(settings) = &mut plan.system else { return Ok(()) };
+        let Some(settings) = plan.system.file_mut() else { return Ok(()) };
         let hint = "name the cluster file, as in `squall run squall.toml --plan PLAN`";
         if let Some(dir) = CheckoutSearch::new(settings, parent_of(path)).current_dir(hint)? {
             move_cluster_dir(settings, &dir);
@@ -204,7 +204,7 @@ impl Planner {
     /// duration.
     pub(crate) fn choose(&self, seed: u64) -> Result<(RunPlan, [&'static str; 4])> {
         let (system, deployment) = (&self.store, self.deployment_features());
-        if self.topology.lb && system.settings().is_existing_cluster() {
+        if self.topology.lb && system.spec().is_existing_cluster {
             return Err(usage(
                 "--lb: Squall cannot put a load balancer in front of a running cluster",
                 "remove the option; to test your own load balancer, list it in `nodes`",
@@ -218,8 +218,8 @@ impl Planner {
             self.upgrade_plan(seed, (total_ms, !faults.kinds.is_empty()))?.unzip();
         let left_ms = left_ms.filter(|_| !self.has_fixed_fault_times());
         let mut timing = self.timing_for(left_ms.unwrap_or(total_ms));
-        if matches!(system, SystemPlan::ClusterFile(_)) {
-            let rhythm = system.settings().recovery_times();
+        if system.file().is_some() {
+            let rhythm = system.spec().recovery_times;
             timing.start_bound_ms =
                 START_TIMEOUT_MS + rhythm.map_or(0, StoreRecoveryTimes::timeout_extension_ms);
             timing.recovery_bound_ms +=
@@ -261,11 +261,10 @@ impl Planner {
             // Their last writes before the stop are never overwritten.
             plan.add_aimed_clients();
         }
-        plan.disk_rules = self.disk_rules.map_or(plan.system.disk_rules(), DurabilityRules::from);
-        match &mut plan.system {
-            SystemPlan::ClusterFile(it) => {
-                it.cluster.usual.flush_after_setup |= self.flush_after_setup
-            }
+        plan.disk_rules =
+            self.disk_rules.map_or(plan.system.spec().disk_rules, DurabilityRules::from);
+        match plan.system.file_mut() {
+            Some(it) => it.cluster.usual.flush_after_setup |= self.flush_after_setup,
             _ if self.flush_after_setup => {
                 return Err(usage(
                     "--flush-after-setup needs a cluster file",

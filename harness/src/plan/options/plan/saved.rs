@@ -9,7 +9,6 @@ use super::file::read_text;
 use super::recognize::InputFileKind;
 use super::{PlanArgs, is_cluster_file};
 use crate::plan::RunPlan;
-use crate::stores::SystemPlan;
 use crate::support::exit::usage;
 
 /// Size limit for a plan file, enough for 100,000 injections.
@@ -59,7 +58,7 @@ pub(crate) fn read_plan(path: &Path) -> Result<RunPlan> {
 /// # Errors
 /// A usage error if the plan is for another kind of system or is incompatible with the file.
 pub(crate) fn with_cluster_file(mut plan: RunPlan, file: &Path) -> Result<RunPlan> {
-    let SystemPlan::ClusterFile(old) = &plan.system else {
+    let Some(old) = plan.system.file() else {
         let name = plan.system.name();
         return Err(usage(
             format!(
@@ -72,14 +71,14 @@ pub(crate) fn with_cluster_file(mut plan: RunPlan, file: &Path) -> Result<RunPla
     let wrong = |error: String| usage(format!("{}: {error}", file.display()), "");
     let mut new = read_cluster_file(file)?;
     new.keep_choices_of(old).map_err(wrong)?;
-    plan.system = SystemPlan::ClusterFile(Box::new(new));
+    plan.system = new.into();
     plan.validate().map_err(wrong)?;
     Ok(plan)
 }
 
 /// Returns the path of the plan's cluster file, if that file still exists.
 pub(crate) fn cluster_file_path(plan: &RunPlan) -> Option<String> {
-    let SystemPlan::ClusterFile(settings) = &plan.system else { return None };
+    let settings = plan.system.file()?;
     Some(settings.cluster_file_path()?.display().to_string())
 }
 

@@ -30,7 +30,7 @@ impl PlanArgs {
     /// # Errors
     /// A usage error if the system has no such setting or value, or a setting is given two values.
     pub(super) fn choose_settings(&self, system: &mut SystemPlan) -> Result<()> {
-        let SystemPlan::ClusterFile(file) = system else {
+        let Some(file) = system.file_mut() else {
             let hint =
                 "see the section \"Built-in systems\" of `squall run --help-all` for its options";
             let option = match (self.set.is_empty(), &self.promises) {

@@ -99,9 +99,8 @@ impl PlanArgs {
                 ));
             }
         };
-        if self.deletes.is_some_and(|percent| percent > 0) && !system.settings().supports_deletes()
-        {
-            let is_file = system.settings().is_from_cluster_file();
+        if self.deletes.is_some_and(|percent| percent > 0) && !system.spec().supports_deletes {
+            let is_file = system.file().is_some();
             let name = if is_file { "a cluster file without `http.delete`" } else { system.name() };
             return Err(inapplicable("--deletes", name));
         }

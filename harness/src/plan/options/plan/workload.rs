@@ -57,7 +57,7 @@ impl Planner {
             }
         }
         if let (RunWorkload::Mixed(mixed), true) =
-            (&mut workload, system.settings().is_existing_cluster())
+            (&mut workload, system.spec().is_existing_cluster)
         {
             mixed.share_rate(rate);
         }
@@ -97,8 +97,8 @@ impl Planner {
     /// `--clients 3`, a built-in store gets a single workload instead, with three clients in total.
     fn workload_name(&self) -> (&str, &'static str) {
         let (declared, sql) =
-            (self.store.settings().declared_workloads(), TransactionWorkloadKind::Sql.name());
-        let is_built_in = matches!(self.store, SystemPlan::Quorum(_) | SystemPlan::Raft(_));
+            (self.store.spec().declared_workloads, TransactionWorkloadKind::Sql.name());
+        let is_built_in = self.store.spec().is_built_in;
         let numbers = [
             self.clients,
             self.clients_per_key,
@@ -155,7 +155,7 @@ impl Planner {
                     "",
                 ));
             }
-            let mixed = match has_chosen_operations && system.settings().is_from_cluster_file() {
+            let mixed = match has_chosen_operations && system.file().is_some() {
                 true => MixedWorkload::without_declared_operations(system, &options, seed),
                 false => MixedWorkload::generate(system, &options, seed),
             };
@@ -178,10 +178,11 @@ impl Planner {
 
     /// Returns the operations per second, capped at the system's maximum.
     fn limited_rate(&self) -> u32 {
-        let runs_commands = matches!(&self.store, SystemPlan::ClusterFile(file)
-            if file.cluster.request_transport() == Some(RequestTransport::Command));
+        let runs_commands = self.store.file().is_some_and(|file| {
+            file.cluster.request_transport() == Some(RequestTransport::Command)
+        });
         let default = if runs_commands { COMMAND_RATE } else { Options::default().rate };
-        match (self.rate.unwrap_or(default), self.store.settings().ops_per_second_max()) {
+        match (self.rate.unwrap_or(default), self.store.spec().ops_per_second_max) {
             (asked, Some(limit)) if asked == 0 || asked > limit => limit,
             (asked, _) => asked,
         }
@@ -217,16 +218,15 @@ impl Planner {
 
 /// Returns whether `system` is a running cluster that has a client program or a table of requests.
 fn runs_one_workload(system: &SystemPlan) -> bool {
-    matches!(system, SystemPlan::ClusterFile(file)
-        if file.cluster.describes_existing_cluster() && file.cluster.protocol().is_none())
+    let spec = system.spec();
+    spec.is_existing_cluster && spec.protocol.is_none()
 }
 
 /// Adds the operations that `system` declares to its default workload. A cluster file that selects
 /// another workload than `register` in `[usual]` gets just that workload.
 fn add_declared_operations(system: &SystemPlan, workload: RunWorkload, seed: u64) -> RunWorkload {
-    let operations = system.settings().declared_operations();
-    let is_selected =
-        matches!(system, SystemPlan::ClusterFile(file) if file.cluster.usual.workload.is_some());
+    let operations = system.spec().declared_operations;
+    let is_selected = system.file().is_some_and(|file| file.cluster.usual.workload.is_some());
     let is_existing = runs_one_workload(system);
     let percent = |operation, percent| if operations.contains(&operation) { percent } else { 0 };
     match workload {

@@ -3,7 +3,6 @@
 use super::*;
 use crate::plan::RunPlan;
 use crate::plan::options::plan::{plan_from_args, with_cluster_file};
-use crate::stores::SystemPlan;
 use crate::stores::cluster_file::setting_table::format_settings;
 
 /// Writes a cluster file in which `tables` begin on line 4.
@@ -21,7 +20,7 @@ fn plan(tables: &str, options: &str) -> Result<RunPlan, String> {
 }
 
 fn cluster(plan: &RunPlan) -> &ClusterFile {
-    let SystemPlan::ClusterFile(file) = &plan.system else { panic!("not a cluster file") };
+    let Some(file) = plan.system.file() else { panic!("not a cluster file") };
     &file.cluster
 }
 

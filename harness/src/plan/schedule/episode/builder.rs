@@ -119,7 +119,7 @@ impl<'a> EpisodeBuilder<'a> {
     }
 
     pub(super) fn is_existing_cluster(&self) -> bool {
-        self.plan.system.settings().is_existing_cluster()
+        self.plan.system.spec().is_existing_cluster
     }
 
     pub(super) fn has_drivers(&self) -> bool {

@@ -10,23 +10,18 @@ use squall_nemeses::{FAULTS, FaultInfo, FaultMechanism};
 use crate::plan::{fault_info, is_wipe};
 use crate::stores::SystemPlan;
 use crate::stores::cluster_file::CONCURRENT_KILLS;
+use crate::stores::spec::DURABILITY_AND_CLOCK_KINDS;
 
 /// The kinds that every store should survive.
 pub(crate) const COMMON_KINDS: [&str; 7] =
     ["partition", "kill", "pause", "delay", "reset", "transfer", "membership"];
 
-/// The further kinds that episodes use with the built-in systems, and that campaigns pair up.
-const DURABILITY_AND_CLOCK_KINDS: [&str; 5] = ["power", "torn", "fsync", "slow-disk", "clock"];
-
 /// Returns the kinds that the `episodes` profile selects for `system`, before those that the system
 /// does not support or disclaims are removed.
 pub(crate) fn claimed_kinds(system: &SystemPlan) -> Vec<&'static FaultInfo> {
-    let is_claimed = |kind: &str| match system {
-        SystemPlan::ClusterFile(settings) => settings.cluster.claims_to_survive(kind),
-        _ => DURABILITY_AND_CLOCK_KINDS.contains(&kind),
-    };
+    let is_claimed = |kind: &str| system.settings().claims_to_survive(kind);
     let claimed = FAULTS.iter().filter(|info| is_claimed(info.name) || is_common(system, info));
-    claimed.chain(system.settings().user_defined_fault_kinds()).collect()
+    claimed.chain(system.spec().user_defined_fault_kinds).collect()
 }
 
 /// Returns the kinds whose pairs a fuzzing campaign covers, before those that the system does not
@@ -39,7 +34,7 @@ pub(crate) fn pairable_kinds(system: &SystemPlan) -> Vec<&'static FaultInfo> {
     };
     // No other fault may overlap a wipe.
     let built_in = FAULTS.iter().filter(is_pairable).filter(|info| !is_wipe(info));
-    built_in.chain(system.settings().user_defined_fault_kinds()).collect()
+    built_in.chain(system.spec().user_defined_fault_kinds).collect()
 }
 
 fn is_common(system: &SystemPlan, info: &FaultInfo) -> bool {
@@ -54,10 +49,7 @@ fn is_common(system: &SystemPlan, info: &FaultInfo) -> bool {
 
 /// Returns whether `system` claims to survive a kill while another node is down or restarting.
 pub(crate) fn survives_concurrent_kills(system: &SystemPlan) -> bool {
-    match system {
-        SystemPlan::ClusterFile(settings) => settings.cluster.claims_to_survive(CONCURRENT_KILLS),
-        _ => true,
-    }
+    system.settings().claims_to_survive(CONCURRENT_KILLS)
 }
 
 /// The fault kinds of one run, with their weights.

@@ -25,15 +25,15 @@ impl StorePace {
 
     pub(crate) fn for_role(plan: &RunPlan, role: &NodeRole) -> StorePace {
         let latency_ms = plan.topology.as_ref().map_or(0, Topology::max_latency_us).div_ceil(1_000);
-        let settings = plan.system.settings();
-        match role.times.filter(|it| it.failover_ms > 0).or_else(|| settings.recovery_times()) {
+        let spec = plan.system.spec();
+        match role.times.filter(|it| it.failover_ms > 0).or(spec.recovery_times) {
             Some(times) if times.failover_ms > 0 => StorePace {
                 failover_ms: times.failover_ms,
                 patience_ms: times.fault_duration_ms().end() + 25 * latency_ms,
             },
             times => {
                 let restart_ms = times.map_or(0, |times| times.restart_ms);
-                let patience_ms = settings.settle_time_ms(latency_ms) - restart_ms;
+                let patience_ms = spec.settle_time_ms(latency_ms) - restart_ms;
                 StorePace { failover_ms: patience_ms / SETTLE_TIMES_PER_FAILOVER, patience_ms }
             }
         }

@@ -96,7 +96,7 @@ impl EpisodeRunner {
             .expect("no holder of this lock panics")
             .insert(node.clone(), step.id);
         let groups = match cluster.roles().len() > 1 || roles.iter().any(|role| role.has_groups) {
-            true => cluster.system().led_groups(cluster.member(&node)).await,
+            true => cluster.system().leadership().led_groups(cluster.member(&node)).await,
             false => Vec::new(),
         };
         let led = self.sole_leaderships(step, &node).await;
@@ -203,7 +203,8 @@ impl EpisodeRunner {
         for node in nodes {
             let cluster = Arc::clone(&self.engine.cluster);
             probes.spawn(async move {
-                let leads = cluster.system().is_leader_now(cluster.member(&node)).await;
+                let leads =
+                    cluster.system().leadership().is_leader_now(cluster.member(&node)).await;
                 matches!(leads, Ok(Some(true))).then_some(node)
             });
         }

@@ -41,8 +41,10 @@ impl CertificateInjector {
             AdaptiveDeadline::for_processes(HANDSHAKE_TIMEOUT, self.cluster.target(node).init_pid);
         while self.cluster.is_running(node) {
             let (cluster, member) = (Arc::clone(&self.cluster), self.cluster.member(node).clone());
-            let presented =
-                run_blocking(move || Ok(cluster.system().shown_certificate(&member))).await?;
+            let presented = run_blocking(move || {
+                Ok(cluster.system().certificates().shown_certificate(&member))
+            })
+            .await?;
             let ok = presented == *expected;
             if ok || limit.is_over() {
                 let message = match presented {
@@ -89,7 +91,7 @@ impl Injector for CertificateInjector {
             for (node, has_expired) in update.change.certificates.clone() {
                 let (cluster, member) =
                     (Arc::clone(&self.cluster), self.cluster.member(&node).clone());
-                run_blocking(move || cluster.system().certify(&member, has_expired))
+                run_blocking(move || cluster.system().certificates().certify(&member, has_expired))
                     .await
                     .with_context(|| format!("cannot replace the certificate of {node}"))?;
             }

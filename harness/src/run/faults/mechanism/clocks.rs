@@ -204,8 +204,11 @@ impl ClockInjector {
             let query = || async {
                 let limit = deadline_for(QUERY_TIMEOUT);
                 let not_before_ns = true_time_ns();
-                let reply =
-                    await_with_deadline(&limit, self.cluster.system().wall_clock(member)).await;
+                let reply = await_with_deadline(
+                    &limit,
+                    self.cluster.system().inspection().wall_clock(member),
+                )
+                .await;
                 let Some(reply) = reply.context("the node did not respond in time")?? else {
                     bail!("the node does not report its wall-clock time")
                 };

@@ -9,7 +9,6 @@ use tokio::task::JoinSet;
 use super::host_addresses::{HostAddresses, own_addresses};
 use super::hosts::{KILL, PARTITION, first_failure, link_check, run_checks};
 use crate::plan::RunPlan;
-use crate::stores::SystemPlan;
 use crate::stores::cluster_file::CheckExpectation::Intact;
 use crate::stores::cluster_file::{CustomFaultRunner, FaultCheck, HOST_FAULTS};
 use crate::support::console::stdout::print_note_once;
@@ -92,7 +91,7 @@ pub(in crate::run) async fn confirm_hosts_are_ready(
             inspect_all(runner, kind, nodes).await?;
         }
     }
-    if let (SystemPlan::ClusterFile(file), false) = (&plan.system, kinds.is_empty()) {
+    if let (Some(file), false) = (plan.system.file(), kinds.is_empty()) {
         // A short run has only some kinds. A paused node looks ready, as it accepts connections.
         let is_claimed = |kind: &&str| !file.cluster.is_disclaimed(kind);
         kinds.extend(HOST_FAULTS.into_iter().filter(is_claimed));

@@ -34,7 +34,7 @@ impl MembershipInjector {
             let is_removed = cluster.with_state(&node.id, |it| it.is_removed());
             if cluster.is_running(&node.id) && !paused.contains(&node.id) && !is_removed {
                 queries.spawn(async move {
-                    let view = cluster.system().standing(&node).await.ok()??;
+                    let view = cluster.system().membership().standing(&node).await.ok()??;
                     view.leads.then(|| (node, resolve_member_names(view, cluster.nodes())))
                 });
             }

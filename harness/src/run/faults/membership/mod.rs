@@ -42,8 +42,8 @@ use crate::plan::schedule::episode::FaultMilestone;
 use crate::plan::schedule::episode::pace::StorePace;
 use crate::plan::{FaultInjection, RunPlan};
 use crate::run::cluster::NodeCluster;
+use crate::stores::JoinMode;
 use crate::stores::cluster_file::REMOVED_NODES;
-use crate::stores::{JoinMode, SystemPlan};
 
 /// Injects membership changes and leadership transfers through the system's own API.
 pub(super) struct MembershipInjector {
@@ -79,12 +79,9 @@ struct MemberChangeRules {
 
 impl MemberChangeRules {
     fn from_plan(plan: &RunPlan) -> MemberChangeRules {
-        let file = match &plan.system {
-            SystemPlan::ClusterFile(settings) => Some(&settings.cluster),
-            _ => None,
-        };
+        let file = plan.system.file().map(|settings| &settings.cluster);
         MemberChangeRules {
-            can_transfer: plan.system.capabilities().contains(&Capability::Transfer),
+            can_transfer: plan.system.spec().capabilities.contains(&Capability::Transfer),
             uses_commands: file.is_some(),
             starts_before_join: file.is_some_and(|it| it.start_before_join),
             keeps_removed_nodes: file.is_some_and(|it| it.claims_to_survive(REMOVED_NODES)),
@@ -211,7 +208,7 @@ impl MembershipInjector {
 
     fn heal_terms(&self) -> ChangeTerms {
         ChangeTerms {
-            per_node: HEAL_TIMEOUT.max(self.cluster.system().join_bound()),
+            per_node: HEAL_TIMEOUT.max(self.cluster.system().membership().join_bound()),
             limit: ChangeTimeLimit::Usual,
             fault_id: None,
             may_spare_leader: false,
@@ -275,7 +272,11 @@ impl MembershipInjector {
             fault => matches!(fault, Fault::Shrink(_)),
         };
         let terms = ChangeTerms {
-            per_node: if is_slow { self.cluster.system().join_bound() } else { INJECT_TIMEOUT },
+            per_node: if is_slow {
+                self.cluster.system().membership().join_bound()
+            } else {
+                INJECT_TIMEOUT
+            },
             limit,
             fault_id: Some(injection.id),
             may_spare_leader: may_choose && self.rules.uses_commands,
@@ -319,7 +320,7 @@ impl MembershipInjector {
 
     fn last_change_deadline(&self, fault_phase_end: Instant) -> Option<Instant> {
         let moved = *self.last_change_at.lock().expect("no holder of this lock panics");
-        self.cluster.system().last_change_deadline(fault_phase_end, moved)
+        self.cluster.system().membership().last_change_deadline(fault_phase_end, moved)
     }
 
     fn record_progress(&self) {
@@ -328,7 +329,7 @@ impl MembershipInjector {
 
     /// Returns whether `change` adds or removes nodes, in a system that changes one at a time.
     fn needs_stepwise_change(&self, change: &StateTransition) -> bool {
-        self.cluster.system().joining() == JoinMode::Announced
+        self.cluster.system().membership().joining() == JoinMode::Announced
             && MembershipGoal::from_change(change) != MembershipGoal::default()
     }
 
@@ -345,7 +346,7 @@ impl MembershipInjector {
         change.join.iter().for_each(|node| {
             self.cluster.with_state(node, |node| node.mark_membership_change_requested())
         });
-        match self.cluster.system().joining() {
+        match self.cluster.system().membership().joining() {
             JoinMode::Started => self.start_nodes_then_change_members(change, terms.per_node).await,
             JoinMode::Announced => {
                 let mut proofs = self.change_members_one_by_one(change, terms).await?;

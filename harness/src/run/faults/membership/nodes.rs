@@ -76,7 +76,7 @@ impl MembershipInjector {
         cluster.with_state(node, |it| it.mark_removal_uncertain());
         cluster.expect_departure(node, true);
         let member = std::slice::from_ref(cluster.member(node));
-        let outcome = cluster.system().change_members(leader, &[], member).await;
+        let outcome = cluster.system().membership().change_members(leader, &[], member).await;
         if !was_uncertain && !self.may_have_applied(&outcome) {
             cluster.mark_membership_change_finished(node);
         }

@@ -199,10 +199,13 @@ impl MembershipInjector {
                     names.iter().map(|name| self.cluster.member(name).clone()).collect::<Vec<_>>()
                 };
                 let (add, remove) = (members(add), members(remove));
-                send_twice_concurrently(|| system.change_members(leader, &add, &remove)).await
+                send_twice_concurrently(|| {
+                    system.membership().change_members(leader, &add, &remove)
+                })
+                .await
             }
             SystemRequest::TransferLeadership(node) => {
-                system.transfer(leader, self.cluster.member(node)).await
+                system.leadership().transfer(leader, self.cluster.member(node)).await
             }
         }
     }

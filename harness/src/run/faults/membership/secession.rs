@@ -37,7 +37,7 @@ impl MembershipInjector {
         self: &Arc<Self>,
         leader: &str,
     ) -> SecessionRequest {
-        let joining = self.cluster.system().joining();
+        let joining = self.cluster.system().membership().joining();
         let others = self.cluster.members().iter().filter(|member| member.id != leader);
         let others: Vec<Member> = others.cloned().collect();
         // The request may take effect at any later time, so recheck these nodes after the fault
@@ -52,7 +52,12 @@ impl MembershipInjector {
             match joining {
                 JoinMode::Announced => membership.request_removals(target, others).await,
                 JoinMode::Started => {
-                    membership.cluster.system().change_members(&target, &[], &others).await
+                    membership
+                        .cluster
+                        .system()
+                        .membership()
+                        .change_members(&target, &[], &others)
+                        .await
                 }
             }
         });

@@ -483,9 +483,11 @@ impl<'a> StepwiseChange<'a> {
             MembershipStep::Announce(node) => self.announce(node, leader).await?,
             MembershipStep::Start(node) => self.start_node(node, true).await?,
             MembershipStep::Resume(node) => self.start_node(node, false).await?,
-            MembershipStep::Promote(node) => system.promote(leader, cluster.member(node)).await,
+            MembershipStep::Promote(node) => {
+                system.membership().promote(leader, cluster.member(node)).await
+            }
             MembershipStep::TransferLeadership(node) => {
-                system.transfer(leader, cluster.member(node)).await
+                system.leadership().transfer(leader, cluster.member(node)).await
             }
             MembershipStep::Remove(node) => {
                 if let Some(id) = self.terms.fault_id {
@@ -507,7 +509,7 @@ impl<'a> StepwiseChange<'a> {
             // The command may return only when the node has joined.
             self.report_joining(node);
         }
-        let outcome = cluster.system().change_members(leader, member, &[]).await;
+        let outcome = cluster.system().membership().change_members(leader, member, &[]).await;
         if outcome == AdminRequestOutcome::Done {
             self.announced.insert(node.to_owned());
         }

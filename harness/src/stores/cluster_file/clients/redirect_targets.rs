@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use crate::stores::cluster_file::ClusterFileAdapter;
 use crate::stores::cluster_file::format::CommandVariables;
-use crate::stores::{Member, System};
+use crate::stores::{ClientSetup, Member};
 
 /// A node to which a request may be redirected.
 #[derive(Clone)]

@@ -295,7 +295,7 @@ mod tests {
 
     #[test]
     fn the_default_program_is_the_one_that_keeps_the_node_running() {
-        use crate::stores::SystemSettings;
+        use crate::stores::StoreProgram;
         for run in ["echo a >> log\nexec A=1 sh x", "mkdir d && sh x | tee log", "sh x & wait"] {
             let text = format!("port = 1\nclient = 'c'\nrun = {run:?}");
             let file = ClusterFileSettings::read(Path::new("/db/store.toml"), &text, 1).unwrap();

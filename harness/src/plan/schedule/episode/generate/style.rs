@@ -50,7 +50,7 @@ impl ScheduleStyle {
     /// The seeds of a series, like consecutive ones, go through the remainders of 4 in order.
     pub(super) fn from_plan(plan: &RunPlan) -> ScheduleStyle {
         match plan.seed % 4 {
-            _ if plan.system.settings().is_existing_cluster() => ScheduleStyle::Varied,
+            _ if plan.system.spec().is_existing_cluster => ScheduleStyle::Varied,
             0 => ScheduleStyle::HeldDelay,
             1 => ScheduleStyle::Varied,
             2 => ScheduleStyle::HeldBridge,

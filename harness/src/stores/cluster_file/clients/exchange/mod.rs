@@ -179,7 +179,7 @@ impl<'a> OpeningExchange<'a> {
         request: &StoreRequest,
         timeout: Duration,
     ) -> Result<ExchangeAttempt> {
-        if let Some(rate) = self.system.settings.ops_per_second_max() {
+        if let Some(rate) = self.system.settings.spec().ops_per_second_max {
             tokio::time::sleep(Duration::from_secs(1) / rate).await;
         }
         let has_program = self.system.settings.cluster.client.is_some();

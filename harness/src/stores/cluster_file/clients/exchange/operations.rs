@@ -18,10 +18,9 @@ use super::{
     ATTEMPT_TIMEOUT, ExchangeAttempt, OpeningExchange, RETRY_DELAY, SHORT_ATTEMPT_TIMEOUT,
     UnsupportedRequest, new_key,
 };
-use crate::stores::System;
-use crate::stores::WorkloadRequirements;
 use crate::stores::client::StoreClient;
 use crate::stores::cluster_file::OptionalOperation;
+use crate::stores::{ClientSetup, System, WorkloadRequirements};
 use crate::support::server_url::WireProtocol;
 
 /// The value that is written to registers. It is long, so that it can be found in a response.
