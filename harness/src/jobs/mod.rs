@@ -14,6 +14,7 @@ pub(crate) mod fuzz;
 pub(crate) mod gate;
 mod job_identity;
 pub(crate) mod live;
+pub(crate) mod measure;
 pub(crate) mod pack;
 pub(crate) mod replay;
 mod reproduce;

@@ -8,8 +8,6 @@ use anyhow::Result;
 use squall_checker::check::Rule;
 use squall_checker::check::assertions::{assertion_rule, quote_message};
 
-use crate::jobs::fuzz::failure_in_campaign;
-use crate::results::RunDirectory;
 use crate::results::failure_id::FailureId;
 use crate::results::failure_key::{FOREIGN_SYSTEM, FailureKey};
 use crate::results::run_outcome::{RunOutcome, RunViolation};
@@ -17,7 +15,6 @@ use crate::results::symptom::{AnomalyShape, Symptom};
 use crate::results::typed_failure_name::TypedFailure;
 use crate::run::sim::is_supported_system;
 use crate::support::console::formatting::escape_text;
-use crate::support::console::stdout;
 use crate::support::exit::usage;
 
 /// The options that select which violation of a run is to be reproduced.
@@ -149,19 +146,6 @@ fn resembles_foreign_failure(observed: &FailureKey, foreign: &FailureKey) -> boo
 impl TargetFailure {
     pub(crate) fn new(key: FailureKey) -> TargetFailure {
         TargetFailure { key, is_named: false }
-    }
-
-    /// Tells the user which failure of `run` the job aims at. A campaign may have settled more of it
-    /// than one run can, and its id is the one that the user knows.
-    pub(crate) fn announce(&self, run: Option<&RunDirectory>) {
-        let unnamed_run = run.filter(|_| !self.is_named);
-        let key = match unnamed_run.and_then(|run| failure_in_campaign(run, &self.key)) {
-            Some(key) => key,
-            None if self.is_named => self.key.clone(),
-            None => self.key.without_needs(),
-        };
-        let name = escape_text(&key.without_settings().to_string());
-        stdout::print_note(&format!("the failure to reproduce: {name} (id {})", key.id()));
     }
 
     /// Returns the violation in `outcome` that reproduces the failure.

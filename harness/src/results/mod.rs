@@ -31,6 +31,7 @@ use std::cmp::Reverse;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 use chrono::{DateTime, Utc};
 use flate2::read::MultiGzDecoder;
@@ -98,6 +99,13 @@ pub(crate) struct RunDirectory {
 /// File name of the manifest of an archive, inside its run directory.
 pub(crate) const PACK_MANIFEST_FILE: &str = "pack.json";
 
+/// The file in which this process tells its job the name of its run directory.
+static NAME_FILE: OnceLock<PathBuf> = OnceLock::new();
+
+pub(crate) fn write_name_of_run_to(file: &Path) {
+    NAME_FILE.get_or_init(|| file.to_owned());
+}
+
 impl RunDirectory {
     /// Returns whether the run was unpacked from an archive, and so may be someone else's.
     pub(crate) fn is_unpacked(&self) -> bool {
@@ -151,7 +159,13 @@ impl RunDirectory {
         system: &str,
         seed: u64,
     ) -> Result<RunDirectory, ResultsError> {
-        RunDirectory::create_with_start_time(out_dir, system, seed, Utc::now())
+        let run_dir = RunDirectory::create_with_start_time(out_dir, system, seed, Utc::now())?;
+        if let Some(file) = NAME_FILE.get() {
+            let name = run_dir.root.file_name().unwrap_or_default();
+            fs::write(file, name.as_encoded_bytes())
+                .map_err(|cause| ResultsError::new(file, cause))?;
+        }
+        Ok(run_dir)
     }
 
     fn create_with_start_time(

@@ -180,6 +180,17 @@ fn default_write_back() -> bool {
     true
 }
 
+impl QuorumSettings {
+    /// Returns whether a write first asks the replicas for their versions.
+    pub(crate) fn reads_versions_first(&self) -> bool {
+        match self.versions {
+            VersionSchemeOption::Quorum | VersionSchemeOption::Vector => true,
+            VersionSchemeOption::Hlc => self.extras.version_read,
+            VersionSchemeOption::WallClock | VersionSchemeOption::CoordinatorLocal => false,
+        }
+    }
+}
+
 impl SystemSettings for QuorumSettings {
     fn name(&self) -> &'static str {
         INFO.name

@@ -170,7 +170,7 @@ const CASES: &[(&str, i32, &str)] = &[
     ("read-write-sets.jsonl", 254, r#"["w","y",2]]` hint:"#),
     ("tasks-lock-bad.csv --model lock", 1, "process=TaskId"),
     ("dated-latency-bad.csv", 254, "for a duration, type `--fields duration=latency_ms`"),
-    ("read-skew.jsonl --level statement", 2, "for others, use `--level pl-2`"),
+    ("read-skew.jsonl --level statement", 2, "for others, use `--promises pl-2`"),
     ("read-skew.jsonl --level pl-2", 0, "2 ok"),
     ("go-versions-good.jsonl", 0, "8 operations"),
     ("go-versions-good.jsonl --fields if_version=Input.Version", 0, "8 operations"),

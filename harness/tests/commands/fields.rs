@@ -59,7 +59,7 @@ fn ordinary_tables_need_no_option() {
 fn an_export_rests_on_no_guess() {
     let squall = Squall::new();
     let cases = [
-        ("key,dry_run", "x,false", "x,true", "--fields=refused=dry_run", "refused=dry_run"),
+        ("key,dry_run", "x,false", "x,true", "--fields=refused=dry_run", "meaning of `dry_run`"),
         ("key", "7", "7.0", "--values=exact", "--values exact"),
     ];
     for (names, first, second, option, advice) in cases {

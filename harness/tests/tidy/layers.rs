@@ -89,7 +89,7 @@ const JOB_DEPENDENCIES: &[(&str, &str)] =
     &[("fuzz", "shrink"), ("gate", "compare"), ("trends", "fuzz")];
 
 /// The directories of `harness/src/jobs` that every job may use.
-const SHARED_BY_JOBS: &[&str] = &["checking", "pack", "sim"];
+const SHARED_BY_JOBS: &[&str] = &["checking", "drive", "measure", "pack", "sim"];
 
 /// A source file: its path relative to the crate's `src` directory, and its text.
 type SourceFile = (String, String);

@@ -446,8 +446,11 @@ impl FieldLayout {
             role == FieldRole::Type
                 && field_values(name, sample).windows(2).all(|it| it[0] == it[1])
         };
+        // Beside a status, this flag says whether an answered update took effect.
+        let is_effect_flag =
+            |name: &str| normalize_name(name) == "applied" && mapping.role(name).is_none();
         self.fields.light_sort_by_key(|(role, name)| {
-            (is_constant_type(name, *role), !is_native(name, *role))
+            (is_constant_type(name, *role), !is_native(name, *role), is_effect_flag(name))
         });
         let mut settled: Vec<(FieldRole, String)> = Vec::new();
         for (role, name) in std::mem::take(&mut self.fields) {
@@ -472,6 +475,7 @@ impl FieldLayout {
             if pairs.is_empty() || is_part {
                 settled.push((role, name));
             } else if !is_left_to_custom_model(role, mapping)
+                && !is_effect_flag(&name)
                 && (!is_constant_type(&name, role) || is_constant_type(&first, role))
                 && candidate_fields_conflict(role, &pairs, is_native(&first, role))
             {

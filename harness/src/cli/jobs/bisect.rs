@@ -73,7 +73,7 @@ pub(in crate::cli) struct BisectArgs {
 pub(in crate::cli) fn run_bisect(args: &BisectArgs) -> Result<u8> {
     let input = history_file::resolve_input(&args.input, &args.out)?;
     let target = TargetFailure::from_run_or_usage_error(&input, (&args.history, &args.target))?;
-    target.announce(input.run_dir());
+    super::job::announce_target(&target, &input);
     let mut original = RunToReplay::load(&input, &args.history, &[])?;
     if original.plan.system.spec().is_existing_cluster {
         return Err(usage(

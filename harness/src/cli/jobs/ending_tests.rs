@@ -79,6 +79,7 @@ fn end_runs_with(home: &Path, (verdict, code, ending): (&str, u8, RunEnding)) {
         RunEnding::NoVerdict => "echo 'error: the reason' >&2".to_owned(),
         _ => format!(
             "dir=20270101T000000Z-db-seed$$\nmkdir -p $4/$dir && cd $4 && ln -sfn $dir latest\n\
+             [ $5 != --name-file ] || printf $dir > $6\n\
              echo '{{\"squall_resolved\": 1}}' > $dir/resolved.json\necho '{}' > $dir/verdict.json",
             verdict_file(verdict, ending)
         ),

@@ -4,8 +4,10 @@ use std::path::Path;
 
 use anyhow::Result;
 
-use crate::jobs::JobAccount;
 use crate::jobs::drive::{JobDriver, JobJournal};
+use crate::jobs::fuzz::failure_in_campaign;
+use crate::jobs::{JobAccount, TargetFailure};
+use crate::results::CheckInput;
 use crate::support::console::formatting::escape_text;
 use crate::support::console::stdout;
 
@@ -15,6 +17,19 @@ use crate::support::seed::random_seed;
 /// one.
 pub(in crate::cli) fn choose_seed(given: Option<u64>, out: Option<&Path>) -> Result<u64> {
     given.or_else(|| JobJournal::unfinished_seed(out?)).map_or_else(random_seed, Ok)
+}
+
+/// Tells the user which failure of `input` the job aims at. A campaign may have settled more of it
+/// than one run can, and its id is the one that the user knows.
+pub(in crate::cli) fn announce_target(target: &TargetFailure, input: &CheckInput) {
+    let key = if target.is_named {
+        target.key.clone()
+    } else {
+        let counted = input.run_dir().and_then(|run| failure_in_campaign(run, &target.key));
+        counted.unwrap_or_else(|| target.key.without_needs())
+    };
+    let name = escape_text(&key.without_settings().to_string());
+    stdout::print_note(&format!("the failure to reproduce: {name} (id {})", key.id()));
 }
 
 /// Ends a job whose reports have been `written`, among them `page`. A job that can resume has a

@@ -12,9 +12,10 @@ use squall_checker::verdict::Verdict;
 
 use super::job_tests::{parse, text};
 use crate::host::supervise::SignalReceiver;
-use crate::jobs::compare::{RunMeasurements, samples};
+use crate::jobs::compare::samples;
 use crate::jobs::drive::{JOURNAL_FILE, format_run};
 use crate::jobs::fuzz::{CampaignShard, RunRecord, sample};
+use crate::jobs::measure::RunMeasurements;
 use crate::support::exit;
 
 /// Number of runs that each job needs.

@@ -25,7 +25,7 @@ use crate::support::command_line::shell_quote_path;
 type FileKind = (&'static str, &'static str, fn(&ClusterFileSettings) -> bool);
 
 /// A job: it returns the plans that it would run for a cluster file.
-type Job = (&'static str, fn(&Path) -> Vec<RunPlan>);
+type PlanningJob = (&'static str, fn(&Path) -> Vec<RunPlan>);
 
 const KINDS: [FileKind; 11] = [
     ("equal", "port = 1\nrun = 'sh $FILES/store.sh $PEERS'\nclient = 'cat'", |it| it.nodes >= 3),
@@ -80,7 +80,7 @@ const KINDS: [FileKind; 11] = [
     ),
 ];
 
-const JOBS: [Job; 8] = [
+const JOBS: [PlanningJob; 8] = [
     ("run", run),
     ("fuzz", fuzz),
     ("compare", compare),

@@ -21,6 +21,7 @@ use crate::jobs::replay::rate::{MeasuredRate, RATE_FORMAT_FIELD, RateFile};
 use crate::jobs::{Reproducer, TargetArgs, TargetFailure};
 use crate::plan::RunPlan;
 use crate::plan::options::program::ProgramArgs;
+use crate::results::run_outcome::RunViolation;
 use crate::results::{CheckInput, RunDirectory, ownership, versioned_json};
 use crate::run::exact::VmRecording;
 use crate::support::command_line::SquallCommand;
@@ -228,13 +229,20 @@ pub(in crate::cli) fn run_replay(args: &ReplayArgs) -> Result<u8> {
     if plan.system.driver().is_some_and(|driver| driver.n_copies() > 0) {
         stdout::print_note("the drivers get the same seeds, but their requests are not replayed");
     }
-    let target = TargetFailure::from_run(&input, (&args.history, &args.target))?;
+    let target = match &known {
+        // A plan has no history in which to look up an id, but its corpus knows the failure.
+        Some((_, known)) if args.target.has_id() => {
+            let violation = RunViolation { key: known.key.clone(), ..RunViolation::default() };
+            args.target.select(&[violation], None)?
+        }
+        _ => TargetFailure::from_run(&input, (&args.history, &args.target))?,
+    };
     let target = target.or_else(|| {
         Some(TargetFailure::new(known.as_ref()?.1.key.clone()))
             .filter(|it| !it.key.rule.is_missing())
     });
     if let Some(target) = &target {
-        target.announce(input.run_dir());
+        super::job::announce_target(target, &input);
     }
     if level == ReplayLevel::Simulator {
         let code = levels::replay_in_simulator(&plan, target.as_ref(), args.runs.unwrap_or(100))?;

@@ -145,7 +145,7 @@ pub(in crate::cli) fn run_shrink(args: &ShrinkArgs) -> Result<u8> {
         }
         _ => reported,
     };
-    target.announce(input.run_dir());
+    super::job::announce_target(&target, &input);
     let original_run = RunOutcome { violations, ..RunOutcome::default() };
     let mut triggered_variants = match args.simulator || args.live || !original.is_original {
         // Neither the simulator nor a running cluster supports event-triggered faults.

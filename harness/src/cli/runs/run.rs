@@ -84,6 +84,10 @@ pub(in crate::cli) struct RunArgs {
     #[arg(long, hide = true)]
     supervised: bool,
 
+    /// File that gets the name of the run directory
+    #[arg(long, hide = true, value_name = "FILE")]
+    name_file: Option<PathBuf>,
+
     /// The original value of `--faults`, for a repeated run that is given its plan as a file
     #[arg(long, value_name = "KINDS", hide = true, requires = "plan")]
     asked: Option<String>,
@@ -200,6 +204,9 @@ pub(in crate::cli) fn run_test(args: &RunArgs) -> Result<u8> {
     args.json.apply()?;
     if args.supervised {
         enter::die_with_parent()?;
+    }
+    if let Some(file) = &args.name_file {
+        crate::results::write_name_of_run_to(file);
     }
     let planner = &args.planner()?;
     let options = &planner.options;

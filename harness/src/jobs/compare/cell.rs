@@ -3,10 +3,10 @@
 use serde::Serialize;
 
 use super::combinations::SettingCombination;
-use super::load::RequestRate;
-use super::measurements::{RunMeasurements, SavedWitnessSummary};
 use super::theory::PredictedGuarantees;
 use crate::jobs::AssertionCounts;
+use crate::jobs::measure::load::RequestRate;
+use crate::jobs::measure::{RunMeasurements, SavedWitnessSummary};
 use crate::plan::options::run_options::RunOptions;
 use crate::plan::schedule::episode::EPISODES;
 use crate::support::statistics::wilson_interval;
@@ -209,9 +209,9 @@ impl ComparisonCell {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use crate::jobs::compare::load::LatencySummary;
-    use crate::jobs::compare::measurements::StalenessMetrics;
     use crate::jobs::compare::theory::tests::quorum_prediction;
+    use crate::jobs::measure::StalenessMetrics;
+    use crate::jobs::measure::load::LatencySummary;
 
     pub(crate) fn sample_run(violated: Option<bool>, p50_ms: f64) -> RunMeasurements {
         let tail = |p50_ms: f64| {

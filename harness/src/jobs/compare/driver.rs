@@ -5,11 +5,11 @@ use std::path::Path;
 
 use anyhow::Result;
 
-use super::measurements::{RunMeasurements, anomaly_of_latest_run, measure_latest_run};
 use super::options::CompareOptions;
 use super::results::{ComparisonResults, POWER_PROFILE};
 use super::schedule::{RunTarget, ScheduledRun, describe_expected_duration};
 use crate::jobs::drive::{ChildRunSpec, FinishedRun, Job, JobDriver, JobStop, RunRequest};
+use crate::jobs::measure::{RunMeasurements, anomaly_of_latest_run, measure_latest_run};
 use crate::results::{LATEST, OutputFolder};
 use crate::support::console::stdout;
 

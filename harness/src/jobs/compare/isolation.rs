@@ -120,10 +120,10 @@ impl ComparisonResults {
 mod tests {
     use squall_checker::history::History;
 
-    use super::super::RunMeasurements;
-    use super::super::measurements::IsolationTallies;
     use super::super::samples::{sample_cell, sample_run};
     use super::*;
+    use crate::jobs::measure::IsolationTallies;
+    use crate::jobs::measure::RunMeasurements;
 
     /// A run in which two concurrent transactions each find a range empty and insert a row.
     fn run(inserted_values: [u8; 2]) -> RunMeasurements {

@@ -5,19 +5,16 @@
 //! order is shuffled each time to cancel out machine drift. [`schedule`] gives the machine to one run
 //! at a time wherever latency or outages are measured.
 //!
-//! [`measurements`] extracts the metrics of a run, [`theory`] predicts them, [`predictions`]
+//! `jobs::measure` extracts the metrics of a run, [`theory`] predicts them, [`predictions`]
 //! compares the two, and [`conclusion`] picks a setting with the help of [`recommendation`]. For the
 //! `[settings]` of a cluster file, [`combinations`] crosses the values and [`declared`] picks one.
 
-mod anomalies;
 mod cell;
 mod combinations;
 mod conclusion;
 mod declared;
 mod driver;
 mod isolation;
-mod load;
-mod measurements;
 mod options;
 mod predictions;
 mod recommendation;
@@ -25,7 +22,6 @@ pub(crate) mod report;
 mod results;
 mod schedule;
 mod theory;
-mod trace_metrics;
 
 #[cfg(test)]
 pub(crate) use self::cell::tests as samples;
@@ -34,9 +30,6 @@ pub(crate) use self::combinations::cross_settings;
 pub(crate) use self::conclusion::ComparisonGoal;
 pub(crate) use self::declared::WantedGuarantees;
 pub(crate) use self::driver::run_comparison;
-#[cfg(test)]
-pub(crate) use self::load::NodeUptime;
-pub(crate) use self::measurements::{RunDetails, RunMeasurements, measure_latest_run};
 pub(crate) use self::options::{CompareOptions, ComparedConfiguration};
 pub(crate) use self::predictions::{
     MetricComparison, PredictionKind, VisibilityPoint, compare_with_theory, stale_read_curve,

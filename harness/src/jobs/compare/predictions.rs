@@ -7,7 +7,7 @@ use super::cell::ComparisonCell;
 use super::theory::{
     k_staleness_bound, predict_availability, predict_median_latency_ms, predict_stale_read_fraction,
 };
-use super::trace_metrics::ReplicationDelays;
+use crate::jobs::measure::trace_metrics::ReplicationDelays;
 use crate::support::seed::generator;
 use crate::support::statistics::wilson_interval;
 
@@ -201,7 +201,7 @@ fn compare_latency(cell: &ComparisonCell) -> Vec<MetricComparison> {
 }
 
 fn compare_availability(cell: &ComparisonCell) -> Vec<MetricComparison> {
-    let mean = |figure: fn(&super::RunMeasurements) -> Option<f64>| {
+    let mean = |figure: fn(&crate::jobs::measure::RunMeasurements) -> Option<f64>| {
         let all: Vec<f64> = cell.timed_runs().filter_map(figure).collect();
         (!all.is_empty()).then(|| all.iter().sum::<f64>() / all.len() as f64)
     };
@@ -231,7 +231,7 @@ fn compare_availability(cell: &ComparisonCell) -> Vec<MetricComparison> {
 mod tests {
     use super::*;
     use crate::jobs::compare::cell::tests::{sample_cell, sample_run};
-    use crate::jobs::compare::measurements::StaleReadBucket;
+    use crate::jobs::measure::StaleReadBucket;
 
     fn deviating_metrics(cell: &ComparisonCell) -> Vec<&'static str> {
         compare_with_theory(cell).into_iter().filter(|it| it.parts).map(|it| it.what).collect()
@@ -263,7 +263,7 @@ mod tests {
         );
     }
 
-    fn first_run(cell: &mut ComparisonCell) -> &mut crate::jobs::compare::RunMeasurements {
+    fn first_run(cell: &mut ComparisonCell) -> &mut crate::jobs::measure::RunMeasurements {
         &mut cell.runs[0]
     }
 }

@@ -60,7 +60,7 @@ impl RequiredGuarantee {
 
     /// Returns whether a run in `cell` violated the guarantee.
     fn was_violated_in(self, cell: &ComparisonCell) -> bool {
-        let missed = |run: &super::RunMeasurements| {
+        let missed = |run: &crate::jobs::measure::RunMeasurements| {
             run.staleness.stale_reads + run.staleness.lost_writes + run.staleness.unseen_writes
         };
         match self {

@@ -52,12 +52,20 @@ impl ChildRunSpec {
     }
 
     /// Starts a run that creates its run directory in `out`. Also returns the file with its stderr.
-    pub(super) fn spawn(&self, out: &Path) -> Result<(Child, Option<File>)> {
+    pub(super) fn spawn(
+        &self,
+        out: &Path,
+        name_file: Option<&Path>,
+    ) -> Result<(Child, Option<File>)> {
         let mut command = match &self.squall {
             Some(program) => command_for(program),
             None => helper_command(),
         };
-        command.args(["run", "--supervised", "--out"]).arg(out).args(&self.args);
+        command.args(["run", "--supervised", "--out"]).arg(out);
+        if let Some(file) = name_file {
+            command.arg("--name-file").arg(file);
+        }
+        command.args(&self.args);
         if self.plan.is_some() {
             command.arg("--plan=-").stdin(Stdio::piped());
         }

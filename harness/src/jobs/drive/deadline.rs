@@ -1,8 +1,12 @@
 //! Decides when a child run has hung, and salvages a violation from its partial history.
 
-use std::fs;
+use std::fs::{self, File};
+use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result};
+use rustix::fs::{MemfdFlags, memfd_create};
 
 use crate::jobs::checking;
 use crate::plan::RunPlan;
@@ -21,6 +25,8 @@ pub(super) struct ChildRunDeadline {
     out: PathBuf,
     /// Directory of the newest earlier run, so that it is not mistaken for this run's directory.
     previous_run: Option<PathBuf>,
+    /// If other commands may change `latest` in `out`, the file in which the run names its directory.
+    name_file: Option<File>,
     began: Instant,
     /// Time limit to use until the run has written its plan, from which the real limit is computed.
     initial_limit: Duration,
@@ -42,11 +48,19 @@ impl ChildRunDeadline {
         ChildRunDeadline {
             out: out_dir.to_owned(),
             previous_run: before,
+            name_file: None,
             began: Instant::now(),
             initial_limit,
             planned: None,
             freeze_time,
         }
+    }
+
+    /// Returns the path of a file in which the run must name its directory.
+    pub(super) fn ask_for_name(&mut self) -> Result<PathBuf> {
+        let file =
+            memfd_create("name", MemfdFlags::CLOEXEC).context("cannot create a file in memory")?;
+        Ok(path_of(self.name_file.insert(file.into())))
     }
 
     /// Returns the current time limit, reading the run's plan once it exists.
@@ -75,10 +89,18 @@ impl ChildRunDeadline {
 
     /// Returns the run's directory, or `None` if it does not exist yet.
     pub(super) fn run_dir(&self) -> Option<RunDirectory> {
+        if let Some(file) = &self.name_file {
+            let name = fs::read_to_string(path_of(file)).ok().filter(|it| !it.is_empty())?;
+            return Some(RunDirectory::from_path(self.out.join(name)));
+        }
         let newest = fs::read_link(self.out.join(LATEST)).ok();
         let own = newest.filter(|newest| Some(newest) != self.previous_run.as_ref())?;
         Some(RunDirectory::from_path(self.out.join(own)))
     }
+}
+
+fn path_of(file: &File) -> PathBuf {
+    format!("/proc/{}/fd/{}", std::process::id(), file.as_raw_fd()).into()
 }
 
 #[cfg(test)]
@@ -107,6 +129,18 @@ mod tests {
         slow.timing.recovery_bound_ms = 312_000;
         write_plan(2, &slow);
         assert!(deadline.current_time_limit() > Duration::from_secs(100 + 2 * 312));
+    }
+
+    #[test]
+    fn the_run_of_another_command_is_not_taken_for_the_childs() {
+        let out = tempfile::tempdir().expect("a folder");
+        let mut deadline = ChildRunDeadline::start(out.path(), PLANNING_TIMEOUT, Duration::ZERO);
+        let name_file = deadline.ask_for_name().expect("a file");
+        let [own, _other] =
+            [1, 2].map(|seed| RunDirectory::create(out.path(), "raft", seed).unwrap());
+        assert_eq!(deadline.run_dir(), None);
+        fs::write(name_file, own.root().file_name().unwrap().as_encoded_bytes()).unwrap();
+        assert_eq!(deadline.run_dir(), Some(own));
     }
 
     #[test]

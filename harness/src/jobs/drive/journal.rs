@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{FinishedRun, RunRequest};
 use crate::jobs::JobIdentity;
-use crate::jobs::compare::{RunDetails, RunMeasurements};
+use crate::jobs::measure::{RunDetails, RunMeasurements};
 use crate::plan::RunPlan;
 use crate::results::{LATEST, OutputFolder, RunDirectory};
 use crate::support::codec;
@@ -205,8 +205,8 @@ fn replace_times(run: &mut RunMeasurements, from: f64, to: f64) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::jobs::compare::NodeUptime;
     use crate::jobs::compare::samples::sample_run;
+    use crate::jobs::measure::load::NodeUptime;
 
     fn open(out: &Path, seed: u64, script: &Path) -> Result<JobJournal> {
         let folder = OutputFolder::for_job(out, "--out", &[JOURNAL_FILE])?;
@@ -236,6 +236,7 @@ mod tests {
         let mut journal = open(&out, 7, &script).unwrap();
         assert_eq!(journal.recorded, []);
         journal.append(&format_run("run-1", &run)).unwrap();
+        drop(journal);
         OutputFolder::open(&out, None).unwrap().remove(JOURNAL_FILE);
         assert_eq!(open(&out, 7, &script).unwrap().recorded, []);
     }

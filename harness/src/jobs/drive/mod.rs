@@ -196,6 +196,7 @@ impl JobDriver {
             open.pool.end_all(&self.signals);
         }
         self.progress.set_active(Vec::new());
+        open.n_abandoned += open.repeats.len() as u64;
         if open.n_abandoned > 0 && self.stop == Some(JobStop::OutOfTime) {
             let runs = plural(open.n_abandoned, "run");
             stdout::print_note(&format!("not counted: {runs} that the end of the budget cut off"));

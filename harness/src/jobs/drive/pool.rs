@@ -11,6 +11,7 @@ use anyhow::{Context, Result};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
+use super::ChildOutput;
 use super::child::PrintedError;
 use super::deadline::{ChildRunDeadline, PLANNING_TIMEOUT};
 use super::progress::WatchedRun;
@@ -103,9 +104,12 @@ impl<T> RunPool<T> {
                 (spawn_unblocked(command).context("cannot start a child process")?, None)
             }
             ChildWork::Run(spec) => {
-                let deadline =
+                let mut deadline =
                     ChildRunDeadline::start(&out, self.planning_timeout, spec.freeze_time);
-                let (process, log) = spec.spawn(&out)?;
+                // Only a directory that gets the output is the job's alone.
+                let is_shared = spec.output != ChildOutput::File;
+                let name_file = is_shared.then(|| deadline.ask_for_name()).transpose()?;
+                let (process, log) = spec.spawn(&out, name_file.as_deref())?;
                 (process, Some(ActiveRun { request, deadline, log, has_hung: false }))
             }
         };

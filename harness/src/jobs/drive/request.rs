@@ -7,7 +7,7 @@ use std::time::Duration;
 use squall_checker::verdict::Verdict;
 
 use super::ChildRunSpec;
-use crate::jobs::compare::RunMeasurements;
+use crate::jobs::measure::RunMeasurements;
 use crate::results::RunDirectory;
 use crate::results::run_outcome::RunOutcome;
 

@@ -10,7 +10,8 @@ use squall_checker::check::assertions::quote_message;
 
 use super::file::{ExpectedVerdict, GateCheck, TestedVersion};
 use super::upgrade::check_variants;
-use crate::jobs::compare::{MetricRange, RunMeasurements};
+use crate::jobs::compare::MetricRange;
+use crate::jobs::measure::RunMeasurements;
 use crate::report::outages::SLOW_ANSWER_MS;
 use crate::results::failure_key::FailureKey;
 use crate::results::inconclusive::InconclusiveCause;

@@ -9,12 +9,12 @@ use super::evaluate::GateCheckMeasurements;
 use super::file::{ExpectedVerdict, GateCheck, GateFile, TestedVersion};
 use super::result::GateCheckResult;
 use super::upgrade::rules_out_full_stop;
-use crate::jobs::compare::{RunMeasurements, measure_latest_run};
 use crate::jobs::drive::{
     ChildRunSpec, JobDriver, JobKind, JobStop, JobTerms, RunRequest, RunTime, expected_duration,
     time_after,
 };
 use crate::jobs::live::live_run_args;
+use crate::jobs::measure::{RunMeasurements, measure_latest_run};
 use crate::plan::RunTiming;
 use crate::plan::upgrade::UpgradeVariant;
 use crate::results::{LATEST, OutputFolder};

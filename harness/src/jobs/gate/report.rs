@@ -10,8 +10,8 @@ use squall_checker::verdict::Verdict;
 use maud::{Html, html};
 
 use super::file::ExpectedVerdict;
-use crate::jobs::compare::RunMeasurements;
 use crate::jobs::gate::{GateCheckResult, GateOutcome, gate_account};
+use crate::jobs::measure::RunMeasurements;
 use crate::report::debug_build;
 use crate::report::links::run_links;
 use crate::report::markup::keep_backticks;

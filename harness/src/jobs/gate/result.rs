@@ -9,7 +9,7 @@ use squall_checker::history::mark::SystemIdentity;
 use super::evaluate::{GateCheckMeasurements, GateOutcome, RequirementResult, evaluate_check};
 use super::file::{ExpectedVerdict, GateCheck, TestedVersion};
 use crate::jobs::JobAccount;
-use crate::jobs::compare::RunMeasurements;
+use crate::jobs::measure::RunMeasurements;
 use crate::report::RunListEntry;
 use crate::results::RunDirectory;
 use crate::stores::program::TestedProgram;

@@ -7,7 +7,7 @@ use squall_checker::history::mark::UpgradeOutage;
 
 use super::evaluate::{GateCheckMeasurements, GateOutcome, RequirementResult};
 use super::file::{ExpectedVerdict, GateCheck};
-use crate::jobs::compare::RunMeasurements;
+use crate::jobs::measure::RunMeasurements;
 use crate::plan::upgrade::UpgradeVariant::{self, Calm, Crash, FullStop};
 
 /// The reason why a gate leaves out the full stop after its control.

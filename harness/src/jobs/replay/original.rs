@@ -10,7 +10,6 @@ use squall_checker::history::mark::SystemIdentity;
 
 use crate::jobs::checking::find_violations;
 use crate::jobs::checking::history_file::{self, HistoryArgs};
-use crate::jobs::fuzz::known::KnownFailureList;
 use crate::jobs::pack::HostMachineInfo;
 use crate::jobs::replay::from_history::reconstruct_plan;
 use crate::jobs::replay::location::{ClusterDirArgs, ClusterDirNeeds, current_command_with};
@@ -391,13 +390,7 @@ impl TargetFailure {
         input: &CheckInput,
         (history, choice): (&HistoryArgs, &TargetArgs),
     ) -> Result<Option<TargetFailure>> {
-        let mut violations = read_violations(input, history)?;
-        // A plan of a corpus has no history, but the corpus knows its failure.
-        if choice.has_id()
-            && let Some((_, known)) = KnownFailureList::find_for_plan(&input.history_path())
-        {
-            violations.push(RunViolation { key: known.key, ..RunViolation::default() });
-        }
+        let violations = read_violations(input, history)?;
         choice.select(&violations, violations.iter().find(|it| it.is_reported))
     }
 

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use super::history::{CampaignHitRate, FailureStatus, FailureTrend};
+use crate::results::failure_key::FailureKey;
 use crate::support::statistics::wilson_interval;
 
 /// The status of a failure under one of its settings.
@@ -16,6 +17,9 @@ pub(crate) struct SettingsTrend {
     pub(crate) settings: String,
     pub(crate) state: FailureStatus,
     pub(crate) is_accepted: bool,
+    /// Its symptom may be more or less settled than under the other settings.
+    #[serde(skip)]
+    key: FailureKey,
 }
 
 /// Returns one trend for each failure. Its example is that of the most urgent settings.
@@ -24,13 +28,17 @@ pub(super) fn join_settings(mut all: Vec<FailureTrend>) -> Vec<FailureTrend> {
     let mut joined: Vec<FailureTrend> = Vec::new();
     for mut trend in all {
         let settings = std::mem::take(&mut trend.id.settings);
-        let is_same = |other: &&mut FailureTrend| {
-            other.id.is_same_apart_from_settings(&trend.id)
-                && other.seen_with.iter().all(|it| it.settings != settings)
+        let fits = |seen: &SettingsTrend| {
+            seen.settings != settings && seen.key.is_same_apart_from_settings(&trend.id)
         };
-        let same = joined.iter_mut().find(is_same);
+        let same = joined.iter_mut().find(|other| other.seen_with.iter().all(fits));
         let is_accepted = trend.accepted.is_some();
-        trend.seen_with = vec![SettingsTrend { settings, state: trend.state, is_accepted }];
+        trend.seen_with = vec![SettingsTrend {
+            settings,
+            state: trend.state,
+            is_accepted,
+            key: trend.id.clone(),
+        }];
         match same {
             Some(same) => same.absorb(trend),
             None => joined.push(trend),
@@ -54,7 +62,8 @@ impl FailureTrend {
         if other.first.night < self.first.night {
             self.first = other.first;
         }
-        if other.last.night > self.last.night {
+        let other_last = other.last.night;
+        if other_last > self.last.night {
             self.last = other.last;
         }
         self.campaigns_since = self.campaigns_since.min(other.campaigns_since);
@@ -62,10 +71,14 @@ impl FailureTrend {
         self.came_back.sort_unstable();
         self.came_back.dedup();
         self.seen_with.extend(other.seen_with);
+        self.over_time = add_rates(self.over_time.iter().chain(&other.over_time));
+        // The figures are those since its latest return.
+        if self.came_back.last().is_some_and(|night| other_last < *night) {
+            return;
+        }
+
         self.rate = (self.rate.0 + other.rate.0, self.rate.1 + other.rate.1);
         self.rate_interval = wilson_interval(self.rate.0, self.rate.1);
-        self.over_time = add_rates(self.over_time.iter().chain(&other.over_time));
-
         self.hit_nights.extend(other.hit_nights);
         let period = self.hit_nights.first().copied().unwrap_or_default()..=self.last.night;
         let n_tested = self.over_time.iter().filter(|it| period.contains(&it.night)).count();

@@ -210,5 +210,5 @@ fn the_rate_of_a_failure_that_came_back_names_its_period() {
     let campaigns: Vec<_> =
         (0..N_CAMPAIGNS).map(|number| generate_campaign(number, &truths, &mut rng)).collect();
     let facts = super::text::describe_trend(&FailureTrends::from_campaigns(&campaigns).failures[0]);
-    assert!(facts[1].starts_with("since its latest return, it occurred in 4 of 4"), "{facts:?}");
+    assert!(facts[2].starts_with("since its latest return, it occurred in 4 of 4"), "{facts:?}");
 }

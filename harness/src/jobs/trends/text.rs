@@ -140,6 +140,9 @@ pub(super) fn describe_trend(failure: &FailureTrend) -> Vec<String> {
         _ => format!("not seen in the latest {}", plural(n_since, "campaign")),
     };
     facts.extend(match (failure.to_go, failure.state) {
+        (_, FailureStatus::NotTestedAgain) if failure.seen_with.len() > 1 => {
+            Some("the latest campaign left out some of its settings or options".to_owned())
+        }
         (_, FailureStatus::NotTestedAgain) => {
             Some("the latest campaign made no random run with its settings and options".to_owned())
         }

@@ -10,7 +10,7 @@ use squall_checker::transactions::IsolationLevel;
 use squall_workloads::{TRANSACTION_WORKLOADS, WORKLOADS};
 
 use super::faults::read_tests;
-use super::{run_control, try_all};
+use super::{run_control, try_all, write_store};
 use crate::common::{Squall, cluster_or_skip, exit_code};
 
 const FLAWS: [&str; 7] = ["none", "drop", "twice", "half", "refused", "frozen", "amnesia"];
@@ -119,6 +119,12 @@ fn expectations(rows: &[GuaranteeRow], flaw: &str) -> Vec<(String, bool)> {
     IsolationLevel::all().filter_map(decide).collect()
 }
 
+/// Returns whether every schedule of `flaw` has the same verdict at `guarantee`, or else at the first row.
+fn decides(rows: &[GuaranteeRow], guarantee: &str, flaw: &str) -> bool {
+    let row = rows.iter().find(|it| it.0 == guarantee).unwrap_or(&rows[0]);
+    ["none", row.1, row.2].iter().any(|flaws| flaws.split(' ').any(|it| it == flaw))
+}
+
 #[test]
 fn every_workload_and_guarantee_has_a_control() {
     let tests = read_tests(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cluster"));
@@ -148,12 +154,20 @@ fn each_guarantee_rejects_the_flaws_that_it_forbids_and_no_others() {
         // Only a restart of the node that owns the data shows this flaw.
         let faults = if flaw == "amnesia" { "--faults kill --nodes 1" } else { "" };
         let (squall, options) = (Squall::new(), format!("--workload {workload} {faults}"));
-        let run = run_control(
-            &squall,
-            flaw,
-            &format!("lease = '2s'\npromises.{workload} = '{guarantee}'"),
-            &options,
-        );
+        let mut fields = format!("lease = '2s'\npromises.{workload} = '{guarantee}'");
+        if rows[0].0 != "si" && guarantee == "si" {
+            // Otherwise a lost commit is a violation at every level.
+            fields.insert_str(0, "durable = false\n");
+        }
+        let run = if decides(rows, guarantee, flaw) {
+            run_control(&squall, flaw, &fields, &options)
+        } else {
+            // Two runs need not agree, so there is nothing to compare without the sandbox.
+            write_store(&squall, flaw, &fields);
+            squall.run(&Vec::from_iter(
+                ["run", "store.toml"].into_iter().chain(options.split_whitespace()),
+            ))
+        };
         let wrong = expectations(rows, flaw).into_iter().filter_map(|(guarantee, is_forbidden)| {
             let is_level = guarantee.parse::<IsolationLevel>().is_ok() && workload != "register";
             let option = if is_level || workload == "register" { "--promises" } else { "--model" };

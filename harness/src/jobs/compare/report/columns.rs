@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use super::table::{CellColumn, MISSING};
 use crate::jobs::compare::declared::had_failover;
-use crate::jobs::compare::{ComparisonCell, MetricRange, RunMeasurements};
+use crate::jobs::compare::{ComparisonCell, MetricRange};
+use crate::jobs::measure::RunMeasurements;
 use crate::support::console::formatting::{format_percent_with_decimals, plural};
 
 const FAILED: CellColumn = ("failed", "conclusive runs with a violation", |cell| {

@@ -4,9 +4,10 @@ use std::fmt::Write;
 
 use super::ComparisonReport;
 use super::columns::{n_anomalous_runs, n_failover_runs};
+use crate::jobs::compare::ComparisonCell;
 use crate::jobs::compare::combinations::format_guarantees;
 use crate::jobs::compare::results::account_of;
-use crate::jobs::compare::{ComparisonCell, RunMeasurements};
+use crate::jobs::measure::RunMeasurements;
 
 /// A CSV column: its name and the function that formats a cell's value.
 type CsvColumn = (&'static str, fn(&ComparisonCell) -> String);

@@ -101,7 +101,7 @@ fn draw_tile(cells: &[&ComparisonCell], x: f64, y: f64) -> Html {
         return html! {};
     }
     let share = f64::from(n_violations) / f64::from(n_runs);
-    let p99 = |metric: fn(&crate::jobs::compare::RunMeasurements) -> Option<f64>| {
+    let p99 = |metric: fn(&crate::jobs::measure::RunMeasurements) -> Option<f64>| {
         let runs = cells.iter().flat_map(|cell| cell.timed_runs());
         format_number(
             MetricRange::from_values(runs.filter_map(metric).collect()).map(|it| it.median),

@@ -28,9 +28,10 @@ use super::cell::by_configuration;
 use crate::jobs::JobAccount;
 use crate::jobs::compare::{
     ClientScalingSeries, CompareOptions, ComparisonCell, ComparisonGoal, ComparisonResults,
-    KeyMovement, MetricComparison, POINTS_MIN, PredictionKind, Recommendation, RunMeasurements,
-    compare_with_theory, stale_read_curve,
+    KeyMovement, MetricComparison, POINTS_MIN, PredictionKind, Recommendation, compare_with_theory,
+    stale_read_curve,
 };
+use crate::jobs::measure::RunMeasurements;
 use crate::report::debug_build;
 use crate::report::page::to_sentence;
 use crate::report::result_summary::{ResultSummary, SummaryLength, SummaryLine, SummarySection};

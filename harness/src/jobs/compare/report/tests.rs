@@ -3,9 +3,9 @@
 use super::csv::render_csv;
 use super::page::render_html;
 use super::*;
-use crate::jobs::compare::load::RequestRate;
 use crate::jobs::compare::samples::{sample_cell, sample_run};
 use crate::jobs::compare::{RequiredGuarantee, measure_key_movement};
+use crate::jobs::measure::load::RequestRate;
 use crate::support::console::formatting::COLUMNS;
 
 /// Builds a report from `cells` and renders it with `format`.
@@ -88,8 +88,7 @@ fn the_page_marks_disagreements_and_escapes_names() {
 #[test]
 fn a_chart_has_titles_round_ticks_and_a_legend_only_for_what_it_draws() {
     let mut cells = sample_cells();
-    let bucket =
-        |from_ms| super::super::measurements::StaleReadBucket { from_ms, reads: 9, stale: 9 };
+    let bucket = |from_ms| crate::jobs::measure::StaleReadBucket { from_ms, reads: 9, stale: 9 };
     cells[0].runs[0].staleness.visibility = vec![bucket(1.0), bucket(2.0)];
     let page = render_report(cells[..1].to_vec(), render_html);
     for part in ["p99 read latency (ms)", "time since the write (ms)", ">100 %<", ">2<", ">5<"] {

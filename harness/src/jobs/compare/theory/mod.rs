@@ -121,13 +121,7 @@ fn predict_quorum_store_guarantees(settings: &quorum::QuorumSettings) -> Predict
     let fresh = durable.map(|durable| durable && r + w > n);
     let monotonic_reads = fresh.map(|fresh| fresh && (write_back || r == n));
     let linearizable = fresh.map(|fresh| fresh && (write_back || r.min(majority) == n));
-    let reads_versions = match versions {
-        quorum::VersionSchemeOption::Quorum | quorum::VersionSchemeOption::Vector => true,
-        quorum::VersionSchemeOption::Hlc => settings.extras.version_read,
-        quorum::VersionSchemeOption::WallClock | quorum::VersionSchemeOption::CoordinatorLocal => {
-            false
-        }
-    };
+    let reads_versions = settings.reads_versions_first();
     let version_quorum = if reads_versions { majority } else { 0 };
     PredictedGuarantees {
         linearizable,

@@ -10,7 +10,7 @@ use rand_chacha::ChaCha8Rng;
 use squall_checker::sorting::LightSort as _;
 
 use super::QuorumSizes;
-use crate::jobs::compare::trace_metrics::ReplicationDelays;
+use crate::jobs::measure::trace_metrics::ReplicationDelays;
 
 /// Number of simulated reads per prediction.
 const N_SAMPLES: u32 = 2_000;

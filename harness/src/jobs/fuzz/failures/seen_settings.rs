@@ -68,7 +68,9 @@ impl CampaignResult {
                 group.key = group.key.without_settings();
             }
             let is_same = |other: &&mut FailureGroup| {
-                other.key.is_same_apart_from_settings(&group.key) && !other.was_seen_with(&settings)
+                let mut keys = other.seen_with.iter().map(|it| &it.key).chain([&other.key]);
+                keys.all(|it| it.is_same_apart_from_settings(&group.key))
+                    && !other.was_seen_with(&settings)
             };
             match self.groups.iter_mut().find(is_same) {
                 Some(same) => same.absorb(group),

@@ -52,7 +52,9 @@ pub(in crate::jobs::fuzz) fn describe_triage(
     let command = accept_command(group.keys_to_accept(), file);
     lines.push(SummaryLine::verbatim(format!("to accept it: `{command}`")));
     if !group.seen_with.is_empty() {
-        let command = accept_command(beside.iter().chain([&group.key]), file).arg("--all-settings");
+        let keys =
+            Vec::from_iter(group.keys_to_accept().into_iter().map(FailureKey::without_settings));
+        let command = accept_command(&keys, file).arg("--all-settings");
         lines.push(SummaryLine::detail(format!("to accept it for all settings: `{command}`")));
     }
     lines

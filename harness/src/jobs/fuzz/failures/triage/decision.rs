@@ -47,17 +47,16 @@ fn complete(typed: TypedFailure, seen: &[FailureKey]) -> Vec<TypedFailure> {
     if keys.is_empty() { vec![typed] } else { keys.into_iter().map(TypedFailure::Name).collect() }
 }
 
-fn settings_of(failure: &TypedFailure) -> &str {
-    match failure {
-        TypedFailure::Name(key) => &key.settings,
-        TypedFailure::Id(_) => "",
+/// Returns `other` with the settings of `failure`, unless it names some. Otherwise, a failure that is
+/// accepted under one setting would make this one accepted under another.
+fn counterpart(failure: &TypedFailure, other: TypedFailure, seen: &[FailureKey]) -> ListedFailure {
+    let has_settings = matches!(&other, TypedFailure::Name(key) if !key.settings.is_empty());
+    match (failure, complete(other, seen).remove(0)) {
+        (TypedFailure::Name(own), TypedFailure::Name(other)) if !has_settings => {
+            TypedFailure::Name(other.with_settings(&own.settings)).into()
+        }
+        (_, other) => other.into(),
     }
-}
-
-/// Returns the one of `others` that has the settings of `failure`, or else the first.
-fn counterpart(failure: &TypedFailure, others: &[TypedFailure]) -> ListedFailure {
-    let other = others.iter().find(|it| settings_of(it) == settings_of(failure));
-    other.unwrap_or(&others[0]).clone().into()
 }
 
 impl TriageFile {
@@ -79,7 +78,7 @@ impl TriageFile {
         for mut failure in completed {
             match decision {
                 TriageDecision::SameAs(other) => {
-                    let other = counterpart(&failure, &complete(parse(other)?, seen));
+                    let other = counterpart(&failure, parse(other)?, seen);
                     file.same.push(SameFailure { failure: failure.into(), other });
                 }
                 TriageDecision::Accept { note, all_settings } => {

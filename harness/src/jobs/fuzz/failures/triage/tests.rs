@@ -177,6 +177,16 @@ fn a_failure_counts_once_and_is_accepted_for_the_settings_under_which_it_was_see
 }
 
 #[test]
+fn failures_are_the_same_only_under_the_same_settings() {
+    let seen = ["db with a=1: readiness", "db with a=2: readiness", "db with a=2: recovery"]
+        .map(FailureKey::from);
+    let decision = TriageDecision::SameAs("db: recovery");
+    let file = TriageFile::deciding(&["db: readiness".into()], decision, &seen).unwrap();
+    assert_eq!(file.root(&seen[0]).to_string(), "db with a=1: recovery");
+    assert_eq!(file.root(&seen[1]), &seen[2]);
+}
+
+#[test]
 fn an_id_in_an_entry_covers_what_the_name_covers() {
     for (symptom, is_covered) in
         [(STALE, true), (LOST, false), ("stale read; needs a crash", false)]

@@ -12,7 +12,7 @@ use squall_record::trace::quorum::{QuorumEvent, QuorumStartEvent};
 use squall_record::trace::raft::RaftEvent;
 use squall_record::trace::{NodeTraceEvent, TraceId, ValueVersion, read_entries};
 
-use super::measurements::ns_to_ms;
+use super::ns_to_ms;
 use crate::plan::recorded::RecordedPlan;
 use crate::results::RunDirectory;
 
@@ -74,7 +74,7 @@ struct HeldVersion<'a, V> {
 
 impl TraceMetrics {
     /// Computes the metrics from the traces in a run directory; all unknown if there are no traces.
-    pub(super) fn from_run(dir: &RunDirectory, history: &History) -> TraceMetrics {
+    pub(crate) fn from_run(dir: &RunDirectory, history: &History) -> TraceMetrics {
         let Some(header) = history.header.as_ref().filter(|header| header.traces) else {
             return TraceMetrics::default();
         };
@@ -83,7 +83,9 @@ impl TraceMetrics {
         let events = parse_events(&files, header.clock.origin_ns);
         let healed = history.timeline().injections.iter().filter_map(|it| it.healed_ns).max();
         let system = RecordedPlan::from_header(header).and_then(|plan| plan.system.as_ref());
-        let reads_versions = system.is_none_or(|system| super::predict(system).waits.versions > 0);
+        let reads_versions = system.is_none_or(|system| {
+            system.spec().quorums().is_some_and(|it| it.reads_versions_first())
+        });
         TraceMetrics::from_events(&events, healed, reads_versions)
     }
 

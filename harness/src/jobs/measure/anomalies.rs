@@ -12,7 +12,7 @@ use crate::stores::cluster_file::setting_guarantee::guarantee_implies;
 
 /// Checks `history` as if the store had promised linearizability, serializability and exactly-once
 /// delivery, and describes the violation. A history that was already held to these is not checked.
-pub(super) fn find_allowed_anomaly(mut history: History) -> Option<String> {
+pub(crate) fn find_allowed_anomaly(mut history: History) -> Option<String> {
     let header = history.header.as_mut()?;
     let original = header.clone();
     strengthen_guarantee(&header.workload, &mut header.settings);

@@ -21,7 +21,7 @@ use squall_checker::history::operation::{Operation, Outcome};
 use squall_checker::history::timeline::Timeline;
 use squall_checker::sorting::LightSort as _;
 
-use super::measurements::ns_to_ms;
+use super::ns_to_ms;
 use crate::plan::recorded::RecordedPlan;
 use crate::report::outages::AnswerRule;
 use crate::report::refusals::ExpectedRefusals;
@@ -86,7 +86,7 @@ pub(crate) struct NodeUptime {
 ///
 /// The weight is the number of requests that the client should have sent before its next operation.
 /// For example, an operation that blocks a client for 1 s at 10 requests per second has weight 10.
-pub(super) struct WeightedOperations<'a> {
+pub(crate) struct WeightedOperations<'a> {
     history: &'a History,
     /// Tells reads from writes if no operation named `write` succeeded, as with sets.
     other_workloads: Option<WorkloadTable<'a>>,
@@ -120,7 +120,7 @@ fn time_under_load_ns(checkpoints: &[CheckpointRecord], from_ns: u64, to_ns: u64
 }
 
 impl<'a> WeightedOperations<'a> {
-    pub(super) fn from_history(history: &'a History) -> WeightedOperations<'a> {
+    pub(crate) fn from_history(history: &'a History) -> WeightedOperations<'a> {
         let timeline = history.timeline();
         let header = history.header.as_ref();
         let nodes = header.map(|header| header.nodes.clone()).unwrap_or_default();
@@ -187,7 +187,7 @@ impl<'a> WeightedOperations<'a> {
 
     /// Returns the latencies of the successful `function` operations, such as reads, in the fault
     /// phase.
-    pub(super) fn latency_summary(&self, function: &str) -> Option<LatencySummary> {
+    pub(crate) fn latency_summary(&self, function: &str) -> Option<LatencySummary> {
         let mut histogram = Histogram::<u64>::new(3).ok()?;
         let interval_us = self.interval_ns.map_or(0, |interval_ns| interval_ns / 1_000);
         for (operation, _) in self.fault_phase_operations() {
@@ -210,7 +210,7 @@ impl<'a> WeightedOperations<'a> {
     }
 
     /// Returns the successful operations per second in the fault phase.
-    pub(super) fn throughput(&self) -> Option<f64> {
+    pub(crate) fn throughput(&self) -> Option<f64> {
         let ok = self.fault_phase_operations().filter(|(it, _)| it.outcome == Outcome::Ok).count();
         let (from_ns, to_ns) = self.fault_phase_ns;
         let loaded_ns = time_under_load_ns(&self.checkpoints, from_ns, to_ns);
@@ -219,7 +219,7 @@ impl<'a> WeightedOperations<'a> {
 
     /// Returns the requested and the actual rate up to the first fault. Returns `None` if the rate
     /// is unlimited, or if that time is too short to tell.
-    pub(super) fn rate_without_faults(&self) -> Option<RequestRate> {
+    pub(crate) fn rate_without_faults(&self) -> Option<RequestRate> {
         const WINDOW_NS_MIN: u64 = 300_000_000;
         let from_ns = self.operations.iter().map(|(it, _)| it.invoked_ns).min()?;
         let first_fault_ns = self.timeline.injections.iter().filter_map(|it| it.began_ns()).min();
@@ -233,7 +233,7 @@ impl<'a> WeightedOperations<'a> {
     /// Returns the fraction of requests that succeeded in the fault phase, out of all that the
     /// clients should have sent. If `function` is given, such as `read`, only those operations
     /// count.
-    pub(super) fn success_ratio(&self, function: Option<&str>) -> Option<f64> {
+    pub(crate) fn success_ratio(&self, function: Option<&str>) -> Option<f64> {
         weighted_success_ratio(
             self.fault_phase_operations()
                 .filter(|(operation, _)| self.is_op_of_function(function, operation)),
@@ -242,7 +242,7 @@ impl<'a> WeightedOperations<'a> {
 
     /// Returns the fraction of requests in the fault phase that got a proper answer, which a failed
     /// compare-and-set is too. Requests that a replica refused by design are left out.
-    pub(super) fn answered_ratio(&self) -> Option<f64> {
+    pub(crate) fn answered_ratio(&self) -> Option<f64> {
         let (answers, refusals) =
             (AnswerRule::new(self.history), ExpectedRefusals::new(self.history, self.timeline));
         let counted = self
@@ -257,7 +257,7 @@ impl<'a> WeightedOperations<'a> {
     /// Counts the successful operations in two ways: by phase of the run, and by the situation of
     /// the node that received them. That node may be down or paused, or on the majority or minority
     /// side of a partition.
-    pub(super) fn success_counts_by_category(&self) -> Vec<OpSuccessCounts> {
+    pub(crate) fn success_counts_by_category(&self) -> Vec<OpSuccessCounts> {
         let mut sums: BTreeMap<(usize, String), (u64, f64)> = BTreeMap::new();
         let states = self.fault_timeline();
         for (operation, due) in &self.operations {
@@ -282,7 +282,7 @@ impl<'a> WeightedOperations<'a> {
     }
 
     /// Returns the availability in equal windows of the fault phase.
-    pub(super) fn availability_over_time(&self) -> Vec<AvailabilityWindow> {
+    pub(crate) fn availability_over_time(&self) -> Vec<AvailabilityWindow> {
         let (from_ns, to_ns) = self.fault_phase_ns;
         let length_ns = (to_ns.saturating_sub(from_ns) / WINDOWS).max(1);
         let states = self.fault_timeline();
@@ -302,14 +302,14 @@ impl<'a> WeightedOperations<'a> {
     }
 
     /// Returns whether a fault killed, paused or cut off a node.
-    pub(super) fn lost_a_node(&self) -> bool {
+    pub(crate) fn lost_a_node(&self) -> bool {
         let began = self.timeline.injections.iter().filter_map(|it| it.applied_ns);
         began.map(|at_ns| self.fault_timeline().faults_at(at_ns)).any(|faults| {
             !(faults.killed.is_empty() && faults.paused.is_empty() && faults.cuts.is_empty())
         })
     }
 
-    pub(super) fn max_simultaneously_killed_nodes(&self) -> u64 {
+    pub(crate) fn max_simultaneously_killed_nodes(&self) -> u64 {
         let began = self.timeline.injections.iter().filter_map(|it| it.applied_ns);
         began
             .map(|at_ns| self.fault_timeline().faults_at(at_ns).killed.len() as u64)
@@ -319,7 +319,7 @@ impl<'a> WeightedOperations<'a> {
 
     /// Estimates how much of the fault phase the nodes were running and reachable, by sampling at
     /// regular intervals. Returns `None` if there are fewer than two nodes or the phase is empty.
-    pub(super) fn uptime(&self) -> Option<NodeUptime> {
+    pub(crate) fn uptime(&self) -> Option<NodeUptime> {
         let (from_ns, to_ns) = self.fault_phase_ns;
         let count = self.nodes.len() as f64;
         if self.nodes.len() < 2 || to_ns <= from_ns {

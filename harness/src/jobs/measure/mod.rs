@@ -1,5 +1,9 @@
 //! Computes the metrics of one run from its verdict, history and node traces.
 
+mod anomalies;
+pub(crate) mod load;
+pub(crate) mod trace_metrics;
+
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fs::File;
 use std::path::Path;
@@ -20,13 +24,13 @@ use squall_checker::staleness::{
 use squall_checker::transactions::{SqlIsolationSurvey, SqlLevelTally};
 use squall_checker::verdict::Verdict;
 
-use super::anomalies::find_allowed_anomaly;
-use super::load::{
-    AvailabilityWindow, NodeUptime, OpSuccessCounts, RequestRate, WeightedOperations,
+use self::anomalies::find_allowed_anomaly;
+use self::load::{
+    AvailabilityWindow, LatencySummary, NodeUptime, OpSuccessCounts, RequestRate,
+    WeightedOperations,
 };
-use super::trace_metrics::TraceMetrics;
+use self::trace_metrics::TraceMetrics;
 use crate::jobs::JobAccount;
-use crate::jobs::compare::load::LatencySummary;
 use crate::report::debug_build;
 use crate::report::outages::{OutageStats, Outages};
 use crate::report::stats::{RunStats, TimeToFirstSuccess};
@@ -194,12 +198,12 @@ impl RunDetails {
 /// The isolation levels and anomalies of a run of the `sql` workload.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct IsolationTallies {
-    pub(super) levels: Vec<SqlLevelTally>,
-    pub(super) anomalies: BTreeMap<String, usize>,
+    pub(crate) levels: Vec<SqlLevelTally>,
+    pub(crate) anomalies: BTreeMap<String, usize>,
 }
 
 impl IsolationTallies {
-    pub(super) fn from_history(history: &History) -> IsolationTallies {
+    pub(crate) fn from_history(history: &History) -> IsolationTallies {
         let SqlIsolationSurvey { levels, anomalies, .. } =
             SqlIsolationSurvey::from_history(history);
         let anomalies = anomalies.into_iter().map(|(name, count)| (name.to_owned(), count));
@@ -347,7 +351,7 @@ pub(crate) fn measure_latest_run(out: &Path) -> RunMeasurements {
 }
 
 /// Describes the violation of the latest run in `out`, or else an anomaly that its guarantee allows.
-pub(super) fn anomaly_of_latest_run(out: &Path) -> Option<String> {
+pub(crate) fn anomaly_of_latest_run(out: &Path) -> Option<String> {
     let (file, history) = read_run(&RunDirectory::from_path(out.join(LATEST)))?;
     let violation = file.findings.into_iter().find(|it| it.verdict == Verdict::Invalid);
     violation.map(|finding| finding.message).or_else(|| find_allowed_anomaly(history))
@@ -523,7 +527,7 @@ fn estimate_fsyncs(stats: &RunStats) -> Option<f64> {
     (!counts.is_empty()).then_some(average * stats.nodes.len() as f64)
 }
 
-pub(super) fn ns_to_ms(time_ns: u64) -> f64 {
+pub(crate) fn ns_to_ms(time_ns: u64) -> f64 {
     time_ns as f64 / 1e6
 }
 
