@@ -89,3 +89,18 @@ fn a_directory_with_two_history_files_is_refused() {
         assert!(output.stderr.contains(names[1]), "{}", output.stderr);
     }
 }
+
+#[test]
+fn a_field_of_the_inner_rows_of_transactions_is_not_harmless_by_its_name() {
+    let squall = Squall::new();
+    let rows = "BEGIN,, write,x,1 write,y,2 COMMIT,, BEGIN,, read,x,1 read,y,2 read,x,1 COMMIT,,";
+    let mut table = "time,client,txn,op,row,value\n".to_owned();
+    for (time, row) in rows.split(' ').enumerate() {
+        table += &format!("{time},{0},T{0},{row}\n", usize::from(time > 3));
+    }
+    fs::write(squall.dir().join("table.csv"), table).unwrap();
+    let first = squall.run(&["check", "table.csv", "--promises", "ser"]);
+    assert!(exit_code(&first) == 2 && first.stdout.contains("key=row"), "{}", first.text());
+    let second = squall.run(&["check", "table.csv", "--promises", "ser", "--fields", "key=row"]);
+    assert_eq!(exit_code(&second), 0, "{}", second.text());
+}

@@ -7,7 +7,7 @@ use squall_history::operation::{MISMATCH, OpFunction, Operation, Outcome, UNSPEC
 use squall_history::vocabulary::FieldMeaning;
 
 use super::{Normalizer, is_set_history};
-use crate::records::{is_read_only_function, json_to_name, parse_flag};
+use crate::records::{is_read_only_function, json_to_name, parse_flag, says_no_effect};
 
 impl Normalizer<'_> {
     /// Makes each compare-and-set whose status is a mismatch or a missing key a definite failure.
@@ -101,7 +101,8 @@ impl Normalizer<'_> {
     }
 
     fn flagged_outcome(&self, operation: &Operation, is_read: bool) -> Outcome {
-        if self.refusal_of(operation).is_some_and(|json| is_read || parse_flag(json).is_some()) {
+        let is_mark = |json: &str| is_read || parse_flag(json).is_some() || says_no_effect(json);
+        if self.refusal_of(operation).is_some_and(is_mark) {
             return Outcome::Fail;
         }
         match self.fields.find_by_meaning(operation, FieldMeaning::Applied) {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use rustc_hash::FxHashSet;
+use rustc_hash::{FxHashMap, FxHashSet};
 use squall_history::History;
 use squall_history::extra_fields::{ExtraFields, object_fields};
 use squall_history::operation::{OpFunction, Operation, Outcome};
@@ -22,7 +22,9 @@ pub(crate) struct FieldColumn<'h> {
     /// The first and the last value of each operation.
     pub(super) values: Vec<Option<[&'h str; 2]>>,
     /// Whether the inner rows of a transaction have values that `values` lacks.
-    has_other_values: bool,
+    pub(super) has_other_values: bool,
+    /// Whether several rows of transactions have one value. An invocation and its completion count once.
+    pub(super) has_repeated_rows: bool,
 }
 
 impl<'h> FieldColumn<'h> {
@@ -35,12 +37,18 @@ impl<'h> FieldColumn<'h> {
         });
         let values = Vec::from_iter(values);
         let mut has_other_values = false;
+        let mut has_repeated_rows = false;
         if history.functions.find("txn").is_some() {
             let known = FxHashSet::from_iter(values.iter().flatten().flatten().copied());
             has_other_values =
                 table.values(name).any(|json| json != "null" && !known.contains(json));
+            let mut n_rows: FxHashMap<&str, usize> = FxHashMap::default();
+            for json in table.values(name).filter(|json| *json != "null" && has_other_values) {
+                *n_rows.entry(json).or_default() += 1;
+            }
+            has_repeated_rows = n_rows.values().any(|count| *count > 2);
         }
-        FieldColumn { name: name.to_owned(), history, values, has_other_values }
+        FieldColumn { name: name.to_owned(), history, values, has_other_values, has_repeated_rows }
     }
 
     /// Returns the fields inside the values, with dotted names, if all values are records.
@@ -76,6 +84,7 @@ impl<'h> FieldColumn<'h> {
                     history,
                     values,
                     has_other_values: false,
+                    has_repeated_rows: false,
                 })
                 .collect(),
         )

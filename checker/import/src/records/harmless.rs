@@ -110,7 +110,9 @@ impl FieldColumn<'_> {
         match FieldRole::from_field_name(&self.name) {
             Some(FieldRole::Time) => has_intervals(file) && self.is_log_time(),
             _ if is_named(&self.name, &LOG_TIMES) => has_intervals(file) && self.is_log_time(),
-            Some(FieldRole::Error | FieldRole::Outcome) => self.repeats_outcomes(),
+            Some(FieldRole::Error | FieldRole::Outcome) => {
+                !self.has_other_values && self.repeats_outcomes()
+            }
             Some(FieldRole::Id | FieldRole::Index) => self.is_serial(),
             // pandas writes the numbers of the rows in a first column without a name.
             _ => (self.name == "1" || is_named(&self.name, &SERIALS)) && self.is_serial(),
@@ -145,6 +147,9 @@ impl FieldColumn<'_> {
     fn is_serial(&self) -> bool {
         let is_per_client =
             is_named(&self.name, &["seq", "sequence", "index", "request", "req", "op"]);
+        if self.has_repeated_rows && !is_per_client {
+            return false;
+        }
         let mut seen = rustc_hash::FxHashSet::default();
         self.present().all(|(operation, json)| {
             let client = if is_per_client { operation.process } else { 0 };

@@ -14,7 +14,7 @@ const FIELDS_MIN: usize = 3;
 
 const INVOCATION: &str = "invoke";
 
-/// Returns whether a file starts with logfmt lines, at least one of which has a function field or
+/// Returns whether a file starts with logfmt lines, at least one of which has a function or
 /// several other fields of an operation.
 pub(super) fn is_logfmt(head: &str) -> bool {
     let mut lines: Vec<&str> = head.lines().filter(|line| !line.trim().is_empty()).collect();
@@ -31,7 +31,12 @@ pub(super) fn is_logfmt(head: &str) -> bool {
         lines.into_iter().map(|line| parse_line(line, 0)).collect();
     let has_function = |record: &RawRecord| {
         let roles = record.fields.iter().filter_map(|(name, _)| FieldRole::from_field_name(name));
-        roles.clone().any(|role| role == FieldRole::F) || roles.count() > FIELDS_MIN
+        let names_function = |(_, json): &(String, String)| {
+            matches!(FunctionMeaning::from_name(&unquote(json)), FunctionMeaning::Known(_))
+        };
+        roles.clone().any(|role| role == FieldRole::F)
+            || roles.count() > FIELDS_MIN
+            || record.fields.iter().any(names_function)
     };
     records.is_some_and(|records| records.iter().any(has_function))
 }

@@ -87,7 +87,7 @@ pub use self::mapping::FieldMapping;
 pub use self::name_words::guess_function;
 pub(super) use self::question::complete_answers;
 use self::record::{RawRecord, unquote};
-pub(crate) use self::result_words::WordDoubt;
+pub(crate) use self::result_words::{WordDoubt, says_no_effect};
 pub(super) use self::result_words::{
     doubt_unknown_conditions, find_word_doubts, looks_like_failure,
 };

@@ -332,7 +332,13 @@ impl RoleGuesser<'_> {
                     )
                 })
         };
-        self.propose_field(FieldRole::Argument, |this, name| is_only_in(this, name, false));
+        // A flag of updates says whether they applied.
+        let is_flag = |this: &Self, name: &str| {
+            field_values(name, this.sample).iter().all(|it| it == "true" || it == "false")
+        };
+        self.propose_field(FieldRole::Argument, |this, name| {
+            is_only_in(this, name, false) && !is_flag(this, name)
+        });
         self.propose_field(FieldRole::Result, |this, name| is_only_in(this, name, true));
     }
 

@@ -27,6 +27,32 @@ use crate::normalize::functions::is_key_value_history;
 use crate::normalize::{is_set_history, needs_normalization};
 use crate::text::{FileOrigin, ImportAmbiguities};
 
+/// Parts of the words for an update that had no effect.
+pub(super) const FAILURE_FLAGS: [&str; 16] = [
+    "abort",
+    "rolledback",
+    "rollback",
+    "reject",
+    "refus",
+    "conflict",
+    "denied",
+    "dryrun",
+    "dedup",
+    "duplicate",
+    "skipped",
+    "noop",
+    "noeffect",
+    "notapplied",
+    "discard",
+    "revert",
+];
+
+/// Returns whether a remark such as `rolled_back` says that an update had no effect.
+pub(crate) fn says_no_effect(json: &str) -> bool {
+    let words = normalize_name(&unquote(json));
+    FAILURE_FLAGS.iter().any(|flag| words.starts_with(flag))
+}
+
 /// Another meaning that some words of a file could have.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct WordDoubt {

@@ -125,6 +125,9 @@ fn the_printed_option_reads_a_column_that_cancels_rows() {
         ("applied", "write", json!([true, false])),
         ("dry_run", "write", json!([false, true])),
         ("rolledBack", "write", json!([null, 1])),
+        ("took_effect", "write", json!([true, false])),
+        ("deduplicated", "write", json!([false, true])),
+        ("note", "write", json!([null, "rolled_back"])),
         ("as_of", "read", json!([null, 12])),
     ];
     let mut n_changed = 0;

@@ -26,7 +26,7 @@ const JOBS: [&str; 8] = [
     "gate HOME/gate.toml --out HOME/out",
     "replay RUN --runs 6 --out HOME/out",
     "shrink RUN --jobs 1 --out HOME/out",
-    "bisect RUN --good HEAD~ --repository HOME --out HOME/out",
+    "bisect RUN --good HEAD~ --build true --repository HOME --out HOME/out",
     "zoo quorum --runs 2 --sim 0 --seed 1 --jobs 1 --out HOME/out",
 ];
 
@@ -56,12 +56,13 @@ fn verdict_file(verdict: &str, ending: RunEnding) -> Value {
 /// Writes a cluster file in a repository, a gate, and a failed run, which it returns.
 fn write_inputs(home: &Path) -> RunDirectory {
     let file = home.join("db.toml");
-    let contents = "port = 1\nrun = 'cat $PEERS'\nclient = 'cat'\n[settings]\nsync = ['on', 'off']";
+    let contents = "port = 1\nrun = 'sh $FILES/db.sh $PEERS'\nclient = 'cat'\n[settings]\nsync = ['on', 'off']";
     fs::write(&file, contents).unwrap();
+    fs::write(home.join("db.sh"), "").unwrap();
     let gate = "squall_gate = 1\n[[check]]\nname = 'c'\nrun = 'db.toml --faults kill'\nruns = 6\n";
-    fs::write(home.join("gate.toml"), gate).unwrap();
+    fs::write(home.join("gate.toml"), gate.replace("db.toml", text(&file))).unwrap();
     let commit = "git -c user.name=a -c user.email=a@b.c commit -q --allow-empty -m";
-    let script = format!("git init -q && git add db.toml && {commit} good && {commit} bad");
+    let script = format!("git init -q && git add db.toml db.sh && {commit} good && {commit} bad");
     assert!(Command::new("sh").args(["-c", &script]).current_dir(home).status().unwrap().success());
 
     let plan = plan_from_args(&[text(&file), "--seed=1", "--faults=kill"].map(String::from));
@@ -107,13 +108,15 @@ fn run_job(job: &str, ending: (&str, u8, RunEnding)) -> (usize, Result<u8, Strin
 }
 
 #[test]
-#[ignore = "slow: makes some thousand stand-in runs"]
+#[ignore = "slow: makes hundreds of stand-in runs"]
 fn every_job_meets_every_ending_of_a_run() {
     let mut table = String::from("runs started, and exit code\n");
     for job in JOBS {
         writeln!(table, "\n{}", job.split(' ').next().unwrap()).unwrap();
-        for (verdict, code, ending) in ENDINGS {
-            let (n_runs, result) = run_job(job, (verdict, code, ending));
+        // Another thread of the test may get SIGCHLD, so a job mostly waits.
+        let threads = ENDINGS.map(|ending| std::thread::spawn(move || run_job(job, ending)));
+        for ((verdict, _, ending), thread) in ENDINGS.into_iter().zip(threads) {
+            let (n_runs, result) = thread.join().unwrap();
             let case = format!("{job}, {verdict} {ending:?}: {n_runs} runs, {result:?}");
             assert!(n_runs > 0, "{case}");
             if ending != RunEnding::Complete {

@@ -13,7 +13,7 @@ use super::super::columns::{FieldColumn, is_completed_read, is_conditional};
 use super::super::is_read_only_function;
 use super::super::mapping::FieldMapping;
 use super::super::record::unquote;
-use super::super::result_words::looks_like_failure;
+use super::super::result_words::{FAILURE_FLAGS, looks_like_failure, says_no_effect};
 use super::super::roles::{FieldRole, normalize_name};
 use super::super::synonyms::{EventPhase, parse_flag};
 use super::RoleProposal;
@@ -22,15 +22,15 @@ use crate::text::ImportAmbiguities;
 
 /// gRPC has this many status codes.
 const STATUS_WORDS_MAX: usize = 17;
-/// Parts of the names of flags that are set on a failure, on an unknown outcome, and on a success.
-const FAILURE_FLAGS: [&str; 8] =
-    ["abort", "rolledback", "rollback", "reject", "refus", "conflict", "denied", "dryrun"];
+/// Parts of the names of flags that are set on an unknown outcome, and on a success.
 const UNKNOWN_FLAGS: [&str; 6] = ["timeout", "timedout", "unknown", "indeterminate", "fail", "err"];
-const SUCCESS_FLAGS: [&str; 8] =
-    ["commit", "appl", "succe", "ack", "confirm", "persist", "stored", "done"];
+const SUCCESS_FLAGS: [&str; 10] =
+    ["commit", "appl", "effect", "succe", "ack", "confirm", "persist", "stored", "saved", "done"];
 
 /// Words for an update that did not apply.
 const REFUSAL_WORDS: [&str; 6] = ["miss", "missed", "lost", "noop", "skipped", "unchanged"];
+
+const NO_EFFECT: &str = "a mark of updates that had no effect";
 
 pub(in super::super) const CONDITION_RESULT: &str = "the result of an update's condition";
 
@@ -192,12 +192,16 @@ impl FieldColumn<'_> {
         let flags = self.present().filter(|(it, _)| is_plain_update(it));
         let flags: BTreeSet<&str> = collect_set(flags.map(|(_, json)| json));
         if flags.iter().any(|json| parse_flag(json).is_none()) {
-            return None;
+            // Any remark on a conditional update would count as its refusal.
+            let mut conditional = self.present().filter(|(it, _)| is_conditional(history, it));
+            let fits = flags.iter().any(|json| says_no_effect(json))
+                && conditional.all(|(_, json)| says_no_effect(json));
+            return fits.then(|| self.propose_meaning("refused", NO_EFFECT));
         }
         let words_for = |value| flags.iter().filter(move |json| parse_flag(json) == Some(value));
         if self.name_contains(&FAILURE_FLAGS) {
             words_for(true).next()?;
-            return Some(self.propose_meaning("refused", "a mark of updates that had no effect"));
+            return Some(self.propose_meaning("refused", NO_EFFECT));
         }
         if !self.name_contains(&SUCCESS_FLAGS) {
             return None;
@@ -205,7 +209,7 @@ impl FieldColumn<'_> {
         words_for(false).next()?;
         let mut proposal = self.propose_meaning("applied", "whether an update took effect");
         // An update that was not confirmed or persisted may still be visible.
-        if !self.name_contains(&["commit", "appl"]) {
+        if !self.name_contains(&["commit", "appl", "effect"]) {
             proposal.items.extend(words_for(false).map(|json| format!("info={}", unquote(json))));
         }
         Some(proposal)

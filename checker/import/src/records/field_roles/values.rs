@@ -91,11 +91,13 @@ impl<'h> FieldColumn<'h> {
         }
         let evidence = self.key_evidence();
         // A store that mixes up its keys causes only a few reads of another key's value.
-        if 10 * evidence.n_from_other_keys > evidence.n_from_own_key {
+        let is_named = self.name_contains(&KEY_PART_NAMES);
+        let own_reads_per_other = if is_named { 2 } else { 10 };
+        if own_reads_per_other * evidence.n_from_other_keys > evidence.n_from_own_key {
             return false;
         }
         evidence.n_from_own_key >= KEY_READS_MIN && !self.is_metadata()
-            || if has_key { self.name_contains(&KEY_PART_NAMES) } else { !self.is_metadata() }
+            || if has_key { is_named } else { !self.is_metadata() }
     }
 
     fn key_evidence(&self) -> KeyEvidence {
