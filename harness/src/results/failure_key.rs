@@ -180,9 +180,9 @@ pub(crate) fn with_settings(name: &str, settings: &str) -> String {
 }
 
 /// Defines a module for `#[serde(flatten, with)]`, which stores a key as `key` and its name as
-/// `$field`, with its id as `short_id`. Earlier releases stored only the name.
+/// `$field`, and its id as `short_id` if the key is whole. Earlier releases stored only the name.
 macro_rules! stored_with_name {
-    ($module:ident, $field:ident) => {
+    ($module:ident, $field:ident, $has_id:literal) => {
         pub(crate) mod $module {
             use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -192,8 +192,8 @@ macro_rules! stored_with_name {
             #[derive(Serialize, Deserialize)]
             struct NamedKey {
                 $field: String,
-                #[serde(skip_deserializing)]
-                short_id: String,
+                #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+                short_id: Option<String>,
                 #[serde(default)]
                 key: Option<FailureKey>,
             }
@@ -202,7 +202,7 @@ macro_rules! stored_with_name {
                 key: &FailureKey,
                 to: S,
             ) -> Result<S::Ok, S::Error> {
-                let short_id = key.id().to_string();
+                let short_id = $has_id.then(|| key.id().to_string());
                 NamedKey { $field: key.to_string(), short_id, key: Some(key.clone()) }.serialize(to)
             }
 
@@ -216,10 +216,10 @@ macro_rules! stored_with_name {
     };
 }
 
-stored_with_name!(as_group, group);
-stored_with_name!(as_id, id);
-stored_with_name!(as_name, name);
-stored_with_name!(as_wanted, wanted);
+stored_with_name!(as_group, group, true);
+stored_with_name!(as_id, id, true);
+stored_with_name!(as_name, name, true);
+stored_with_name!(as_wanted, wanted, false);
 
 #[cfg(test)]
 impl From<&str> for FailureKey {

@@ -77,13 +77,19 @@ pub(crate) fn parse_typed_name(name: &str) -> Result<FailureKey, String> {
 /// Checks that some run could have the failure `key`. Stored names need not pass this test.
 ///
 /// # Errors
-/// If its rule does not exist, or its kind is only a placeholder.
+/// If its rule does not exist, its system or settings are malformed, or its kind is only a placeholder.
 pub(crate) fn ensure_can_occur(key: &FailureKey) -> Result<(), String> {
     if let Rule::Named(name) = &key.rule
         && ModelChoice::from_name(name).is_none()
         && name.parse::<IsolationLevel>().is_err()
     {
         return Err(format!("`{name}` is not the name of a rule"));
+    }
+    if !key.settings.is_empty() && !key.settings.contains('=') {
+        return Err(format!("`{}` is no setting such as `sync=off`", key.settings));
+    }
+    if let Some(stem) = key.system.strip_suffix(".toml").filter(|stem| *stem != "squall") {
+        return Err(format!("the failures of `{}` begin with `{stem}`", key.system));
     }
     match key.kind.as_deref() {
         Some("…" | "..." | "*") => {

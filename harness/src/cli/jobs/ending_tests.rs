@@ -27,7 +27,7 @@ const JOBS: [&str; 8] = [
     "replay RUN --runs 6 --out HOME/out",
     "shrink RUN --jobs 1 --out HOME/out",
     "bisect RUN --good HEAD~ --build true --repository HOME --out HOME/out",
-    "zoo quorum --runs 2 --sim 0 --seed 1 --jobs 1 --out HOME/out",
+    "zoo quorum --runs 2 --expect 1 --seed 1 --jobs 1 --out HOME/out",
 ];
 
 /// The verdict, the exit code and the ending of a run.

@@ -95,7 +95,7 @@ pub(in crate::cli) struct ShrinkArgs {
     sandbox: no_sandbox::NoSandboxArgs,
 }
 
-/// Shrinks a failed run. Returns 1 if any violation reproduced, or 2 if none did.
+/// Shrinks a failed run. Returns 1 if its failure reproduced, or else 2.
 pub(in crate::cli) fn run_shrink(args: &ShrinkArgs) -> Result<u8> {
     let began = Instant::now();
     if args.supervised {
@@ -190,8 +190,7 @@ pub(in crate::cli) fn run_shrink(args: &ShrinkArgs) -> Result<u8> {
         jobs: if args.live { 1 } else { args.jobs.map_or(n_cpus, u32::from) },
     };
     let result = shrink::shrink_run(&options)?;
-    let is_found = result.state.before.hits > 0 || !result.state.others.is_empty();
-    let mut code = if is_found { exit::INVALID } else { exit::UNKNOWN };
+    let mut code = if result.state.before.hits > 0 { exit::INVALID } else { exit::UNKNOWN };
     if let Some(stop) = &result.stop {
         code = stop.limit_exit_code(code)?;
     }

@@ -255,13 +255,13 @@ impl ShrinkStore {
     /// Rewrites the plan file with a header comment that gives the violation and its reproduction
     /// rate.
     pub(crate) fn annotate_plan_file(&self, plan: &RunPlan) -> Result<()> {
-        let ShrinkState { run, wanted, after, .. } = &self.state;
+        let ShrinkState { run, after, .. } = &self.state;
         let rate = match after.runs {
             0 => String::new(),
             _ => format!("# Reproduced in {}.\n", after.describe()),
         };
         // Escape the text, since it comes from a run and a newline would end the TOML comment.
-        let wanted = printable(&wanted.to_string(), 300);
+        let wanted = printable(&self.state.target().key.to_string(), 300);
         let text = format!("# {wanted}\n{rate}# Minimized from {run}.\n\n{}", plan.to_toml());
         self.folder.write(PLAN, &text)
     }

@@ -181,10 +181,13 @@ fn campaign_table(root: &Path, campaigns: &[CampaignDigest], history: &FailureTr
         let unaccepted = || history.failures.iter().filter(|it| it.accepted.is_none());
         let n_new = unaccepted().filter(|it| it.first.night == number).count();
         let has_return = unaccepted().any(|it| it.came_back.contains(&number));
+        let mut own =
+            history.failures.iter().filter(|it| it.hit_nights.contains(&number)).peekable();
+        let is_accepted = own.peek().is_some() && own.all(|it| it.accepted.is_some());
         let cells = [
             html! { @if let Some(page) = page { a href=(page) { (day) } } @else { (day) } },
             verdict_badge(campaign.verdict),
-            html! { (escape_text(&campaign.headline)) },
+            html! { (escape_text(&campaign.headline)) @if is_accepted { "; all accepted" } },
             html! { @if n_new > 0 { b { (format_count(n_new as u64)) " new" } } },
             html! { (campaign.seed) },
         ];

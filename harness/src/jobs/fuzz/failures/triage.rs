@@ -297,7 +297,12 @@ impl TriageFile {
     pub(crate) fn explain_refusal(&self, failure: &FailureKey) -> Vec<String> {
         let reasons = self.accept.iter().filter_map(|entry| {
             let (distance, why) = self.explain_entry(entry, failure)?;
-            Some((distance, format!("the entry `{}` does not apply: {why}", entry.failure.text)))
+            let text = match why {
+                // Such an entry may apply to this failure's other runs.
+                OTHER_SETTINGS => format!("it is accepted, but not for {}", failure.settings),
+                _ => format!("the entry `{}` does not apply: {why}", entry.failure.text),
+            };
+            Some((distance, text))
         });
         BTreeSet::from_iter(reasons).into_iter().take(REASONS_MAX).map(|it| it.1).collect()
     }
@@ -312,10 +317,12 @@ impl TriageFile {
         let names_only_rule = key.kind.is_none() && key.symptom.shapes.is_empty();
         if self.accepts(entry, failure) {
             Some((0, "the failure has come back since"))
-        } else if entry.failure.covers(&failure.with_settings(&keys[0].settings)) {
-            Some((2, "it holds for other settings"))
+        } else if !failure.settings.is_empty()
+            && entry.failure.covers(&failure.with_settings(&keys[0].settings))
+        {
+            Some((2, OTHER_SETTINGS))
         } else if entry.failure.covers(&failure.in_system_of(&keys[0])) {
-            Some((2, "it names another system"))
+            Some((2, "it names another system, or settings"))
         } else if !key.is_of_rule(failure) {
             None
         } else if key.is_too_vague_for(failure) && key.is_same(failure) {
@@ -351,6 +358,8 @@ pub(crate) fn accept_command<'a>(
     let path = path.filter(|it| *it != Path::new(DEFAULT_PATH));
     path.into_iter().fold(command, |it, path| it.path_option("--triage", path))
 }
+
+const OTHER_SETTINGS: &str = "it holds for other settings";
 
 const NAME_HINT: &str = "copy the id or the whole name from the campaign's summary";
 

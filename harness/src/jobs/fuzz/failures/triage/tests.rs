@@ -300,6 +300,8 @@ fn the_command_keeps_comments_and_refuses_what_names_no_failure() {
         "store: rule [stale read",
         "store: linearizabilty",
         "store: crash: …",
+        "store with cache: readiness",
+        "store.toml: readiness",
     ] {
         assert!(TriageFile::deciding(&[wrong.into()], accepting("x"), &[]).is_err(), "{wrong}");
     }
