@@ -150,8 +150,8 @@ pub(super) fn explain_failed_start(history: &History, findings: &mut [RuleFindin
         Some(distortion) => {
             format!("possible cause: {}", printable(&distortion.reason, REASON_CHARS_MAX))
         }
-        None => "possible cause: without the sandbox, nodes share `/tmp` and `/run`, and have \
-                 loopback addresses that no interface lists"
+        None => "possible cause: without the sandbox, nodes share `/tmp` and `/run`, have \
+                 loopback addresses that no interface lists, and `localhost` is not `::1`"
             .to_owned(),
     };
     let has_started_node = timeline.readiness.iter().any(|it| it.ok);
@@ -164,6 +164,10 @@ pub(super) fn explain_failed_start(history: &History, findings: &mut [RuleFindin
     if let Some(finding) = errors.find(is_about_start) {
         finding.message = format!("{}; {cause}", finding.message);
         finding.remedy = Some(Remedy::Advice(cause));
+    } else if let Some(finding) = findings.iter_mut().find(|it| it.verdict == Verdict::HarnessError)
+    {
+        // The opening exchange has advice of its own.
+        finding.message = format!("{}\n{cause}", finding.message);
     }
 }
 

@@ -4,10 +4,12 @@
 use std::collections::VecDeque;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpStream};
+use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
 use rustix::event::epoll::EventFlags;
 
+use super::sockets::set_dropping;
 use crate::link_quality::LinkQuality;
 use crate::switch::link_model::{LinkModel, PacketFate};
 
@@ -174,9 +176,12 @@ impl RelayedConnection {
         self.is_reset || self.sides.iter().all(|side| side.has_ended && side.queue.is_empty())
     }
 
-    /// Lets nothing wait for a delay that has been healed.
+    /// Follows a change of the links. Nothing waits for a delay that has been healed. While both
+    /// directions are cut, nothing is acknowledged, so that keepalives and `TCP_USER_TIMEOUT` fire.
     pub(super) fn reschedule(&mut self, links: &[RelayLink], now_ns: u64) {
+        let is_cut = self.sides.iter().all(|side| links[side.link].is_cut(self.port));
         for side in &mut self.sides {
+            set_dropping(side.socket.as_fd(), is_cut);
             let RelayLink { quality, model, .. } = &links[side.link];
             let latest_ns = model.max_delivery_time_ns(quality, now_ns);
             side.queue.iter_mut().for_each(|(due_ns, _)| *due_ns = latest_ns.min(*due_ns));

@@ -67,6 +67,23 @@ fn a_cut_holds_back_bytes_and_the_end_in_one_direction_and_loses_nothing() {
 }
 
 #[test]
+fn a_cut_of_both_directions_makes_the_kernels_timeout_fire() {
+    let relay = start();
+    let listener = listen(&relay, "0.0.0.0:80");
+    let mut client = connect(&relay, 80, TIMEOUT).unwrap();
+    let (mut server, _) = listener.accept().unwrap();
+    server.write_all(b"!").unwrap();
+    client.read_exact(&mut [0]).unwrap();
+    rustix::net::sockopt::set_tcp_user_timeout(&client, 100).unwrap();
+    client.set_read_timeout(Some(TIMEOUT)).unwrap();
+
+    let links = [DirectedLink::new("n1", "n2"), DirectedLink::new("n2", "n1")];
+    relay.apply(&links.map(|link| (link, LinkQuality::cut())).into()).unwrap();
+    client.write_all(b"ping").unwrap();
+    assert_eq!(client.read(&mut [0]).unwrap_err().kind(), ErrorKind::TimedOut);
+}
+
+#[test]
 fn a_peer_reaches_neither_a_closed_port_nor_localhost_nor_another_run() {
     let (relay, other) = (start(), start());
     let _listeners = [listen(&relay, "127.0.0.1:8080"), listen(&other, "0.0.0.0:8080")];

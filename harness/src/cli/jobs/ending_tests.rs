@@ -81,7 +81,8 @@ fn end_runs_with(home: &Path, (verdict, code, ending): (&str, u8, RunEnding)) {
         _ => format!(
             "dir=20270101T000000Z-db-seed$$\nmkdir -p $4/$dir && cd $4 && ln -sfn $dir latest\n\
              [ $5 != --name-file ] || printf $dir > $6\n\
-             echo '{{\"squall_resolved\": 1}}' > $dir/resolved.json\necho '{}' > $dir/verdict.json",
+             echo '{{\"squall_resolved\": 1}}' > $dir/resolved.json\necho '{}' > $dir/verdict.json\n\
+             echo '{{\"squall_history\": 1}}' > $dir/history.jsonl",
             verdict_file(verdict, ending)
         ),
     };
