@@ -167,7 +167,7 @@ pub(super) fn explain_failed_start(history: &History, findings: &mut [RuleFindin
     } else if let Some(finding) = findings.iter_mut().find(|it| it.verdict == Verdict::HarnessError)
     {
         // The opening exchange has advice of its own.
-        finding.message = format!("{}\n{cause}", finding.message);
+        finding.message = format!("{}; {cause}", finding.message);
     }
 }
 
