@@ -83,6 +83,8 @@ pub(crate) struct RelayEngine {
     pub(crate) side_channels: SideChannelTable,
     pub(crate) udp_ports: UdpPortTable,
     pub(crate) host_files: HostFileTable,
+    /// The paths that a sandbox would show to any endpoint so far.
+    pub(crate) exposed: BTreeSet<PathBuf>,
     pub(crate) claims: HostClaims,
     pub(crate) groups: GuardedGroups,
     pub(crate) observations: RelayObservations,
@@ -128,6 +130,7 @@ impl RelayEngine {
             side_channels: SideChannelTable::default(),
             udp_ports: UdpPortTable::default(),
             host_files: HostFileTable::default(),
+            exposed: BTreeSet::new(),
             claims: HostClaims::default(),
             groups: GuardedGroups::default(),
             closed_port,

@@ -139,8 +139,14 @@ fn receive_listener(stream: &UnixStream) -> Option<(SeccompListener, EndpointIde
 }
 
 fn serve_process(relay: LoopbackRelay, mut stream: UnixStream) {
-    let Some((listener, identity)) = receive_listener(&stream) else { return };
+    let Some((listener, mut identity)) = receive_listener(&stream) else { return };
     let Ok(endpoint) = relay.engine().index_of(&identity.endpoint) else { return };
+    {
+        // The clients see all that the nodes see.
+        let exposed = &mut relay.engine().exposed;
+        exposed.extend(identity.exposed);
+        identity.exposed = exposed.iter().cloned().collect();
+    }
     listener.wake_on_callers_cpu();
     request_short_time_slice();
     let mut supervisor = EndpointSupervisor {
