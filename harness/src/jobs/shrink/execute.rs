@@ -1,6 +1,6 @@
 //! Drives the shrink search with real or simulated runs, within a budget of time and runs.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -84,6 +84,7 @@ pub(crate) struct ShrinkResult {
     pub(crate) run_args: Vec<OsString>,
     /// Whether all runs were simulated.
     pub(crate) simulated: bool,
+    pub(crate) has_conclusive_run: bool,
     /// Why shrinking ended early, if it did.
     pub(crate) stop: Option<JobStop>,
     pub(crate) elapsed: Duration,
@@ -115,6 +116,8 @@ pub(crate) fn shrink_run(options: &Options) -> Result<ShrinkResult> {
         run_limit_factor: if options.simulated { SIMULATOR_RUN_MULTIPLIER } else { 1 },
         started: began,
         recent_durations: VecDeque::new(),
+        has_conclusive_run: false,
+        errors: BTreeSet::new(),
     };
     let plan = match before {
         Some(mut plan) if session.store.state.before.hits > 0 => {
@@ -140,6 +143,7 @@ pub(crate) fn shrink_run(options: &Options) -> Result<ShrinkResult> {
         example: session.store.last_failing_run(),
         run_args: options.run_args.clone(),
         simulated: options.simulated,
+        has_conclusive_run: session.has_conclusive_run,
         stop: session.reproducer.driver.stop().cloned(),
         state: session.store.state,
         elapsed: began.elapsed(),
@@ -177,6 +181,9 @@ struct ShrinkSession<'a> {
     started: Instant,
     /// Durations of the most recent runs.
     recent_durations: VecDeque<Duration>,
+    has_conclusive_run: bool,
+    /// The errors of inconclusive runs that have been printed.
+    errors: BTreeSet<String>,
 }
 
 impl ShrinkSession<'_> {
@@ -343,6 +350,7 @@ impl ShrinkSession<'_> {
         // The witness of another violation says nothing about the parts that the target needs.
         let with_witness = dir.as_ref().filter(|_| unreported.is_none());
         let hint = with_witness.map(|dir| ShrinkHint::from_run(dir, plan)).unwrap_or_default();
+        self.has_conclusive_run |= seen != AttemptOutcome::Inconclusive;
         match (&seen, &dir) {
             // Its verdict is good enough for the search, but not for the user.
             _ if has_waited_less => {}
@@ -357,7 +365,9 @@ impl ShrinkSession<'_> {
                 stdout::print_note(&format!("found a different violation: {group}"));
             }
             (AttemptOutcome::Inconclusive, None)
-                if !run.message.is_empty() && !self.has_stopped() =>
+                if !run.message.is_empty()
+                    && !self.has_stopped()
+                    && self.errors.insert(run.message.clone()) =>
             {
                 stdout::print_note(&format!("error: {}", run.message))
             }

@@ -17,14 +17,12 @@ pub(crate) fn render_text(outcome: &ShrinkResult, dir: &Path) -> String {
     let mut lines = Vec::new();
     let (verdict, headline) = if let Some(JobStop::Guess { message, .. }) = &outcome.stop {
         (Verdict::Unknown, message.clone())
-    } else if state.before.runs == 0 && state.runs > 0 && outcome.stop == Some(JobStop::OutOfTime) {
-        lines.push(
-            "the budget ended before a run with all its faults; use a longer `--budget`".into(),
-        );
+    } else if state.before.runs == 0 && outcome.has_conclusive_run {
+        lines.push("no run with all its faults was conclusive; try a longer `--budget`".into());
         (Verdict::Unknown, "the violation did not reproduce".to_owned())
     } else if state.before.runs == 0 {
-        if outcome.stop == Some(JobStop::OutOfTime) {
-            lines.push("if no run had time to finish, use a longer `--budget`".into());
+        if state.runs == 0 && outcome.stop == Some(JobStop::OutOfTime) {
+            lines.push("no run had time to finish; use a longer `--budget`".into());
         }
         (Verdict::Unknown, "no run was conclusive, so the violation was not reproduced".to_owned())
     } else if state.before.hits == 0 {
