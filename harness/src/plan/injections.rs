@@ -87,7 +87,7 @@ impl FaultInjection {
     /// Checks that the targeted role, such as the leader, can exist in this system.
     fn check_roles(&self, plan: &RunPlan) -> Result<(), String> {
         let lookups = self.roles_to_look_up();
-        let (capabilities, system) = (plan.system.spec().capabilities, plan.system.name());
+        let (capabilities, system) = (plan.system.capabilities(), plan.system.name());
         match lookups.required_capabilities().into_iter().find(|need| !capabilities.contains(need))
         {
             Some(Capability::Replicas) => {

@@ -70,7 +70,8 @@ pub(crate) fn unsupported_reason(
             )
         });
     }
-    if system.spec().is_existing_cluster && !system.has_host_fault(info.name) {
+    let is_existing = system.file().is_some_and(|it| it.cluster.describes_existing_cluster());
+    if is_existing && !system.has_host_fault(info.name) {
         let remedy = match HOST_FAULTS.contains(&info.name) {
             true => {
                 format!("add `[fault.{}]` to the cluster file, as in `squall init ssh`", info.name)
@@ -82,7 +83,7 @@ pub(crate) fn unsupported_reason(
              and this cluster runs outside it; {remedy}"
         ));
     }
-    let capabilities = system.spec().capabilities;
+    let capabilities = system.capabilities();
     let missing: Vec<String> = info
         .needs
         .iter()

@@ -60,7 +60,7 @@ impl RunPlan {
                 self.spares
             ));
         }
-        if self.spares > 0 && !self.system.spec().capabilities.contains(&Capability::Grow) {
+        if self.spares > 0 && !self.system.capabilities().contains(&Capability::Grow) {
             let (system, cannot) = (self.system.name(), Capability::Grow);
             return Err(format!("`spares` is {}, but {system} cannot {cannot}", self.spares));
         }

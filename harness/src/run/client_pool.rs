@@ -237,7 +237,7 @@ impl ClientPool {
     ) -> RunningLoad {
         self.enter_phase(RunPhase::WarmUp);
         let (stop, began_ns) = (watch::Sender::new(false), self.clock.now_ns());
-        let reports_leader = self.plan.system.spec().capabilities.contains(&Capability::Leader);
+        let reports_leader = self.plan.system.capabilities().contains(&Capability::Leader);
         let has_listings = system.client_setup().serves_listings().unwrap_or_else(|why| {
             self.record_skipped_workloads(vec![SkippedWorkload {
                 workload: "listings".into(),

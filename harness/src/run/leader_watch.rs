@@ -29,7 +29,7 @@ impl LeaderWatch {
         is_running: impl Fn(&str) -> bool + Clone + Send + 'static,
         history: &RecorderHandle,
     ) -> Option<LeaderWatch> {
-        if !plan.system.spec().capabilities.contains(&Capability::Leader) {
+        if !plan.system.capabilities().contains(&Capability::Leader) {
             return None;
         }
         let takes_over_ms =

@@ -138,7 +138,7 @@ impl SystemSettings for EtcdSettings {
     }
 
     fn spec(&self) -> StoreSpec {
-        let mut spec = StoreSpec {
+        StoreSpec {
             replication: StoreReplication::Raft { has_fresh_reads: !self.serializable },
             operations: &[ClientFunction::Read, ClientFunction::Write, ClientFunction::Cas],
             declared_operations: OptionalOperation::ALL.into(),
@@ -156,15 +156,20 @@ impl SystemSettings for EtcdSettings {
             elects_slowly: true,
             settle_ms: 1_700,
             ..StoreSpec::for_registers(INFO.name)
-        };
-        spec.capabilities.extend([
+        }
+    }
+
+    fn capabilities(&self) -> Vec<Capability> {
+        vec![
+            Capability::Kill,
+            Capability::Pause,
+            Capability::Restart,
             Capability::Leader,
             Capability::Logs,
             Capability::Transfer,
             Capability::Membership,
             Capability::Grow,
-        ]);
-        spec
+        ]
     }
 }
 

@@ -263,7 +263,7 @@ impl SystemSettings for QuorumSettings {
 
     fn spec(&self) -> StoreSpec {
         let has_multi_value_reads = self.versions == VersionSchemeOption::Vector;
-        let mut spec = StoreSpec {
+        StoreSpec {
             is_built_in: true,
             replication: StoreReplication::Quorums(Box::new(self.clone())),
             supports_deletes: true,
@@ -271,9 +271,11 @@ impl SystemSettings for QuorumSettings {
             // A write learns of the siblings by reading from a majority, which W must overlap.
             writes_supersede_siblings: has_multi_value_reads && self.w + self.n / 2 + 1 > self.n,
             ..StoreSpec::for_registers(INFO.name)
-        };
-        spec.capabilities.push(Capability::Replicas);
-        spec
+        }
+    }
+
+    fn capabilities(&self) -> Vec<Capability> {
+        vec![Capability::Kill, Capability::Pause, Capability::Restart, Capability::Replicas]
     }
 
     fn unsupported_fault_reason(&self, fault: &FaultInfo) -> Option<String> {

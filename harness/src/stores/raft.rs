@@ -163,7 +163,7 @@ impl SystemSettings for RaftSettings {
             remedy: "--read-mode read-index",
             needs_clock_faults,
         };
-        let mut spec = StoreSpec {
+        StoreSpec {
             is_built_in: true,
             replication: StoreReplication::Raft {
                 has_fresh_reads: self.reads != ReadModeOption::Local,
@@ -185,16 +185,21 @@ impl SystemSettings for RaftSettings {
                 _ => None,
             },
             ..StoreSpec::for_registers(INFO.name)
-        };
-        spec.capabilities.extend([
+        }
+    }
+
+    fn capabilities(&self) -> Vec<Capability> {
+        vec![
+            Capability::Kill,
+            Capability::Pause,
+            Capability::Restart,
             Capability::Leader,
             Capability::Candidates,
             Capability::Logs,
             Capability::Transfer,
             Capability::Membership,
             Capability::Grow,
-        ]);
-        spec
+        ]
     }
 
     fn unsupported_fault_reason(&self, fault: &FaultInfo) -> Option<String> {

@@ -68,7 +68,7 @@ impl SystemPlan {
         NodeRole {
             nodes: (1..=self.nodes()).map(|number| format!("n{number}")).collect(),
             serves_clients: true,
-            has_leader: self.spec().capabilities.contains(&squall_nemeses::Capability::Leader),
+            has_leader: self.capabilities().contains(&squall_nemeses::Capability::Leader),
             times: self.spec().recovery_times,
             ..NodeRole::default()
         }

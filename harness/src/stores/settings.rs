@@ -6,7 +6,7 @@ use anyhow::Result;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use squall_checker::history::mark::{HistoryHeader, ReadResults, WorkloadSettings};
-use squall_nemeses::FaultInfo;
+use squall_nemeses::{Capability, FaultInfo};
 
 use super::cluster_file::ClusterFileSettings;
 use super::program::{self, TestedProgram};
@@ -62,6 +62,10 @@ pub(crate) trait SystemSettings: StoreProgram {
     fn validate(&self) -> Result<(), String>;
 
     fn spec(&self) -> StoreSpec;
+
+    /// Returns the features that faults rely on, whatever the host machine. Planning asks this for each
+    /// fault, for which the whole description would take too long.
+    fn capabilities(&self) -> Vec<Capability>;
 
     fn promise_for(&self, _workload: &str) -> WorkloadPromise {
         WorkloadPromise {
@@ -123,6 +127,10 @@ impl SystemPlan {
 
     pub(crate) fn spec(&self) -> StoreSpec {
         self.settings().spec()
+    }
+
+    pub(crate) fn capabilities(&self) -> Vec<Capability> {
+        self.settings().capabilities()
     }
 
     /// Returns the cluster file, for what only its commands, tables and directory can do.

@@ -3,8 +3,8 @@
 
 use squall_checker::history::mark::WorkloadSettings;
 use squall_checker::model::RegisterGuarantees;
+use squall_nemeses::FaultInfo;
 use squall_nemeses::disk::DurabilityRules;
-use squall_nemeses::{Capability, FaultInfo};
 use squall_workloads::ClientFunction;
 
 use super::client::NodeBinding;
@@ -60,8 +60,6 @@ pub(crate) struct StoreSpec {
     pub(crate) followers_may_refuse_requests: bool,
     pub(crate) stale_reads: Option<StaleReadOption>,
 
-    /// The features that faults rely on. They do not depend on the host machine.
-    pub(crate) capabilities: Vec<Capability>,
     pub(crate) user_defined_fault_kinds: Vec<&'static FaultInfo>,
     /// Which file system operations the store assumes to survive a power failure.
     pub(crate) disk_rules: DurabilityRules,
@@ -135,7 +133,6 @@ impl StoreSpec {
             writes_supersede_siblings: false,
             followers_may_refuse_requests: false,
             stale_reads: None,
-            capabilities: vec![Capability::Kill, Capability::Pause, Capability::Restart],
             user_defined_fault_kinds: Vec::new(),
             disk_rules: DurabilityRules::PosixStrict,
             allows_append_trigger: true,

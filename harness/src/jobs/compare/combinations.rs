@@ -43,11 +43,7 @@ impl SettingCombination {
         Some(SettingCombination {
             settings: file.cluster.current_settings(),
             promises: workloads.map(|it| (it.into(), word(it))).collect(),
-            fails_over: plan
-                .system
-                .spec()
-                .capabilities
-                .contains(&squall_nemeses::Capability::Leader)
+            fails_over: plan.system.capabilities().contains(&squall_nemeses::Capability::Leader)
                 || times.is_some_and(|times| times.failover_ms > 0),
             has_no_faults: file.cluster.describes_existing_cluster()
                 && file.cluster.fault.is_empty(),

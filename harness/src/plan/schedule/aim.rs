@@ -145,7 +145,7 @@ impl FaultAim {
 
     /// Returns the capabilities that the aimed-at nodes have.
     pub(crate) fn capabilities(&self, system: &SystemPlan) -> Vec<Capability> {
-        let mut capabilities = system.spec().capabilities;
+        let mut capabilities = system.capabilities();
         capabilities.retain(|it| *it != Capability::Leader || self.role.has_leader);
         capabilities
     }

@@ -34,7 +34,7 @@ pub(super) fn generate(
     timing: &RunTiming,
     recipe: &ScheduleRecipe,
 ) -> Vec<FaultInjection> {
-    let (nodes, capabilities) = (node_names(system.nodes()), system.spec().capabilities);
+    let (nodes, capabilities) = (node_names(system.nodes()), system.capabilities());
     let mut time_rng = generator(seed, "schedule.times");
     let mut parameter_rng = generator(seed, "schedule.targets");
     let mut fault_rng = FaultRng::new(&nodes, &capabilities, &mut parameter_rng);

@@ -40,7 +40,7 @@ pub(crate) async fn run_self_test(
     custom_faults: Option<CustomFaultRunner>,
 ) -> Vec<SelfTestStep> {
     let wait = Duration::from_millis(plan.timing.recovery_bound_ms);
-    let has_leaders = plan.system.spec().capabilities.contains(&Capability::Leader);
+    let has_leaders = plan.system.capabilities().contains(&Capability::Leader);
     let mut serving = cluster.members().to_vec();
     serving.retain(|member| cluster.system().client_setup().serves_clients(member));
     // Without a client, only readiness and leaders show when the store has recovered.

@@ -24,6 +24,7 @@ use crate::host::image;
 use crate::stores::client::NodeBinding;
 use crate::stores::program::TestedProgram;
 use crate::stores::recovery_times::StoreRecoveryTimes;
+use crate::stores::roles::NodeRole;
 use crate::stores::spec::{StoreSpec, WorkloadPromise};
 use crate::stores::{StoreProgram, System, SystemSettings, find_program};
 use crate::support::hash::sha256;
@@ -209,7 +210,13 @@ impl SystemSettings for ClusterFileSettings {
 
     fn spec(&self) -> StoreSpec {
         let table = self.cluster.request_table();
-        let recovery_times = self.recovery_times();
+        let roles = self.roles_with_files();
+        let slower = |one: StoreRecoveryTimes, other: StoreRecoveryTimes| StoreRecoveryTimes {
+            restart_ms: one.restart_ms.max(other.restart_ms),
+            failover_ms: one.failover_ms.max(other.failover_ms),
+        };
+        let recovery_times = roles.iter().filter_map(|(role, _)| role.times).reduce(slower);
+        let has_leader = roles.iter().any(|(role, _)| role.serves_clients && role.has_leader);
         let workloads = self.declared_workloads();
         StoreSpec {
             is_existing_cluster: self.cluster.describes_existing_cluster(),
@@ -221,12 +228,11 @@ impl SystemSettings for ClusterFileSettings {
             queues_and_locks: self.check_queue_and_lock_support(),
             supports_deletes: table.as_ref().is_none_or(|table| table.delete.is_some()),
             supports_cas_on_absent_keys: table.is_none_or(|table| table.create.is_some()),
-            client_binding: self.default_client_node_binding(),
+            client_binding: if has_leader { NodeBinding::Follow } else { NodeBinding::Node },
             ops_per_second_max: self.ops_per_second_max(),
             isolation_level: self.cluster.current_isolation_level(),
             register_guarantees: self.register_guarantees(),
-            followers_may_refuse_requests: self.followers_may_refuse_requests(),
-            capabilities: self.capabilities(),
+            followers_may_refuse_requests: self.followers_may_refuse_requests(&roles),
             user_defined_fault_kinds: self.cluster.custom_fault_kinds(),
             // Most databases expect a journalling file system.
             disk_rules: self.cluster.disk_rules.unwrap_or(DurabilityRules::Ext4Ordered),
@@ -235,6 +241,29 @@ impl SystemSettings for ClusterFileSettings {
                 .map_or(DEFAULT_SETTLE_MS, StoreRecoveryTimes::time_between_fault_starts_ms),
             ..StoreSpec::for_registers(&self.name)
         }
+    }
+
+    fn capabilities(&self) -> Vec<Capability> {
+        let of_roles = self.cluster.role.values().flat_map(|role| [&role.leader, &role.leads]);
+        let mut commands = of_roles.chain([&self.cluster.leader, &self.cluster.leads]);
+        let leader = commands.any(Option::is_some).then_some(Capability::Leader);
+        if self.cluster.describes_existing_cluster() {
+            let own = [
+                ("kill", Capability::Kill),
+                ("kill", Capability::Restart),
+                ("pause", Capability::Pause),
+            ];
+            let own = own.into_iter().filter(|(kind, _)| self.cluster.has_host_fault(kind));
+            return own.map(|it| it.1).chain(leader).collect();
+        }
+        let members = self.cluster.members.as_ref();
+        let members = members.map_or(&[][..], |_| &[Capability::Membership, Capability::Grow]);
+        [Capability::Kill, Capability::Pause, Capability::Restart]
+            .into_iter()
+            .chain(leader)
+            .chain(members.iter().copied())
+            .chain(self.cluster.tls.then_some(Capability::Certificates))
+            .collect()
     }
 
     fn promise_for(&self, workload: &str) -> WorkloadPromise {
@@ -350,50 +379,13 @@ impl ClusterFileSettings {
         self.cluster.promises.workloads_in_table().unwrap_or(default)
     }
 
-    fn recovery_times(&self) -> Option<StoreRecoveryTimes> {
-        self.roles().into_iter().filter_map(|role| role.times).reduce(|slowest, times| {
-            StoreRecoveryTimes {
-                restart_ms: slowest.restart_ms.max(times.restart_ms),
-                failover_ms: slowest.failover_ms.max(times.failover_ms),
-            }
-        })
-    }
-
-    fn capabilities(&self) -> Vec<Capability> {
-        let of_roles = self.cluster.role.values().flat_map(|role| [&role.leader, &role.leads]);
-        let mut commands = of_roles.chain([&self.cluster.leader, &self.cluster.leads]);
-        let leader = commands.any(Option::is_some).then_some(Capability::Leader);
-        if self.cluster.describes_existing_cluster() {
-            let own = [
-                ("kill", Capability::Kill),
-                ("kill", Capability::Restart),
-                ("pause", Capability::Pause),
-            ];
-            let own = own.into_iter().filter(|(kind, _)| self.cluster.has_host_fault(kind));
-            return own.map(|it| it.1).chain(leader).collect();
-        }
-        let members = self.cluster.members.as_ref();
-        let members = members.map_or(&[][..], |_| &[Capability::Membership, Capability::Grow]);
-        [Capability::Kill, Capability::Pause, Capability::Restart]
-            .into_iter()
-            .chain(leader)
-            .chain(members.iter().copied())
-            .chain(self.cluster.tls.then_some(Capability::Certificates))
-            .collect()
-    }
-
-    fn default_client_node_binding(&self) -> NodeBinding {
-        let has_leader = self.roles().iter().any(|it| it.serves_clients && it.has_leader);
-        if has_leader { NodeBinding::Follow } else { NodeBinding::Node }
-    }
-
     /// Returns whether a healthy node may refuse client requests. That is possible in four cases:
     /// - The store has a leader.
     /// - It has a table of requests, to which a node may respond with a redirect or a refusal.
     /// - It has a built-in client and several nodes, of which some may be replicas.
     /// - It has a `ready` command, which a node may pass without serving clients.
-    fn followers_may_refuse_requests(&self) -> bool {
-        self.roles_with_files().iter().any(|(role, file)| {
+    fn followers_may_refuse_requests(&self, roles: &[(NodeRole, ClusterFile)]) -> bool {
+        roles.iter().any(|(role, file)| {
             let has_replicas = file.protocol().is_some() && self.nodes > 1;
             role.serves_clients
                 && (role.has_leader

@@ -298,7 +298,7 @@ impl RunGenerator<'_> {
         // A store that declares its recovery time or changes its members keeps the default duration.
         let is_slow = file.as_ref().is_some_and(|it| {
             it.store.spec().recovery_times.is_some()
-                || it.store.spec().capabilities.contains(&Capability::Membership)
+                || it.store.capabilities().contains(&Capability::Membership)
         });
         test.time = (!is_slow).then_some(u64::from(time_s) * 1_000);
         test.overlap = turn.map(|turn| turn.pairs.clone()).unwrap_or_default();

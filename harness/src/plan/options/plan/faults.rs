@@ -139,7 +139,7 @@ impl Planner {
             return;
         }
         let (has_leader, mut next_ms) =
-            (plan.system.spec().capabilities.contains(&Capability::Leader), u64::MAX);
+            (plan.system.capabilities().contains(&Capability::Leader), u64::MAX);
         let mut rng = generator(plan.seed, "schedule.isolated");
         for injection in plan.schedule.iter_mut().rev() {
             if self.fault_choice.is_default || !self.has_fixed_fault_times() {
@@ -489,7 +489,7 @@ impl Planner {
             ("all" | EPISODES, _) => implicit(possible),
             ("swarm", _) => implicit(profiles::choose_swarm_subset(seed, &possible)),
             (name, Some(profile)) => {
-                let has_leader = system.spec().capabilities.contains(&Capability::Leader);
+                let has_leader = system.capabilities().contains(&Capability::Leader);
                 if profile.aim == TargetPolicy::Leader && !has_leader {
                     return Err(usage(
                         format!(

@@ -1,5 +1,7 @@
 //! Derives from a store's declared times how long its failovers take.
 
+use std::cell::LazyCell;
+
 use squall_nemeses::Topology;
 
 use crate::plan::RunPlan;
@@ -25,8 +27,8 @@ impl StorePace {
 
     pub(crate) fn for_role(plan: &RunPlan, role: &NodeRole) -> StorePace {
         let latency_ms = plan.topology.as_ref().map_or(0, Topology::max_latency_us).div_ceil(1_000);
-        let spec = plan.system.spec();
-        match role.times.filter(|it| it.failover_ms > 0).or(spec.recovery_times) {
+        let spec = LazyCell::new(|| plan.system.spec());
+        match role.times.filter(|it| it.failover_ms > 0).or_else(|| spec.recovery_times) {
             Some(times) if times.failover_ms > 0 => StorePace {
                 failover_ms: times.failover_ms,
                 patience_ms: times.fault_duration_ms().end() + 25 * latency_ms,

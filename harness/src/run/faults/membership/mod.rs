@@ -81,7 +81,7 @@ impl MemberChangeRules {
     fn from_plan(plan: &RunPlan) -> MemberChangeRules {
         let file = plan.system.file().map(|settings| &settings.cluster);
         MemberChangeRules {
-            can_transfer: plan.system.spec().capabilities.contains(&Capability::Transfer),
+            can_transfer: plan.system.capabilities().contains(&Capability::Transfer),
             uses_commands: file.is_some(),
             starts_before_join: file.is_some_and(|it| it.start_before_join),
             keeps_removed_nodes: file.is_some_and(|it| it.claims_to_survive(REMOVED_NODES)),
