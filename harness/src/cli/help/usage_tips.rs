@@ -29,6 +29,18 @@ const MISPLACED_OPTIONS: [(&str, &str, &str); 5] = [
 const GENERIC_TEMPLATES_TIP: &str =
     "for any other store, start from a generic template: `squall init http`, `python` or `sh`";
 
+/// Makes an error about an option name the alias that the user typed, where clap gives its main name.
+fn name_option_as_typed(error: &mut clap::Error, command: &clap::Command, argv: &[String]) {
+    let Some(ContextValue::String(shown)) = error.get(ContextKind::InvalidArg) else { return };
+    let Some((name, value)) = shown.split_once(' ') else { return };
+    let is_shown = |it: &&clap::Arg| it.get_long().is_some_and(|long| name == format!("--{long}"));
+    let aliases = command.get_arguments().find(is_shown).and_then(clap::Arg::get_all_aliases);
+    let mut spellings = aliases.into_iter().flatten().map(|alias| format!("--{alias}"));
+    if let Some(typed) = spellings.find(|it| argv.contains(it)) {
+        error.insert(ContextKind::InvalidArg, ContextValue::String(format!("{typed} {value}")));
+    }
+}
+
 /// Replaces clap's suggestions in `error` with a tip of Squall's, where one is known.
 pub(in crate::cli) fn with_tip(mut error: clap::Error, argv: &[String]) -> clap::Error {
     use ErrorKind::{InvalidSubcommand, InvalidValue, UnknownArgument};
@@ -48,6 +60,7 @@ pub(in crate::cli) fn with_tip(mut error: clap::Error, argv: &[String]) -> clap:
             command = subcommand.clone();
         }
     }
+    name_option_as_typed(&mut error, &command, argv);
     let near_miss = intended_argument(&error, &command).map(|it| format!("did you mean `{it}`?"));
     let tip = match (error.kind(), error.get(ContextKind::InvalidArg), argv.get(2)) {
         (UnknownArgument, Some(ContextValue::String(typed)), _) => MISPLACED_OPTIONS

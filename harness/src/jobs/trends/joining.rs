@@ -27,7 +27,7 @@ pub(super) fn join_settings(mut all: Vec<FailureTrend>) -> Vec<FailureTrend> {
     all.sort_by_key(FailureTrend::group);
     let mut joined: Vec<FailureTrend> = Vec::new();
     for mut trend in all {
-        let settings = std::mem::take(&mut trend.id.settings);
+        let settings = trend.id.settings.clone();
         let fits = |seen: &SettingsTrend| {
             seen.settings != settings && seen.key.is_same_apart_from_settings(&trend.id)
         };

@@ -114,7 +114,7 @@ fn render_failure(root: &Path, campaigns: &[CampaignDigest], failure: &FailureTr
     let plan = plan.and_then(|(plan, size)| Some((relative_url(root, &root.join(plan))?, size)));
     html! {
         h3 { (truncate_chars(&escape_text(&failure.sentence), SENTENCE_MAX)) }
-        p.note { code { (truncate_chars(&escape_text(&failure.id.to_string()), SENTENCE_MAX)) } }
+        p.note { code { (truncate_chars(&escape_text(&failure.id.without_settings().to_string()), SENTENCE_MAX)) } }
         ul.lead { @for fact in describe_trend(failure) { li { (to_sentence(&fact)) } } }
         figure.panel.rate { (rate_chart(failure, campaigns).to_inline_svg()) }
         p.links {

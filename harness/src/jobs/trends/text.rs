@@ -32,8 +32,11 @@ fn failure_section(failure: &FailureTrend) -> SummarySection {
         lines.push(SummaryLine::verbatim(format!("reproduce: `{command}`")));
     }
     let state = failure.group().label().to_uppercase();
-    SummarySection::new(format!("{state:<10}  {}", escape_text(&failure.id.to_string())))
-        .with_lines(lines.into_iter().map(SummaryLine::nested))
+    SummarySection::new(format!(
+        "{state:<10}  {}",
+        escape_text(&failure.id.without_settings().to_string())
+    ))
+    .with_lines(lines.into_iter().map(SummaryLine::nested))
 }
 
 /// Returns a line like `60 campaigns, 2026-10-26 to 2026-12-24: 1 new failure, 3 ongoing, 2 gone`.

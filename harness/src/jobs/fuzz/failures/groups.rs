@@ -20,6 +20,7 @@ use crate::support::statistics::wilson_interval;
 /// Failures that are assumed to have the same cause.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub(crate) struct FailureGroup {
+    /// It has the settings of the example.
     #[serde(flatten, with = "failure_key::as_name")]
     pub(crate) key: FailureKey,
     /// The settings of a cluster file under which it was seen.
@@ -96,7 +97,11 @@ impl FailureGroup {
         dir: &str,
     ) -> SquallCommand {
         let command = SquallCommand::new(subcommand).path(dir).flag_if("--live", self.live);
-        if self.must_be_named { command.option("--failure", &self.key) } else { command }
+        if self.must_be_named {
+            command.option("--failure", self.key.without_settings())
+        } else {
+            command
+        }
     }
 
     /// Returns the command that replays the failure's run, unless that is the one that reproduces it.

@@ -65,7 +65,6 @@ impl CampaignResult {
                     is_accepted: group.accepted.is_some(),
                     key: group.key.clone(),
                 });
-                group.key = group.key.without_settings();
             }
             let is_same = |other: &&mut FailureGroup| {
                 let mut keys = other.seen_with.iter().map(|it| &it.key).chain([&other.key]);

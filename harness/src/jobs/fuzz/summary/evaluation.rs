@@ -325,7 +325,7 @@ impl CampaignResult {
         is_known: impl Fn(&FailureKey) -> bool,
     ) -> CampaignResult {
         for group in &mut self.groups {
-            group.is_new = Some(!is_known(&group.key));
+            group.is_new = Some(!is_known(&group.key.without_settings()));
         }
         self.groups
             .light_sort_by_key(|group| (group.accepted.is_some(), group.is_new != Some(true)));

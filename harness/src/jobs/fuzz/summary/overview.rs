@@ -136,7 +136,7 @@ fn systems_table(campaign: &CampaignResult) -> ReportTable {
 }
 
 fn failure_entry(campaign: &CampaignResult, group: &FailureGroup) -> SummaryEntry {
-    let name = escape_text(&group.key.to_string());
+    let name = escape_text(&group.key.without_settings().to_string());
     let mut lines = Vec::new();
     if group.damage.is_some() {
         lines.push(SummaryLine::new(format!("failure: {name}")));

@@ -151,7 +151,11 @@ pub(crate) fn render_github_annotations(campaign: &CampaignResult) -> String {
     let line = |group: &FailureGroup| {
         let summary =
             format!("{} ({})", escape_text(&group.summary()), group.reproduce_command().0);
-        let name = format!("{}{}", status_label(group), escape_text(&group.key.to_string()));
+        let name = format!(
+            "{}{}",
+            status_label(group),
+            escape_text(&group.key.without_settings().to_string())
+        );
         let level = if group.accepted.is_some() { "notice" } else { "error" };
         format!("::{level} title={}::{}\n", title(&name), message(&summary))
     };

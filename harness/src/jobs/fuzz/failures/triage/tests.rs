@@ -154,7 +154,11 @@ fn a_failure_counts_once_and_is_accepted_for_the_settings_under_which_it_was_see
     assert_eq!((failure.hits, failure.seen_with.len()), (2, 2));
     let seen = Vec::from_iter(failure.keys_to_accept().into_iter().cloned());
     let printed = Vec::from_iter(seen.iter().map(ToString::to_string));
-    for typed in [printed, vec![failure.key.id().to_string()], vec![failure.key.to_string()]] {
+    for typed in [
+        printed,
+        vec![failure.key.id().to_string()],
+        vec![failure.key.without_settings().to_string()],
+    ] {
         let accept = |all_settings, seen| {
             let decision = TriageDecision::Accept { note: "T-1", all_settings };
             TriageFile::deciding(&typed, decision, seen).unwrap()
