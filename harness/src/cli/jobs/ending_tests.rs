@@ -1,4 +1,4 @@
-//! Gives every job every ending of a run. A script stands in for `squall run`, and ends each run alike.
+//! Tests how each job reacts to each way in which a run can end. A script replaces `squall run`.
 
 use std::fmt::Write as _;
 use std::fs;

@@ -117,7 +117,7 @@ impl JobDriver {
         self.journal.as_ref()
     }
 
-    /// Returns the receiver of signals, for a child that is no run, such as a build.
+    /// Returns the receiver of signals, for other children than runs, such as builds.
     pub(crate) fn signals(&self) -> &SignalReceiver {
         &self.signals
     }

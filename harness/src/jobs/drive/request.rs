@@ -52,7 +52,7 @@ impl RunRequest {
         RunRequest { measure: Some(measure), ..self }
     }
 
-    /// Marks a run that tests Squall instead of the store, and so is no reason to stop.
+    /// Marks a run that tests Squall instead of the store. Its result never stops the job.
     pub(crate) fn into_self_test(self) -> RunRequest {
         RunRequest { is_self_test: true, ..self }
     }

@@ -90,7 +90,8 @@ impl GateFile {
 
     /// A run whose plan cannot be generated counts with the default duration.
     fn count_runs_and_load_ms(&self, seed: u64) -> (u64, u64) {
-        let (mut n_runs, mut load_ms) = (0, 0);
+        let mut n_runs = 0;
+        let mut load_ms = 0;
         for check in &self.checks {
             let runs =
                 u64::from(check.n_runs()) * (1 + u64::from(check.old_version_program().is_some()));
@@ -109,7 +110,8 @@ impl GateFile {
 impl GateRunner<'_> {
     /// Returns one result per check, and the error that has stopped the gate, such as a full disk.
     pub(crate) fn run_checks(&mut self) -> (Vec<GateCheckResult>, Result<()>) {
-        let (checks, seed) = (&self.gate.checks, self.seed);
+        let checks = &self.gate.checks;
+        let seed = self.seed;
         let mut results =
             Vec::from_iter(checks.iter().map(|it| GateCheckResult::pending(it, seed)));
         for (index, check) in checks.iter().enumerate() {

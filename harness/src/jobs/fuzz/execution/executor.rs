@@ -115,7 +115,9 @@ impl Job for CampaignExecutor<'_> {
     }
 
     fn describe_progress(&self) -> Option<String> {
-        let (mut all, mut failed, mut repeated) = (0, 0, 0);
+        let mut all = 0;
+        let mut failed = 0;
+        let mut repeated = 0;
         for record in self.store.records.values() {
             match record.why {
                 RunPurpose::Search => {

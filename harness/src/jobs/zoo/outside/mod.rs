@@ -196,7 +196,8 @@ impl Job for OutsideZooSession<'_> {
             return Ok(None);
         }
         while let Some(turn) = self.queue.pop_front() {
-            let (case, results) = (&self.cases[turn.index], &self.results[turn.index]);
+            let case = &self.cases[turn.index];
+            let results = &self.results[turn.index];
             let Some(file) = &case.cluster_file else { continue };
             if self.options.until_found && results.bug.is_some() && results.is_found() {
                 continue;
