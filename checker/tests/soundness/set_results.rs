@@ -129,3 +129,27 @@ fn the_results_of_updates_are_checked_as_brute_force_checks_them() {
     }
     assert!(n_revealed > 20, "the results decide only {n_revealed} histories");
 }
+
+#[test]
+fn a_set_in_one_cell_gets_the_verdict_of_a_list() {
+    let mut n_joined = 0;
+    for seed in 0..400 {
+        let calls = random_calls(&mut ChaCha8Rng::seed_from_u64(seed));
+        let is_added = |element| calls.iter().any(|it| it.f == "add" && it.element == element);
+        if !(calls.iter().any(|it| it.elements.len() == 2 && it.end.is_some())
+            && is_added(2)
+            && is_added(3))
+        {
+            continue;
+        }
+        n_joined += 1;
+        let rows = calls.iter().enumerate().map(|it| it.1.to_row(it.0, ["false", "true"]));
+        let lists = format!("client;op;value;start;end;status;result\n{}", String::from_iter(rows));
+        let expected = check(lists.as_bytes(), "applied=result").0.verdict;
+        for separator in ["|", " "] {
+            let joined = lists.replace(['[', ']'], "").replace(", ", separator);
+            assert_eq!(check(joined.as_bytes(), "applied=result").0.verdict, expected, "{joined}");
+        }
+    }
+    assert!(n_joined > 20, "{n_joined}");
+}

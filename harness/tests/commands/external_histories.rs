@@ -151,3 +151,30 @@ fn neither_an_export_nor_a_proof_drops_an_expiry() {
         assert!(output.stderr.contains("cannot represent the field `ttl`"), "{}", output.text());
     }
 }
+
+#[test]
+fn the_one_printed_option_reads_a_home_made_file_rightly() {
+    let reads = "client,op,value,consistency,start,end\n1,put,1,,1,2\n1,put,2,,3,4\n";
+    let timed = "ts=2026-03-14T09:20:01Z client=1 op=put value=1 dur=1.5ms\n\
+        ts=2026-03-14T09:20:02Z client=1 op=put value=2 dur=1.2ms\n\
+        ts=2026-03-14T09:20:03Z client=2 op=get value=1 dur=1.7ms\n";
+    let queue = "client,op,value,start,end,status\n1,enqueue,1,1,2,ok\n2,dequeue,,3,4,empty\n\
+        2,dequeue,1,5,6,ok\n";
+    let files = [
+        (format!("{reads}2,get,1,eventual,5,6\n2,get,2,strong,7,8\n"), VALID),
+        (format!("{reads}2,get,2,eventual,5,6\n2,get,1,strong,7,8\n"), INVALID),
+        (timed.to_owned(), INVALID),
+        (queue.to_owned(), INVALID),
+    ];
+    for (text, code) in files {
+        let squall = Squall::new().with_default_output();
+        std::fs::write(squall.dir().join("history.log"), &text).unwrap();
+        let first = squall.run(&["check", "history.log"]).text();
+        let options = Vec::from_iter(first.split("--fields ").skip(1));
+        let items = options.last().and_then(|it| it.split('`').next()).expect(&first);
+        assert!(!first.contains("; for "), "{first}");
+        let output = squall.run(&["check", "history.log", "--fields", items]);
+        assert_eq!(exit_code(&output), code, "{text}\n{first}\n{}", output.text());
+        assert!(!output.text().contains("match nothing"), "{}", output.text());
+    }
+}

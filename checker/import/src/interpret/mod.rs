@@ -9,6 +9,7 @@ mod ambiguous_fields;
 mod encodings;
 mod feed_values;
 mod initial;
+mod joined_sets;
 mod keys;
 mod layers;
 mod missing_times;
@@ -261,6 +262,7 @@ fn interpret_with_assumptions(
             "assuming that values are `[version value]` pairs; the versions are not checked".into(),
         );
     }
+    notes.extend(joined_sets::split_joined_sets(&mut history));
     transactions::recognise_transfers(&mut history, context.options.fields.model());
     let (format, ambiguities, question) =
         (context.format, context.ambiguities, context.ambiguous_field);

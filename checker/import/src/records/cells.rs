@@ -92,7 +92,7 @@ pub(super) fn for_each_cell(row: &str, separator: char, mut visit: impl FnMut(&s
 
 /// Converts a cell to JSON text, keeping numbers, arrays and objects and quoting anything else.
 /// Returns `None` for an empty cell or a spreadsheet placeholder such as `#N/A`.
-pub(super) fn cell_to_json(cell: &str) -> Option<String> {
+pub(crate) fn cell_to_json(cell: &str) -> Option<String> {
     let mut json = String::new();
     push_cell(cell, &mut json);
     Some(json).filter(|it| !it.is_empty())

@@ -76,12 +76,19 @@ pub(super) fn infer_role(
 ) -> Option<FieldRole> {
     let role = match role_by_name_and_values(name, sample, mapping)? {
         FieldRole::Result if is_flag_of_reads(name, sample, mapping) => FieldRole::Outcome,
+        // `call` is the start of an operation in some files, and its function in others.
+        FieldRole::Begin if holds_only_functions(name, sample) => return None,
         role => role,
     };
     let is_only_flag = mapping.is_condition_flag(name)
         && !holds_read_values(name, sample)
         && !has_membership_tests(sample, mapping);
     (!is_only_flag && !mapping.has_role(role)).then_some(role)
+}
+
+fn holds_only_functions(name: &str, sample: &[RawRecord]) -> bool {
+    let is_function = |json| !matches!(FunctionMeaning::from_name(json), FunctionMeaning::Unknown);
+    sample.iter().all(|record| record.get(name).is_some_and(is_function))
 }
 
 /// Returns whether the values that reads returned can only be in this field.

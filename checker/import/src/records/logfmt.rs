@@ -6,13 +6,19 @@ use squall_history::event::EventType;
 use super::cells::{cell_to_json, go_slice_to_json};
 use super::dates::parse_date_ns;
 use super::record::{RawRecord, unquote};
-use super::roles::FieldRole;
+use super::roles::{FieldRole, normalize_name};
 use super::synonyms::{EventPhase, FunctionMeaning};
 
 /// Minimum number of fields in an operation line.
 const FIELDS_MIN: usize = 3;
 
 const INVOCATION: &str = "invoke";
+const UNKNOWN_OUTCOME: &str = "unknown";
+
+/// The levels of loggers, in the order of their severity.
+const LEVELS: [&str; 9] =
+    ["trace", "debug", "info", "warn", "warning", "error", "severe", "critical", "fatal"];
+const FIRST_WARNING_LEVEL: usize = 3;
 
 /// Returns whether a file starts with logfmt lines, at least one of which has a function or
 /// several other fields of an operation.
@@ -59,7 +65,7 @@ impl LogMessageContent {
     /// Adds what the message of `line` says, as the fields `phase` and `op`.
     pub(super) fn add_fields(self, record: &mut RawRecord, line: &str) {
         if self.has_phases
-            && let Some(phase) = phase_in_message(line)
+            && let Some(phase) = phase_in_message(line).or_else(|| phase_of_warning(line))
         {
             record.fields.insert(0, ("phase".to_owned(), format!("\"{phase}\"")));
         }
@@ -127,19 +133,30 @@ fn has_phases_in_messages(head: &str) -> bool {
     has_invocation && has_completion
 }
 
-/// The last word counts, as in `request completed`. A logged failure may be a timeout.
-fn phase_in_message(line: &str) -> Option<&'static str> {
+/// Returns the level of a line, and the plain words of its message.
+fn split_message(line: &str) -> Option<(Option<&str>, Vec<&str>)> {
     let line = line.trim();
     let words = line[..LoggerPrefix::parse(line)?.n_bytes].split_whitespace();
-    let phases = words.filter(|it| it.contains(char::is_alphabetic));
-    let phases = phases.filter_map(EventPhase::from_synonym);
-    // The levels INFO and ERROR come first.
-    let phase = phases.skip_while(|it| *it == EventPhase::Completed(EventType::Info)).last()?;
+    let mut words = Vec::from_iter(words.filter(|it| it.contains(char::is_alphabetic)));
+    let level = words.iter().position(|it| LEVELS.contains(&normalize_name(it).as_str()));
+    Some((level.map(|index| words.remove(index)), words))
+}
+
+/// The last word counts, as in `request completed`. A logged failure may be a timeout.
+fn phase_in_message(line: &str) -> Option<&'static str> {
+    let (_, words) = split_message(line)?;
+    let phase = words.into_iter().rev().find_map(EventPhase::from_synonym)?;
     Some(match phase {
         EventPhase::Invoked => INVOCATION,
         EventPhase::Returned | EventPhase::Completed(EventType::Ok) => "return",
-        EventPhase::Completed(_) => "unknown",
+        EventPhase::Completed(_) => UNKNOWN_OUTCOME,
     })
+}
+
+/// A warning reports no success, whatever its words.
+fn phase_of_warning(line: &str) -> Option<&'static str> {
+    let level = normalize_name(split_message(line)?.0?);
+    LEVELS[FIRST_WARNING_LEVEL..].contains(&level.as_str()).then_some(UNKNOWN_OUTCOME)
 }
 
 /// The text that a logger puts before the pairs of a line.
@@ -267,6 +284,24 @@ mod tests {
             "Op(op='put', key='a, b', value=3, old=None)",
         ] {
             assert_eq!(parse_line(text, 1).unwrap().fields, plain, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_message_that_reports_trouble_is_no_success() {
+        let content = LogMessageContent { has_phases: true, has_functions: false };
+        for (message, phase) in [
+            ("INFO [client-2] return", "return"),
+            ("ERROR [client-2] request completed", "return"),
+            ("INFO [client-2] timeout", "unknown"),
+            ("[client-2] timeout", "unknown"),
+            ("WARN [client-2] error", "unknown"),
+            ("WARN [client-2] gave up", "unknown"),
+        ] {
+            let line = format!("2026-03-14 09:20:00.053 {message} op=get key=x");
+            let mut record = parse_line(&line, 1).unwrap();
+            content.add_fields(&mut record, &line);
+            assert_eq!(record.get("phase").map(unquote).as_deref(), Some(phase), "{message}");
         }
     }
 

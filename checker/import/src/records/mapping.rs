@@ -180,9 +180,14 @@ impl FieldMapping {
         self.meaning_of(text).or_else(|| FieldMeaning::from_response_text(text))
     }
 
-    /// Returns whether the JSON value of a flag is other than false, zero, empty or "no error".
+    /// Returns whether the JSON value of a flag is other than false, zero, empty, "no error" or a word
+    /// that the user maps to `ok`.
     pub(crate) fn is_set(&self, json: &str) -> bool {
-        !means_no_error(json) && parse_flag(json) != Some(false)
+        let is_ok = |(meaning, word): &(&str, String)| *meaning == "ok" && *word == unquote(json);
+        match parse_flag(json) {
+            Some(flag) => flag,
+            None => !means_no_error(json) && !self.types.iter().any(is_ok),
+        }
     }
 
     /// Returns the outcome that the JSON value of an `applied` field reports.

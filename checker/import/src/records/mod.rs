@@ -70,6 +70,7 @@ use squall_history::error::HistoryReadError;
 use squall_history::line::EVENT_FIELDS;
 use squall_history::pairing::NON_CLIENT_PROCESSES;
 
+pub(super) use self::cells::cell_to_json;
 use self::clock::RawTimestamp;
 pub(super) use self::columns::{
     FieldColumn, collect_update_results, count_distinct_results, count_reads_of_written_values,
@@ -86,7 +87,8 @@ use self::layout::FieldLayout;
 pub use self::mapping::FieldMapping;
 pub use self::name_words::guess_function;
 pub(super) use self::question::complete_answers;
-use self::record::{RawRecord, unquote};
+use self::record::RawRecord;
+pub(super) use self::record::unquote;
 pub(crate) use self::result_words::{WordDoubt, says_no_effect};
 pub(super) use self::result_words::{
     doubt_unknown_conditions, find_word_doubts, looks_like_failure,

@@ -197,7 +197,13 @@ impl RoleGuesser<'_> {
     fn score_as_event_type_field(&self, name: &str) -> Option<usize> {
         let values = field_values(name, self.sample);
         let kinds: BTreeSet<&String> = values.iter().collect();
-        if values.len() < self.sample.len() || !(2..=EVENT_TYPES_MAX).contains(&kinds.len()) {
+        // The lines of `lock` and `unlock` pair up too.
+        let is_function =
+            |word: &&String| matches!(FunctionMeaning::from_name(word), FunctionMeaning::Known(_));
+        if values.len() < self.sample.len()
+            || !(2..=EVENT_TYPES_MAX).contains(&kinds.len())
+            || kinds.iter().all(is_function)
+        {
             return None;
         }
         let others: Vec<&String> = self.unassigned.iter().filter(|other| *other != name).collect();

@@ -4,6 +4,7 @@ use squall_history::error::{HistoryReadError, ReadAnswer, ReadErrorKind, ReadQue
 use squall_history::escape::printable;
 
 use super::mapping::FieldMapping;
+use super::roles::normalize_name;
 use super::source::error_at_line;
 use crate::format_name_list;
 
@@ -31,6 +32,17 @@ const STATUS_MEANINGS: [(&str, &str); 5] = [
     ("mismatch", "a condition that did not hold"),
 ];
 
+/// Statuses that some recorders use otherwise, so they are only proposed, with their usual meaning.
+const USUAL_MEANINGS: [(&str, &[&str]); 2] = [
+    ("absent", &["empty", "miss", "missing", "nil", "none"]),
+    ("mismatch", &["conflict", "casfailed"]),
+];
+
+fn usual_meaning(word: &str) -> Option<&'static str> {
+    let word = normalize_name(word);
+    USUAL_MEANINGS.iter().find(|(_, words)| words.contains(&word.as_str())).map(|it| it.0)
+}
+
 impl FieldMappingAmbiguity {
     /// Asks what the values `words` of a status field mean. Each answer also has `other_items`.
     pub(super) fn for_statuses(
@@ -42,7 +54,13 @@ impl FieldMappingAmbiguity {
         // A model of the user's own interprets missing keys and conditions itself.
         let n_meanings =
             if mapping.keeps_operations_verbatim() { 3 } else { STATUS_MEANINGS.len() };
-        let answers = STATUS_MEANINGS[..n_meanings].iter().map(|(meaning, purpose)| {
+        let mut meanings = STATUS_MEANINGS[..n_meanings].to_vec();
+        let is_usual =
+            |meaning: &str| words.iter().all(|word| usual_meaning(word) == Some(meaning));
+        if meanings.iter().any(|it| is_usual(it.0)) {
+            meanings.retain(|it| is_usual(it.0));
+        }
+        let answers = meanings.iter().map(|(meaning, purpose)| {
             let items = words.iter().map(|word| format!("{meaning}={word}"));
             ((*purpose).to_owned(), other_items.iter().cloned().chain(items).collect())
         });

@@ -286,7 +286,7 @@ impl RawRecord {
 }
 
 /// Converts JSON text to plain text: a string loses its quotes, and a keyword its colon.
-pub(super) fn unquote(json: &str) -> String {
+pub(crate) fn unquote(json: &str) -> String {
     plain_text(json).into_owned()
 }
 

@@ -317,3 +317,11 @@ fn a_field_that_pairs_invocations_with_completions_may_be_the_process() {
     let mixed = named.replacen("\"who\":1", "\"who\":3", 1);
     assert!(!read_with_fields(&mixed, "").is_err_and(|error| error.contains("process=who")));
 }
+
+#[test]
+fn a_field_whose_functions_alternate_is_no_event_type() {
+    let text = "node,call,resource,from_ms,to_ms\n\
+                n1,lock,job,0,5\nn1,unlock,job,10,15\nn2,lock,job,12,18\nn2,unlock,job,26,30\n";
+    let error = read_error(text);
+    assert!(error.contains("f=call") && !error.contains('…'), "{error}");
+}

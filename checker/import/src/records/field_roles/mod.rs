@@ -94,6 +94,7 @@ pub(crate) fn propose_roles(
             proposals.extend(field.as_condition_result(mapping));
             proposals.extend(field.as_effect_flag());
             proposals.extend(field.as_past_state(mapping));
+            proposals.extend(field.as_read_consistency());
             proposals.extend(field.as_error(file));
             proposals.extend(as_value);
             proposals.extend(field.as_write_option(mapping));

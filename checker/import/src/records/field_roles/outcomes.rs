@@ -38,6 +38,20 @@ pub(in super::super) const CONDITION_RESULT: &str = "the result of an update's c
 const PAST_STATE_NAMES: [&str; 8] =
     ["asof", "snapshot", "atrev", "atver", "attime", "readts", "histor", "timetravel"];
 
+/// Words with which a read asks for less than the latest value.
+const WEAK_READ_WORDS: [&str; 10] = [
+    "eventual",
+    "stale",
+    "weak",
+    "relaxed",
+    "local",
+    "cached",
+    "follower",
+    "replica",
+    "secondary",
+    "nearest",
+];
+
 impl FieldColumn<'_> {
     /// Returns the distinct values as words, if they are few.
     fn words(&self) -> Option<BTreeSet<String>> {
@@ -223,6 +237,24 @@ impl FieldColumn<'_> {
             return None;
         }
         Some(self.propose_meaning("refused", "a mark of reads of the past, which are not checked"))
+    }
+
+    /// Considers the field as the consistency that each read asked for, if some asked for less.
+    pub(super) fn as_read_consistency(&self) -> Option<RoleProposal> {
+        let is_weak =
+            |word: &str| WEAK_READ_WORDS.iter().any(|it| normalize_name(word).starts_with(it));
+        let mut weak = self.present().filter(|(_, json)| is_weak(json)).peekable();
+        weak.peek()?;
+        let is_on_reads = weak.all(|(it, _)| is_read_only_function(self.history.function(it)));
+        let mut strong = self.words()?;
+        strong.retain(|word| !word.is_empty() && !is_weak(word));
+        if !is_on_reads || !self.name_contains(&["consist", "mode", "pref", "concern"]) {
+            return None;
+        }
+        let mut proposal =
+            self.propose_meaning("refused", "a mark of weak reads, which are not checked");
+        proposal.items.extend(strong.iter().map(|word| format!("ok={word}")));
+        Some(proposal)
     }
 
     /// Considers the field as the report of whether conditional updates applied.

@@ -27,7 +27,9 @@ pub(super) fn propose_times(
     for (field, times) in &timed {
         let name = field.name.as_str();
         let has_two_lines = times.iter().flatten().any(|[begin, end]| begin < end);
-        let is_duration = field.name_contains(&DURATION_NAMES) || suffix_unit_ns(name).is_some();
+        let is_duration = field.name_contains(&DURATION_NAMES)
+            || suffix_unit_ns(name).is_some()
+            || field.has_time_units();
         let mut add_duration = |roles: &[(FieldRole, &str)]| {
             if is_duration {
                 let mut proposal = RoleProposal::new(roles);
@@ -114,14 +116,18 @@ impl FieldColumn<'_> {
         (all.any(|time| time != first) || self.name_contains(&DURATION_NAMES)).then_some(times)
     }
 
+    /// Returns whether all values are like `1.2ms`.
+    fn has_time_units(&self) -> bool {
+        self.present().all(|(_, json)| json.ends_with("s\""))
+    }
+
     /// Returns the coarsest unit in which most `durations` fit between two operations of a process.
     fn coarsest_duration_unit(
         &self,
         durations: &OperationTimestamps,
         file: &ImportAmbiguities,
     ) -> Option<&'static str> {
-        let has_own_unit = self.present().all(|(_, json)| json.ends_with("s\""));
-        if file.lacks_unit || has_own_unit || suffix_unit_ns(&self.name).is_some() {
+        if file.lacks_unit || self.has_time_units() || suffix_unit_ns(&self.name).is_some() {
             return None;
         }
         let mut previous_ns: FxHashMap<u64, u64> = FxHashMap::default();
