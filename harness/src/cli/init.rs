@@ -17,14 +17,12 @@ use squall_checker::escape::printable;
 use crate::plan::options::init_template::InitTemplate;
 use crate::plan::options::usual::cluster_file_schema;
 use crate::stores::cluster_file::ClusterFile;
+use crate::stores::identity::DEFAULT_FILE;
 use crate::support::codec;
 use crate::support::command_line::{SquallCommand, shell_quote_path};
 use crate::support::console::stdout;
 use crate::support::exit::{self, usage};
 use crate::support::files;
-
-/// The cluster file that `squall run` finds by itself.
-const DEFAULT_FILE: &str = "squall.toml";
 
 const GATE_FILE: &str = "gate.toml";
 

@@ -252,9 +252,10 @@ impl ClusterFileAdapter {
 
 impl System for ClusterFileAdapter {
     fn describe(&self) -> String {
+        let name = self.settings.shown_name();
         self.settings.cluster.describe_with_settings(match &self.version {
-            Some(version) => format!("{} ({version})", self.settings.name),
-            None => self.settings.name.clone(),
+            Some(version) => format!("{name} ({version})"),
+            None => name.to_owned(),
         })
     }
 

@@ -22,6 +22,7 @@ use super::setting_guarantee::STRICT_SERIALIZABLE;
 
 use crate::host::image;
 use crate::stores::client::NodeBinding;
+use crate::stores::identity::DEFAULT_FILE;
 use crate::stores::program::TestedProgram;
 use crate::stores::recovery_times::StoreRecoveryTimes;
 use crate::stores::roles::NodeRole;
@@ -110,6 +111,13 @@ impl ClusterFileSettings {
     /// file is not read.
     pub(crate) fn system_name_for_path(path: &Path) -> String {
         std::path::absolute(path).map_or_else(|_| String::new(), |path| system_name(&path))
+    }
+
+    /// Returns the name that runs and failures show. Only the directories of runs have the name of
+    /// a default file's folder.
+    pub(super) fn shown_name(&self) -> &str {
+        let has_own_file = self.files.join(format!("{}.toml", self.name)).is_file();
+        if self.files.ends_with(&self.name) && !has_own_file { DEFAULT_FILE } else { &self.name }
     }
 
     /// Returns the path of the cluster file that these settings came from, or `None` if it no

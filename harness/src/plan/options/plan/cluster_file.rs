@@ -13,13 +13,11 @@ use crate::plan::options::usual::{is_usual_field, usual_options};
 use crate::plan::schedule::profiles::FaultProfile;
 use crate::stores::cluster_file::setting_table::setting_value_text;
 use crate::stores::cluster_file::{ClusterFile, ClusterFileSettings};
+use crate::stores::identity::DEFAULT_FILE;
 use crate::support::codec::SourceDocument;
 use crate::support::exit::{UsageError, usage};
 use crate::support::server_url::connection_strings::equivalent_url;
 use crate::support::server_url::{ServerUrl, is_url};
-
-/// The cluster file that is used if no system is named.
-const DEFAULT_FILE: &str = "squall.toml";
 
 /// Size limit for a cluster file.
 const BYTES_MAX: u64 = 1 << 20;
