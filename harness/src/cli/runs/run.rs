@@ -214,14 +214,13 @@ pub(in crate::cli) fn run_test(args: &RunArgs) -> Result<u8> {
     let mut first = planner.plan(planner.first_seed()?)?;
     args.choose_required_operations(planner, &mut first);
     live::validate_live_flag(&first, args.live)?;
-    ownership::ensure_runs_can_be_saved(&args.out)?;
+    no_sandbox::check_options(planner, &first)?;
     // The servers of a plan file may be someone else's choice.
     if options.plan.is_none() || options.test.system.is_some() {
         live::allow_environment_credentials(&first);
     }
     live::confirm_servers(&first, args.server.as_deref())?;
     first.system.read_secrets()?;
-    no_sandbox::check_options(planner, &first)?;
     let program = options.program.program_for_run(&first.system)?;
     if options.plan.is_none() {
         options.upgrade.fit_to_versions(&mut first, program.as_ref())?;
@@ -229,6 +228,7 @@ pub(in crate::cli) fn run_test(args: &RunArgs) -> Result<u8> {
     if !options.mode.exact {
         no_sandbox::check_plan(&first, program.is_some())?;
     }
+    ownership::ensure_runs_can_be_saved(&args.out)?;
     if let Some(n_runs @ 2..) = options.mode.runs {
         print_plan_notes(planner, &first);
         let code = run_repeatedly(args, planner, &first, n_runs)?;
