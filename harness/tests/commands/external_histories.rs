@@ -156,8 +156,8 @@ fn neither_an_export_nor_a_proof_drops_an_expiry() {
 fn the_one_printed_option_reads_a_home_made_file_rightly() {
     let reads = "client,op,value,consistency,start,end\n1,put,1,,1,2\n1,put,2,,3,4\n";
     let timed = "ts=2026-03-14T09:20:01Z client=1 op=put value=1 dur=1.5ms\n\
-        ts=2026-03-14T09:20:02Z client=1 op=put value=2 dur=1.2ms\n\
-        ts=2026-03-14T09:20:03Z client=2 op=get value=1 dur=1.7ms\n";
+        ts=2026-03-14T09:20:04Z client=1 op=put value=2 dur=1.2ms\n\
+        ts=2026-03-14T09:20:07Z client=2 op=get value=1 dur=1.7ms\n";
     let queue = "client,op,value,start,end,status\n1,enqueue,1,1,2,ok\n2,dequeue,,3,4,empty\n\
         2,dequeue,1,5,6,ok\n";
     let files = [
