@@ -29,7 +29,7 @@ pub(in crate::cli) struct ZooArgs {
     stores: Vec<ZooStore>,
 
     /// Comma-separated planted bugs to look for; see `squall list bugs`. The bugs of minikv are M01
-    /// to M24, and `open` and `held-back` each select half of them [default: all]
+    /// to M24 [default: all]
     #[arg(long, value_name = "IDS", value_delimiter = ',')]
     bugs: Vec<ZooBugSelector>,
 
@@ -97,8 +97,8 @@ pub(in crate::cli) struct ZooArgs {
     #[arg(long, value_name = "NUM", help_heading = OUTSIDE_HEADING)]
     controls: Option<u32>,
 
-    /// Show the descriptions and violations of held-back bugs, not only their ids
-    #[arg(long, help_heading = OUTSIDE_HEADING)]
+    /// Has no effect, as the report shows all bugs
+    #[arg(long, hide = true)]
     reveal: bool,
 
     #[command(flatten)]
@@ -133,7 +133,6 @@ impl ZooArgs {
             selection: selection.clone(),
             method,
             controls: self.controls.unwrap_or(4),
-            reveal: self.reveal,
         }))
     }
 }

@@ -29,8 +29,6 @@ pub(crate) enum ZooStore {
 pub(super) struct ZooBug {
     pub(super) id: String,
     pub(super) about: String,
-    /// Whether the bug must stay unseen by those who tune Squall's defaults.
-    pub(super) held_back: bool,
     /// The `squall run` options that the bug needs, for a built-in store.
     #[serde(skip)]
     pub(super) settings: &'static [&'static str],
@@ -67,7 +65,6 @@ impl ZooStore {
         bugs.map(|info| ZooBug {
             id: info.bug.id().to_owned(),
             about: info.what.to_owned(),
-            held_back: false,
             settings: info.settings,
         })
         .collect()
@@ -81,8 +78,8 @@ pub(crate) enum ZooBugSelector {
     BuiltIn(Bug),
     /// A bug of minikv, by its id.
     Minikv(String),
-    /// The open or the held-back half of minikv's bugs.
-    Half { held_back: bool },
+    /// M01 to M12 of minikv, or its other bugs.
+    Half { is_first: bool },
 }
 
 impl FromStr for ZooBugSelector {
@@ -91,8 +88,8 @@ impl FromStr for ZooBugSelector {
     fn from_str(text: &str) -> Result<ZooBugSelector, String> {
         let id = text.to_ascii_uppercase();
         match text {
-            "open" => Ok(ZooBugSelector::Half { held_back: false }),
-            "held-back" => Ok(ZooBugSelector::Half { held_back: true }),
+            "open" => Ok(ZooBugSelector::Half { is_first: true }),
+            "held-back" => Ok(ZooBugSelector::Half { is_first: false }),
             _ if ZooStore::Minikv.bugs().iter().any(|bug| bug.id == id) => {
                 Ok(ZooBugSelector::Minikv(id))
             }
@@ -114,8 +111,8 @@ impl ZooBugSelector {
         match self {
             ZooBugSelector::BuiltIn(built_in) => built_in.id() == bug.id,
             ZooBugSelector::Minikv(id) => *id == bug.id,
-            ZooBugSelector::Half { held_back } => {
-                store == ZooStore::Minikv && *held_back == bug.held_back
+            ZooBugSelector::Half { is_first } => {
+                store == ZooStore::Minikv && *is_first == (bug.id.as_str() <= "M12")
             }
         }
     }
@@ -197,12 +194,12 @@ mod tests {
 
     #[test]
     fn each_half_has_twelve_bugs() {
-        for (half, held_back) in [("open", false), ("held-back", true)] {
+        for (half, first) in [("open", "M01"), ("held-back", "M13")] {
             let selection = select(&[], &[half]).unwrap();
             let mut bugs = ZooStore::Minikv.bugs();
             bugs.retain(|bug| selection.includes(ZooStore::Minikv, bug));
             assert_eq!(bugs.len(), 12);
-            assert!(bugs.iter().all(|bug| bug.held_back == held_back));
+            assert_eq!(bugs[0].id, first);
         }
     }
 }

@@ -26,7 +26,7 @@ const MINIKV_CLUSTER_FILE: &str = include_str!("../../../../zoo/minikv/squall.to
 /// The fields that only the Raft store's cluster file has.
 const RAFT_FIELDS: &str = r#"leader = '"$PROGRAM" __store-client --leader $IP'
 takes_over = "1s"
-operations = ["cas", "delete"]
+operations = ["cas", "delete", "pad"]
 
 [promises]
 register = "linearizable"

@@ -48,8 +48,6 @@ pub(crate) struct OutsideZooOptions {
     pub(crate) method: ZooSearchMethod,
     /// Number of default runs of each store without a bug.
     pub(crate) controls: u32,
-    /// Whether to show the descriptions and violations of held-back bugs.
-    pub(crate) reveal: bool,
 }
 
 /// How to run one planted bug, or the controls of one store.
@@ -127,12 +125,10 @@ fn prepare_cases(
                     "{name} is not tested, because a cluster file cannot describe its settings"
                 ));
             }
-            let shown = bug.filter(|bug| !bug.held_back || outside.reveal);
             let results = ZooCaseResults {
                 store,
                 bug: bug.map(|bug| bug.id.clone()),
-                about: shown.map(|bug| bug.about.clone()),
-                held_back: bug.is_some_and(|bug| bug.held_back),
+                about: bug.map(|bug| bug.about.clone()),
                 testable: cluster_file.is_some(),
                 runs: Vec::new(),
             };
@@ -254,12 +250,9 @@ impl OutsideZooSession<'_> {
         self.add_measurement(index, measurement);
     }
 
-    /// Prints a progress line and stores the measurement, without the details of a hidden bug.
-    fn add_measurement(&mut self, index: usize, mut measurement: ZooMeasurement) {
+    /// Prints a progress line and stores the measurement.
+    fn add_measurement(&mut self, index: usize, measurement: ZooMeasurement) {
         let results = &mut self.results[index];
-        if results.held_back && results.about.is_none() {
-            (measurement.rule, measurement.reason) = (None, None);
-        }
         let outcome = match (measurement.is_violation(), &results.bug) {
             (true, Some(_)) => "found",
             (true, None) => "FALSE POSITIVE",

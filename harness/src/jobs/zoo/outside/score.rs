@@ -18,9 +18,7 @@ pub(super) struct ZooCaseResults {
     pub(super) store: ZooStore,
     /// The bug's id; `None` for the controls.
     pub(super) bug: Option<String>,
-    /// The bug's description; `None` if the bug's details are hidden.
     pub(super) about: Option<String>,
-    pub(super) held_back: bool,
     /// Whether a cluster file can describe the store with the settings that the bug needs.
     pub(super) testable: bool,
     pub(super) runs: Vec<ZooMeasurement>,
@@ -40,12 +38,10 @@ impl ZooCaseResults {
     }
 }
 
-/// How many bugs of one store, or of one half of its bugs, were found.
+/// How many bugs of one store were found.
 #[derive(Debug, Serialize)]
 struct ZooGroupScore<'a> {
     store: ZooStore,
-    /// `open` or `held-back`, for a store that has both.
-    half: Option<&'static str>,
     found: Vec<&'a str>,
     missed: Vec<&'a str>,
     /// The missed bugs that got fewer runs than requested, or no campaign.
@@ -90,10 +86,7 @@ impl<'a> OutsideZooScore<'a> {
             bugs: bugs().count(),
             false_alarms: controls().map(|case| case.count(Verdict::Invalid)).sum(),
             control_runs: controls().map(|case| case.runs.len()).sum(),
-            groups: stores()
-                .flat_map(|cases| [false, true].map(|half| score_group(cases, half, method)))
-                .flatten()
-                .collect(),
+            groups: stores().filter_map(|cases| score_group(cases, method)).collect(),
             times: stores()
                 .flat_map(|cases| [false, true].map(|control| score_times(cases, control)))
                 .flatten()
@@ -145,14 +138,13 @@ impl<'a> OutsideZooScore<'a> {
                     .into(),
             };
             let found = if case.is_found() { "yes" } else { "no" };
-            let about = escape_text(case.about.as_deref().unwrap_or("(held back)"));
+            let about = escape_text(case.about.as_deref().unwrap_or_default());
             table.add_row([id.clone(), found.into()].into_iter().chain(counts).chain([about]));
         }
         table
     }
 
     fn group_lines(&self, group: &ZooGroupScore<'_>) -> Vec<SummaryLine> {
-        let half = group.half.map(|half| format!(", {half} half")).unwrap_or_default();
         let effort = match self.method {
             ZooSearchMethod::DefaultRuns(runs) => count_of(runs as usize, "default run"),
             ZooSearchMethod::FuzzSeconds(seconds) => {
@@ -160,7 +152,7 @@ impl<'a> OutsideZooScore<'a> {
             }
         };
         let head = SummaryLine::verbatim(format!(
-            "{}{half}: found {} of {} within {effort} per bug",
+            "{}: found {} of {} within {effort} per bug",
             group.store.name(),
             group.found.len(),
             count_of(group.found.len() + group.missed.len(), "bug")
@@ -180,13 +172,9 @@ fn count_of(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
-/// Scores the open or the held-back bugs among the `cases` of one store, if there are any.
-fn score_group(
-    cases: &[ZooCaseResults],
-    held_back: bool,
-    method: ZooSearchMethod,
-) -> Option<ZooGroupScore<'_>> {
-    let bugs = || cases.iter().filter(|case| case.bug.is_some() && case.held_back == held_back);
+/// Scores the bugs among the `cases` of one store, if there are any.
+fn score_group(cases: &[ZooCaseResults], method: ZooSearchMethod) -> Option<ZooGroupScore<'_>> {
+    let bugs = || cases.iter().filter(|case| case.bug.is_some());
     let ids = |is_wanted: &dyn Fn(&ZooCaseResults) -> bool| {
         bugs().filter(|case| is_wanted(case)).filter_map(|case| case.bug.as_deref()).collect()
     };
@@ -201,7 +189,6 @@ fn score_group(
     let store = bugs().next()?.store;
     Some(ZooGroupScore {
         store,
-        half: (store == ZooStore::Minikv).then_some(if held_back { "held-back" } else { "open" }),
         found: ids(&|case| case.is_found()),
         missed: ids(&|case| !case.is_found()),
         incomplete: ids(&|case| !case.is_found() && n_tested(case) < n_requested),
@@ -268,19 +255,18 @@ mod tests {
             fault_seconds: Some(5.0),
             ..ZooMeasurement::default()
         };
-        let case = |bug: Option<&str>, held_back: bool, verdicts: &[Verdict]| ZooCaseResults {
+        let case = |bug: Option<&str>, verdicts: &[Verdict]| ZooCaseResults {
             store: ZooStore::Minikv,
             bug: bug.map(Into::into),
-            about: (!held_back).then(|| "does something wrong".into()),
-            held_back,
+            about: Some("does something wrong".into()),
             testable: true,
             runs: verdicts.iter().map(run).collect(),
         };
         let cases = [
-            case(None, false, &[Verdict::Valid, Verdict::Vacuous, Verdict::Vacuous]),
-            case(Some("X1"), false, &[Verdict::Valid, Verdict::Invalid]),
-            case(Some("X2"), false, &[Verdict::Unknown, Verdict::Vacuous]),
-            case(Some("X3"), true, &[Verdict::Valid, Verdict::HarnessError]),
+            case(None, &[Verdict::Valid, Verdict::Vacuous, Verdict::Vacuous]),
+            case(Some("X1"), &[Verdict::Valid, Verdict::Invalid]),
+            case(Some("X2"), &[Verdict::Unknown, Verdict::Vacuous]),
+            case(Some("X3"), &[Verdict::Valid, Verdict::HarnessError]),
         ];
         let score = OutsideZooScore::new(1, ZooSearchMethod::DefaultRuns(2), &cases);
         assert_eq!((score.found, score.false_alarms), (1, 0));
@@ -288,12 +274,10 @@ mod tests {
         id  found  runs  invalid  inconclusive  bug
         X1  yes       2        1             0  does something wrong
         X2  no        2        0             2  does something wrong
-        X3  no        2        0             1  (held back)
+        X3  no        2        0             1  does something wrong
 
-        minikv, open half: found 1 of 2 bugs within 2 default runs per bug
-          not found: X2
-        minikv, held-back half: found 0 of 1 bug within 2 default runs per bug
-          not found: X3
+        minikv: found 1 of 3 bugs within 2 default runs per bug
+          not found: X2, X3
           not fully tested: X3
         minikv without a bug: 1 valid, 0 invalid (false positives) and 2 other in 3 runs
           2 vacuous (evidence): too few operations
