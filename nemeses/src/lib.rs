@@ -30,13 +30,14 @@
 //! nothing would go unnoticed. The last is a common failure of such tools (chaos-mesh/chaos-mesh
 //! #1389: no delay at all, and the error only in a daemon's log).
 //!
-//! This crate knows nothing of operations, histories, workloads or event timestamps, and makes no
-//! random choices at run time. The harness schedules the faults, in `harness/src/plan/schedule`.
+//! This crate knows nothing of operations, histories, workloads or event timestamps. At run time,
+//! it draws only the fates of packets. The harness schedules the faults, in `harness/src/plan/schedule`.
 //!
 //! - [`fault`] (one file per family), [`target`](crate::TargetChoice), [`world`]: the desired state
 //! - [`partition`]: partition shapes, as pure functions; [`topology`]: racks, zones and regions
 //! - [`link_control`]: partitions by iptables, nftables or policy routing, and degraded links by
 //!   netem or a substitute; [`Fabric`]: the same for every leaf
+//! - [`gates`]: counting and holding the packets between nodes, on the switch and the relay
 //! - [`process`]: killing and pausing processes
 //! - [`balancer`]: a NAT load balancer in front of all nodes
 //! - [`clock`]: skewing a node's wall clock
@@ -55,6 +56,7 @@ pub mod effect;
 mod error;
 pub mod fabric;
 pub mod fault;
+pub mod gates;
 pub mod group_guard;
 pub mod limits;
 pub mod link_control;

@@ -19,6 +19,7 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::gates::LinkGates;
 use crate::link_control::{
     AddressPair, BackEnd, LinkChangeSummary, LinkController, RouterPort, ShapingCapabilities,
     ShapingMechanism,
@@ -100,6 +101,11 @@ pub trait Network: fmt::Debug + Send + Sync {
 
     /// Returns whether the dropped-packet counters reset to zero whenever a link is cut or healed.
     fn forgets(&self) -> bool;
+
+    /// Returns the gates between the nodes, if the network can count and hold their packets.
+    fn gates(&self) -> Option<LinkGates> {
+        None
+    }
 }
 
 impl Network for Switch {
@@ -134,6 +140,10 @@ impl Network for Switch {
 
     fn forgets(&self) -> bool {
         false
+    }
+
+    fn gates(&self) -> Option<LinkGates> {
+        Some(self.gates.clone())
     }
 }
 

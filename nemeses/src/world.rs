@@ -34,6 +34,9 @@ pub struct DesiredState {
     /// Links that should be degraded other than by a partition; unlisted links are healthy.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub links: BTreeMap<DirectedLink, LinkQuality>,
+    /// Nodes between which the packets should pass [gates](crate::gates).
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub gated: BTreeSet<String>,
     /// Nodes whose processes should be stopped.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub paused: BTreeSet<String>,
@@ -79,6 +82,7 @@ impl Compose for DesiredState {
     fn and(&mut self, other: &DesiredState) {
         self.cuts.and(&other.cuts);
         self.links.and(&other.links);
+        self.gated.and(&other.gated);
         self.paused.and(&other.paused);
         self.down.and(&other.down);
         self.clocks.and(&other.clocks);

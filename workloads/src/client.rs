@@ -14,6 +14,13 @@ const ERROR_BYTES_MAX: usize = 256;
 /// ([`ObservedValue::Foreign`]).
 const FOREIGN_VALUE_BYTES_MAX: usize = 1024;
 
+/// Writes to a key whose name contains this get padded values, which make a store's log large.
+pub const PADDED_KEY: &str = "squall-pad";
+
+/// The length of a padded value. Its leading zeros leave it a number for a store that parses values,
+/// and Python parses at most 4,300 digits.
+pub const PADDED_BYTES: usize = 4_000;
+
 /// The type of an operation (Jepsen's `:f`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ClientFunction {
@@ -108,6 +115,16 @@ impl ClientOperation {
     ) -> ClientOperation {
         ClientOperation { f, key: key.into(), argument }
     }
+
+    /// Returns whether this is a write whose value is to have [`PADDED_BYTES`].
+    pub fn is_padded(&self) -> bool {
+        self.f == ClientFunction::Write && self.key.contains(PADDED_KEY)
+    }
+
+    /// Returns the text in which this operation stores `value`.
+    pub fn value_text(&self, value: i64) -> String {
+        if self.is_padded() { format!("{value:0PADDED_BYTES$}") } else { value.to_string() }
+    }
 }
 
 impl fmt::Display for ClientOperation {
@@ -155,6 +172,9 @@ impl ObservedValue {
         match text.parse::<i64>() {
             // `+7` and `007` parse, but no client writes them.
             Ok(number) if number.to_string() == text => ObservedValue::Number(number),
+            Ok(number) if text.len() == PADDED_BYTES && text.starts_with('0') => {
+                ObservedValue::Number(number)
+            }
             _ => ObservedValue::foreign(text),
         }
     }
@@ -245,7 +265,15 @@ pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 #[cfg(test)]
 mod tests {
-    use super::{ObservedValue, OperationError};
+    use super::{ClientOperation, ObservedValue, OperationError, PADDED_KEY};
+
+    #[test]
+    fn a_padded_value_is_read_back_only_if_it_is_whole() {
+        assert_eq!(ClientOperation::write("k", 17).value_text(17), "17");
+        let text = ClientOperation::write(PADDED_KEY, 17).value_text(17);
+        assert_eq!(ObservedValue::from_text(Some(&text)), ObservedValue::Number(17));
+        assert!(matches!(ObservedValue::from_text(Some(&text[1..])), ObservedValue::Foreign(_)));
+    }
 
     #[test]
     fn only_canonical_decimal_text_parses_as_a_number() {

@@ -36,7 +36,7 @@ mod workload;
 
 pub use client::{
     BoxFuture, ClientFunction, ClientOperation, ClientOutcome, ClientProblem, IdempotencyKey,
-    MISMATCH, ObservedValue, OperationArgument, OperationError,
+    MISMATCH, ObservedValue, OperationArgument, OperationError, PADDED_BYTES, PADDED_KEY,
 };
 pub use generator::{GeneratorStep, OperationGenerator, final_reads};
 pub use options::Options;

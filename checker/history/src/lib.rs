@@ -18,7 +18,9 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-pub use squall_record::{checkpoints, crashes, driver_events, fault_remarks, mark, responses};
+pub use squall_record::{
+    checkpoints, crashes, driver_events, fault_remarks, mark, responses, rounds,
+};
 
 use self::feeds::ChangeFeeds;
 use self::mark::HistoryHeader;

@@ -39,7 +39,8 @@ pub enum CrashContext {
     /// The node printed it. If it explains an exit, a further event says so.
     #[default]
     Printed,
-    /// The node printed it while Squall's empty connection tested its port.
+    /// The node printed it while Squall's empty connection tested its port, or Squall tried a padded
+    /// value.
     PortProbe,
     /// It explains the node's next `exit` event.
     Exit,

@@ -9,6 +9,7 @@ pub mod driver_events;
 pub mod fault_remarks;
 pub mod mark;
 pub mod responses;
+pub mod rounds;
 pub mod rule;
 mod stored;
 pub mod trace;

@@ -3,15 +3,43 @@
 //! That is a liveness violation if the store promises to recover, and nothing but the store can have
 //! kept it from doing so.
 
+use std::collections::BTreeSet;
+
+use super::evidence::WorkloadTable;
 use crate::finding::{Rule, RuleFinding, ViolationClass};
 use crate::history::History;
 use crate::history::mark::{HarnessEvent, HistoryHeader};
+use crate::history::operation::Outcome;
 use crate::history::timeline::{InjectionRecord, Timeline};
 use crate::seconds::seconds;
 use crate::verdict::Verdict;
 
 pub(super) fn recovery_bound_ns(history: &History) -> Option<u64> {
     Some(history.header.as_ref()?.recovery_bound_ms?.saturating_mul(1_000_000))
+}
+
+/// Says that the store may be waiting for an operator, if it has acknowledged no write since a fault
+/// took away its majority, and does not claim to recover from that.
+pub(super) fn describe_need_for_operator(history: &History) -> Option<String> {
+    let ids = history.events().filter_map(|(_, event)| match event {
+        HarnessEvent::MayNeedOperator { fault } => Some(*fault),
+        _ => None,
+    });
+    let ids = BTreeSet::from_iter(ids);
+    if ids.is_empty() {
+        return None;
+    }
+    let workloads = WorkloadTable::from_history(history);
+    let mut acknowledged = history.operations.iter().rev().filter(|it| it.outcome == Outcome::Ok);
+    let last_write_ns =
+        acknowledged.find(|it| workloads.object_access(it).is_write()).map(|it| it.invoked_ns);
+    let mut faults = history.timeline().injected().filter(|it| ids.contains(&it.id));
+    let fault = faults.find(|it| it.heal_asked_ns > last_write_ns)?;
+    Some(format!(
+        "liveness cannot be checked: the store may need an operator since it lost its majority in \
+         {}; add `rounds` to `disclaims` in the cluster file if so, and otherwise to `survives`",
+        fault.name()
+    ))
 }
 
 /// One way in which a store can promise to recover.

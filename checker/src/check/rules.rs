@@ -6,7 +6,7 @@ use super::evidence::RunEvidence;
 use super::logged_leaders;
 use super::{
     CheckResult, NodeTraceAvailability, crash, drivers, ending, fault_notes, heal, logs, marks,
-    mixed, notes, rare_states, readiness, serving, traces, vacuity, without_sandbox,
+    mixed, notes, rare_states, readiness, recovery, serving, traces, vacuity, without_sandbox,
 };
 use crate::feeds;
 use crate::finding::{Rule, RuleFinding, ViolationClass};
@@ -62,7 +62,7 @@ fn check_recovery(history: &History) -> Vec<RuleFinding> {
 }
 
 /// Turns each liveness violation into a suspicion if Squall or its machine may have held up the
-/// store.
+/// store, or if it may be waiting for an operator.
 fn doubt_liveness(
     history: &History,
     timeline: &Timeline,
@@ -71,7 +71,10 @@ fn doubt_liveness(
     let stall = readiness::describe_stall(timeline);
     let stall = stall.map(|stall| format!("liveness cannot be checked: {stall}"));
     let deadline = fault_notes::clock_fault_limitation_note(history);
-    let Some(obstacle) = stall.or(deadline.map(|note| note.to_string())) else { return findings };
+    let obstacle = stall.or(deadline.map(|note| note.to_string()));
+    let Some(obstacle) = obstacle.or_else(|| recovery::describe_need_for_operator(history)) else {
+        return findings;
+    };
     let weigh = |finding: RuleFinding| match finding.class {
         Some(ViolationClass::Liveness) => finding.unproved(&obstacle),
         _ => finding,

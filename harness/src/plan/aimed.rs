@@ -21,6 +21,12 @@ const BURST_WRITERS: u32 = 8;
 /// Number of clients that read from a node just before it resumes or reconnects.
 const RESUME_READERS: u32 = 3;
 
+/// Number of clients of `rounds` that stay on each node.
+pub(crate) const ROUND_CLIENTS_PER_NODE: u32 = 8;
+
+/// Number of clients of `rounds` that write a large branch together.
+pub(crate) const ROUND_CLIENTS_FOR_BRANCHES: u32 = 8;
+
 /// A kind of request that aimed clients send in addition to their reads and writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
@@ -31,9 +37,12 @@ pub enum AimedRequest {
     Delete,
     /// Transactions on several keys. They need `list-append` or `rw-register`.
     Txn,
+    /// The requests of the fault `rounds`, which every plan with that fault has.
+    #[serde(skip)]
+    Round,
 }
 
-/// The aimed clients that send deletes or transactions, spread over the nodes.
+/// The aimed clients that send one kind of request, spread over the nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct AimedClientGroup {
     pub(crate) request: AimedRequest,
@@ -127,24 +136,38 @@ impl RunPlan {
         self.workload.component_workloads().into_iter().position(|part| match (request, part) {
             (AimedRequest::Delete, RunWorkload::Register(options)) => options.deletes_percent > 0,
             (AimedRequest::Txn, RunWorkload::ListAppend(_) | RunWorkload::RwRegister(_)) => true,
+            (
+                AimedRequest::Round,
+                RunWorkload::Register(_)
+                | RunWorkload::Set(_)
+                | RunWorkload::ListAppend(_)
+                | RunWorkload::RwRegister(_),
+            ) => self.system.settings().promise_for(part.name()).is_claimed,
             _ => false,
         })
     }
 
-    /// Two transactions on each node can contend even if only a leader serves.
     fn group_size(&self, request: AimedRequest) -> u32 {
-        self.system.n_nodes_for_clients().min(NODES_MAX)
-            * (1 + u32::from(request == AimedRequest::Txn))
+        let n_nodes = self.system.n_nodes_for_clients();
+        match request {
+            AimedRequest::Round => n_nodes * ROUND_CLIENTS_PER_NODE + ROUND_CLIENTS_FOR_BRANCHES,
+            // Two transactions on each node can contend even if only a leader serves.
+            AimedRequest::Txn => 2 * n_nodes.min(NODES_MAX),
+            AimedRequest::Delete | AimedRequest::Late => n_nodes.min(NODES_MAX),
+        }
     }
 
     fn requests_with_own_clients(&self) -> impl Iterator<Item = (AimedRequest, usize)> {
         let kinds = [AimedRequest::Delete, AimedRequest::Txn].into_iter();
+        let has_rounds =
+            self.has_rounds() && self.system.has_client() && self.why_no_aimed_requests().is_none();
         kinds
             .filter(|it| self.aimed_requests.contains(it))
+            .chain(has_rounds.then_some(AimedRequest::Round))
             .filter_map(|it| Some((it, self.workload_with(it)?)))
     }
 
-    /// Returns the clients for deletes and transactions, which take the very last of `n_client_indices`.
+    /// Returns the clients for deletes, transactions and rounds, which take the very last of `n_client_indices`.
     pub(crate) fn aimed_client_groups(&self, n_client_indices: u32) -> Vec<AimedClientGroup> {
         let mut end = n_client_indices;
         let group = |(request, workload)| {

@@ -52,8 +52,16 @@ impl RunPlan {
         let limits = limits.chain([u64::try_from(more.as_millis()).unwrap_or(u64::MAX)]);
         // After the last restart come another recovery, the final reads and their repetition.
         let restart = self.last_restart().map(|_| self.timing.recovery_bound_ms.saturating_mul(3));
+        // The failovers end with the first that uses up a limit.
+        let failovers = self.last_failover().map(|it| {
+            let each_ms = it.for_ms.saturating_mul(2).saturating_add(self.timing.recovery_bound_ms);
+            each_ms
+                .saturating_mul(super::LAST_FAILOVERS_MAX)
+                .saturating_add(self.timing.recovery_bound_ms.saturating_mul(2))
+        });
         limits
             .chain(restart)
+            .chain(failovers)
             .chain([self.upgrade_worst_case_ms()])
             .fold(self.timing.worst_case_ms(), u64::saturating_add)
     }

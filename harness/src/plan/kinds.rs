@@ -2,6 +2,7 @@
 
 use squall_nemeses::{Capability, DeploymentFeatures, FaultInfo, FaultMechanism};
 
+use super::{fault_info, is_rounds};
 use crate::stores::SystemPlan;
 use crate::stores::cluster_file::HOST_FAULTS;
 
@@ -24,7 +25,7 @@ pub(crate) fn omission_reason(
     deployment: DeploymentFeatures<'_>,
 ) -> Option<String> {
     let disclaimed = || {
-        let why = system.settings().unsupported_fault_reason(info)?;
+        let why = disclaimer(info, system)?;
         let name = system.name();
         Some(format!(
             "{name} does not claim to tolerate this fault with these settings, because {why}; \
@@ -43,6 +44,12 @@ pub(crate) fn omission_reason(
     };
     let unsupported = unsupported_reason(info, system, deployment);
     unsupported.or_else(disclaimed).or_else(never_tolerated).or_else(unclaimed)
+}
+
+/// Returns why the store does not claim to tolerate a fault. Rounds consist of partitions.
+pub(super) fn disclaimer(info: &FaultInfo, system: &SystemPlan) -> Option<String> {
+    let part = fault_info("partition").ok().filter(|_| is_rounds(info));
+    [info].into_iter().chain(part).find_map(|it| system.settings().unsupported_fault_reason(it))
 }
 
 /// Returns whether `info` is the built-in `wipe`, rather than a custom fault of that name.
@@ -72,6 +79,11 @@ pub(crate) fn unsupported_reason(
     }
     let is_existing = system.file().is_some_and(|it| it.cluster.describes_existing_cluster());
     if is_existing && !system.has_host_fault(info.name) {
+        if is_rounds(info) {
+            return Some(
+                "rounds need nodes that Squall starts, and this cluster is running".into(),
+            );
+        }
         let remedy = match HOST_FAULTS.contains(&info.name) {
             true => {
                 format!("add `[fault.{}]` to the cluster file, as in `squall init ssh`", info.name)
@@ -117,6 +129,9 @@ pub(crate) fn unsupported_reason(
     }
     if is_wipe(info) && system.roles().iter().all(|role| role.nodes.len() < 2) {
         return Some("no node has a replica, so this fault would destroy the only copy".into());
+    }
+    if is_rounds(info) && system.roles().len() > 1 {
+        return Some("rounds need equal nodes, and this cluster has several roles".into());
     }
     let nodes = system.nodes();
     (nodes < info.nodes_min).then(|| {

@@ -18,6 +18,7 @@ mod node_order;
 pub(crate) mod options;
 pub(crate) mod recorded;
 pub(crate) mod replay;
+mod rounds;
 pub(crate) mod schedule;
 pub(crate) mod scope;
 mod script;
@@ -47,13 +48,17 @@ use squall_nemeses::{
 };
 use squall_workloads::RetryPolicy;
 
-pub(crate) use self::aimed::AimedClientLayout;
-pub(crate) use self::aimed::AimedRequest;
+pub(crate) use self::aimed::{
+    AimedClientGroup, AimedClientLayout, AimedRequest, ROUND_CLIENTS_FOR_BRANCHES,
+    ROUND_CLIENTS_PER_NODE,
+};
 pub(crate) use self::drivers::DriverWorkloadPlan;
 pub(crate) use self::kinds::{is_unclaimed_wipe, is_wipe};
 pub(crate) use self::kinds::{omission_reason, unsupported_reason};
+pub(crate) use self::last_restart::LAST_FAILOVERS_MAX;
 pub(crate) use self::mixed::MixedWorkload;
 pub(crate) use self::mixed::{FinalReadGenerator, MIXED, QuietPeriodWriteFilter};
+pub(crate) use self::rounds::{is_rounds, why_network_has_no_gates};
 use self::schedule::ScheduleRecipe;
 use self::schedule::episode::EpisodeStep;
 pub(crate) use self::script::{BANK_ACCOUNTS, BANK_OPENING_BALANCE};
@@ -237,8 +242,9 @@ pub struct FaultInjection {
     /// for as long as it lasts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub repeat_ms: Option<u64>,
-    /// For one `kill` or `power`: whether it follows the final reads, which are then repeated. Its
-    /// `at_ms` has no effect.
+    /// Whether the fault follows the final reads, which are then repeated. Its `at_ms` has no effect.
+    /// One `kill` or `power` may restart nodes. One `kill` or isolation of the leader lasts until
+    /// another node leads, and is repeated until each has led, at most four times.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub after_final_reads: bool,
 }
@@ -390,7 +396,8 @@ impl RunPlan {
         let needs_switch = self.pcap
             || self.has_packet_triggers()
             || self.has_inter_domain_latency()
-            || self.has_link_faults();
+            || self.has_link_faults()
+            || self.has_rounds();
         match self.network {
             Some(kind) => kind,
             None if needs_switch => NetworkKind::Switch,
@@ -557,7 +564,7 @@ impl RunPlan {
             && !claims_any_rules
             && self.system.spec().disk_rules != DurabilityRules::PosixStrict;
         let is_outside = |info: &FaultInfo| {
-            let disclaims = self.system.settings().unsupported_fault_reason(info).is_some();
+            let disclaims = kinds::disclaimer(info, &self.system).is_some();
             info.is_outside_fault_model()
                 || is_unclaimed_wipe(info, &self.system)
                 || disclaims
@@ -635,6 +642,7 @@ impl RunPlan {
                     .into(),
             );
         }
+        self.validate_rounds()?;
         self.validate_spares()?;
         let all = self.node_names();
         self.validate_site(&all)?;

@@ -172,6 +172,8 @@ fn as_timed_fault(
 ) -> Option<FaultInjection> {
     let lasted_ns =
         injected.heal_asked_ns.zip(injected.applied_ns).map(|(to, from)| to.saturating_sub(from));
+    // A bout ends by itself after its last round.
+    let lasted_ns = lasted_ns.filter(|_| !super::is_rounds(step.fault.info()));
     let for_ms = lasted_ns.map_or(step.for_ms, |ns| (ns / NS_PER_MS).max(1));
     Some(FaultInjection {
         at_ms: requested_at_ms,

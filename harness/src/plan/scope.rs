@@ -43,7 +43,7 @@ pub(crate) fn can_hit_a_program(kind: &FaultInfo) -> bool {
 
 /// Returns whether faults of this kind can be limited to a role.
 pub(crate) fn can_hit_a_role(kind: &FaultInfo) -> bool {
-    !kind.targets_failure_domain() && !kind.targets_balancer()
+    !kind.targets_failure_domain() && !kind.targets_balancer() && !super::is_rounds(kind)
 }
 
 /// Checks that `name` is one of `known`, the names of all roles or programs.

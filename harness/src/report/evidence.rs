@@ -21,6 +21,7 @@ use super::losses::{self};
 use super::outages::Outages;
 use super::quotes::NodeQuotation;
 use super::{Report, ReportSections};
+use crate::plan::recorded::RecordedPlan;
 use crate::plan::upgrade::versions::RollingUpgrade;
 
 /// Additional facts for a report, such as outages and power losses.
@@ -40,6 +41,8 @@ pub(super) struct ReportEvidence {
     pub(super) has_traces: bool,
     pub(super) outages: Outages,
     pub(super) losses: Vec<PowerLoss>,
+    /// The line of a cluster file that would rule out power failures, if it does not mention them.
+    pub(super) power_disclaimer: Option<String>,
     /// The store's response to each fault that it refused, by fault number.
     pub(super) refusals: BTreeMap<u64, String>,
     /// Unrecognised fields in a history from another tool.
@@ -73,6 +76,13 @@ impl ReportEvidence {
         let account = account.filter(|_| !history.operations.is_empty());
         let (losses, refusals) =
             (losses::read_power_losses(history), collect_fault_rejection_messages(timeline));
+        let has_power_failure =
+            timeline.injected().any(|it| ["power", "torn"].contains(&&*it.kind));
+        let plan = history
+            .header
+            .as_ref()
+            .filter(|_| has_power_failure)
+            .and_then(RecordedPlan::from_header);
         ReportEvidence {
             run_evidence: account,
             untested: None,
@@ -88,6 +98,9 @@ impl ReportEvidence {
                 && timeline.exits.iter().all(|it| it.expected),
             outages,
             losses,
+            power_disclaimer: plan
+                .as_ref()
+                .and_then(|it| it.cluster_file()?.cluster.line_that_disclaims_power()),
             refusals,
             ignored_fields: Vec::new(),
             client_hints: client_limit_hints(history, timeline),

@@ -26,6 +26,7 @@ pub(crate) fn families_of(kind: &str) -> Vec<&str> {
         ("partition" | "flapping" | "swizzle" | "spine-cut" | "rack-down" | "secede", _) => {
             vec![PARTITIONS]
         }
+        (_, Ok(FaultMechanism::Gates)) => vec![PARTITIONS],
         ("kill" | "restart-storm", _) => vec![NODE_CRASHES],
         ("power" | "torn", _) => vec![NODE_CRASHES, POWER_FAILURES],
         ("wipe", _) => vec![kind],

@@ -69,7 +69,7 @@ impl FaultNeed {
             | (Mechanism::Disks, "slow-disk" | "disk-rate") => &[Pause, Network, Crash],
             (Mechanism::Disks, _) => &[Disk, Crash],
             (Mechanism::Cuts | Mechanism::Links | Mechanism::Balancer, _) => &[Network],
-            (Mechanism::Certificates, _) => &[Network, Crash],
+            (Mechanism::Certificates | Mechanism::Gates, _) => &[Network, Crash],
             (Mechanism::Clocks, _) => &[Clock],
             (Mechanism::System, _) => &[Reconfiguration, Network, Crash],
             _ => &[Other],

@@ -14,11 +14,13 @@
 //! - *Resume readers* send reads that a node finds waiting when it resumes or reconnects. One sends
 //!   a compare-and-set if it can, because a store may reject that from outdated local state.
 //!
-//! [`deletes`] and [`transactions`] have further clients, and [`late`] keeps some requests open.
+//! [`deletes`], [`transactions`] and [`round_clients`] have further clients, and [`late`] keeps some
+//! requests open.
 
 mod deletes;
 mod groups;
 mod late;
+mod round_clients;
 mod transactions;
 
 use std::collections::VecDeque;
@@ -35,6 +37,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use self::late::PatientClient;
+pub(crate) use self::round_clients::RoundClients;
 use super::binding::NodeSelectingClient;
 use super::clients::{
     ClientDriver, ClientIndex, ClientStats, DriverSettings, is_stopped, wait_for_stop,

@@ -48,7 +48,9 @@ pub(super) enum CheckpointPurpose {
     Stage { paused_ns: u64 },
     /// After the load.
     Final,
-    /// After the last restart.
+    /// After the final reads, when another node has become the leader.
+    Failover,
+    /// After the last restart, or after a last fault that has not deposed the leader.
     Restart,
 }
 
@@ -86,8 +88,10 @@ impl ClusterRun {
         limits: ReadLimits,
     ) -> Result<CheckpointOutcome> {
         let pool = &self.pool;
-        let is_after_load =
-            matches!(purpose, CheckpointPurpose::Final | CheckpointPurpose::Restart);
+        let is_after_load = matches!(
+            purpose,
+            CheckpointPurpose::Final | CheckpointPurpose::Failover | CheckpointPurpose::Restart
+        );
         if is_after_load && pool.plan.workload.sql_shape().is_some() && pool.plan.system.nodes() > 1
         {
             sleep(PRIMARIES_CATCH_UP).await;

@@ -54,6 +54,8 @@ pub(super) struct ClientPool {
     /// Indices of the workloads that are skipped because their setup failed. Only a run with
     /// several workloads skips any.
     pub(super) skipped_workloads: OnceLock<BTreeSet<u32>>,
+    /// Whether the large branches of rounds get padded values.
+    pub(super) pads_values: OnceLock<bool>,
     /// The start of the checkpoint that found lost writes, after which the load stays paused.
     pub(super) lossy_checkpoint_ns: OnceLock<u64>,
     /// The client indexes that checkpoints have used.
@@ -100,6 +102,7 @@ impl ClientPool {
             phase: watch::Sender::new(RunPhase::WarmUp.name()),
             final_read_progress: Arc::default(),
             skipped_workloads: OnceLock::new(),
+            pads_values: OnceLock::new(),
             lossy_checkpoint_ns: OnceLock::new(),
             used_readers: Mutex::default(),
             plan,
@@ -227,6 +230,14 @@ impl ClientPool {
         self.skipped_workloads.get().is_some_and(|skipped| skipped.contains(&part))
     }
 
+    /// Returns whether the load has compare-and-sets, and the set-up has not found them unsupported.
+    pub(super) fn sends_cas(&self) -> bool {
+        let parts = self.plan.workload.component_workloads();
+        let has_cas = |part: &RunWorkload| part.options().cas_percent > 0;
+        let mut skipped = self.skipped_workloads.get().into_iter().flatten();
+        parts.iter().any(|part| has_cas(part)) && !skipped.any(|it| has_cas(parts[*it as usize]))
+    }
+
     /// Starts the client tasks that generate load. Each client chooses which node to contact, and
     /// starts with one of the first `n_initial_nodes` of `nodes`.
     pub(super) fn start_clients(
@@ -282,9 +293,7 @@ impl ClientPool {
             (0..self.plan.workload.clients()).filter(|it| !self.is_client_workload_skipped(*it));
         let mut clients: Vec<_> = active.map(client).collect();
         if let Some(mut layout) = self.plan.aimed_client_layout(total_client_count(&self.plan)) {
-            let parts = self.plan.workload.component_workloads();
-            let mut skipped = self.skipped_workloads.get().into_iter().flatten();
-            layout.uses_cas &= skipped.all(|it| parts[*it as usize].options().cas_percent == 0);
+            layout.uses_cas &= self.sends_cas();
             let load = Arc::new(AimedLoad {
                 layout,
                 system: Arc::clone(system),

@@ -40,6 +40,10 @@ impl ClientThread {
         Ok(ClientThread { runtime: clients, shutdown: Some(end), thread: Some(thread) })
     }
 
+    pub(super) fn handle(&self) -> Handle {
+        self.runtime.clone()
+    }
+
     /// Spawns `client` on this thread. The handle can be awaited from any runtime.
     pub fn spawn<T: Send + 'static>(
         &self,

@@ -44,6 +44,8 @@ pub struct ClientDriver {
     client: Box<dyn StoreClient>,
     history: RecorderHandle,
     operation_timeout: Duration,
+    /// Replaces `operation_timeout` in the wait for a response.
+    response_timeout: Option<Duration>,
     retry_state: ClientOperationTracker,
     /// The node at which the last attempt began, shared by the history lines that mention it.
     node: Arc<str>,
@@ -67,6 +69,7 @@ impl ClientDriver {
             client,
             history,
             operation_timeout: settings.operation_timeout,
+            response_timeout: None,
             retry_state,
             node,
             session: None,
@@ -100,6 +103,11 @@ impl ClientDriver {
     /// Sets the timeout of all further operations.
     pub(super) fn set_timeout(&mut self, operation_timeout: Duration) {
         self.operation_timeout = operation_timeout;
+    }
+
+    /// Makes the client wait for `timeout` for each response, however long it may take to connect.
+    pub(super) fn with_response_timeout(self, timeout: Duration) -> ClientDriver {
+        ClientDriver { response_timeout: Some(timeout), ..self }
     }
 
     /// Returns the client's counters so far.
@@ -230,7 +238,7 @@ impl ClientDriver {
         request: &StoreRequest,
         preparation_result: Result<(), OperationError>,
     ) -> (RequestResult, u64) {
-        let limit = self.operation_timeout;
+        let limit = self.response_timeout.unwrap_or(self.operation_timeout);
         let outcome = match preparation_result {
             Ok(()) => timeout(limit, self.client.perform(request, limit)).await,
             Err(note) => Ok((ClientOutcome::Failed(note), Vec::new())),

@@ -1,4 +1,5 @@
-//! Pauses the load of a run, so that a checkpoint reads data that nobody changes.
+//! Pauses the load of a run, so that a checkpoint reads data that nobody changes, or that rounds
+//! decide what is written.
 
 use std::sync::{Arc, Mutex};
 
@@ -11,8 +12,13 @@ use super::clients::wait_for_stop;
 #[derive(Default)]
 pub(crate) struct LoadPause {
     in_flight: Arc<RwLock<()>>,
-    paused: Mutex<Option<OwnedRwLockWriteGuard<()>>>,
+    /// Whoever pauses the load holds this exclusively. A request holds it only to pass.
+    entrance: Arc<RwLock<()>>,
+    paused: Mutex<Option<[HeldLoad; 2]>>,
 }
+
+/// The load resumes when this is dropped.
+pub(super) type HeldLoad = OwnedRwLockWriteGuard<()>;
 
 /// Delays a pause while a request is in flight.
 pub(super) struct RequestPermit {
@@ -31,17 +37,26 @@ impl LoadPause {
         {
             return Some(RequestPermit { _guard: None });
         }
+        let pass = async {
+            let _entrance = self.entrance.read().await;
+            Arc::clone(&self.in_flight).read_owned().await
+        };
         tokio::select! {
             biased;
-            guard = Arc::clone(&self.in_flight).read_owned() => Some(RequestPermit { _guard: Some(guard) }),
+            guard = pass => Some(RequestPermit { _guard: Some(guard) }),
             () = wait_for_stop(stop) => None,
         }
     }
 
-    /// Holds back new requests, and waits for those in flight.
+    /// Holds back new requests.
+    pub(super) async fn hold(&self) -> HeldLoad {
+        Arc::clone(&self.entrance).write_owned().await
+    }
+
+    /// Holds back new requests until [`LoadPause::end`], and waits for those in flight.
     pub(super) async fn begin(&self) {
-        let guard = Arc::clone(&self.in_flight).write_owned().await;
-        *self.paused.lock().expect("no holder of this lock panics") = Some(guard);
+        let guards = [self.hold().await, Arc::clone(&self.in_flight).write_owned().await];
+        *self.paused.lock().expect("no holder of this lock panics") = Some(guards);
     }
 
     pub(super) fn end(&self) {

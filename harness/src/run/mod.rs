@@ -5,6 +5,7 @@
 //! the parent process checks the history afterwards, with the same code as `squall check`.
 
 mod active_load;
+mod after_final_reads;
 mod aimed;
 mod alarm;
 mod assertions;
@@ -34,6 +35,7 @@ mod load_pause;
 mod localhost_ports;
 mod metrics;
 mod online;
+mod padding;
 pub(crate) mod peer_trial;
 mod phases;
 pub(crate) mod record;

@@ -29,7 +29,7 @@ const SERVE_GRACE_AFTER_CRASH: Duration = Duration::from_secs(5);
 const INTERRUPT_GRACE: Duration = Duration::from_secs(3);
 
 /// The result of a phase, or why the run stopped in it.
-type PhaseResult<T = ()> = Result<T, RunStopReason>;
+pub(super) type PhaseResult<T = ()> = Result<T, RunStopReason>;
 
 /// A run whose recorder and cluster have been set up.
 pub(super) struct ClusterRun {
@@ -61,7 +61,7 @@ impl ClusterRun {
             let keys = load.stop().await;
             let is_in_time = self.read_final_state(&mut load, &keys, limits).await?;
             // A restart might repair a store that has not recovered, and so hide that.
-            if is_in_time {
+            if is_in_time && self.depose_and_read_again(&load, &keys).await? {
                 self.restart_and_read_again(&load, &keys).await?;
             }
             // `finally` and `check` come last, because they may remove the test data.
@@ -217,38 +217,9 @@ impl ClusterRun {
         Ok(checkpoint.is_some_and(|it| it.is_in_time))
     }
 
-    /// Restarts the nodes, if the plan says so, and shows what their disks hold.
-    async fn restart_and_read_again(
-        &self,
-        load: &ActiveLoad<'_>,
-        keys: &BTreeSet<Arc<str>>,
-    ) -> PhaseResult {
-        let ClusterRun { pool, cluster, .. } = self;
-        let Some(restart) = pool.plan.last_restart() else { return Ok(()) };
-        pool.await_unless_run_stops(self.wait_for_services()).await?;
-        let is_intact = |node: &String| cluster.is_running(node) && !cluster.is_exit_allowed(node);
-        if !cluster.member_names().iter().all(is_intact) {
-            return Ok(());
-        }
-        self.finish_despite_stop(
-            load.faults.run_now(restart, Instant::now() + pool.recovery_bound()),
-        )
-        .await?;
-        let checks = async {
-            let limits = self.record_readiness(ReadinessWaitReason::Restart).await;
-            let checkpoint = self.read_everything(CheckpointPurpose::Restart, keys, limits).await?;
-            self.wait_for_services().await;
-            if checkpoint.is_in_time {
-                load.service.write_after_restart(load.drivers.has_final_commands()).await;
-            }
-            Ok(())
-        };
-        self.wait_for_store(checks).await?.unwrap_or(Ok(()))
-    }
-
     /// Waits for all running members after `event`, and records which became ready. Returns the limits
     /// of the reads that follow.
-    async fn record_readiness(&self, after: ReadinessWaitReason) -> ReadLimits {
+    pub(super) async fn record_readiness(&self, after: ReadinessWaitReason) -> ReadLimits {
         let bound = self.pool.recovery_bound();
         let mut checks = JoinSet::new();
         let mut nodes = self.cluster.member_names();
@@ -270,13 +241,16 @@ impl ClusterRun {
         }
     }
 
-    async fn wait_for_services(&self) {
+    pub(super) async fn wait_for_services(&self) {
         self.cluster.wait_until_services_stay_up(self.pool.recovery_bound()).await;
     }
 
     /// Awaits `work` unless the run stops. Once a node has crashed, `work` gets only a grace period,
     /// after which this returns `None`.
-    async fn wait_for_store<T>(&self, work: impl Future<Output = T>) -> PhaseResult<Option<T>> {
+    pub(super) async fn wait_for_store<T>(
+        &self,
+        work: impl Future<Output = T>,
+    ) -> PhaseResult<Option<T>> {
         let times = self.pool.plan.system.spec().recovery_times;
         let grace =
             SERVE_GRACE_AFTER_CRASH + Duration::from_millis(times.map_or(0, |it| it.failover_ms));
@@ -286,7 +260,7 @@ impl ClusterRun {
     }
 
     /// Awaits `work` even if the run stops, so that no fault is left half done. Ctrl-C limits that.
-    async fn finish_despite_stop<T>(
+    pub(super) async fn finish_despite_stop<T>(
         &self,
         work: impl Future<Output = anyhow::Result<T>>,
     ) -> PhaseResult<T> {

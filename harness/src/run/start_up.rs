@@ -208,7 +208,7 @@ impl ClusterRun {
         self.cluster.end_opening_exchange();
         self.cluster.finish_setup(timeout).await?;
         self.cluster.mark_cluster_formed();
-        Ok(())
+        Ok(Box::pin(self.choose_padding()).await?)
     }
 
     /// Waits for `setup_complete`, if the cluster file says that a service sends it.

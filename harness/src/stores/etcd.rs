@@ -39,7 +39,7 @@ use super::{
 };
 use crate::host::sandbox::launch::NodeCommandLine;
 use crate::stores::client::StoreClient;
-use crate::stores::spec::{StaleReadOption, StoreReplication, StoreSpec};
+use crate::stores::spec::{StaleReadOption, StoreReplication, StoreSpec, ValuePadding};
 
 /// Port for client requests, which faults between clients and nodes target.
 pub(crate) const CLIENT_PORT: u16 = 2379;
@@ -144,6 +144,7 @@ impl SystemSettings for EtcdSettings {
             declared_operations: OptionalOperation::ALL.into(),
             transactions: Ok(()),
             supports_deletes: true,
+            padding: ValuePadding::Always,
             isolation_level: Some("strong-ser".into()),
             stale_reads: self.serializable.then_some(StaleReadOption {
                 allows: "--serializable allows stale reads",

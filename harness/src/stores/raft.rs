@@ -32,7 +32,7 @@ use crate::host::sandbox::launch::NodeCommandLine;
 use crate::stores::client::NodeBinding;
 use crate::stores::client::StoreClient;
 use crate::stores::client::StoreSession;
-use crate::stores::spec::{StaleReadOption, StoreReplication, StoreSpec};
+use crate::stores::spec::{StaleReadOption, StoreReplication, StoreSpec, ValuePadding};
 use crate::support::codec;
 
 /// The port that every node listens on, each at its own address.
@@ -170,6 +170,7 @@ impl SystemSettings for RaftSettings {
             },
             operations: &ClientFunction::ALL,
             transactions: Ok(()),
+            padding: ValuePadding::Always,
             supports_idempotency_keys: true,
             client_binding: NodeBinding::Follow,
             // Each transaction is a single log entry.

@@ -40,6 +40,7 @@ pub(crate) struct StoreSpec {
     pub(crate) supports_deletes: bool,
     /// Whether a compare-and-set can expect that the key has no value.
     pub(crate) supports_cas_on_absent_keys: bool,
+    pub(crate) padding: ValuePadding,
     /// Whether the store deduplicates retried operations.
     pub(crate) supports_idempotency_keys: bool,
     /// How clients choose a node by default. Where there is a leader, a client that stays with one node
@@ -84,6 +85,15 @@ pub(crate) enum StoreReplication {
     Unknown,
 }
 
+/// Whether the clients can write values of several kilobytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ValuePadding {
+    Never,
+    Always,
+    /// Only if the store returns such a value before the load starts.
+    IfReadBack,
+}
+
 /// An option with which the store returns stale values by design.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct StaleReadOption {
@@ -124,6 +134,7 @@ impl StoreSpec {
             )),
             supports_deletes: false,
             supports_cas_on_absent_keys: true,
+            padding: ValuePadding::Never,
             supports_idempotency_keys: false,
             client_binding: NodeBinding::Node,
             ops_per_second_max: None,

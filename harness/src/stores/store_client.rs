@@ -27,6 +27,9 @@ struct ClientProgramRequest {
     key: String,
     #[serde(default)]
     value: Value,
+    /// The least length of a written value.
+    #[serde(default)]
+    pad: u16,
     node: String,
     /// In seconds.
     timeout: f64,
@@ -44,7 +47,8 @@ impl ClientProgramRequest {
             connection.encode_request(&request, IdempotencyKey(1), None, deadline);
         };
         let key = &*self.key;
-        let text = |value: &Value| value.as_i64().map(|number| number.to_string());
+        let width = usize::from(self.pad);
+        let text = |value: &Value| value.as_i64().map(|number| format!("{number:0width$}"));
         match (&*self.object_type, &*self.f) {
             ("register", "read") => encode(WireRequest::Get { key }),
             ("register", "write") => encode(WireRequest::Put { key, value: &text(&self.value)? }),

@@ -59,6 +59,7 @@ mod reported_paths;
 mod reproduce;
 mod restricted_hosts;
 mod roles;
+mod rounds;
 mod run;
 mod run_failures;
 mod sandbox;

@@ -124,7 +124,7 @@ fn outside_score(squall: &Squall, args: &str) -> Value {
 
 #[test]
 #[ignore = "slow: runs a real cluster"]
-fn the_outside_zoo_shows_a_held_back_bug_only_by_its_id() {
+fn the_outside_zoo_describes_every_bug() {
     let squall = Squall::new();
     let described = |args: &str| {
         let score = outside_score(&squall, args);
@@ -135,7 +135,7 @@ fn the_outside_zoo_shows_a_held_back_bug_only_by_its_id() {
         assert_eq!(exit_code(&squall.run(&["zoo", "minikv"])), 254);
         return;
     }
-    assert_eq!(described("minikv --runs 0 --out hidden"), 12);
+    assert_eq!(described("minikv --runs 0 --out plain"), 24);
     assert_eq!(described("minikv --runs 0 --out revealed --reveal"), 24);
 }
 

@@ -65,6 +65,7 @@ const NEMESES_LAYERS: &[&str] = &[
     "partition",
     "link_quality",
     "topology",
+    "gates",
     "switch",
     "link_control",
     "network",

@@ -142,6 +142,10 @@ pub(super) trait FaultBehaviour {
         self.target_mut().and_then(TargetChoice::preference_order_mut)
     }
 
+    fn links_mut(&mut self) -> Option<&mut super::links::LinkSelector> {
+        None
+    }
+
     fn allows_multiple_targets(&self) -> bool {
         true
     }

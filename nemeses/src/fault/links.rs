@@ -126,6 +126,10 @@ impl<K: LinkKind> FaultBehaviour for LinkFault<K> {
         self.on.target_mut()
     }
 
+    fn links_mut(&mut self) -> Option<&mut LinkSelector> {
+        Some(&mut self.on)
+    }
+
     fn link_quality(&self) -> Option<LinkQuality> {
         Some(self.quality.clone())
     }
@@ -357,7 +361,7 @@ macro_rules! link_kinds {
             name: $name,
             about: $about,
             needs: &[],
-            nodes_min: 2,
+            nodes_min: 1,
             mechanism: FaultMechanism::Links,
             draw: |rng| {
                 let on: fn(&mut FaultRng<'_>) -> LinkSelector = $on;

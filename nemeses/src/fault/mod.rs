@@ -25,6 +25,7 @@ pub mod process;
 mod resolve;
 mod resolved;
 mod rng;
+pub mod rounds;
 pub mod spare;
 #[cfg(test)]
 mod tests;
@@ -53,6 +54,7 @@ use self::partition::PartitionFault;
 use self::process::{KillFault, PauseFault, RestartStormFault, StutterFault, WipeFault};
 pub use self::resolved::{DutyCycle, ResolvedFault};
 pub use self::rng::FaultRng;
+use self::rounds::RoundsFault;
 use self::spare::{GrowFault, ReplaceFault};
 use crate::capability::Capability;
 use crate::target::{FaultSkipReason, ObservedRoles};
@@ -112,6 +114,9 @@ pub enum FaultMechanism {
     /// Runs user-defined commands ([`DesiredState::commands`]). Verified by their exit status and
     /// by a separate check command.
     Commands,
+    /// Counts and holds the packets between nodes ([`DesiredState::gated`]). Verified by sending
+    /// datagrams to the closed gates, and by the gates' counters.
+    Gates,
 }
 
 impl FaultMechanism {
@@ -130,7 +135,8 @@ impl FaultMechanism {
             | FaultMechanism::Links
             | FaultMechanism::Balancer
             | FaultMechanism::System
-            | FaultMechanism::Commands => false,
+            | FaultMechanism::Commands
+            | FaultMechanism::Gates => false,
         }
     }
 }
@@ -184,6 +190,7 @@ pub const FAULTS: &[FaultInfo] = &[
     certificates::CERTIFICATES,
     member::SECEDE,
     process::WIPE,
+    rounds::ROUNDS,
 ];
 
 /// One fault in a plan.
@@ -289,6 +296,8 @@ pub enum Fault {
     Secede(SecedeFault),
     /// Restart a node with an empty disk.
     Wipe(WipeFault),
+    /// Let one bare majority after another talk.
+    Rounds(RoundsFault),
 }
 
 impl FaultInfo {
@@ -390,6 +399,7 @@ macro_rules! as_family {
             Fault::Command(fault) => fault,
             Fault::Secede(fault) => fault,
             Fault::Wipe(fault) => fault,
+            Fault::Rounds(fault) => fault,
         }
     };
 }
@@ -503,6 +513,11 @@ impl Fault {
     #[must_use]
     pub fn link_quality(&self) -> Option<crate::link_quality::LinkQuality> {
         self.behaviour().link_quality()
+    }
+
+    /// Returns the choice of the links that the fault degrades, if it has one.
+    pub fn links_mut(&mut self) -> Option<&mut links::LinkSelector> {
+        self.behaviour_mut().links_mut()
     }
 
     /// Validates a hand-written fault against the cluster.

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use rustix::event::epoll::EventFlags;
 
 use super::sockets::set_dropping;
+use crate::gates::{GateTable, HeldDataFate, LinkGates};
 use crate::link_quality::LinkQuality;
 use crate::switch::link_model::{LinkModel, PacketFate};
 
@@ -19,6 +20,8 @@ const QUEUE_BYTES_MAX: usize = 1 << 20;
 /// The state of one directed link.
 #[derive(Debug)]
 pub(super) struct RelayLink {
+    /// The indices of the sender and the receiver.
+    pub(super) ends: (usize, usize),
     pub(super) quality: LinkQuality,
     pub(super) model: LinkModel,
     /// When the link last ceased to be healthy.
@@ -48,14 +51,32 @@ enum StreamItem {
     Reset,
 }
 
+impl StreamItem {
+    fn payload_bytes(&self) -> u64 {
+        match self {
+            StreamItem::Bytes(bytes) => bytes.len() as u64,
+            StreamItem::End | StreamItem::Reset => 0,
+        }
+    }
+}
+
+#[derive(Debug)]
+struct QueuedItem {
+    item: StreamItem,
+    due_ns: u64,
+    /// Its number at the gate of its link, until it has passed that.
+    gate_number: Option<u64>,
+}
+
 /// One socket of a connection, and what has been read from it but not yet delivered.
 #[derive(Debug)]
 struct ConnectionSide {
     socket: TcpStream,
     /// The index of the link over which this side sends.
     link: usize,
-    /// Each item has the time at which it is due.
-    queue: VecDeque<(u64, StreamItem)>,
+    queue: VecDeque<QueuedItem>,
+    /// Whether the queue waits for the release of late data.
+    is_late: bool,
     queued_bytes: usize,
     is_readable: bool,
     is_writable: bool,
@@ -71,6 +92,7 @@ impl ConnectionSide {
             socket,
             link,
             queue: VecDeque::new(),
+            is_late: false,
             queued_bytes: 0,
             is_readable: false,
             is_writable: false,
@@ -100,6 +122,18 @@ impl ConnectionSide {
         }
         self.has_ended = true;
         Some(if self.is_broken { StreamItem::Reset } else { StreamItem::End })
+    }
+
+    fn enqueue(&mut self, item: StreamItem, link: &mut RelayLink, gates: &LinkGates, now_ns: u64) {
+        let (from, to) = link.ends;
+        let mut table = gates.lock();
+        let gate_number =
+            table.has_gate(from, to).then(|| table.number_packet(from, to, item.payload_bytes()));
+        self.queue.push_back(QueuedItem {
+            item,
+            due_ns: link.delivery_time_ns(now_ns),
+            gate_number,
+        });
     }
 
     /// Returns how many of the bytes are done with. A broken socket discards all.
@@ -184,7 +218,32 @@ impl RelayedConnection {
             set_dropping(side.socket.as_fd(), is_cut);
             let RelayLink { quality, model, .. } = &links[side.link];
             let latest_ns = model.max_delivery_time_ns(quality, now_ns);
-            side.queue.iter_mut().for_each(|(due_ns, _)| *due_ns = latest_ns.min(*due_ns));
+            side.queue.iter_mut().for_each(|it| it.due_ns = latest_ns.min(it.due_ns));
+        }
+    }
+
+    /// Decides what becomes of the data that was held on the links for which `is_reopened` holds.
+    pub(super) fn draw_fates(
+        &mut self,
+        table: &mut GateTable,
+        is_reopened: impl Fn(usize) -> bool,
+    ) {
+        for sender in 0..2 {
+            let side = &mut self.sides[sender];
+            if is_reopened(side.link) && !side.queue.is_empty() && !side.is_late {
+                match table.draw_fate(side.has_ended) {
+                    HeldDataFate::Arrives => {}
+                    HeldDataFate::Late => side.is_late = true,
+                    HeldDataFate::Lost => return self.reset(),
+                }
+            }
+        }
+    }
+
+    pub(super) fn release_late_data(&mut self) {
+        for side in self.sides.iter_mut().filter(|it| it.is_late) {
+            side.is_late = false;
+            side.queue.iter_mut().for_each(|it| it.gate_number = None);
         }
     }
 
@@ -193,9 +252,13 @@ impl RelayedConnection {
     pub(super) fn advance(
         &mut self,
         links: &mut [RelayLink],
+        gates: &LinkGates,
         buffer: &mut [u8],
         clock_ns: &dyn Fn() -> u64,
     ) -> Option<u64> {
+        if self.is_reset {
+            return None;
+        }
         let mut next_ns = u64::MAX;
         for sender in 0..2 {
             let side = &mut self.sides[sender];
@@ -207,10 +270,11 @@ impl RelayedConnection {
                 if matches!(item, StreamItem::Reset) && link.is_cut(self.port) {
                     side.queue.clear();
                 }
-                side.queue.push_back((link.delivery_time_ns(clock_ns()), item));
+                side.enqueue(item, link, gates, clock_ns());
             }
-            if !side.queue.is_empty() && !link.is_cut(self.port) {
-                next_ns = next_ns.min(self.deliver(sender, clock_ns()).unwrap_or(u64::MAX));
+            if !side.queue.is_empty() && !side.is_late && !link.is_cut(self.port) {
+                let due_ns = self.deliver(sender, (link, gates), clock_ns());
+                next_ns = next_ns.min(due_ns.unwrap_or(u64::MAX));
             }
         }
         if self.sides[0].can_read() || self.sides[1].can_read() {
@@ -220,13 +284,27 @@ impl RelayedConnection {
     }
 
     /// Returns the time of the next item, if only its time holds it back.
-    fn deliver(&mut self, sender: usize, now_ns: u64) -> Option<u64> {
+    fn deliver(
+        &mut self,
+        sender: usize,
+        (link, gates): (&RelayLink, &LinkGates),
+        now_ns: u64,
+    ) -> Option<u64> {
         let [near, far] = &mut self.sides;
         let (from, to) = if sender == 0 { (near, far) } else { (far, near) };
         while to.is_writable {
-            match from.queue.front_mut()? {
-                (due_ns, _) if *due_ns > now_ns => return Some(*due_ns),
-                (_, StreamItem::Bytes(bytes)) => {
+            let next = from.queue.front_mut()?;
+            if next.due_ns > now_ns {
+                return Some(next.due_ns);
+            }
+            if let Some(number) = next.gate_number
+                && !gates.lock().admit(link.ends.0, link.ends.1, number, next.item.payload_bytes())
+            {
+                return None;
+            }
+            next.gate_number = None;
+            match &mut next.item {
+                StreamItem::Bytes(bytes) => {
                     let length = to.write(bytes);
                     from.queued_bytes -= length;
                     self.has_response |= sender == 1;
@@ -236,8 +314,8 @@ impl RelayedConnection {
                         continue;
                     }
                 }
-                (_, StreamItem::End) => drop(to.socket.shutdown(Shutdown::Write)),
-                (_, StreamItem::Reset) => {
+                StreamItem::End => drop(to.socket.shutdown(Shutdown::Write)),
+                StreamItem::Reset => {
                     self.reset();
                     return None;
                 }

@@ -24,6 +24,7 @@ use super::endpoint::RelayEndpoint;
 use super::host_files::HostFileTable;
 use super::udp_ports::UdpPortTable;
 use super::{LoopbackRelay, RelayConfig, sockets};
+use crate::gates::LinkGates;
 use crate::group_guard::GuardedGroups;
 use crate::link_quality::{CLIENTS, DirectedLink, LinkQuality};
 use crate::switch::link_model::LinkModel;
@@ -35,6 +36,9 @@ const IDLE_WAIT: Duration = Duration::from_secs(1);
 const ROUTE_IDLE_TIME: Duration = Duration::from_secs(10);
 
 const READ_BYTES: usize = 1 << 16;
+
+/// The token of the event that follows a change of the links or the gates.
+const WAKEUP_TOKEN: u64 = 0;
 
 /// The events that a relay has seen so far.
 #[derive(Debug, Clone, Default)]
@@ -90,6 +94,7 @@ pub(crate) struct RelayEngine {
     pub(crate) observations: RelayObservations,
     /// One row for each sender.
     links: Vec<RelayLink>,
+    pub(super) gates: LinkGates,
     routes: BTreeMap<u64, RelayRoute>,
     connections: BTreeMap<u64, RelayedConnection>,
     /// The connections that need attention even without an event: a time, and a token.
@@ -119,12 +124,17 @@ impl RelayEngine {
         sockets::bind(closed_port.as_fd(), SocketAddrV4::new(nowhere, 0))?;
         // The jitter must not depend on the block.
         let link = |index: usize| RelayLink {
+            ends: (index / endpoints.len(), index % endpoints.len()),
             quality: LinkQuality::default(),
             model: LinkModel::new(config.seed, Ipv4Addr::UNSPECIFIED, (index as u32).into()),
             degraded_at: Instant::now(),
         };
+        let wakeup = eventfd(0, EventfdFlags::CLOEXEC)?;
+        let gate_wakeup = wakeup.try_clone()?;
         let engine = RelayEngine {
             links: (0..endpoints.len().pow(2)).map(link).collect(),
+            // The write fails only if the counter is full, which also wakes the thread.
+            gates: LinkGates::new(move || _ = rustix::io::write(&gate_wakeup, &1u64.to_ne_bytes())),
             config,
             endpoints,
             side_channels: SideChannelTable::default(),
@@ -140,11 +150,11 @@ impl RelayEngine {
             timers: BTreeSet::new(),
             last_token: 0,
             epoll: epoll::create(epoll::CreateFlags::CLOEXEC)?,
-            wakeup: eventfd(0, EventfdFlags::CLOEXEC)?,
+            wakeup,
             started: Instant::now(),
             _block: block,
         };
-        engine.watch(engine.wakeup.as_fd(), 0)?;
+        engine.watch(engine.wakeup.as_fd(), WAKEUP_TOKEN)?;
         let epoll = engine.epoll.try_clone()?;
         let engine = Arc::new(Mutex::new(engine));
         let shared = Arc::downgrade(&engine);
@@ -459,7 +469,9 @@ impl RelayEngine {
     fn handle_events(&mut self, events: &[Event], buffer: &mut [u8]) -> Duration {
         for &Event { flags, data, .. } in events {
             let token = data.u64() & !1;
-            if let Some(connection) = self.connections.get_mut(&token) {
+            if token == WAKEUP_TOKEN {
+                self.follow_gates();
+            } else if let Some(connection) = self.connections.get_mut(&token) {
                 connection.record_readiness((data.u64() & 1) as usize, flags);
                 self.advance(token, buffer);
             } else if let Err(error) = self.accept_all(token) {
@@ -477,9 +489,23 @@ impl RelayEngine {
         Duration::from_nanos(next_ns.saturating_sub(elapsed_ns(self.started))).min(IDLE_WAIT)
     }
 
+    fn follow_gates(&mut self) {
+        let mut table = self.gates.lock();
+        let reopened = table.take_reopened();
+        let is_late_due = table.take_late_release();
+        for (token, connection) in &mut self.connections {
+            if is_late_due {
+                connection.release_late_data();
+            }
+            connection.draw_fates(&mut table, |link| reopened.contains(&self.links[link].ends));
+            self.timers.insert((0, *token));
+        }
+    }
+
     fn advance(&mut self, token: u64, buffer: &mut [u8]) {
         let Some(connection) = self.connections.get_mut(&token) else { return };
-        let next_ns = connection.advance(&mut self.links, buffer, &|| elapsed_ns(self.started));
+        let clock_ns = || elapsed_ns(self.started);
+        let next_ns = connection.advance(&mut self.links, &self.gates, buffer, &clock_ns);
         if std::mem::take(&mut connection.has_response) && connection.is_from_client {
             self.observations.client_responses += 1;
         }

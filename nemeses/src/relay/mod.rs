@@ -34,6 +34,7 @@ use self::engine::RelayEngine;
 pub use self::engine::RelayObservations;
 pub(crate) use self::host_files::HostFileUse;
 pub(crate) use self::udp_ports::BoundUdpPort;
+use crate::gates::LinkGates;
 use crate::link_control::{BackEnd, LinkChangeSummary, ShapingMechanism};
 use crate::link_quality::{DirectedLink, LinkQuality};
 use crate::network::{Network, summarize_change};
@@ -205,5 +206,9 @@ impl Network for LoopbackRelay {
 
     fn forgets(&self) -> bool {
         false
+    }
+
+    fn gates(&self) -> Option<LinkGates> {
+        Some(self.engine().gates.clone())
     }
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use super::delay_queue::PacketDelayQueue;
 use super::flows::{ConnectionTracker, ResetPacket};
+use super::gated::{GateDecision, GatedFrames, ReleasedFrame};
 use super::hold::{PacketHoldPredicate, PacketInterceptor, ReleaseReport, StreamId};
 use super::link_model::{DeliveryPlan, DropCause, LinkModel, PacketFate};
 use super::log::{PacketLog, PacketRecord};
@@ -14,6 +15,7 @@ use super::packet::{self, PacketLayout, VNET_BYTES};
 use super::pcap::PacketCapture;
 use super::segments::{count_packets_and_bytes, for_each_packet};
 use super::table::{LinkCounts, LinkTable};
+use crate::gates::LinkGates;
 use crate::link_quality::LinkQuality;
 use crate::ordered::CollectByInsertion;
 
@@ -33,7 +35,9 @@ pub(super) struct SwitchEngine {
     link_models: Vec<Option<Box<LinkModel>>>,
     counts: Vec<LinkCounts>,
     delay_queue: PacketDelayQueue,
-    gate: PacketInterceptor,
+    interceptor: PacketInterceptor,
+    gates: LinkGates,
+    gated: GatedFrames,
     flows: ConnectionTracker,
     log: PacketLog,
     capture: Option<PacketCapture>,
@@ -63,11 +67,17 @@ impl SwitchEngine {
             link_models: (0..n * n).map(|_| None).collect(),
             counts: vec![LinkCounts::default(); n * n],
             delay_queue: PacketDelayQueue::default(),
-            gate: PacketInterceptor::default(),
+            interceptor: PacketInterceptor::default(),
+            gates: LinkGates::new(|| {}),
+            gated: GatedFrames::default(),
             flows: ConnectionTracker::default(),
             log: PacketLog::default(),
             capture: None,
         }
+    }
+
+    pub(super) fn with_gates(self, gates: LinkGates) -> SwitchEngine {
+        SwitchEngine { gates, ..self }
     }
 
     pub(super) fn counts(&self) -> &[LinkCounts] {
@@ -87,7 +97,7 @@ impl SwitchEngine {
     }
 
     pub(super) fn next_due_ns(&self) -> Option<u64> {
-        self.delay_queue.next_due_ns().into_iter().chain(self.gate.next_expiry_ns()).min()
+        self.delay_queue.next_due_ns().into_iter().chain(self.interceptor.next_expiry_ns()).min()
     }
 
     /// Sets the predicate that decides which data packets to pause until a fault is injected. A
@@ -97,7 +107,7 @@ impl SwitchEngine {
         should_hold: PacketHoldPredicate,
         max_hold_ns: u64,
     ) {
-        self.gate.set_hold_predicate(should_hold, max_hold_ns);
+        self.interceptor.set_hold_predicate(should_hold, max_hold_ns);
     }
 
     /// Sends on a paused packet, and then the packets queued behind it on its TCP stream. Returns
@@ -108,7 +118,7 @@ impl SwitchEngine {
         now_ns: u64,
         out: &mut impl FrameSink,
     ) -> Option<ReleaseReport> {
-        let hold = self.gate.take_held_stream(packet_number)?;
+        let hold = self.interceptor.take_held_stream(packet_number)?;
         let context = FrameContext { from: hold.stream.from, to: hold.stream.to, now_ns };
         let n_behind = hold.frames.len() as u64 - 1;
         let lost_before = self.counts_mut(context).lost.clone();
@@ -183,7 +193,28 @@ impl SwitchEngine {
             let (_, bytes) = count_packets_and_bytes(frame, &layout);
             return self.log.record_packet(now_ns, &layout, bytes, Err(DropCause::NoRoute));
         };
-        self.forward_in_stream_order(FrameContext { from, to, now_ns }, frame, &layout, out);
+        let context = FrameContext { from, to, now_ns };
+        let decision = self.gated.offer(&mut self.gates.lock(), (from, to), frame, &layout);
+        match decision {
+            GateDecision::Passes => self.forward_in_stream_order(context, frame, &layout, out),
+            GateDecision::Held => {}
+            GateDecision::Dropped(cause) => {
+                self.record_drop(context, &layout, count_packets_and_bytes(frame, &layout), cause);
+            }
+        }
+    }
+
+    /// Sends on the frames that the gates no longer hold.
+    pub(super) fn follow_gates(&mut self, now_ns: u64, out: &mut impl FrameSink) {
+        let released = self.gated.release(&mut self.gates.lock());
+        for ReleasedFrame { from, to, mut frame, is_lost } in released {
+            let Some(layout) = packet::parse_layout(&frame) else { continue };
+            if is_lost {
+                self.flows.mark_for_reset(&layout);
+            }
+            let context = FrameContext { from, to, now_ns };
+            self.forward_in_stream_order(context, &mut frame, &layout, out);
+        }
     }
 
     /// Forwards a packet. If an earlier packet of the same TCP stream is paused until a fault is
@@ -195,11 +226,11 @@ impl SwitchEngine {
         layout: &PacketLayout,
         out: &mut impl FrameSink,
     ) {
-        let stream = match self.gate.is_inactive() {
+        let stream = match self.interceptor.is_inactive() {
             true => None,
             false => StreamId::from_packet(context.from, context.to, layout),
         };
-        match stream.and_then(|stream| self.gate.enqueue_if_stream_is_held(stream, frame)) {
+        match stream.and_then(|stream| self.interceptor.enqueue_if_stream_is_held(stream, frame)) {
             None => self.send_over_link(context, frame, layout, stream, out),
             Some(true) => {}
             Some(false) => self.record_drop(
@@ -238,7 +269,7 @@ impl SwitchEngine {
         let bytes = layout.payload.map_or(0, |payload| frame.len() - payload) as u64;
         if bytes > 0
             && pausable_stream.is_some_and(|stream| {
-                self.gate.hold_if_predicate_matches(stream, bytes, frame, context.now_ns)
+                self.interceptor.hold_if_predicate_matches(stream, bytes, frame, context.now_ns)
             })
         {
             return;
@@ -261,7 +292,7 @@ impl SwitchEngine {
     /// Delivers the packets whose time has come: paused packets that have reached their time limit,
     /// and delayed packets that are due.
     pub(super) fn deliver_due(&mut self, now_ns: u64, out: &mut impl FrameSink) {
-        while let Some(number) = self.gate.find_timed_out_packet(now_ns) {
+        while let Some(number) = self.interceptor.find_timed_out_packet(now_ns) {
             self.release_held_packet(number, now_ns, out);
         }
         while let Some(held) = self.delay_queue.pop_due(now_ns) {

@@ -82,6 +82,13 @@ impl ConnectionTracker {
         (is_marked || refuse_all).then(|| resets_for_segment(from, to, segment))
     }
 
+    /// Answers the further packets of this packet's connection with RSTs.
+    pub(super) fn mark_for_reset(&mut self, layout: &PacketLayout) {
+        if let Some((from, to)) = socket_addresses(layout) {
+            self.flows.entry(connection_key(from, to).0).or_default().marked_for_reset = true;
+        }
+    }
+
     /// Starts resetting all connections between two addresses. Returns the number of connections
     /// and the RSTs to send now. Later packets on those connections are answered with further RSTs.
     pub(super) fn reset_connections_between(

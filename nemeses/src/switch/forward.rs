@@ -48,7 +48,7 @@ pub(super) struct Forwarder {
     pub(super) engine: SwitchEngine,
     pub(super) devices: TunDevices,
     pub(super) inbox: Receiver<SwitchCommand>,
-    /// Set when a command is in `inbox`.
+    /// Set when a command is in `inbox`, or the gates have changed.
     pub(super) has_commands: Arc<AtomicBool>,
     /// An eventfd that becomes readable when a command is in `inbox`.
     pub(super) wake_fd: OwnedFd,
@@ -164,7 +164,10 @@ impl Forwarder {
 
     /// Executes all pending commands; returns `false` if the channel is closed.
     fn process_commands(&mut self) -> bool {
-        self.has_commands.store(false, Ordering::Release);
+        if self.has_commands.swap(false, Ordering::AcqRel) {
+            let now_ns = self.now_ns();
+            self.engine.follow_gates(now_ns, &mut self.devices);
+        }
         loop {
             match self.inbox.try_recv() {
                 Ok(SwitchCommand::ApplyTable(table, reply)) => {

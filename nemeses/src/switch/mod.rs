@@ -18,7 +18,7 @@
 //!
 //! - `engine`: packet processing without I/O or clock; it uses `link_model` (one directed link),
 //!   `jitter`, `flows`, `segments` and `delay_queue`
-//! - `gate`: packets held by a trigger before they enter their link
+//! - `hold`, `gated`: packets that a trigger or a gate holds before they enter their link
 //! - `forward`: the thread; `tun`: the devices; `packet`: frame parsing
 //! - `table`: link qualities and counters; `log`, `pcap`: records of the packets
 
@@ -26,6 +26,7 @@ mod delay_queue;
 mod engine;
 mod flows;
 mod forward;
+mod gated;
 mod hold;
 #[cfg(test)]
 mod hold_tests;
@@ -62,6 +63,7 @@ pub use self::table::LinkCounts;
 use self::table::LinkTable;
 pub use self::tun::{check_access, check_support};
 use crate::awake::keep_cpus_awake;
+use crate::gates::LinkGates;
 use crate::link_quality::{DirectedLink, LinkQuality};
 use crate::ordered::CollectByInsertion;
 use crate::{Error, Result};
@@ -86,10 +88,25 @@ pub struct Switch {
     ids: Vec<String>,
     seed: u64,
     commands: Option<SyncSender<SwitchCommand>>,
-    has_commands: Arc<AtomicBool>,
-    wake_fd: Arc<OwnedFd>,
+    alarm: ThreadAlarm,
+    pub(crate) gates: LinkGates,
     thread: Option<JoinHandle<()>>,
     origin: Instant,
+}
+
+/// Makes the switch's thread look at its commands and gates.
+#[derive(Clone)]
+struct ThreadAlarm {
+    has_commands: Arc<AtomicBool>,
+    wake_fd: Arc<OwnedFd>,
+}
+
+impl ThreadAlarm {
+    fn ring(&self) {
+        self.has_commands.store(true, Ordering::Release);
+        // The write fails only if the eventfd counter is full, which also wakes the thread.
+        let _ = rustix::io::write(self.wake_fd.as_fd(), &1u64.to_ne_bytes());
+    }
 }
 
 /// The result of changing the faults (delay, loss, cuts and so on) on the switch's links.
@@ -132,11 +149,16 @@ impl Switch {
             wake_fd.try_clone().map_err(Error::wrap_os_error("duplicate an eventfd"))?;
         let (commands, inbox) = sync_channel(4);
         let (has_commands, origin) = (Arc::new(AtomicBool::new(false)), Instant::now());
+        let alarm =
+            ThreadAlarm { has_commands: Arc::clone(&has_commands), wake_fd: Arc::new(wake_fd) };
+        let gate_alarm = alarm.clone();
+        let gates = LinkGates::new(move || gate_alarm.ring());
+        let engine = SwitchEngine::new(seed, endpoints.iter().map(|end| end.address).collect());
         let forwarder = Forwarder {
-            engine: SwitchEngine::new(seed, endpoints.iter().map(|end| end.address).collect()),
+            engine: engine.with_gates(gates.clone()),
             devices: TunDevices(devices),
             inbox,
-            has_commands: Arc::clone(&has_commands),
+            has_commands,
             wake_fd: thread_wake_fd,
             origin,
             _awake: keep_cpus_awake(),
@@ -149,8 +171,8 @@ impl Switch {
             ids: endpoints.iter().map(|end| end.id.clone()).collect(),
             seed,
             commands: Some(commands),
-            has_commands,
-            wake_fd: Arc::new(wake_fd),
+            alarm,
+            gates,
             thread: Some(thread),
             origin,
         })
@@ -287,14 +309,8 @@ impl Switch {
         let commands = self.commands.as_ref().expect("the channel stays open until drop");
         let dead = || Error::Unusable(format!("the switch's thread died while {action}"));
         commands.send(command(reply)).map_err(|_| dead())?;
-        self.wake_thread();
+        self.alarm.ring();
         await_reply(&receiver, action)
-    }
-
-    fn wake_thread(&self) {
-        self.has_commands.store(true, Ordering::Release);
-        // The write fails only if the eventfd counter is full, which also wakes the thread.
-        let _ = rustix::io::write(self.wake_fd.as_fd(), &1u64.to_ne_bytes());
     }
 }
 
@@ -311,7 +327,7 @@ impl fmt::Debug for Switch {
 impl Drop for Switch {
     fn drop(&mut self) {
         self.commands = None;
-        self.wake_thread();
+        self.alarm.ring();
         if let Some(thread) = self.thread.take() {
             // A panic of the thread was already reported, and the network is gone either way.
             let _ = thread.join();

@@ -14,6 +14,7 @@ use crate::checkpoints::CheckpointRecord;
 use crate::crashes::NodeCrashEvent;
 use crate::driver_events::{AssertionReport, DriverExit};
 use crate::responses::ResponseForm;
+use crate::rounds::RoundRecord;
 use crate::rule::Rule;
 
 /// Identifies a client operation by its process and the time of its invocation.
@@ -199,6 +200,13 @@ pub enum HarnessEvent {
         fault: String,
         /// The result of its probe.
         probe: Value,
+    },
+    /// A round of the fault `rounds` has ended.
+    Round(RoundRecord),
+    /// A fault takes away the majority of a store that does not claim to recover from that by itself.
+    MayNeedOperator {
+        /// The injection's number in the schedule.
+        fault: u64,
     },
     /// A power failure destroyed data of a node.
     PowerLoss(PowerLoss),

@@ -40,7 +40,8 @@ fn relay_bypass(injection: &InjectionRecord) -> Option<String> {
 
 fn cuts_between_nodes(injection: &InjectionRecord, nodes: &[String]) -> bool {
     let is_node = |name: &str| nodes.iter().any(|node| node == name);
-    injection.effect().cuts.iter().any(|(from, to)| is_node(from) && is_node(to))
+    injection.kind == "rounds"
+        || injection.effect().cuts.iter().any(|(from, to)| is_node(from) && is_node(to))
 }
 
 /// Checks that every requested fault kind was injected, and took effect while clients were active.

@@ -136,6 +136,22 @@ fn a_node_that_does_not_recover_after_a_proved_heal_has_lost_liveness() {
 }
 
 #[test]
+fn a_store_may_need_an_operator_only_if_it_has_taken_no_write_since_it_lost_its_majority() {
+    let verdict = |may_need_operator: bool, n_later_operations: u64| {
+        let run = valid_run_with(|run| {
+            run.fail_readiness("n3", "recovery");
+            run.recovery = n_later_operations;
+            if may_need_operator {
+                run.add_harness_event("may-need-operator", 1_002, json!({"fault": 1}));
+            }
+        });
+        check_run(&run).verdict
+    };
+    assert_eq!([verdict(false, 0), verdict(true, 100)], [Invalid, Invalid]);
+    assert_eq!(verdict(true, 0), Unknown);
+}
+
+#[test]
 fn liveness_is_not_checked_if_the_harness_stalled() {
     let run = valid_run_with(|run| {
         run.fail_readiness("n3", "recovery");

@@ -56,7 +56,7 @@ pub(in crate::cli) struct FuzzArgs {
     #[arg(long, value_name = "NUM")]
     runs: Option<u64>,
 
-    /// Number of runs to execute in parallel [default: number of CPUs]
+    /// Number of runs to execute in parallel [default: as many as the CPUs and the memory have room for]
     #[arg(long, value_name = "NUM", value_parser = clap::value_parser!(u8).range(1..=64))]
     jobs: Option<u8>,
 
@@ -194,6 +194,7 @@ pub(in crate::cli) fn run_fuzz(args: &FuzzArgs) -> Result<u8> {
         budget,
         runs: args.runs,
         jobs: args.jobs.map_or(if args.live.live { 1 } else { cores }, usize::from),
+        adapts_jobs: args.jobs.is_none() && !args.live.live && !args.sim,
         seed,
         share: shard.unwrap_or(CampaignShard::ALL),
         out: args.out.clone().unwrap_or_else(|| name.into()),

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 
 use anyhow::Result;
 use squall_nemeses::NetworkKind;
+use squall_nemeses::fault::rounds::ROUNDS;
 use squall_nemeses::link_control::{ShapingCapabilities, ShapingMechanism};
 
 use super::unsupported_faults::FaultRequestSource;
@@ -158,14 +159,14 @@ where
     {
         return switch().map(|()| Some(NetworkSelection::for_switch_network()));
     }
-    let abilities = match why_links_cannot_degrade(
-        Some(NetworkKind::Kernel),
-        plan.deployment_features(),
-        plan.overlay,
-    ) {
-        Some(why) => Err(why),
-        None => abilities(),
-    };
+    if plan.has_rounds() {
+        let Err(no_switch) = switch() else {
+            return Ok(Some(NetworkSelection::for_switch_network()));
+        };
+        return select_kernel_network(plan, kernel_abilities(plan, abilities), Some(&no_switch))
+            .map(Some);
+    }
+    let abilities = kernel_abilities(plan, abilities);
     if plan.network == Some(NetworkKind::Kernel) {
         return select_kernel_network(plan, abilities, None).map(Some);
     }
@@ -180,6 +181,18 @@ where
     match switch() {
         Ok(()) => Ok(Some(NetworkSelection::for_switch_network())),
         Err(no_switch) => select_kernel_network(plan, abilities, Some(&no_switch)).map(Some),
+    }
+}
+
+/// Returns the link faults that the `kernel` back end can inject for `plan`, according to `probe`.
+fn kernel_abilities(
+    plan: &RunPlan,
+    probe: impl FnOnce() -> Result<ShapingCapabilities, String>,
+) -> Result<ShapingCapabilities, String> {
+    let deployment = plan.deployment_features();
+    match why_links_cannot_degrade(Some(NetworkKind::Kernel), deployment, plan.overlay) {
+        Some(why) => Err(why),
+        None => probe(),
     }
 }
 
@@ -210,6 +223,9 @@ fn select_kernel_network(
             plan.link_fault_kinds().into_iter().map(|kind| (kind.to_owned(), why.clone())).collect()
         }
     };
+    if plan.has_rounds() {
+        unsupported.insert(ROUNDS.name.to_owned(), String::new());
+    }
     for why in unsupported.values_mut() {
         match switch_unavailable_reason {
             Some(switch_unavailable_reason) => switch_unavailable_reason.clone_into(why),

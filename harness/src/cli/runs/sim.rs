@@ -13,7 +13,8 @@ use crate::jobs::drive::{JobProgress, RunTime};
 use crate::jobs::sim::explore::{self, simulate_in_parallel};
 use crate::jobs::sim::report::{self as report, SimCampaignSummary};
 use crate::plan::RunPlan;
-use crate::plan::options::plan::{PlanArgs, Planner, plan_from_args, read_plan};
+use crate::plan::options::plan::UsualScope;
+use crate::plan::options::plan::{PlanArgs, Planner, read_plan, simulated_plan_from_args};
 use crate::plan::options::run_options::RunOptions;
 use crate::run::sim;
 use crate::stores::SYSTEMS;
@@ -75,7 +76,10 @@ impl SimPlanSource<'_> {
         let name = args.system_name();
         if SYSTEMS.iter().any(|system| system.name == name) || !Path::new(name).is_file() {
             let options = RunOptions { test: args.clone(), ..RunOptions::default() };
-            return Ok(SimPlanSource::Generated(Box::new(options.planner()?)));
+            return Ok(SimPlanSource::Generated(Box::new(Planner::new(
+                &options,
+                UsualScope::Simulator,
+            )?)));
         }
         let mut defaults = RunOptions::parse(&[name])?.test;
         defaults.seed = args.seed;
@@ -221,7 +225,7 @@ pub(in crate::cli) fn run_batch_worker() -> Result<u8> {
         let args: Vec<String> =
             codec::from_json(&line.context("cannot read the next run to simulate")?)
                 .context("cannot parse the arguments of the run to simulate")?;
-        let outcome = explore::simulate_and_summarise(&plan_from_args(&args)?);
+        let outcome = explore::simulate_and_summarise(&simulated_plan_from_args(&args)?);
         let line = codec::to_json(&outcome);
         writeln!(out, "{line}").and_then(|()| out.flush()).context("cannot write the result")?;
     }

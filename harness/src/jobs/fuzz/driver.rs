@@ -39,6 +39,8 @@ pub(crate) struct FuzzOptions {
     pub runs: Option<u64>,
     /// Number of concurrent jobs.
     pub jobs: usize,
+    /// Whether that is only the first number, which then follows the load of the machine.
+    pub adapts_jobs: bool,
     /// The seed that determines every run.
     pub seed: u64,
     /// This machine's shard of the campaign.
@@ -198,6 +200,7 @@ impl FuzzOptions {
             budget: None,
             runs: Some(100),
             jobs: 1,
+            adapts_jobs: false,
             seed: 7,
             share: CampaignShard::ALL,
             out: "unused".into(),

@@ -3,10 +3,11 @@
 use std::fmt;
 
 use serde_json::Value;
+use squall_nemeses::Fault;
 use squall_workloads::Options;
 
 use super::ShrinkHint;
-use crate::plan::{RunPlan, RunWorkload, node_names};
+use crate::plan::{RunPlan, RunWorkload, is_rounds, node_names};
 use crate::support::codec;
 
 /// Minimum number of clients that a workload accepts.
@@ -28,6 +29,9 @@ const RECOVERY_MS_MIN: u64 = 1_000;
 /// Minimum duration to which a fault is shortened.
 const FAULT_MS_MIN: u64 = 200;
 
+/// The most bouts from which single rounds are removed.
+const BOUTS_MAX: usize = 3;
+
 /// One way of making a plan smaller. Equally promising reductions are tried in the order of these
 /// variants, so that faults of the same kind are removed together.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,6 +44,8 @@ pub(crate) enum PlanReduction {
     Recovery,
     /// Removes one fault.
     Fault { kind: String, id: u64 },
+    /// Removes one round from a bout.
+    Round { id: u64, number: u32 },
     /// Removes one workload from a mix.
     Workload(String),
     /// Reduces the cluster to this many nodes.
@@ -69,6 +75,9 @@ impl fmt::Display for PlanReduction {
             PlanReduction::AllFaults => formatter.write_str("all faults"),
             PlanReduction::Recovery => formatter.write_str("most of the recovery phase"),
             PlanReduction::Fault { kind, id } => write!(formatter, "{kind} {id}"),
+            PlanReduction::Round { id, number } => {
+                write!(formatter, "round {number} of fault {id}")
+            }
             PlanReduction::Workload(label) => write!(formatter, "the workload {label}"),
             PlanReduction::Nodes(nodes) => write!(formatter, "all but {nodes} nodes"),
             PlanReduction::Clients(clients) => write!(formatter, "all but {clients} clients"),
@@ -95,11 +104,13 @@ pub(crate) fn opening_reductions(plan: &RunPlan, hint: &ShrinkHint) -> Vec<Vec<P
         && plan.schedule.iter().any(|it| it.id == suspect)
     {
         let others = plan.schedule.iter().filter(|it| it.id != suspect);
-        steps.push(
-            others
-                .map(|it| PlanReduction::Fault { kind: it.fault.kind().to_owned(), id: it.id })
-                .collect(),
-        );
+        let removal = |it: &crate::plan::FaultInjection| PlanReduction::Fault {
+            kind: it.fault.kind().to_owned(),
+            id: it.id,
+        };
+        let mut alone = Vec::from_iter(others.map(removal));
+        alone.extend(time_around_bout(plan, suspect));
+        steps.push(alone);
     }
     if let Some(end) = &end {
         // Without faults, there is nothing to recover from.
@@ -111,6 +122,17 @@ pub(crate) fn opening_reductions(plan: &RunPlan, hint: &ShrinkHint) -> Vec<Vec<P
     steps.extend([end, no_faults].into_iter().flatten().map(|reduction| vec![reduction]));
     steps.dedup();
     steps
+}
+
+/// If fault `id` is a bout, returns the reductions that leave little more than the time that it took.
+fn time_around_bout(plan: &RunPlan, id: u64) -> Vec<PlanReduction> {
+    let Some(bout) = plan.schedule.iter().find(|it| it.id == id && is_rounds(it.fault.info()))
+    else {
+        return Vec::new();
+    };
+    let next_ms = plan.schedule.iter().map(|it| it.at_ms).filter(|ms| *ms > bout.at_ms).min();
+    let end = next_ms.and_then(|ms| end_at(plan, ms + (ms - bout.at_ms) / 2));
+    end.into_iter().chain([PlanReduction::LeadIn]).collect()
 }
 
 /// Returns the reductions that leave a valid plan. Those that shorten a fault or the idle time
@@ -128,6 +150,7 @@ pub(crate) fn candidate_reductions(
     let mut all: Vec<PlanReduction> = plan.schedule.iter().map(fault).collect();
     let options = plan.workload.options();
     all.extend(early_end_reduction(plan, hint));
+    all.extend(round_reductions(plan));
     if let RunWorkload::Mixed(mixed) = &plan.workload {
         all.extend(mixed.labels().map(PlanReduction::Workload));
     }
@@ -153,6 +176,8 @@ pub(crate) fn candidate_reductions(
     );
     if include_durations {
         let long = plan.schedule.iter().filter(|it| it.for_ms / 2 >= FAULT_MS_MIN);
+        // These end by themselves.
+        let long = long.filter(|it| !is_rounds(it.fault.info()) && !it.after_final_reads);
         all.extend(long.map(|it| PlanReduction::HalveFault { id: it.id, for_ms: it.for_ms }));
         let quiet_ms = lead_in_ms(plan).unwrap_or(0);
         all.extend(
@@ -161,6 +186,21 @@ pub(crate) fn candidate_reductions(
     }
     all.retain(|cut| apply_reduction(plan, cut).is_some());
     all
+}
+
+/// Returns a reduction for each round, once so few bouts are left that most of their rounds matter.
+fn round_reductions(plan: &RunPlan) -> Vec<PlanReduction> {
+    let mut reductions = Vec::new();
+    let mut n_bouts = 0;
+    for injection in &plan.schedule {
+        if let Fault::Rounds(bout) = &injection.fault {
+            n_bouts += 1;
+            let reduction =
+                |number: &u32| PlanReduction::Round { id: injection.id, number: *number };
+            reductions.extend(bout.play.iter().map(reduction));
+        }
+    }
+    if n_bouts <= BOUTS_MAX { reductions } else { Vec::new() }
 }
 
 /// Returns a reduction that ends the fault phase after the violation or after the last fault,
@@ -224,6 +264,11 @@ fn apply_reduction(plan: &RunPlan, reduction: &PlanReduction) -> Option<RunPlan>
             plan.script.retain(|scripted| scripted.at_us < end_us);
         }
         PlanReduction::Fault { id, .. } => plan.retain_injections(|injection| injection.id != *id),
+        PlanReduction::Round { id, number } => {
+            let injection = plan.schedule.iter_mut().find(|it| it.id == *id)?;
+            let Fault::Rounds(bout) = &mut injection.fault else { return None };
+            bout.play.retain(|it| it != number);
+        }
         PlanReduction::Workload(label) => {
             let RunWorkload::Mixed(mixed) = &plan.workload else { return None };
             plan.workload = mixed.without_workload(label, plan.seed)?;

@@ -4,6 +4,8 @@ use std::path::Path;
 
 use squall_checker::verdict::Verdict;
 
+use squall_nemeses::Fault;
+
 use crate::jobs::drive::JobStop;
 use crate::jobs::shrink::ShrinkResult;
 use crate::plan::{FaultInjection, RunPlan};
@@ -115,7 +117,10 @@ pub(crate) fn describe_fault(injection: &FaultInjection) -> String {
     let when = when.as_ref().map(|when| format!(", after {when}")).unwrap_or_default();
     let seconds = |ms: u64| ms as f64 / 1_000.0;
     let repeats = injection.repeat_ms.map(|ms| format!(" every {ms} ms")).unwrap_or_default();
-    let kind = format!("{}{repeats}", fault.kind());
+    let kind = match fault {
+        Fault::Rounds(bout) => format!("a bout of {}", plural(bout.play.len() as u64, "round")),
+        _ => format!("{}{repeats}", fault.kind()),
+    };
     let start =
         step.after.map_or_else(|| format!("at {:.1} s", seconds(*at_ms)), |it| it.to_string());
     let end = step

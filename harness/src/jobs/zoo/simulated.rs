@@ -12,7 +12,7 @@ use squall_checker::verdict::Verdict;
 
 use super::rounds::ZooFaultSet;
 use super::subject::ZooSubject;
-use crate::plan::options::plan::plan_from_args;
+use crate::plan::options::plan::simulated_plan_from_args;
 use crate::run::sim::{Options, simulate_plan};
 
 /// The results of testing one planted bug or bug-free control in the simulator.
@@ -38,7 +38,7 @@ pub(super) fn run_simulations(
     let mut tally = SimulatedRunCounts::default();
     for number in 0..n_runs {
         let faults = if number % 2 == 0 { ZooFaultSet::Expected } else { ZooFaultSet::Storm };
-        let plan = plan_from_args(&subject.run_args(faults, seed + u64::from(number)))?;
+        let plan = simulated_plan_from_args(&subject.run_args(faults, seed + u64::from(number)))?;
         let report = simulate_plan(&plan, &Options::default()).map_err(anyhow::Error::msg)?;
         let result = report.judgement.context("cannot check a simulated run")?;
         tally.runs += 1;

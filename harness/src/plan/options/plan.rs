@@ -29,6 +29,7 @@ pub(crate) use self::cluster_file::is_cluster_file;
 pub(crate) use self::file::read_text;
 use self::nodes::{NodeCount, parse_node_count};
 pub use self::planner::plan_from_args;
+pub(crate) use self::planner::simulated_plan_from_args;
 pub(crate) use self::planner::{Planner, UsualScope, print_plan_warnings};
 pub(crate) use self::saved::{cluster_file_path, read_plan, with_cluster_file};
 use self::settings::parse_guarantee;
@@ -179,7 +180,7 @@ pub(crate) struct PlanArgs {
 
     /// Percentage of operations that are reads [default: 50]
     #[arg(long, value_name = "PERCENT", help_heading = "Clients")]
-    reads: Option<u32>,
+    pub(crate) reads: Option<u32>,
 
     /// For the `register` workload: percentage of updates that are compare-and-set operations
     /// instead of plain writes [default: 0]
@@ -242,7 +243,7 @@ pub(crate) struct PlanArgs {
             value_parser = clap::value_parser!(u32).range(..=i64::from(SPARES_MAX))
         )
     ]
-    spares: Option<u32>,
+    pub(crate) spares: Option<u32>,
 
     /// For the `quorum` store: number of replicas of each key [default: 3, or all nodes if there
     /// are fewer]

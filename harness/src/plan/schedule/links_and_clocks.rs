@@ -3,8 +3,11 @@
 //! They run beside the other faults, which keep their times. Each avoids the faults that could hide
 //! it from its probe, or that it could make fail.
 
+use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
 
+use squall_nemeses::TargetChoice;
+use squall_nemeses::fault::links::LinkSelector;
 use squall_nemeses::{Fault, FaultRng, NetworkKind};
 
 use crate::plan::{FaultInjection, RunPlan, node_names};
@@ -29,6 +32,36 @@ fn may_overlap(added: &str, other: &str) -> bool {
 }
 
 impl RunPlan {
+    /// Moves link faults to the links of the clients: all faults of a single server, and beside
+    /// `client-cut`, three in four of each kind.
+    pub(crate) fn aim_link_faults_at_clients(&mut self) {
+        let is_single = self.system.nodes() == 1;
+        if !is_single && !self.fault_kinds().contains("client-cut") {
+            return;
+        }
+        let serving = self.system.roles().into_iter().filter(|role| role.serves_clients);
+        let nodes = Vec::from_iter(serving.flat_map(|role| role.nodes));
+        let mut n_by_kind: BTreeMap<&str, usize> = BTreeMap::new();
+        for (injection, node) in self.schedule.iter_mut().zip(nodes.iter().cycle()) {
+            let (kind, has_role) = (injection.fault.kind(), injection.role.is_some());
+            let Some(links) = injection.fault.links_mut() else { continue };
+            let n_earlier = n_by_kind.entry(kind).or_default();
+            *n_earlier += 1;
+            let is_moved = is_single || (!n_earlier.is_multiple_of(4) && !has_role);
+            let target = match links {
+                LinkSelector::Clients(_) => continue,
+                _ if !is_moved => continue,
+                LinkSelector::Around(it) | LinkSelector::From(it) | LinkSelector::To(it) => {
+                    it.clone()
+                }
+                LinkSelector::Everywhere | LinkSelector::Links(_) => {
+                    TargetChoice::Node(node.clone())
+                }
+            };
+            *links = LinkSelector::Clients(target);
+        }
+    }
+
     /// Adds one fault of each of `kinds`, which are among [`KINDS`].
     pub(crate) fn add_link_and_clock_faults(
         &mut self,

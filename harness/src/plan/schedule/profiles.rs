@@ -148,7 +148,8 @@ pub const PROFILES: &[FaultProfile] = &[
     },
     FaultProfile {
         name: "short-terms",
-        about: "each new leader is isolated, killed or paused soon after its election, under load",
+        about: "the fault `rounds`; where that cannot run, each new leader is isolated, killed or \
+             paused soon after its election",
         kinds: &["partition", "kill", "pause"],
         aim: TargetPolicy::Leader,
         // Shorter than an election plus the new leader's first log entries.

@@ -174,6 +174,12 @@ pub(super) struct RunFaults<'a> {
 impl<'a> RunFaults<'a> {
     pub(super) fn new(history: &'a History, timeline: &'a Timeline) -> RunFaults<'a> {
         let faults = timeline.injected().filter(|it| it.was_applied() && it.kind != "heal-all");
+        // The restarts of a bout are part of it.
+        let bouts = Vec::from_iter(timeline.injected().filter(|it| it.kind == "rounds"));
+        let is_in_bout = |it: &InjectionRecord| {
+            it.kind == "kill" && bouts.iter().any(|bout| is_active_at(bout, start_ns(it).0))
+        };
+        let faults = faults.filter(|it| !is_in_bout(it));
         let is_run = history.header.as_ref().is_some_and(|header| header.has_nodes_or_faults());
         let are_recorded = is_run || !timeline.injections.is_empty();
         let mut answers_ns: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
@@ -221,7 +227,7 @@ impl<'a> RunFaults<'a> {
         let Some(site) = sites.first() else { return FaultAttribution::default() };
         let removal = || sites.iter().find_map(|site| self.removal_behind(site));
         let version_change = self.version_change_behind(site);
-        if let Some(change) = version_change.or_else(removal) {
+        if let Some(change) = version_change.or_else(removal).or_else(|| self.bout_behind(site)) {
             let likely_fault = Some(SuspectFault::new(change));
             let is_version_change = version_change.is_some();
             return FaultAttribution { likely_fault, is_version_change, ..Default::default() };
@@ -283,6 +289,13 @@ impl<'a> RunFaults<'a> {
         start_ns(fault).1 < site.intact_ns
             && (has_outlived || site.n_affected == 1)
             && !self.takeovers.iter().any(|it| has_deposed(fault, it))
+    }
+
+    /// Returns the bout during which the first write involved returned, if no other fault began before
+    /// the damage showed.
+    fn bout_behind(&self, site: &ViolationSite<'_>) -> Option<&'a InjectionRecord> {
+        let last = self.begun_by(site.found_ns).max_by_key(|it| start_ns(it))?;
+        (last.kind == "rounds" && is_active_at(last, site.written_ns)).then_some(last)
     }
 
     /// Returns the change that had removed all the nodes that gave wrong results, while they did so.
@@ -649,6 +662,10 @@ impl FaultAttribution {
     fn describe_leader_change(&self) -> String {
         self.leader_change.as_ref().map(|it| format!("; {}", it.describe())).unwrap_or_default()
     }
+}
+
+fn is_active_at(fault: &InjectionRecord, time_ns: u64) -> bool {
+    (start_ns(fault).0..=end_ns(fault).1).contains(&time_ns)
 }
 
 /// Quotes the last nemesis event before `line` in another tool's history, whose meaning Squall does

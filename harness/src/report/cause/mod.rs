@@ -6,6 +6,7 @@ mod fault;
 mod keys;
 mod onset;
 mod requests;
+mod rounds;
 mod symptoms;
 mod takeovers;
 #[cfg(test)]
@@ -31,6 +32,8 @@ pub(super) use self::damage::{DamageTotal, HistoryDamage};
 use self::fault::{FaultAttribution, RunFaults, ViolationSite};
 pub(crate) use self::keys::name_violations;
 pub(super) use self::requests::note_on_listings;
+use self::rounds::SuspectRounds;
+pub(super) use self::rounds::recorded_rounds;
 use super::violation_time::violation_span_ns;
 use super::witness::files::decisive_transactions;
 use crate::results::DiagramFiles;
@@ -56,6 +59,8 @@ pub(crate) struct ViolationDiagnosis {
     /// In an upgrade: names the stage, and any limit that the store may need to declare.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) stage: Vec<String>,
+    #[serde(skip_serializing_if = "SuspectRounds::is_empty")]
+    pub(super) rounds: SuspectRounds,
     #[serde(flatten)]
     pub(super) attribution: FaultAttribution,
     /// If registers are not linearizable, the weaker guarantees that they kept.
@@ -185,6 +190,10 @@ impl ViolationDiagnosis {
                 }),
             },
             stage,
+            rounds: attribution
+                .as_ref()
+                .map(|it| SuspectRounds::find(history, it, site))
+                .unwrap_or_default(),
             attribution: attribution.unwrap_or_default(),
             symptoms: symptoms.unwrap_or_default(),
             violations: Vec::new(),

@@ -75,6 +75,7 @@ pub(crate) fn render_run_page(report: &Report, inputs: &HtmlReportInputs<'_>) ->
         ("Rules", "rules", tables::render_rule_verdicts_table(&summary)),
         ("Assertions", "assertions", tables::assertions_table(&summary)),
         ("Faults", "faults", tables::faults_table(&summary)),
+        ("Rounds", "rounds", tables::rounds_table(inputs, &summary)),
         ("Leader changes", "leaders", tables::failovers_table(&summary)),
         ("Latency by phase", "latency", tables::latency_table(&summary)),
         ("Configuration and files", "everything", tables::files_section(report, inputs)),

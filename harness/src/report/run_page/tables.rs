@@ -6,10 +6,12 @@ use std::path::Path;
 
 use maud::{Html, html};
 use squall_checker::history::mark::RecordedRole;
+use squall_checker::history::rounds::RoundRecord;
 use squall_checker::sorting::LightSort as _;
 use squall_checker::verdict::Verdict;
 
 use super::{fault_target_text, timeline_link, verdict_badge};
+use crate::report::cause::recorded_rounds;
 use crate::report::content::ReportContent;
 use crate::report::crash_points;
 use crate::report::links::program_logs;
@@ -48,6 +50,24 @@ pub(super) fn assertions_table(summary: &ReportContent<'_>) -> Html {
         (text_cells([it.message.clone(), it.kind.to_string(), it.describe().into()]), it.failed)
     });
     html! { @if !assertions.is_empty() { (html_table(["message", "kind", "in this run"], rows)) } }
+}
+
+/// Lists the rounds, and marks those behind the violation.
+pub(super) fn rounds_table(inputs: &HtmlReportInputs<'_>, summary: &ReportContent<'_>) -> Html {
+    let mut rounds = Vec::from_iter(recorded_rounds(inputs.history));
+    let is_suspect = |round: &RoundRecord| summary.cause.rounds.contains(round);
+    rounds.sort_by_key(|round| !is_suspect(round));
+    let rows = rounds.iter().take(ROWS_MAX).map(|round| {
+        let story = truncate_chars(&round.to_string(), 400).to_string();
+        let cells = [
+            round.fault.to_string(),
+            round.number.to_string(),
+            ns_as_seconds(round.began_ns),
+            story,
+        ];
+        (text_cells(cells), is_suspect(round))
+    });
+    html! { @if !rounds.is_empty() { (html_table(["fault", "round", "start, s", "what happened"], rows)) } }
 }
 
 pub(super) fn faults_table(summary: &ReportContent<'_>) -> Html {

@@ -40,6 +40,7 @@ pub(super) fn explain(report: &Report, has_line_numbers: bool, summary: &mut Res
     lines.extend(describe_other_violations(report).map(SummaryLine::new));
     lines.extend(report.describe_causes().into_iter().map(SummaryLine::cause));
     lines.extend(cause.stage.iter().map(SummaryLine::cause));
+    lines.extend(cause.rounds.summary_lines());
     if cause.may_stem_from_disks() || cause.damage.has_lost_writes() {
         lines.extend(
             losses::describe_disk_losses(&facts.losses, 1).into_iter().map(SummaryLine::new),
@@ -171,6 +172,14 @@ impl Report {
         let facts = &self.evidence;
         let mut causes = self.causes_besides_faults();
         causes.extend(facts.cause.describe_fault_briefly(facts.setting.is_some()));
+        if let Some(line) =
+            facts.power_disclaimer.as_ref().filter(|_| facts.cause.may_stem_from_disks())
+        {
+            let line = escape_text(line);
+            causes.push(format!(
+                "if the store need not survive power failures, set `{line}` in its cluster file"
+            ));
+        }
         causes
     }
 

@@ -239,7 +239,7 @@ fn describe_nodes_and_shape(
         };
     }
     // A user-defined fault without target nodes applies to the whole cluster.
-    if resolved.is_some_and(Receipt::has_commands) {
+    if resolved.is_some_and(|it| it.has_commands() || kind == "rounds") {
         return "all".into();
     }
     if let Some(shape) = shape {

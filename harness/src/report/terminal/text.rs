@@ -149,6 +149,7 @@ fn violation_lines(
     lines.extend(proof.into_iter().chain(rest));
     lines.extend(cause.lines_beyond_damage().map(SummaryLine::cause));
     lines.extend(cause.stage.iter().map(SummaryLine::cause));
+    lines.extend(cause.rounds.summary_lines());
     if let Some(witness) = &result.witness {
         lines.extend(witness_lines(witness, witness_at, limits));
     } else if let (Verdict::Invalid, WitnessLocation::Files { witness, .. }) =

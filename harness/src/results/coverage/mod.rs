@@ -13,6 +13,7 @@ mod events;
 mod faults;
 mod quorum;
 mod raft;
+mod steps;
 #[cfg(test)]
 mod tests;
 
@@ -27,6 +28,7 @@ use squall_node::sim::SimTraceLog;
 
 use self::events::{CoverageEvent, TimedCoverageEvent};
 use self::faults::RunFaultJournal;
+pub(crate) use self::steps::steps_not_taken;
 use crate::results::RunDirectory;
 use crate::results::exit_notes::exit_notes;
 use crate::results::unverified::count_effective_faults;
@@ -54,6 +56,9 @@ pub(crate) struct RunCoverage {
     /// `kill of the leader`.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) scene: BTreeSet<String>,
+    /// The steps that show what a store hides, such as `all-down`. Only real runs record them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) steps: Option<BTreeSet<String>>,
     /// The workloads that the store did not serve.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) skipped_workloads: BTreeSet<String>,
@@ -109,7 +114,8 @@ impl RunCoverage {
         let skipped_workloads =
             skipped_workloads(history).into_iter().map(|it| it.workload).collect();
         let crash_notes = exit_notes(history, history.timeline());
-        RunCoverage { pairs, crash_notes, skipped_workloads, assertions, ..coverage }
+        let steps = Some(steps::steps_taken(history));
+        RunCoverage { pairs, steps, crash_notes, skipped_workloads, assertions, ..coverage }
     }
 }
 

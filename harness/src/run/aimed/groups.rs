@@ -64,6 +64,11 @@ impl ClientPool {
             groups.retain(|group| group.workload != *skipped as usize);
         }
         for group in groups {
+            if group.request == AimedRequest::Round {
+                let stop = stop.subscribe();
+                tasks.push(self.start_round_clients(&group, (system, nodes), activity, stop));
+                continue;
+            }
             let has_lists = matches!(
                 self.plan.workload.component_workloads()[group.workload],
                 RunWorkload::ListAppend(_)

@@ -150,6 +150,7 @@ impl NodeCrashWatch {
     fn record_printed(&self, state: &mut CrashWatchState, report: &CrashReport) {
         let is_of_probe = report.severity != CrashSeverity::Fatal
             && state.probe_ns.as_ref().is_some_and(|it| it.contains(&report.began_ns));
+        let is_of_probe = is_of_probe || self.cluster.is_output_excused(report.began_ns);
         let is_routine = report.severity == CrashSeverity::Logged || report.is_about_connection();
         // When the run ends, a node may see its peers die before it is killed itself.
         let is_late = self.cluster.stopped_ns.get().is_some_and(|it| report.began_ns >= *it);

@@ -245,6 +245,15 @@ impl NodeCluster {
         self.has_ended_trials.get_or_init(|| ());
     }
 
+    /// Makes the errors that the nodes log at these times no violation.
+    pub(crate) fn excuse_output(&self, times_ns: std::ops::Range<u64>) {
+        *self.excused_output_ns.lock().expect("no holder of this lock panics") = times_ns;
+    }
+
+    pub(super) fn is_output_excused(&self, time_ns: u64) -> bool {
+        self.excused_output_ns.lock().expect("no holder of this lock panics").contains(&time_ns)
+    }
+
     fn recent_trials(&self) -> Vec<TrialRequest> {
         if self.has_ended_trials.get().is_some() {
             Vec::new()

@@ -101,6 +101,7 @@ impl NodeCluster {
         }
         let Some(LogScanner { rules, alarm, state }) = self.log_scanner.get() else { return };
         let (forbidden, leads) = (rules.find_forbidden(line), rules.parse_leader_claim(line));
+        let forbidden = forbidden.filter(|_| !self.is_output_excused(self.clock.now_ns()));
         if forbidden.is_none() && leads.is_none() {
             return;
         }

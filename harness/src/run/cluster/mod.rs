@@ -23,6 +23,7 @@ mod startup;
 
 use std::collections::BTreeSet;
 use std::io::BufRead;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -76,6 +77,8 @@ pub(crate) struct NodeCluster {
     child_watch: ChildWatch,
     /// Set once the opening exchange is over.
     has_ended_trials: OnceLock<()>,
+    /// What the nodes log at these times is a reaction to a request that they need not handle.
+    excused_output_ns: Mutex<Range<u64>>,
     /// Until when the command of a custom fault explains the crash of a child process.
     commands_end_ns: Mutex<u64>,
     /// Total number of node starts so far.
@@ -191,6 +194,7 @@ impl NodeCluster {
             stopped_ns: OnceLock::new(),
             child_watch: ChildWatch::default(),
             has_ended_trials: OnceLock::new(),
+            excused_output_ns: Mutex::default(),
             commands_end_ns: Mutex::new(0),
             n_starts: AtomicU64::new(0),
             clocks: None,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use squall_checker::sorting;
 use squall_workloads::ClientOutcome;
@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use super::cues::FaultCues;
 use super::recent_writes::RecentWrites;
+use crate::run::aimed::RoundClients;
 use crate::run::load_pause::LoadPause;
 use crate::run::serving::NodeReplyLog;
 
@@ -30,6 +31,7 @@ pub(crate) struct ClientActivity {
     pub(crate) writes: RecentWrites,
     pub(crate) cues: FaultCues,
     pub(crate) load_pause: LoadPause,
+    pub(crate) round_clients: OnceLock<Arc<RoundClients>>,
     /// When each node last served a client.
     pub(crate) replies: Arc<NodeReplyLog>,
 }
@@ -60,6 +62,7 @@ impl ClientActivity {
             leaving_nodes: Mutex::default(),
             writes: RecentWrites::default(),
             load_pause: LoadPause::default(),
+            round_clients: OnceLock::new(),
             cues: FaultCues::default(),
             replies: Arc::default(),
         })

@@ -21,9 +21,11 @@ use super::heal::FaultObservations;
 use super::inject::InjectionOutcome;
 use super::interference::RecentFaults;
 use super::mechanism::commands::CommandInjector;
+use super::mechanism::gates::GateInjector;
 use super::mechanism::{self, FaultStateUpdate, Injector};
 use super::membership::MembershipInjector;
 use super::network::RunNetwork;
+use super::rounds::RoundRules;
 use super::targets::TargetResolver;
 use super::triggers::watcher::TriggerWatcher;
 use super::triggers::{FaultTriggers, FiredTrigger};
@@ -55,9 +57,13 @@ pub(crate) struct FaultEngine {
     pub(super) exclusive: RwLock<()>,
     pub(super) nodes_that_always_serve: OnceLock<Vec<String>>,
     pub(super) commands: CommandInjector,
+    /// `None` unless the plan has rounds.
+    pub(super) gates: Option<GateInjector>,
+    pub(super) round_rules: RoundRules,
     /// Whether each fault waits until the one before is healed and all nodes are ready.
     takes_turns: bool,
     n_active_faults: AtomicU64,
+    next_unused_id: AtomicU64,
     pub(super) history: RecorderHandle,
 }
 
@@ -81,14 +87,15 @@ impl FaultEngine {
             Arc::new(TargetResolver::new(cluster, &membership, activity, topology, &active_faults));
         let restart_ms = plan.system.spec().recovery_times.map_or(0, |it| it.restart_ms);
         let recovery = Duration::from_millis(restart_ms + StorePace::from_plan(plan).patience_ms);
+        let gated = network.filter(|_| plan.has_rounds());
+        let gates = gated.and_then(|network| GateInjector::new(network, plan.network_seed()));
+        let mut mechanisms =
+            mechanism::all_injectors(cluster, network, &membership, (&commands, activity), plan);
+        mechanisms.extend(gates.iter().map(|it| Arc::new(it.clone()) as Arc<dyn Injector>));
         Arc::new(FaultEngine {
-            mechanisms: mechanism::all_injectors(
-                cluster,
-                network,
-                &membership,
-                (&commands, activity),
-                plan,
-            ),
+            mechanisms,
+            gates,
+            round_rules: RoundRules::from_plan(plan),
             recent_faults: RecentFaults::new(recovery),
             exclusive: RwLock::default(),
             nodes_that_always_serve: OnceLock::new(),
@@ -102,6 +109,7 @@ impl FaultEngine {
             membership,
             targets,
             n_active_faults: AtomicU64::new(0),
+            next_unused_id: AtomicU64::new(plan.unused_fault_id()),
             history,
         })
     }
@@ -149,6 +157,11 @@ impl FaultEngine {
     pub(crate) async fn run_now(&self, injection: &FaultInjection, end: Instant) -> Result<()> {
         let window = FaultWindow { workload_start: Instant::now(), end, last: None };
         self.run_injection(injection, None, window).await
+    }
+
+    /// Returns the id for a fault that the run decides on, and that is therefore not in the plan.
+    pub(in crate::run) fn take_unused_id(&self) -> u64 {
+        self.next_unused_id.fetch_add(1, Ordering::Relaxed)
     }
 
     /// Returns a function that counts the active faults, for the progress bar.
@@ -215,13 +228,21 @@ impl FaultEngine {
 
     /// Injects a fault now, and heals it when it is over. `event` is the event that triggered it.
     pub(super) async fn inject_and_heal(
-        &self,
+        self: &Arc<Self>,
         injection: &FaultInjection,
         mut event: Option<FiredTrigger>,
         mut window: FaultWindow,
     ) -> Result<()> {
         if matches!(injection.fault, Fault::Wipe(_)) {
             return self.wipe_alone(injection, event, window).await;
+        }
+        if let Fault::Rounds(rounds) = &injection.fault {
+            return self.play_bout(injection, rounds, window.end).await;
+        }
+        // A clock may stay skewed beneath a wipe or a bout of rounds.
+        let is_held = injection.episode.as_ref().is_some_and(|step| step.held);
+        if is_held && injection.fault.mechanism() == FaultMechanism::Clocks {
+            return self.run_injection(injection, event, window).await;
         }
         if self.takes_turns {
             return self.inject_in_turn(injection, window).await;

@@ -9,6 +9,8 @@
 //! - [`engine`]: runs each fault from its scheduled time to its heal
 //! - [`episodes`]: starts and ends faults on the progress of other faults and of the store
 //! - [`crash_series`]: runs the crashes at crash points, one at a time
+//! - [`rounds`]: plays a bout of rounds, in which one bare majority after another can talk
+//! - [`depose`]: deposes the leader after the final reads
 //! - [`restarts`]: stops, starts and crashes the nodes of an upgrade
 //! - [`triggers`]: events that faults wait for
 //! - [`targets`]: selects the target nodes when a fault is due
@@ -29,6 +31,7 @@
 pub(crate) mod activity;
 mod crash_series;
 pub(crate) mod cues;
+mod depose;
 mod engine;
 mod episodes;
 pub(super) mod groups;
@@ -42,6 +45,7 @@ mod probe;
 mod pulse;
 pub(crate) mod recent_writes;
 pub(super) mod restarts;
+mod rounds;
 pub(super) mod stages;
 mod targets;
 pub(crate) mod triggers;

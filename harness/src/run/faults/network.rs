@@ -19,6 +19,7 @@ use squall_nemeses::disk::DurabilityRules;
 use squall_nemeses::effect::{
     ConnectionsAwaitingReset, LinkEffectReport, LinkProber, LinkQualityChange,
 };
+use squall_nemeses::gates::LinkGates;
 use squall_nemeses::limits::{CgroupController, CgroupVersion};
 use squall_nemeses::link_control::{LinkChangeSummary, ShapingCapabilities};
 use squall_nemeses::link_quality::{CLIENTS, DirectedLink, LinkQuality};
@@ -101,6 +102,10 @@ struct FaultMechanismsReport<'a> {
 }
 
 impl RunNetwork {
+    pub(super) fn gates(&self) -> Option<LinkGates> {
+        self.links.network().gates()
+    }
+
     /// Sets up link faults and probes on the network `sandbox`. Writes `resolved.json`, which lists
     /// the chosen mechanisms and the reasons why better ones were unavailable.
     pub(crate) fn open(

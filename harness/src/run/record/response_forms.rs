@@ -19,7 +19,7 @@ const FORMS_MAX: usize = 200;
 const FORM_CHARS_MAX: usize = 400;
 
 /// The faults that end no process.
-const GENTLE_FAULTS: [&str; 4] = ["partition", "pause", "delay", "clock"];
+const GENTLE_FAULTS: [&str; 5] = ["partition", "pause", "delay", "clock", "rounds"];
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct ResponseFormKey {

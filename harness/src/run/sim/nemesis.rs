@@ -399,6 +399,7 @@ pub(super) fn unsupported_reason(injection: &FaultInjection) -> Option<&'static 
         | FaultMechanism::Motion
         | FaultMechanism::Clocks
         | FaultMechanism::System => None,
+        FaultMechanism::Gates => Some("the simulator does not count or hold packets"),
         FaultMechanism::Links => Some("simulated network links can be cut, but not degraded"),
         FaultMechanism::Limits => Some("the simulator does not support CPU or memory limits"),
         FaultMechanism::Disks => {

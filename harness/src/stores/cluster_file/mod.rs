@@ -50,7 +50,7 @@ pub(crate) use self::file::{
     secret_table, service_table, setting_guarantee, setting_table, upgrade_table,
 };
 pub(crate) use self::format::ClusterFile;
-use self::format::CommandVariables;
+use self::format::{CommandVariables, NodeProbe};
 pub(crate) use self::guarantee::{LockLease, StoreGuarantee};
 pub(crate) use self::guarantee::{NO_GUARANTEE, is_valid_guarantee};
 pub(crate) use self::hold::HeldCommand;
@@ -63,7 +63,7 @@ use self::nodes::{
     service_mounts, services,
 };
 use self::prefixed::KeyPrefixingClient;
-use self::probe::NodeProber;
+use self::probe::{NodeProber, READY_TIMEOUT, probe_now};
 
 pub(crate) use self::protocol::SQL_ISOLATION_VALUES;
 use self::readiness::ClientPortTracker;
@@ -347,7 +347,9 @@ impl Leadership for ClusterFileAdapter {
                 return Ok(Some(self.refresh_groups(member, command).await));
             }
             let Some(leader) = &file.leader else { return self.is_leader(member).await };
-            let leads = self.probe_member(member, leader).await.is_ok();
+            let (probe, variables) = (NodeProbe::parse(leader), self.node_variables(member));
+            let paths = (&*self.path, &*self.settings.files);
+            let leads = probe_now(&probe, &variables, paths, READY_TIMEOUT).await.is_ok();
             self.leaders.record(&member.id, leads);
             Ok(Some(leads))
         })

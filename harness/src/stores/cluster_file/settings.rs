@@ -236,6 +236,7 @@ impl SystemSettings for ClusterFileSettings {
             queues_and_locks: self.check_queue_and_lock_support(),
             supports_deletes: table.as_ref().is_none_or(|table| table.delete.is_some()),
             supports_cas_on_absent_keys: table.is_none_or(|table| table.create.is_some()),
+            padding: self.cluster.value_padding(),
             client_binding: if has_leader { NodeBinding::Follow } else { NodeBinding::Node },
             ops_per_second_max: self.ops_per_second_max(),
             isolation_level: self.cluster.current_isolation_level(),

@@ -103,7 +103,7 @@ pub(super) fn encode_operation(
     serializable: bool,
 ) -> Option<(&'static str, String)> {
     let key = BASE64_STANDARD.encode(&*operation.key);
-    let encoded = |value: i64| BASE64_STANDARD.encode(value.to_string());
+    let encoded = |value: i64| BASE64_STANDARD.encode(operation.value_text(value));
     Some(match (operation.f, operation.argument) {
         (ClientFunction::Write, OperationArgument::Value(value)) => {
             ("/v3/kv/put", format!(r#"{{"key":"{key}","value":"{}"}}"#, encoded(value)))

@@ -35,7 +35,7 @@ fn send_operation_request(operation: &ClientOperation, send: impl FnOnce(&WireRe
     let key = &*operation.key;
     match (operation.f, operation.argument) {
         (ClientFunction::Write, OperationArgument::Value(value)) => {
-            send(&WireRequest::Put { key, value: &value.to_string() })
+            send(&WireRequest::Put { key, value: &operation.value_text(value) })
         }
         (ClientFunction::Cas, OperationArgument::Pair(expected, new)) => send(&WireRequest::Cas {
             key,

@@ -53,9 +53,12 @@ const NO_PLURAL: &[&str] = &[
 /// Formats a count of faults of one kind: `9 partitions`, `2 lb-flushes`, `3 read-only`.
 pub(crate) fn format_fault_count(number: u64, kind: &str) -> String {
     let last = kind.rsplit('-').next().unwrap_or(kind);
-    match NO_PLURAL.contains(&last) {
-        true => format!("{} {kind}", format_count(number)),
-        false => plural(number, kind),
+    if kind == "rounds" {
+        plural(number, "bout") + " of rounds"
+    } else if NO_PLURAL.contains(&last) {
+        format!("{} {kind}", format_count(number))
+    } else {
+        plural(number, kind)
     }
 }
 
@@ -261,6 +264,7 @@ mod tests {
         2 certificates
         2 secede
         2 wipes
+        2 bouts of rounds
         ");
         assert_eq!(
             [format_fault_count(1, "kill"), format_fault_count(1, "read-only")],

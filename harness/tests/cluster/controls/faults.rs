@@ -32,7 +32,8 @@ const NOTICED: [(&str, &str, &str); 6] = [
 ];
 
 /// The other faults, each with a test in which a program or the store sees the effect.
-const OBSERVED: [(&str, &str); 32] = [
+const OBSERVED: [(&str, &str); 33] = [
+    ("rounds", "rounds_find_a_term_that_is_not_stored_from_the_history_alone"),
     ("transfer", "the_nodes_own_traces_show_a_transfer"),
     ("membership", "a_removed_member_exits_and_rejoins_as_a_new_member"),
     ("cpu", "redis_is_throttled_to_its_cpu_quota_until_the_heal"),

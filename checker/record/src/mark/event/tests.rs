@@ -32,6 +32,8 @@ unfinished-script true
 left-out-workload {"workload":"queue","reason":"why"}
 fault-scope {"id":3,"role":"db","cut_from":["proxy"]}
 fault-repeat {"fault":"flush","probe":{"ok":true}}
+round {"fault":1,"number":2,"began_ns":3,"majority":["n1","n2"],"restarted":"n1","node":"n2","leads":true,"cut":"counted","packets":2,"acknowledged":0,"branch":3,"stopped":9,"ok":true}
+may-need-operator {"fault":1}
 power-loss {"node":"n1","files":[{"path":"a","bytes":1,"age_ms":2,"lost_name":false}],"scratch":[["b",3]]}
 unmoved-deadline {"node":"n1","call":"timerfd_settime"}
 not-rejoined ["n2"]

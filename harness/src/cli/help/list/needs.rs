@@ -53,6 +53,7 @@ fn machine_requirements(info: &FaultInfo) -> Option<String> {
         FaultMechanism::Clocks => {
             Some(format!("an {} CPU and {}", clock::ARCHITECTURE, Feature::Ptrace.name()))
         }
+        FaultMechanism::Gates => Some("/dev/net/tun".into()),
         FaultMechanism::Disks => Some("FUSE (/dev/fuse)".into()),
         FaultMechanism::Balancer => Some("iptables with NAT".into()),
         _ => info.controller().map(|it| format!("a cgroup with the {} controller", it.name())),
@@ -61,7 +62,7 @@ fn machine_requirements(info: &FaultInfo) -> Option<String> {
 
 fn is_relayable(info: &FaultInfo) -> bool {
     match info.mechanism {
-        FaultMechanism::Cuts => true,
+        FaultMechanism::Cuts | FaultMechanism::Gates => true,
         FaultMechanism::Links if !info.targets_failure_domain() => {
             link_settings_of_sample_faults(info).iter().all(LoopbackRelay::supports)
         }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 
 use super::budget::CampaignBudget;
+use super::capacity::RunCapacity;
 use super::pairs::kinds_to_pair;
 use super::run_facts::{read_history_facts, read_run_summary};
 use super::scheduler::{ActiveJobs, FuzzJob, JobScheduler, mean_run_duration};
@@ -60,12 +61,17 @@ pub(in crate::jobs::fuzz) struct CampaignExecutor<'a> {
     /// Whether the rest of the budget is too short for a new run.
     is_search_over: bool,
     longest_time_limit: Duration,
+    capacity: RunCapacity,
 }
 
 impl Job for CampaignExecutor<'_> {
     type Tag = FuzzJob;
 
     fn next(&mut self, active: &[&FuzzJob]) -> Result<Option<(FuzzJob, RunRequest)>> {
+        self.capacity.observe(active.len());
+        if active.len() >= self.capacity.limit() {
+            return Ok(None);
+        }
         loop {
             self.is_search_over |= self.budget.is_search_over(mean_run_duration(&self.store));
             let job = self.next_job(active)?;
@@ -88,7 +94,11 @@ impl Job for CampaignExecutor<'_> {
             FuzzJob::Shrink { shrink, .. } => self.record_shrink(*shrink, &run),
             FuzzJob::Run { id, args, system } => {
                 self.longest_time_limit = self.longest_time_limit.max(run.time_limit);
-                self.record_run(self.build_run_record(id, args, system, run))
+                let record = self.build_run_record(id, args, system, run);
+                if record.overloaded {
+                    self.capacity.back_off_after_stall();
+                }
+                self.record_run(record)
             }
             FuzzJob::Batch { id, run_args } => self.record_batch(id, &run_args, &run),
         }
@@ -159,6 +169,7 @@ impl<'a> CampaignExecutor<'a> {
         publish: &'a dyn Fn() -> Result<()>,
     ) -> CampaignExecutor<'a> {
         CampaignExecutor {
+            capacity: RunCapacity::new(scheduler.options.jobs, scheduler.options.adapts_jobs),
             scheduler,
             store,
             budget,
@@ -184,7 +195,8 @@ impl<'a> CampaignExecutor<'a> {
         };
         let mut own = self.store.records.values().filter(|it| it.why != RunPurpose::Canary);
         Ok(JobTerms {
-            jobs: options.jobs,
+            // One more than can be active, so that the driver keeps asking while all are.
+            jobs: self.capacity.limit_max() + 1,
             cut_off: self.budget.cut_off(),
             has_started: own.any(|it| !it.is_inconclusive()),
             ..JobTerms::new(JobKind::Search, run_time)
@@ -299,10 +311,7 @@ impl<'a> CampaignExecutor<'a> {
             _ => !repeated.iter().any(|known| known.is_same(failure)),
         };
         for failure in BTreeSet::from_iter(record.failures().filter(is_other)) {
-            corpus.save_if_interesting(record, Some(failure));
-        }
-        if record.why == RunPurpose::Search && !record.has_failed() {
-            corpus.save_if_interesting(record, None);
+            corpus.save_failing_plan(record, failure);
         }
         if let Err(error) = corpus.known.record_run((&repeated, &self.store.known_failures), record)
         {

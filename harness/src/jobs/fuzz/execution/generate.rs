@@ -9,14 +9,15 @@ use rand_chacha::ChaCha8Rng;
 use squall_nemeses::{Capability, FaultMechanism};
 
 use super::focus::draw_focus;
-use super::pairs::{kinds_to_pair, pairs_for_turn};
+use super::pairs::{kinds_to_pair, pairs_for_turn, rare_pair_for_turn};
+use super::run_kinds::RunKind;
 use super::settings::draw_settings;
 use crate::host::sandbox::availability;
 use crate::host::sandbox::disks;
 use crate::plan::options::plan::{DurabilityRulesArg, Planner, is_cluster_file};
 use crate::plan::options::run_options::RunOptions;
 use crate::plan::schedule::episode::EPISODES;
-use crate::plan::{RunPlan, fault_info};
+use crate::plan::{RunPlan, SPARES_DEFAULT, fault_info};
 use crate::support::exit::usage;
 use crate::support::seed::generator;
 use crate::support::server_url::WireProtocol;
@@ -25,13 +26,16 @@ use crate::support::server_url::WireProtocol;
 /// for example, it asks for deletes without a register workload.
 const TRIES_MAX: u64 = 100;
 
-/// Number of attempts for which a run keeps the system and the fault pairs of its turn. After that,
-/// they are taken to conflict with the user's arguments.
+/// Number of attempts for which a run keeps the kind of its turn. After that, the store or the user's
+/// arguments are taken to rule it out, and the run tries episodes as often.
 const TRIES_IN_TURN: u64 = 20;
 
-/// Length of the cycle of runs with and without fault pairs. It is a prime, so that every shard gets
-/// runs of both kinds.
-const ROUNDS_PER_CYCLE: u64 = 7;
+/// Length of a built-in system's cycle of runs with and without fault pairs. It is a prime, so that
+/// every shard gets runs of both kinds.
+const TURNS_PER_CYCLE: u64 = 7;
+
+/// The runs in that cycle that have pairs. The others draw a profile that is tuned to these systems.
+const TURNS_WITH_PAIRS: u64 = 2;
 
 /// Percentage of runs under strict disk rules, if a cluster file allows them.
 const STRICT_DISK_RULES_PERCENT: u32 = 35;
@@ -39,7 +43,7 @@ const STRICT_DISK_RULES_PERCENT: u32 = 35;
 /// A relative weight and the arguments or fault profile that it selects.
 pub(crate) type WeightedChoice = (u32, &'static str);
 
-/// Fault profiles and their relative weights. `skew` and `blackout` are weighted so that clock and
+/// Fault profiles for built-in systems, and their relative weights. `skew` and `blackout` are weighted so that clock and
 /// power faults occur as often as each fault kind of `storm`, a short run of which has two or three
 /// of its five kinds.
 const FAULTS: &[WeightedChoice] = &[
@@ -145,7 +149,9 @@ pub(crate) struct RunGenerator<'a> {
 /// The choices that follow from a run's number, so that a campaign covers them evenly.
 struct RunTurn<'a> {
     system: &'a String,
-    /// The pairs of fault kinds that overlap in the run. Without any, a profile is drawn.
+    /// `None` if a profile is drawn, or the user has chosen the faults.
+    kind: Option<RunKind>,
+    /// The pairs of fault kinds that overlap in a run of episodes.
     pairs: Vec<String>,
 }
 
@@ -157,14 +163,18 @@ impl RunGenerator<'_> {
     pub(crate) fn run_args(&self, number: u64) -> Result<Vec<String>> {
         // Derive the run's seed in the same way as `--runs`.
         let seed = crate::support::seed::seed_for_run(self.base_seed(), number);
-        let turn = (!self.simulated).then(|| self.turn(number, seed));
+        let mut turn = (!self.simulated).then(|| self.turn(number, seed, false));
         let fitting = (0..TRIES_MAX).find_map(|attempt| {
             let mut rng = generator(seed ^ attempt.rotate_right(8), "fuzz.run");
-            let turn = turn.as_ref().filter(|_| attempt < TRIES_IN_TURN);
+            if attempt == TRIES_IN_TURN {
+                turn = turn.as_ref().map(|_| self.turn(number, seed, true));
+            }
+            let turn = turn.as_ref().filter(|_| attempt < 2 * TRIES_IN_TURN);
             let drawn = &self.systems[rng.random_range(0..self.systems.len())];
             let given = self.given_options(turn.map_or(drawn, |turn| turn.system), seed).ok()?;
             let options = self.draw_options(&mut rng, &given, seed, turn)?;
-            let plan = options.to_plan().ok()?;
+            let plan = if self.simulated { options.to_simulated_plan() } else { options.to_plan() }
+                .ok()?;
             // Transactions are drawn only for a store that declares an isolation level.
             let is_checkable = plan.workload.transaction_workload_kind().is_none()
                 || plan.system.spec().isolation_level.is_some()
@@ -176,7 +186,10 @@ impl RunGenerator<'_> {
                 }
                 false => is_supported_on_host(&plan),
             };
-            (is_checkable && is_possible).then(|| options.to_args())
+            // Naming a fault injects it even if the store disclaims it.
+            let is_tolerated =
+                turn.is_none_or(|turn| turn.kind.is_none_or(|it| it.is_tolerated_in(&plan)));
+            (is_checkable && is_possible && is_tolerated).then(|| options.to_args())
         });
         fitting.ok_or_else(|| self.incompatible_args_error(seed))
     }
@@ -189,22 +202,35 @@ impl RunGenerator<'_> {
         Ok(given)
     }
 
-    /// Returns the system and the fault pairs of real run `number`.
-    fn turn(&self, number: u64, seed: u64) -> RunTurn<'_> {
+    /// Returns the system and the kind of real run `number`. With `is_fallback`, the kind is episodes.
+    fn turn(&self, number: u64, seed: u64, is_fallback: bool) -> RunTurn<'_> {
         let n_systems = self.systems.len() as u64;
-        let round = number / n_systems;
-        // Each round starts with a random system, so that every shard gets all systems.
-        let first = generator(self.seed ^ round, "fuzz.round").random_range(0..n_systems);
+        let turn = number / n_systems;
+        // Each turn starts with a random system, so that every shard gets all systems.
+        let first = generator(self.seed ^ turn, "fuzz.round").random_range(0..n_systems);
         let system = &self.systems[((first + number) % n_systems) as usize];
-        // The other profiles are tuned to the built-in systems, which therefore get more of them.
-        let n_with_pairs = if is_cluster_file(system) { 5 } else { 2 };
         let mut given = self.given_options(system, seed).unwrap_or_default();
-        if round % ROUNDS_PER_CYCLE >= n_with_pairs || given.test.named_faults().is_some() {
-            return RunTurn { system, pairs: Vec::new() };
+        let (cycle, place) = (turn / TURNS_PER_CYCLE, turn % TURNS_PER_CYCLE);
+        let (kind, n_earlier) = match is_cluster_file(system) {
+            _ if given.test.named_faults().is_some() => (None, 0),
+            true if is_fallback => (Some(RunKind::Episodes), turn),
+            true => {
+                let (kind, n_earlier) = RunKind::in_turn(turn);
+                (Some(kind), n_earlier)
+            }
+            false if place >= TURNS_WITH_PAIRS || is_fallback => (None, 0),
+            false => (Some(RunKind::Episodes), cycle * TURNS_WITH_PAIRS + place),
+        };
+        if kind != Some(RunKind::Episodes) {
+            return RunTurn { system, kind, pairs: Vec::new() };
         }
         given.test.faults = Some(EPISODES.into());
-        let turn = round / ROUNDS_PER_CYCLE * n_with_pairs + round % ROUNDS_PER_CYCLE;
-        RunTurn { system, pairs: pairs_for_turn(&kinds_to_pair(&given), self.seed, turn) }
+        let mut pairs = pairs_for_turn(&kinds_to_pair(&given), self.seed, n_earlier);
+        // A built-in system gets the other kinds from its profiles.
+        if is_cluster_file(system) && n_earlier > 0 {
+            pairs.extend(rare_pair_for_turn(&given, self.seed, n_earlier));
+        }
+        RunTurn { system, kind, pairs }
     }
 
     /// Returns the seed from which each run's seed is derived. It differs for simulated and real
@@ -288,7 +314,7 @@ impl RunGenerator<'_> {
         let mut drawn = store.or(&clients.without(&usual));
         if file.is_some()
             && transactions.is_none()
-            && turn.is_some()
+            && turn.is_some_and(|it| it.kind != Some(RunKind::Rounds))
             && let Some(focus) = draw_focus(given, seed)
         {
             drawn = focus.or(&drawn);
@@ -300,15 +326,26 @@ impl RunGenerator<'_> {
             it.store.spec().recovery_times.is_some()
                 || it.store.capabilities().contains(&Capability::Membership)
         });
-        test.time = (!is_slow).then_some(u64::from(time_s) * 1_000);
+        let kind = turn.and_then(|turn| turn.kind);
+        test.time =
+            (!is_slow && kind != Some(RunKind::Rounds)).then_some(u64::from(time_s) * 1_000);
         test.overlap = turn.map(|turn| turn.pairs.clone()).unwrap_or_default();
-        test.faults = Some(if test.overlap.is_empty() { faults } else { EPISODES }.into());
+        test.faults = Some(faults.into());
+        let needs_spares =
+            |pair: &String| pair.split('+').any(|it| ["grow", "replace"].contains(&it));
+        test.spares = test.overlap.iter().any(needs_spares).then_some(SPARES_DEFAULT);
         if file.as_ref().is_some_and(allows_strict_disk_rules)
             && rng.random_range(0..100) < STRICT_DISK_RULES_PERCENT
         {
             test.disk_rules = Some(DurabilityRulesArg::PosixStrict);
         }
-        Some(given.or(&drawn))
+        let mut of_kind = kind.map(RunKind::options).unwrap_or_default();
+        // The rate and the mix that the file sets come first.
+        if matches!(kind, Some(RunKind::Flood | RunKind::Rounds)) {
+            of_kind.test.rate = usual.test.rate.or(of_kind.test.rate);
+            of_kind.test.reads = usual.test.reads.or(of_kind.test.reads);
+        }
+        Some(given.or(&of_kind.or(&drawn)))
     }
 }
 

@@ -4,13 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
-use squall_nemeses::{FaultInfo, FaultMechanism};
+use squall_nemeses::{FAULTS, FaultInfo, FaultMechanism};
 
 use super::generate::has_simulated_disks;
 use crate::jobs::fuzz::RunRecord;
-use crate::plan::omission_reason;
 use crate::plan::options::run_options::RunOptions;
-use crate::plan::schedule::episode::mix::pairable_kinds;
+use crate::plan::schedule::episode::mix::{pairable_kinds, runs_alone};
+use crate::plan::{RunPlan, omission_reason};
 use crate::results::coverage::fault_pair_name;
 use crate::support::seed::{generator, shuffle};
 
@@ -22,14 +22,37 @@ const LISTED_PAIRS_MAX: usize = 12;
 
 /// Returns the fault kinds that a campaign pairs up for the system of `run`.
 pub(in crate::jobs::fuzz) fn kinds_to_pair(run: &RunOptions) -> BTreeSet<String> {
-    let Ok(plan) = run.to_plan() else { return BTreeSet::new() };
+    run.to_plan()
+        .map(|plan| possible_kinds(&plan, pairable_kinds(&plan.system)))
+        .unwrap_or_default()
+}
+
+/// Returns one of the other fault kinds, paired with an outage, for a system's run number `turn` with
+/// pairs. Two kills at once count among them.
+pub(super) fn rare_pair_for_turn(run: &RunOptions, seed: u64, turn: u64) -> Option<String> {
+    let plan = run.to_plan().ok()?;
+    let paired = possible_kinds(&plan, pairable_kinds(&plan.system));
+    let outage = ["partition", "pause", "kill"].into_iter().find(|it| paired.contains(*it))?;
+    let others = FAULTS.iter().filter(|it| !paired.contains(it.name) && !runs_alone(it));
+    let kinds = possible_kinds(&plan, others.collect());
+    let mut pairs = Vec::from_iter(kinds.iter().map(|kind| fault_pair_name(kind, outage)));
+    if paired.contains("kill") && plan.system.nodes() > 2 {
+        pairs.push(fault_pair_name("kill", "kill"));
+    }
+    shuffle(&mut pairs, &mut generator(seed, "fuzz.rare-pairs"));
+    let index = turn.checked_rem(pairs.len() as u64)?;
+    Some(pairs.swap_remove(index as usize))
+}
+
+/// Returns the names of those `kinds` that the store tolerates, and whose disks this machine has.
+fn possible_kinds(plan: &RunPlan, kinds: Vec<&FaultInfo>) -> BTreeSet<String> {
     let deployment =
         squall_nemeses::DeploymentFeatures { spares: true, ..plan.deployment_features() };
     let is_possible = |info: &&FaultInfo| {
         omission_reason(info, &plan.system, deployment).is_none()
             && (info.mechanism != FaultMechanism::Disks || has_simulated_disks())
     };
-    let kinds = pairable_kinds(&plan.system).into_iter().filter(is_possible);
+    let kinds = kinds.into_iter().filter(is_possible);
     kinds.map(|info| info.name.to_owned()).collect()
 }
 

@@ -1,11 +1,10 @@
-//! The corpus: plans that failed or reached new coverage, kept between campaigns.
+//! The corpus: plans that failed, kept between campaigns.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use squall_checker::sorting::LightSort as _;
 
 use super::known::{KnownFailure, KnownFailureList};
 use crate::jobs::fuzz::record::RunRecord;
@@ -24,11 +23,6 @@ use crate::support::files;
 /// Maximum number of plans kept per failure group.
 const FAILED_MAX: usize = 2;
 
-/// Maximum number of plans kept for new coverage. The oldest are evicted first.
-const NOVEL_MAX: usize = 200;
-
-const PLAN_SIGNATURE: &str = "\"squall_plan\"";
-
 /// A directory of test plans that is kept from one fuzzing campaign to the next. A campaign replays
 /// the plans that it finds there, and saves new ones for later campaigns.
 #[derive(Debug)]
@@ -36,7 +30,7 @@ pub(in crate::jobs::fuzz) struct Corpus {
     dir: PathBuf,
     /// The campaign's systems.
     systems: Vec<String>,
-    /// The saved plans of these systems, with the failing ones first.
+    /// The saved plans of these systems, in the order of their names.
     pub(in crate::jobs::fuzz) plans: Vec<CorpusEntry>,
     /// See [`EarlierNames::checkouts`].
     pub(in crate::jobs::fuzz) checkouts: BTreeSet<String>,
@@ -91,7 +85,6 @@ impl Corpus {
             known: KnownFailureList::from_corpus_dir(dir),
         };
         let mut other_systems = BTreeSet::new();
-        // The order of the names puts `failed-…` before `novel-…`.
         for name in list_plan_files(dir)? {
             let Some(plan) = read_plan_file(&dir.join(&name)) else { continue };
             let Some(system) = system_of_plan(&name, &plan, systems) else {
@@ -162,57 +155,24 @@ impl Corpus {
         })
     }
 
-    /// Saves a run's plan in the corpus for its `failure`, or else if the run reached new coverage: a new
-    /// combination of fault, node role and phase. If saving fails, the error is only logged.
-    pub(in crate::jobs::fuzz) fn save_if_interesting(
+    /// Saves a run's plan in the corpus for its `failure`. If saving fails, the error is only logged.
+    pub(in crate::jobs::fuzz) fn save_failing_plan(
         &self,
         record: &RunRecord,
-        failure: Option<&FailureKey>,
+        failure: &FailureKey,
     ) {
-        let combinations = record.coverage.sights.iter().filter(|state| state.contains(' '));
         let system = system_tag(record.system(), &self.systems);
-        let names: Vec<String> = match failure.map(|it| short_hash(&it.to_string())) {
-            Some(hash) => {
-                (0..FAILED_MAX).map(|k| format!("failed-{hash}{system}{k}.json")).collect()
-            }
-            None => combinations
-                .map(|state| format!("novel{system}{}.json", short_hash(state)))
-                .collect(),
-        };
+        let hash = short_hash(&failure.to_string());
+        let names =
+            Vec::from_iter((0..FAILED_MAX).map(|k| format!("failed-{hash}{system}{k}.json")));
         let Some(name) = names.iter().find(|name| is_free(&self.dir.join(name))) else { return };
         let written = plan_from_args(&record.words).and_then(|plan| {
             files::replace(&self.dir.join(name), plan.to_json())
                 .context("cannot write a plan to the corpus")
         });
-        if let Err(error) = written.and_then(|()| self.evict_oldest_coverage_plans()) {
+        if let Err(error) = written {
             tracing::warn!(%error, "cannot save a plan in the corpus");
         }
-    }
-
-    /// Returns whether a campaign saved the file `name` for its coverage. Users may add plans too.
-    fn is_coverage_plan(&self, name: &str) -> bool {
-        let Some(hashes) = name.strip_prefix("novel-").and_then(|it| it.strip_suffix(".json"))
-        else {
-            return false;
-        };
-        let is_hash = |it: &str| it.len() == 8 && u32::from_str_radix(it, 16).is_ok();
-        hashes.trim_start_matches("of-").split('-').all(is_hash)
-            && files::starts_with_signature(&self.dir.join(name), PLAN_SIGNATURE)
-    }
-
-    fn evict_oldest_coverage_plans(&self) -> Result<()> {
-        let novel =
-            list_plan_files(&self.dir)?.into_iter().filter(|name| self.is_coverage_plan(name));
-        let mut novel: Vec<_> = novel
-            .map(|name| self.dir.join(name))
-            .map(|path| (path.metadata().and_then(|found| found.modified()).ok(), path))
-            .collect();
-        novel.light_sort();
-        let n_excess = novel.len().saturating_sub(NOVEL_MAX);
-        for (_, path) in novel.iter().take(n_excess) {
-            fs::remove_file(path).with_context(|| format!("cannot remove {}", path.display()))?;
-        }
-        Ok(())
     }
 }
 
@@ -266,17 +226,14 @@ mod tests {
     use crate::jobs::fuzz::store::tests::sample_record;
 
     #[test]
-    fn two_plans_per_failure_and_one_per_new_state_are_kept() {
+    fn two_plans_per_failure_are_kept_beside_other_plans() {
         let dir = tempfile::tempdir().unwrap();
         let open = |system: &str| Corpus::open(dir.path(), &[system.into()]).unwrap();
         let (corpus, failure) = (open("raft"), "raft: rule".into());
         (0..4).for_each(|it| {
-            corpus.save_if_interesting(&sample_record(it, Verdict::Invalid), Some(&failure))
+            corpus.save_failing_plan(&sample_record(it, Verdict::Invalid), &failure)
         });
-        let mut novel = sample_record(9, Verdict::Valid);
-        novel.coverage.sights =
-            ["kill of the leader during an election".to_owned(), "00ff00ff".to_owned()].into();
-        (0..2).for_each(|_| corpus.save_if_interesting(&novel, None));
+        fs::copy(&open("raft").plans[0].path, dir.path().join("novel-00ff00ff.json")).unwrap();
         let plans = open("raft").plans;
         assert_eq!(Vec::from_iter(plans.iter().map(CorpusEntry::has_failed)), [true, true, false]);
         assert_eq!(plans[0].system, "raft");
@@ -319,7 +276,7 @@ mod tests {
         let kv = write("kv/kv.toml");
         Corpus::open(&dir, std::slice::from_ref(&kv))
             .unwrap()
-            .save_if_interesting(&run(kv), Some(&"kv: rule".into()));
+            .save_failing_plan(&run(kv), &"kv: rule".into());
         ["kv", "tuesday"].into_iter().for_each(|gone| fs::remove_dir_all(path(gone)).unwrap());
         let corpus = Corpus::open(&dir, &[write("friday/squall.toml")]).unwrap();
         assert_eq!(corpus.plans.len(), 2, "{:?}", corpus.plans);

@@ -21,7 +21,7 @@ use crate::jobs::fuzz::shrink_queue::ShrinkBudget;
 use crate::jobs::fuzz::{RunPurpose, RunRecord};
 use crate::jobs::shrink::report::{describe_fault, describe_size};
 use crate::jobs::shrink::{self, EXAMPLE, PLAN, ReproductionRate};
-use crate::plan::options::plan::plan_from_args;
+use crate::plan::options::plan::simulated_plan_from_args;
 use crate::plan::options::run_options::RunOptions;
 use crate::results::failure_key::{self, FailureKey};
 use crate::results::ownership::RUNNING;
@@ -175,7 +175,7 @@ impl ShrinkRecord {
         let hits = store.batches.values().flat_map(|batch| &batch.hits);
         let hit = hits.into_iter().find(|hit| hit.number == self.number && hit.group == self.group);
         let hit = hit.context("cannot find the simulated run to shrink")?;
-        checking::simulate_and_check(run, &plan_from_args(&hit.words)?)
+        checking::simulate_and_check(run, &simulated_plan_from_args(&hit.words)?)
             .map(|dir| compress_run(&dir, store.compress_until))
     }
 
@@ -408,7 +408,7 @@ mod tests {
     /// Writes the files that an exited `squall shrink` leaves in `root`.
     fn write_shrink_output(root: &Path, finished: bool, hits: u32) {
         let words = ["quorum", "--nodes=3", "--time=2s", "--faults=none", "--seed=1"];
-        let plan = plan_from_args(&words.map(str::to_owned)).unwrap();
+        let plan = simulated_plan_from_args(&words.map(str::to_owned)).unwrap();
         let rate = |hits: u32, runs: u32| json!({"hits": hits, "runs": runs});
         let state = json!({
             "squall_shrink": 1, "run": "run", "wanted": "raft: rule", "runs": 9, "steps": [],

@@ -229,6 +229,7 @@ fn coverage_lines(campaign: &CampaignResult, runs: &SystemRunStats) -> Vec<Summa
         ));
     }
     let mut lines = SummaryLine::detail(describe_rate_bound(campaign, runs)).followed_by(details);
+    lines.extend(runs.describe_missing_steps().map(SummaryLine::new));
     if let Some((heading, assertions)) = AssertionCounts::summarize(&runs.assertions) {
         lines.extend(SummaryLine::new(heading).followed_by(assertions));
     }

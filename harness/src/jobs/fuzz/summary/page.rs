@@ -156,7 +156,11 @@ fn faults_section(campaign: &CampaignResult) -> Html {
         let kinds = if kinds.is_empty() { "none".to_owned() } else { kinds };
         (text_cells([system_label(runs), kinds]), false)
     });
-    html! { @if !campaign.systems.is_empty() { (html_table(["system", "faults"], rows)) } }
+    let missing = campaign.systems.iter().filter_map(SystemRunStats::describe_missing_steps);
+    html! {
+        @if !campaign.systems.is_empty() { (html_table(["system", "faults"], rows)) }
+        @for line in missing { p.note { (to_sentence(&line)) } }
+    }
 }
 
 /// Renders, for each system, a matrix of the number of runs in which two fault kinds overlapped.

@@ -450,6 +450,7 @@ pub(crate) mod tests {
             reason: reason.map(str::to_owned),
             groups,
             systems: vec![SystemRunStats {
+                steps: None,
                 assertions: Vec::new(),
                 system: "raft".into(),
                 release: "raft 0.1.0".into(),

@@ -1,7 +1,7 @@
 //! Aggregates a campaign's runs per system release, with real and simulated runs kept separate, and
 //! bounds the violation rate of each.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 use squall_checker::check::assertions::AssertionOutcome;
@@ -13,7 +13,9 @@ use crate::jobs::fuzz::pairs::FaultPairCoverage;
 use crate::jobs::fuzz::state_counts::unseen_state_probability;
 use crate::jobs::{AssertionCounts, JobAccount};
 use crate::plan::options::plan::is_cluster_file;
+use crate::results::coverage::steps_not_taken;
 use crate::results::failure_key::with_settings;
+use crate::support::console::formatting::escape_text;
 use crate::support::statistics::rate_upper_bound;
 
 /// Statistics of the runs of one system release, either all real or all simulated. Coverage-guided
@@ -41,6 +43,9 @@ pub(crate) struct SystemRunStats {
     pub(crate) account: JobAccount,
     /// The pairs of fault kinds that overlapped. Only real runs record them.
     pub(crate) pairs: FaultPairCoverage,
+    /// The steps that conclusive runs of a cluster file took to show what the store hides.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) steps: Option<BTreeSet<String>>,
     /// For each rare situation, such as `two leaders at once`, the number of runs in which it
     /// occurred.
     pub(crate) rare: BTreeMap<String, u64>,
@@ -57,6 +62,14 @@ impl SystemRunStats {
     /// Returns the release and its settings.
     pub(in crate::jobs::fuzz) fn title(&self) -> String {
         with_settings(&self.release, &self.settings)
+    }
+
+    /// Names the steps that no conclusive run has taken, if there are any.
+    pub(in crate::jobs::fuzz) fn describe_missing_steps(&self) -> Option<String> {
+        let missing = steps_not_taken(self.steps.as_ref()?);
+        (!missing.is_empty()).then(|| {
+            format!("not tested on {}: {}", escape_text(&self.title()), missing.join("; "))
+        })
     }
 
     /// Returns the number of runs, whatever their verdict.
@@ -123,6 +136,10 @@ impl<'a> RunStatsBuilder<'a> {
         }
         self.runs.pairs.add_run(record);
         let coverage = &record.coverage;
+        if let Some(steps) = coverage.steps.as_ref().filter(|_| is_cluster_file(record.system())) {
+            let taken = steps.iter().filter(|_| !record.is_inconclusive());
+            self.runs.steps.get_or_insert_default().extend(taken.cloned());
+        }
         self.assertions.extend(&coverage.assertions);
         coverage.sights.iter().for_each(|state| *self.state_counts.entry(state).or_default() += 1);
         self.n_state_visits += u64::from(record.n_sights);

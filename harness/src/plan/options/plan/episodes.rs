@@ -11,9 +11,9 @@ use super::{Planner, UsualScope};
 use crate::plan::schedule::aim::{FaultAim, split_aim};
 use crate::plan::schedule::episode::EPISODES;
 use crate::plan::schedule::episode::generate::EpisodeRecipe;
-use crate::plan::schedule::episode::mix::{claimed_kinds, survives_concurrent_kills};
+use crate::plan::schedule::episode::mix::{claimed_kinds, runs_alone, survives_concurrent_kills};
 use crate::plan::upgrade::StageName;
-use crate::plan::{RunPlan, RunTiming, fault_info, is_wipe};
+use crate::plan::{RunPlan, RunTiming, fault_info, is_rounds};
 use crate::stores::SystemPlan;
 use crate::support::exit::usage;
 
@@ -58,6 +58,10 @@ impl Planner {
         kinds.extend(pairs.iter().flatten().cloned());
         let mut seen = BTreeSet::new();
         kinds.retain(|kind| seen.insert(kind.clone()));
+        let rounds = kinds.extract_if(.., |kind| fault_info(kind).is_ok_and(is_rounds));
+        // A campaign has runs of rounds alone, and an upgrade needs its time for the restarts.
+        let has_bout =
+            rounds.count() > 0 && pairs.is_empty() && self.options.upgrade.upgrade_from.is_none();
         if kinds.is_empty() {
             return refuse(&format!("{} supports none of these faults", system.name()), "");
         }
@@ -71,7 +75,15 @@ impl Planner {
                     && !it.cluster.is_held(kind)
             })
         });
-        Ok(Some(EpisodeRecipe { kinds, repeatable, pairs, concurrent_kills, intensity, aims }))
+        Ok(Some(EpisodeRecipe {
+            kinds,
+            repeatable,
+            pairs,
+            has_bout,
+            concurrent_kills,
+            intensity,
+            aims,
+        }))
     }
 
     /// Returns the fault kinds that `--overlap` names.
@@ -88,8 +100,8 @@ impl Planner {
         }
     }
 
-    /// Gives `plan` its episodes and, where they apply, aimed clients and the last restart.
-    pub(super) fn add_episodes(&self, plan: &mut RunPlan, recipe: &EpisodeRecipe) {
+    /// Gives most of the time of `plan` to the fault phase.
+    pub(super) fn shorten_calm_phases(&self, plan: &mut RunPlan) {
         let RunTiming { warm_up_ms, recovery_ms, .. } = plan.timing;
         let times = plan.system.spec().recovery_times;
         let needed_ms = times.map_or(0, |it| it.failover_ms.max(it.restart_ms)).max(CALM_PHASE_MS);
@@ -101,6 +113,11 @@ impl Planner {
         let warm_up_ms = warm_up_ms.saturating_sub(warm_up_cut_ms);
         let recovery_ms = recovery_ms.saturating_sub(recovery_cut_ms);
         plan.timing = RunTiming { warm_up_ms, storm_ms, recovery_ms, ..plan.timing };
+    }
+
+    /// Gives `plan` its episodes and, where they apply, aimed clients and the last restart.
+    pub(super) fn add_episodes(&self, plan: &mut RunPlan, recipe: &EpisodeRecipe) {
+        self.shorten_calm_phases(plan);
         plan.add_aimed_clients();
         plan.generate_episodes(recipe);
         // A campaign chooses pairs itself, and counts those that its runs reach.
@@ -128,9 +145,9 @@ fn parse_pair(
     let kinds =
         pair.split('+').map(|kind| parse_fault_kinds(("--overlap", kind), system, deployment));
     let kinds: Vec<String> = kinds.collect::<Result<Vec<_>>>()?.concat();
-    if kinds.iter().any(|kind| fault_info(kind).is_ok_and(is_wipe)) {
-        let why = format!("--overlap {pair}: no fault may overlap a wipe");
-        return Err(usage(why, "remove this pair; `--faults wipe` runs wipes on their own"));
+    if let Some(kind) = kinds.iter().find(|kind| fault_info(kind).is_ok_and(runs_alone)) {
+        let why = format!("--overlap {pair}: no fault may overlap `{kind}`");
+        return Err(usage(why, format!("remove this pair; `--faults {kind}` runs it on its own")));
     }
     if system.nodes() == 1 && matches!(&kinds[..], [one, other] if one == other) {
         let why = format!("--overlap {pair}: two faults of one kind need two nodes");

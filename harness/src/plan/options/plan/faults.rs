@@ -6,12 +6,13 @@ use std::ops::RangeInclusive;
 use anyhow::Result;
 use rand::RngExt;
 use squall_nemeses::fault::partition::{PartitionFault, PartitionShape};
+use squall_nemeses::fault::rounds::ROUNDS;
 use squall_nemeses::{
     Capability, DeploymentFeatures, Fault, FaultInfo, FaultMechanism, TargetChoice,
 };
 
-use super::Planner;
 use super::values::{DurationRange, PercentRange};
+use super::{Planner, UsualScope};
 use crate::host::sandbox::availability;
 use crate::plan::options::run_options::RunOptions;
 use crate::plan::schedule::aim::{FaultAim, split_aim};
@@ -20,8 +21,8 @@ use crate::plan::schedule::episode::mix::claimed_kinds;
 use crate::plan::schedule::profiles::{self, FaultProfile};
 use crate::plan::schedule::{FaultDuration, ScheduleRecipe, TargetPolicy, links_and_clocks};
 use crate::plan::{
-    FaultInjection, RunPlan, RunTiming, fault_info, omission_reason, unsupported_reason,
-    why_links_cannot_degrade,
+    FaultInjection, RunPlan, RunTiming, fault_info, is_rounds, omission_reason, unsupported_reason,
+    why_links_cannot_degrade, why_network_has_no_gates,
 };
 use crate::stores::SystemPlan;
 use crate::stores::cluster_file::CONCURRENT_KILLS;
@@ -34,6 +35,13 @@ use crate::support::seed::{generator, seed_for_run};
 
 /// Time that each further role or program adds to a run of default length.
 const TIME_PER_ROLE_MS: u64 = 7_000;
+
+/// The profile that stands for `rounds` wherever that fault can run.
+const NAME_FOR_ROUNDS: &str = "short-terms";
+
+/// The default length of a run that has only rounds, unless its store fails over slowly.
+const ROUNDS_RUN_MS: u64 = 30_000;
+const FAILOVERS_PER_ROUNDS_RUN: u64 = 15;
 
 /// The faults of a run in the syntax of `--faults`, and why it has them.
 pub(super) struct FaultChoice {
@@ -77,6 +85,25 @@ impl FaultChoice {
 }
 
 impl Planner {
+    /// Replaces the name of the profile that stands for `rounds`, unless the run cannot have them.
+    pub(super) fn resolve_name_for_rounds(&mut self) {
+        let is_possible = self.fault_choice.spec == NAME_FOR_ROUNDS
+            && self.scope != UsualScope::Simulator
+            && !(self.options.mode.exact || self.has_fixed_fault_times())
+            && self.options.upgrade.upgrade_from.is_none()
+            && fault_info(ROUNDS.name).is_ok_and(is_rounds)
+            && self.is_injectable(&ROUNDS, &self.store, self.deployment_features())
+            && (availability::is_unconfined() || squall_nemeses::switch::check_access().is_ok());
+        if is_possible {
+            self.fault_choice.spec = ROUNDS.name.to_owned();
+        }
+    }
+
+    /// Returns whether the run is a series of bouts of rounds.
+    pub(super) fn has_only_rounds(&self) -> bool {
+        fault_info(self.faults_spec()).is_ok_and(is_rounds) && !self.has_fixed_fault_times()
+    }
+
     /// Returns whether `squall run` adds link faults and clock skew to `storm` for these options.
     pub(crate) fn is_default_run_of_built_in_store(&self) -> bool {
         self.store.spec().is_built_in
@@ -93,9 +120,10 @@ impl Planner {
         let deployment = plan.deployment_features();
         let no_links =
             why_links_cannot_degrade(Some(plan.network_kind()), deployment, plan.overlay);
+        let has_links = no_links.is_none() && plan.system.nodes() > 1;
         let kinds = links_and_clocks::KINDS.iter().filter_map(|kind| fault_info(kind).ok());
         let kinds: Vec<&str> = kinds
-            .filter(|info| info.mechanism != FaultMechanism::Links || no_links.is_none())
+            .filter(|info| info.mechanism != FaultMechanism::Links || has_links)
             .filter(|info| omission_reason(info, &plan.system, deployment).is_none())
             .map(|info| info.name)
             .collect();
@@ -352,7 +380,9 @@ impl Planner {
             profile.kinds.iter().filter_map(|kind| fault_info(kind).ok()).collect()
         };
         let mut kinds: Vec<&FaultInfo> = match self.faults_spec() {
-            "all" | "swarm" => squall_nemeses::FAULTS.iter().collect(),
+            "all" => squall_nemeses::FAULTS.iter().collect(),
+            // A bout would keep the other faults waiting.
+            "swarm" => squall_nemeses::FAULTS.iter().filter(|info| !is_rounds(info)).collect(),
             EPISODES => claimed_kinds(system),
             name => FaultProfile::named(name).map(profile_kinds).unwrap_or_default(),
         };
@@ -378,6 +408,9 @@ impl Planner {
             FaultMechanism::Links => {
                 why_links_cannot_degrade(self.network, deployment, self.topology.overlay)
             }
+            FaultMechanism::Gates => {
+                why_network_has_no_gates(self.network, deployment.balancer, self.topology.overlay)
+            }
             _ => None,
         }
     }
@@ -402,6 +435,13 @@ impl Planner {
         let needed_ms = rhythm.map_or(0, |rhythm| rhythm.min_run_duration_ms(n_kinds, storm_ms));
         match self.time.zip(self.source_of(|it| it.time.is_some())) {
             Some(chosen) => chosen,
+            None if self.has_only_rounds() && self.named_faults() == Some(ROUNDS.name) => {
+                let failover_ms = rhythm.map_or(0, |it| it.failover_ms);
+                (
+                    ROUNDS_RUN_MS.max(needed_ms).max(FAILOVERS_PER_ROUNDS_RUN * failover_ms),
+                    "long enough for several bouts of rounds",
+                )
+            }
             None if self.faults_spec() == EPISODES
                 && recipe.kinds.iter().any(|it| it == "membership") =>
             {

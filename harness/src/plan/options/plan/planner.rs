@@ -34,6 +34,8 @@ pub(crate) enum UsualScope {
     All,
     /// All but those that say how to execute a run, which a job decides itself.
     WithoutMode,
+    /// The same, for the simulator, which has no rounds.
+    Simulator,
     /// Neither those nor the upgrade.
     WithoutModeOrUpgrade,
 }
@@ -71,7 +73,17 @@ pub fn plan_from_args(args: &[String]) -> Result<RunPlan> {
     RunOptions::parse(args)?.to_plan()
 }
 
+/// Like [`plan_from_args`], for the simulator.
+pub(crate) fn simulated_plan_from_args(args: &[String]) -> Result<RunPlan> {
+    RunOptions::parse(args)?.to_simulated_plan()
+}
+
 impl RunOptions {
+    pub(crate) fn to_simulated_plan(&self) -> Result<RunPlan> {
+        let planner = Planner::new(self, UsualScope::Simulator)?;
+        planner.plan_with_upgrade(planner.first_seed()?)
+    }
+
     /// Returns the planner for a run of a job.
     pub(crate) fn planner(&self) -> Result<Planner> {
         Planner::new(self, UsualScope::WithoutMode)
@@ -122,7 +134,7 @@ impl Planner {
             options.test.clear_faults();
         }
         let fault_choice = FaultChoice::new(given, &options, &store);
-        Ok(Planner {
+        let mut planner = Planner {
             given: given.clone(),
             usual,
             options,
@@ -132,7 +144,9 @@ impl Planner {
             saved,
             scope,
             peers,
-        })
+        };
+        planner.resolve_name_for_rounds();
+        Ok(planner)
     }
 
     /// Lets the plan of `--plan` use the files of this checkout, unless a cluster file is named.
@@ -195,7 +209,7 @@ impl Planner {
 
     /// Returns the parts of the deployment that some faults need: a topology, a load balancer and
     /// spare nodes. Spare nodes are available unless `--spares 0` is given.
-    fn deployment_features(&self) -> DeploymentFeatures<'_> {
+    pub(super) fn deployment_features(&self) -> DeploymentFeatures<'_> {
         let (topology, balancer) = (self.layout.as_ref(), self.topology.lb);
         DeploymentFeatures { topology, balancer, spares: self.spares != Some(0) }
     }
@@ -228,7 +242,7 @@ impl Planner {
         if episodes.is_some() {
             faults.kinds.clear();
         }
-        let policy = faults.aim;
+        let (policy, intensity) = (faults.aim, faults.intensity.clone());
         let mut plan = RunPlan::generate(PlanOptions {
             seed,
             faults,
@@ -257,10 +271,18 @@ impl Planner {
         }
         if let Some(recipe) = &episodes {
             self.add_episodes(&mut plan, recipe);
+        } else if self.has_only_rounds() {
+            self.shorten_calm_phases(&mut plan);
+            plan.generate_bouts(intensity);
         } else if self.options.upgrade.upgrade_variant == Some(UpgradeVariant::FullStop) {
             // Their last writes before the stop are never overwritten.
             plan.add_aimed_clients();
         }
+        let has_pairs = episodes.is_some_and(|it| !it.pairs.is_empty() && it.aims.is_empty());
+        if has_pairs || self.faults_spec() == "one-down" {
+            plan.add_last_failover();
+        }
+        plan.aim_link_faults_at_clients();
         plan.disk_rules =
             self.disk_rules.map_or(plan.system.spec().disk_rules, DurabilityRules::from);
         match plan.system.file_mut() {

@@ -124,9 +124,9 @@ fn the_help_of_an_option_names_the_built_in_systems_that_take_it() {
 fn a_survived_fault_that_the_cluster_cannot_have_gets_its_own_reason() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("store.toml");
-    std::fs::write(&file, "port = 1\nrun = 'x'\nclient = 'x'\nsurvives = ['loss']").unwrap();
+    std::fs::write(&file, "port = 1\nrun = 'x'\nclient = 'x'\nsurvives = ['swizzle']").unwrap();
     let planner = RunOptions::parse(&[file.to_str().unwrap(), "--nodes=1"]).unwrap().planner();
     let planner = planner.unwrap();
     let note = planner.describe_untested_claims(&planner.first_plans(1, 1), None, None).unwrap();
-    assert!(note.contains("loss (this fault needs at least 2 nodes"), "{note}");
+    assert!(note.contains("swizzle (this fault needs at least 3 nodes"), "{note}");
 }

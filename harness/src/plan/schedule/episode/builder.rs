@@ -7,6 +7,7 @@ use std::ops::{Range, RangeInclusive};
 
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
+use squall_nemeses::fault::rounds::ROUNDS;
 
 use self::parameters::is_aimed_at_a_node;
 use super::pace::StorePace;
@@ -222,6 +223,14 @@ impl<'a> EpisodeBuilder<'a> {
             self.schedule.push(self.aim.apply_as_isolation(injection));
             step.ids.end += 1;
         }
+        step
+    }
+
+    /// Adds a bout of rounds, which ends after its last round or after `for_ms`.
+    pub(super) fn add_bout(&mut self, after: Option<FaultMoment>, for_ms: u64) -> AddedStep {
+        let step = self.add(ROUNDS.name, StepScope::Fixed, after);
+        self.injections_mut(&step).for_each(|it| (it.for_ms, it.role) = (for_ms, None));
+        self.earliest_ms += self.pace.failover_ms / 2;
         step
     }
 

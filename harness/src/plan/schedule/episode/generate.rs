@@ -20,10 +20,10 @@ use rand::RngExt;
 
 use self::members::MEMBERSHIP;
 use self::style::{LastingCondition, ScheduleStyle};
-use super::FaultMilestone::{self, Elected, Healed, Injected, Ready, Recovered, Settled};
+use super::FaultMilestone::{self, Healed, Injected, Ready, Recovered, Settled};
 use super::builder::{AddedStep, EpisodeBuilder, StepScope};
 use super::classes::{ClusterState, StepAction, StepRelation};
-use super::mix::FaultMix;
+use super::mix::{FaultMix, survives_concurrent_kills};
 use super::{FaultMoment, StepTarget};
 use crate::plan::schedule::aim::FaultAim;
 use crate::plan::{INJECTIONS_MAX, RunPlan};
@@ -48,6 +48,8 @@ pub(crate) struct EpisodeRecipe {
     pub(crate) repeatable: Vec<String>,
     /// Pairs of fault kinds that each get one of the first episodes, in which they overlap.
     pub(crate) pairs: Vec<[String; 2]>,
+    /// Whether the run gets a bout of rounds, if one fits.
+    pub(crate) has_bout: bool,
     /// Whether a node may be killed while another is down or restarting.
     pub(crate) concurrent_kills: bool,
     /// Range from which each fault's intensity is drawn, from 0 to 100.
@@ -65,6 +67,20 @@ impl RunPlan {
         walk.continue_in_style();
         self.schedule = walk.steps.into_schedule();
         self.requested = self.schedule.iter().take(1).map(|it| it.fault.kind().into()).collect();
+    }
+
+    /// Replaces the schedule with bouts of rounds, each of which follows the recovery from the last.
+    pub(crate) fn generate_bouts(&mut self, intensity: RangeInclusive<u32>) {
+        let mut steps = EpisodeBuilder::new(self, intensity);
+        let mut last_bout = None;
+        // A node must catch up before the next bout restarts another.
+        let gap_ms = if survives_concurrent_kills(&self.system) { GAP_MS } else { CATCH_UP_MS };
+        while steps.has_time_left() && steps.n_injections() < INJECTIONS_MAX {
+            let after = last_bout.map(|bout| steps.moment(&bout, Recovered, gap_ms.clone()));
+            last_bout = Some(steps.add_bout(after, u64::MAX));
+            steps.finish_episode();
+        }
+        self.schedule = steps.into_schedule();
     }
 }
 
@@ -319,7 +335,6 @@ impl<'a> EpisodeWalk<'a> {
             _ if is_end && self.is_stalled() => 200..=failover_ms,
             Injected if self.unawaited_outage().is_some() => 10..=failover_ms * 3 / 5,
             Injected => 10..=300,
-            Elected => 1..=30,
             Settled if unobserved == Some(StepAction::Cut) => 700..=2_000,
             // Long enough for many stores to compact their logs.
             Settled if is_replica => 300..=1_500,
@@ -341,9 +356,7 @@ impl<'a> EpisodeWalk<'a> {
         if let Some(fault) = self.unawaited_outage() {
             let (step, node) = (fault.step.clone(), fault.node);
             self.steps.aim_at(&self.aims[node.aim]);
-            let is_elected = node.was_leader && self.aims[node.aim].role.has_leader;
-            let event = if is_elected && self.chance(20) { Elected } else { Settled };
-            self.cursor = Some((step, event));
+            self.cursor = Some((step, Settled));
         }
         self.outages.iter_mut().for_each(|fault| fault.is_awaited = true);
     }

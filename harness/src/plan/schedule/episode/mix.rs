@@ -7,14 +7,14 @@ use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use squall_nemeses::{FAULTS, FaultInfo, FaultMechanism};
 
-use crate::plan::{fault_info, is_wipe};
+use crate::plan::{fault_info, is_rounds, is_wipe};
 use crate::stores::SystemPlan;
 use crate::stores::cluster_file::CONCURRENT_KILLS;
 use crate::stores::spec::DURABILITY_AND_CLOCK_KINDS;
 
 /// The kinds that every store should survive.
-pub(crate) const COMMON_KINDS: [&str; 7] =
-    ["partition", "kill", "pause", "delay", "reset", "transfer", "membership"];
+pub(crate) const COMMON_KINDS: [&str; 8] =
+    ["partition", "kill", "pause", "delay", "reset", "transfer", "membership", "rounds"];
 
 /// Returns the kinds that the `episodes` profile selects for `system`, before those that the system
 /// does not support or disclaims are removed.
@@ -32,9 +32,13 @@ pub(crate) fn pairable_kinds(system: &SystemPlan) -> Vec<&'static FaultInfo> {
         DURABILITY_AND_CLOCK_KINDS.contains(&info.name)
             || claimed.iter().any(|it| it.name == info.name)
     };
-    // No other fault may overlap a wipe.
-    let built_in = FAULTS.iter().filter(is_pairable).filter(|info| !is_wipe(info));
+    let built_in = FAULTS.iter().filter(is_pairable).filter(|info| !runs_alone(info));
     built_in.chain(system.spec().user_defined_fault_kinds).collect()
+}
+
+/// Returns whether no other fault may overlap one of this kind.
+pub(crate) fn runs_alone(info: &FaultInfo) -> bool {
+    is_wipe(info) || is_rounds(info)
 }
 
 fn is_common(system: &SystemPlan, info: &FaultInfo) -> bool {
@@ -44,7 +48,9 @@ fn is_common(system: &SystemPlan, info: &FaultInfo) -> bool {
     };
     let imitates_disclaimed = info.mechanism == FaultMechanism::Links
         && ["partition", "pause"].into_iter().any(is_disclaimed);
-    COMMON_KINDS.contains(&info.name) && !imitates_disclaimed
+    let is_replaced = system.spec().user_defined_fault_kinds.iter().any(|it| it.name == info.name);
+    let lacks_peers = info.mechanism == FaultMechanism::Links && system.nodes() == 1;
+    COMMON_KINDS.contains(&info.name) && !imitates_disclaimed && !is_replaced && !lacks_peers
 }
 
 /// Returns whether `system` claims to survive a kill while another node is down or restarting.

@@ -59,7 +59,10 @@ fn every_cluster_size_and_pace_gets_valid_episodes() {
 
 #[test]
 fn disk_and_clock_faults_need_a_claim_and_disclaimed_faults_never_occur() {
-    assert_eq!(kinds(&plans("", "")), ["delay", "kill", "partition", "pause", "reset"].into());
+    assert_eq!(
+        kinds(&plans("", "")),
+        ["delay", "kill", "partition", "pause", "reset", "rounds"].into()
+    );
     assert_eq!(kinds(&plans("disclaims = [\"partition\"]", "")), ["kill", "pause"].into());
     let claimed = plans(CLAIMS, "");
     assert!(kinds(&claimed).is_superset(&["fsync", "power"].into()));

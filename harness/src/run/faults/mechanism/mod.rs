@@ -10,6 +10,7 @@ pub(crate) mod clocks;
 pub(in crate::run) mod commands;
 mod cuts;
 pub(super) mod disks;
+pub(super) mod gates;
 mod host_addresses;
 pub(in crate::run) mod host_inspection;
 mod hosts;

@@ -255,6 +255,9 @@ pub(in crate::stores::cluster_file) fn encode_operation(
         OperationArgument::Value(value) => line["value"] = value.into(),
         OperationArgument::Pair(expected, new) => line["value"] = json!([expected, new]),
     }
+    if operation.is_padded() {
+        line["pad"] = squall_workloads::PADDED_BYTES.into();
+    }
     line.to_string()
 }
 

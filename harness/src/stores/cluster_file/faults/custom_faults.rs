@@ -122,8 +122,9 @@ impl ClusterFile {
                 self.validate_host_fault(name, fault)?;
                 continue;
             }
-            // Cluster files could use the name `wipe` before it was that of a built-in fault.
-            let is_taken = (name != "wipe" && FAULTS.iter().any(|info| info.name == name))
+            // Cluster files could use these names before they were those of built-in faults.
+            let is_taken = (!["wipe", "rounds"].contains(&name.as_str())
+                && FAULTS.iter().any(|info| info.name == name))
                 || ["all", "none", "swarm", "command"].contains(&name.as_str());
             if is_taken {
                 let or_hold = match HOST_FAULTS.contains(&name.as_str()) {

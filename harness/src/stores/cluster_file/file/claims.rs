@@ -7,6 +7,7 @@ use squall_nemeses::{FAULTS, FaultMechanism};
 use squall_workloads::Options;
 
 use crate::stores::cluster_file::ClusterFile;
+use crate::stores::spec::ValuePadding;
 use crate::support::parse::fault::{fault_info, unknown_fault_message};
 use crate::support::server_url::WireProtocol;
 
@@ -31,6 +32,8 @@ pub(crate) enum DeclaredOperation {
     Range,
     /// Lists the keys that have a prefix, with their values, in any number of pages.
     List,
+    /// Stores a written value in as many bytes as the request's field `pad` says.
+    Pad,
 }
 
 impl DeclaredOperation {
@@ -38,7 +41,7 @@ impl DeclaredOperation {
         match self {
             DeclaredOperation::Cas => Some(OptionalOperation::Cas),
             DeclaredOperation::Delete => Some(OptionalOperation::Delete),
-            DeclaredOperation::Range | DeclaredOperation::List => None,
+            DeclaredOperation::Range | DeclaredOperation::List | DeclaredOperation::Pad => None,
         }
     }
 }
@@ -114,6 +117,18 @@ impl ClusterFile {
         self.client.is_some() && self.operation_entries().contains(&DeclaredOperation::Range)
     }
 
+    pub(in crate::stores::cluster_file) fn value_padding(&self) -> ValuePadding {
+        if self.request_table().is_some() || self.protocol() == Some(WireProtocol::Redis) {
+            ValuePadding::IfReadBack
+        } else if self.protocol().is_none()
+            && self.operation_entries().contains(&DeclaredOperation::Pad)
+        {
+            ValuePadding::Always
+        } else {
+            ValuePadding::Never
+        }
+    }
+
     /// Returns the names of the declared operations that only read.
     pub(crate) fn declared_read_names(&self) -> Vec<&'static str> {
         let all = [("range", self.reads_ranges()), ("list", self.lists_keys())];
@@ -155,13 +170,23 @@ impl ClusterFile {
         lists(fault) || (lists(DISK_FAULTS) && is_disk_fault() && !self.claims_to_survive(fault))
     }
 
+    /// Returns the line that would add power failures to `disclaims`, unless the file mentions `power`.
+    pub(crate) fn line_that_disclaims_power(&self) -> Option<String> {
+        let is_open = |kind: &&str| !self.claims_to_survive(kind) && !self.is_disclaimed(kind);
+        let mut entries = Vec::from_iter(self.disclaims.iter().map(String::as_str));
+        entries.extend(["power", "torn"].into_iter().filter(is_open));
+        is_open(&"power").then(|| format!("disclaims = {entries:?}"))
+    }
+
     /// Checks the entries of `operations`, `survives` and `disclaims`.
     pub(in crate::stores::cluster_file) fn validate_claims(&self) -> Result<(), String> {
         let is_sql = self.protocol().is_some_and(WireProtocol::is_sql);
         let is_s3 = self.protocol() == Some(WireProtocol::S3);
-        for (entry, name, is_built_in) in
-            [(DeclaredOperation::Range, "range", is_sql), (DeclaredOperation::List, "list", is_s3)]
-        {
+        for (entry, name, is_built_in) in [
+            (DeclaredOperation::Range, "range", is_sql),
+            (DeclaredOperation::List, "list", is_s3),
+            (DeclaredOperation::Pad, "pad", false),
+        ] {
             if self.operation_entries().contains(&entry) && !is_built_in && self.client.is_none() {
                 return Err(format!(
                     "`operations` has `{name}`, which needs a client program here; remove it, or \

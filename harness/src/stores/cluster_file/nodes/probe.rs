@@ -103,14 +103,24 @@ impl NodeProber {
             return result.clone();
         }
         let started = Instant::now();
-        let result = match probe {
-            NodeProbe::Url(url) => probe_url(&variables.expand(url), timeout).await,
-            NodeProbe::Command(command) => {
-                run_command(command, variables, (search_path, work_dir), timeout).await.map(|_| ())
-            }
-        };
+        let result = probe_now(probe, variables, (search_path, work_dir), timeout).await;
         *last = Some((started, result.clone()));
         result
+    }
+}
+
+/// Runs a probe, whatever its latest result was.
+pub(in crate::stores::cluster_file) async fn probe_now(
+    probe: &NodeProbe,
+    variables: &CommandVariables,
+    paths: (&str, &Path),
+    timeout: Duration,
+) -> NodeProbeResult {
+    match probe {
+        NodeProbe::Url(url) => probe_url(&variables.expand(url), timeout).await,
+        NodeProbe::Command(command) => {
+            run_command(command, variables, paths, timeout).await.map(|_| ())
+        }
     }
 }
 

@@ -108,7 +108,8 @@ impl RedisSession {
         attempt: &mut RequestAttempt<'_>,
     ) -> Result<ObservedValue, ProtocolError> {
         let key = self.key(&operation.key);
-        let with_value = |name: &str, value: i64| vec![name.into(), key.clone(), value.to_string()];
+        let with_value =
+            |name: &str, value: i64| vec![name.into(), key.clone(), operation.value_text(value)];
         let words = match (operation.f, operation.argument) {
             (ClientFunction::Read | ClientFunction::ReadCounter, _) => command(&["GET", &key]),
             (ClientFunction::ReadSet, _) => command(&["SMEMBERS", &key]),

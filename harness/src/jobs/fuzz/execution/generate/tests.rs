@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::plan::options::plan::plan_from_args;
+use crate::plan::options::plan::{plan_from_args, simulated_plan_from_args};
 
 fn run_generator<'a>(
     seed: u64,
@@ -37,7 +37,7 @@ fn runs_generated_for_the_simulator_can_be_simulated() {
     let source = RunGenerator { simulated: true, ..run_generator(7, &systems, &[]) };
     for number in 0..100 {
         let args = source.run_args(number).expect("much fits together");
-        let plan = plan_from_args(&args).expect("it was tried");
+        let plan = simulated_plan_from_args(&args).expect("it was tried");
         let refused = crate::run::sim::unsupported_faults(&plan);
         assert!(plan.fault_kinds().iter().any(|kind| !refused.contains_key(*kind)), "{args:?}");
     }
@@ -91,7 +91,9 @@ fn a_slow_store_gets_runs_as_long_as_its_faults_need() {
         for number in 0..10 {
             let args = run_generator(1, &systems, &[]).run_args(number).expect("they fit");
             let storm_ms = plan_from_args(&args).expect("it was tried").timing.storm_ms;
-            assert_eq!(storm_ms > 10_000, is_slow, "{args:?}");
+            let is_always_long =
+                ["--faults=rounds", "--faults=one-down"].map(|it| args.contains(&it.into()));
+            assert_eq!(storm_ms > 10_000, is_slow || is_always_long.contains(&true), "{args:?}");
         }
     }
 }
@@ -133,14 +135,20 @@ fn every_choice_is_generated_but_no_unsafe_setting() {
     }
 }
 
-/// Returns the arguments of the first 80 runs of a cluster file with the extra lines `fields`.
 fn cluster_file_runs(fields: &str) -> Vec<Vec<String>> {
+    first_cluster_file_runs(fields, 95)
+}
+
+/// Returns the arguments of the first runs of a cluster file with the extra lines `fields`.
+fn first_cluster_file_runs(fields: &str, n_runs: u64) -> Vec<Vec<String>> {
     let folder = tempfile::tempdir().expect("a folder");
     let file = folder.path().join("store.toml");
     let text = format!("port = 1\nrun = \"sleep 1\"\nclient = \"cat\"\n{fields}");
     std::fs::write(&file, text).expect("it is writable");
     let systems = [file.display().to_string()];
-    (0..80).map(|number| run_generator(1, &systems, &[]).run_args(number).expect("fits")).collect()
+    (0..n_runs)
+        .map(|number| run_generator(1, &systems, &[]).run_args(number).expect("fits"))
+        .collect()
 }
 
 #[test]
@@ -163,7 +171,34 @@ fn a_campaign_asks_for_every_pair_of_the_kinds_that_are_not_disclaimed() {
     let pairs: BTreeSet<&str> = lists.flat_map(|list| list.split(',')).collect();
     let kinds: BTreeSet<&str> = pairs.iter().flat_map(|pair| pair.split('+')).collect();
     assert!(kinds.contains("kill") && kinds.contains("delay") && !kinds.contains("clock"));
-    assert_eq!(pairs.len(), kinds.len() * (kinds.len() - 1) / 2, "{pairs:?}");
+    let mut paired = vec!["delay", "kill", "partition", "pause", "reset"];
+    let mut others = vec!["client-cut", "flapping", "loss", "restart-storm", "stutter", "swizzle"];
+    if has_simulated_disks() {
+        paired.extend(["fsync", "power", "slow-disk", "torn"]);
+        others.extend(["disk-full", "eio", "enospc", "read-only"]);
+    }
+    for (one, other) in paired.iter().flat_map(|one| paired.iter().map(move |other| (one, other))) {
+        assert!(one >= other || pairs.contains(&*format!("{one}+{other}")), "{one}+{other}");
+    }
+    assert!(others.iter().all(|it| kinds.contains(it)) && pairs.contains("kill+kill"), "{pairs:?}");
+}
+
+#[test]
+fn the_first_runs_of_a_cluster_file_take_each_step_that_the_file_allows() {
+    let first_runs = |fields: &str| {
+        let runs = first_cluster_file_runs(fields, 8);
+        Vec::from_iter(runs.iter().map(|args| args.join(" ") + " ")).concat()
+    };
+    let runs = first_runs("");
+    for arg in ["=episodes", "=rounds", "=one-down", "--rate=0", "=client-cut,delay,reset"] {
+        assert!(runs.contains(arg), "{arg}: {runs}");
+    }
+    assert_eq!(runs.contains("=all-down"), has_simulated_disks());
+    let runs = first_runs("disclaims = ['power', 'partition', 'reset']\nusual.rate = 77");
+    for arg in ["=all-down", "=rounds", "--rate=0", "=client-cut,"] {
+        assert!(!runs.contains(arg), "{arg}: {runs}");
+    }
+    assert!(runs.contains("--rate=77"), "{runs}");
 }
 
 #[test]

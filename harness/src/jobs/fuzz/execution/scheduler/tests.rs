@@ -146,9 +146,8 @@ fn failures_take_turns_at_the_reruns_that_can_still_finish() {
 #[test]
 fn every_shard_replays_its_own_corpus_under_an_id_of_its_own() {
     let (root, dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let mut novel = sample_record(9, Verdict::Valid);
-    novel.coverage.sights = ["kill of the leader during an election".to_owned()].into();
-    Corpus::open(dir.path(), &options().systems).unwrap().save_if_interesting(&novel, None);
+    let plan = plan_from_args(&sample_record(9, Verdict::Valid).words).unwrap();
+    fs::write(dir.path().join("own.json"), plan.to_json()).unwrap();
     let corpus = Corpus::open(dir.path(), &options().systems).unwrap();
     let store = open_store(root.path(), sample_manifest(0, 1), 1 << 30).unwrap();
 

@@ -23,6 +23,12 @@ pub(super) const RECONNECT_MS: RangeInclusive<u64> = 150..=450;
 /// failover.
 const LAG_FRACTION: u64 = 8;
 
+/// A bout of rounds takes at most this fraction of the fault phase.
+const BOUT_FRACTION: u64 = 4;
+
+/// A bout needs the time of this many failovers.
+const FAILOVERS_PER_BOUT_MIN: u64 = 2;
+
 /// The range of a brief pause for even and odd seeds, in percent of the declared failover time.
 /// Stores declare up to twice the time that they take.
 const BRIEF_PAUSE_PERCENT: [[u64; 2]; 2] = [[22, 32], [38, 48]];
@@ -114,6 +120,21 @@ impl EpisodeWalk<'_> {
         }
         self.end_step(0);
         self.walk(0);
+    }
+
+    /// Adds a bout of rounds, if the run has the time for one.
+    pub(super) fn add_bout(&mut self) {
+        self.steps.aim_at_all(&[]);
+        let for_ms = self.steps.fault_phase_ms() / BOUT_FRACTION;
+        let fits = for_ms >= FAILOVERS_PER_BOUT_MIN * self.steps.pace.failover_ms;
+        if self.recipe.has_bout && fits && self.has_room() {
+            let after = self.next_moment(false);
+            let bout = self.steps.add_bout(after, for_ms);
+            // Its restart counts as a crash.
+            self.last_crash = (!self.recipe.concurrent_kills).then(|| bout.clone());
+            self.cursor = Some((bout, Healed));
+            self.finish_episode();
+        }
     }
 
     /// Damages all disks, lets the store serve, and cuts all power before a compaction or a peer

@@ -132,6 +132,7 @@ impl EpisodeWalk<'_> {
             }
             self.hold_conditions(|condition| condition == SkewedClock);
             self.add_first_power_failure();
+            self.add_bout();
             self.hold_conditions(|condition| matches!(condition, SlowLinks | SlowReplica));
             for condition in self.style.passing_conditions() {
                 self.add_passing_condition(*condition);

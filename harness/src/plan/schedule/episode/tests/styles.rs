@@ -104,6 +104,8 @@ fn aimed_deletes_and_transactions_belong_to_their_workloads() {
     let fields =
         "operations = ['delete']\n[promises]\nregister = 'linearizable'\nlist-append = 'si'";
     let mut plan = plans_of_seeds(0..1, fields, "").remove(0);
+    assert_eq!(plan.aimed_client_groups(200)[2].request, AimedRequest::Round);
+    plan.retain_injections(|it| it.fault.kind() != "rounds");
     let [deletes, transactions] = &plan.aimed_client_groups(200)[..] else { panic!() };
     let parts = plan.workload.component_workloads();
     assert!(parts[deletes.workload].options().deletes_percent > 0);

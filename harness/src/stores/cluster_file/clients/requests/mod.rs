@@ -121,8 +121,9 @@ impl RequestProtocol {
         let mut variables =
             variables.with("KEY", self.key_text(&operation.key)).with("REQUEST_ID", id);
         for (name, number) in [("EXPECTED", expected), ("VALUE", value)] {
-            variables =
-                number.into_iter().fold(variables, |all, it| all.with(name, it.to_string()));
+            variables = number
+                .into_iter()
+                .fold(variables, |all, it| all.with(name, operation.value_text(it)));
         }
         Some((self.templates.get(field)?, variables))
     }
