@@ -16,7 +16,7 @@ pub enum RoundCut {
     Acknowledged,
     /// In the middle of a large transfer.
     Transfer,
-    /// After a long term.
+    /// After it has had time to serve.
     Long,
 }
 
@@ -70,19 +70,21 @@ impl fmt::Display for RoundRecord {
         let (Some(node), Some(cut)) = (&self.node, self.cut) else {
             return text.write_str("no node was cut off");
         };
-        write!(text, "{node} {}was cut off ", if self.leads { "led, and " } else { "" })?;
-        let packets = count(self.packets, "packet");
+        let role = if self.leads { "led, and" } else { "(not asked whether it led)" };
+        write!(text, "{node} {role} was cut off ")?;
         match cut {
             RoundCut::First => text.write_str("before its first packet")?,
-            RoundCut::Long => text.write_str("after a long term")?,
-            RoundCut::Transfer => write!(text, "after {packets} of its branch")?,
-            RoundCut::Counted | RoundCut::Acknowledged => write!(text, "after {packets}")?,
-        }
-        if self.acknowledged > 0 {
-            write!(text, "; {} acknowledged", count(self.acknowledged, "write"))?;
+            RoundCut::Long => text.write_str("after it had time to serve")?,
+            RoundCut::Counted | RoundCut::Acknowledged | RoundCut::Transfer => {
+                write!(text, "after {}", count(self.packets, "packet"))?;
+            }
         }
         if self.branch > 0 {
-            write!(text, "; it then got up to {}", count(self.branch.into(), "write"))?;
+            write!(text, "; clients then sent it at most {}", count(self.branch.into(), "write"))?;
+        }
+        if self.acknowledged > 0 {
+            let writes = count(self.acknowledged, "write");
+            write!(text, "; the cluster acknowledged {writes} in this round")?;
         }
         Ok(())
     }

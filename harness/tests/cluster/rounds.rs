@@ -101,7 +101,7 @@ fn rounds_find_a_term_that_is_not_stored_from_the_history_alone() {
     let output = run(&squall, "run store.toml --faults rounds --runs 20 --seed 1");
     assert_eq!(exit_code(&output), 1, "{}", output.text());
     let report = fs::read_to_string(squall.latest().join("report.txt")).unwrap();
-    assert!(report.contains("rounds of fault") && report.contains("could talk"), "{report}");
+    assert!(report.contains("the rounds from") && report.contains("could talk"), "{report}");
     write(&squall, "store.toml", &RAFT_FILE.replace("$bug", ""));
     let output = run(&squall, "run store.toml --faults rounds --seed 1");
     assert_eq!(exit_code(&squall.recheck_if_stalled(output)), 0);

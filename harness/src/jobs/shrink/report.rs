@@ -73,6 +73,7 @@ fn result_lines(outcome: &ShrinkResult) -> Vec<String> {
     let mut lines = vec![state.target().key.to_string()];
     lines.extend(plan.schedule.iter().map(describe_fault));
     lines.push(match state.after.runs {
+        0 if state.steps.is_empty() => format!("reproduced in {}", state.before.describe()),
         0 => "the reproduction rate of this plan was not measured".into(),
         _ => format!("reproduced in {}", state.after.describe()),
     });
@@ -123,9 +124,11 @@ pub(crate) fn describe_fault(injection: &FaultInjection) -> String {
     };
     let start =
         step.after.map_or_else(|| format!("at {:.1} s", seconds(*at_ms)), |it| it.to_string());
-    let end = step
-        .until
-        .map_or_else(|| format!("for {:.1} s", seconds(*for_ms)), |it| format!("until {it}"));
+    let end = match (step.until, fault) {
+        (Some(condition), _) => format!("until {condition}"),
+        (None, Fault::Rounds(_)) => format!("for at most {:.1} s", seconds(*for_ms)),
+        (None, _) => format!("for {:.1} s", seconds(*for_ms)),
+    };
     // Other steps refer to this one by its id.
     let id = injection.episode.as_ref().map(|_| format!("fault {}: ", injection.id));
     format!("{}{kind}{on} {start} {end}{when}", id.unwrap_or_default())

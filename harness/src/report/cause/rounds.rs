@@ -58,9 +58,10 @@ impl SuspectRounds {
     pub(in crate::report) fn summary_lines(&self) -> Vec<SummaryLine> {
         let Some(first) = self.rounds.first() else { return Vec::new() };
         let shown = self.first_shown..self.first_shown + ROUNDS_SHOWN_MAX;
-        let mut lines = vec![SummaryLine::evidence(format!("rounds of fault {}:", first.fault))];
+        let heading = format!("the rounds from {}:", seconds(first.began_ns));
+        let mut lines = vec![SummaryLine::evidence(heading)];
         for (index, round) in self.rounds.iter().enumerate() {
-            let text = format!("{} at {}: {round}", round.number, seconds(round.began_ns));
+            let text = format!("round {} at {}: {round}", round.number, seconds(round.began_ns));
             let mut line = SummaryLine::evidence(printable(&text, LINE_CHARS_MAX)).nested();
             line.is_detail = !shown.contains(&index);
             lines.push(line);

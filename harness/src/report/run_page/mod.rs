@@ -235,7 +235,10 @@ fn headline_figures(
         inputs.history.header.as_ref().map(SystemIdentity::from_header).unwrap_or_default();
     let (system, settings) = match &inputs.history.header {
         Some(header) => {
-            (&*identity.name, header.system.get(identity.name.len() + 1..).unwrap_or_default())
+            // A `squall.toml` has the name of its folder.
+            let after_name = header.system.strip_prefix(&*identity.name);
+            let settings = after_name.filter(|it| it.is_empty() || it.starts_with([',', ' ']));
+            (&*identity.name, settings.unwrap_or(&header.system).trim_start_matches(','))
         }
         None => ("unknown", "recorded by another tool"),
     };

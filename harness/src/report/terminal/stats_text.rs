@@ -238,8 +238,11 @@ fn describe_nodes_and_shape(
             None => targets,
         };
     }
+    if resolved.is_some() && kind == "rounds" {
+        return "all nodes".into();
+    }
     // A user-defined fault without target nodes applies to the whole cluster.
-    if resolved.is_some_and(|it| it.has_commands() || kind == "rounds") {
+    if resolved.is_some_and(|it| it.has_commands()) {
         return "all".into();
     }
     if let Some(shape) = shape {

@@ -18,7 +18,7 @@ struct RevealingStep {
     is_in: fn(&History) -> bool,
 }
 
-const STEPS: [RevealingStep; 6] = [
+const STEPS: [RevealingStep; 8] = [
     RevealingStep { id: "rounds", name: "rounds", is_in: has_rounds },
     RevealingStep {
         id: "all-down",
@@ -40,6 +40,8 @@ const STEPS: [RevealingStep; 6] = [
         name: "faults on the links of clients",
         is_in: has_client_link_fault,
     },
+    RevealingStep { id: "fsync", name: "a failed sync", is_in: |it| has_fault(it, "fsync") },
+    RevealingStep { id: "disk-full", name: "a full disk", is_in: |it| has_fault(it, "disk-full") },
     RevealingStep {
         id: "twice",
         name: "a write that is applied twice (registers cannot show it)",
@@ -62,6 +64,10 @@ pub(crate) fn steps_not_taken(taken: &BTreeSet<String>) -> Vec<&'static str> {
 
 fn effective_faults(history: &History) -> impl Iterator<Item = &InjectionRecord> {
     history.timeline().injected().filter(|it| it.bit == Some(true))
+}
+
+fn has_fault(history: &History, kind: &str) -> bool {
+    effective_faults(history).any(|it| it.kind == kind)
 }
 
 fn has_rounds(history: &History) -> bool {

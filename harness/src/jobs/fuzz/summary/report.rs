@@ -348,11 +348,15 @@ pub(crate) fn describe_reproduction_rate(group: &FailureGroup) -> String {
 pub(crate) fn describe_active_faults(group: &FailureGroup) -> Option<String> {
     let mut faults: Vec<_> = group.scenes.iter().collect();
     faults.light_sort_by_key(|(_, runs)| std::cmp::Reverse(**runs));
-    let faults: Vec<String> = faults
+    let n_unlisted = faults.len().saturating_sub(LISTED_FAULTS_MAX);
+    let mut faults: Vec<String> = faults
         .into_iter()
         .take(LISTED_FAULTS_MAX)
         .map(|(fault, runs)| format!("{fault} ({runs})"))
         .collect();
+    if n_unlisted > 0 {
+        faults.push(format!("and {n_unlisted} more"));
+    }
     (!faults.is_empty())
         .then(|| format!("faults active at the violation (number of runs): {}", faults.join(", ")))
 }
