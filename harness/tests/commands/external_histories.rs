@@ -161,19 +161,19 @@ fn the_one_printed_option_reads_a_home_made_file_rightly() {
     let queue = "client,op,value,start,end,status\n1,enqueue,1,1,2,ok\n2,dequeue,,3,4,empty\n\
         2,dequeue,1,5,6,ok\n";
     let files = [
-        (format!("{reads}2,get,1,eventual,5,6\n2,get,2,strong,7,8\n"), VALID),
-        (format!("{reads}2,get,2,eventual,5,6\n2,get,1,strong,7,8\n"), INVALID),
-        (timed.to_owned(), INVALID),
-        (queue.to_owned(), INVALID),
+        (format!("{reads}2,get,1,eventual,5,6\n2,get,2,strong,7,8\n"), "register", VALID),
+        (format!("{reads}2,get,2,eventual,5,6\n2,get,1,strong,7,8\n"), "register", INVALID),
+        (timed.to_owned(), "register", INVALID),
+        (queue.to_owned(), "queue", INVALID),
     ];
-    for (text, code) in files {
+    for (text, model, code) in files {
         let squall = Squall::new().with_default_output();
         std::fs::write(squall.dir().join("history.log"), &text).unwrap();
         let first = squall.run(&["check", "history.log"]).text();
         let options = Vec::from_iter(first.split("--fields ").skip(1));
-        let items = options.last().and_then(|it| it.split('`').next()).expect(&first);
-        assert!(!first.contains("; for "), "{first}");
-        let output = squall.run(&["check", "history.log", "--fields", items]);
+        let [option] = options[..] else { panic!("expected one option: {first}") };
+        let items = option.split('`').next().unwrap();
+        let output = squall.run(&["check", "history.log", "--model", model, "--fields", items]);
         assert_eq!(exit_code(&output), code, "{text}\n{first}\n{}", output.text());
         assert!(!output.text().contains("match nothing"), "{}", output.text());
     }
