@@ -97,6 +97,7 @@ fn a_correct_store_passes_rounds_on_the_switch_and_on_the_relay() {
 #[ignore = "nightly: runs clusters for minutes"]
 fn rounds_find_a_term_that_is_not_stored_from_the_history_alone() {
     let Some(squall) = cluster_or_skip() else { return };
+    std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_squall"), squall.dir().join("squall")).unwrap();
     write(&squall, "store.toml", &RAFT_FILE.replace("$bug", "--bug R02"));
     let output = run(&squall, "run store.toml --faults rounds --runs 20 --seed 1");
     assert_eq!(exit_code(&output), 1, "{}", output.text());
