@@ -20,7 +20,7 @@ pub enum RoundCut {
     Long,
 }
 
-/// What happened in one round. The event is recorded at its end.
+/// One round, as it is recorded when it ends.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RoundRecord {
     /// The `id` of the bout.

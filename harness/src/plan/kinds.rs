@@ -48,7 +48,7 @@ pub(crate) fn omission_reason(
 
 /// Returns why the store does not claim to tolerate a fault. Rounds consist of partitions.
 pub(super) fn disclaimer(info: &FaultInfo, system: &SystemPlan) -> Option<String> {
-    let part = fault_info("partition").ok().filter(|_| is_rounds(info));
+    let part = if is_rounds(info) { fault_info("partition").ok() } else { None };
     [info].into_iter().chain(part).find_map(|it| system.settings().unsupported_fault_reason(it))
 }
 

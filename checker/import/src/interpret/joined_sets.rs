@@ -32,7 +32,10 @@ pub(super) fn split_joined_sets(history: &mut History) -> Option<String> {
     })?;
     for index in 0..history.operations.len() {
         let read = history.operations[index];
-        let Some(result) = read.observed().filter(|_| is_read(&read)) else { continue };
+        if !is_read(&read) {
+            continue;
+        }
+        let Some(result) = read.observed() else { continue };
         let elements = match result {
             ValueId::NULL => Vec::new(),
             _ => split_elements(&history.value(result), separator, &added),

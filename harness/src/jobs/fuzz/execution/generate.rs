@@ -169,7 +169,7 @@ impl RunGenerator<'_> {
             if attempt == TRIES_IN_TURN {
                 turn = turn.as_ref().map(|_| self.turn(number, seed, true));
             }
-            let turn = turn.as_ref().filter(|_| attempt < 2 * TRIES_IN_TURN);
+            let turn = if attempt < 2 * TRIES_IN_TURN { turn.as_ref() } else { None };
             let drawn = &self.systems[rng.random_range(0..self.systems.len())];
             let given = self.given_options(turn.map_or(drawn, |turn| turn.system), seed).ok()?;
             let options = self.draw_options(&mut rng, &given, seed, turn)?;
@@ -210,7 +210,8 @@ impl RunGenerator<'_> {
         let first = generator(self.seed ^ turn, "fuzz.round").random_range(0..n_systems);
         let system = &self.systems[((first + number) % n_systems) as usize];
         let mut given = self.given_options(system, seed).unwrap_or_default();
-        let (cycle, place) = (turn / TURNS_PER_CYCLE, turn % TURNS_PER_CYCLE);
+        let cycle = turn / TURNS_PER_CYCLE;
+        let place = turn % TURNS_PER_CYCLE;
         let (kind, n_earlier) = match is_cluster_file(system) {
             _ if given.test.named_faults().is_some() => (None, 0),
             true if is_fallback => (Some(RunKind::Episodes), turn),

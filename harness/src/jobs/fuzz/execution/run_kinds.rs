@@ -3,7 +3,7 @@
 use crate::plan::RunPlan;
 use crate::plan::options::run_options::RunOptions;
 
-/// What one run of the campaign is for.
+/// The purpose of a run in a campaign.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum RunKind {
     Episodes,

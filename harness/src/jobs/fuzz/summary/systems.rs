@@ -136,9 +136,13 @@ impl<'a> RunStatsBuilder<'a> {
         }
         self.runs.pairs.add_run(record);
         let coverage = &record.coverage;
-        if let Some(steps) = coverage.steps.as_ref().filter(|_| is_cluster_file(record.system())) {
-            let taken = steps.iter().filter(|_| !record.is_inconclusive());
-            self.runs.steps.get_or_insert_default().extend(taken.cloned());
+        if let Some(steps) = &coverage.steps
+            && is_cluster_file(record.system())
+        {
+            let taken = self.runs.steps.get_or_insert_default();
+            if !record.is_inconclusive() {
+                taken.extend(steps.iter().cloned());
+            }
         }
         self.assertions.extend(&coverage.assertions);
         coverage.sights.iter().for_each(|state| *self.state_counts.entry(state).or_default() += 1);
