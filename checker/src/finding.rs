@@ -228,13 +228,15 @@ const LINE_CHARS_MAX: usize = 2_000;
 pub enum Remedy {
     /// One sentence of advice.
     Advice(String),
-    /// Pass `--model`. The message lists the candidates.
+    /// Pass `--model`, for which there is no likeliest value.
     ChooseModel,
     /// Paste the lines in the evidence into the cluster file.
     PasteLines,
-    /// Check the file again with this value of `--fields`.
-    MapFields(String),
-
+    /// Check the file again with this value of `--fields`, and with the assumption that the verdict
+    /// then needs.
+    MapFields(String, Option<Assumption>),
+    /// Check the file again with the likeliest answer to a question that it leaves open.
+    Assume(Assumption),
     /// Say in the cluster file what a response means.
     DeclareResponse(ResponseDeclarations),
 }
@@ -242,13 +244,33 @@ pub enum Remedy {
 /// The longest value of `--fields` that a remedy shows.
 const FIELDS_CHARS_MAX: usize = 1_000;
 
+/// An option of `squall check` that states what only the user knows.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Assumption {
+    /// What the option states, as a clause after "if".
+    pub condition: String,
+    /// The option's name, with its dashes.
+    pub option: &'static str,
+    /// The option's value, without quotes for a shell.
+    pub value: String,
+}
+
 impl Remedy {
+    /// Returns what the remedy's command assumes.
+    pub fn assumption(&self) -> Option<&Assumption> {
+        match self {
+            Remedy::Assume(assumption) => Some(assumption),
+            Remedy::MapFields(_, assumption) => assumption.as_ref(),
+            _ => None,
+        }
+    }
+
     /// Returns the lines that the remedy adds to the evidence.
     pub fn lines(&self) -> Vec<String> {
         match self {
             Remedy::Advice(advice) => vec![format!("remedy: {advice}")],
-            Remedy::ChooseModel | Remedy::PasteLines => Vec::new(),
-            Remedy::MapFields(items) => {
+            Remedy::ChooseModel | Remedy::Assume(_) | Remedy::PasteLines => Vec::new(),
+            Remedy::MapFields(items, _) => {
                 vec![format!("remedy: set `--fields` to `{}`", printable(items, FIELDS_CHARS_MAX))]
             }
             Remedy::DeclareResponse(ResponseDeclarations { table, definite, unknown }) => {

@@ -101,7 +101,10 @@ pub(crate) fn complete_items(saved: &SavedFile, items: Vec<String>) -> FieldGaps
         match saved.read_with(mapping.clone()).map_err(|error| error.kind) {
             Ok(file) => break file.interpretations,
             Err(ReadErrorKind::Question(next)) if n_trials < TRIALS_MAX => {
-                match &next.answers[..] {
+                // As for any other field, a role that fits is proposed before `ignore`.
+                let mut answers = next.answers;
+                answers.pop_if(|it| it.items.iter().all(|item| item.starts_with("ignore=")));
+                match &answers[..] {
                     [only] if !only.option.contains('…') => {
                         complete.items.extend(only.items.clone())
                     }

@@ -7,7 +7,7 @@
 use super::linearizable::{CheckOptions, ModelCheckReport};
 use super::vacuity::RECORD_READS_REMEDY;
 use super::{CheckAssumptions, CheckResult, operations};
-use crate::finding::{FindingDetail, Rule, ViolationKind};
+use crate::finding::{Assumption, Remedy, FindingDetail, Rule, ViolationKind};
 use crate::finding::{RuleFinding, ViolationClass, vacuous_finding};
 use crate::history::History;
 use crate::history::edn::json::json_to_edn_text;
@@ -422,7 +422,15 @@ fn unknown_initial_value_finding(assumed: &AssumedInitialValue) -> RuleFinding {
             format_init_option(value)
         )
     };
-    RuleFinding::new(Rule::Isolation, Verdict::Unknown, message)
+    let finding = RuleFinding::new(Rule::Isolation, Verdict::Unknown, message);
+    if assumed.in_list { finding } else { finding.with_remedy(assume_initial_value(value)) }
+}
+
+/// Returns the remedy of stating that each key began with the JSON value `initial`.
+pub(crate) fn assume_initial_value(initial: &str) -> Remedy {
+    let value = json_to_edn_text(initial).to_string();
+    let condition = format!("every key had the value {value} at the start");
+    Remedy::Assume(Assumption { condition, option: "--init", value })
 }
 
 /// Returns the shell-quoted `--init` option that sets this initial value.

@@ -79,6 +79,11 @@ fn describe_gaps(gaps: &FieldGaps, mapping: &FieldMapping, without: &CheckResult
             format_name_list(&ignored)
         ));
     }
-    let remedy = Remedy::MapFields(mapping.items_with(gaps.items.clone()).join(","));
+    // A field that gets a role may answer the question itself.
+    let assumption = match without.most_severe_finding().and_then(|it| it.remedy.as_ref()) {
+        Some(remedy) if gaps.proposals.is_empty() => remedy.assumption().cloned(),
+        _ => None,
+    };
+    let remedy = Remedy::MapFields(mapping.items_with(gaps.items.clone()).join(","), assumption);
     RuleFinding::unknown(Rule::Interpretation, message).with_evidence(evidence).with_remedy(remedy)
 }

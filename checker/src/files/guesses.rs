@@ -8,12 +8,12 @@ use rustc_hash::FxHashMap;
 use super::agreement::{conflicting_verdicts_result, describe_conflict};
 use super::unknown_functions;
 use super::unnamed_clients::has_owners;
-use crate::check::isolation::format_init_option;
+use crate::check::isolation::{assume_initial_value, format_init_option};
 use crate::check::{
     CheckAssumptions, CheckOptions, CheckResult, ModelChoiceSource, NodeTraceAvailability,
     check_history_with, check_with_assumptions,
 };
-use crate::finding::{Remedy, Rule, RuleFinding};
+use crate::finding::{Assumption, Remedy, Rule, RuleFinding};
 use crate::formats::interpret::{
     HistoryInterpretations, NullReadSemantics, SetElementOrigin, UnwrittenValue,
     infer_element_origin, with_initial_count, with_initial_value, with_initial_writes,
@@ -187,7 +187,10 @@ fn cross_check_with_other_models(
     alternatives.extend(differ.iter().map(|(model, other)| (flag(*model), other)));
     let finding =
         describe_conflict("the model cannot be inferred from the operations", &alternatives);
-    result.withdrawn(finding.with_remedy(Remedy::ChooseModel))
+    let guessed = result.examination.model.name().to_string();
+    let condition = format!("the store promises the model `{guessed}`");
+    let assumption = Assumption { condition, option: "--model", value: guessed };
+    result.withdrawn(finding.with_remedy(Remedy::Assume(assumption)))
 }
 
 /// Returns the more lenient models that the user may have meant instead of the guessed `model`. For
@@ -261,11 +264,9 @@ fn recheck_counter_with_inferred_start(
         ("`--init 0`".to_owned(), &result),
         (format!("`{}`", format_init_option(&first.to_string())), &rechecked),
     ];
-    conflicting_verdicts_result(
-        "a counter was read as nonzero before any add to it was invoked",
-        &alternatives,
-        result.clone(),
-    )
+    let reason = "a counter was read as nonzero before any add to it was invoked";
+    let finding = describe_conflict(reason, &alternatives);
+    result.withdrawn(finding.with_remedy(assume_initial_value(&first.to_string())))
 }
 
 /// Returns the value of all reads before the first addition, if they agree and it is not 0.
@@ -330,11 +331,11 @@ fn recheck_registers_with_inferred_start(
             );
             conflicting_verdicts_result(reason, &[as_null, as_read], result.clone())
         }
-        _ => conflicting_verdicts_result(
-            "a value was read before any write of it was invoked",
-            &[as_null, (format!("`{flag}`"), &rechecked)],
-            result.clone(),
-        ),
+        _ => {
+            let reason = "a value was read before any write of it was invoked";
+            let finding = describe_conflict(reason, &[as_null, (format!("`{flag}`"), &rechecked)]);
+            result.withdrawn(finding.with_remedy(assume_initial_value(&first.value)))
+        }
     }
 }
 

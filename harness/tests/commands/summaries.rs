@@ -121,6 +121,6 @@ fn an_ambiguous_model_is_asked_for_and_not_called_inferred() {
     fs::write(squall.dir().join("h.edn"), events.concat()).unwrap();
     let output = squall.run(&["check", "h.edn"]);
     assert!(!output.text().contains("checked as"), "{}", output.text());
-    assert!(one_line(&output).contains("`squall check --help`"), "{}", output.text());
-    assert!(squall.run(&["check", "--help"]).stdout.contains("mutex"));
+    let next = "promises the model `mutex`: `squall check h.edn --model mutex`";
+    assert!(one_line(&output).contains(next), "{}", output.text());
 }

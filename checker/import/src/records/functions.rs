@@ -8,6 +8,7 @@ use squall_history::models::ModelChoice;
 use super::mapping::FieldMapping;
 use super::question::{FieldMappingAmbiguity, quote_name};
 use super::synonyms::{FunctionMeaning, OverloadedFunctionName};
+use crate::normalize::is_transaction_control;
 
 /// Each data type, as named in messages, with the functions that identify it.
 const DATA_TYPES: [(&str, &[&str]); 6] = [
@@ -110,7 +111,7 @@ impl FunctionMap {
             }
         }
         // With an unknown function the data type is unknown anyway, and the verdict reports that.
-        if !unresolved.is_empty() && unknown.is_empty() {
+        if !unresolved.is_empty() && unknown.iter().all(|it| is_transaction_control(it)) {
             let reads = functions.iter().filter(|(_, canonical)| *canonical == "read");
             let reads: Vec<&String> = reads.map(|(external, _)| external).collect();
             return Err(build_function_name_question(

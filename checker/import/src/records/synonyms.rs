@@ -234,7 +234,7 @@ pub(super) struct OverloadedFunctionName {
     pub(super) meanings: &'static [(&'static str, &'static str)],
 }
 
-const AMBIGUOUS_FUNCTIONS: [OverloadedFunctionName; 17] = [
+const AMBIGUOUS_FUNCTIONS: [OverloadedFunctionName; 18] = [
     OverloadedFunctionName { name: "push", meanings: &[("a queue", "enqueue")] },
     OverloadedFunctionName { name: "shift", meanings: &[("a queue", "dequeue")] },
     OverloadedFunctionName { name: "pop", meanings: &[("a queue", "dequeue")] },
@@ -283,6 +283,7 @@ const AMBIGUOUS_FUNCTIONS: [OverloadedFunctionName; 17] = [
         name: "update",
         meanings: &[("a register", "write"), ("a counter", "add")],
     },
+    OverloadedFunctionName { name: "select", meanings: &[("a register", "read")] },
     OverloadedFunctionName { name: "swap", meanings: &[("a register", "cas")] },
     OverloadedFunctionName {
         name: "subtract",

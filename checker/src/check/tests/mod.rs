@@ -80,7 +80,7 @@ fn valid_run_with(change: impl FnOnce(&mut RunHistoryFixture)) -> RunHistoryFixt
 /// Returns the `--fields` value of the command that `result` offers, in the form that messages have.
 fn offered_option(result: &CheckResult) -> String {
     match result.most_severe_finding().and_then(|it| it.remedy.as_ref()) {
-        Some(Remedy::MapFields(items)) => format!("`--fields {items}`"),
+        Some(Remedy::MapFields(items, _)) => format!("`--fields {items}`"),
         _ => String::new(),
     }
 }

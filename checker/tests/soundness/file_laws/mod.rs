@@ -70,7 +70,7 @@ fn output_of(result: &CheckResult) -> String {
     let findings =
         result.findings.iter().flat_map(|it| [&it.message].into_iter().chain(&it.evidence));
     let mut lines = Vec::from_iter(findings.chain(&result.note_texts()).cloned());
-    if let Some(Remedy::MapFields(items)) =
+    if let Some(Remedy::MapFields(items, _)) =
         result.findings.first().and_then(|it| it.remedy.as_ref())
     {
         lines.push(format!("`--fields {items}`"));
@@ -81,7 +81,7 @@ fn output_of(result: &CheckResult) -> String {
 /// Returns the verdict of a user who pastes the `--fields` option that the first check prints.
 fn verdict_after_printed_option(text: &str) -> Verdict {
     let first = check(&TypedOptions::default().read(text).expect(text), "");
-    let Some(Remedy::MapFields(items)) = first.findings.first().and_then(|it| it.remedy.as_ref())
+    let Some(Remedy::MapFields(items, _)) = first.findings.first().and_then(|it| it.remedy.as_ref())
     else {
         return first.verdict;
     };

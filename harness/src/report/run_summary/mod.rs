@@ -87,7 +87,7 @@ impl Report {
         let (proof, rest) = proof_and_other_evidence(result, &LIMITS);
         let mut lines = [proof, rest].concat();
         // The next step shows this remedy as a whole command.
-        if let Some(remedy @ Remedy::MapFields(_)) =
+        if let Some(remedy @ Remedy::MapFields(..)) =
             result.findings.first().and_then(|it| it.remedy.as_ref())
         {
             lines.retain(|line| !remedy.lines().contains(&line.text));
@@ -119,9 +119,18 @@ impl Report {
 
     /// Returns whether there is no verdict until the user chooses a model.
     pub(crate) fn asks_for_model(&self) -> bool {
-        let finding = self.judgement.most_severe_finding();
-        self.judgement.verdict == Verdict::Unknown
-            && finding.is_some_and(|it| it.remedy == Some(Remedy::ChooseModel))
+        match self.remedy() {
+            Some(Remedy::Assume(assumption)) => assumption.option == "--model",
+            remedy => remedy == Some(&Remedy::ChooseModel),
+        }
+    }
+
+    /// Returns the step with which the user can get a verdict, if there is none yet.
+    pub(in crate::report) fn remedy(&self) -> Option<&Remedy> {
+        if self.judgement.verdict != Verdict::Unknown {
+            return None;
+        }
+        self.judgement.most_severe_finding()?.remedy.as_ref()
     }
 
     fn next_steps(&self, commands: &FollowUpCommands<'_>) -> Vec<SummaryLine> {
@@ -139,7 +148,7 @@ impl Report {
         steps.extend(
             commands.diagnosis().map(|(what, command)| format!("next: {what}: `{command}`")),
         );
-        if self.asks_for_model() {
+        if self.remedy() == Some(&Remedy::ChooseModel) {
             steps.push("next: add `--model` with the model that the store promises; `squall check --help` lists them".into());
         }
         let is_unready = self.judgement.verdict == Verdict::HarnessError
@@ -154,11 +163,15 @@ impl Report {
         }
         let mut lines = Vec::from_iter(steps.iter().map(|it| SummaryLine::new(escape_text(it))));
         let next = commands
-            .check_with_fields()
+            .check_with_remedy()
             .or_else(|| commands.exact_replay())
             .or_else(|| commands.replay());
         if let Some(next) = next {
-            lines.push(SummaryLine::verbatim(escape_text(&format!("next: `{next}`"))));
+            let line = match self.remedy().and_then(Remedy::assumption) {
+                Some(assumption) => format!("next: if {}: `{next}`", assumption.condition),
+                None => format!("next: `{next}`"),
+            };
+            lines.push(SummaryLine::verbatim(escape_text(&line)));
         }
         lines
     }

@@ -61,11 +61,18 @@ impl<'a> FollowUpCommands<'a> {
         self.check_with(&self.report.objects.check_options)
     }
 
-    /// Repeats the check with a meaning for each field that Squall does not know.
-    pub(in crate::report) fn check_with_fields(&self) -> Option<SquallCommand> {
-        let finding = self.report.judgement.most_severe_finding()?;
-        let Some(Remedy::MapFields(items)) = &finding.remedy else { return None };
-        let options = self.report.objects.check_options.clone().with("--fields", items);
+    /// Repeats the check with an answer to each question that the file leaves open.
+    pub(in crate::report) fn check_with_remedy(&self) -> Option<SquallCommand> {
+        let remedy = self.report.remedy()?;
+        let mut options = self.report.objects.check_options.clone();
+        match remedy {
+            Remedy::MapFields(items, _) => options = options.with("--fields", items),
+            Remedy::Assume(_) => {}
+            _ => return None,
+        }
+        if let Some(assumption) = remedy.assumption() {
+            options = options.with(assumption.option, &assumption.value);
+        }
         Some(SquallCommand::new("check").path(self.input).typed(&options))
     }
 

@@ -89,6 +89,10 @@ impl<'h> FieldColumn<'h> {
         if self.present().all(|(it, value)| *by_key.entry(it.key).or_insert(value) == value) {
             return false;
         }
+        // A lock's token is used by one holder. As a key, it would hide every second holder.
+        if history.functions.find("acquire").is_some() && !self.is_shared_by_clients() {
+            return false;
+        }
         let evidence = self.key_evidence();
         // A store that mixes up its keys causes only a few reads of another key's value.
         let is_named = self.name_contains(&KEY_PART_NAMES);
@@ -98,6 +102,11 @@ impl<'h> FieldColumn<'h> {
         }
         evidence.n_from_own_key >= KEY_READS_MIN && !self.is_metadata()
             || if has_key { is_named } else { !self.is_metadata() }
+    }
+
+    fn is_shared_by_clients(&self) -> bool {
+        let mut users: FxHashMap<&str, u64> = FxHashMap::default();
+        self.present().any(|(it, value)| *users.entry(value).or_insert(it.process) != it.process)
     }
 
     fn key_evidence(&self) -> KeyEvidence {
