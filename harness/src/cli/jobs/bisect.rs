@@ -14,7 +14,7 @@ use crate::jobs::replay::original::RunToReplay;
 use crate::jobs::{TargetArgs, TargetFailure};
 use crate::plan::options::program::ProgramArgs;
 use crate::report::result_summary::{ResultSummary, SummaryLine};
-use crate::support::console::formatting::escape_text;
+use crate::support::console::formatting::{escape_text, plural};
 use crate::support::exit::{self, usage};
 
 /// Arguments of `squall bisect`.
@@ -101,17 +101,28 @@ pub(in crate::cli) fn run_bisect(args: &BisectArgs) -> Result<u8> {
         program: args.program.clone(),
         out_dir: args.to.clone().unwrap_or_else(|| args.out.join(format!("bisect-{run}"))),
     };
-    let summary = summarize(bisect::run_bisection(&options)?);
-    Ok(summary.map_or(exit::INTERRUPTED, |it| it.conclude()))
+    let outcome = bisect::run_bisection(&options)?;
+    let is_interrupted = matches!(outcome, BisectOutcome::Interrupted { .. });
+    let code = summarize(outcome).conclude();
+    Ok(if is_interrupted { exit::INTERRUPTED } else { code })
 }
 
-/// Returns `None` if the search was interrupted.
-fn summarize(outcome: BisectOutcome) -> Option<ResultSummary> {
+fn summarize(outcome: BisectOutcome) -> ResultSummary {
     let unknown =
         |why: &str| ResultSummary::verbatim(Verdict::Unknown, "unknown", escape_text(why));
     match outcome {
-        BisectOutcome::Interrupted => None,
-        BisectOutcome::NotReproduced(why) => Some(unknown(&why)),
+        BisectOutcome::Interrupted { runs, oldest_bad } => {
+            let found = match oldest_bad {
+                Some(revision) => format!(
+                    "the oldest revision that has shown the violation is {}; go on with `--bad {}`",
+                    revision.label(),
+                    revision.hash
+                ),
+                None => "the violation has not reproduced yet".to_owned(),
+            };
+            unknown(&format!("interrupted after {}: {found}", plural(runs.into(), "run")))
+        }
+        BisectOutcome::NotReproduced(why) => unknown(&why),
         BisectOutcome::Found { candidates, certainty, runs, skipped } => {
             let mut facts = Vec::new();
             let mut summary = if let [one] = &candidates[..] {
@@ -128,7 +139,7 @@ fn summarize(outcome: BisectOutcome) -> Option<ResultSummary> {
             }
             summary.explanation =
                 facts.iter().map(|it| SummaryLine::verbatim(escape_text(it))).collect();
-            Some(summary)
+            summary
         }
     }
 }
@@ -144,9 +155,16 @@ mod tests {
         let code_for = |candidates| {
             let skipped = vec![(revision("b"), "it does not build".to_owned())];
             let outcome = BisectOutcome::Found { candidates, certainty: 0.99, runs: 9, skipped };
-            summarize(outcome).unwrap().conclude()
+            summarize(outcome).conclude()
         };
         assert_eq!(code_for(vec![revision("b"), revision("c")]), exit::UNKNOWN);
         assert_eq!(code_for(vec![revision("d")]), exit::VALID);
+    }
+
+    #[test]
+    fn an_interrupted_search_says_how_to_go_on() {
+        let oldest_bad = Some(GitRevision { hash: "1a2b".into(), subject: "a change".into() });
+        let summary = summarize(BisectOutcome::Interrupted { runs: 4, oldest_bad });
+        assert!(summary.headline.contains("go on with `--bad 1a2b`"));
     }
 }

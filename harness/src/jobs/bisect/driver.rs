@@ -58,8 +58,12 @@ pub(crate) enum BisectOutcome {
     /// The revision given as bad could not be tested or showed the violation too rarely, or the
     /// good one may have it too. The string explains which.
     NotReproduced(String),
-    /// The user interrupted the bisection.
-    Interrupted,
+    /// The user interrupted the bisection after `runs` runs.
+    Interrupted {
+        runs: u32,
+        /// The oldest revision on which the violation has reproduced.
+        oldest_bad: Option<GitRevision>,
+    },
 }
 
 /// Searches for the revision that introduced a violation.
@@ -122,7 +126,7 @@ impl Bisection<'_> {
         let mut hits = 0;
         while hits < INITIAL_REPRODUCTIONS {
             match self.test_revision(bad)? {
-                RevisionTestResult::Interrupted => return Ok(BisectOutcome::Interrupted),
+                RevisionTestResult::Interrupted => return Ok(self.interrupted()),
                 RevisionTestResult::Skipped => {
                     let reason = self.skipped.pop().map(|(_, reason)| reason).unwrap_or_default();
                     return Ok(BisectOutcome::NotReproduced(format!(
@@ -164,9 +168,14 @@ impl Bisection<'_> {
                 }
             };
             if matches!(self.test_revision(index)?, RevisionTestResult::Interrupted) {
-                return Ok(BisectOutcome::Interrupted);
+                return Ok(self.interrupted());
             }
         }
+    }
+
+    fn interrupted(&self) -> BisectOutcome {
+        let oldest_bad = self.search.oldest_bad().map(|index| self.revisions[index].clone());
+        BisectOutcome::Interrupted { runs: self.trials.runs, oldest_bad }
     }
 
     /// Tests the revision at `index`, building it first if necessary. A run that gives no verdict

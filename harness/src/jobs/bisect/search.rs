@@ -65,6 +65,11 @@ impl BayesianBisection {
         }
     }
 
+    /// Returns the oldest revision on which the violation has reproduced.
+    pub(super) fn oldest_bad(&self) -> Option<usize> {
+        (self.hits > 0).then_some(self.bad)
+    }
+
     /// Excludes a revision that cannot be tested.
     pub(super) fn skip(&mut self, revision: usize) {
         self.skipped.insert(revision);
