@@ -1,6 +1,6 @@
 //! The clients of the fault `rounds`, which send what a round tells them to.
 //!
-//! A key gets one value at most, so that no later write hides a loss. Only the bulk of a large branch
+//! A key gets one unconditional write at most, so that no later write hides a loss. Only the bulk of a large branch
 //! shares a key, whose values are padded if the store allows that.
 
 use std::sync::atomic::{AtomicI64, AtomicU32, Ordering};
@@ -94,6 +94,8 @@ struct RoundKeys {
     n_audited: usize,
     n_rereads: usize,
     acknowledged: Vec<Arc<str>>,
+    /// The key and the value of the latest acknowledged write outside a large branch.
+    latest_write: Option<(Arc<str>, i64)>,
     /// The empty key that rivals compare and set, until one of them learns who has won.
     contested: Option<Arc<str>>,
 }
@@ -296,7 +298,14 @@ impl RoundClients {
         };
         let clients = Arc::clone(self);
         self.runtime.spawn(async move {
-            clients.perform(&mut busy.driver, &request).await;
+            let outcome = clients.perform(&mut busy.driver, &request).await;
+            if let Some(ClientOutcome::Ok(_)) = outcome
+                && let StoreRequest::Operation(update) = request
+                && let OperationArgument::Value(value) | OperationArgument::Pair(_, value) =
+                    update.argument
+            {
+                lock(&clients.keys).latest_write = Some((update.key, value));
+            }
             clients.patient[node].give_back(busy);
         });
     }
@@ -323,6 +332,17 @@ impl RoundClients {
         let latest =
             Vec::from_iter(lock(&self.keys).acknowledged.iter().rev().take(n_keys).cloned());
         latest.into_iter().for_each(|key| self.send(node, self.read_request(key)));
+    }
+
+    /// Asks `node` to replace the latest acknowledged value. A store may refuse that from outdated
+    /// local state, although it is careful with reads.
+    pub(crate) fn confirm_latest(self: &Arc<Self>, node: usize) {
+        if !self.has_cas {
+            return;
+        }
+        let Some((key, value)) = lock(&self.keys).latest_write.take() else { return };
+        let argument = OperationArgument::Pair(Some(value), FIRST_VALUE + self.next_serial());
+        self.send(node, ClientOperation::new(ClientFunction::Cas, key, argument).into());
     }
 
     /// Reads some of the recent keys at `node`, others at each call.

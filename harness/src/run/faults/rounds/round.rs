@@ -191,6 +191,7 @@ impl Bout<'_> {
         let n_acknowledged = self.engine.activity.n_acknowledged_writes();
         if let Some(clients) = &self.clients {
             let n_writes = [0, 1, 3][rng.random_range(0..3)];
+            clients.confirm_latest(leader);
             clients.claim(leader);
             clients.read_latest(leader, KEYS_READ_AT_LEADER);
             clients.write(leader, n_writes.max(u32::from(cut == RoundCut::Acknowledged)));
